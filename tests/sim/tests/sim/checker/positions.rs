@@ -94,6 +94,10 @@ impl Checker {
             topic: Topic::Source,
             partition,
         };
+        // After a rewind, the state topic has the earlier position until a worker stores another.
+        if !self.noted.contains_key(&source) && places().any(|it| self.noted.contains_key(&it)) {
+            return None;
+        }
         let repeating: Vec<_> = places()
             .filter(|place| self.first_repeated(cluster, *place).is_some())
             .collect();
