@@ -40,6 +40,8 @@ pub(crate) struct Journal {
     pub(crate) endings: Vec<Ending>,
     /// The records for which a call or a verification has failed.
     pub(crate) failed: BTreeSet<RecordOrigin>,
+    /// The records that went to a tier because their server was down, as after a failed connection.
+    pub(crate) postponed: BTreeSet<RecordOrigin>,
     /// The records that operators resent, in that order.
     pub(crate) resent: Vec<RecordOrigin>,
     /// When a task last got an owner.
@@ -121,8 +123,9 @@ impl Journal {
             let is_taken_back = endings.iter().any(|it| {
                 matches!(&it.fate, Fate::Dead(reason) if reason == "too-large" || reason == "refused")
             });
-            let is_plain =
-                |it: &&Ending| !self.failed.contains(&it.root) && !is_scheduled(&it.root);
+            let has_failed =
+                |root: &RecordOrigin| self.failed.contains(root) || self.postponed.contains(root);
+            let is_plain = |it: &&Ending| !has_failed(&it.root) && !is_scheduled(&it.root);
             if policy.order.gap_timeout().is_none() && !is_taken_back {
                 check_order(endings.iter().copied().filter(is_plain))?;
             }
