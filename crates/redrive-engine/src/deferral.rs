@@ -28,6 +28,7 @@ use self::changes::Unwritten;
 use self::journal::Journals;
 use self::key_index::KeyIndex;
 use self::lookup::Lookups;
+use self::rotation::Rotation;
 use crate::delivery::{Disposition, ReadFrom};
 
 pub(crate) use changes::{DeferralChanges, JournalUse};
@@ -38,6 +39,7 @@ mod journal;
 mod key_index;
 mod lookup;
 mod retention;
+mod rotation;
 
 /// The most paused tenants of a task.
 const MAX_PAUSED: usize = 500;
@@ -57,8 +59,7 @@ pub(crate) struct Deferral {
     keys: KeyIndex,
     picked: BTreeMap<Offset, Stage>,
     backlogs: BTreeMap<Tenant, Backlog>,
-    /// The tenants that may have records to load or to admit.
-    tenants_to_check: BTreeSet<Tenant>,
+    rotation: Rotation,
     is_loading: bool,
     /// When the source's log start offset is next compared with the list.
     retention_check_at: Monotonic,
@@ -181,16 +182,6 @@ impl Deferral {
         }
     }
 
-    /// Whether records of this tenant may be deferred for its limits.
-    pub(crate) fn has_room_for(&self, tenant: &Tenant, limits: &DeferralLimits) -> bool {
-        self.has_room_for_any(limits) || self.backlogs.contains_key(tenant)
-    }
-
-    /// Whether that holds for every tenant.
-    pub(crate) fn has_room_for_any(&self, limits: &DeferralLimits) -> bool {
-        self.backlogs.len() < limits.tenants
-    }
-
     /// Whether a new record should queue behind the tenant's backlog. A short one does not count, or
     /// a tenant with steady arrivals would never catch up.
     pub(crate) fn has_long_backlog(&self, tenant: &Tenant, limits: &DeferralLimits) -> bool {
@@ -281,27 +272,31 @@ impl Deferral {
 
     /// Marks every tenant for another check for records to load or to admit.
     pub(crate) fn mark_all_for_check(&mut self) {
-        if self.tenants_to_check.len() < self.backlogs.len() {
-            self.tenants_to_check = self.backlogs.keys().cloned().collect();
-        }
+        self.rotation.on_change(self.backlogs.len());
     }
 
-    /// Returns the tenants to check. [`Self::mark_for_check`] adds one again.
-    pub(crate) fn take_tenants_to_check(&mut self) -> BTreeSet<Tenant> {
-        std::mem::take(&mut self.tenants_to_check)
+    /// Returns the tenants to check, each with whether it may pick records. [`Self::mark_for_check`]
+    /// adds one again.
+    pub(crate) fn take_tenants_to_check(
+        &mut self,
+        limits: &DeferralLimits,
+    ) -> BTreeMap<Tenant, bool> {
+        let can_load = !self.is_loading;
+        self.rotation.take(&self.backlogs, limits.tenants, can_load)
     }
 
     pub(crate) fn mark_for_check(&mut self, tenant: Tenant) {
-        self.tenants_to_check.insert(tenant);
+        self.rotation.mark(tenant);
+    }
+
+    /// Marks the next tenants that no check has reached. Returns whether there are any.
+    pub(crate) const fn mark_next_for_check(&mut self) -> bool {
+        !self.is_loading && self.rotation.advance()
     }
 
     /// Whether no record is about to be admitted.
     pub(crate) fn is_idle(&self) -> bool {
-        self.tenants_to_check.is_empty() && !self.is_loading
-    }
-
-    pub(crate) const fn is_loading(&self) -> bool {
-        self.is_loading
+        self.rotation.is_idle() && !self.is_loading
     }
 
     /// The bytes of the loaded records.
@@ -406,12 +401,14 @@ impl Deferral {
         // It may have been given up for an earlier record of its key.
         let stage = self.picked.get_mut(&offset);
         let stage = stage.filter(|it| **it == Stage::Requested)?;
-        let backlog = self.backlogs.get_mut(self.stored.get(offset)?.tenant)?;
+        let tenant = self.stored.get(offset)?.tenant;
+        let backlog = self.backlogs.get_mut(tenant)?;
         if backlog.loaded_bytes > max_bytes {
             self.unpick(offset);
             return None;
         }
         *stage = Stage::Loaded;
+        self.rotation.on_loaded(tenant);
         backlog.loaded_bytes += record.envelope.weight();
         backlog.loaded.insert(offset, record);
         self.note_if_next(offset)
@@ -491,7 +488,7 @@ impl Deferral {
     }
 
     fn share_of(&self, bytes: usize) -> usize {
-        bytes / self.backlogs.len().max(1)
+        bytes / self.rotation.sharing(self.backlogs.len())
     }
 
     fn body(&self, position: Offset) -> Option<Offset> {

@@ -33,7 +33,7 @@ impl Default for OutOfOrderLimits {
 /// The thresholds of deferral. The simulation lowers them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeferralLimits {
-    /// The most tenants of a task that defer records for their own limits.
+    /// The most tenants of a task whose backlogs are checked and loaded at a time.
     pub tenants: usize,
     /// The most records of one tenant that are loaded at a time.
     pub load_size: usize,

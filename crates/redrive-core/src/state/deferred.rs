@@ -33,6 +33,8 @@ pub const SOURCE_LANE: &str = "source";
 
 /// The memory of a [`Body`] in its map, and of its position while it waits for a load.
 const BODY_BYTES: usize = 64;
+/// The memory of a tenant's name and count, and of its backlog in the engine.
+const TENANT_BYTES: usize = 400;
 
 /// A range of positions. They are stored, so the ranges must never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,7 +128,7 @@ impl DeferredRecords {
 
     /// Estimates their memory, including the engine's index of their keys.
     pub fn bytes(&self) -> usize {
-        self.bytes + self.bodies.len() * BODY_BYTES
+        self.bytes + self.bodies.len() * BODY_BYTES + self.counts.len() * TENANT_BYTES
     }
 
     pub const fn counts(&self) -> &BTreeMap<Tenant, u64> {

@@ -216,7 +216,7 @@ impl Deferral {
         self.journals.on_committed(&changes.writes);
         self.has_marker = changes.marker.unwrap_or(self.has_marker);
 
-        let mut gaps = Vec::new();
+        let (mut gaps, mut reduced) = (Vec::new(), BTreeSet::new());
         for (position, &(id, due)) in &changes.bodies {
             // Without its offset, the load misses the body, and a restore finds it.
             let at = offsets.get(&id).copied().unwrap_or(Offset(0));
@@ -225,7 +225,9 @@ impl Deferral {
         for offset in &changes.removed {
             self.picked.remove(offset);
             self.stored.set_body(*offset, None);
-            if let Some(key) = self.stored.get(*offset).and_then(|record| record.key) {
+            let record = self.stored.get(*offset);
+            reduced.extend(record.map(|it| it.tenant.clone()));
+            if let Some(key) = record.and_then(|it| it.key) {
                 self.keys.remove(key, *offset);
                 gaps.push((key, *offset));
             }
@@ -246,12 +248,11 @@ impl Deferral {
                 self.unpick(*offset);
             }
         }
-        if !changes.removed.is_empty() {
-            let counts = self.stored.counts();
-            self.backlogs
-                .retain(|tenant, _| counts.contains_key(tenant));
-            self.tenants_to_check
-                .retain(|tenant| counts.contains_key(tenant));
+        for tenant in reduced {
+            if !self.stored.counts().contains_key(&tenant) {
+                self.backlogs.remove(&tenant);
+                self.rotation.on_drained(&tenant);
+            }
         }
         self.mark_all_for_check();
     }

@@ -70,7 +70,7 @@ impl Turns {
         };
         let is_behind = || tenants.is_congested(tenant, self.capacity(cx), cx.now.mono);
         (is_paused(task, tenant) || is_behind() == Some(true) || queues())
-            && can_defer(task, tenant, cx)
+            && cx.memory.has_room_for_deferred()
     }
 
     /// Whether the next record of a tenant is its probe, which goes before its backlog.
@@ -443,13 +443,9 @@ fn is_paused(task: &Task, tenant: &Tenant) -> bool {
     task.deferral.paused().contains(tenant)
 }
 
-fn can_defer(task: &Task, tenant: &Tenant, cx: &Context<'_>) -> bool {
-    cx.memory.has_room_for_deferred() && task.deferral.has_room_for(tenant, &cx.policy.deferral)
-}
-
 /// Whether a record that waits for its tenant can be deferred.
 fn can_leave(task: &Task, id: DeliveryId, cx: &Context<'_>) -> bool {
     let pending = task.waiting(id).filter(|_| task.can_call());
     pending
-        .is_some_and(|it| it.read_from.deferred_at().is_some() || can_defer(task, &it.tenant, cx))
+        .is_some_and(|it| it.read_from.deferred_at().is_some() || cx.memory.has_room_for_deferred())
 }

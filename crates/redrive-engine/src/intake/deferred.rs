@@ -126,7 +126,7 @@ pub(super) fn release(
     }
     let end = loadable_end(task);
     let (mut offsets, mut turns) = (Vec::new(), Vec::new());
-    for tenant in task.deferral.take_tenants_to_check() {
+    for (tenant, may_pick) in task.deferral.take_tenants_to_check(&cx.policy.deferral) {
         let demand = dispatcher.turns().demand(task, &tenant, cx);
         if task.order.pauses_source() {
             task.deferral.unload(&tenant, end);
@@ -136,7 +136,7 @@ pub(super) fn release(
         }
         if demand.to_load == 0 {
             task.deferral.unload(&tenant, Section::Front.start());
-        } else if !task.deferral.is_loading() {
+        } else if may_pick {
             let budget = LoadBudget {
                 records: demand.to_load,
                 span: cx.policy.deferral.load_span,
@@ -152,6 +152,10 @@ pub(super) fn release(
     if !offsets.is_empty() {
         let load = task.deferral.start_load(offsets);
         request_load(task, load, max_bytes / 2, cx);
+    }
+    // Without the `tenants` table, no timer checks the other backlogs later.
+    if cx.policy.tenants.is_none() && task.deferral.mark_next_for_check() {
+        cx.outbox.mark_dirty(task.partition);
     }
     // The window may have room for only one record at a time, so the first tenant changes.
     let admitted = task.lane(Lane::Held).map_or(0, |lane| lane.next_read.0);

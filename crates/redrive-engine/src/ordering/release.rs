@@ -82,8 +82,7 @@ pub(crate) fn enforce_limits(tasks: &mut Tasks, cx: &mut Context<'_>) {
             continue;
         };
         store.held.cache.trim(bytes);
-        let defers =
-            cx.policy.tenants.is_some() && task.deferral.has_room_for_any(&cx.policy.deferral);
+        let defers = cx.policy.tenants.is_some();
         let before = (store.worker_is_full, store.pauses_source());
         (store.worker_is_full, store.defers_excess) = (is_full, defers);
         let pauses = store.pauses_source();
