@@ -51,6 +51,11 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_012_692,
     // Versions without room to be held were deferred in each round of the tier, so no gap timed out.
     2_000_010_761,
+    // The offsets expired before a rewind was stored, and the checker expected the rewound position.
+    2_000_012_084,
+    2_000_012_309,
+    // The model took a record that its failing server had sent to a tier for one that never failed.
+    2_000_011_936,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.
