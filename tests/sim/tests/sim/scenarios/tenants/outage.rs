@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::history::History;
 use super::isolation::{records, run};
-use super::{Plan, Produced, Response};
+use super::{Incident, Plan, Produced, Response};
 use crate::random::Random;
 use crate::scenarios::{MS, SECOND};
 
@@ -159,4 +159,27 @@ fn an_outage_opens_the_breaker_while_only_records_without_a_tenant_arrive() {
     let history = run(&Plan::new(all, first_tenants(1, Response::Status(503), MS)));
     assert!(history.breaker_opened);
     assert!(calls(&history, START..30) <= 60);
+}
+
+#[test]
+fn the_backlogs_of_2500_tenants_in_one_partition_delay_no_other_and_drain() {
+    const LIMITED: u32 = 2_500;
+    // The second record of each must wait for 30 s. Every other tenant has one record.
+    let twice = (0..2 * LIMITED).map(|n| (u64::from(n) * MS, n / 2));
+    let others = (0..100).map(|n| (u64::from(n) * 200 * MS, LIMITED + n));
+    let mut all = records(twice.chain(others));
+    all.iter_mut().for_each(|it| it.partition = 0);
+    let without_table = [Incident::RemoveTable, Incident::Kill(0)].map(|it| (25 * SECOND, it));
+    for incidents in [Vec::new(), without_table.to_vec()] {
+        let plan = Plan {
+            tenants: Some("rate = '1/30s'".to_owned()),
+            incidents,
+            until: 80 * SECOND,
+            ..Plan::new(all.clone(), |_, _| Response::USUAL)
+        };
+        let history = run(&plan);
+        let longest = |first| latencies(&plan, &history, first, 0..20).pop().unwrap();
+        assert!(longest(LIMITED) <= 2 * SECOND, "{}", longest(LIMITED));
+        assert!(longest(0) <= 35 * SECOND, "{}", longest(0));
+    }
 }
