@@ -56,6 +56,9 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_012_309,
     // The model took a record that its failing server had sent to a tier for one that never failed.
     2_000_011_936,
+    // A deferred record was compacted after an uncommitted call, and a lower version replaced it.
+    2_000_013_181,
+    2_000_014_924,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.

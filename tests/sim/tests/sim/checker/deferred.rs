@@ -206,6 +206,9 @@ impl Checker {
                 });
                 continue;
             };
+            if gone != Fate::Filtered && log.is_compacted(offset) {
+                self.handler_data.forget_compacted(root);
+            }
             self.end_unhandled(root, gone);
         }
         Ok(consumed)

@@ -41,6 +41,13 @@ impl HandlerData {
     pub(super) fn forget(&mut self, partition: i32) {
         self.rows.retain(|(of, _), _| *of != partition);
     }
+
+    /// No owner can know of an uncommitted call whose record compaction has removed.
+    pub(super) fn forget_compacted(&mut self, root: RecordOrigin) {
+        for row in self.rows.values_mut() {
+            row.applied.retain(|_, of| *of != root);
+        }
+    }
 }
 
 impl Checker {
