@@ -59,6 +59,8 @@ pub(super) const SEEDS: &[u64] = &[
     // A deferred record was compacted after an uncommitted call, and a lower version replaced it.
     2_000_013_181,
     2_000_014_924,
+    // A version was dropped for an attempted one, whose deferred record was compacted.
+    2_000_014_654,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.

@@ -208,6 +208,7 @@ impl Checker {
             };
             if gone != Fate::Filtered && log.is_compacted(offset) {
                 self.handler_data.forget_compacted(root);
+                self.note_compacted_floor(cluster, root);
             }
             self.end_unhandled(root, gone);
         }

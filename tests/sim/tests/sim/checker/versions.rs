@@ -40,6 +40,8 @@ pub(super) struct Versions {
     superseded: BTreeMap<TaskKey, i64>,
     /// The highest version of each key that became a dead letter.
     dead: BTreeMap<TaskKey, i64>,
+    /// The highest version of each key that was attempted, and then compacted while it was deferred.
+    compacted: BTreeMap<TaskKey, i64>,
     /// The records that the current transaction quarantines as conflicts, and those that it diverts
     /// as stale.
     conflicts: BTreeSet<RecordOrigin>,
@@ -185,18 +187,35 @@ impl Checker {
         self.check_output_order(cluster, serial, rules.equal)
     }
 
-    /// R1: a record is dropped only in favour of a newer one that is applied or is a dead letter.
+    /// R1: a record is dropped only in favour of a newer one that is applied, is a dead letter,
+    /// or may have been applied before compaction removed it.
     pub(crate) fn check_superseded(&self) -> Result<(), Breach> {
         for (key, version) in &self.versions.superseded {
             let applied = self.versions.newest.get(key).map(|it| it.version);
-            if applied.max(self.versions.dead.get(key).copied()) <= Some(*version)
-                && !self.loss.affects(key.0)
-            {
+            let dead = self.versions.dead.get(key).copied();
+            let compacted = self.versions.compacted.get(key).copied();
+            if applied.max(dead).max(compacted) <= Some(*version) && !self.loss.affects(key.0) {
                 let detail = format!("version {version} of {key:?} is dropped, and none follows");
                 return broken(Invariant::ONE_FATE_PER_RECORD, detail);
             }
         }
         Ok(())
+    }
+
+    /// Tracks a deferred record that compaction has removed, if the floor of its key covers it.
+    pub(super) fn note_compacted_floor(&mut self, cluster: &Cluster, root: RecordOrigin) {
+        let Some(stored) = cluster.log(root.place).at(root.offset) else {
+            return;
+        };
+        let key = order_key(&self.policy.order, &stored.record);
+        let Some((key, version)) = key.zip(version_of_copy(&stored.record)) else {
+            return;
+        };
+        let key = (root.place.partition, key);
+        if self.versions.floors.get(&key) >= Some(&Some(version)) {
+            let highest = self.versions.compacted.entry(key).or_insert(version);
+            *highest = version.max(*highest);
+        }
     }
 
     /// Tracks the floors and the dead letters that the transaction writes.
