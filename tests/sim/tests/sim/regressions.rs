@@ -61,6 +61,8 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_014_924,
     // A version was dropped for an attempted one, whose deferred record was compacted.
     2_000_014_654,
+    // A record failed, its in-place retry was in a batch that was split, and then it expired.
+    2_000_013_852,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.

@@ -29,6 +29,8 @@ pub(super) struct Call {
     executions: u32,
     pub(super) is_running: bool,
     pub(super) answer: Option<HandlerResponse>,
+    /// The response before its latest execution, which stands if that one does not count.
+    earlier_answer: Option<HandlerResponse>,
     /// Its latest execution has failed together with the other records of a batch.
     has_shared_failure: bool,
     key: Option<Vec<u8>>,
@@ -256,7 +258,7 @@ impl Checker {
         }
         call.executions += 1;
         call.is_running = true;
-        call.answer = None;
+        call.earlier_answer = call.answer.take();
         Ok(())
     }
 
@@ -321,6 +323,9 @@ impl Checker {
     pub(crate) fn on_uncounted_call(&mut self, process: Process, id: DeliveryId) {
         if let Some(call) = self.calls.get_mut(&key_of(process, id)) {
             call.executions -= 1;
+            if call.executions > 0 {
+                call.answer = call.earlier_answer;
+            }
             let holding = (process, id.partition.0, id.epoch);
             call.forget_start(&mut self.last_started, holding, id);
         }
