@@ -32,7 +32,7 @@ use crate::world::World;
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000 * MS;
 
-/// The seed of Kafka's latencies. Five scenarios fail with many others: see docs/testing.md.
+/// The seed of Kafka's latencies. Four scenarios fail with many others: see docs/testing.md.
 const LATENCIES: u64 = 23;
 
 /// With more records, the checks that read all open records run only at the end.

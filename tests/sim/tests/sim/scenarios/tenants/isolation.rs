@@ -155,8 +155,9 @@ fn tenants_that_hang_when_a_worker_starts_do_not_block_the_others_until_the_time
 
 #[test]
 fn a_tenant_that_arrives_after_only_hanging_ones_were_called_waits_for_no_timeout() {
+    // After a round of timeouts, a waiting tenant gets a call within an eighth of `timeout`: 3.75 s.
     // Two that hang alone open the pipeline's breaker, which probes every 5 s.
-    for (hanging, most) in [(1, 3 * SECOND), (2, 11 * SECOND)] {
+    for (hanging, most) in [(1, 4 * SECOND), (2, 11 * SECOND)] {
         for (successes, from) in [(0, 70), (0, 100), (1, 35), (1, 70)] {
             let bursts = (0..hanging * 100).map(|n| (SECOND, 100 + n / 100));
             let steady = (1..60).map(|n| (from * SECOND + n * 200 * MS, 1));
