@@ -191,7 +191,16 @@ pub(in crate::cli) fn ask(
     let first = batches.next().unwrap_or_default();
     for requests in std::iter::once(first).chain(batches) {
         let progress = |count| bar.inc(u64::try_from(count).unwrap_or_default());
-        let responses = sender.ask(action, &requests, progress);
+        // Later requests would overtake the unsent ones, and a replay follows the order of cancels.
+        let responses = match &unsent {
+            None => sender.ask(action, &requests, progress),
+            Some(first) => Ok((requests.into_iter())
+                .map(|it| RequestOutcome {
+                    subject: it.subject,
+                    ..RequestOutcome::clone(first)
+                })
+                .collect()),
+        };
         let responses = responses.inspect_err(|_| bar.finish_and_clear())?;
         if context.is_json() {
             bar.suspend(|| responses.iter().try_for_each(|it| json_line(out, it)))?;
