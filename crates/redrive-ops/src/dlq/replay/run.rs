@@ -30,6 +30,10 @@ use redrive_kafka::operator::range_reader::RangeReader;
 /// The interval for polling results and commands.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The most records of a job without a result, under `park`. Workers hold them even beyond their
+/// limits, to keep their order, so only the job can bound that memory.
+const MAX_PARKED: u64 = 100_000;
+
 /// Skip reason: the replay topic rejected the record.
 const REFUSED: &str = "refused";
 
@@ -274,7 +278,10 @@ impl<'a> Runner<'a> {
             .unwrap_or(job.planned)
             .min(job.planned)
             .min(back.saturating_add(self.rules.batch));
-        most.saturating_sub(job.sent)
+        let parks = self.client.pipeline.policy.order.parks().is_some();
+        let most_parked = parks.then(|| self.results.ended().saturating_add(MAX_PARKED));
+        most.min(most_parked.unwrap_or(most))
+            .saturating_sub(job.sent)
     }
 
     fn send(&mut self, most: u64) -> Result<u64, DlqError> {
