@@ -210,9 +210,14 @@ impl DeferredRecords {
         }
     }
 
-    /// The summary once these chunks are replaced, bodies with these due times are `written` for
-    /// records in them, and the source is committed up to `committed`.
-    pub fn summary_after(
+    /// The summary once these chunks are replaced.
+    pub fn summary_after(&self, changed: &BTreeMap<ChunkId, Chunk>) -> Option<DeferredSummary> {
+        self.summary_with(changed, &BTreeMap::new(), Offset(0))
+    }
+
+    /// The same, once bodies with these due times are `written` for records in those chunks, and the
+    /// source is committed up to `committed`.
+    pub fn summary_with(
         &self,
         changed: &BTreeMap<ChunkId, Chunk>,
         written: &BTreeMap<Offset, Timestamp>,

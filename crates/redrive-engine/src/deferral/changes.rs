@@ -170,7 +170,7 @@ impl Deferral {
         let written = changes.bodies.iter().map(|(at, (_, due))| (*at, *due));
         changes.summary = self
             .stored
-            .summary_after(chunks, &written.collect(), committed);
+            .summary_with(chunks, &written.collect(), committed);
         let needs_marker = !changes.bodies.is_empty()
             || self.deleted_bodies(&changes).len() < self.stored.bodies().len()
             || self.journals.remain_after(&changes.writes);
