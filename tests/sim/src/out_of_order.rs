@@ -21,7 +21,7 @@ pub struct OutOfOrder {
     pub orders: CommitOrders,
     pub limits: OutOfOrderLimits,
     pub memory_bytes: Option<usize>,
-    /// Percent of the source records that have [`HOT_KEY`].
+    /// Percent of the source records that have the hot key.
     pub hot: u64,
     pub slow_calls: SlowCalls,
     /// The longest slow call.

@@ -36,8 +36,8 @@ pub(super) fn refusal(snapshot: &StateSnapshot, pipeline: &Pipeline) -> Option<S
     let tenant = format!("--pipeline {name} --tenant NAME");
     Some(format!(
         "pipeline `{name}` has deferred records or paused tenants{listed}{more}\n\
-         hint: run the workers, resume each paused tenant with `redrive resume {tenant} --yes`, and \
-         wait until `redrive status` shows no deferred records\n\
+         hint: run the workers, resume each paused tenant with `redrive resume {name} --tenant NAME \
+         --yes`, and wait until `redrive status` shows no deferred records\n\
          hint: if a tenant cannot catch up, first make its records dead letters with `redrive pending \
          cancel {tenant} --yes`, and again with `--lane deferred`\n\
          hint: to replay those later, run `redrive dlq reopen {tenant} --reason cancelled --yes`, then \

@@ -34,7 +34,7 @@ const SHORT_DEADLINE: Duration = Duration::from_secs(20);
 #[derive(Clone, Debug)]
 pub struct Swarm {
     /// Nothing is injected, and the result of a call depends only on its record and its attempt.
-    /// Such a run can be [compared](comparison) with others.
+    /// Such a run can be compared with others.
     pub is_calm: bool,
     /// Percent of the records that may fail on their own.
     pub failing: u64,
