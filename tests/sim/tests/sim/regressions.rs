@@ -63,6 +63,9 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_014_654,
     // A record failed, its in-place retry was in a batch that was split, and then it expired.
     2_000_013_852,
+    // A cancelled record was replayed, and the checker expected the source's filter to exclude the copy.
+    2_000_100_050,
+    2_000_101_526,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.

@@ -10,7 +10,7 @@ use super::super::cluster::transactions::{TxnEnd, TxnNumber};
 use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::held_records::{count, held_in};
 use super::super::lineage::{self, RecordOrigin};
-use super::super::model::Fate;
+use super::super::model::{Fate, Pass};
 use super::super::out_of_order::HOT_KEY;
 use super::calls::HandlerResponse;
 use super::copies::Consumed;
@@ -181,8 +181,11 @@ impl Checker {
                     self.longest_delay = self.longest_delay.max(by.now - arrived);
                 }
                 let answer = self.answer_of(by, *place, offset, root);
+                // The simulated filter applies only to the source, so it passes the replay of a
+                // record that was cancelled while it was deferred.
+                let is_replayed = self.histories[&root].pass == Pass::Replayed;
                 // It is left out, so that a write for it counts as one for an unconsumed record.
-                if self.histories[&root].is_filtered && !is_cancelled(stored) {
+                if self.histories[&root].is_filtered && !is_cancelled(stored) && !is_replayed {
                     if answer.is_some() {
                         return broken(
                             Invariant::ONE_FATE_PER_RECORD,
