@@ -42,6 +42,8 @@ pub(crate) struct Journal {
     pub(crate) failed: BTreeSet<RecordOrigin>,
     /// The records that went to a tier because their server was down, as after a failed connection.
     pub(crate) postponed: BTreeSet<RecordOrigin>,
+    /// The records that went to the first tier because there was no room to hold them.
+    pub(crate) put_aside: BTreeSet<RecordOrigin>,
     /// The records that operators resent, in that order.
     pub(crate) resent: Vec<RecordOrigin>,
     /// When a task last got an owner.

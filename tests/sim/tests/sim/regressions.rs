@@ -66,6 +66,8 @@ pub(super) const SEEDS: &[u64] = &[
     // A cancelled record was replayed, and the checker expected the source's filter to exclude the copy.
     2_000_100_050,
     2_000_101_526,
+    // Versions without room to be held took more rounds of the tier, which looked like a delay by tenants.
+    2_000_101_625,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.

@@ -207,6 +207,9 @@ impl Checker {
             let due = lineage::number(headers, "redrive-due").unwrap_or_default();
             self.due_skews.insert((place, offset), skew);
             self.put_aside(source, by.now);
+            if scheduled.is_none() && !begins {
+                self.journal.put_aside.insert(source);
+            }
             if let Some(history) = self.histories.get_mut(&source) {
                 history.state = super::State::Waiting(place, offset);
                 history.due = due;

@@ -223,7 +223,18 @@ fn check_isolation(plan: &Plan, with: &Journal, without: &Journal) -> Result<(),
         // Which records wait behind a retry depends on the exact time of that retry.
         let has_failure = line.iter().any(|(root, _)| with.failed.contains(root));
         let compared = if has_failure { &line[..1] } else { &line[..] };
-        for (root, _) in compared {
+        // Versions without room to be held pass through the first tier even without tenants. The
+        // number of rounds depends on which of them finds room, and all higher versions wait.
+        let is_contiguous = plan.policy.order.gap_timeout().is_some();
+        let lowest_aside = line
+            .iter()
+            .filter(|(root, _)| is_contiguous && without.put_aside.contains(root))
+            .filter_map(|(_, it)| version_of(it))
+            .min();
+        for (root, record) in compared {
+            if lowest_aside.is_some() && version_of(record) >= lowest_aside {
+                continue;
+            }
             for (call, at) in times.range((*root, 0)..=(*root, 2)) {
                 if let Some(usual) = usual.get(call).filter(|it| *at > **it + MAX_DELAY) {
                     return found(
