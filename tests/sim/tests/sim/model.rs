@@ -42,8 +42,9 @@ pub(crate) struct Journal {
     pub(crate) failed: BTreeSet<RecordOrigin>,
     /// The records that went to a tier because their server was down, as after a failed connection.
     pub(crate) postponed: BTreeSet<RecordOrigin>,
-    /// The records that went to the first tier because there was no room to hold them.
-    pub(crate) put_aside: BTreeSet<RecordOrigin>,
+    /// The records that went to the first tier because there was no room to hold them, and when
+    /// each first did.
+    pub(crate) put_aside: BTreeMap<RecordOrigin, Duration>,
     /// The records that operators resent, in that order.
     pub(crate) resent: Vec<RecordOrigin>,
     /// When a task last got an owner.

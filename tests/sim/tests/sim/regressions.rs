@@ -68,6 +68,9 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_101_526,
     // Versions without room to be held took more rounds of the tier, which looked like a delay by tenants.
     2_000_101_625,
+    // Both runs reached the worker's limit of held records, and different keys found room.
+    2_000_104_879,
+    2_000_106_812,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.

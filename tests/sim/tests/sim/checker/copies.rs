@@ -208,7 +208,7 @@ impl Checker {
             self.due_skews.insert((place, offset), skew);
             self.put_aside(source, by.now);
             if scheduled.is_none() && !begins {
-                self.journal.put_aside.insert(source);
+                self.journal.put_aside.entry(source).or_insert(by.now);
             }
             if let Some(history) = self.histories.get_mut(&source) {
                 history.state = super::State::Waiting(place, offset);

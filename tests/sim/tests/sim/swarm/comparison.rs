@@ -228,7 +228,7 @@ fn check_isolation(plan: &Plan, with: &Journal, without: &Journal) -> Result<(),
         let is_contiguous = plan.policy.order.gap_timeout().is_some();
         let lowest_aside = line
             .iter()
-            .filter(|(root, _)| is_contiguous && without.put_aside.contains(root))
+            .filter(|(root, _)| is_contiguous && lacks_room(plan, *root, with, without))
             .filter_map(|(_, it)| version_of(it))
             .min();
         for (root, record) in compared {
@@ -246,6 +246,18 @@ fn check_isolation(plan: &Plan, with: &Journal, without: &Journal) -> Result<(),
         }
     }
     Ok(())
+}
+
+/// Whether a record has no room to be held, for a reason other than tenants.
+fn lacks_room(plan: &Plan, root: RecordOrigin, with: &Journal, without: &Journal) -> bool {
+    // All keys share the worker's limit. If both runs overflow, timing decides which key has room.
+    let is_shared = plan.policy.order.held.per_worker < with.records.len();
+    let overflows_too = |at: &Duration| {
+        let mut times = without.put_aside.values();
+        times.any(|it| it.abs_diff(*at) <= MAX_DELAY)
+    };
+    without.put_aside.contains_key(&root)
+        || is_shared && with.put_aside.get(&root).is_some_and(overflows_too)
 }
 
 /// The tenants that are limited, paused or failing.
