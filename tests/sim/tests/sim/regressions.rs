@@ -71,6 +71,8 @@ pub(super) const SEEDS: &[u64] = &[
     // Both runs reached the worker's limit of held records, and different keys found room.
     2_000_104_879,
     2_000_106_812,
+    // Too many tenants started to hang at once for 12 slots, which the checker took for spare capacity.
+    2_000_111_704,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.

@@ -2,6 +2,7 @@
 //! same, and tenants must not make a healthy key wait.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +27,9 @@ use crate::versions::{rules, version_of};
 
 /// How much later a healthy key may be with tenants than without.
 const MAX_DELAY: Duration = Duration::from_secs(2);
+
+/// How many tenants can start to hang at about the same time, according to `tenants.md`.
+const MAX_NEW_HANGS: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Setting {
@@ -213,6 +217,7 @@ fn check_isolation(plan: &Plan, with: &Journal, without: &Journal) -> Result<(),
         calls.map(|it| ((it.root, it.attempt), it.at)).collect()
     };
     let (times, usual) = (first_calls(with), first_calls(without));
+    let saturated = saturated_by_new_hangs(plan, with);
     for line in with.lines(&plan.policy.order) {
         if line
             .iter()
@@ -236,7 +241,12 @@ fn check_isolation(plan: &Plan, with: &Journal, without: &Journal) -> Result<(),
                 continue;
             }
             for (call, at) in times.range((*root, 0)..=(*root, 2)) {
-                if let Some(usual) = usual.get(call).filter(|it| *at > **it + MAX_DELAY) {
+                let is_late = |usual: &&Duration| {
+                    let had_no_slot =
+                        (saturated.iter()).any(|it| *usual <= it.end() && at >= it.start());
+                    *at > **usual + MAX_DELAY && !had_no_slot
+                };
+                if let Some(usual) = usual.get(call).filter(is_late) {
                     return found(
                         "isolation",
                         format!("{call:?} is called at {at:?} and {usual:?}"),
@@ -246,6 +256,38 @@ fn check_isolation(plan: &Plan, with: &Journal, without: &Journal) -> Result<(),
         }
     }
     Ok(())
+}
+
+/// The periods in which hanging calls may hold all slots of a worker, because too many tenants have
+/// started to hang and have had no timeout yet.
+fn saturated_by_new_hangs(plan: &Plan, journal: &Journal) -> Vec<RangeInclusive<Duration>> {
+    let timeout = plan.policy.handler_timeout;
+    let mut hangs = Vec::new();
+    let mut first_hangs: BTreeMap<Tenant, Duration> = BTreeMap::new();
+    for call in &journal.calls {
+        let record = &journal.records[&call.root];
+        let failure = planned_failure(
+            plan,
+            call.root,
+            (&record.headers, record.timestamp),
+            call.attempt,
+        );
+        if failure.is_some_and(|(cause, _)| cause == Cause::TimedOut) {
+            let tenant = tenant_in(&record.headers);
+            hangs.push(call.at);
+            first_hangs.entry(tenant).or_insert(call.at);
+        }
+    }
+    let mut periods = Vec::new();
+    for &now in &hangs {
+        let is_in_flight = |at: &&Duration| (**at..**at + timeout).contains(&now);
+        let calls = hangs.iter().filter(is_in_flight).count();
+        let new_hangs = first_hangs.values().filter(is_in_flight).count();
+        if new_hangs > MAX_NEW_HANGS && plan.policy.concurrency.is_some_and(|it| calls >= it) {
+            periods.push(now..=now + timeout);
+        }
+    }
+    periods
 }
 
 /// Whether a record has no room to be held, for a reason other than tenants.
