@@ -73,6 +73,8 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_106_812,
     // Too many tenants started to hang at once for 12 slots, which the checker took for spare capacity.
     2_000_111_704,
+    // A record was stale only for one that retention deleted, so the next owner called and retried it.
+    2_000_109_623,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.

@@ -106,10 +106,6 @@ impl Checker {
             // A contiguous guard handles the newer version again in any case.
             let repeats_in_order =
                 row.first_successes.contains(&version) && (follows || count(order).is_some());
-            if !is_first_delivery && !repeats_in_order {
-                let detail = format!("{root:?} retries version {version} after {newest}");
-                return broken(Invariant::VERSION_NEVER_DECREASES, detail);
-            }
             // An earlier owner may have dropped it as stale, after a record that is lost by now.
             let is_lost_of_key = |offset: i64| {
                 let stored = cluster.log(root.place).at(offset);
@@ -120,6 +116,10 @@ impl Checker {
                 && follows
                 && root < *newer
                 && (0..root.offset).any(is_lost_of_key);
+            if !is_first_delivery && !repeats_in_order && !may_have_been_stale {
+                let detail = format!("{root:?} retries version {version} after {newest}");
+                return broken(Invariant::VERSION_NEVER_DECREASES, detail);
+            }
             if takes_effect
                 && !may_have_been_stale
                 && !row.applied.contains_key(&version)
