@@ -175,7 +175,8 @@ fn start_pass(task: &mut Task, from: Offset, cx: &mut Context<'_>) {
         return;
     };
     let lanes = task.lanes().filter(|(lane, state)| {
-        matches!(lane, Lane::Source | Lane::Tier(_)) && state.presence == LaneTopicState::Present
+        matches!(lane, Lane::Source | Lane::Replay | Lane::Tier(_))
+            && state.presence == LaneTopicState::Present
     });
     let deferred = task
         .deferral

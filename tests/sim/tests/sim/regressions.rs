@@ -75,6 +75,8 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_111_704,
     // A record was stale only for one that retention deleted, so the next owner called and retried it.
     2_000_109_623,
+    // A key was forgotten while the replay of an older version waited in the replay topic.
+    2_000_116_043,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.
