@@ -107,6 +107,7 @@ impl Committer {
                     plan.key_writes,
                     &plan.counts,
                     &cx.policy.order,
+                    cx.now.wall,
                 );
                 open.tasks.push(plan);
             }

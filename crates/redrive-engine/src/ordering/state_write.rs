@@ -151,6 +151,7 @@ pub(crate) fn on_commit_planned(
     plan: KeyWrites,
     counts: &[usize],
     order: &OrderPolicy,
+    now: Timestamp,
 ) {
     let Some(store) = task.order.store.as_mut().filter(|_| plan.saves_attempts) else {
         return;
@@ -158,8 +159,16 @@ pub(crate) fn on_commit_planned(
     if store.offsets.is_some() && store.attempts.len() > 0 {
         let lanes = task.lanes.iter().zip(counts);
         let taken = lanes.flat_map(|(lane, count)| lane.window.ready_records().take(*count));
-        for record in taken.filter_map(|settled| Unapplied::with_effect(settled, order)) {
-            store.attempts.take_success(record);
+        for settled in taken {
+            if let Some(record) = Unapplied::with_effect(settled, order) {
+                store.attempts.take_success(record);
+            } else if let Some(record) = Unapplied::overdue(settled, order, now)
+                && store.attempts.get(record.key).is_some()
+            {
+                // The deadline does not bound the wait for a commit, and the copy would be stale
+                // if its entry expired first.
+                store.attempts.renew(record);
+            }
         }
     }
     store.attempts.begin(counts.iter().sum());

@@ -77,6 +77,8 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_109_623,
     // A key was forgotten while the replay of an older version waited in the replay topic.
     2_000_116_043,
+    // A retry waited for its commit until the entry of its key expired, and was dropped as stale.
+    2_000_105_598,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.

@@ -25,7 +25,7 @@ use redrive_core::state::guard::{KeyHash, SourcePosition, Version};
 use redrive_core::state::{Attempts, Floor, GuardKey, StoredAttempts};
 use redrive_core::time::Timestamp;
 
-use crate::delivery::{Effect, Settled};
+use crate::delivery::{Disposition, Effect, Settled};
 
 /// Redundant entries that a task deletes in one transaction, besides one for each of its records.
 /// A rollback can leave any number of them.
@@ -339,6 +339,23 @@ impl<'a> Unapplied<'a> {
         Some(Self {
             key,
             version: newest.version,
+            envelope: &settled.envelope,
+            order,
+        })
+    }
+
+    /// `None` unless the record goes to a tier, and is past its due time already.
+    pub(crate) fn overdue(
+        settled: &'a Settled,
+        order: &'a OrderPolicy,
+        now: Timestamp,
+    ) -> Option<Self> {
+        let (Disposition::Retry { due, .. } | Disposition::Hop { due, .. }) = &settled.fate else {
+            return None;
+        };
+        Some(Self {
+            key: settled.key.filter(|_| *due < now)?,
+            version: settled.envelope.version?,
             envelope: &settled.envelope,
             order,
         })
