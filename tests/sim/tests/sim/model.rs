@@ -45,6 +45,8 @@ pub(crate) struct Journal {
     /// The records that went to the first tier because there was no room to hold them, and when
     /// each first did.
     pub(crate) put_aside: BTreeMap<RecordOrigin, Duration>,
+    /// The records whose output the broker has rejected, even if no dead letter followed.
+    pub(crate) rejected: BTreeSet<RecordOrigin>,
     /// The records that operators resent, in that order.
     pub(crate) resent: Vec<RecordOrigin>,
     /// When a task last got an owner.
@@ -142,7 +144,7 @@ impl Journal {
                     }
             };
             if endings.iter().all(is_sequential) {
-                check_fates(&policy.order, &line, &endings)?;
+                check_fates(&policy.order, &line, &endings, &self.rejected)?;
             }
         }
         Ok(())
@@ -193,10 +195,17 @@ fn check_order<'a>(endings: impl Iterator<Item = &'a Ending>) -> Result<(), Find
 }
 
 /// The fates of a key in which nothing fails.
-fn check_fates(order: &OrderPolicy, line: &Line<'_>, endings: &[&Ending]) -> Result<(), Finding> {
+fn check_fates(
+    order: &OrderPolicy,
+    line: &Line<'_>,
+    endings: &[&Ending],
+    rejected: &BTreeSet<RecordOrigin>,
+) -> Result<(), Finding> {
     let dead = |reason: &str| Fate::Dead(reason.to_owned());
     let mut applied = None;
+    let mut has_rejection = false;
     for (root, record) in line {
+        has_rejection |= rejected.contains(root);
         let Some(Ending { fate, .. }) = endings.iter().find(|it| it.root == *root) else {
             return found("fate", format!("{root:?} has none"));
         };
@@ -210,6 +219,10 @@ fn check_fates(order: &OrderPolicy, line: &Line<'_>, endings: &[&Ending]) -> Res
                 return Ok(());
             }
             (_, None) => vec![dead("no-version")],
+            // A rejection stores the later calls as attempted, perhaps without its dead letter.
+            (Guard::Latest(_), _) if version > applied && has_rejection => {
+                vec![Fate::Handled, Fate::Dropped]
+            }
             (Guard::Latest(_), _) if version > applied => vec![Fate::Handled],
             (Guard::Latest(_), _) if version < applied => vec![Fate::Dropped],
             (Guard::Latest(rules), _) => match rules.equal {

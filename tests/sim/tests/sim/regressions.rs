@@ -79,6 +79,8 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_116_043,
     // A retry waited for its commit until the entry of its key expired, and was dropped as stale.
     2_000_105_598,
+    // An output was rejected, and only the attempted version of a later call was committed.
+    2_000_104_626,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.

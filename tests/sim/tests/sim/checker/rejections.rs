@@ -28,6 +28,9 @@ impl Checker {
     pub(crate) fn note_refused(&mut self, root: RecordOrigin, topic: Topic, record: &Record) {
         self.rejected_outputs
             .extend((topic == Topic::Output).then_some(root));
+        self.journal
+            .rejected
+            .extend((topic == Topic::Output).then_some(root));
         let told = has_failure_details(&record.headers);
         let refused = RejectedForm {
             topic,
