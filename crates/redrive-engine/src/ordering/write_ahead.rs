@@ -270,10 +270,18 @@ pub(crate) fn replay_wait(
     else {
         return None;
     };
-    if store.offsets.is_some() || is_forced(envelope) {
+    if is_forced(envelope) {
         return None;
     }
     let key = order.key_of(envelope);
+    if store.offsets.is_some() {
+        // A cancelled record has left its key's line. Its success would store no version, so the
+        // earlier records that are still deferred would be handled after it.
+        let earlier = task
+            .deferral
+            .last_deferred_before(key?, envelope.origin.offset)?;
+        return (Section::of(earlier) == Section::Source).then_some(ReplayWait::Deferred);
+    }
     // Its version may be known only because an earlier replay waits there.
     if key.is_some_and(|key| task.deferral.has_key_in(key, Section::Back)) {
         return Some(ReplayWait::Deferred);

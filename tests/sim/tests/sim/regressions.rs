@@ -81,6 +81,8 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_105_598,
     // An output was rejected, and only the attempted version of a later call was committed.
     2_000_104_626,
+    // The replay of a cancelled record passed an earlier deferred record of its key.
+    2_000_115_144,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.
