@@ -299,6 +299,11 @@ impl Deferral {
         self.rotation.is_idle() && !self.is_loading
     }
 
+    /// Whether it is idle, and not only between the turns of its backlogs.
+    pub(crate) fn has_nothing_to_admit(&self) -> bool {
+        self.is_idle() && self.rotation.has_checked_all(self.backlogs.len())
+    }
+
     /// The bytes of the loaded records.
     pub(crate) fn loaded_bytes(&self) -> usize {
         self.backlogs.values().map(|it| it.loaded_bytes).sum()

@@ -22,6 +22,8 @@ pub(super) struct Rotation {
     last: Option<Tenant>,
     /// How many backlogs have had no turn since the latest change.
     unchecked: usize,
+    /// The turns since a record was last loaded.
+    turns_since_load: usize,
     /// The most tenants that have loaded records.
     size: usize,
 }
@@ -37,6 +39,7 @@ impl Rotation {
 
     pub(super) fn on_loaded(&mut self, tenant: &Tenant) {
         self.loaded.insert(tenant.clone());
+        self.turns_since_load = 0;
     }
 
     pub(super) fn on_drained(&mut self, tenant: &Tenant) {
@@ -46,6 +49,11 @@ impl Rotation {
 
     pub(super) fn is_idle(&self) -> bool {
         !self.is_due && self.marked.is_empty()
+    }
+
+    /// Whether every backlog has had a turn since a record was last loaded.
+    pub(super) const fn has_checked_all(&self, backlogs: usize) -> bool {
+        backlogs <= self.size || backlogs <= self.turns_since_load
     }
 
     /// Makes the next turn due, unless every backlog has had one. Returns whether it is.
@@ -90,6 +98,7 @@ impl Rotation {
                 self.last = Some(tenant.clone());
             }
             self.unchecked = self.unchecked.saturating_sub(count);
+            self.turns_since_load = self.turns_since_load.saturating_add(count);
         }
         tenants
     }

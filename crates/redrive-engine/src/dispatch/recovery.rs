@@ -222,7 +222,9 @@ fn has_committed_past_inherited(task: &Task, records: usize, now: Monotonic) -> 
         match lane {
             Lane::Control => true,
             Lane::Held => {
-                is_empty && task.order.has_nothing_to_release() && task.deferral.is_idle()
+                is_empty
+                    && task.order.has_nothing_to_release()
+                    && task.deferral.has_nothing_to_admit()
             }
             Lane::Source => state.has_caught_up(0) || is_empty && task.order.pauses_source(),
             // A replay that waits for the source can still be the poison pill.
