@@ -312,6 +312,19 @@ impl Tenants {
         }
     }
 
+    /// Ends a turn that has led to no call. A hanging tenant keeps its time, or the record would be
+    /// deferred until the next one, and could lose that in the same way.
+    pub(super) fn end_unused(&mut self, tenant: &Tenant, turn: &mut TenantSlots, now: Monotonic) {
+        if turn.slots > 0 {
+            self.update(tenant, now, |activity| {
+                if activity.group() == Group::Hanging {
+                    activity.scheduled_at = activity.scheduled_at.or(Some(now));
+                }
+            });
+        }
+        self.end(tenant, turn, now);
+    }
+
     /// Whether a failure is the tenant's own, and says nothing about the handler.
     pub(super) fn fails_alone(&self, tenant: &Tenant, now: Monotonic) -> bool {
         self.evidence.fails_alone(tenant, now)

@@ -164,7 +164,7 @@ impl Turns {
         let Some((tenants, pending)) = self.tenants.as_mut().zip(pending) else {
             return false;
         };
-        tenants.end(&pending.tenant, &mut pending.turn, now);
+        tenants.end_unused(&pending.tenant, &mut pending.turn, now);
         if is_next {
             tenants.on_queues_empty();
         }

@@ -85,6 +85,8 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_115_144,
     // Crash isolation ended before the backlog with the poison pill had its turn.
     2_000_112_544,
+    // The retry of a cut call was delayed at each turn of its hanging tenant, and lost that turn.
+    2_000_116_657,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.
