@@ -384,7 +384,9 @@ impl Plan {
         let one = (longest * ladder.most_attempts()).max(self.policy.deadline)
             + Duration::from_secs(1200);
         // Records of a parked key go through the retry schedule one after another.
-        let behind = if self.policy.order.holds() { 10 } else { 1 };
+        // Those of a tenant wait for each other's `Retry-After`.
+        let waits = self.policy.order.holds() || self.policy.tenants.is_some();
+        let behind = if waits { 10 } else { 1 };
         // Probes and crashes take extra time.
         one * behind * if self.has_failure_policy() { 10 } else { 1 }
     }

@@ -87,6 +87,8 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_112_544,
     // The retry of a cut call was delayed at each turn of its hanging tenant, and lost that turn.
     2_000_116_657,
+    // A tenant waited for one `Retry-After` after another, which outlasted the time to settle.
+    2_000_102_231,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.
