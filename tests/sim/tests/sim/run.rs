@@ -7,6 +7,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use redrive_core::config::policy::Guard;
 use redrive_core::operator::control::Command;
 use redrive_core::worker::invariant::{Breach, InvariantId};
 
@@ -241,7 +242,10 @@ pub(crate) fn advance(
     until: Duration,
     done: impl Fn(&World) -> bool,
 ) -> Result<(), End> {
-    let max_steps = MAX_STEPS * if world.plan.swarm.is_some() { 1 } else { 10 };
+    // Early versions without room to be held take steps for as long as an earlier one waits.
+    let may_cycle = matches!(world.plan.policy.order.guard, Guard::Contiguous(_));
+    let is_short = world.plan.swarm.is_some() && !may_cycle;
+    let max_steps = MAX_STEPS * if is_short { 1 } else { 10 };
     let mut progressed_at = world.trace.steps();
     while !done(world) {
         let unfinished = world.checker.unfinished_count();
