@@ -147,6 +147,7 @@ impl Dispatcher {
                     .set_timer(cx.now.mono.plus(wait), Timer::Execution(id));
             }
             AfterCall::Execute => {
+                self.turns.keep_schedule(&pending.tenant, cx.now.mono);
                 // If the verification was a probe, the execution is part of that probe. The next
                 // call pays for its token.
                 let (is_probe, to) = (

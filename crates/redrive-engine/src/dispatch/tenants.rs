@@ -312,17 +312,14 @@ impl Tenants {
         }
     }
 
-    /// Ends a turn that has led to no call. A hanging tenant keeps its time, or the record would be
-    /// deferred until the next one, and could lose that in the same way.
-    pub(super) fn end_unused(&mut self, tenant: &Tenant, turn: &mut TenantSlots, now: Monotonic) {
-        if turn.slots > 0 {
+    /// A turn has led to no execution, so a hanging tenant keeps its time. Otherwise the record would
+    /// be deferred until the next one, and could lose that in the same way.
+    pub(super) fn keep_schedule(&mut self, tenant: &Tenant, now: Monotonic) {
+        if self.active.get(tenant).map(Activity::group) == Some(Group::Hanging) {
             self.update(tenant, now, |activity| {
-                if activity.group() == Group::Hanging {
-                    activity.scheduled_at = activity.scheduled_at.or(Some(now));
-                }
+                activity.scheduled_at = activity.scheduled_at.or(Some(now));
             });
         }
-        self.end(tenant, turn, now);
     }
 
     /// Whether a failure is the tenant's own, and says nothing about the handler.

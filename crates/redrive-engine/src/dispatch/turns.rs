@@ -109,6 +109,13 @@ impl Turns {
         }
     }
 
+    /// The turn of a record has ended with its verification, and its execution needs another.
+    pub(super) fn keep_schedule(&mut self, tenant: &Tenant, now: Monotonic) {
+        if let Some(tenants) = &mut self.tenants {
+            tenants.keep_schedule(tenant, now);
+        }
+    }
+
     /// The tenants with the most deferred records and failures.
     pub(crate) fn top_tenants(&self, tasks: &Tasks, now: Monotonic) -> Vec<(Tenant, TenantStatus)> {
         let mut all: BTreeMap<Tenant, TenantStatus> = BTreeMap::new();
@@ -164,7 +171,10 @@ impl Turns {
         let Some((tenants, pending)) = self.tenants.as_mut().zip(pending) else {
             return false;
         };
-        tenants.end_unused(&pending.tenant, &mut pending.turn, now);
+        if pending.turn.slots > 0 {
+            tenants.keep_schedule(&pending.tenant, now);
+        }
+        tenants.end(&pending.tenant, &mut pending.turn, now);
         if is_next {
             tenants.on_queues_empty();
         }
