@@ -34,10 +34,14 @@ impl Deferral {
 
     /// Gives up the records below the log start offset, and returns them. Those in memory are still
     /// handled, unless their tenant `is_stopped`: it would unload them, and report them one by one.
+    ///
+    /// After a rewind, a listed record is given up only once its offset `is_committed` again. Until
+    /// then, the source lane may have it, and would list it once more.
     pub(crate) fn lose_before(
         &mut self,
         log_start: Offset,
         is_stopped: impl Fn(&Tenant) -> bool,
+        is_committed: impl Fn(Offset) -> bool,
     ) -> Vec<Offset> {
         let deleted = self.stored.iter().take_while(|it| it.offset < log_start);
         let lost = deleted.filter(|record| match self.picked.get(&record.offset) {
@@ -45,7 +49,13 @@ impl Deferral {
             Some(Stage::Loaded) => is_stopped(record.tenant),
             Some(Stage::Admitted | Stage::DeferredAgain | Stage::Lost | Stage::Withdrawn) => false,
         });
-        let lost: Vec<_> = lost.map(|record| record.offset).collect();
+        let (lost, rewound): (Vec<_>, Vec<_>) = lost
+            .map(|record| record.offset)
+            .partition(|offset| is_committed(*offset));
+        for offset in rewound {
+            // No load can find it, so it is not picked while it waits for a later check.
+            self.picked.entry(offset).or_insert(Stage::Requested);
+        }
         for offset in &lost {
             self.take_loaded(*offset);
             self.picked.insert(*offset, Stage::Lost);

@@ -254,10 +254,12 @@ pub(crate) fn on_loaded(
         requests.release_first();
     }
     let is_stopped = |tenant: &Tenant| dispatcher.turns().is_stopped(tenant, cx.now.mono);
+    let source = task.lanes.get(Lane::Source.index());
+    let is_committed = |offset: Offset| source.is_some_and(|it| it.is_committed(offset));
     let lost = load
         .log_start
         .filter(|_| load.from == LoadFrom::Source)
-        .map(|start| task.deferral.lose_before(start, is_stopped))
+        .map(|start| task.deferral.lose_before(start, is_stopped, is_committed))
         .unwrap_or_default();
     if let Some((first, last)) = lost.first().zip(lost.last()) {
         cx.outbox.push(Output::DeferredLost {

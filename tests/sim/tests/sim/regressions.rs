@@ -89,6 +89,8 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_116_657,
     // A tenant waited for one `Retry-After` after another, which outlasted the time to settle.
     2_000_102_231,
+    // A deferred record was lost while a rewound source lane had it, and was listed and lost again.
+    2_000_116_490,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.
