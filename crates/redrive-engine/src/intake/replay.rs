@@ -8,6 +8,7 @@ use redrive_core::failure::outcome::Verdict;
 use redrive_core::failure::retry;
 use redrive_core::operator::replay::ReplayKind;
 use redrive_core::record::Record;
+use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::{self, ReplayRecord};
 use redrive_core::record::position::{Lane, Origin};
 use redrive_core::state::deferred::Section;
@@ -19,7 +20,7 @@ use super::decode::{
 };
 use crate::case_writer::StagedCases;
 use crate::context::Context;
-use crate::delivery::Disposition;
+use crate::delivery::{DeliveryStage, Disposition};
 use crate::failure;
 use crate::ordering::offsets::{self, ReplayOrder};
 use crate::ordering::write_ahead::{self, ReplayWait};
@@ -49,7 +50,13 @@ pub(super) fn decode(
         let decoded = record.decoded.as_deref().and_then(|it| it.as_ref().ok());
         order = offsets::order_replay(task, &mut envelope, &kind, cx);
         follows = write_ahead::replay_wait(task, &envelope, decoded, cx);
-        if order == ReplayOrder::Undecided || follows == Some(ReplayWait::Unread) {
+        let must_wait = match follows {
+            Some(ReplayWait::Unread) => true,
+            // It is stored without waiting for its key, so it could be committed first.
+            Some(ReplayWait::Deferred) => has_unsettled_replay(task, &envelope, cx),
+            None => false,
+        };
+        if order == ReplayOrder::Undecided || must_wait {
             return Admission::poll_again(record);
         }
     }
@@ -116,6 +123,22 @@ pub(super) fn decode(
             drop_or_delay(task, admission, wait, follows, cx)
         }
     }
+}
+
+/// Whether an earlier record of the replay lane has this one's key, and no fate yet.
+fn has_unsettled_replay(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool {
+    let order = &cx.policy.order;
+    task.order.is_owned(envelope, order)
+        && task.lane(Lane::Replay).is_some_and(|lane| {
+            lane.window.iter().any(|entry| match &entry.stage {
+                DeliveryStage::Queued(it)
+                | DeliveryStage::Running(it)
+                | DeliveryStage::Backoff(it) => {
+                    order.key_of(&it.envelope) == order.key_of(envelope)
+                }
+                DeliveryStage::Settled(_) | DeliveryStage::Moving => false,
+            })
+        })
 }
 
 /// With offsets as versions, stops a replay unless it is known to be the last record of its key.

@@ -91,6 +91,8 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_102_231,
     // A deferred record was lost while a rewound source lane had it, and was listed and lost again.
     2_000_116_490,
+    // A replay was stored behind deferred records while an earlier replay of its key had no fate.
+    2_000_107_700,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.
