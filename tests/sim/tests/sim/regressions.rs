@@ -93,6 +93,8 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_116_490,
     // A replay was stored behind deferred records while an earlier replay of its key had no fate.
     2_000_107_700,
+    // A record went to a tier because its server was down, and a newer version overtook it.
+    2_000_116_605,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.
