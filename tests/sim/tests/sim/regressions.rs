@@ -95,6 +95,8 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_107_700,
     // A record went to a tier because its server was down, and a newer version overtook it.
     2_000_116_605,
+    // A record was deferred again after a failure that did not count, and retention deleted it.
+    2_000_102_432,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.

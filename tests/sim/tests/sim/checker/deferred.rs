@@ -183,9 +183,13 @@ impl Checker {
             let answer = call.and_then(|call| self.calls.get(call)?.answer);
             let is_untouched = answer.is_none() && !has_writes(root);
             let was_loaded = self.deferrals.loaded.contains(&(holding, offset));
-            let gone = if is_untouched && offset < log.start() {
+            // A failure that does not count, as when the dead-letter limit is hit during the call,
+            // lets a record be deferred again without a write.
+            let is_deferred_again = answer == Some(HandlerResponse::Failed) && !has_writes(root);
+            let gone = if (is_untouched || is_deferred_again) && offset < log.start() {
                 // A record that was loaded in time may also have been filtered or dropped.
-                self.loss.add(root, was_loaded || log.is_compacted(offset));
+                let is_uncertain = is_untouched && was_loaded || log.is_compacted(offset);
+                self.loss.add(root, is_uncertain);
                 self.reached.insert(Situation::Swarm("deferred and lost"));
                 Fate::Lost
             } else if is_untouched && self.histories[&root].is_filtered {
