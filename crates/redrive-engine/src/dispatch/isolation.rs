@@ -24,6 +24,9 @@ pub(super) struct CrashIsolation {
     partitions: BTreeSet<Partition>,
     grant: IsolationGrant,
     wants_lock: bool,
+    /// With tenants, the task whose suspect is in flight. That call holds no slot of its tenant, so
+    /// it stays the worker's only one, even after a revocation has withdrawn the suspicion.
+    calling: Option<Partition>,
 }
 
 /// What the dispatcher does for crash isolation.
@@ -59,7 +62,7 @@ impl CrashIsolation {
 
     /// Whether records that are not suspects must wait.
     pub(super) fn blocks_others(&self) -> bool {
-        self.wants_lock || self.grant == IsolationGrant::Taken
+        self.wants_lock || self.grant == IsolationGrant::Taken || self.calling.is_some()
     }
 
     pub(super) fn request(&self, in_flight: usize) -> IsolationRequest {
@@ -80,6 +83,11 @@ impl CrashIsolation {
         cx: &mut Context<'_>,
     ) -> IsolationStep {
         self.wants_lock = false;
+        self.calling = self.calling.filter(|partition| {
+            tasks
+                .get(*partition)
+                .is_some_and(|task| task.dispatch.in_flight() > 0)
+        });
         if !self.is_active() {
             return IsolationStep::None;
         }
@@ -115,6 +123,7 @@ impl CrashIsolation {
                 && marked().all(|other| other.partition == task.partition);
             return match candidates(task).find(|(_, origin)| Some(*origin) == state.suspect) {
                 Some((share, _)) if is_committed && in_flight == 0 => {
+                    self.calling = cx.policy.tenants.is_some().then_some(task.partition);
                     IsolationStep::Call(task.partition, share)
                 }
                 Some(_) | None => IsolationStep::None,

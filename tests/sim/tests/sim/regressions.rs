@@ -97,6 +97,9 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_116_605,
     // A record was deferred again after a failure that did not count, and retention deleted it.
     2_000_102_432,
+    // A crash suspect's call held no slot of its tenant, and its revocation let other calls start.
+    2_000_108_088,
+    2_000_114_597,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.
