@@ -199,7 +199,17 @@ impl Dispatcher {
 
     /// Updates the recovery state of a task that has changed, and its entries in the schedulers.
     pub(crate) fn refresh_task(&mut self, task: &mut Task, cx: &mut Context<'_>) {
+        let was_isolated = task.dispatch.is_isolated();
         recovery::update(task, cx);
+        if was_isolated && !task.dispatch.is_isolated() && self.turns.has_tenants() {
+            // Crash isolation has queued these records without a turn of their tenants.
+            for share in Share::ALL {
+                let at = QueuePosition::front(DestinationId::default(), task.partition, share);
+                while let Some(id) = queue::remove(task, at) {
+                    task.dispatch.suspended.push(id);
+                }
+            }
+        }
         self.resume_suspended(task, cx);
         if task.dispatch.set_lookahead(self.lookahead.current()) {
             cx.outbox.mark_dirty(task.partition);
