@@ -11,7 +11,7 @@ use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::worker::event::Part;
 
-use crate::lane::LaneState;
+use crate::lane::{LaneState, LaneTopicState};
 use crate::task::Task;
 use crate::tasks::Tasks;
 
@@ -177,8 +177,12 @@ fn can_try(tasks: &Tasks, id: &DeliveryId) -> bool {
     })
 }
 
+/// No transaction takes a record whose target is unwritable, or whose own topic is missing.
 fn is_blocked(task: &Task, id: &DeliveryId) -> bool {
     task.backoff(id.lane.part()).is_some()
+        || task
+            .lane(id.lane)
+            .is_some_and(|lane| lane.presence != LaneTopicState::Present)
 }
 
 #[cfg(test)]

@@ -100,6 +100,8 @@ pub(super) const SEEDS: &[u64] = &[
     // A crash suspect's call held no slot of its tenant, and its revocation let other calls start.
     2_000_108_088,
     2_000_114_597,
+    // The topic of a refused record was deleted, and the bisection tried it in empty transactions.
+    2_000_113_318,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.
