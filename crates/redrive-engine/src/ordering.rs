@@ -23,7 +23,7 @@ use crate::lane::LaneTopicState;
 use crate::task::Task;
 use crate::window::WindowEntry;
 
-pub(crate) use guard::check_skip;
+pub(crate) use guard::{Skip, check_skip, skip_for_cancel};
 
 pub(crate) mod expiry;
 pub(crate) mod gap;

@@ -18,7 +18,7 @@ use super::withdrawal::present;
 use crate::Output;
 use crate::context::Context;
 use crate::deferral::Found;
-use crate::ordering::write_ahead;
+use crate::ordering::{self, Skip, write_ahead};
 use crate::task::Task;
 
 /// The size at which a lookup ends, as for one in a tier.
@@ -53,7 +53,7 @@ pub(super) fn cancel(
     offset: Offset,
     kind: &ReplayKind,
     cx: &Context<'_>,
-) -> Result<Option<Withdrawal>, &'static str> {
+) -> Result<Option<(Withdrawal, Option<Skip>)>, &'static str> {
     let found = task.deferral.take_found(offset);
     check_waiting(task, offset)?;
     present(task, Lane::Replay).ok_or("the replay topic is missing")?;
@@ -66,8 +66,9 @@ pub(super) fn cancel(
         Some(Found::Missing) => return Err("it is no longer in Kafka"),
         None => return Err("it cannot be read now: check `redrive status`, then ask again"),
     };
+    let skip = ordering::skip_for_cancel(task, &envelope, cx)?;
     task.deferral.withdraw(offset);
-    write_ahead::on_cancelled(task, &envelope, &cx.policy.order);
+    write_ahead::on_cancelled(task, &envelope, cx);
     // Decoding may have found a defect, but the record has had no attempt.
     let life = RetryState {
         in_doubt: task.dispatch.is_held_in_doubt(offset),
@@ -78,7 +79,7 @@ pub(super) fn cancel(
     if defect.is_some_and(|it| it.reason == Reason::BadHeaderName) {
         all = headers::with_payload_ref(all, &envelope.origin);
     }
-    Ok(Some(Withdrawal {
+    let withdrawal = Withdrawal {
         note: body_key(offset),
         origin: envelope.origin,
         copy: Record {
@@ -90,5 +91,6 @@ pub(super) fn cancel(
             unnamed_headers: 0,
             decoded: None,
         },
-    }))
+    };
+    Ok(Some((withdrawal, skip)))
 }

@@ -4,28 +4,25 @@
 //! together with its changes. An unreadable request is refused like any other, so nothing blocks
 //! the control lane.
 
-use bytes::Bytes;
 use redrive_core::operator::control::{Answer, Applied, Command, Head, Refusal, Reply, Trace};
 use redrive_core::operator::replay::ReplayKind;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Offset, Origin};
 use redrive_core::state::Pause;
 use redrive_core::state::deferred::{DEFERRED_LANE, SOURCE_LANE};
-use redrive_core::state::guard::Version;
 
 use super::{deferred_source, loss, lost_offsets, pause, withdrawal};
 use crate::case_writer::StagedCases;
 use crate::context::Context;
 use crate::delivery::Disposition;
 use crate::dispatch::Dispatcher;
-use crate::ordering;
+use crate::ordering::{self, Skip};
 use crate::state::control::cases::SeenCase;
 use crate::task::Task;
 
 pub(crate) struct ControlResponse {
     pub(crate) reply: Box<Reply>,
-    /// The key and the version that count as applied once the response is committed.
-    pub(crate) skip: Option<(Bytes, Version)>,
+    pub(crate) skip: Option<Skip>,
 }
 
 /// Decides the request in `record`. Returns `None` while it waits for a lookup or a commit.
@@ -55,11 +52,8 @@ pub(crate) fn handle(
             head.command = Some(text);
         }
         let applied = apply(task, origin.offset, &head, &command, dispatcher, cx);
-        let (applied, change) = applied.map_err(|why| Refusal::Declined { why })?;
-        trace = change;
-        if let Command::SkipVersions { key, to } = command {
-            skip = Some((key, to));
-        }
+        let (applied, change, skipped) = applied.map_err(|why| Refusal::Declined { why })?;
+        (trace, skip) = (change, skipped);
         Ok(applied)
     });
     let answer = Answer::new(result, cx.now.wall, cx.writer);
@@ -119,8 +113,9 @@ fn apply(
     command: &Command,
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
-) -> Result<(Applied, Trace), String> {
+) -> Result<(Applied, Trace, Option<Skip>), String> {
     let partition = task.partition;
+    let mut skip = None;
     let (message, trace) = match command {
         Command::Case {
             id,
@@ -164,14 +159,14 @@ fn apply(
             let withdrawal = if lane == SOURCE_LANE {
                 deferred_source::cancel(task, *offset, &kind, cx)?
             } else {
-                Some(withdrawal::withdraw(
-                    task, request, lane, *offset, &kind, cx,
-                )?)
+                let withdrawal = withdrawal::withdraw(task, request, lane, *offset, &kind, cx)?;
+                Some((withdrawal, None))
             };
-            let Some(withdrawal) = withdrawal else {
+            let Some((withdrawal, skipped)) = withdrawal else {
                 let message = "compaction has replaced it, so it ends without a dead letter";
-                return Ok((Applied::Done(message.to_owned()), Trace::Audit));
+                return Ok((Applied::Done(message.to_owned()), Trace::Audit, None));
             };
+            skip = skipped;
             let origin = &withdrawal.origin;
             let message =
                 format!("`{origin}` is not handled, and ends as a dead letter `cancelled`");
@@ -196,10 +191,8 @@ fn apply(
             Trace::Audit,
         ),
         Command::ResumeTenant(tenant) => {
-            return Ok((
-                pause::resume_tenant(task, tenant, dispatcher, cx)?,
-                Trace::Audit,
-            ));
+            let applied = pause::resume_tenant(task, tenant, dispatcher, cx)?;
+            return Ok((applied, Trace::Audit, None));
         }
         Command::AcknowledgeLoss(seen) => (
             loss::acknowledge(task.control.lost(), *seen)?,
@@ -209,10 +202,16 @@ fn apply(
             lost_offsets::accept_repeats(task, ranges, cx).map_err(|why| why.to_string())?;
             (format!("task `{partition}` goes on"), Trace::Audit)
         }
-        Command::SkipVersions { key, to } => (
-            ordering::check_skip(task, key, *to, cx.policy)?,
-            Trace::Audit,
-        ),
+        Command::SkipVersions { key, to } => {
+            let message = ordering::check_skip(task, key, *to, cx.policy)?;
+            skip = Some(Skip {
+                key: key.clone(),
+                // The request counts as a record of that key wherever the order key is read from.
+                record_key: Some(key.clone()),
+                to: *to,
+            });
+            (message, Trace::Audit)
+        }
     };
-    Ok((Applied::Done(message), trace))
+    Ok((Applied::Done(message), trace, skip))
 }

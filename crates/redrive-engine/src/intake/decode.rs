@@ -381,17 +381,15 @@ fn decode_request(
         return Admission::poll_again(record);
     };
     let mut envelope = empty_envelope(record, here);
-    let Some((key, to)) = skip else {
+    let Some(skip) = skip else {
         return Admission::Settle {
             envelope: envelope.into(),
             fate: Disposition::Answered(reply),
         };
     };
-    // Set both, so that the request counts as a record of that key wherever the order key is read
-    // from.
-    envelope.order_key = Some(key.clone());
-    envelope.key = Some(key);
-    envelope.version = Some(to);
+    envelope.order_key = Some(skip.key);
+    envelope.key = skip.record_key;
+    envelope.version = Some(skip.to);
     Admission::SkipVersions {
         envelope: envelope.into(),
         reply,

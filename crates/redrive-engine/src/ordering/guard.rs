@@ -9,7 +9,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::config::policy::{Contiguous, Guard, Latest, Policy};
+use bytes::Bytes;
+use redrive_core::config::policy::{Contiguous, First, Guard, Latest, Policy};
 use redrive_core::failure::class::{Reason, ReasonName};
 use redrive_core::record::cdc::{PARTIAL_ROW, has_unavailable_column};
 use redrive_core::record::envelope::{DeliveryId, Envelope};
@@ -25,6 +26,7 @@ use crate::context::Context;
 use crate::delivery::{ActiveDelivery, DeliveryStage, Disposition, EffectStatus};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::failure;
+use crate::prefix::LaneOffset;
 use crate::state::ordering::held::gaps::HeldAt;
 use crate::state::ordering::held::{HeldStage, KeyState};
 use crate::state::ordering::offsets::is_current;
@@ -36,6 +38,13 @@ pub(super) enum Evaluation {
     Dispatch,
     /// The record was settled or is held again.
     PassKeyOn,
+}
+
+/// The versions of a key up to `to` count as applied once the response to a request is committed.
+pub(crate) struct Skip {
+    pub(crate) key: Bytes,
+    pub(crate) record_key: Option<Bytes>,
+    pub(crate) to: Version,
 }
 
 enum Decision {
@@ -183,8 +192,7 @@ pub(crate) fn check_skip(
     };
     let key = store.applied.hash(key);
     let (newest, follows) = store.newest(key, (Lane::Control, Offset(i64::MAX)));
-    if follows.is_some_and(|at| task.backoff(Part::Records).is_some() || !task.is_committable(at)) {
-        // The request would wait for that record, and so would all later requests.
+    if follows.is_some_and(|at| would_block_requests(task, at)) {
         return Err(format!(
             "task `{partition}` is blocked with a record of this key: ask again once it goes on"
         ));
@@ -210,6 +218,52 @@ pub(crate) fn check_skip(
         }
         Some(_) | None => format!("the next version is `{next}`{dropped}"),
     })
+}
+
+/// Returns the skip that starts the sequence of a key with a deferred record that is being cancelled.
+/// An earlier owner may have called it as the first version, so no lower one may follow.
+pub(crate) fn skip_for_cancel(
+    task: &Task,
+    envelope: &Envelope,
+    cx: &Context<'_>,
+) -> Result<Option<Skip>, &'static str> {
+    let order = &cx.policy.order;
+    let (Guard::Contiguous(rules), Some(store), Some(key), Some(to)) = (
+        &order.guard,
+        task.order.store.as_deref(),
+        order.key_of(envelope),
+        envelope.version.and_then(Version::before),
+    ) else {
+        return Ok(None);
+    };
+    let (newest, follows) =
+        store.newest(store.applied.hash(key), (Lane::Control, Offset(i64::MAX)));
+    // That owner would have started with an earlier record of the key, and so will this one.
+    let is_first = || {
+        let before = |offset: &Offset| task.deferral.last_deferred_before(key, *offset);
+        !std::iter::successors(before(&envelope.origin.offset), before)
+            .any(|it| task.deferral.is_admitted(it) || task.deferral.is_waiting_in_source(it))
+    };
+    let may_have_started = matches!(rules.first, First::Any)
+        && newest.is_none()
+        && write_ahead::is_inherited(task, envelope, cx)
+        && is_first();
+    if !may_have_started {
+        return Ok(None);
+    }
+    if follows.is_some_and(|at| would_block_requests(task, at)) {
+        return Err("the task is blocked with a record of its key: ask again once it goes on");
+    }
+    Ok(Some(Skip {
+        key: Bytes::copy_from_slice(key),
+        record_key: envelope.key.clone(),
+        to,
+    }))
+}
+
+/// Whether a request that follows this record would wait for it, and all later requests with it.
+fn would_block_requests(task: &Task, at: LaneOffset) -> bool {
+    task.backoff(Part::Records).is_some() || !task.is_committable(at)
 }
 
 /// Takes a released record out of the window, and holds it as before.

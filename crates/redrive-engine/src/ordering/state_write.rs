@@ -320,8 +320,8 @@ fn applied_value(settled: &Settled, effect: &Effect, order: &OrderPolicy, now: T
         Guard::None | Guard::Latest(_) => (None, effect.newest.tag),
     };
     // The key of a request to skip versions is not a record key of the source.
-    let has_record_key =
-        matches!(order.key, OrderKey::Value(_)) && settled.id.lane != Lane::Control;
+    let has_record_key = matches!(order.key, OrderKey::Value(_))
+        && (settled.id.lane != Lane::Control || settled.cancels_source_record());
     let applied = Applied {
         record_key: envelope.key.as_deref().filter(|_| has_record_key),
         version: effect.newest.version,

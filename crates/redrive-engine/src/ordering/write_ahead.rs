@@ -140,14 +140,25 @@ pub(super) fn on_settled(
 }
 
 /// An operator has cancelled a deferred source record. It is outstanding from now on, as a retry is:
-/// later records of its key can be called before its copy becomes a dead letter.
-pub(crate) fn on_cancelled(task: &mut Task, envelope: &Envelope, order: &OrderPolicy) {
+/// later records of its key can be called before its copy becomes a dead letter. If an earlier owner
+/// may have called it, its version counts as attempted.
+pub(crate) fn on_cancelled(task: &mut Task, envelope: &Envelope, cx: &Context<'_>) {
+    let order = &cx.policy.order;
+    let may_be_applied = is_inherited(task, envelope, cx);
     let key = task.order.key_of(envelope, order);
     if let Some((key, store)) = key.zip(task.order.store.as_deref_mut())
         && let Some(record) = unapplied(store, key, Lane::Source, envelope, order)
     {
+        if may_be_applied {
+            store.attempts.raise(record);
+        }
         store.attempts.add_outstanding(record);
     }
+}
+
+/// Whether an earlier owner may have called a deferred source record without committing anything.
+pub(super) fn is_inherited(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool {
+    Some(envelope.origin.offset) < possible_duplicates_end(task, Lane::Held, cx)
 }
 
 /// A settled record has become a dead letter because the broker refused it. If it had `effect`, the

@@ -102,6 +102,12 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_114_597,
     // The topic of a refused record was deleted, and the bisection tried it in empty transactions.
     2_000_113_318,
+    // A deferred record was cancelled after an uncommitted call, and a lower version followed.
+    2_000_101_449,
+    2_000_103_591,
+    2_000_111_848,
+    2_000_113_063,
+    2_000_116_466,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.
