@@ -54,7 +54,9 @@ impl KeyWrites {
         Self {
             saves_attempts,
             saves_base: task.order.has_new_base() && (saves_attempts || task.can_write_state()),
-            is_awaited: saves_attempts && !store.waiting.is_empty() && store.attempts.has_changes(),
+            is_awaited: saves_attempts
+                && !store.waiting.is_empty()
+                && (store.attempts.has_changes() || task.order.has_new_base()),
             // While a gap depends on the clock, every commit of records saves it.
             saves_clock: store.needs_clock_save
                 || takes_records && store.held.gaps.first_due().is_some(),

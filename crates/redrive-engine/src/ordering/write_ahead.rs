@@ -6,6 +6,7 @@
 //!
 //! - its version as the [attempted version](crate::state::ordering::attempts), under `guard =
 //! "latest"`;
+//! - the raised base of the versions after a rewind, under `version = "offset"`;
 //! - the retry, replay or dead letter before it, where records are held.
 
 use redrive_core::config::policy::{Guard, OrderPolicy};
@@ -25,7 +26,7 @@ use crate::dispatch::Dispatcher;
 use crate::lane::LaneState;
 use crate::prefix::LaneOffset;
 use crate::state::ordering::attempts::Unapplied;
-use crate::state::ordering::offsets::{is_current, is_first_delivery};
+use crate::state::ordering::offsets::{OffsetVersions, is_current, is_first_delivery};
 use crate::state::ordering::store::{KeyStore, is_forced};
 use crate::task::Task;
 
@@ -236,6 +237,7 @@ pub(super) fn dispatch(
             let can_await =
                 |at: &LaneOffset| store.waiting.reordered.is_empty() || task.is_committable(*at);
             store.attempts.awaits_commit(key)
+                || (store.offsets.as_ref()).is_some_and(OffsetVersions::awaits_commit)
                 || store.waiting.predecessor(key).is_some_and(can_await)
         });
     match task.order.store.as_deref_mut() {

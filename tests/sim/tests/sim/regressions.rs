@@ -108,6 +108,12 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_111_848,
     2_000_113_063,
     2_000_116_466,
+    // With offsets as versions, the replay of a cancelled record overtook a deferred record of its key.
+    2_000_102_825,
+    2_000_105_688,
+    // Calls used the base of a rewind before its commit, and a second rewind chose the same base.
+    2_000_105_360,
+    2_000_109_958,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.

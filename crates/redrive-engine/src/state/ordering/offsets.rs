@@ -1,8 +1,8 @@
 //! The state of a task whose versions are source offsets.
 
 use redrive_core::record::envelope::Envelope;
-use redrive_core::record::position::Lane;
-use redrive_core::state::guard::KeyHash;
+use redrive_core::record::position::{Lane, Offset};
+use redrive_core::state::guard::{KeyHash, Version};
 use redrive_core::state::{Attempts, Forgotten, OffsetBase};
 
 use super::source_index::SourceIndex;
@@ -16,6 +16,14 @@ pub(crate) struct OffsetVersions {
     /// Includes the tombstones of the open transaction.
     pub(crate) forgotten: Forgotten,
     pub(crate) index: Option<SourceIndex>,
+}
+
+impl OffsetVersions {
+    /// Whether the base was raised, and is not committed yet. After another rewind, the next owner
+    /// would choose the same one, and call versions below those that this owner has called.
+    pub(crate) fn awaits_commit(&self) -> bool {
+        !self.is_saved && self.base.version(Offset(0)) > Version(0)
+    }
 }
 
 /// Whether a record comes in source order, so that no later record of its key is committed.
