@@ -83,6 +83,8 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_104_626,
     // The replay of a cancelled record passed an earlier deferred record of its key.
     2_000_115_144,
+    2_000_102_825,
+    2_000_105_688,
     // Crash isolation ended before the backlog with the poison pill had its turn.
     2_000_112_544,
     // The retry of a cut call was delayed at each turn of its hanging tenant, and lost that turn.
