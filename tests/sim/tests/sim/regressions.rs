@@ -116,6 +116,8 @@ pub(super) const SEEDS: &[u64] = &[
     // Calls used the base of a rewind before its commit, and a second rewind chose the same base.
     2_000_105_360,
     2_000_109_958,
+    // A record of a draining tier could not connect and had no tier left, so it was tried in place.
+    2_000_108_717,
 ];
 
 /// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use redrive_core::config::options::BreakerCounts;
 use redrive_core::failure::outcome::{Cause, Outcome, VerifyResult};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Epoch, Lane};
@@ -67,6 +68,16 @@ pub(super) enum HandlerResponse {
 
 fn key_of(process: Process, id: DeliveryId) -> CallKey {
     (process, id.partition.0, id.lane, id.offset.0, id.epoch)
+}
+
+/// Whether a failed connection uses no attempt, and the worker's schedule has no tier left for the
+/// record to wait in. That happens in a tier that is being drained.
+fn reconnects_in_place(slot: &Slot, delivery: &HandlerCall) -> bool {
+    slot.machine.as_ref().is_some_and(|machine| {
+        let policy = machine.policy();
+        policy.breaker_counts == BreakerCounts::Outages
+            && delivery.attempt.max(2) > policy.schedule.most_attempts()
+    })
 }
 
 impl Checker {
@@ -141,7 +152,7 @@ impl Checker {
         let envelope = &delivery.envelope;
         same_bytes(stored, &envelope.key, &envelope.value, &envelope.foreign)?;
         self.check_tenant_not_paused(holding, delivery)?;
-        self.once(holding, process, delivery)?;
+        self.once(holding, slot, delivery)?;
         self.check_single_replay(holding, stored)?;
         self.tenant_calls.start(slot, delivery)?;
         self.one_per_key(holding, delivery)
@@ -196,10 +207,10 @@ impl Checker {
     fn once(
         &mut self,
         holding: Ownership,
-        process: Process,
+        slot: &Slot,
         delivery: &HandlerCall,
     ) -> Result<(), Breach> {
-        let id = delivery.id;
+        let (id, process) = (delivery.id, slot.process());
         let formed = self.formed.get(&(holding, id.lane)).copied().unwrap_or(0);
         // A record that the guard dropped because of an output that the broker then rejected may
         // still be handled.
@@ -250,7 +261,9 @@ impl Checker {
             let detail = format!("{id:?}: execution {} follows {call:?}", delivery.execution);
             return broken(Invariant::ABORT_KEEPS_RESULTS, detail);
         }
-        if delivery.execution > self.policy.in_place.executions {
+        let reconnects =
+            call.answer == Some(HandlerResponse::NotSent) && reconnects_in_place(slot, delivery);
+        if delivery.execution > self.policy.in_place.executions && !reconnects {
             return broken(
                 Invariant::ATTEMPTS_WITHIN_LIMIT,
                 format!("{id:?}: execution {}", delivery.execution),
