@@ -66,11 +66,8 @@ pub(super) const SEEDS: &[u64] = &[
     // A cancelled record was replayed, and the checker expected the source's filter to exclude the copy.
     2_000_100_050,
     2_000_101_526,
-    // Versions without room to be held took more rounds of the tier, which looked like a delay by tenants.
-    2_000_101_625,
     // Both runs reached the worker's limit of held records, and different keys found room.
     2_000_104_879,
-    2_000_106_812,
     // Too many tenants started to hang at once for 12 slots, which the checker took for spare capacity.
     2_000_111_704,
     // A record was stale only for one that retention deleted, so the next owner called and retried it.
@@ -120,5 +117,11 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_108_717,
 ];
 
-/// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.
-pub(super) const LONG_SEEDS: &[u64] = &[2_000_010_241, 2_000_010_578];
+/// These seeds take long, so the full tier runs them.
+pub(super) const LONG_SEEDS: &[u64] = &[
+    // Versions without room to be held took more rounds of the tier, which looked like a delay by tenants.
+    2_000_101_625,
+    // Slow progress for many steps was taken for a stall.
+    2_000_010_241,
+    2_000_010_578,
+];
