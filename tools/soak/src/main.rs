@@ -33,7 +33,7 @@ struct Options {
     /// further round takes the next seed. By default another one each time.
     #[arg(long, env = "SOAK_SEED", value_parser = clap::value_parser!(u64).range(chaos::drawn::FIRST_SEED..1 << 63))]
     seed: Option<u64>,
-    /// Begin anew and run only so many rounds, without the control run.
+    /// Start a new run with only this many rounds, without the control run.
     #[arg(long, env = "SOAK_ROUNDS")]
     rounds: Option<usize>,
     /// After so many minutes nothing new is begun; what was sent is worked off and audited.

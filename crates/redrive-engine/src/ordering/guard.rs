@@ -194,7 +194,7 @@ pub(crate) fn check_skip(
     let (newest, follows) = store.newest(key, (Lane::Control, Offset(i64::MAX)));
     if follows.is_some_and(|at| would_block_requests(task, at)) {
         return Err(format!(
-            "task `{partition}` is blocked with a record of this key: ask again once it goes on"
+            "task `{partition}` is blocked with a record of this key: repeat the request once it resumes"
         ));
     }
     let newest = newest.map(|newest| newest.version);
@@ -252,7 +252,7 @@ pub(crate) fn skip_for_cancel(
         return Ok(None);
     }
     if follows.is_some_and(|at| would_block_requests(task, at)) {
-        return Err("the task is blocked with a record of its key: ask again once it goes on");
+        return Err("the task is blocked with a record of its key: repeat the request once it resumes");
     }
     Ok(Some(Skip {
         key: Bytes::copy_from_slice(key),

@@ -284,7 +284,7 @@ fn a_skip_waits_for_no_record_that_blocks_its_task() {
     let words = refused(&mut fixture, 11);
     assert_eq!(
         words,
-        "task `0` is blocked with a record of this key: ask again once it goes on"
+        "task `0` is blocked with a record of this key: repeat the request once it resumes"
     );
     let other = request(&fixture, "another key", 7);
     fixture.fetch(Lane::Control, other);
