@@ -141,13 +141,15 @@ impl Known<'_> {
             let hop = last.is_some_and(|last| copy.attempt == last.attempt);
             // A failed connection uses no attempt, not even the first.
             let is_unattempted = self.rules.may_keep_attempt && last.is_none() && copy.attempt == 0;
+            let follows_stored =
+                self.life.is_stored_after_first_attempt && attempt == 0 && copy.attempt == 2;
             let twice = hop && last.is_some_and(|last| !self.may_follow(last, copy));
             if twice {
                 let what = format!(
                     "attempt `{attempt}` has two copies, and the first had nothing left to wait for"
                 );
                 findings.find(Kind::Doubled, self.spot(&copy.at), what);
-            } else if !hop && !is_unattempted && copy.attempt != attempt + 1 {
+            } else if !hop && !is_unattempted && !follows_stored && copy.attempt != attempt + 1 {
                 let what = format!("attempt `{}` follows attempt `{attempt}`", copy.attempt);
                 findings.find(Kind::AttemptGap, self.spot(&copy.at), what);
             }
@@ -187,7 +189,7 @@ impl Known<'_> {
         self.misplaced(&end.at, findings);
         let reason = self.reasons.name(reason);
         let most = self.rules.most_attempts;
-        let before = last.map_or(0, |last| last.attempt);
+        let before = self.life.attempts_used();
         let attempt = end.attempt.unwrap_or(0);
         let delivered = match () {
             () if UNDELIVERED.contains(&reason) => false,
@@ -250,7 +252,7 @@ impl Known<'_> {
             }
         }
         let seen: BTreeSet<u32> = life.calls.iter().map(|call| call.attempt).collect();
-        let written = life.copies.last().map_or(0, |copy| copy.attempt);
+        let written = life.attempts_used();
         let (least, most) = match life.ends.first() {
             Some(End {
                 reason: Some(_),

@@ -17,7 +17,8 @@ pub enum Role {
     DeadLetter,
     /// Where the requests are answered.
     Cases,
-    /// What the tasks keep for themselves. Only its ends are looked at.
+    /// What the tasks keep for themselves. Only its ends and the attempts of stored records are
+    /// looked at. Its records must be given after the source.
     State,
 }
 

@@ -86,7 +86,7 @@ impl Ledger {
             Role::Control | Role::Cases => {
                 self.requests.take(&self.rules, seen, &mut self.findings)
             }
-            Role::State => {}
+            Role::State => self.stored(seen),
             Role::Output => self.report.output += 1,
             Role::Tier(_) => self.report.copies += 1,
             Role::DeadLetter => {}
@@ -262,6 +262,18 @@ impl Ledger {
                 format!("another record has the event id `{id}` too: outputs cannot be told apart");
             self.findings
                 .find(Kind::Ambiguous, self.rules.place_of(seen), what);
+        }
+    }
+
+    /// Notes a deferred record that is stored after its first attempt. It has the headers of a copy.
+    /// Deferral ends no later attempt, so those still need their copies.
+    fn stored(&mut self, seen: &Seen) {
+        if let Ok(control) = control::read(&self.rules, seen)
+            && control.attempt == Some(1)
+            && control.due.is_some()
+            && let Some(life) = self.lives.at_mut(control.origin)
+        {
+            life.is_stored_after_first_attempt = true;
         }
     }
 

@@ -12,6 +12,9 @@ pub(crate) struct Life {
     pub(crate) id: u64,
     /// In the order of their attempts, then of their writing.
     pub(crate) copies: Vec<Copy>,
+    /// The state topic stored it with one attempt used. If it was deferred while it waited for an
+    /// in-place retry, no copy tells of that attempt.
+    pub(crate) is_stored_after_first_attempt: bool,
     pub(crate) ends: Vec<End>,
     /// In the order of the handler's log.
     pub(crate) calls: Vec<Call>,
@@ -77,6 +80,7 @@ impl Life {
             print,
             id,
             copies: Vec::new(),
+            is_stored_after_first_attempt: false,
             ends: Vec::new(),
             calls: Vec::new(),
             stamp: 0,
@@ -100,6 +104,12 @@ impl Life {
     pub(crate) fn call(&mut self, call: Call) {
         self.calls.reserve_exact(1);
         self.calls.push(call);
+    }
+
+    /// The attempts that it has used, by its last copy and the state topic.
+    pub(crate) fn attempts_used(&self) -> u32 {
+        let copied = self.copies.last().map_or(0, |copy| copy.attempt);
+        copied.max(u32::from(self.is_stored_after_first_attempt))
     }
 
     /// Whether anything at all became of it.

@@ -11,7 +11,7 @@ use super::stage::RoundPipeline;
 use crate::found::{self, Isolation};
 use crate::handler::HttpHandler;
 use crate::readback;
-use redrive_ledger::{Kind, Order, Report, audit};
+use redrive_ledger::{Kind, Order, Report, Role, audit};
 
 /// The ledger's results for a round.
 #[derive(Clone, Debug)]
@@ -59,13 +59,18 @@ impl AuditResult {
         } else {
             load::ends(sent)
         };
-        let report = audit(&rules, &history);
-        if let Mode::Tenants(_) = stage.mode {
+        if stage.pipeline.policy.tenants.is_some() || matches!(stage.mode, Mode::Tenants(_)) {
+            // A deferred record's entry may be all that tells of its first attempt.
             let state = stage.pipeline.state.name.as_str();
             let entries = found::records(&stage.bootstrap, state, Isolation::Committed)?;
-            let mut keys = entries.iter().filter_map(|entry| entry.key.as_deref());
-            ensure!(keys.any(is_deferral_key), "no record was deferred");
+            if let Mode::Tenants(_) = stage.mode {
+                let mut keys = entries.iter().filter_map(|entry| entry.key.as_deref());
+                ensure!(keys.any(is_deferral_key), "no record was deferred");
+            }
+            let seen = |entry| readback::seen(entry, Role::State);
+            history.records.extend(entries.into_iter().map(seen));
         }
+        let report = audit(&rules, &history);
         let [lost, doubled, early] =
             [Kind::Lost, Kind::Doubled, Kind::Early].map(|kind| report.count(kind));
         Ok(Self {

@@ -8,6 +8,7 @@
 )]
 
 mod data;
+mod deferred;
 mod lanes;
 mod run;
 mod watched;

@@ -128,6 +128,15 @@ impl Run {
         self.write(Role::Tier(tier), partition, offset, origin, at, &own);
     }
 
+    /// The entry of a deferred record in the state topic.
+    pub(super) fn store(&mut self, origin: (i32, i64), attempt: u32, at: i64) {
+        let own = [
+            ("redrive-attempt", attempt.to_string()),
+            ("redrive-due", at.to_string()),
+        ];
+        self.write(Role::State, origin.0, 0, origin, at, &own);
+    }
+
     pub(super) fn dead(
         &mut self,
         partition: i32,
