@@ -22,7 +22,7 @@ pub struct ExpiryScan {
     pub at: Timestamp,
     /// The age at which an entry expires.
     pub age: Duration,
-    /// The first offset without a fate in the source and in each tier.
+    /// The first offset without a fate in the source, the replay topic and each tier.
     pub lanes: Vec<(Lane, Offset)>,
 }
 

@@ -252,7 +252,9 @@ pub(crate) fn skip_for_cancel(
         return Ok(None);
     }
     if follows.is_some_and(|at| would_block_requests(task, at)) {
-        return Err("the task is blocked with a record of its key: repeat the request once it resumes");
+        return Err(
+            "the task is blocked with a record of its key: repeat the request once it resumes",
+        );
     }
     Ok(Some(Skip {
         key: Bytes::copy_from_slice(key),
