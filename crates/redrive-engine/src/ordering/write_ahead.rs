@@ -117,10 +117,12 @@ pub(super) fn on_settled(
     if store.offsets.is_some() {
         store.attempts.add_outstanding(record);
         // A record would be stale without its entry. The deadline bounds only the retries that follow
-        // a call, and does not run before a stored replay's first one.
+        // a call, and does not run before the first one. The entry can be much older than that call
+        // if the record is a replay, or is read again after a restart.
         let is_bounded = matches!(&settled.fate, Disposition::Retry { verdict, .. }
             if verdict.reason != Reason::Named(BREAKER_OPEN));
-        if !is_bounded || settled.read_from.is_stored() {
+        let is_from_tier = matches!(settled.id.lane, Lane::Tier(_));
+        if !is_bounded || !is_from_tier || settled.read_from.is_stored() {
             store.attempts.renew(record);
         }
         return;

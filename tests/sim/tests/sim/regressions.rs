@@ -115,6 +115,8 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_109_958,
     // A record of a draining tier could not connect and had no tier left, so it was tried in place.
     2_000_108_717,
+    // A failed replay did not renew the entry of its key, which expired before the retry.
+    2_000_118_551,
 ];
 
 /// These seeds take long, so the full tier runs them.
