@@ -117,6 +117,9 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_108_717,
     // A failed replay did not renew the entry of its key, which expired before the retry.
     2_000_118_551,
+    // A worker that had lost its task called a stored record that the new owner had stored again.
+    2_000_118_101,
+    2_000_118_281,
 ];
 
 /// These seeds take long, so the full tier runs them.

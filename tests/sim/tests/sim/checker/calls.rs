@@ -110,7 +110,9 @@ impl Checker {
                 if is_deferred {
                     cluster.log(root.place).at(root.offset).cloned()
                 } else {
-                    self.held_record(cluster, id.partition.0, root)
+                    let before = i64::from(delivery.attempt) - 1;
+                    let attempts = (!self.is_owner(holding)).then_some(before);
+                    self.held_record(cluster, id.partition.0, root, attempts)
                 }
             }
             (Lane::Held, None) => None,

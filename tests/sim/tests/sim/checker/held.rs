@@ -148,12 +148,14 @@ impl HeldRecords {
 }
 
 impl Checker {
-    /// The held record that a task passes to its handler.
+    /// The held record that a task passes to its handler. A worker that has lost the task may have
+    /// an earlier copy than the last, so `attempts` selects the last one with that many attempts.
     pub(super) fn held_record(
         &self,
         cluster: &Cluster,
         partition: i32,
         root: RecordOrigin,
+        attempts: Option<i64>,
     ) -> Option<Stored> {
         let place = TopicPartition {
             topic: Topic::State,
@@ -168,7 +170,11 @@ impl Checker {
         let last = offsets
             .into_iter()
             .rev()
-            .find_map(|offset| held_records::stored(cluster, place, offset))?;
+            .filter_map(|offset| held_records::stored(cluster, place, offset))
+            .find(|copy| {
+                let made = lineage::number(&copy.record.headers, "redrive-attempt").unwrap_or(0);
+                attempts.is_none_or(|it| it == made)
+            })?;
         Some(last.into_owned())
     }
 
