@@ -194,6 +194,22 @@ fn check_order<'a>(endings: impl Iterator<Item = &'a Ending>) -> Result<(), Find
     Ok(())
 }
 
+/// The last record that repeats a version with another value, and is followed by a higher version.
+fn last_superseded_conflict(line: &Line<'_>) -> Option<RecordOrigin> {
+    let versions: Vec<_> = line.iter().map(|(_, record)| version_of(record)).collect();
+    line.iter()
+        .enumerate()
+        .rev()
+        .find_map(|(index, (root, record))| {
+            let version = Some(versions[index]?);
+            let mut earlier = line.iter().zip(&versions).take(index);
+            let conflicts =
+                earlier.any(|((_, other), it)| *it == version && other.value != record.value);
+            let is_superseded = versions.iter().skip(index).any(|it| *it > version);
+            (conflicts && is_superseded).then_some(*root)
+        })
+}
+
 /// The fates of a key in which nothing fails.
 fn check_fates(
     order: &OrderPolicy,
@@ -204,6 +220,7 @@ fn check_fates(
     let dead = |reason: &str| Fate::Dead(reason.to_owned());
     let mut applied = None;
     let mut has_rejection = false;
+    let conflict = last_superseded_conflict(line);
     for (root, record) in line {
         has_rejection |= rejected.contains(root);
         let Some(Ending { fate, .. }) = endings.iter().find(|it| it.root == *root) else {
@@ -221,6 +238,15 @@ fn check_fates(
             (_, None) => vec![dead("no-version")],
             // A rejection stores the later calls as attempted, perhaps without its dead letter.
             (Guard::Latest(_), _) if version > applied && has_rejection => {
+                vec![Fate::Handled, Fate::Dropped]
+            }
+            // After a conflict, the next version is stored as attempted ahead of its call. The next
+            // owner may find only that, without the fates of the records before it.
+            (Guard::Latest(rules), _)
+                if version > applied
+                    && rules.equal == Equal::Conflict
+                    && Some(*root) <= conflict =>
+            {
                 vec![Fate::Handled, Fate::Dropped]
             }
             (Guard::Latest(_), _) if version > applied => vec![Fate::Handled],

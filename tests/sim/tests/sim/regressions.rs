@@ -120,6 +120,8 @@ pub(super) const SEEDS: &[u64] = &[
     // A worker that had lost its task called a stored record that the new owner had stored again.
     2_000_118_101,
     2_000_118_281,
+    // After a version conflict, only the attempted version of the next call was committed.
+    2_000_117_345,
 ];
 
 /// These seeds take long, so the full tier runs them.
