@@ -92,6 +92,8 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_116_490,
     // A replay was stored behind deferred records while an earlier replay of its key had no fate.
     2_000_107_700,
+    // The source showed an old dead letter as stale, so its replay did not wait for its key.
+    2_000_201_599,
     // A record went to a tier because its server was down, and a newer version overtook it.
     2_000_116_605,
     // A record was deferred again after a failure that did not count, and retention deleted it.

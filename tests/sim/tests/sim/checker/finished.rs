@@ -144,6 +144,17 @@ impl Checker {
             }
             let key_of = |stored: &Stored| order_key(&self.policy.order, &stored.record);
             let log = cluster.log(place);
+            // With offsets as versions, the source also decides on a dead letter that is older than
+            // the guard.
+            if is_stale && history.pass == Pass::Replayed && self.policy.order.uses_offsets() {
+                let (key, origin) = (log.at(offset).and_then(key_of), cluster.log(source.place));
+                let is_superseded = origin
+                    .data(source.offset + 1, origin.end())
+                    .any(|(_, later)| cluster.counts(later.by) && key_of(later) == key);
+                if is_superseded {
+                    continue;
+                }
+            }
             let earlier = log.data(*committed, offset).find(|(at, stored)| {
                 cluster.counts(stored.by)
                     && !self.is_committed(place, *at)
