@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use redrive_core::config::policy::{Equal, First, Guard, OrderPolicy, Policy, TombstoneVersion};
 use redrive_core::record::Record;
+use redrive_core::time::Timestamp;
+use redrive_sim::plan::START_TIME;
 
 use super::lineage::{self, RecordOrigin};
 use super::versions::{order_key, version_of};
@@ -144,10 +146,27 @@ impl Journal {
                     }
             };
             if endings.iter().all(is_sequential) {
-                check_fates(&policy.order, &line, &endings, &self.rejected)?;
+                let expired = self.last_superseded_expiry(policy, &line);
+                check_fates(&policy.order, &line, &endings, &self.rejected, expired)?;
             }
         }
         Ok(())
+    }
+
+    /// The last record that had expired when a later one with a higher version was called.
+    fn last_superseded_expiry(&self, policy: &Policy, line: &Line<'_>) -> Option<RecordOrigin> {
+        let limit = policy.failure.expires_after?;
+        let start = Timestamp::from_millis(START_TIME);
+        line.iter().rev().find_map(|(root, record)| {
+            let version = version_of(record).filter(|_| record.timestamp.as_millis() >= 0)?;
+            let supersedes = |call: &Call| {
+                start.plus(call.at).since(record.timestamp) >= limit
+                    && line.iter().any(|(later, other)| {
+                        *later == call.root && later > root && version_of(other) > Some(version)
+                    })
+            };
+            self.calls.iter().any(supersedes).then_some(*root)
+        })
     }
 
     fn check_no_record_is_given_up(
@@ -216,6 +235,7 @@ fn check_fates(
     line: &Line<'_>,
     endings: &[&Ending],
     rejected: &BTreeSet<RecordOrigin>,
+    expired: Option<RecordOrigin>,
 ) -> Result<(), Finding> {
     let dead = |reason: &str| Fate::Dead(reason.to_owned());
     let mut applied = None;
@@ -247,6 +267,10 @@ fn check_fates(
                     && rules.equal == Equal::Conflict
                     && Some(*root) <= conflict =>
             {
+                vec![Fate::Handled, Fate::Dropped]
+            }
+            // The same holds after a record that has expired.
+            (Guard::Latest(_), _) if version > applied && Some(*root) <= expired => {
                 vec![Fate::Handled, Fate::Dropped]
             }
             (Guard::Latest(_), _) if version > applied => vec![Fate::Handled],

@@ -124,6 +124,8 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_118_281,
     // After a version conflict, only the attempted version of the next call was committed.
     2_000_117_345,
+    // After an expired record, only the attempted version of the next call was committed.
+    2_000_202_689,
 ];
 
 /// These seeds take long, so the full tier runs them.
