@@ -75,6 +75,7 @@ impl CopierThread {
             clock: MonotonicTimer::start(),
             log: CopierLog::new(telemetry),
             refusals: Refusals::default(),
+            needs_strong_codec: false,
             partitions: None,
             adopted: BTreeMap::new(),
             backlogs: BTreeMap::new(),
@@ -127,6 +128,8 @@ struct Context {
     clock: MonotonicTimer,
     log: CopierLog,
     refusals: Refusals,
+    /// A copy was too large with the fast codec, so copies now get that of the tiers.
+    needs_strong_codec: bool,
     /// The input topic's partition count at the start of task 0. Another would move keys.
     partitions: Option<NonZeroU32>,
     /// The topics with committed offsets. The next session may not be allowed to see them.

@@ -8,6 +8,7 @@ use super::Scene;
 use crate::binary::Binary;
 use crate::probe::Probes;
 use crate::process::eventually;
+use crate::rejected_records::incompressible;
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
@@ -145,6 +146,24 @@ fn a_record_that_is_too_large_becomes_a_reference_in_its_place() {
     assert_eq!(values, [Some(&b"1"[..]), None, Some(&b"3"[..])]);
     assert_eq!(copies[1].text("redrive-reason"), "too-large");
     assert_eq!(copies[1].key.as_deref(), Some(&b"k"[..]));
+}
+
+#[test]
+fn a_record_that_fits_only_with_the_strong_codec_is_copied_whole() {
+    let scene = Scene::new(draft(), &[("a", 1)]);
+    let (kafka, input) = (scene.test.kafka, scene.test.source());
+    let _process = run(&scene.test.text);
+    kafka.alter(&scene.topic("a"), "max.message.bytes", "9000000");
+    // lz4 finds nothing in random letters, and zstd halves them.
+    let letters = incompressible(1_500_000).into_iter();
+    let large = String::from_iter(letters.map(|it| char::from(b'a' + it % 16)));
+    scene.send("a", &[("k", "1"), ("k", &large), ("k", "3")]);
+    copies(&scene, 3);
+    let lengths = kafka
+        .read(input)
+        .into_iter()
+        .map(|it| it.value.map(|it| it.len()));
+    assert_eq!(Vec::from_iter(lengths), [Some(1), Some(1_500_000), Some(1)]);
 }
 
 #[test]

@@ -22,21 +22,27 @@ const ONE: &str = "one source";
 const MANY: &str = "sources";
 
 pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
-    let (records, endpoint) = (stage.records / 10, Endpoint::start(stage)?);
+    let (records, endpoint) = (stage.records / 4, Endpoint::start(stage)?);
     let mut table = Table::new(format!(
         "Sources: 12 topics of 1 partition, HTTP handler, {}",
         stage.describe(records)
     ));
     let one = fill(stage, &[PARTITIONS], records)?;
     let many = fill(stage, &[1; 12], records)?;
-    for (name, source) in stage.turns([(MANY, &many), (ONE, &one)]) {
+    let run = |name: &str, source: &Topic<'_>| -> Result<Run> {
         let output = stage.topic(PARTITIONS)?;
         stage.declare(source, &output, &shape(&endpoint, name))?;
         let mut process = stage.redrive(&output)?;
-        table.add(name, process.work(records)?);
+        let run = process.work(records)?;
         process.end()?;
         check::results(stage, &output, records)?;
         endpoint.had(records)?;
+        Ok(run)
+    };
+    // The copier's requests are new to the broker, whose JIT compiler would take a fifth of the CPU.
+    run(MANY, &many)?;
+    for (name, source) in stage.turns([(MANY, &many), (ONE, &one)]) {
+        table.add(name, run(name, source)?);
     }
     table.ratio(MANY, ONE, &[(RecordsPerSecond, AtLeast(0.75))]);
     Ok(table)

@@ -161,8 +161,10 @@ fn fence(context: &mut Context, ownership: &mut Ownership) -> Result<Option<Prod
     let id = format!("{}.copier", pipeline.group);
     let config = config::transactional_producer(kafka, pipeline, &id, context.settings.batch_bytes);
     let config = config::with_role(config, kafka, pipeline, "copier-producer");
-    let producer = Producer::make(&config, kafka)?
-        .with_topic_properties(config::internal_compression(kafka, pipeline));
+    let fast = (!context.needs_strong_codec).then_some((c"compression.codec", c"lz4"));
+    let codecs = config::internal_compression(kafka, pipeline)
+        .map(|(topic, strong)| (topic, fast.unwrap_or(strong)));
+    let producer = Producer::make(&config, kafka)?.with_topic_properties(codecs);
     let begun = context.now();
     while ownership.is_held() {
         match producer.initialise(PAUSE) {

@@ -1,5 +1,6 @@
 //! One transaction of the copier. Records go from the consumer's buffers straight to the producer.
 
+use std::mem;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use redrive_core::failure::class::Reason;
 use redrive_core::record::headers::input::Copied;
 use redrive_core::record::position::{Origin, TopicName};
 use redrive_core::record::{Header, HeaderName};
+use redrive_core::time::Monotonic;
 use redrive_core::worker::copier::{Form, Trouble};
 use redrive_core::worker::event::RecordDefect;
 
@@ -55,7 +57,8 @@ impl Session<'_> {
     fn copy_fetched(&mut self, wait: Duration, copies: &mut Copies) -> Result<(), Failure> {
         let fetches = Rc::clone(&self.fetches);
         let mut next = fetches.next(wait);
-        let until = self.context.now().plus(LONGEST);
+        let mut now = self.context.now();
+        let until = now.plus(LONGEST);
         let mut topic = self.context.settings.pipeline.source.clone();
         while let Some(fetched) = next {
             if let Some((name, partition, offset)) = fetched.place() {
@@ -68,13 +71,14 @@ impl Session<'_> {
                     offset,
                 };
                 match fetched.error() {
-                    None => self.copy(&fetched, origin, copies)?,
+                    None => self.copy(&fetched, origin, now, copies)?,
                     Some(code) => self.on_fetch_error(&origin, code),
                 }
             }
+            now = self.context.now();
             let has_room = copies.origins.len() < MOST_RECORDS
                 && copies.bytes < self.context.memory / 2
-                && self.context.now() < until;
+                && now < until;
             next = has_room.then(|| fetches.next(Duration::ZERO)).flatten();
         }
         Ok(())
@@ -112,6 +116,7 @@ impl Session<'_> {
         &mut self,
         fetched: &Fetched<'_>,
         origin: Origin,
+        now: Monotonic,
         copies: &mut Copies,
     ) -> Result<(), Failure> {
         let (key, value) = fetched.key_and_value();
@@ -128,7 +133,7 @@ impl Session<'_> {
                 Err(_) => not_copied = Some(Reason::BadHeaderName),
             }
         }
-        let Some(partition) = self.copier.admit(&origin, key, bytes, self.context.now()) else {
+        let Some(partition) = self.copier.admit(&origin, key, bytes, now) else {
             return Ok(());
         };
         let form = self.context.refusals.form(&origin);
@@ -194,7 +199,8 @@ impl Session<'_> {
     ) -> Failure {
         let origins = refused.iter().filter_map(|it| copies.origins.get(*it));
         if record_defect(code) == Some(RecordDefect::TooLarge)
-            && (self.context.refusals).on_refused(&Vec::from_iter(origins.cloned()))
+            && (!mem::replace(&mut self.context.needs_strong_codec, true)
+                || (self.context.refusals).on_refused(&Vec::from_iter(origins.cloned())))
         {
             return Failure::Outdated;
         }
