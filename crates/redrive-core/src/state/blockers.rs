@@ -31,7 +31,8 @@ pub struct Blockers {
 /// A record that waits in a tier.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocker {
-    /// The source record.
+    /// The source record. With `sources`, this is its position in the input topic, because a
+    /// recreated source topic reuses origins.
     pub origin: Origin,
     /// Its version, where the pipeline has a guard.
     pub version: Option<Version>,

@@ -197,7 +197,7 @@ fn drop_or_delay(
     else {
         return admission;
     };
-    // A blocker is identified by its origin, so a second record of that origin would replace it.
+    // A blocker is identified by its position, so a second record of that position would replace it.
     if task.order.is_blocker(envelope, &cx.policy.order) {
         return Admission::withdrawn(Arc::clone(envelope));
     }

@@ -357,11 +357,10 @@ fn decide_parking(
         return (!state.blockers.waiting.is_empty()).then_some(Decision::HoldAgain(position));
     }
     let (envelope, uses_offsets) = (&pending.envelope, store.offsets.is_some());
-    // After a rewind, or from a recreated one of `sources`, a source record can have the origin of
-    // the retry.
+    // After a rewind, a source record can have the position of the retry.
     let is_source_record = pending.is_source_record(lane);
-    let is_newer = is_source_record && (uses_offsets || cx.policy.sources.is_some());
-    let is_blocker = state.blockers.waits(&envelope.origin) && !is_newer;
+    let is_blocker =
+        state.blockers.waits(&input::position(envelope)) && !(uses_offsets && is_source_record);
     if is_blocker || (state.blockers.waiting.is_empty() && !state.has_unreleased()) {
         return None;
     }

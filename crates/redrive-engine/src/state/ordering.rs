@@ -7,6 +7,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use redrive_core::config::policy::{OrderPolicy, Policy};
 use redrive_core::record::envelope::Envelope;
+use redrive_core::record::headers::input;
 use redrive_core::record::position::Offset;
 use redrive_core::state::guard::{KeyHash, KeyHasher};
 use redrive_core::state::note_history;
@@ -166,13 +167,13 @@ impl KeyOrder {
         self.store.as_ref().is_none_or(|store| store.held.is_idle())
     }
 
-    /// Whether the key of this record is blocked by a retry with the same origin.
+    /// Whether the key of this record is blocked by a retry with the same position.
     pub(crate) fn is_blocker(&self, envelope: &Envelope, order: &OrderPolicy) -> bool {
         let state = self
             .store
             .as_ref()
             .and_then(|store| store.held.get(self.key_of(envelope, order)?));
-        state.is_some_and(|state| state.blockers.waits(&envelope.origin))
+        state.is_some_and(|state| state.blockers.waits(&input::position(envelope)))
     }
 
     /// Whether a record waits in a tier only because a contiguous guard had no room to hold it.

@@ -115,7 +115,8 @@ impl TelemetryEvent for EngineReported<'_> {
                     count = origins.len(),
                     origins = first.join(" "),
                     hint = "unless they were processed under a different ordering configuration, \
-                            they are lost: send them to the source again",
+                            they are lost: send them to the source again. With `sources`, these are \
+                            positions in the input topic, which `redrive trace` accepts",
                     "records that were blocking their keys are missing from the retry topics: \
                      those keys continue without them"
                 );

@@ -50,7 +50,7 @@ pub enum Report {
     RetriesMissing {
         /// The task's partition.
         partition: Partition,
-        /// The origins of the missing copies.
+        /// The origins of the missing copies. With `sources`, their positions in the input topic.
         origins: Vec<Origin>,
     },
     /// Held records are missing from the state topic.

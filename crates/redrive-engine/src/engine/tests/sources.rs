@@ -113,6 +113,24 @@ fn a_record_of_a_recreated_topic_is_parked_behind_the_retry_with_its_origin() {
 }
 
 #[test]
+fn a_record_of_a_recreated_topic_that_ends_at_once_leaves_the_retry_with_its_origin_blocking() {
+    let mut task = with_sources(parking(OnExhausted::Continue));
+    send(&mut task, "a/2/70", 1, fails(Class::Transient));
+    task.reassign();
+    let record = versioned(1, 2, Some("v"));
+    task.fetch(
+        Lane::Source,
+        copy("a/2/70", record, Some(Reason::NoVersion)),
+    );
+    calls(&mut task, done());
+    assert_eq!(send(&mut task, "a/2/71", 3, done()).len(), 0);
+    let keys = task.keys();
+    let waiting = keys.blockers.values().flat_map(|it| &it.waiting);
+    let places = waiting.map(|it| (&it.origin.topic, it.origin.offset.0));
+    assert_eq!(Vec::from_iter(places), [(&task.policy.source, 0)]);
+}
+
+#[test]
 fn a_gap_holds_only_its_own_topic() {
     let mut task = with_sources(contiguous(600));
     send(&mut task, "a/0/1", 1, done());

@@ -7,6 +7,7 @@ use hashbrown::hash_map::Entry as MapEntry;
 use redrive_core::config::policy::{Guard, OnExhausted, OrderPolicy, Policy};
 use redrive_core::failure::class::Reason;
 use redrive_core::record::envelope::Envelope;
+use redrive_core::record::headers::input;
 use redrive_core::state::guard::{Entry, KeyHash, Version, VersionTable, fingerprint};
 use redrive_core::state::{DeadPredecessor, GuardKey, Keys, SourceOrder, applied_key};
 use redrive_core::time::Monotonic;
@@ -312,7 +313,10 @@ impl KeyStore {
         // A record that arrives behind parked ones and fails at once precedes none of them.
         let precedes = match settled.read_from.held_position() {
             Some(position) => position < *last,
-            None => state.blockers.waits(origin) || state.committed.waits(origin),
+            None => {
+                let position = input::position(&settled.envelope);
+                state.blockers.waits(&position) || state.committed.waits(&position)
+            }
         };
         precedes.then(|| marker(Some(*last)))
     }

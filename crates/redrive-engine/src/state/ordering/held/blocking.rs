@@ -2,8 +2,6 @@
 
 use crate::delivery::{Disposition, Settled};
 use redrive_core::record::headers::input;
-use redrive_core::record::position::Lane;
-use redrive_core::state::deferred::Section;
 use redrive_core::state::guard::Version;
 use redrive_core::state::{Blocker, Blockers, DeadPredecessor};
 
@@ -28,27 +26,21 @@ pub(super) fn overflow_version(settled: &Settled) -> Option<Version> {
     settled.envelope.gap_due.and(settled.envelope.version)
 }
 
-fn is_new_copy(settled: &Settled) -> bool {
-    let is_deferred = settled.read_from.deferred_at().map(Section::of) == Some(Section::Source);
-    (settled.id.lane == Lane::Source || is_deferred) && input::is_copy(&settled.envelope)
-}
-
 fn update_retries(blockers: &mut Blockers, settled: &Settled) {
-    let origin = &settled.envelope.origin;
+    let position = || input::position(&settled.envelope);
     match &settled.fate {
         Disposition::Retry { .. }
         | Disposition::Store {
             blocks_key: true, ..
         } => {
-            if !blockers.waits(origin) {
+            let origin = position();
+            if !blockers.waits(&origin) {
                 blockers.waiting.push(Blocker {
-                    origin: origin.clone(),
+                    origin,
                     version: settled.envelope.version,
                 });
             }
         }
-        // A recreated source topic reuses origins, so the blocker is another record.
-        Disposition::Hold { .. } if is_new_copy(settled) => {}
         // It keeps waiting as before.
         Disposition::Hop { .. } if settled.life_before_guard.is_none() => return,
         Disposition::Defer | Disposition::Store { .. } | Disposition::Answered(_) => return,
@@ -57,7 +49,9 @@ fn update_retries(blockers: &mut Blockers, settled: &Settled) {
         | Disposition::Filtered
         | Disposition::DeadLetter(_)
         | Disposition::Drop(_)
-        | Disposition::Hold { .. } => blockers.waiting.retain(|blocker| blocker.origin != *origin),
+        | Disposition::Hold { .. } => blockers
+            .waiting
+            .retain(|blocker| blocker.origin != position()),
     }
     let Some(Version(version)) = overflow_version(settled) else {
         return;

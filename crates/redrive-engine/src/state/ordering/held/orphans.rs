@@ -14,6 +14,7 @@ use rangemap::RangeInclusiveSet;
 use super::HeldRecords;
 use super::blocking::overflow_version;
 use crate::delivery::Settled;
+use redrive_core::record::headers::input;
 use redrive_core::record::position::{Lane, Offset, Origin};
 use redrive_core::state::guard::{KeyHash, Version};
 
@@ -31,7 +32,7 @@ pub(crate) struct OrphanCheck {
 
 impl OrphanCheck {
     pub(crate) fn mark_seen(&mut self, settled: &Settled) {
-        self.waiting.remove(&settled.envelope.origin);
+        self.waiting.remove(&input::position(&settled.envelope));
         if let Some((key, Version(version))) = settled.key.zip(overflow_version(settled))
             && let Some(versions) = self.aside.get_mut(&key)
         {
@@ -70,7 +71,7 @@ impl HeldRecords {
         self.orphan_check.is_some()
     }
 
-    /// Removes the blockers that were not seen. Returns the origins of the retries among them.
+    /// Removes the blockers that were not seen. Returns the positions of the retries among them.
     pub(crate) fn finish_orphan_check<'a>(
         &mut self,
         uncommitted: impl Iterator<Item = &'a Settled>,
