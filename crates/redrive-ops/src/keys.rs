@@ -22,6 +22,7 @@ pub mod fixture;
 pub mod hold_reason;
 pub mod key_format;
 pub mod list;
+pub mod record_ref;
 pub mod report;
 pub mod skip;
 pub mod verify;
@@ -167,6 +168,12 @@ impl<'a> KeyReader<'a> {
         let mut state = StateCollector::new(wanted);
         state.uses_offsets = self.pipeline.policy.order.uses_offsets();
         state.topics = self.topics.clone();
+        state.input_topic = self
+            .pipeline
+            .policy
+            .sources
+            .as_ref()
+            .map(|_| self.pipeline.source.clone());
         self.log.read(|record| state.take(record))?;
         Ok(state)
     }

@@ -24,6 +24,7 @@ use crate::dlq::record_reader::RecordReader;
 use crate::dlq::select::{CaseReader, DlqSource};
 use crate::dlq::stored_origin::LastFailover;
 use crate::dlq::versions::Versions;
+use crate::keys::record_ref::RecordRef;
 use redrive_core::config::options::DefaultId;
 use redrive_core::config::sources::TopicPattern;
 use redrive_core::operator::case::CaseId;
@@ -361,9 +362,17 @@ impl Search<'_> {
         for id in stored.into_values() {
             self.add(id, |evidence| evidence.is_deferred = true);
         }
+        let input_topic = client
+            .pipeline
+            .policy
+            .sources
+            .as_ref()
+            .map(|_| &client.pipeline.source);
         for ((key, _), id) in held {
             if let Some(evidence) = self.found.get_mut(&id) {
-                let origin = blockers.get(&key).map(Origin::to_string);
+                let origin = blockers
+                    .get(&key)
+                    .map(|it| RecordRef::of(it, input_topic).to_string());
                 evidence.held_behind =
                     Some(origin.unwrap_or_else(|| "an earlier record of its key".to_owned()));
             }

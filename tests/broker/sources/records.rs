@@ -107,6 +107,15 @@ fn equal_keys_of_two_topics_wait_and_are_traced_apart() {
     };
     assert_eq!(keys("versions k"), json!([[a, "k"], [b, "k"]]));
     assert_eq!(keys("versions k --source-topic *.b"), json!([[b, "k"]]));
+    let waiting = &document(&scene, 0, "versions k")["keys"][0]["waiting"][0];
+    let position = waiting["input_position"].as_str().unwrap();
+    let shown = scene.command("versions k").1;
+    assert!(
+        shown.contains(&format!("input position {position}, in a tier")),
+        "{shown}"
+    );
+    let traced = scene.command(&format!("trace {position}")).1;
+    assert!(traced.contains(&format!("{a}/0/0")), "{traced}");
     let held = format!("versions ls --held --source-topic {a}");
     assert_eq!(keys(&held), json!([[a, "k"]]));
 }

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::key_format::{self, KeyTopics};
-use redrive_core::record::position::{Origin, Partition};
+use super::record_ref::RecordRef;
+use redrive_core::record::position::{Origin, Partition, TopicName};
 use redrive_core::record::redact::{Redacted, Redactor};
 use redrive_core::state::guard::Version;
 use redrive_core::state::{
@@ -29,6 +30,7 @@ pub struct StateCollector {
     /// With offsets as versions, a key has no other state than its unresolved ones.
     pub(super) uses_offsets: bool,
     pub(super) topics: KeyTopics,
+    pub(super) input_topic: Option<TopicName>,
     /// By order key and task.
     pub(super) keys: BTreeMap<(Vec<u8>, Partition), CollectedKey>,
     /// Each task's last recorded processing time.
@@ -52,6 +54,7 @@ pub(super) struct CollectedKey {
     pub(super) blocked_since: Option<Timestamp>,
     /// Entries that cannot be read, by their keys.
     pub(super) unreadable: BTreeMap<Vec<u8>, String>,
+    pub(super) input_topic: Option<TopicName>,
 }
 
 /// A key's applied version.
@@ -94,6 +97,10 @@ impl CollectedKey {
         }
     }
 
+    pub(super) fn record_at(&self, stored: &Origin) -> RecordRef {
+        RecordRef::of(stored, self.input_topic.as_ref())
+    }
+
     /// Whether any of the key's records is held or waiting in a tier.
     pub(super) fn holds(&self) -> bool {
         !self.held.is_empty() || self.blockers.in_tiers()
@@ -116,6 +123,7 @@ impl StateCollector {
             wanted,
             uses_offsets: false,
             topics: KeyTopics::default(),
+            input_topic: None,
             keys: BTreeMap::new(),
             clocks: BTreeMap::new(),
             decoded: BTreeMap::new(),
@@ -181,6 +189,7 @@ impl StateCollector {
         }
         let at = (key.to_vec(), partition);
         let of_key = self.keys.entry(at.clone()).or_default();
+        of_key.input_topic.clone_from(&self.input_topic);
         of_key.unreadable.remove(entry_key);
         match entry {
             Ok(StateEntry::Applied { applied, .. }) => {

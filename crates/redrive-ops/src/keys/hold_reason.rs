@@ -88,8 +88,9 @@ fn contiguous_reason(rules: &Contiguous, of_key: &CollectedKey, place: i64) -> S
         .filter(|blocker| is_before(blocker.version));
     let waiting = waiting.map(|Blocker { origin, version }| {
         format!(
-            "version {} waits in a tier ({origin})",
-            version.unwrap_or(Version(0))
+            "version {} waits in a tier ({})",
+            version.unwrap_or(Version(0)),
+            of_key.record_at(origin)
         )
     });
     let aside = of_key
@@ -161,7 +162,10 @@ fn parked(of_key: &CollectedKey, place: i64) -> String {
         of_key.blockers.waiting.as_slice(),
         of_key.held.range(..place).next_back(),
     ) {
-        ([first, ..], None) => format!("{} has the same key and waits in a tier", first.origin),
+        ([first, ..], None) => format!(
+            "{} has the same key and waits in a tier",
+            of_key.record_at(&first.origin)
+        ),
         (_, Some((before, _))) => format!("waiting for the record held at place {before}"),
         ([], None) => "next in order: it is released when its task runs".to_owned(),
     }

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::collect::{AppliedVersion, CollectedKey, HeldRecordInfo, StateCollector};
 use super::hold_reason;
+use super::record_ref::RecordRef;
 use redrive_core::config::policy::{Guard, OrderPolicy};
 use redrive_core::record::position::Partition;
 use redrive_core::record::redact::{Redacted, Redactor};
@@ -75,12 +76,14 @@ pub struct AppliedReport {
     pub version: Option<i64>,
     pub first: Option<i64>,
     pub at: i64,
-    pub origin: String,
+    #[serde(flatten)]
+    pub origin: RecordRef,
 }
 
 #[derive(Debug, Serialize)]
 pub struct OriginReport {
-    pub origin: String,
+    #[serde(flatten)]
+    pub origin: RecordRef,
     pub version: Option<i64>,
 }
 
@@ -149,7 +152,7 @@ impl KeyReport {
         let clock = clock_of(&gathered.clocks, partition);
         let origin = |origin: &redrive_core::record::position::Origin, version: Option<Version>| {
             OriginReport {
-                origin: origin.to_string(),
+                origin: of_key.record_at(origin),
                 version: version.map(|version| version.0),
             }
         };
@@ -164,7 +167,10 @@ impl KeyReport {
             key: gathered.shown(key, redactor),
             key_base64: gathered.base64(key, redactor),
             partition: partition.0,
-            applied: of_key.applied.as_ref().map(AppliedReport::of),
+            applied: of_key
+                .applied
+                .as_ref()
+                .map(|it| AppliedReport::of(it, of_key)),
             attempted_version: attempted.map(|version| version.0),
             unresolved: of_key.unresolved.iter().map(|it| it.0).collect(),
             kept_until: of_key
@@ -209,7 +215,7 @@ impl KeyReport {
 }
 
 impl AppliedReport {
-    fn of(applied: &AppliedVersion) -> Self {
+    fn of(applied: &AppliedVersion, of_key: &CollectedKey) -> Self {
         let AppliedVersion {
             version,
             first,
@@ -221,7 +227,7 @@ impl AppliedReport {
             version: is_applied.then_some(version.0),
             first: first.map(|first| first.0),
             at: at.as_millis(),
-            origin: origin.to_string(),
+            origin: of_key.record_at(origin),
         }
     }
 }

@@ -77,7 +77,7 @@ struct KeyState {
     applied_version: Option<String>,
     /// The version to skip to, if missing versions block the key and none waits in a tier.
     skip_to: Option<String>,
-    /// The origins of up to 20 records that wait in a tier.
+    /// Up to 20 records that wait in a tier: origins, or input positions with `sources`.
     waiting: Vec<String>,
     /// The origin of a dead letter that blocks the key.
     dead: Option<String>,
@@ -240,8 +240,8 @@ impl KeyState {
             partition: report.partition,
             applied_version: text(report.applied.and_then(|applied| applied.version)),
             skip_to: text(report.skip_to),
-            waiting: waiting.map(|it| it.origin).collect(),
-            dead: report.dead.map(|it| it.origin),
+            waiting: waiting.map(|it| it.origin.into_address()).collect(),
+            dead: report.dead.map(|it| it.origin.into_address()),
             held_count: report.held_count,
             held: held.collect(),
         }
