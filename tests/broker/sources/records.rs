@@ -129,6 +129,8 @@ fn a_resend_selects_by_origin_and_reads_the_source_for_records_without_copies() 
         let trace = scene.command(&format!("trace {a}/0/0")).1;
         trace.contains("its copy in the input topic was not found")
     });
+    let by_key = scene.command("trace --key early").1;
+    assert!(by_key.contains(&format!("{a}/0/0")), "{by_key}");
     scene.send("a", &[("k", "a1"), ("k", "a2")]);
     eventually("the copier reads both topics", || {
         scene.send("b", &[("k", "b")]);

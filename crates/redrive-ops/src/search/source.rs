@@ -1,5 +1,5 @@
-//! Finds the wanted records in the source. With `sources`, it reads the input topic and the records
-//! that are not copied yet.
+//! Finds the wanted records in the source. With `sources`, it reads the input topic, and then the
+//! source topics for the records that have no copy there.
 
 use std::num::NonZeroU32;
 use std::ops::ControlFlow;
@@ -75,7 +75,7 @@ impl Search<'_> {
         }
         if self.needs_scan() && (original.is_none() || self.found.is_empty()) {
             for (topic, offsets) in names.iter().zip(copier) {
-                self.cover(topic, |it| it.read_not_copied(topic, &offsets?))?;
+                self.cover(topic, |it| it.scan_source_topic(topic, &offsets?))?;
             }
         }
         Ok(())
@@ -177,16 +177,13 @@ impl Search<'_> {
         })?)
     }
 
-    fn read_not_copied(
+    fn scan_source_topic(
         &mut self,
         topic: &TopicName,
         copier: &CopierOffsets,
     ) -> Result<(), DlqError> {
         let (logs, compares_ids) = (&self.client.logs, self.compares_ids());
         let mut ranges = logs.bounds(topic)?;
-        for range in &mut ranges {
-            range.from = copier.next_in(range);
-        }
         if let Some(since) = self.since {
             ranges = logs.since(ranges, |_| since)?;
         }
@@ -194,7 +191,12 @@ impl Search<'_> {
             let letter =
                 DeadLetter::at_origin(&self.client.pipeline.policy, topic, partition, record);
             if compares_ids || self.has_key(&letter.record) {
-                self.take_original(&letter, SourceState::NotCopied);
+                let state = if copier.has_passed(partition, letter.place.offset) {
+                    SourceState::WithoutCopy
+                } else {
+                    SourceState::NotCopied
+                };
+                self.take_original(&letter, state);
             }
             ControlFlow::Continue(())
         })?)
