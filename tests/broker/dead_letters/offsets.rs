@@ -1,6 +1,7 @@
 //! Replays and resends with `version = "offset"`, also after offsets have stopped being comparable.
 
 use redrive_core::failure::class::Class;
+use redrive_topology::model::Pipeline;
 use serde_json::{Value, json};
 
 use super::incident::{Incident, NONE_FAILS, assert_contains, ends, spawn};
@@ -225,8 +226,10 @@ fn the_versions_of_a_key_rise_when_it_moves_to_a_new_partition() {
     assert_newest(&incident, 1, "d6!");
 }
 
-#[test]
-fn the_versions_of_a_key_rise_when_the_state_topic_is_recreated() {
+/// Raises the versions by a rewind, and then loses them with the state topic. `also` runs while the
+/// pipeline is stopped.
+#[track_caller]
+fn assert_newest_after_state_loss(also: impl Fn(&Pipeline)) {
     let (mut incident, kafka) = (begin(1), Kafka::shared());
     let pipeline = incident.fixture.pipeline.clone();
     let state = pipeline.state.name.as_str();
@@ -234,10 +237,16 @@ fn the_versions_of_a_key_rise_when_the_state_topic_is_recreated() {
     incident.restart_after(|_| rewind(kafka, &pipeline, 1));
     assert_newest(&incident, 0, "d2!");
     incident.restart_after(|_| {
+        also(&pipeline);
         kafka.delete(state);
         kafka.create(state, 1, &[("cleanup.policy", "compact")]);
     });
     assert_newest(&incident, 0, "d3!");
+}
+
+#[test]
+fn the_versions_of_a_key_rise_when_the_state_topic_is_recreated() {
+    assert_newest_after_state_loss(|_| ());
 }
 
 #[test]
@@ -258,18 +267,9 @@ fn the_versions_of_a_key_rise_when_a_recreated_source_has_it_in_another_partitio
 
 #[test]
 fn the_versions_of_a_key_rise_when_the_group_and_the_state_topic_are_deleted() {
-    let (mut incident, kafka) = (begin(1), Kafka::shared());
-    let pipeline = incident.fixture.pipeline.clone();
-    let state = pipeline.state.name.as_str();
-    assert_newest(&incident, 0, "d1!");
-    incident.restart_after(|_| rewind(kafka, &pipeline, 1));
-    assert_newest(&incident, 0, "d2!");
-    incident.restart_after(|_| {
+    assert_newest_after_state_loss(|pipeline| {
         eventually("the group is deleted", || {
-            kafka.delete_group(&pipeline.group)
+            Kafka::shared().delete_group(&pipeline.group)
         });
-        kafka.delete(state);
-        kafka.create(state, 1, &[("cleanup.policy", "compact")]);
     });
-    assert_newest(&incident, 0, "d3!");
 }

@@ -158,16 +158,17 @@ fn a_resumed_job_matches_the_last_failure_unless_the_release_started_it() {
     assert_eq!(resume(job)["results"], json!({ "recovered": 1 }));
 }
 
+fn ordered_writer() -> ThreadedProducer<DefaultProducerContext> {
+    let mut config = Kafka::shared().config();
+    config.set("enable.idempotence", "true").create().unwrap()
+}
+
 #[test]
 fn a_dead_letter_that_a_mirror_wrote_twice_is_one_case() {
     let draft = TopologyBuilder::new(Kafka::shared(), 1);
     let topology = draft.create(Kafka::shared());
     let dead = topology.pipelines[0].dead_letter.name.as_str();
-    let writer: ThreadedProducer<DefaultProducerContext> = Kafka::shared()
-        .config()
-        .set("enable.idempotence", "true")
-        .create()
-        .unwrap();
+    let writer = ordered_writer();
     let start = now() - 60_000;
     for offset in [0, 1, 2, 1, 2, 3] {
         let headers = OwnedHeaders::new().insert(Header {
@@ -195,11 +196,7 @@ fn a_list_finds_each_open_case_once_among_more_closed_ones_than_it_keeps_in_memo
     let topology = draft.create(Kafka::shared());
     let pipeline = &topology.pipelines[0];
     let (dead, cases) = (&pipeline.dead_letter.name, &pipeline.cases.name);
-    let writer: ThreadedProducer<DefaultProducerContext> = Kafka::shared()
-        .config()
-        .set("enable.idempotence", "true")
-        .create()
-        .unwrap();
+    let writer = ordered_writer();
     let start = now() - 60_000;
     let send = |topic: &str, key: &[u8], value: &[u8], at: i64| {
         let record = BaseRecord::to(topic).key(key).payload(value);
