@@ -12,6 +12,7 @@ use redrive_core::record::cdc::PARTIAL_ROW;
 use redrive_core::record::headers::PREFIX;
 use redrive_core::record::redact::{BytesView, Redacted, Redaction};
 use redrive_ops::dlq::details::{CaseDetails, TimelineEntry};
+use redrive_ops::dlq::filter::FilterArgs;
 use redrive_ops::dlq::select::CaseReader;
 use redrive_ops::dlq::view::DeadLetterView;
 
@@ -23,6 +24,15 @@ pub(super) struct ShowArgs {
     pub(super) pipeline_name: Option<String>,
     /// Case ID, e.g. 'orders/3/17#1', or orders/3/17 if that record has only one case
     case: String,
+    /// If several cases have this ID: the one whose record has this key
+    #[arg(long)]
+    key: Option<String>,
+    /// If several cases have this ID: the one written at or after this time
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// If several cases have this ID: the one written before this time
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
     #[command(flatten)]
     dlq_source: DlqSourceArgs,
     #[command(flatten)]
@@ -35,9 +45,16 @@ pub(in crate::cli) type Fact = (&'static str, Option<String>);
 pub(super) fn run(args: &ShowArgs, context: &DlqContext, out: &mut dyn Write) -> Result<ExitCode> {
     let filter = vec![context.client.redactor().id(&args.case)];
     let redaction = args.redaction.redaction(context, filter)?;
+    let choice = FilterArgs {
+        key: args.key.clone(),
+        since: args.since.clone(),
+        until: args.until.clone(),
+        ..FilterArgs::default()
+    };
     let details = CaseReader::new(&context.client).case_details(
         &args.dlq_source.dlq_source(),
         &args.case,
+        &choice,
         redaction,
     )?;
     if context.is_json() {

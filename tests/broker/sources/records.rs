@@ -153,3 +153,22 @@ fn a_resend_selects_by_origin_and_reads_the_source_for_records_without_copies() 
     assert_eq!(report["results"], json!({ "recovered": 1 }));
     assert_eq!(process.end().code(), Some(0));
 }
+
+#[test]
+fn the_case_of_a_deleted_topic_is_not_taken_for_that_of_its_successor() {
+    let (scene, a, _) = two_topics(draft().fail("old", None, "permanent"));
+    scene.send("a", &[("old", "a0")]);
+    let process = scene.test.run(0);
+    eventually("a dead letter", || scene.test.dead_letters().len() == 1);
+    scene.test.kafka.delete(&a);
+    scene.test.kafka.create(&a, 1, &[]);
+    scene.send("a", &[("new", "a0")]);
+    scene.test.await_outputs(1);
+
+    let results = send_again(&scene, &format!("resend --origin {a}/0/0 --key new"));
+    assert_eq!(results, json!({ "recovered": 1 }));
+    let show = |key| scene.command(&format!("dlq show {a}/0/0#1 --key {key}")).0;
+    assert_eq!(show("old"), Some(0));
+    assert_ne!(show("new"), Some(0));
+    assert_eq!(process.end().code(), Some(0));
+}

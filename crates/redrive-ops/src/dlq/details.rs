@@ -50,15 +50,17 @@ pub struct TimelineEntry {
 }
 
 impl CaseReader<'_> {
+    /// `choice` selects one of several cases with this id.
     pub fn case_details(
         &self,
         dlq_source: &DlqSource,
         id: &str,
+        choice: &FilterArgs,
         redaction: Redaction,
     ) -> Result<CaseDetails, DlqError> {
         let terms = FilterArgs {
             cases: vec![id.to_owned()],
-            ..FilterArgs::default()
+            ..choice.clone()
         };
         let filter = self
             .with_case_numbers(dlq_source, &terms)?
@@ -68,6 +70,10 @@ impl CaseReader<'_> {
         if let Some(letter) = &letter {
             // Another task can have this id for a record of a recreated topic.
             steps.retain(|(task, step)| *task == letter.task || step.id != letter.id);
+        } else if !choice.is_empty() {
+            return Err(DlqError::NotFound(format!(
+                "no dead letter of case `{id}` matches the filter\nhint: redrive dlq ls '{id}'"
+            )));
         }
         let last = steps
             .iter()

@@ -158,7 +158,9 @@ struct Planner<'a> {
     payload_refs: PayloadRefChecker<'a>,
     /// For a resend: the source records that are committed, and those that are dead letters.
     committed: Option<BTreeMap<Partition, LaneProgress>>,
-    dead: BTreeSet<Origin>,
+    /// The timestamp tells a record from that of a recreated topic. Only one that was read from the
+    /// input topic has it, because an import may have made it up.
+    dead: BTreeSet<(Origin, Option<Timestamp>)>,
     /// The dead letters whose origins may be offsets of the cluster before `failover`.
     dead_elsewhere: BTreeSet<Fingerprint>,
     failover: Option<LastFailover<'a>>,
@@ -466,7 +468,13 @@ impl Planner<'_> {
             // A resend is the only way to send the record of an unresolved payload reference.
             Some(_) if letter.is_lost => {}
             Some(failover) => self.dead_elsewhere.extend(failover.of_copy(&letter.record)),
-            None => self.dead.extend([letter.id.origin.clone()]),
+            None => {
+                let is_copy = letter.position() != letter.id.origin;
+                self.dead.insert((
+                    letter.id.origin.clone(),
+                    is_copy.then_some(letter.case.born),
+                ));
+            }
         }
     }
 
@@ -477,7 +485,9 @@ impl Planner<'_> {
         own.iter()
             .flatten()
             .any(|it| self.dead_elsewhere.contains(it))
-            || self.dead.contains(&source.id.origin)
+            || [None, Some(source.case.born)]
+                .into_iter()
+                .any(|born| self.dead.contains(&(source.id.origin.clone(), born)))
     }
 
     fn obstacle(&self, letter: &DeadLetter, is_dead: bool) -> Option<&'static str> {

@@ -28,7 +28,7 @@ impl NamedCases {
         self.ambiguous.map_or(Ok(()), |id| {
             Err(DlqError::Input(format!(
                 "`{id}` names several cases, because its topic was recreated\n\
-                 hint: `redrive dlq ls '{id}'` lists them; to replay or change one, add --key, --since or --until"
+                 hint: `redrive dlq ls '{id}'` lists them; to select one, add --key, --since or --until"
             )))
         })
     }

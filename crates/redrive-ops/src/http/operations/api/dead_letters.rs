@@ -204,7 +204,12 @@ pub(in crate::http::operations) fn show(
     context.read_records(request.values, request.unmask, |redaction| {
         let cases = CaseReader::new(context.client);
         Ok((
-            cases.case_details(&DlqSource::Own, &request.case, redaction)?,
+            cases.case_details(
+                &DlqSource::Own,
+                &request.case,
+                &FilterArgs::default(),
+                redaction,
+            )?,
             1,
         ))
     })
