@@ -1,13 +1,13 @@
 //! The ACLs that `redrive acls` prints suffice on a broker that denies everything else.
 
 mod soak;
+mod sources;
 mod trial;
 
 use crate::dead_letters::incident::ends;
 use trial::Trial;
 
-fn assert_sufficient(role: &'static str) -> Trial {
-    let trial = Trial::new(role, |_| true);
+fn assert_sufficient(trial: Trial) -> Trial {
     trial
         .exercise()
         .unwrap_or_else(|symptom| panic!("{symptom}"));
@@ -17,7 +17,7 @@ fn assert_sufficient(role: &'static str) -> Trial {
 
 #[test]
 fn a_worker_needs_no_other_acl_and_its_search_names_the_output_that_it_cannot_read() {
-    let trial = assert_sufficient("worker");
+    let trial = assert_sufficient(Trial::new("worker", |_| true));
     let (stdout, stderr) = ends(&trial.text("worker"), 0, "trace --key flaky");
     assert!(stdout.contains("verdict: succeeded"), "{stdout}");
     assert!(
@@ -28,10 +28,10 @@ fn a_worker_needs_no_other_acl_and_its_search_names_the_output_that_it_cannot_re
 
 #[test]
 fn an_operator_needs_no_other_acl() {
-    assert_sufficient("operator");
+    assert_sufficient(Trial::new("operator", |_| true));
 }
 
 #[test]
 fn a_provisioner_needs_no_other_acl() {
-    assert_sufficient("provisioner");
+    assert_sufficient(Trial::new("provisioner", |_| true));
 }

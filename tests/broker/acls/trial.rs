@@ -28,18 +28,34 @@ pub(super) struct Trial {
     kafka: &'static Kafka,
     role: &'static str,
     app: String,
+    /// The keys that name the topics which the pipeline reads.
+    source_keys: String,
     password: tempfile::NamedTempFile,
 }
 
 impl Trial {
     /// Grants the role's user the ACLs for which `keeps` is true, and creates the user's topics.
     pub(super) fn new(role: &'static str, keeps: impl Fn(usize) -> bool) -> Self {
+        Self::reading("source = 'APP-in'", role, keeps)
+    }
+
+    /// Like [`Self::new`], with a glob for the topic `-in`, and the topic `-named`.
+    pub(super) fn with_sources(role: &'static str, keeps: impl Fn(usize) -> bool) -> Self {
+        let keys = "sources = ['APP-in*', 'APP-named']\ntopics.partitions = 1";
+        let trial = Self::reading(keys, role, keeps);
+        trial.kafka.create(&trial.topic("-named"), 1, &[]);
+        trial
+    }
+
+    fn reading(source_keys: &str, role: &'static str, keeps: impl Fn(usize) -> bool) -> Self {
         let kafka = locked_broker();
+        // The last letter keeps one name from being a prefix of another.
+        let app = kafka.name("acl") + "x";
         let trial = Self {
             kafka,
             role,
-            // The last letter keeps one name from being a prefix of another.
-            app: kafka.name("acl") + "x",
+            source_keys: source_keys.replace("APP", &app),
+            app,
             password: tempfile::NamedTempFile::new().unwrap(),
         };
         std::fs::write(&trial.password, "right").unwrap();
@@ -84,7 +100,7 @@ impl Trial {
         let login = LOGIN
             .map(|(name, value)| format!("'{name}' = '{value}'\n"))
             .concat();
-        let password = self.password.path().display();
+        let (password, source_keys) = (self.password.path().display(), &self.source_keys);
         format!(
             "edition = 2
             app = '{app}'
@@ -97,7 +113,7 @@ impl Trial {
             'sasl.username' = '{user}'
             'sasl.password' = {{ file = '{password}' }}
             [pipeline.p]
-            source = '{app}-in'
+            {source_keys}
             start = {{ group = '{app}-old' }}
             output = '{app}-out'
             handler.passthrough.fail = [
@@ -189,11 +205,11 @@ impl Trial {
             .ok_or(format!("{SKIPPED}the session timeout"))
     }
 
-    fn topic(&self, suffix: &str) -> String {
+    pub(super) fn topic(&self, suffix: &str) -> String {
         format!("{}{suffix}", self.app)
     }
 
-    fn count(&self, suffix: &str) -> usize {
+    pub(super) fn count(&self, suffix: &str) -> usize {
         self.kafka.count(&self.topic(suffix))
     }
 }
