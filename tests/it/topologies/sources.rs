@@ -26,11 +26,11 @@ fn sources(topology: &Topology) -> &Sources {
 
 #[test]
 fn the_source_of_a_pipeline_with_sources_is_its_input_topic() {
-    let topology = compiled("sources = ['a', 'b.*']\nstart.group = ['shop.p', 'old']");
+    let topology = compiled("sources = ['a', 'b.*']\nstart.group = ['shop.q', 'old']");
     let (pipeline, sources) = (&topology.pipelines[0], sources(&topology));
     assert_eq!(pipeline.source.as_str(), "shop.p.input");
-    assert_eq!(pipeline.start, Start::Group("shop.p".to_owned()));
-    assert_eq!(sources.start_groups, ["shop.p", "old"]);
+    assert_eq!(pipeline.start, Start::Group("shop.q".to_owned()));
+    assert_eq!(sources.start_groups, ["shop.q", "old"]);
     assert_eq!(sources.group, "shop.p.sources");
     assert_eq!(sources.partitions.get(), 12);
 }
@@ -66,6 +66,7 @@ fn bad_sources_are_explained() {
         ),
         ("sources = 'a'\noutput = 'a'", "output-is-source"),
         ("sources = 'a'\nstart.group = 'shop.p.sources'", "own group"),
+        ("sources = 'a'\nstart.group = ['b', 'shop.p']", "a new name"),
         (
             "sources = 'a'\ntopics.config.input.'cleanup.policy' = 'compact'",
             "must be `delete`",
