@@ -402,11 +402,16 @@ fn start_groups(
     let section = start.section(parser, START)?;
     let field = section.required(parser, "group", "start = { group = \"…\" }")?;
     let has_sources = source.list().is_some();
-    // With `sources`, the pipeline's main group may have the offsets of its former `source`.
     let copier_group = own_group.filter(|_| has_sources).map(sources::group_of);
-    let own_group = copier_group.as_deref().or(own_group);
     let group = |item: &Field<'_>| {
         let resolved = item.resolved(parser)?;
+        // The copier waits until a start group has no members, and its own worker is one.
+        if has_sources && own_group == Some(resolved.text.as_str()) {
+            let message = format!("group {resolved} is the pipeline's own group");
+            let hint = "to move from `source` to `sources`, give the pipeline a new name";
+            return Err(parser.report_with_hint(Code::BadName, &resolved.at, message, hint));
+        }
+        let own_group = copier_group.as_deref().or(own_group);
         check_group(parser, &resolved, own_group).map(|()| resolved.text)
     };
     let groups: Vec<_> = field.one_or_more(parser).iter().map(group).collect();
