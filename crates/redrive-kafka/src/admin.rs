@@ -28,13 +28,12 @@ mod own_topic;
 pub mod plan;
 pub mod probe;
 pub mod repartition;
-pub mod sources;
 pub(crate) mod topic_spec;
 mod validation;
 
 pub(super) use crate::client::connection::ErrorContext;
 use brokers::Brokers;
-pub(super) use brokers::unreachable;
+pub(super) use brokers::{topic_names, unreachable};
 use drained::Drained;
 use fallback::{Fallback, Leeway};
 use plan::{MAX_MESSAGE_BYTES, PlannedChange, Raise, SettingWarning, TopicAction, TopicPlan};

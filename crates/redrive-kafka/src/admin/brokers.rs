@@ -5,8 +5,8 @@ use std::thread;
 use std::time::Duration;
 
 use rdkafka::admin::AdminClient;
-use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::metadata::MetadataTopic;
 use rdkafka::{Offset, TopicPartitionList};
 
@@ -372,4 +372,13 @@ pub(crate) fn unreachable(
             detail: source.to_string(),
         },
     }
+}
+
+/// Lists all topics that the principal may describe. The response can have many megabytes.
+pub(crate) fn topic_names<C: ConsumerContext>(
+    consumer: &BaseConsumer<C>,
+    within: Duration,
+) -> KafkaResult<BTreeSet<String>> {
+    let all = consumer.fetch_metadata(None, within)?;
+    Ok(all.topics().iter().map(|it| it.name().to_owned()).collect())
 }

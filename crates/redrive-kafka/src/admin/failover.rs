@@ -1,7 +1,7 @@
 //! The Kafka requests of a failover: the stored positions with their topic ids, and the one
 //! transaction that replaces them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerGroupMetadata};
@@ -10,7 +10,7 @@ use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::admin::group_info::{WITHIN, found, listed, retry_request};
 use crate::admin::offsets::Isolation;
-use crate::admin::{AdminError, ErrorContext, unreachable};
+use crate::admin::{AdminError, ErrorContext, topic_names, unreachable};
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::{config, raw};
 use crate::operator::control_client::OpsError;
@@ -63,9 +63,8 @@ impl<'a> FailoverClient<'a> {
     }
 
     /// The names of all visible topics.
-    pub fn topic_names(&self) -> Result<Vec<String>, OpsError> {
-        let all = self.ask(|| self.consumer.fetch_metadata(None, WITHIN))?;
-        Ok(all.topics().iter().map(|it| it.name().to_owned()).collect())
+    pub fn topic_names(&self) -> Result<BTreeSet<String>, OpsError> {
+        self.ask(|| topic_names(&self.consumer, WITHIN))
     }
 
     pub fn offsets(&self, topic: &TopicName, partitions: usize) -> Result<TopicOffsets, OpsError> {

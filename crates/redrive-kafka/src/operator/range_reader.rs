@@ -17,7 +17,7 @@ use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 use crate::admin::drained::Drained;
 use crate::admin::group_info::found;
 use crate::admin::offsets::{Isolation, WITHIN};
-use crate::admin::{AdminError, ErrorContext, unreachable};
+use crate::admin::{AdminError, ErrorContext, topic_names, unreachable};
 use crate::client::background::CancelFlag;
 use crate::client::config;
 use crate::client::convert::Converter;
@@ -143,11 +143,9 @@ impl RangeReader {
 
     /// Returns the names of all topics that the client may describe.
     pub fn topic_names(&self) -> Result<BTreeSet<String>, OpsError> {
-        let all = self.with_retries(&self.pipeline.source, || {
-            self.consumer.fetch_metadata(None, self.timeout)
-        })?;
-        let names = all.topics().iter().map(|topic| topic.name().to_owned());
-        Ok(names.collect())
+        self.with_retries(&self.pipeline.source, || {
+            topic_names(&self.consumer, self.timeout)
+        })
     }
 
     /// Returns the readable range of each partition, in order. Waits briefly for open transactions,

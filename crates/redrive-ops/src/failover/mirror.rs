@@ -40,7 +40,7 @@ pub(super) struct Mirror<'a> {
     logs: BTreeMap<TopicName, Vec<OffsetRange>>,
     /// The ranges of the outputs, which others may write to meanwhile.
     pub(super) outputs: BTreeMap<TopicName, Vec<OffsetRange>>,
-    topic_names: Vec<String>,
+    topic_names: BTreeSet<String>,
     /// What `--since` states, or else what the commits prove.
     cuts: BTreeMap<Partition, Cut>,
     /// The live entries of each task, by key.

@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use rdkafka::consumer::Consumer;
 use rdkafka::error::KafkaResult;
 
 use super::{Isolation, OffsetConsumer, WITHIN};
-use crate::admin::ErrorContext;
+use crate::admin::{ErrorContext, topic_names};
 use crate::client::config::{self, SettingsError};
 use crate::client::stopwatch::MonotonicTimer;
 use redrive_topology::model::Topology;
@@ -43,15 +42,12 @@ impl LogClients {
         })
     }
 
-    /// Lists all topics of the cluster. The response can have many megabytes.
+    /// Lists all topics of the cluster.
     pub(super) fn topic_names(&self) -> TopicList {
         let mut latest = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
         latest.take_if(|(_, age)| age.elapsed() > LIST_MAX_AGE);
         let (names, _) = latest.get_or_insert_with(|| {
-            let names = self
-                .uncommitted
-                .fetch_metadata(None, WITHIN)
-                .map(|all| Arc::new(all.topics().iter().map(|it| it.name().to_owned()).collect()));
+            let names = topic_names(&self.uncommitted, WITHIN).map(Arc::new);
             (names, MonotonicTimer::start())
         });
         names.clone()

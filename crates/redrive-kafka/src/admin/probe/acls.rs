@@ -8,7 +8,7 @@ use rdkafka::consumer::Consumer;
 
 use crate::admin::group_info::retry_request;
 use crate::admin::probe::{ClusterProbe, REQUEST_TIMEOUT};
-use crate::admin::{AdminError, sources, topic_spec};
+use crate::admin::{AdminError, topic_names, topic_spec};
 use crate::client::raw::authorization::{self, Authorized, Resource};
 use redrive_topology::model::Topology;
 
@@ -39,10 +39,9 @@ impl ClusterProbe<'_> {
         let mut copied = Vec::new();
         let pipelines = self.topology.pipelines.iter();
         for settings in pipelines.filter_map(|it| it.policy.sources.as_ref()) {
-            let matched =
-                retry_request(|| sources::matching(&self.client, settings, REQUEST_TIMEOUT))
-                    .map_err(|error| self.unreachable(&error))?;
-            copied.extend(matched.iter().map(|topic| topic.name.to_string()));
+            let all = retry_request(|| topic_names(&self.client, REQUEST_TIMEOUT))
+                .map_err(|error| self.unreachable(&error))?;
+            copied.extend(all.into_iter().filter(|topic| settings.matches(topic)));
             copied.extend(settings.list.names().map(str::to_owned));
         }
         for (resource, operations) in needed(self.topology, &copied) {
