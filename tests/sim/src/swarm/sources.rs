@@ -24,7 +24,10 @@ impl Plan {
         }
         let mut plan = self.clone();
         let policy = Arc::make_mut(&mut plan.policy);
-        let follows_partitions = policy.order.key == OrderKey::Partition
+        if policy.order.key == OrderKey::Record && Random::new(self.seed ^ 0x7a_10e5).chance(30) {
+            policy.order.key = OrderKey::Value("/id".parse().ok()?);
+        }
+        let follows_partitions = policy.order.key != OrderKey::Record
             || policy.tenants.as_ref().is_some_and(|it| it.is_partitioned);
         let list = TopicList {
             include: vec![TopicPattern::new(&format!("{PREFIX}*"))],

@@ -133,6 +133,9 @@ impl World {
         let Some(case) = self.checker.case(&id).cloned() else {
             return;
         };
+        if (self.sources.as_mut()).is_some_and(|it| !it.reserve(&id.origin)) {
+            return;
+        }
         let is_whole = text("redrive-payload-ref").is_none()
             && letter
                 .origin

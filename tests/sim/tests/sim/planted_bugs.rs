@@ -194,6 +194,8 @@ pub(crate) enum Bug {
     CopyOffsetsOutside,
     /// The copier does not wait for the tasks.
     LeadUnbounded,
+    /// The copier takes an older topic that a changed list takes in for a new one.
+    ListChangeMissed,
 }
 
 impl Bug {
@@ -268,7 +270,7 @@ impl Bug {
     ];
 
     /// The bugs that need a swarm seed, each with the check that must fail.
-    pub(crate) const IN_SWARM: [(Self, &'static str); 25] = [
+    pub(crate) const IN_SWARM: [(Self, &'static str); 26] = [
         (Self::DeferralNotWritten, "R1"),
         (Self::DeferralNotRemoved, "R1"),
         (Self::DeferredKeysForgotten, "R9"),
@@ -294,6 +296,7 @@ impl Bug {
         (Self::GrowthBarrierMissing, "copy order"),
         (Self::CopyOffsetsOutside, "copied once"),
         (Self::LeadUnbounded, "copy lead"),
+        (Self::ListChangeMissed, "copied once"),
     ];
 
     /// The first seed of the range that can reveal the bug.

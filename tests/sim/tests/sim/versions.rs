@@ -15,6 +15,7 @@ use super::held_records::apply_bug;
 use super::lineage;
 use super::planted_bugs::Bug;
 use super::random::Random;
+use super::swarm::sources::value_keys;
 use super::world::World;
 
 pub(crate) use redrive_sim::versions::{FIRST_OFFSET_SEED, VERSION, rules};
@@ -25,14 +26,15 @@ pub(crate) fn order_key(order: &OrderPolicy, record: &Record) -> Option<Vec<u8>>
         let partition = lineage::text(&record.headers, "redrive-origin-partition");
         let key = match order.key {
             OrderKey::Partition => partition?.as_bytes(),
-            _ => record.key.as_deref()?,
+            OrderKey::Record => record.key.as_deref()?,
+            OrderKey::Value(_) => value_keys::key_in(record)?,
         };
         return Some([topic.as_bytes(), b"/", key].concat());
     }
     match order.key {
         OrderKey::Record => record.key.as_ref().map(|key| key.to_vec()),
         OrderKey::Partition => Some(Vec::new()),
-        OrderKey::Value(_) => unreachable!("no plan has its keys in values"),
+        OrderKey::Value(_) => unreachable!("only plans with `sources` have keys in values"),
     }
 }
 

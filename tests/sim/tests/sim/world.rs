@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use redrive_core::config::batch::BatchResult;
+use redrive_core::config::policy::OrderKey;
 use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::Record;
 use redrive_core::record::envelope::DeliveryId;
@@ -35,7 +36,7 @@ use super::slot::{ReadBackJob, Slot};
 use super::source;
 use super::source::HandlerHealth;
 use super::swarm::actions::Action;
-use super::swarm::sources::Sources;
+use super::swarm::sources::{Sources, value_keys};
 use super::trace::Trace;
 use super::transactor::SentCommit;
 
@@ -423,7 +424,10 @@ impl World {
     }
 
     /// Passes an event to the worker's engine and executes the resulting actions.
-    fn take(&mut self, slot: usize, event: Input) {
+    fn take(&mut self, slot: usize, mut event: Input) {
+        if matches!(self.plan.policy.order.key, OrderKey::Value(_)) {
+            value_keys::decode(&mut event);
+        }
         if let Input::Fetched {
             partition,
             epoch,

@@ -326,6 +326,9 @@ impl Checker {
     fn take_step(&mut self, step: &Step, what: &str, replay_end: i64) -> Result<(), Breach> {
         let Step { id, case, .. } = step;
         let before = self.cases.known.insert(id.clone(), case.clone());
+        // A record of a recreated source topic may have the origin of an earlier dead letter.
+        let is_reused = self.policy.sources.is_some() && what == "dead-letter";
+        let before = before.filter(|it| !(is_reused && it.version == 1));
         let follows = before.as_ref().map_or(case.version == 1, |before| {
             // Workers store these times in whole seconds.
             let has_ended = before

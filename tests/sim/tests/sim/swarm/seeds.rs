@@ -16,7 +16,7 @@ use crate::{SEEDS, number_from, pinned};
 
 const IN_GATE: u64 = 120;
 
-const SITUATIONS: [&str; 23] = [
+const SITUATIONS: [&str; 27] = [
     "deferred",
     "deferred at rest",
     "stored",
@@ -37,6 +37,10 @@ const SITUATIONS: [&str; 23] = [
     "source deleted",
     "source recreated",
     "source grown",
+    "source taken in",
+    "source taken off",
+    "skipped by start",
+    "origin reused",
     "not copied",
     "copier fenced",
     "copier held",

@@ -1,8 +1,10 @@
 //! Drives the real [`Copier`] in each process that takes itself for the owner of task 0.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use redrive_core::config::sources::TopicList;
 use redrive_core::failure::class::Reason;
 use redrive_core::record::Record;
 use redrive_core::record::headers::Packer;
@@ -11,11 +13,11 @@ use redrive_core::record::position::{Lane, Offset, Origin, Partition, TopicName}
 use redrive_core::time::{Monotonic, Timestamp};
 use redrive_core::worker::copier::{
     Copier, CopierSettings, DISCOVERY_INTERVAL, Form, InputProgress, LIST_PARTITION, Listed,
-    PartitionFacts, Refusals, StoredOffset,
+    PartitionFacts, Refusals, StoredOffset, complete_list_mark,
 };
 
 use super::Sources;
-use super::topics::{SourceRecord, Topics};
+use super::topics::{SourceRecord, Start, Topics};
 use crate::cluster::TopicPartition;
 use crate::cluster::transactions::{TxnEnd, TxnNumber};
 use crate::coverage::Situation;
@@ -45,6 +47,9 @@ struct Process {
     life: u32,
     epoch: u32,
     copier: Copier,
+    list: TopicList,
+    /// Its first transaction takes this.
+    start: Option<Start>,
     discover_at: Duration,
     /// The topic and the next offset of each fetch. A fetch stays with the topic's id.
     fetches: BTreeMap<(TopicName, Partition), (usize, i64)>,
@@ -59,7 +64,10 @@ struct Process {
 struct Transaction {
     serial: TxnNumber,
     begun: Duration,
+    start: Option<Start>,
     origins: Vec<Origin>,
+    /// The index of the topic of each origin.
+    topics: Vec<usize>,
     refused: Vec<Origin>,
     offsets: Vec<(Origin, String)>,
 }
@@ -80,9 +88,12 @@ impl Sources {
                 continue;
             }
             let (life, epoch) = (worker.life, self.copiers.epoch);
-            let mut process = match process.filter(|it| (it.life, it.epoch) == (life, epoch)) {
+            let is_updated = world.faults != Faults::Strike || self.random.chance(10);
+            let list = self.topics.lists.of(slot, is_updated).clone();
+            let is_same = |it: &Process| (it.life, it.epoch) == (life, epoch) && it.list == list;
+            let mut process = match process.filter(is_same) {
                 Some(process) => process,
-                None => self.start(world, life)?,
+                None => self.start(world, life, list)?,
             };
             if self.take_turn(&mut process, world)? {
                 self.copiers.by_slot.insert(slot, process);
@@ -99,11 +110,13 @@ impl Sources {
         self.end(world, TxnEnd::Aborted)
     }
 
-    fn start(&mut self, world: &mut World, life: u32) -> Result<Process, Finding> {
+    fn start(&mut self, world: &mut World, life: u32, list: TopicList) -> Result<Process, Finding> {
         self.fence(world)?;
         let (policy, progress) = (&world.plan.policy, progress(world));
+        let mut sources = policy.sources.clone().expect("the plan has sources");
+        Arc::make_mut(&mut sources).list = list.clone();
         let settings = CopierSettings {
-            sources: policy.sources.clone().expect("the plan has sources"),
+            sources,
             input: policy.source.clone(),
             partitions: (world.plan.partitions as u32).try_into().unwrap(),
             // Less than the tasks have, so that short runs reach the lead.
@@ -113,12 +126,18 @@ impl Sources {
             },
             recommit: policy.flow.recommit,
         };
-        let list = (self.topics.offsets).get(&(policy.source.clone(), LIST_PARTITION));
-        let (list, now) = (list.map(|it| it.metadata.clone()), world.now);
+        let mark = (self.topics.offsets).get(&(policy.source.clone(), LIST_PARTITION));
+        let mark = mark.map(|it| match world.bug {
+            Some(Bug::ListChangeMissed) => complete_list_mark(&list, |_| true),
+            Some(_) | None => it.metadata.clone(),
+        });
+        let now = world.now;
         Ok(Process {
             life,
             epoch: self.copiers.epoch,
-            copier: Copier::new(settings, list, &progress, Monotonic::from_start(now)),
+            copier: Copier::new(settings, mark, &progress, Monotonic::from_start(now)),
+            start: Some(self.topics.start_with(&list)),
+            list,
             discover_at: now,
             fetches: BTreeMap::new(),
             adopted: BTreeMap::new(),
@@ -167,7 +186,7 @@ impl Sources {
                 refused.push(origin);
                 continue;
             }
-            let copy = copy_of(source, &origin, world.wall(0));
+            let copy = copy_of(source, &origin, form, world.wall(0));
             writes.push((TopicPartition::lane(Lane::Source, task.0), copy));
             origins.push(origin);
         }
@@ -176,6 +195,8 @@ impl Sources {
             self.copiers.open = Some(Transaction {
                 serial: world.cluster.begin_foreign(writes),
                 begun: world.now,
+                start: process.start.take(),
+                topics: (origins.iter().map(|it| process.adopted[&it.topic])).collect(),
                 origins,
                 refused,
                 offsets,
@@ -192,16 +213,20 @@ impl Sources {
         world.log_line(format_args!("copier: {ending:?} {:?}", open.offsets));
         if ending == TxnEnd::Committed || world.bug == Some(Bug::CopyOffsetsOutside) {
             self.topics.commit(open.offsets);
+            if open.start.is_some_and(|it| self.topics.commit_start(it)) {
+                world.note_sources("skipped by start");
+            }
         }
         if ending != TxnEnd::Committed {
             return Ok(());
         }
         self.copiers.refusals.on_committed(&open.origins);
-        for ((place, offset), origin) in writes.into_iter().zip(open.origins) {
+        let origins = open.origins.into_iter().zip(open.topics);
+        for ((place, offset), (origin, topic)) in writes.into_iter().zip(origins) {
             let root = RecordOrigin { place, offset };
             world.log_line(format_args!("{origin} is at {root}"));
             let copy = &world.cluster.log(place).at(offset).expect("a copy").record;
-            (self.topics).check_copy(copy, place.partition, &world.plan.policy.order)?;
+            (self.topics).check_copy((copy, topic), place.partition, &world.plan.policy.order)?;
             world.checker.root_written(root, &world.plan, world.now);
             world.checker.note_if_uncopied(root, copy);
         }
@@ -216,12 +241,16 @@ impl Process {
         }
         self.discover_at = world.now + DISCOVERY_INTERVAL;
         let now = Monotonic::from_start(world.now);
-        let listed = topics.live().map(|(_, it)| {
+        let matching = topics.on(&self.list);
+        let listed = matching.iter().map(|(_, it)| {
             let (id, partitions) = (Some(it.id), it.logs.len());
             (it.name.clone(), Listed { id, partitions })
         });
         let due = self.copier.discover(listed.collect(), now);
-        for (index, topic) in topics.live().filter(|(_, it)| due.contains(&it.name)) {
+        for (index, topic) in matching
+            .into_iter()
+            .filter(|(_, it)| due.contains(&it.name))
+        {
             let facts = (0..).map(Partition).zip(&topic.logs).map(|(number, log)| {
                 let stored = topics.offsets.get(&(topic.name.clone(), number)).cloned();
                 let end = match &stored {
@@ -231,7 +260,7 @@ impl Process {
                 PartitionFacts {
                     stored,
                     log: Some(Offset(log.start)..end),
-                    start: None,
+                    start: topics.lists.starts_at_end.then_some(Offset(log.end)),
                 }
             });
             match self.copier.plan(&topic.name, &facts.collect::<Vec<_>>()) {
@@ -316,10 +345,12 @@ fn progress(world: &World) -> Vec<InputProgress> {
     (0..world.plan.partitions).map(of_task).collect()
 }
 
-fn copy_of(source: &SourceRecord, origin: &Origin, now: Timestamp) -> Record {
+fn copy_of(source: &SourceRecord, origin: &Origin, form: Option<Form>, now: Timestamp) -> Record {
     let record = &source.record;
-    let not_copied = (source.is_too_large.then_some(Reason::TooLarge))
-        .or((record.unnamed_headers > 0).then_some(Reason::BadHeaderName));
+    let not_copied = (form
+        .filter(|it| *it != Form::Alone)
+        .map(|_| Reason::TooLarge))
+    .or((record.unnamed_headers > 0).then_some(Reason::BadHeaderName));
     let copied = Copied {
         origin: origin.clone(),
         timestamp: record.timestamp,

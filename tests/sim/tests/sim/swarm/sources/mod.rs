@@ -4,11 +4,15 @@
 //! tie each position to one source record.
 
 mod copier;
+mod list;
 mod topics;
+pub(crate) mod value_keys;
 
 use std::time::Duration;
 
 use bytes::Bytes;
+use redrive_core::config::policy::OrderKey;
+use redrive_core::record::position::Origin;
 use redrive_core::record::{Header, HeaderName, Record};
 
 use self::copier::Copiers;
@@ -55,6 +59,11 @@ impl Sources {
         self.topics.tasks.clear();
     }
 
+    /// Whether only one record has this origin. If so, no later one gets it.
+    pub(crate) fn reserve(&mut self, origin: &Origin) -> bool {
+        self.topics.reserve(origin)
+    }
+
     pub(crate) fn is_copied(&self) -> bool {
         self.topics.is_copied() && !self.copiers.has_transaction()
     }
@@ -78,7 +87,13 @@ impl World {
             });
         }
         let is_too_large = !self.plan.is_undisturbed() && random.chance(2);
-        sources.topics.append(topic, record, is_too_large, random);
+        let key = record.key.clone();
+        if matches!(self.plan.policy.order.key, OrderKey::Value(_)) {
+            value_keys::move_key(&mut record, is_too_large, random);
+        }
+        if (sources.topics).append(topic, (key, record), is_too_large, random) {
+            self.reached.insert(Situation::Swarm("origin reused"));
+        }
         self.counts.records += 1;
         if !std::mem::replace(&mut sources.is_running, true) {
             self.after(Duration::ZERO, Step::Copy);
@@ -91,6 +106,10 @@ impl World {
         let has_faults = self.faults == Faults::Strike;
         if has_faults && sources.random.chance(2) {
             let changed = sources.topics.change(self.now, &mut sources.random);
+            self.note_sources(changed);
+        }
+        if has_faults && sources.random.below(200) == 0 {
+            let changed = sources.topics.lists.change(&mut sources.random);
             self.note_sources(changed);
         }
         if let Err(finding) = sources.run_copiers(self) {

@@ -5,20 +5,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use redrive_core::config::policy::OrderPolicy;
-use redrive_core::config::sources::Placement;
+use redrive_core::config::sources::{Placement, TopicList};
 use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, Origin, Partition, TopicId, TopicName};
 use redrive_core::state::repartition::Partitioner;
 use redrive_core::worker::copier::{CopyMark, StoredOffset};
 use redrive_sim::swarm::sources::PREFIX;
 
+use super::list::Lists;
 use crate::lineage;
 use crate::model::{Finding, found};
 use crate::random::Random;
 use crate::versions::order_key;
 
 /// The number of topic names.
-const NAMES: u64 = 4;
+pub(super) const NAMES: u64 = 4;
 const MOST_PARTITIONS: usize = 8;
 
 #[derive(Clone)]
@@ -28,12 +29,14 @@ pub(super) struct Topics {
     pub(super) offsets: BTreeMap<(TopicName, Partition), StoredOffset>,
     /// The input partition of each order key.
     pub(super) tasks: BTreeMap<Vec<u8>, i32>,
+    pub(super) lists: Lists,
     placement: Placement,
     /// Percent of the records that go to the oldest topic, so that it reaches its lead.
     hot: u64,
-    /// The checker takes a case id for the name of one record, so a recreated topic has transaction
-    /// markers at the offsets that its predecessors have used.
-    used: BTreeSet<Origin>,
+    /// The origins of the cases that operators have changed. The checker takes such a case's id for
+    /// the name of one record, so a recreated topic has transaction markers at these offsets.
+    reserved: BTreeSet<Origin>,
+    written: usize,
     /// The serial number of the last copied record of each key.
     newest: BTreeMap<(TopicName, Bytes), usize>,
 }
@@ -67,7 +70,15 @@ pub(super) struct Log {
 pub(super) struct SourceRecord {
     pub(super) record: Record,
     pub(super) is_too_large: bool,
+    /// The key that chose its partition.
+    key: Option<Bytes>,
     serial: usize,
+}
+
+/// The list of a new copier, and the topics that it must begin at their ends.
+pub(super) struct Start {
+    list: TopicList,
+    skipped: Vec<(usize, Vec<i64>)>,
 }
 
 impl Topics {
@@ -78,7 +89,9 @@ impl Topics {
             tasks: BTreeMap::new(),
             placement,
             hot: *random.pick(&[0, 80]),
-            used: BTreeSet::new(),
+            reserved: BTreeSet::new(),
+            written: 0,
+            lists: Lists::new(random),
             newest: BTreeMap::new(),
         };
         (0..random.below(NAMES)).for_each(|number| topics.create(number as i32, random));
@@ -89,9 +102,54 @@ impl Topics {
         (self.all.iter().enumerate()).filter(|(_, it)| !it.is_deleted)
     }
 
+    pub(super) fn on(&self, list: &TopicList) -> Vec<(usize, &Topic)> {
+        let is_on = |(_, it): &(usize, &Topic)| list.contains(it.name.as_str());
+        self.live().filter(is_on).collect()
+    }
+
     pub(super) fn is_copied(&self) -> bool {
-        let mut logs = self.live().flat_map(|(_, it)| &it.logs);
+        let listed = self.on(&self.lists.current);
+        let mut logs = listed.iter().flat_map(|(_, it)| &it.logs);
         logs.all(|it| it.uncopied.is_empty())
+    }
+
+    /// The number of records with this origin, also in deleted topics.
+    fn count_at(&self, origin: &Origin) -> usize {
+        let named = self.all.iter().filter(|it| it.name == origin.topic);
+        let logs = named.filter_map(|it| it.logs.get(origin.partition.0 as usize));
+        logs.filter(|it| it.records.contains_key(&origin.offset.0))
+            .count()
+    }
+
+    pub(super) fn reserve(&mut self, origin: &Origin) -> bool {
+        self.reserved.insert(origin.clone());
+        self.count_at(origin) <= 1
+    }
+
+    /// What a copier that starts now with this list must make of `start`.
+    pub(super) fn start_with(&self, list: &TopicList) -> Start {
+        let mut older = self.on(list);
+        older.retain(|(_, it)| {
+            self.lists.skips(&it.name) && self.offsets.keys().all(|(name, _)| *name != it.name)
+        });
+        let ends = |it: &Topic| it.logs.iter().map(|log| log.end).collect();
+        Start {
+            list: list.clone(),
+            skipped: older.iter().map(|(index, it)| (*index, ends(it))).collect(),
+        }
+    }
+
+    /// The first transaction of a copier is committed. Returns whether it skips a record.
+    pub(super) fn commit_start(&mut self, start: Start) -> bool {
+        self.lists.committed = Some(start.list);
+        let mut skips = false;
+        for (index, ends) in start.skipped {
+            for (log, end) in self.all[index].logs.iter_mut().zip(ends) {
+                skips |= log.uncopied.front().is_some_and(|it| *it < end);
+                log.uncopied.retain(|it| *it >= end);
+            }
+        }
+        skips
     }
 
     /// The offsets of a new topic are often those of the input topic too. A recreated one starts at 0.
@@ -166,23 +224,29 @@ impl Topics {
         if self.live().next().is_none() {
             self.create(0, random);
         }
-        let live: Vec<_> = self.live().map(|(index, _)| index).collect();
+        let mut live = self.on(&self.lists.current);
+        if live.is_empty() || random.chance(30) {
+            live = self.live().collect();
+        }
         match random.chance(self.hot) {
-            true => live[0],
-            false => *random.pick(&live),
+            true => live[0].0,
+            false => random.pick(&live).0,
         }
     }
 
+    /// Returns whether a deleted topic has a record with the same origin.
     pub(super) fn append(
         &mut self,
         topic: usize,
-        record: Record,
+        (key, record): (Option<Bytes>, Record),
         is_too_large: bool,
         random: &mut Random,
-    ) {
+    ) -> bool {
         let Topic { name, logs, .. } = &mut self.all[topic];
         let count = (logs.len() as u32).try_into().unwrap();
-        let placed = (record.key.as_ref()).and_then(|key| Partitioner::Java.place(key, count));
+        let placed = key
+            .as_ref()
+            .and_then(|key| Partitioner::Java.place(key, count));
         let partition = placed.unwrap_or_else(|| Partition(random.index(logs.len()) as i32));
         let log = &mut logs[partition.0 as usize];
         let at = |offset| Origin {
@@ -190,17 +254,21 @@ impl Topics {
             partition,
             offset: Offset(offset),
         };
-        while !self.used.insert(at(log.end)) {
+        while self.reserved.contains(&at(log.end)) {
             log.end += 1;
         }
+        let origin = at(log.end);
+        self.written += 1;
         let record = SourceRecord {
             record,
             is_too_large,
-            serial: self.used.len(),
+            key,
+            serial: self.written,
         };
         log.records.insert(log.end, record);
         log.uncopied.push_back(log.end);
         log.end += *random.pick(&[1, 1, 1, 2, 4]);
+        self.count_at(&origin) > 1
     }
 
     pub(super) fn commit(&mut self, offsets: Vec<(Origin, String)>) {
@@ -216,10 +284,10 @@ impl Topics {
         }
     }
 
-    /// Checks a committed copy. Its headers alone say which source record it is.
+    /// Checks a committed copy. Its headers say which record of the fetched topic it is.
     pub(super) fn check_copy(
         &mut self,
-        copy: &Record,
+        (copy, topic): (&Record, usize),
         task: i32,
         order: &OrderPolicy,
     ) -> Result<(), Finding> {
@@ -230,7 +298,7 @@ impl Topics {
             let log = it.logs.get(partition as usize);
             it.name.as_str() == name && log.is_some_and(|it| it.records.contains_key(&offset))
         };
-        let Some(topic) = self.all.iter_mut().find(has_it) else {
+        let Some(topic) = self.all.get_mut(topic).filter(has_it) else {
             return found("copy", format!("{origin} is no source record"));
         };
         let log = &mut topic.logs[partition as usize];
@@ -253,7 +321,7 @@ impl Topics {
             return found("copy", format!("{copy:?} is the copy of {record:?}"));
         }
 
-        if let Some(key) = &record.key {
+        if let Some(key) = &source.key {
             let newest = self
                 .newest
                 .insert((topic.name.clone(), key.clone()), serial);
