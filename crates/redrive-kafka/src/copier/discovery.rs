@@ -40,6 +40,7 @@ impl Session<'_> {
             log.trouble(name, &Trouble::Offline, now);
         }
         self.copier.held().for_each(|name| log.held(name, now));
+        self.context.refusals.on_discovered(&survey.listed);
         let due = self.copier.discover(survey.listed.clone(), now);
         backlog::track(self.context, &self.copier, &mut self.lookup, true);
         if due.is_empty() {

@@ -149,6 +149,8 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_412_010,
     // The control topic was deleted before a task could read the pause in it.
     2_000_419_507,
+    // A record of a recreated topic lost its value, because an earlier one with its origin was too large.
+    2_000_000_256,
 ];
 
 /// These seeds take long, so the full tier runs them.

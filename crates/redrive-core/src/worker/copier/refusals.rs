@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::record::position::Origin;
+use super::Listed;
+use crate::record::position::{Origin, TopicId, TopicName};
 
 /// What is sent of a record that was refused. Each refusal leads to the next form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,12 +28,16 @@ impl Form {
 
 /// The refused records. It outlives the [`Copier`](super::Copier) whose transaction they failed.
 #[derive(Debug, Default)]
-pub struct Refusals(BTreeMap<Origin, Form>);
+pub struct Refusals {
+    forms: BTreeMap<Origin, Form>,
+    /// The ids of the topics at the last discovery.
+    ids: BTreeMap<TopicName, Option<TopicId>>,
+}
 
 impl Refusals {
     /// `None` for a record that was never refused. Any other needs a batch of its own.
     pub fn form(&self, origin: &Origin) -> Option<Form> {
-        self.0.get(origin).copied()
+        self.forms.get(origin).copied()
     }
 
     /// Takes all records of a transaction that were refused as too large. Returns whether there is
@@ -47,15 +52,22 @@ impl Refusals {
                 Some(Form::Key) => Form::Headers,
                 Some(Form::Headers | Form::OriginOnly) => Form::OriginOnly,
             };
-            has_changed |= self.0.insert(origin.clone(), next) != Some(next);
+            has_changed |= self.forms.insert(origin.clone(), next) != Some(next);
         }
         has_changed
     }
 
+    /// Forgets the records of deleted topics, since a recreated one has other records at their origins.
+    pub fn on_discovered(&mut self, listed: &BTreeMap<TopicName, Listed>) {
+        let ids = listed.iter().map(|(name, it)| (name.clone(), it.id));
+        let before = std::mem::replace(&mut self.ids, ids.collect());
+        (self.forms).retain(|it, _| before.get(&it.topic) == self.ids.get(&it.topic));
+    }
+
     pub fn on_committed(&mut self, origins: &[Origin]) {
-        if !self.0.is_empty() {
+        if !self.forms.is_empty() {
             for origin in origins {
-                self.0.remove(origin);
+                self.forms.remove(origin);
             }
         }
     }

@@ -353,6 +353,22 @@ fn only_a_record_that_is_refused_alone_loses_its_value() {
     assert_eq!(refusals.form(&large), Some(Form::KeyAndHeaders));
 }
 
+#[test]
+fn a_record_of_a_recreated_topic_keeps_its_value_at_a_refused_origin() {
+    let origin = Origin::read("a/0/0").unwrap();
+    let listed = |id| {
+        let (id, partitions) = (Some(TopicId([id; 16])), 1);
+        BTreeMap::from([(origin.topic.clone(), Listed { id, partitions })])
+    };
+    let mut refusals = Refusals::default();
+    refusals.on_discovered(&listed(1));
+    refusals.on_refused(std::slice::from_ref(&origin));
+    refusals.on_discovered(&listed(1));
+    assert_eq!(refusals.form(&origin), Some(Form::KeyAndHeaders));
+    refusals.on_discovered(&listed(2));
+    assert_eq!(refusals.form(&origin), None);
+}
+
 proptest! {
     #[test]
     fn every_record_is_copied_once_and_a_new_partition_after_the_old_ones(

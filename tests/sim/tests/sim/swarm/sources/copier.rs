@@ -150,7 +150,7 @@ impl Sources {
     /// Ends the open transaction, or begins the next. Returns whether the copier lives on.
     fn take_turn(&mut self, process: &mut Process, world: &mut World) -> Result<bool, Finding> {
         let Some(open) = &self.copiers.open else {
-            process.discover(&self.topics, world)?;
+            process.discover(&self.topics, &mut self.copiers.refusals, world)?;
             process.poll_progress(world);
             self.begin(process, world);
             return process.check_lead(world).map(|()| true);
@@ -235,7 +235,12 @@ impl Sources {
 }
 
 impl Process {
-    fn discover(&mut self, topics: &Topics, world: &World) -> Result<(), Finding> {
+    fn discover(
+        &mut self,
+        topics: &Topics,
+        refusals: &mut Refusals,
+        world: &World,
+    ) -> Result<(), Finding> {
         if world.now < self.discover_at {
             return Ok(());
         }
@@ -246,7 +251,9 @@ impl Process {
             let (id, partitions) = (Some(it.id), it.logs.len());
             (it.name.clone(), Listed { id, partitions })
         });
-        let due = self.copier.discover(listed.collect(), now);
+        let listed = listed.collect();
+        refusals.on_discovered(&listed);
+        let due = self.copier.discover(listed, now);
         for (index, topic) in matching
             .into_iter()
             .filter(|(_, it)| due.contains(&it.name))
