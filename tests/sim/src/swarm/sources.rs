@@ -5,7 +5,7 @@ use std::sync::Arc;
 use redrive_core::config::policy::OrderKey;
 use redrive_core::config::sources::{Placement, Sources, TopicList, TopicPattern};
 
-use crate::plan::Plan;
+use crate::plan::{Plan, Update};
 use crate::random::Random;
 
 /// The start of the name of every source topic.
@@ -26,6 +26,8 @@ impl Plan {
         let policy = Arc::make_mut(&mut plan.policy);
         if policy.order.key == OrderKey::Record && Random::new(self.seed ^ 0x7a_10e5).chance(30) {
             policy.order.key = OrderKey::Value("/id".parse().ok()?);
+            let redraw = |_| Update::draw(self.seed, policy, self.faults_end);
+            plan.update = plan.update.take().and_then(redraw);
         }
         let follows_partitions = policy.order.key != OrderKey::Record
             || policy.tenants.as_ref().is_some_and(|it| it.is_partitioned);

@@ -34,7 +34,7 @@ pub(crate) fn order_key(order: &OrderPolicy, record: &Record) -> Option<Vec<u8>>
     match order.key {
         OrderKey::Record => record.key.as_ref().map(|key| key.to_vec()),
         OrderKey::Partition => Some(Vec::new()),
-        OrderKey::Value(_) => unreachable!("only plans with `sources` have keys in values"),
+        OrderKey::Value(_) => value_keys::key_in(record).map(<[u8]>::to_vec),
     }
 }
 

@@ -7,6 +7,7 @@ use std::fmt::Debug;
 use redrive_core::operator::case::{self, Case, CaseId, Change, Receipt, Step};
 use redrive_core::operator::control::{self, Answer, Command, RequestStatus};
 use redrive_core::operator::replay::{ReplayId, ReplayResult};
+use redrive_core::record::Header;
 use redrive_core::record::position::Lane;
 use redrive_core::worker::invariant::{Breach, Invariant};
 
@@ -29,12 +30,25 @@ pub(super) struct Cases {
     /// before that offset may have seen the case in that state.
     taken_until: BTreeMap<CaseId, i64>,
     reopened: BTreeSet<CaseId>,
+    /// The records that have a dead letter, by origin.
+    roots: BTreeMap<String, BTreeSet<RecordOrigin>>,
     /// The replay for which an owner has called the handler.
     runs: BTreeMap<(Ownership, CaseId), ReplayId>,
     /// The requests that the current transaction responds to.
     pub(super) requests: Vec<RecordOrigin>,
     /// The copies that the current transaction drops, with their positions.
     dropped: Vec<(ReplayId, CaseId, TopicPartition, i64)>,
+}
+
+impl Cases {
+    /// Notes a dead letter. Returns whether another record with its origin has one, as after a
+    /// source topic was recreated. Those records may share their case numbers.
+    pub(super) fn shares_origin(&mut self, root: RecordOrigin, headers: &[Header]) -> bool {
+        let (origin, _) = lineage::origin_text(headers).expect("it is judged");
+        let roots = self.roots.entry(origin).or_default();
+        roots.insert(root);
+        roots.len() > 1
+    }
 }
 
 /// A case step: the case, the action, the resulting state and the resulting owner.
@@ -326,9 +340,9 @@ impl Checker {
     fn take_step(&mut self, step: &Step, what: &str, replay_end: i64) -> Result<(), Breach> {
         let Step { id, case, .. } = step;
         let before = self.cases.known.insert(id.clone(), case.clone());
-        // A record of a recreated source topic may have the origin of an earlier dead letter.
-        let is_reused = self.policy.sources.is_some() && what == "dead-letter";
-        let before = before.filter(|it| !(is_reused && it.version == 1));
+        let roots = self.cases.roots.get(&id.origin.to_string());
+        let is_shared = roots.is_some_and(|it| it.len() > 1);
+        let before = before.filter(|_| !(is_shared && what == "dead-letter"));
         let follows = before.as_ref().map_or(case.version == 1, |before| {
             // Workers store these times in whole seconds.
             let has_ended = before

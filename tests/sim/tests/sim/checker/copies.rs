@@ -327,9 +327,10 @@ impl Checker {
             );
         }
         self.quarantined(cluster, consumed, reason.unwrap_or_default(), by.now)?;
+        let is_shared = self.cases.shares_origin(source, headers);
         let history = self.histories.get_mut(&source).expect("it was consumed");
         history.ends.dead += 1;
-        if matches!(history.pass, Pass::Resent(_)) {
+        if is_shared || matches!(history.pass, Pass::Resent(_)) {
             let number = lineage::text(headers, "redrive-case")
                 .and_then(|it| it.rsplit('#').next()?.parse().ok());
             history.skipped_cases = number.unwrap_or(1_usize) - history.ends.dead;
