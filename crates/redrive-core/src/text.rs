@@ -1,4 +1,5 @@
 //! Record data in URLs, terminals and pages.
 
 pub mod invisible;
+pub mod topic_name;
 pub mod url;

@@ -28,7 +28,7 @@ mod keys;
 mod limits;
 pub mod local;
 mod login;
-pub mod name;
+mod name;
 mod order;
 mod parser;
 mod payload;

@@ -5,9 +5,7 @@ use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::value::ResolvedString;
 use redrive_core::record::HeaderName;
 use redrive_core::record::position::TopicName;
-
-/// The longest topic name that Kafka takes (`org.apache.kafka.common.internals.Topic`).
-const MAX_TOPIC_LEN: usize = 249;
+use redrive_core::text::topic_name::topic_name_error;
 
 /// Validates a name that becomes part of topic and group names. Dots are not allowed, because they
 /// separate the parts.
@@ -48,21 +46,6 @@ pub(crate) fn check_topic(
     };
     let message = format!("Kafka refuses the topic name `{name}`: {wrong}");
     Err(parser.report_with_hint(Code::BadTopicName, at, message, hint))
-}
-
-/// Returns why `name` is not a valid Kafka topic name, or `None` if it is valid.
-pub fn topic_name_error(name: &str) -> Option<String> {
-    let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
-    if let Some(bad) = name.chars().find(|c| !legal(*c)) {
-        Some(format!("{bad:?} is not a letter, digit, `.`, `_` or `-`"))
-    } else if name.len() > MAX_TOPIC_LEN {
-        Some(format!(
-            "it has {} characters, more than {MAX_TOPIC_LEN}",
-            name.len()
-        ))
-    } else {
-        matches!(name, "" | "." | "..").then(|| "it has neither a letter nor a digit".to_owned())
-    }
 }
 
 /// Validates the name of a source record header. `redrive-*` headers are rejected, except for

@@ -8,7 +8,6 @@ use std::time::Duration;
 use crate::code::Code;
 use crate::config::PipelineConfig;
 use crate::model::{OwnTopic, Pipeline};
-use crate::name::topic_name_error;
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::pipeline::named_topic;
 use crate::section::{Field, Section};
@@ -17,6 +16,7 @@ use redrive_core::config::policy::OrderKey;
 use redrive_core::config::sources::{KAFKA_PREFIX, Placement, Sources, TopicList, TopicPattern};
 use redrive_core::config::tenant::TenantLimits;
 use redrive_core::record::position::TopicName;
+use redrive_core::text::topic_name::topic_name_error;
 
 /// The topics that a pipeline reads.
 pub(crate) struct SourceDraft {

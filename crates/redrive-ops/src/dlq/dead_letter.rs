@@ -4,8 +4,8 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 
-use crate::dlq::foreign::ForeignSystem;
 use redrive_core::failure::class::Reason;
+use redrive_core::failure::foreign::ForeignSystem;
 use redrive_core::failure::history::History;
 use redrive_core::operator::case::{Case, CaseId, State};
 use redrive_core::record::headers::{self, name};

@@ -11,7 +11,6 @@ pub(crate) mod dead_letter;
 pub mod details;
 pub(crate) mod digest;
 pub mod filter;
-pub mod foreign;
 pub mod group;
 pub mod import;
 mod payload_ref;

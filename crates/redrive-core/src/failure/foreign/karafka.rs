@@ -3,8 +3,8 @@
 //! All headers are text, named `source_*` since 2.5 and `original_*` before. Every hop overwrites
 //! them. No header names the error.
 
-use crate::dlq::foreign::{ForeignMetadata, ForeignSystem, class_after, field};
-use redrive_core::record::Record;
+use crate::failure::foreign::{ForeignMetadata, ForeignSystem, class_after, field};
+use crate::record::Record;
 
 const NEW: &str = "source_";
 const OLD: &str = "original_";

@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 
 use super::exception::ExceptionChain;
 use super::*;
-use redrive_core::record::HeaderName;
-use redrive_core::record::headers::LONGEST_DETAIL;
-use redrive_core::record::position::Offset;
+use crate::record::HeaderName;
+use crate::record::headers::LONGEST_DETAIL;
+use crate::record::position::Offset;
 
 fn cases() -> Vec<Value> {
     let file: Value =
@@ -201,7 +201,7 @@ fn a_detail_is_one_short_line_without_frames() {
 
 #[test]
 fn an_origin_must_be_a_valid_kafka_position() {
-    use redrive_core::record::position::Partition;
+    use crate::record::position::Partition;
     let exists = |topic: &str, partition, offset| {
         field::origin(topic.as_bytes(), Partition(partition), Offset(offset)).is_some()
     };

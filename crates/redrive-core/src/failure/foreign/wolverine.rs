@@ -5,11 +5,11 @@
 //! `content-type`, …) belongs to the sender and is kept, because Wolverine needs it to find a
 //! handler.
 
-use crate::dlq::foreign::exception::ExceptionChain;
-use crate::dlq::foreign::{ForeignMetadata, ForeignSystem, class_after, field};
-use redrive_core::record::position::{Offset, Origin, Partition};
-use redrive_core::record::{Header, Record};
-use redrive_core::time::Timestamp;
+use crate::failure::foreign::exception::ExceptionChain;
+use crate::failure::foreign::{ForeignMetadata, ForeignSystem, class_after, field};
+use crate::record::position::{Offset, Origin, Partition};
+use crate::record::{Header, Record};
+use crate::time::Timestamp;
 
 pub(super) fn is_marker_header(name: &str, record: &Record) -> bool {
     // This name alone is too generic.

@@ -6,12 +6,12 @@
 //! first position and appends `retry_topic-*`. Each replaces only the exception of its own header
 //! family, so a record that passed through both has two.
 
-use crate::dlq::foreign::exception::ExceptionChain;
-use crate::dlq::foreign::{ForeignMetadata, ForeignSystem, class_after, field};
-use redrive_core::failure::class::Class;
-use redrive_core::record::position::{Offset, Origin, Partition};
-use redrive_core::record::{Header, Record};
-use redrive_core::time::Timestamp;
+use crate::failure::class::Class;
+use crate::failure::foreign::exception::ExceptionChain;
+use crate::failure::foreign::{ForeignMetadata, ForeignSystem, class_after, field};
+use crate::record::position::{Offset, Origin, Partition};
+use crate::record::{Header, Record};
+use crate::time::Timestamp;
 
 pub(super) fn is_marker_header(name: &str) -> bool {
     [

@@ -1,7 +1,7 @@
 //! Derives class, reason and detail from a Java or .NET exception and its causes.
 
-use redrive_core::failure::class::{Class, Reason, ReasonName};
-use redrive_core::record::headers::{LONGEST_DETAIL, cut_detail};
+use crate::failure::class::{Class, Reason, ReasonName};
+use crate::record::headers::{LONGEST_DETAIL, cut_detail};
 
 /// An exception and its causes, outermost first. Empty if the headers name none.
 #[derive(Debug)]

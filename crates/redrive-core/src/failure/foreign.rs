@@ -12,10 +12,10 @@ mod wolverine;
 
 use std::str::FromStr;
 
-use redrive_core::failure::class::{Class, Reason, ReasonName, UnknownWord};
-use redrive_core::record::position::Origin;
-use redrive_core::record::{Header, Record};
-use redrive_core::time::Timestamp;
+use crate::failure::class::{Class, Reason, ReasonName, UnknownWord};
+use crate::record::position::Origin;
+use crate::record::{Header, Record};
+use crate::time::Timestamp;
 
 /// A system whose dead letters can be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub enum ForeignSystem {
 
 impl ForeignSystem {
     /// Every system, in the order of the documentation.
-    pub(crate) const ALL: [Self; 6] = [
+    pub const ALL: [Self; 6] = [
         Self::Spring,
         Self::Connect,
         Self::Streams,
@@ -59,7 +59,7 @@ impl ForeignSystem {
 
     /// Detects the system that wrote a dead letter. Systems append their headers, so the last match
     /// wins.
-    pub(crate) fn of(record: &Record) -> Option<Self> {
+    pub fn of(record: &Record) -> Option<Self> {
         let signed_by = |name| {
             Self::ALL
                 .into_iter()
@@ -73,7 +73,7 @@ impl ForeignSystem {
     }
 
     /// Whether any header of the record identifies this system.
-    pub(crate) fn has_marker_header(self, record: &Record) -> bool {
+    pub fn has_marker_header(self, record: &Record) -> bool {
         record
             .headers
             .iter()
@@ -81,7 +81,7 @@ impl ForeignSystem {
     }
 
     /// Reads a record as a dead letter of this system, whether it is one or not.
-    pub(crate) fn read(self, record: &Record) -> ForeignMetadata {
+    pub fn read(self, record: &Record) -> ForeignMetadata {
         match self {
             Self::Spring => spring::read(record),
             Self::Connect => apache::read_connect(record),
@@ -131,24 +131,24 @@ impl FromStr for ForeignSystem {
 
 /// The metadata of a foreign dead letter, in redrive's terms.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ForeignMetadata {
+pub struct ForeignMetadata {
     /// Where the record first failed.
-    pub(crate) origin: Option<Origin>,
+    pub origin: Option<Origin>,
     /// The timestamp of the original record.
-    pub(crate) origin_timestamp: Option<Timestamp>,
+    pub origin_timestamp: Option<Timestamp>,
     /// Poison after a decoding error, unknown after a timeout, transient after exhausted retries,
     /// otherwise permanent.
-    pub(crate) class: Class,
+    pub class: Class,
     /// Always [`Reason::Named`], after the innermost exception or else the system.
-    pub(crate) reason: Reason,
+    pub reason: Reason,
     /// Class and message of that exception, on one line and without stack trace; may be empty.
-    pub(crate) detail: String,
+    pub detail: String,
     /// The number of attempts that the system made.
-    pub(crate) attempts: Option<u32>,
+    pub attempts: Option<u32>,
     /// The headers that the system did not add, unchanged.
-    pub(crate) headers: Vec<Header>,
+    pub headers: Vec<Header>,
     /// Whether key and value are those of the record that failed.
-    pub(crate) has_payload: bool,
+    pub has_payload: bool,
 }
 
 /// Infers the class from the attempts alone: a system that retried considered the failure

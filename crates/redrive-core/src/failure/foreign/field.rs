@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 use std::str::FromStr;
 
-use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
-use redrive_core::record::{Header, Record};
-use redrive_core::time::Timestamp;
-use redrive_topology::name::topic_name_error;
+use crate::record::position::{Offset, Origin, Partition, TopicName};
+use crate::record::{Header, Record};
+use crate::text::topic_name::topic_name_error;
+use crate::time::Timestamp;
 
 /// The value of the first header with this name. A null does not fall back to a later header, which
 /// belongs to another hop.
