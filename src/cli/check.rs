@@ -24,6 +24,7 @@ use redrive_topology::environment::{Environment, Process};
 use redrive_topology::model::{Cleanup, HandlerSpec, OwnTopic, Pipeline, Start, Topology};
 use redrive_topology::size::format_size;
 
+mod consumer;
 mod edition;
 mod explain;
 mod failure;
@@ -254,7 +255,7 @@ fn describe_pipeline(config: &PipelineConfig) -> String {
     } else {
         ""
     };
-    line("handler", describe_handler(&pipeline.handler) + adaptive);
+    line("handler", describe_handler(pipeline) + adaptive);
     handler::describe(config)
         .into_iter()
         .for_each(|(name, what)| line(name, what));
@@ -267,7 +268,8 @@ fn describe_pipeline(config: &PipelineConfig) -> String {
     mask::describe(&pipeline.policy.dead_letters.mask).for_each(|(name, what)| line(name, what));
     line("replay", own_topic(&pipeline.replay));
     line("state", own_topic(&pipeline.state));
-    if let Some(output) = &pipeline.output {
+    (consumer::describe(pipeline).into_iter()).for_each(|(name, what)| line(name, what));
+    if let (Some(output), None) = (&pipeline.output, &pipeline.policy.consumer) {
         line("output", output.to_string());
     }
     for (name, output) in &pipeline.outputs {
@@ -345,8 +347,11 @@ fn start(pipeline: &Pipeline) -> String {
     }
 }
 
-fn describe_handler(handler: &HandlerSpec) -> String {
-    match handler {
+fn describe_handler(pipeline: &Pipeline) -> String {
+    if let Some(text) = consumer::describe_handler(pipeline) {
+        return text;
+    }
+    match &pipeline.handler {
         HandlerSpec::Http(http) => {
             let timeout = format_duration(http.timeout);
             format!(
@@ -457,7 +462,7 @@ fn pipeline_to_json(config: &PipelineConfig) -> Value {
         "name": pipeline.name,
         "group": pipeline.group,
         "start": start(pipeline),
-        "handler": describe_handler(&pipeline.handler),
+        "handler": describe_handler(pipeline),
         "decode": pipeline.decode.as_str(),
         "payload": payload::to_json(&pipeline.payload),
         "lanes": std::iter::once(source).chain(tiers).collect::<Vec<_>>(),
@@ -488,6 +493,7 @@ fn pipeline_to_json(config: &PipelineConfig) -> Value {
     });
     if let Some(fields) = value.as_object_mut() {
         fields.extend(sources::to_json(pipeline).map(|it| ("sources".to_owned(), it)));
+        fields.extend(consumer::to_json(pipeline).map(|it| ("consumer".to_owned(), it)));
         if let Some(unwrap) = config.unwrap {
             fields.insert("unwrap".to_owned(), unwrap.as_str().into());
         }

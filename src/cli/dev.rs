@@ -110,7 +110,12 @@ fn run_locally(args: &DevArgs, local: &LocalTopology, out: &mut dyn Write) -> Re
     reject_rust_handlers(written)?;
     let interrupt = Interrupt::on_signals().context("cannot install signal handlers")?;
     // The handler starts first, so that a mistyped command fails immediately.
-    let mut handler = Handler::start(&args.handler, selected)?;
+    // Only a consumer has to wait for the broker.
+    let (server, consumer) = match selected.policy.consumer {
+        Some(_) => ([].as_slice(), args.handler.as_slice()),
+        None => (args.handler.as_slice(), [].as_slice()),
+    };
+    let mut handler = Handler::start(server, selected)?;
 
     let listener = reserve(written.http.listen.port())?;
     let admin_listener = match written.http.admin_listen {
@@ -135,6 +140,7 @@ fn run_locally(args: &DevArgs, local: &LocalTopology, out: &mut dyn Write) -> Re
     drop(args.log.without_failed_calls().start(&topology)?);
     let partitions = NonZeroU32::new(args.partitions).unwrap_or(NonZeroU32::MIN);
     broker::create_topics(&topology, &topic, partitions)?;
+    handler.start_consumer(consumer, addresses.broker)?;
     handler.wait_until_listening(&interrupt)?;
 
     let pipeline = pipeline_of(&topology, Some(&selected.name))?;
@@ -143,6 +149,11 @@ fn run_locally(args: &DevArgs, local: &LocalTopology, out: &mut dyn Write) -> Re
     let workers = Workers::start(&topology)?;
     let mut session = Session::new(&topology, workers, handler, interrupt, out);
     let result = session.wait_until_running().and_then(|()| {
+        if let Some(topic) = pipeline.policy.return_to() {
+            print_stderr(format_args!(
+                "Your consumer:     each line is one of its failures, and returns through `{topic}`"
+            ));
+        }
         print_overview(&topology, source.topic(), addresses, &file);
         session.process_input(source, args.key_separator.clone(), &file)
     });
@@ -172,7 +183,7 @@ fn reject_rust_handlers(topology: &Topology) -> Result<(), InvalidInput> {
         .map_or(Ok(()), |pipeline| {
             Err(InvalidInput(format!(
                 "pipeline `{}` has a Rust handler, which only your own binary contains\n\
-             hint: `redrive dev` runs `handler.http` and `handler.passthrough`",
+             hint: `redrive dev` runs `handler.http`, `handler.consumer` and `handler.passthrough`",
                 pipeline.name
             )))
         })

@@ -141,6 +141,11 @@ fn notes(pipeline: &Pipeline, input: &Input, redaction: Redaction, caller: &Call
     });
     let notes = [
         (
+            policy.consumer.is_some() && !matches!(input.provenance, Provenance::DeadLetter(_)),
+            "the record is read as a failure of your consumer, without the state of earlier returns; \
+             another group's failure is filtered, and --attempt 2 shows the return",
+        ),
+        (
             was_unreachable,
             "the request did not reach the handler; start it, or check `handler.http.url` and any \
              `ca-file`, `cert-file` or `proxy` that it needs",

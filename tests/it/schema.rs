@@ -129,6 +129,8 @@ fn topology_with(path: &[String], value: &Value) -> Value {
     let url = "http://localhost/{operation-id}";
     let handler = if has("rust") {
         json!({ "rust": { "name": "a" } })
+    } else if has("consumer") {
+        json!({ "consumer": { "group": "a", "return-to": "back" } })
     } else if has("passthrough") {
         json!({ "passthrough": { "fail": [{ "reason": "a" }] } })
     } else {

@@ -2,6 +2,7 @@
 //! and arbitrary text.
 
 mod compiled;
+mod consumer;
 mod edited;
 mod editions;
 mod failure;

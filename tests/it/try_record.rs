@@ -1,5 +1,6 @@
 //! `redrive try` with records from flags. The topology names no reachable broker.
 
+mod consumer;
 mod fields;
 mod topics;
 mod unwrap;

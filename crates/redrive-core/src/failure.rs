@@ -2,6 +2,7 @@
 
 pub mod class;
 pub mod classify;
+pub mod consumer;
 pub mod foreign;
 pub mod history;
 pub mod outcome;

@@ -28,6 +28,7 @@ pub mod loss;
 pub mod provenance;
 pub mod recovery;
 pub mod repartition;
+pub mod returns;
 pub mod source_scan;
 pub mod write_log;
 
@@ -112,6 +113,8 @@ pub enum StateEntry<'a> {
     VersionPrecision,
     /// The record at this offset of the named tier was withdrawn.
     Withdrawn(&'a str, Offset),
+    /// The [record of the returns](returns::ReturnEntry) of this history.
+    Return(returns::HistoryId),
     /// A part of the list of deferred records.
     Deferred(DeferredEntry),
     /// The list of paused tenants.
@@ -314,6 +317,7 @@ impl<'a> StateEntry<'a> {
                     Some(GuardKey::Attempts(key)) => Self::Attempts(key),
                     Some(GuardKey::Late(key)) => Self::Late(key),
                     None => withdrawn::entry_of(whole)
+                        .or_else(|| returns::entry_of(whole))
                         .or_else(|| deferred::entry_of(whole))
                         .or_else(|| Setting::read(whole).map(Self::Setting))
                         .unwrap_or(Self::Unknown),

@@ -24,7 +24,7 @@ use redrive_core::worker::event::{Dropped, Report, Target, Write};
 use crate::context::Context;
 use crate::delivery::{Disposition, Settled};
 use crate::outbox::Outbox;
-use crate::write;
+use crate::{returns, write};
 
 /// The changes of one transaction to the cases of one task.
 #[derive(Debug, Default)]
@@ -49,6 +49,7 @@ impl StagedCases {
             index,
             staged: self,
             partition,
+            has_consumer: cx.policy.consumer.is_some(),
             now: cx.now.wall,
             writes,
         };
@@ -94,6 +95,7 @@ struct CaseWriter<'a> {
     index: &'a CaseIndex,
     staged: &'a mut StagedCases,
     partition: Partition,
+    has_consumer: bool,
     now: Timestamp,
     writes: &'a mut Vec<Write>,
 }
@@ -213,7 +215,7 @@ impl CaseWriter<'_> {
             | Disposition::Hop { .. }
             | Disposition::Hold { .. }
             | Disposition::Store { .. }
-                if is_first =>
+                if is_first || settled.id.lane == Lane::Source =>
             {
                 (ReplayResult::Waiting, Some(State::Replaying), String::new())
             }
@@ -248,6 +250,10 @@ impl CaseWriter<'_> {
                 ..CaseChangeInfo::default()
             };
             self.write_step(&Step::new(id, case, &info));
+        }
+        // The receipt of the return was the last one. Another would count the record twice.
+        if self.has_consumer && returns::has_failed_since_replay(&settled.envelope) {
+            return;
         }
         let receipt = Receipt {
             replay: replay.id.clone(),

@@ -27,6 +27,7 @@ use crate::state::control::withdrawal::WithdrawalState;
 use crate::task::Task;
 use crate::tasks::Tasks;
 
+mod consumer;
 mod decode;
 pub(crate) mod deferred;
 mod replay;

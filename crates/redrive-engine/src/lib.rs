@@ -46,6 +46,7 @@ mod output;
 mod prefix;
 pub mod released;
 mod restore;
+mod returns;
 mod state;
 mod task;
 mod tasks;

@@ -39,6 +39,11 @@ impl MemoryBudget {
         self.limit / 4
     }
 
+    /// The limit of the records of returns. A pipeline that has them defers nothing.
+    pub(crate) const fn returns_limit(&self) -> usize {
+        self.limit
+    }
+
     /// Whether more records may be deferred. Their lists get one and a half times the limit.
     pub(crate) const fn has_room_for_deferred(&self) -> bool {
         self.deferred / 3 < self.limit / 2

@@ -312,6 +312,7 @@ fn settle(
     cx: &mut Context<'_>,
 ) {
     dispatcher.turns_mut().end_turn(&mut pending, cx.now.mono);
+    let fate = task.returns.on_settled(id, &pending.envelope, fate, cx);
     if let Some(position) = fate.deferred_at(pending.read_from, &pending.envelope) {
         let key = digest(&pending.envelope, &cx.policy.order);
         task.deferral.on_deferred(position, pending.read_from, key);

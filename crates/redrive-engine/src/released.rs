@@ -551,7 +551,7 @@ impl Processor {
                     *self.filtered.entry(lane).or_default() += std::mem::take(&mut count);
                     FateKind::Emit
                 }
-                Fate::Emit => FateKind::Emit,
+                Fate::Emit | Fate::Returned => FateKind::Emit,
                 Fate::Retry(verdict) => FateKind::Retry(verdict),
                 Fate::Hop => FateKind::Hop,
                 Fate::Hold | Fate::Defer => FateKind::Hold,

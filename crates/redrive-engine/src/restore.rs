@@ -40,6 +40,7 @@ pub(crate) fn start(
     }
     task.commit.restore(&found);
     task.control.set_case_floor(found.case_floor);
+    task.returns.restore(std::mem::take(&mut found.returns));
     let deferrals = std::mem::take(&mut *found.finished.deferrals);
     loss::restore(task, &found, deferrals.lost, cx);
     if !deferrals.records.is_empty() && found.mark.is_none() {

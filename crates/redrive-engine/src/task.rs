@@ -16,6 +16,7 @@ use crate::deferral::Deferral;
 use crate::delivery::{ActiveDelivery, DeliveryStage, Settled};
 use crate::lane::{LaneState, LaneTopicState, ReadAhead};
 use crate::prefix::{self, LaneOffset};
+use crate::returns::Returns;
 use crate::state::commit::CommitState;
 use crate::state::commit::backoff::WriteBackoff;
 use crate::state::control::Control;
@@ -38,6 +39,8 @@ pub(crate) struct Task {
     pub(crate) last_tier: Option<TierIndex>,
     /// Shared by all components, like the lanes.
     pub(crate) deferral: Deferral,
+    /// Empty unless the handler is a team's own consumer.
+    pub(crate) returns: Returns,
     pub(crate) order: KeyOrder,
     pub(crate) dispatch: DispatchState,
     pub(crate) commit: CommitState,
@@ -81,6 +84,7 @@ impl Task {
             lanes: Vec::new(),
             last_tier: None,
             deferral: Deferral::default(),
+            returns: Returns::new(seed),
             order: KeyOrder::new(seed),
             dispatch: DispatchState::default(),
             commit: CommitState::default(),

@@ -47,7 +47,11 @@ pub(crate) fn write_fate(
                 timestamp: None,
                 key: output.key.clone(),
                 value: output.value.clone(),
-                headers: packer.of_output(&output.headers, envelope),
+                headers: match policy.consumer {
+                    // A return has its token instead of the ids.
+                    Some(_) => output.headers.clone().into(),
+                    None => packer.of_output(&output.headers, envelope),
+                },
             })
         })),
         Disposition::Retry { tier, due, .. } | Disposition::Hop { tier, due } => {

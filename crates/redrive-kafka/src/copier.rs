@@ -32,6 +32,7 @@ use redrive_telemetry::copier_log::CopierLog;
 mod backlog;
 mod discovery;
 mod lookup;
+mod origin_reader;
 mod session;
 mod start;
 mod transaction;

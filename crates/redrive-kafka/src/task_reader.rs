@@ -4,4 +4,4 @@ pub mod case_loader;
 pub mod deferred_reader;
 pub mod expiry_scanner;
 pub mod held_reader;
-mod partition_reader;
+pub(crate) mod partition_reader;

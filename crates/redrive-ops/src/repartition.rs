@@ -24,7 +24,7 @@ use redrive_core::record::redact::{Redaction, Redactor};
 use redrive_core::record::source_key;
 use redrive_core::state::repartition::{
     KEYS_MOVED, KEYS_MOVED_KEY, Layout, Move, Partitioner, Put, STAGE_KEY, Stage, StateSnapshot,
-    bases_above_all_tasks,
+    bases_above_all_tasks, return_copies,
 };
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::group_info::{GroupInfo, retry_request};
@@ -290,14 +290,14 @@ impl Repartitioning<'_> {
         }
         let mut puts: Vec<Put> = stage(layout.source, moving).collect();
         let mut bytes = 0;
-        for of_key in self.moves(&snapshot) {
+        let returns = return_copies(&snapshot, layout.partitions).map(|put| vec![put]);
+        for of_key in self.moves(&snapshot).map(|it| it.puts).chain(returns) {
             bytes += of_key
-                .puts
                 .iter()
                 .flat_map(|put| &put.value)
                 .map(Bytes::len)
                 .sum::<usize>();
-            puts.extend(of_key.puts);
+            puts.extend(of_key);
             if puts.len() >= TRANSACTION_LIMITS.0 || bytes >= TRANSACTION_LIMITS.1 {
                 writer.write(puts.drain(..))?;
                 bytes = 0;

@@ -349,6 +349,7 @@ impl Search<'_> {
                     | StateEntry::Finished(_)
                     | StateEntry::VersionPrecision
                     | StateEntry::Withdrawn(..)
+                    | StateEntry::Return(_)
                     | StateEntry::Deferred(_)
                     | StateEntry::PausedTenants
                     | StateEntry::Stage

@@ -58,6 +58,7 @@ impl GuardSeries {
             | Fate::Hop
             | Fate::Defer
             | Fate::Answered
+            | Fate::Returned
             | Fate::Filtered => None,
         };
         if let Some(series) = series {

@@ -62,8 +62,13 @@ impl LaneSeries {
     }
 
     pub(super) fn deferred(&self) -> IntCounter {
+        self.rare("defer")
+    }
+
+    /// The series of a fate that most pipelines never have.
+    pub(super) fn rare(&self, fate: &str) -> IntCounter {
         let (records, pipeline) = &self.records;
-        records.with_label_values(&[pipeline, &self.label, "defer"])
+        records.with_label_values(&[pipeline.as_str(), self.label.as_str(), fate])
     }
 
     pub(super) const fn succeeded(&self) -> &IntCounter {

@@ -35,6 +35,7 @@ pub(crate) fn check(
         check_use(parser, draft, &owners);
     }
     check_cycles(parser, drafts);
+    check_return_topics(parser, drafts);
     let members: Vec<_> = drafts
         .iter()
         .filter_map(|draft| draft.member.as_ref())
@@ -153,6 +154,24 @@ fn check_use(
         );
         let hint = "stale values would overwrite newer ones there: write them to another topic";
         parser.report_with_hint(Code::StaleIsOutput, &stale.at, message, hint);
+    }
+}
+
+/// Reports a `return-to` of two pipelines. Each would take the other's returns for its own.
+fn check_return_topics(parser: &Parser<'_>, drafts: &[PipelineDraft]) {
+    let mut owners = BTreeMap::new();
+    for draft in drafts.iter().filter(|it| it.has_consumer) {
+        for TopicRef { name, at } in &draft.outputs {
+            if let Some(other) = owners.insert(name, &draft.name) {
+                let message = format!(
+                    "pipelines `{other}` and `{}` both return records to `{name}`",
+                    draft.name
+                );
+                let hint =
+                    "give each its own `return-to`, or list both failure topics in one pipeline";
+                parser.report_with_hint(Code::TopicCollision, at, message, hint);
+            }
+        }
     }
 }
 

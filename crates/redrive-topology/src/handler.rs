@@ -18,6 +18,7 @@ use redrive_core::failure::class::{Class, Reason, ReasonName};
 use redrive_core::failure::outcome::AFTER_SUCCESS;
 
 mod batch;
+pub(crate) mod consumer;
 pub(super) mod http;
 pub(crate) mod routes;
 mod verify;
@@ -61,6 +62,8 @@ pub(crate) fn read(parser: &Parser<'_>, pipeline: &Section<'_>) -> ParseResult<H
     match kind.name {
         "http" => http::read(parser, &section).map(|http| HandlerSpec::Http(Box::new(http))),
         "rust" => rust(parser, &section),
+        // The built-in handler only succeeds. `Policy::consumer` makes that a return.
+        "consumer" => Ok(HandlerSpec::Passthrough(Passthrough::default())),
         _ => passthrough(parser, &section).map(HandlerSpec::Passthrough),
     }
 }
@@ -180,6 +183,11 @@ pub(crate) const HANDLER: TableKeys = TableKeys {
             "rust",
             Shape::Table(&HANDLER_RUST),
             "Calls a [Rust handler](rust-handler.md).",
+        ),
+        key(
+            "consumer",
+            Shape::Table(&consumer::HANDLER_CONSUMER),
+            "Retries the failures of [your own consumer](consumers.md).",
         ),
     ],
 };

@@ -185,7 +185,7 @@ const UNWRAP_KEY: Key = key(
 const HANDLER_KEY: Key = key(
     "handler",
     Table(&HANDLER),
-    "The handler that processes each record: exactly one of `http`, `passthrough` and `rust`. Required.",
+    "The handler that processes each record: exactly one of `http`, `passthrough`, `rust` and `consumer`. Required.",
 );
 const IDENTITY_KEY: Key = key(
     "identity",

@@ -35,6 +35,7 @@ use crate::value::{ResolvedString, or};
 use crate::workers::{self, StaticMembership};
 use redrive_core::config::options::DefaultId;
 use redrive_core::config::policy::{FailurePolicy, IdentityPolicy, Outputs, Policy};
+use redrive_core::config::sources::Placement;
 use redrive_core::record::HeaderName;
 use redrive_core::record::position::TopicName;
 
@@ -43,6 +44,8 @@ pub(crate) struct PipelineDraft {
     pub(crate) name: String,
     pub(crate) source: SourceDraft,
     pub(crate) outputs: Vec<TopicRef>,
+    /// Whether the only output is the `return-to` of a consumer.
+    pub(crate) has_consumer: bool,
     pub(crate) stale_output: Option<TopicRef>,
     pub(crate) own: Vec<TopicRef>,
     pub(crate) member: Option<RateGroupMember>,
@@ -62,7 +65,12 @@ impl PipelineDraft {
 
     /// Returns the user topics that the pipeline writes, each with its role.
     pub(crate) fn written(&self) -> impl Iterator<Item = (&'static str, &TopicRef)> {
-        let outputs = self.outputs.iter().map(|topic| ("output", topic));
+        let role = if self.has_consumer {
+            "return-to"
+        } else {
+            "output"
+        };
+        let outputs = self.outputs.iter().map(move |topic| (role, topic));
         outputs.chain(
             self.stale_output
                 .iter()
@@ -88,14 +96,27 @@ pub(crate) fn read(
     let named = check_part(parser, &field.key_at, "a pipeline", &name);
     let group = app.and_then(|app| named.map(|()| format!("{app}.{name}")));
 
-    let source = SourceDraft::read(parser, &section);
+    let handler = handler::read(parser, &section);
+    let consumer = (handler.as_ref().ok())
+        .and_then(|_| handler::consumer::read(parser, &section, group.as_deref().ok()));
+    let (consumer, return_to) = consumer.unzip();
+    let has_consumer = consumer.is_some();
+    let mut source = SourceDraft::read(parser, &section);
+    if has_consumer {
+        // Only the copier can bring the next failure of a record to the task that has returned it.
+        source.make_list();
+    }
     let start = section.required(parser, "start", "start = \"latest\"");
     let start = start.and_then(|field| read_start(parser, &field, group.as_deref().ok(), &source));
-    let output = or(section.field("output"), None, |field| {
-        named_topic(parser, &field).map(Some)
-    });
-    let handler = handler::read(parser, &section);
-    let named_outputs = outputs(parser, &section, &handler);
+    let (output, named_outputs) = match return_to {
+        Some(topic) => (topic.ok(), Vec::new()),
+        None => (
+            or(section.field("output"), None, |field| {
+                named_topic(parser, &field).map(Some)
+            }),
+            outputs(parser, &section, &handler),
+        ),
+    };
     let decode = payload::DECODE.try_read(parser, &section);
     let mut payload = payload::read(
         parser,
@@ -115,6 +136,10 @@ pub(crate) fn read(
     let order = OrderSection::read(parser, &section, decode);
     let mut retry = Retry::read(parser, &section);
     retry.check_tiers_for(parser, &order.policy.guard);
+    if has_consumer {
+        handler::consumer::check(parser, &section, &order.policy);
+        retry.in_place.executions = 1;
+    }
     if handler
         .as_ref()
         .is_ok_and(|handler| handler.verify().is_some())
@@ -210,7 +235,10 @@ pub(crate) fn read(
             SourceKind::Many(list) => {
                 let (input, tenants) = (topics.input.name.clone(), tenant_limits.as_deref());
                 let (topics, key) = ((list, topics.input), &order.policy.key);
-                let sources = sources::settings(topics, &group, start_groups, key, tenants);
+                let mut sources = sources::settings(topics, &group, start_groups, key, tenants);
+                if has_consumer {
+                    sources.placement = Placement::Failure;
+                }
                 (input, Some(sources.into()))
             }
         };
@@ -246,6 +274,7 @@ pub(crate) fn read(
             batch,
             partial_rows: unwrap == Some(Unwrap::Debezium),
             tenants: tenant_limits,
+            consumer: consumer.transpose()?,
             ..policy
         };
         let mut pipeline = Pipeline {
@@ -304,6 +333,7 @@ pub(crate) fn read(
         name,
         source,
         outputs,
+        has_consumer,
         stale_output: order.stale_output,
         own,
         member,

@@ -85,6 +85,14 @@ impl SourceDraft {
         }
     }
 
+    /// Treats `source` as `sources` with that one name.
+    pub(crate) fn make_list(&mut self) {
+        if let Ok(SourceKind::One(topic)) = &self.kind {
+            let (include, exclude) = (vec![TopicPattern::new(topic.as_str())], Vec::new());
+            self.kind = Ok(SourceKind::Many(TopicList { include, exclude }));
+        }
+    }
+
     /// Returns `None` without `sources`.
     pub(crate) const fn list(&self) -> Option<&TopicList> {
         match &self.kind {

@@ -126,6 +126,15 @@ impl Explanation {
                 return plain("impossible", "this pipeline does not decode its values");
             }
             ExplainedCall::Decoding => classify_undecodable(rules, Reason::DecodeFailed),
+            ExplainedCall::Execution(response)
+                if pipeline.policy.consumer.is_some()
+                    && !matches!(response.cause, Cause::Named { .. }) =>
+            {
+                return plain(
+                    "impossible",
+                    "a consumer reports only failures, by their reason: ask for 'class=transient code=REASON'",
+                );
+            }
             ExplainedCall::Execution(response) => {
                 let failure = classify(rules, response);
                 // Rules apply to successful responses only with the HTTP handler.

@@ -16,8 +16,9 @@ pub(super) fn describe(pipeline: &Pipeline) -> Vec<(&'static str, String)> {
         list += &format!(", except {}", texts(&sources.list.exclude).join(", "));
     }
     let placement = match sources.placement {
-        Placement::Key => "key",
-        Placement::SourcePartition => "source partition",
+        Placement::Key => "topic and key",
+        Placement::SourcePartition => "topic and source partition",
+        Placement::Failure => "return or key",
     };
     let (input, partitions) = (own_topic(&input), sources.partitions);
     vec![
@@ -27,7 +28,7 @@ pub(super) fn describe(pipeline: &Pipeline) -> Vec<(&'static str, String)> {
         ),
         (
             "input",
-            format!("{input}, {partitions} partitions, placed by topic and {placement}"),
+            format!("{input}, {partitions} partitions, placed by {placement}"),
         ),
     ]
 }
@@ -37,6 +38,7 @@ pub(super) fn to_json(pipeline: &Pipeline) -> Option<Value> {
     let placement = match sources.placement {
         Placement::Key => "key",
         Placement::SourcePartition => "source-partition",
+        Placement::Failure => "return-or-key",
     };
     Some(json!({
         "include": texts(&sources.list.include),

@@ -46,9 +46,30 @@ impl Handler {
                  handler's URL; if your handler is already running, omit the command"
             )));
         }
-        let process =
-            ProcessGroup::spawn(Command::new(program).args(arguments).stdout(io::stderr()));
-        handler.process = Some(process.map_err(|error| {
+        handler.spawn(Command::new(program).args(arguments))?;
+        Ok(handler)
+    }
+
+    /// Starts a team's own consumer, unless `command` is empty.
+    pub(super) fn start_consumer(
+        &mut self,
+        command: &[OsString],
+        broker: SocketAddr,
+    ) -> Result<(), InvalidInput> {
+        let Some((program, arguments)) = command.split_first() else {
+            return Ok(());
+        };
+        self.spawn(
+            Command::new(program)
+                .args(arguments)
+                .env("KAFKA_BOOTSTRAP_SERVERS", broker.to_string()),
+        )
+    }
+
+    fn spawn(&mut self, command: &mut Command) -> Result<(), InvalidInput> {
+        let process = ProcessGroup::spawn(command.stdout(io::stderr()));
+        let program = command.get_program();
+        self.process = Some(process.map_err(|error| {
             let hint = if program.as_encoded_bytes().contains(&b' ') {
                 "pass the program and its arguments as separate words, such as `-- npm start`"
             } else {
@@ -59,7 +80,7 @@ impl Handler {
                 program.display()
             ))
         })?);
-        Ok(handler)
+        Ok(())
     }
 
     /// Waits until the handler's port accepts connections. Without a command, it only warns.

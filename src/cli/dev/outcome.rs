@@ -29,6 +29,8 @@ pub(super) enum OutcomeKind {
         topic: TopicName,
         value: Option<Bytes>,
     },
+    /// The record was written to this topic, for a team's own consumer.
+    Returned(TopicName),
     /// The handler succeeded, and no output was written.
     Success,
     Filtered,
@@ -65,6 +67,9 @@ impl OutcomeKind {
             let copy = copies.extract_if(.., is_own).next();
             copy.map(|copy| (copy.case, copy.cause)).unwrap_or_default()
         };
+        if let (Disposition::Emit(_), Some(topic)) = (&fate, policy.return_to()) {
+            return vec![Self::Returned(topic.clone())];
+        }
         let kind = match fate {
             Disposition::Emit(outputs) => {
                 let written = outputs.into_iter().filter_map(|output| {
@@ -142,6 +147,7 @@ impl fmt::Display for Outcome {
                     .map_or("(tombstone)".into(), String::from_utf8_lossy);
                 ("output", with(topic.as_str(), &value))
             }
+            OutcomeKind::Returned(topic) => ("returned", topic.to_string()),
             OutcomeKind::Success => ("success", "no output".to_owned()),
             OutcomeKind::Filtered => ("filtered", "the handler was not called".to_owned()),
             OutcomeKind::Retry { tier, cause } => ("retry", with(tier, cause)),

@@ -45,6 +45,9 @@ struct Task {
     released: BTreeSet<Origin>,
     /// Those of the task's latest transaction.
     copies: Vec<WrittenCopy>,
+    /// The origins of the uncommitted failures of a consumer. A later failure ends under the origin of
+    /// the first.
+    failures: BTreeMap<Offset, Origin>,
 }
 
 impl<'a> Tracker<'a> {
@@ -179,6 +182,10 @@ impl<'a> Tracker<'a> {
                 copy.map_or(position, |copy| copy.origin)
             }
         };
+        if lane == Lane::Source && self.pipeline.policy.consumer.is_some() {
+            let task = self.tasks.entry(partition).or_default();
+            task.failures.insert(offset, origin.clone());
+        }
         self.unfinished.entry(origin).or_insert(Stage::InProgress);
     }
 
@@ -208,6 +215,11 @@ impl<'a> Tracker<'a> {
             let task = self.tasks.entry(id.partition).or_default();
             if id.lane == Lane::Held {
                 task.released.remove(&envelope.origin);
+            }
+            if id.lane == Lane::Source
+                && let Some(origin) = task.failures.remove(&id.offset)
+            {
+                self.unfinished.remove(&origin);
             }
             for kind in OutcomeKind::of(fate, &envelope, &mut task.copies, self.pipeline) {
                 let origin = envelope.origin.clone();

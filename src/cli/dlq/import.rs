@@ -35,8 +35,8 @@ pub(super) struct ImportArgs {
 pub(super) struct ImportFromArgs {
     /// The other system's dead letter topic. It is not modified
     topic: String,
-    /// Header format: spring, connect, streams, share-group, karafka or wolverine. Default: detect
-    /// it for each record
+    /// Header format: spring, connect, streams, share-group, karafka, wolverine, smallrye or
+    /// spring-cloud-stream. Default: detect it for each record
     #[arg(long = "as", value_name = "SYSTEM")]
     system: Option<ForeignSystem>,
     #[command(flatten)]

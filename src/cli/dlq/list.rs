@@ -28,8 +28,8 @@ pub(in crate::cli) struct DlqSourceArgs {
     /// Read another system's dead letter topic instead of the pipeline's own
     #[arg(long)]
     topic: Option<String>,
-    /// Header format: spring, connect, streams, share-group, karafka or wolverine. Default: detect
-    /// it for each record
+    /// Header format: spring, connect, streams, share-group, karafka, wolverine, smallrye or
+    /// spring-cloud-stream. Default: detect it for each record
     #[arg(long = "as", value_name = "SYSTEM", requires = "topic")]
     system: Option<ForeignSystem>,
 }

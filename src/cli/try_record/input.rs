@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::topic;
 use crate::runtime::clock::Clock;
 use redrive_core::failure::class::Reason;
+use redrive_core::failure::consumer::FailureCopy;
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::headers::Packer;
 use redrive_core::record::headers::input::{Copied, POSITION};
@@ -114,7 +115,10 @@ impl InputArgs {
                 offset,
             };
             return Ok(Input {
-                record: as_fetched(pipeline, record, &origin),
+                record: as_fetched(pipeline, record, &origin, |at| {
+                    source::read_record(topology, pipeline, &at.topic, at.partition, at.offset)
+                        .map_err(|error| error.to_string().replace("\nhint:", ";"))
+                }),
                 provenance: Provenance::Source(origin),
                 source: pipeline.source.clone(),
                 real_topic: None,
@@ -142,7 +146,9 @@ impl InputArgs {
         };
         Ok(Input {
             provenance: Provenance::Flags,
-            record: as_fetched(pipeline, record, &origin),
+            record: as_fetched(pipeline, record, &origin, |_| {
+                Err("`try` reads it only with --offset".to_owned())
+            }),
             source: origin.topic,
             real_topic: Some(topic),
             partition: origin.partition,
@@ -152,7 +158,22 @@ impl InputArgs {
 }
 
 /// A source record as a task reads it. With `sources`, that is its copy in the input topic.
-fn as_fetched(pipeline: &Pipeline, record: Record, origin: &Origin) -> Record {
+/// `read` supplies the record that the failure of a consumer names.
+fn as_fetched(
+    pipeline: &Pipeline,
+    record: Record,
+    origin: &Origin,
+    read: impl FnOnce(&Origin) -> Result<Record, String>,
+) -> Record {
+    if let Some(mut failure) = FailureCopy::of(&record, &pipeline.policy) {
+        if let Some(found) = failure.wanted().map(read) {
+            failure.complete(found);
+        }
+        return Record {
+            offset: Offset(0),
+            ..failure.into_record(origin.clone())
+        };
+    }
     if pipeline.policy.sources.is_none() {
         return record;
     }

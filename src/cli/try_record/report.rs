@@ -29,6 +29,9 @@ pub(super) struct Report {
     record: Option<String>,
     attempt: u32,
     pub(super) calls: Vec<CallView>,
+    /// The failure of a team's own consumer, if it is retried.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) failure: Option<FailureView>,
     /// The further calls of this attempt, if each has the same result.
     pub(super) in_place_retries: u32,
     pub(super) next: Next,
@@ -85,6 +88,10 @@ pub(super) enum Next {
     Commit {
         outputs: Vec<OutputView>,
     },
+    /// The record is written to the return topic of a team's own consumer.
+    Return {
+        outputs: Vec<OutputView>,
+    },
     Retry {
         #[serde(flatten)]
         wait: TierWait,
@@ -130,6 +137,8 @@ impl Report {
         notes: Vec<String>,
     ) -> Self {
         let next = Next::of(pipeline, fate, redactor);
+        let is_reported = pipeline.policy.consumer.is_some() && matches!(next, Next::Retry { .. });
+        let reported = fate.state.last_failure.as_ref().filter(|_| is_reported);
         Self {
             pipeline: pipeline.name.clone(),
             record: match &input.provenance {
@@ -138,6 +147,12 @@ impl Report {
                 Provenance::DeadLetter(case) => Some(case.to_string()),
             },
             attempt: fate.attempt,
+            failure: reported.map(|it| FailureView {
+                class: it.class.as_str(),
+                reason: redactor.detail(&it.reason.to_string()),
+                detail: redactor.detail(&it.detail),
+                rule: None,
+            }),
             calls: calls
                 .iter()
                 .map(|call| CallView::of(pipeline, call, redactor))
@@ -223,7 +238,10 @@ impl ExchangeView {
 
 impl Next {
     pub(super) const fn is_failure(&self) -> bool {
-        !matches!(self, Self::Commit { .. } | Self::Filter | Self::Delay(_))
+        !matches!(
+            self,
+            Self::Commit { .. } | Self::Return { .. } | Self::Filter | Self::Delay(_)
+        )
     }
 
     fn of(pipeline: &Pipeline, fate: &Fate, redactor: &CallRedactor<'_>) -> Self {
@@ -240,8 +258,10 @@ impl Next {
                     let topic = pipeline.policy.outputs.topic_of(write.target)?;
                     Some(OutputView::of(topic, write, redactor))
                 });
-                Self::Commit {
-                    outputs: outputs.collect(),
+                let outputs = outputs.collect();
+                match pipeline.policy.consumer {
+                    Some(_) => Self::Return { outputs },
+                    None => Self::Commit { outputs },
                 }
             }
             (Some(Disposition::Retry { .. }), Some(wait)) => Self::Retry {

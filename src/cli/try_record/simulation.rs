@@ -88,7 +88,10 @@ pub(super) fn run(
     let (mut lane, mut record, mut number) = (input.lane, input.record.clone(), 1);
     loop {
         let filtered = caller.decode(lane, &mut record)?;
-        let responder: &mut dyn Responder = if number == attempt {
+        let responder: &mut dyn Responder = if number == attempt && policy.consumer.is_some() {
+            // A return needs no call.
+            &mut FixedResults(Outcome::done(), VerifyResult::NotApplied)
+        } else if number == attempt {
             caller
         } else {
             &mut earlier_failure()

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 
-use super::report::{CallView, ExchangeView, Headers, Next, Report, TierWait};
+use super::report::{CallView, ExchangeView, FailureView, Headers, Next, Report, TierWait};
 use crate::cli::dlq::show::{Fact, print_fields};
 use crate::cli::table::escape_control;
 use redrive_core::record::redact::BytesView;
@@ -70,7 +70,13 @@ fn call_fields(call: &CallView) -> Vec<Fact> {
         call.kind,
         Some(format!("{} after {} ms", call.outcome, call.duration_ms)),
     )];
-    if let Some(failure) = &call.failure {
+    fields.extend(failure_fields(call.failure.as_ref()));
+    fields
+}
+
+fn failure_fields(failure: Option<&FailureView>) -> Vec<Fact> {
+    let mut fields = Vec::new();
+    if let Some(failure) = failure {
         fields.extend([
             ("class", Some(failure.class.to_owned())),
             ("reason", Some(failure.reason.to_string())),
@@ -91,7 +97,7 @@ fn next_fields(report: &Report) -> Vec<Fact> {
             "commit the offset; there is no output record".to_owned(),
             Vec::new(),
         ),
-        Next::Commit { outputs } => {
+        Next::Commit { outputs } | Next::Return { outputs } => {
             let mut fields = Vec::new();
             for output in outputs {
                 fields.extend([
@@ -102,6 +108,9 @@ fn next_fields(report: &Report) -> Vec<Fact> {
                 fields.extend(header_lines(&output.headers).map(|line| ("header", Some(line))));
             }
             let records = match outputs.len() {
+                _ if matches!(report.next, Next::Return { .. }) => {
+                    "the record to the consumer's return topic".to_owned()
+                }
                 1 => "the output record".to_owned(),
                 count => format!("{count} output records"),
             };
@@ -160,6 +169,7 @@ fn next_fields(report: &Report) -> Vec<Fact> {
         "handler",
         report.calls.is_empty().then(|| "not called".to_owned()),
     )];
+    fields.extend(failure_fields(report.failure.as_ref()));
     fields.extend(match in_place {
         Some(in_place) => [
             ("next", Some(in_place)),

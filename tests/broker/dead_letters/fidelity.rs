@@ -107,7 +107,7 @@ fn the_dead_letters_of_other_systems_are_read_imported_and_replayed() {
         .iter()
         .filter(is_first)
         .collect();
-    assert_eq!(firsts.len(), 6);
+    assert_eq!(firsts.len(), 8);
     for case in firsts {
         let incident = Incident::begin(1, |draft| draft);
         let (system, expect, topic) = (

@@ -112,6 +112,15 @@ impl TopologyBuilder {
         self
     }
 
+    /// A team's own consumer in the group `billing`. The output topic is its return topic.
+    pub(crate) fn consumer(mut self) -> Self {
+        self.handler = Some(format!(
+            "consumer = {{ group = 'billing', return-to = '{}' }}",
+            self.output_topic()
+        ));
+        self.without_output()
+    }
+
     /// A handler behind HTTP.
     pub(crate) fn http(self, url: &str) -> Self {
         self.http_with(url, LONG_CALL, &[])

@@ -1,5 +1,6 @@
 //! Pipelines with `sources`.
 
+mod consumer;
 mod copier;
 mod engine;
 mod lag;

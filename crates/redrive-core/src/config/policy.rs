@@ -98,6 +98,9 @@ pub struct Policy {
     pub tenants: Option<Arc<TenantLimits>>,
     /// If set, `source` is the pipeline's input topic, into which these topics are copied.
     pub sources: Option<Arc<Sources>>,
+    /// If set, the source topics hold the failures of this consumer, and the main output returns
+    /// records to it.
+    pub consumer: Option<OwnConsumer>,
 }
 
 /// The base of every policy, so that a new setting needs a value only here and where it is parsed.
@@ -157,11 +160,17 @@ impl Default for Policy {
             partial_rows: false,
             tenants: None,
             sources: None,
+            consumer: None,
         }
     }
 }
 
 impl Policy {
+    /// The topic through which records return to a team's own consumer, if that is the handler.
+    pub fn return_to(&self) -> Option<&TopicName> {
+        self.consumer.as_ref().and(self.outputs.main.as_ref())
+    }
+
     /// Returns whether unknown outcomes are verified.
     pub fn verifies(&self) -> bool {
         self.unknown == UnknownOutcome::Verify
@@ -236,6 +245,13 @@ impl Policy {
             ),
         }
     }
+}
+
+/// A team's own consumer, whose failures a pipeline retries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OwnConsumer {
+    /// Its consumer group.
+    pub group: String,
 }
 
 /// The outputs of a pipeline.

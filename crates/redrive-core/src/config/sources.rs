@@ -79,6 +79,9 @@ pub enum Placement {
     Key,
     /// Its source partition, for an order key or a tenant that the producer keeps together.
     SourcePartition,
+    /// For the failures of a consumer: the task that returned the record, or else its key. The topic
+    /// plays no part, because a later failure may arrive in another.
+    Failure,
 }
 
 /// The settings of a pipeline that copies many topics into its input topic. That topic is the
@@ -121,6 +124,13 @@ impl Sources {
     /// Whether a glob would match this topic if it were not named like one of redrive's.
     pub fn skips(&self, topic: &str) -> bool {
         self.is_listed(topic) && self.is_presumed_internal(topic)
+    }
+
+    /// Whether a topic belongs to Kafka or to this app, or is written by the pipeline.
+    pub fn is_internal(&self, topic: &TopicName) -> bool {
+        topic.as_str().starts_with(KAFKA_PREFIX)
+            || self.reserved.contains(topic)
+            || app_of_internal(topic.as_str()) == self.group.split('.').next()
     }
 
     fn is_listed(&self, topic: &str) -> bool {

@@ -4,9 +4,12 @@
 //! Does no I/O. The headers are untrusted and may hold any bytes; unreadable values are ignored.
 
 mod apache;
+mod cloud_stream;
 mod exception;
 mod field;
 mod karafka;
+pub(crate) mod plain;
+mod smallrye;
 mod spring;
 mod wolverine;
 
@@ -32,17 +35,23 @@ pub enum ForeignSystem {
     Karafka,
     /// Wolverine, for .NET.
     Wolverine,
+    /// SmallRye Reactive Messaging, which Quarkus uses.
+    SmallRye,
+    /// The Kafka binder of Spring Cloud Stream.
+    CloudStream,
 }
 
 impl ForeignSystem {
     /// Every system, in the order of the documentation.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 8] = [
         Self::Spring,
         Self::Connect,
         Self::Streams,
         Self::ShareGroup,
         Self::Karafka,
         Self::Wolverine,
+        Self::SmallRye,
+        Self::CloudStream,
     ];
 
     /// The value of `--as`.
@@ -54,22 +63,20 @@ impl ForeignSystem {
             Self::ShareGroup => "share-group",
             Self::Karafka => "karafka",
             Self::Wolverine => "wolverine",
+            Self::SmallRye => "smallrye",
+            Self::CloudStream => "spring-cloud-stream",
         }
     }
 
     /// Detects the system that wrote a dead letter. Systems append their headers, so the last match
-    /// wins.
+    /// wins. Those with generic header names count only if no other matches.
     pub fn of(record: &Record) -> Option<Self> {
-        let signed_by = |name| {
-            Self::ALL
-                .into_iter()
-                .find(|system| system.is_marker_header(name, record))
-        };
-        record
-            .headers
-            .iter()
-            .rev()
-            .find_map(|header| signed_by(header.name.as_str()))
+        let mut found = record.headers.iter().rev().filter_map(|header| {
+            let mut all = Self::ALL.into_iter();
+            all.find(|system| system.is_marker_header(header.name.as_str(), record))
+        });
+        let is_distinct = |system: &Self| !matches!(system, Self::SmallRye | Self::CloudStream);
+        found.clone().find(is_distinct).or_else(|| found.next())
     }
 
     /// Whether any header of the record identifies this system.
@@ -89,6 +96,8 @@ impl ForeignSystem {
             Self::ShareGroup => apache::read_share_group(record),
             Self::Karafka => karafka::read(record),
             Self::Wolverine => wolverine::read(record),
+            Self::SmallRye => smallrye::read(record),
+            Self::CloudStream => cloud_stream::read(record),
         }
     }
 
@@ -101,6 +110,8 @@ impl ForeignSystem {
             Self::ShareGroup => name.starts_with(apache::SHARE_GROUP),
             Self::Karafka => karafka::is_marker_header(name, record),
             Self::Wolverine => wolverine::is_marker_header(name, record),
+            Self::SmallRye => name == smallrye::REASON,
+            Self::CloudStream => cloud_stream::is_marker_header(name, record),
         }
     }
 
@@ -120,7 +131,7 @@ impl FromStr for ForeignSystem {
     type Err = UnknownWord;
 
     fn from_str(word: &str) -> Result<Self, UnknownWord> {
-        const KIND: &str = "system (spring, connect, streams, share-group, karafka, wolverine)";
+        const KIND: &str = "system (spring, connect, streams, share-group, karafka, wolverine, smallrye, spring-cloud-stream)";
         let known = Self::ALL.into_iter().find(|system| system.as_str() == word);
         known.ok_or_else(|| UnknownWord {
             kind: KIND,
@@ -149,6 +160,8 @@ pub struct ForeignMetadata {
     pub headers: Vec<Header>,
     /// Whether key and value are those of the record that failed.
     pub has_payload: bool,
+    /// The consumer group in which it failed, if the system records that.
+    pub group: Option<String>,
 }
 
 /// Infers the class from the attempts alone: a system that retried considered the failure

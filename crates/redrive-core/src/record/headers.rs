@@ -17,6 +17,7 @@ mod copy;
 pub mod input;
 mod packed;
 mod read;
+pub mod report;
 mod write;
 pub use copy::{ReplayRecord, read_replay_record, with_payload_ref, with_replay_kind};
 pub use packed::{Packed, Packer};

@@ -35,6 +35,9 @@ pub fn place(
             .map_or(0, |it| it.0)
     };
     let topic = origin.topic.as_str();
+    if let (Placement::Failure, Some(key)) = (placement, key) {
+        return Partition(hash(key));
+    }
     if let (Placement::Key, Some(key)) = (placement, key) {
         return Partition(hash(&join(topic, key)));
     }

@@ -77,6 +77,7 @@ impl<'a> StateEntry<'a> {
             | Internal::Finished(_)
             | Internal::VersionPrecision
             | Internal::Withdrawn(..)
+            | Internal::Return(_)
             | Internal::Deferred(_)
             | Internal::PausedTenants
             | Internal::Stage

@@ -98,6 +98,7 @@ impl ExpiryFilter {
                 | StateEntry::Finished(_)
                 | StateEntry::VersionPrecision
                 | StateEntry::Withdrawn(..)
+                | StateEntry::Return(_)
                 | StateEntry::Deferred(_)
                 | StateEntry::PausedTenants
                 | StateEntry::Stage

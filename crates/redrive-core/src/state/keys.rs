@@ -203,6 +203,7 @@ impl Keys {
             StateEntry::Finished(_)
             | StateEntry::VersionPrecision
             | StateEntry::Withdrawn(..)
+            | StateEntry::Return(_)
             | StateEntry::Deferred(_)
             | StateEntry::PausedTenants
             | StateEntry::Stage

@@ -12,16 +12,19 @@ use bytes::Bytes;
 pub use barrier::{Barrier, KEYS_MOVED, KEYS_MOVED_KEY, STAGE_KEY, Stage};
 pub use offset_bases::{bases_above_all_tasks, bases_above_lost_state};
 pub use partitioner::Partitioner;
+pub use returns::return_copies;
 
 mod barrier;
 mod offset_bases;
 mod partitioner;
+mod returns;
 
 use crate::config::policy::{Guard, OrderKey, OrderPolicy, Policy};
 use crate::config::sources::Placement;
 use crate::record::Header;
 use crate::record::position::{Lane, Offset, Partition, TopicName};
 use crate::state::deferred::{RestoredDeferrals, SourceId, StoredDeferrals};
+use crate::state::returns::StoredReturns;
 use crate::state::{
     Applied, BadStateEntry, Blockers, GuardKey, Held, LanePosition, OFFSET_BASE_KEY, OffsetBase,
     PAUSE_KEY, Pause, PositionAccuracy, StateEntry, StoredAttempts, applied_key, blockers_key,
@@ -111,6 +114,7 @@ pub struct StateSnapshot {
     bases: BTreeMap<Partition, OffsetBase>,
     clocks: BTreeMap<Partition, Duration>,
     deferrals: BTreeMap<Partition, StoredDeferrals>,
+    returns: BTreeMap<Partition, StoredReturns>,
     entries: BTreeMap<(Box<[u8]>, StateEntryKind, Partition), Stored>,
 }
 
@@ -212,6 +216,9 @@ impl StateSnapshot {
             // No body is read, so its offset does not matter.
             Ok(StateEntry::Deferred(_) | StateEntry::PausedTenants) => {
                 return deferrals.take(Offset(0), Some(key), value);
+            }
+            Ok(StateEntry::Return(id)) => {
+                return self.returns.entry(on).or_default().set(id, value);
             }
             Ok(StateEntry::Placed) => {
                 match value {

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::sources::{Placement, Sources};
+use crate::failure::consumer::FailureCopy;
 use crate::record::position::{Offset, Origin, Partition, TopicId, TopicName};
 use crate::record::source_key;
 use crate::time::Monotonic;
@@ -306,6 +307,41 @@ impl Copier {
         bytes: usize,
         now: Monotonic,
     ) -> Option<Partition> {
+        let (placement, partitions) = (self.settings.sources.placement, self.settings.partitions);
+        self.admit_by(origin, bytes, now, |first_count| {
+            let mut placed_as = origin.clone();
+            if placement == Placement::SourcePartition {
+                placed_as.partition = CopyMark::first_partition(origin.partition, first_count);
+            }
+            source_key::place(placement, &placed_as, key, partitions)
+        })
+    }
+
+    /// Like [`Self::admit`], for the failure of a team's own consumer.
+    pub fn admit_failure(
+        &mut self,
+        origin: &Origin,
+        failure: &FailureCopy,
+        bytes: usize,
+        now: Monotonic,
+    ) -> Option<Partition> {
+        let task = failure.task(self.settings.partitions);
+        self.admit_by(origin, bytes, now, |_| task)
+    }
+
+    /// Whether a fetched record of this partition could be admitted.
+    pub fn is_reading(&mut self, origin: &Origin) -> bool {
+        (self.topics.get_mut(&origin.topic)).is_some_and(|it| it.is_reading(origin.partition))
+    }
+
+    /// `place` gets the topic's first partition count.
+    fn admit_by(
+        &mut self,
+        origin: &Origin,
+        bytes: usize,
+        now: Monotonic,
+        place: impl FnOnce(NonZeroU32) -> Partition,
+    ) -> Option<Partition> {
         let topic = self.topics.get_mut(&origin.topic)?;
         if !topic.is_reading(origin.partition) {
             return None;
@@ -319,12 +355,7 @@ impl Copier {
             self.passed(origin, now);
             return None;
         }
-        let placement = self.settings.sources.placement;
-        let mut placed_as = origin.clone();
-        if placement == Placement::SourcePartition {
-            placed_as.partition = CopyMark::first_partition(origin.partition, first_count);
-        }
-        let target = source_key::place(placement, &placed_as, key, self.settings.partitions);
+        let target = place(first_count);
         if !self.lead.try_add(&origin.topic, target, bytes) {
             cursor.is_interrupted = true;
             self.changed.insert(origin.topic.clone());

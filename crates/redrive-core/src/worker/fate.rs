@@ -14,6 +14,8 @@ pub type FateCounts = BTreeMap<(Partition, Lane, Fate), u64>;
 pub enum Fate {
     /// Handled successfully. Any output is written.
     Emit,
+    /// Written to the return topic of a team's own consumer. Its result there is unknown.
+    Returned,
     /// Excluded by the filter, without a call.
     Filtered,
     /// Sent to a tier after a failed attempt.

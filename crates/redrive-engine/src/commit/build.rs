@@ -78,6 +78,7 @@ impl Committer {
             bytes: self.max_bytes.min(cx.memory.transaction_limit()),
         };
         let mut last_with_records = None;
+        let returns_limit = cx.memory.returns_limit() / tasks.len().max(1);
         for partition in partitions {
             let Some(task) = tasks.get_mut(partition) else {
                 continue;
@@ -85,6 +86,7 @@ impl Committer {
             task.commit.advance_sequence();
             if matches!(purpose, Purpose::Regular) {
                 expiry::choose_tombstones(task, cx);
+                task.returns.choose_tombstones(returns_limit, cx);
             }
             let (scope, bisection) = (Scope::of(task, purpose), cx.commit_queue.bisection());
             let tried = &mut open.sources.tried;
@@ -206,6 +208,11 @@ impl Committer {
                 &mut writes,
             );
             writes.append(&mut case_writes);
+            if cx.policy.consumer.is_some()
+                && let Some(task) = tasks.get(partition)
+            {
+                writes.extend(task.returns.write_of(settled.id, cx.now.wall));
+            }
             newest.write_record(settled, &cx.policy.order, cx.now.wall, &mut writes);
             open.sources.records.add(settled.id, writes.len());
             let targets = writes
@@ -228,6 +235,9 @@ impl Committer {
             withdrawal::write_tombstones(task, &plan.counts, cx, &mut writes);
             checkpoint::write(task, &plan.checkpoints, &plan.counts, cx, &mut writes);
             plan.finished.write(task, cx, &mut writes);
+            if task.can_write_state() {
+                writes.extend(task.returns.tombstones(task.partition, cx.now.wall));
+            }
             if !plan.deferrals.is_empty() {
                 let source = SourceId::new(&cx.policy.source, task.commit.topic_id(Lane::Source));
                 let entry =

@@ -240,7 +240,10 @@ impl Committer {
                     reply: reply.clone(),
                 });
             }
-            let fate = Fate::from(&settled.fate);
+            let mut fate = Fate::from(&settled.fate);
+            if cx.policy.consumer.is_some() && fate == Fate::Emit {
+                fate = Fate::Returned;
+            }
             task.commit.count_committed(&settled.fate);
             let key = (partition, settled.id.lane, fate);
             if settled.read_from.is_stored() {
@@ -253,6 +256,10 @@ impl Committer {
                     .records
                     .push((settled.id, envelope, settled.fate.clone()));
             }
+        }
+        task.returns.on_committed(committed.iter().map(|it| it.id));
+        if task.returns.has_expired() {
+            cx.commit_queue.require(partition);
         }
         control::on_committed(task, &plan.mark, open.cases.get(&partition), cx);
         let breaches = state_write::on_committed(

@@ -50,6 +50,7 @@ mod breaker;
 mod cases;
 mod checkpoint;
 mod commit;
+mod consumer;
 mod contiguous;
 mod crash_isolation;
 mod decoded;

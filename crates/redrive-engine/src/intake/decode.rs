@@ -24,7 +24,7 @@ use redrive_core::state::guard::extract::{no_key, no_version, version_of};
 use redrive_core::time::Timestamp;
 use redrive_core::worker::event::Dropped;
 
-use super::replay;
+use super::{consumer, replay};
 use crate::case_writer::StagedCases;
 use crate::context::Context;
 use crate::control::request::{self, ControlResponse};
@@ -110,10 +110,17 @@ pub(super) fn decode(
         partition: id.partition,
         offset: id.offset,
     };
+    let mut change = None;
     let admission = match id.lane {
         Lane::Source => {
             let found = Inspection::take(task, Lane::Source, &mut record);
-            decode_source(task, record, found, here, cx)
+            if cx.policy.consumer.is_some() {
+                let admission;
+                (admission, change) = consumer::decode(task, record, found, here, cx);
+                admission
+            } else {
+                decode_source(task, record, found, here, cx)
+            }
         }
         Lane::Control => decode_request(task, record, here, staged, dispatcher, cx),
         Lane::Replay => replay::decode(task, record, here, staged, cx),
@@ -138,6 +145,10 @@ pub(super) fn decode(
         return Admission::Wait { record, remaining };
     }
 
+    // A record that waits is decoded again, so nothing may change before this point.
+    if cx.policy.consumer.is_some() && id.lane == Lane::Source {
+        consumer::on_admitted(task, id, &admission, change, dispatcher);
+    }
     if cx.policy.verifies()
         && let Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } =
             &mut admission
@@ -254,7 +265,7 @@ fn join_key(envelope: &mut Arc<Envelope>, cx: &Context<'_>) {
     }
 }
 
-fn decode_source(
+pub(super) fn decode_source(
     task: &mut Task,
     record: Record,
     found: Inspection,

@@ -142,6 +142,10 @@ impl AclList<'_> {
         for pipeline in &self.topology.pipelines {
             self.sources(pipeline, &[(Read, "consuming"), limit]);
             self.topics(outputs(pipeline), &[(Write, "producing results"), limit]);
+            self.topics(
+                pipeline.policy.return_to(),
+                &[(Read, "matching failures by their position")],
+            );
             self.topics(created(pipeline), &own);
             self.topics(retired(pipeline), &[read, describe]);
             for group in start_groups(pipeline) {

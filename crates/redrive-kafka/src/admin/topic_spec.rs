@@ -119,6 +119,10 @@ fn of_pipeline(topology: &Topology, pipeline: &Pipeline, drained: &Drained) -> V
         });
         wanted(&topic.name, role, kind)
     };
+    let role = pipeline
+        .policy
+        .return_to()
+        .map_or("output", |_| "return-to");
     let mut all = vec![match pipeline.input() {
         Some(input) => own(&input, "input", Shape::AsSource),
         None => wanted(&pipeline.source, "source", TopicKind::Foreign),
@@ -127,7 +131,7 @@ fn of_pipeline(topology: &Topology, pipeline: &Pipeline, drained: &Drained) -> V
         pipeline
             .output
             .iter()
-            .map(|topic| wanted(topic, "output", TopicKind::Foreign)),
+            .map(|topic| wanted(topic, role, TopicKind::Foreign)),
     );
     all.extend(
         pipeline

@@ -274,6 +274,13 @@ pub(crate) fn deferred_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientCon
     )
 }
 
+/// Like [`held_consumer`], for the committed records that the failures of a consumer name.
+pub(crate) fn origin_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
+    let mut config = held_consumer(kafka, pipeline);
+    config.set("isolation.level", "read_committed");
+    with_role(config, kafka, pipeline, "origin-consumer")
+}
+
 /// Like [`lane_consumer`], with `read_uncommitted`. Its offset requests do not wait for open
 /// transactions.
 pub(crate) fn uncommitted_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {

@@ -10,6 +10,7 @@ use rdkafka::consumer::{Consumer, ConsumerGroupMetadata};
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use super::lookup::{self, LogLookup, Place};
+use super::origin_reader::OriginReader;
 use super::{Context, Failure, Ownership, PAUSE, TIMEOUT, backlog};
 use crate::client::config;
 use crate::client::raw::fetch_queue::FetchQueue;
@@ -35,6 +36,7 @@ pub(super) struct Session<'a> {
     pub(super) group: ConsumerGroupMetadata,
     pub(super) lookup: LogLookup,
     pub(super) packer: Packer,
+    pub(super) origins: OriginReader,
     /// Every source topic that these clients have known.
     pub(super) seen: BTreeMap<TopicName, Option<TopicId>>,
     /// Whether each topic of the cluster is a source. Matching takes long with a long list.
@@ -102,6 +104,7 @@ impl<'a> Session<'a> {
             group,
             lookup,
             packer: Packer::default(),
+            origins: OriginReader::default(),
             seen: BTreeMap::new(),
             matches: BTreeMap::new(),
             discover_at: now,
@@ -112,6 +115,7 @@ impl<'a> Session<'a> {
     fn step(&mut self) -> Result<(), Failure> {
         lookup::serve(self.fetches.consumer());
         self.lookup.close_if_unused();
+        self.origins.release_unused();
         if self.context.now() >= self.discover_at {
             self.discover()?;
             self.discover_at = self.context.now().plus(DISCOVERY_INTERVAL);

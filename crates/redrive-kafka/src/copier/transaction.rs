@@ -8,6 +8,7 @@ use bytes::Bytes;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
+use super::origin_reader::Lookup;
 use super::session::Session;
 use super::{Failure, PAUSE, TIMEOUT, lookup};
 use crate::client::config;
@@ -16,9 +17,10 @@ use crate::client::raw::DescribedTopic;
 use crate::client::raw::fetch_queue::Fetched;
 use crate::transaction::producer::{RecordContent, SendError, record_defect};
 use redrive_core::failure::class::Reason;
+use redrive_core::failure::consumer::{FailureCopy, OTHER_GROUP};
 use redrive_core::record::headers::input::Copied;
 use redrive_core::record::position::{Origin, TopicName};
-use redrive_core::record::{Header, HeaderName};
+use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::time::Monotonic;
 use redrive_core::worker::copier::{Form, Trouble};
 use redrive_core::worker::event::RecordDefect;
@@ -119,7 +121,7 @@ impl Session<'_> {
         now: Monotonic,
         copies: &mut Copies,
     ) -> Result<(), Failure> {
-        let (key, value) = fetched.key_and_value();
+        let (mut key, mut value) = fetched.key_and_value();
         let length = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
         let (mut given, mut not_copied) = (Vec::new(), None);
         let mut bytes = length(key) + length(value);
@@ -133,7 +135,33 @@ impl Session<'_> {
                 Err(_) => not_copied = Some(Reason::BadHeaderName),
             }
         }
-        let Some(partition) = self.copier.admit(&origin, key, bytes, now) else {
+        let mut failure = None;
+        if self.context.settings.pipeline.policy.consumer.is_some() {
+            let record = Record {
+                offset: origin.offset,
+                timestamp: fetched.timestamp(),
+                key: key.map(Bytes::copy_from_slice),
+                value: value.map(Bytes::copy_from_slice),
+                headers: mem::take(&mut given),
+                unnamed_headers: not_copied.is_some().into(),
+                decoded: None,
+            };
+            failure = self.normalise(&origin, &record);
+            if failure.is_none() {
+                return Ok(());
+            }
+        }
+        let admitted = match &failure {
+            Some(failure) => {
+                let record = &failure.record;
+                (key, value) = (record.key.as_deref(), record.value.as_deref());
+                (given, not_copied) = (record.headers.clone(), failure.not_copied.clone());
+                bytes = bytes.max(length(key) + length(value));
+                self.copier.admit_failure(&origin, failure, bytes, now)
+            }
+            None => self.copier.admit(&origin, key, bytes, now),
+        };
+        let Some(partition) = admitted else {
             return Ok(());
         };
         let form = self.context.refusals.form(&origin);
@@ -146,11 +174,15 @@ impl Session<'_> {
             timestamp: fetched.timestamp(),
             not_copied,
         };
+        let mut headers = copied.headers(&given, &mut self.packer);
+        if let Some(failure) = &failure {
+            headers = failure.report.added_to(&headers);
+        }
         let content = RecordContent {
             timestamp: None,
             key: key.filter(|_| form.is_none_or(Form::has_key)),
             value: value.filter(|_| copied.not_copied.is_none()),
-            headers: &copied.headers(&given, &mut self.packer),
+            headers: &headers,
         };
         let index = copies.origins.len();
         if index == 0 {
@@ -158,7 +190,8 @@ impl Session<'_> {
         } else if form.is_some() {
             self.deliver(copies)?;
         }
-        (copies.not_copied).extend(copied.not_copied.map(|it| (copied.origin.clone(), it)));
+        let problem = copied.not_copied.filter(|it| *it != OTHER_GROUP);
+        (copies.not_copied).extend(problem.map(|it| (copied.origin.clone(), it)));
         copies.origins.push(copied.origin);
         copies.bytes += bytes;
         let input = self.context.settings.pipeline.source.clone();
@@ -178,6 +211,30 @@ impl Session<'_> {
             Err(SendError::Failed(code)) => code,
         };
         Err(self.on_send_error(code, &[index], copies))
+    }
+
+    /// Normalises the failure at `origin`. With `None` it is discarded, and is fetched again later.
+    fn normalise(&mut self, origin: &Origin, record: &Record) -> Option<FailureCopy> {
+        let (settings, now) = (&self.context.settings, self.context.now());
+        let mut failure = FailureCopy::of(record, &settings.pipeline.policy)?;
+        let Some(wanted) = failure.wanted() else {
+            return Some(failure);
+        };
+        if !self.copier.is_reading(origin) {
+            return None;
+        }
+        match self.origins.read(settings, wanted, now) {
+            Lookup::Done(found) => {
+                failure.complete(found);
+                Some(failure)
+            }
+            Lookup::Unavailable(detail) => {
+                self.context.log.failed(&detail, now);
+                self.copier.suspend(&origin.topic, now);
+                self.discover_at = self.discover_at.min(now.plus(PAUSE));
+                None
+            }
+        }
     }
 
     /// Waits until the broker has every copy.

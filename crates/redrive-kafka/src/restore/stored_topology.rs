@@ -57,6 +57,7 @@ impl StoredTopology {
         let placement = policy.sources.as_ref().map(|it| match it.placement {
             Placement::Key => "by key",
             Placement::SourcePartition => "by source partition",
+            Placement::Failure => "by return or key",
         });
         let lanes: BTreeSet<_> = policy
             .topic_lanes()

@@ -20,7 +20,7 @@ use crate::restore::restorer::{RestoreConsumer, TRY, ends_reading};
 use redrive_core::record::position::{Offset, Partition, TopicName};
 
 /// One read of a partition.
-pub(super) struct PartitionReader<'a> {
+pub(crate) struct PartitionReader<'a> {
     consumer: &'a RestoreConsumer,
     topic: &'a TopicName,
     partition: Partition,
@@ -45,7 +45,7 @@ pub(super) enum Found<'a> {
 
 impl<'a> PartitionReader<'a> {
     /// Replaces the consumer's assignment. A read fails after `record_timeout` without a record.
-    pub(super) fn assign(
+    pub(crate) fn assign(
         consumer: &'a RestoreConsumer,
         topic: &'a TopicName,
         partition: Partition,
@@ -67,7 +67,7 @@ impl<'a> PartitionReader<'a> {
 
     /// Passes records to `each` until it breaks or `end` is reached. The last record may lie beyond
     /// `end`. Fails with [`KafkaError::Canceled`] once `is_wanted` returns `false`.
-    pub(super) fn read_to(
+    pub(crate) fn read_to(
         mut self,
         end: Offset,
         is_wanted: impl Fn() -> bool,

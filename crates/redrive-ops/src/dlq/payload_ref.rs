@@ -8,6 +8,7 @@ use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::stored_origin::LastFailover;
 use crate::dlq::versions::Versions;
+use redrive_core::failure::consumer::FailureCopy;
 use redrive_core::record::Record;
 use redrive_core::record::headers::{PREFIX, foreign, name};
 use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
@@ -77,21 +78,7 @@ impl RecordReader<'_> {
         if letter.text(&name::PAYLOAD_REF).is_none() {
             return Ok(Some(letter));
         }
-        let origin = &letter.id.origin;
-        let is_there = self
-            .client
-            .logs
-            .partitions(&origin.topic)?
-            .is_some_and(|count| {
-                usize::try_from(origin.partition.0).is_ok_and(|number| number < count)
-            });
-        let found = if is_there {
-            self.client
-                .logs
-                .record(&origin.topic, origin.partition, origin.offset)?
-        } else {
-            None
-        };
+        let found = self.record_at(&letter.id.origin)?;
         // A recreated topic has a different record at that offset. Not every foreign system records
         // the origin timestamp.
         let is_it = |record: &Record| {
@@ -103,6 +90,9 @@ impl RecordReader<'_> {
         if !self.is_same_on_mirror(&letter, &found)? {
             return Ok(None);
         }
+        let Some(found) = self.original_of(found)? else {
+            return Ok(None);
+        };
         (letter.record.key, letter.record.value) = (found.key, found.value);
         letter
             .record
@@ -110,6 +100,35 @@ impl RecordReader<'_> {
             .retain(|header| header.name.as_str().starts_with(PREFIX));
         letter.record.headers.splice(..0, foreign(found.headers));
         Ok(Some(letter))
+    }
+
+    fn record_at(&self, origin: &Origin) -> Result<Option<Record>, DlqError> {
+        let (logs, number) = (
+            &self.client.logs,
+            usize::try_from(origin.partition.0).unwrap_or(usize::MAX),
+        );
+        if logs
+            .partitions(&origin.topic)?
+            .is_none_or(|count| number >= count)
+        {
+            return Ok(None);
+        }
+        let found = logs.record(&origin.topic, origin.partition, origin.offset)?;
+        Ok(found.filter(|it| it.offset == origin.offset))
+    }
+
+    /// With `handler.consumer`, a source record is a failure. Returns the record that has failed, or
+    /// `None` if it cannot be had whole.
+    fn original_of(&self, source: Record) -> Result<Option<Record>, DlqError> {
+        let Some(mut failure) = FailureCopy::of(&source, &self.client.pipeline.policy) else {
+            return Ok(Some(source));
+        };
+        if let Some(origin) = failure.wanted()
+            && let Some(found) = self.record_at(origin)?
+        {
+            failure.complete(Ok(found));
+        }
+        Ok(failure.not_copied.is_none().then_some(failure.record))
     }
 
     /// On a mirror, an offset of the old cluster can have another record of the same millisecond. A

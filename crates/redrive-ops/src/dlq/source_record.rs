@@ -3,6 +3,7 @@
 
 use crate::dlq::dead_letter::{DeadLetter, header, origin_headers};
 use redrive_core::config::policy::{Policy, Source};
+use redrive_core::failure::consumer::FailureCopy;
 use redrive_core::record::headers::input::{Copied, POSITION};
 use redrive_core::record::headers::{from_source, name};
 use redrive_core::record::position::{Origin, Partition, TopicName};
@@ -60,7 +61,20 @@ impl DeadLetter {
         partition: Partition,
         record: Record,
     ) -> Self {
+        let (record, is_partial, reason) = match FailureCopy::of(&record, policy) {
+            Some(it) => {
+                let is_partial = it.wanted().is_some() || it.not_copied.is_some();
+                (it.record, is_partial, it.not_copied)
+            }
+            None => (record, false, None),
+        };
         let mut letter = Self::of_producer(policy, topic, partition, record);
+        let reference = is_partial.then(|| header(name::PAYLOAD_REF, &letter.place));
+        let reason = reason.map(|it| header(name::REASON, it));
+        letter
+            .record
+            .headers
+            .extend(reference.into_iter().chain(reason));
         // Filters and schema subjects take the topic from the headers.
         let origin = origin_headers(&letter.place, letter.case.born);
         letter.record.headers.extend(origin);

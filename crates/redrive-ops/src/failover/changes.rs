@@ -22,6 +22,7 @@ use redrive_core::state::failover::{CLOCK_SKEW, MirroredTask, Proof, TaskPlan};
 use redrive_core::state::finished::{FinishedField, finished_entry};
 use redrive_core::state::recovery::RecoveryInfo;
 use redrive_core::state::repartition::{StateSnapshot, bases_above_lost_state};
+use redrive_core::state::returns::ReturnEntry;
 use redrive_core::state::{
     GuardKey, LanePosition, PositionAccuracy, StateEntry, applied_key, base_on_mirror, position_key,
 };
@@ -355,7 +356,15 @@ fn count_requests(mirror: &Mirror<'_>, counts: &mut FailoverCounts) {
 /// Deletes the entries that have offsets of the old cluster or would suppress a repeat.
 fn entries_of(mirror: &Mirror<'_>, task: Partition, plan: &TaskPlan) -> Entries {
     let uses_offsets = mirror.client.pipeline.policy.order.uses_offsets();
-    let is_obsolete = |entry: &StateEntry<'_>| match entry {
+    let is_obsolete = |entry: &StateEntry<'_>, record: &Record| match entry {
+        StateEntry::Return(_) => {
+            let stored = record
+                .value
+                .as_deref()
+                .and_then(ReturnEntry::read)
+                .zip(mirror.cut(task));
+            !stored.is_some_and(|(it, cut)| it.survives_failover(cut.written))
+        }
         StateEntry::Attempts(key) => uses_offsets || plan.repeated_keys.contains(*key),
         StateEntry::Position { .. }
         | StateEntry::Held { .. }
@@ -376,7 +385,9 @@ fn entries_of(mirror: &Mirror<'_>, task: Partition, plan: &TaskPlan) -> Entries 
         | StateEntry::Setting(_)
         | StateEntry::Unknown => false,
     };
-    let obsolete = mirror.entries(task).filter(|(entry, _)| is_obsolete(entry));
+    let obsolete = mirror
+        .entries(task)
+        .filter(|(entry, it)| is_obsolete(entry, it));
     let mut entries: Entries = obsolete
         .filter_map(|(_, it)| Some((it.key.clone()?, None)))
         .collect();

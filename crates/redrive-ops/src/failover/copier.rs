@@ -17,8 +17,10 @@ use crate::dlq::DlqError;
 use crate::dlq::versions::Versions;
 use redrive_core::config::sources::Placement;
 use redrive_core::failure::class::Reason;
+use redrive_core::failure::consumer::FailureCopy;
 use redrive_core::record::headers::Packer;
 use redrive_core::record::headers::input::Copied;
+use redrive_core::record::headers::report::FailureReport;
 use redrive_core::record::position::{Offset, OffsetRange, Origin, Partition, TopicName};
 use redrive_core::record::{Record, source_key};
 use redrive_core::state::failover::CLOCK_SKEW;
@@ -27,6 +29,9 @@ use redrive_core::worker::copier::{CopyMark, LIST_PARTITION, complete_list_mark}
 use redrive_kafka::admin::failover::{FailoverClient, TopicOffsets};
 use redrive_kafka::operator::control_client::OpsError;
 use redrive_kafka::operator::producer::OutgoingRecord;
+
+/// The task of a failure that the record at its origin has decided.
+const UNKNOWN_TASK: Partition = Partition(-1);
 
 /// What a failover does to the copy stage of a pipeline with `sources`.
 pub(super) struct Copier<'a> {
@@ -139,8 +144,17 @@ impl<'a> Copier<'a> {
                     let (offset, gap) = (record.offset, gaps.get(&partition));
                     if let Some((_, next)) = gap.filter(|(missing, _)| missing.contains(&offset)) {
                         let origin = origin_of(topic, partition, &record);
-                        let task = input.place(&origin, record.key.as_deref(), first_count);
-                        let copy = copier.add(mirror, &mut versions, task, copy_of(origin, record));
+                        // Nothing is read for a failure without its payload: it names an offset of the old cluster.
+                        let (task, copy) = match FailureCopy::of(&record, &pipeline.policy) {
+                            Some(failure) => {
+                                (failure.task(partitions), failure.into_record(origin))
+                            }
+                            None => (
+                                input.place(&origin, record.key.as_deref(), first_count),
+                                copy_of(origin, record),
+                            ),
+                        };
+                        let copy = copier.add(mirror, &mut versions, task, copy);
                         copier
                             .copies
                             .extend((offset < *next).then_some((task, copy)));
@@ -221,6 +235,10 @@ impl Input {
         let mut input = Self::empty(placement, partitions);
         mirror.each(&mirror.client.pipeline.source, None, |task, record| {
             if let Ok(it) = Copied::read(&record.headers) {
+                let named = FailureReport::read(&record.headers)
+                    .ok()
+                    .and_then(|it| it.origin);
+                let record = by_named_origin(record, named.as_ref());
                 let id = identity(&it.origin, it.timestamp, &record, it.not_copied.is_none());
                 input
                     .copies
@@ -292,6 +310,17 @@ impl Input {
         };
         mirror.client.logs.read(logs, |partition, record| {
             let origin = origin_of(topic, partition, &record);
+            let (task, record) = match FailureCopy::of(&record, &mirror.client.pipeline.policy) {
+                Some(it) => (
+                    it.wanted()
+                        .map_or(it.task(self.partitions), |_| UNKNOWN_TASK),
+                    by_named_origin(it.record, it.report.origin.as_ref()),
+                ),
+                None => (
+                    self.place(&origin, record.key.as_deref(), first_count),
+                    record,
+                ),
+            };
             let found = [true, false].into_iter().find_map(|has_value| {
                 let id = identity(&origin, record.timestamp, &record, has_value);
                 let mut equal = self.copies.range((id, Offset(0))..=(id, Offset(i64::MAX)));
@@ -301,7 +330,7 @@ impl Input {
             seen.entry(partition).or_default().push(Seen {
                 offset: record.offset,
                 timestamp: record.timestamp,
-                task: self.place(&origin, record.key.as_deref(), first_count),
+                task,
                 copied: found.and_then(|key| self.copies.remove(&key)),
             });
             ControlFlow::Continue(())
@@ -315,7 +344,7 @@ impl Input {
         let (mut missing, mut passed, mut copied_by) = (BTreeSet::new(), BTreeSet::new(), None);
         for it in seen.iter().rev() {
             if let Some(copied) = it.copied {
-                passed.insert(it.task);
+                passed.extend((it.task != UNKNOWN_TASK).then_some(it.task));
                 copied_by = Some(copied.plus(CLOCK_SKEW));
             }
             let reached = self.reached.get(&it.task).copied();
@@ -394,6 +423,14 @@ fn identity(origin: &Origin, written: Timestamp, record: &Record, has_value: boo
         Some(&[u8::from(has_value)]),
         record.value.as_deref().filter(|_| has_value),
     ])
+}
+
+/// Replaces the content of a failure with the origin that it names. Its copy may have another payload.
+fn by_named_origin(mut record: Record, named: Option<&Origin>) -> Record {
+    if let Some(named) = named {
+        (record.key, record.value) = (Some(named.to_string().into()), None);
+    }
+    record
 }
 
 /// The copy of a source record, still with that record's timestamp.

@@ -10,6 +10,7 @@ use crate::client::PipelineClient;
 use redrive_core::config::options::DefaultId;
 use redrive_core::record::Record;
 use redrive_core::record::headers::name;
+use redrive_core::record::headers::report::RETURN;
 use redrive_core::record::position::{
     CommitMark, Lane, LaneMark, Offset, OffsetRange, Partition, TopicId, TopicName,
 };
@@ -165,7 +166,10 @@ impl<'a> Mirror<'a> {
         let until = logs.map(|it| it.at().minus(CLOCK_SKEW)).max();
         move |record| {
             until.is_none_or(|until| record.timestamp <= until)
-                && record.headers.iter().any(|it| it.name == name::EVENT_ID)
+                && record
+                    .headers
+                    .iter()
+                    .any(|it| it.name == name::EVENT_ID || it.name == RETURN)
         }
     }
 

@@ -264,6 +264,7 @@ pub fn key_of<'a>(entry: &'a Result<StateEntry<'a>, BadStateEntry>) -> Option<&'
             | StateEntry::Finished(_)
             | StateEntry::VersionPrecision
             | StateEntry::Withdrawn(..)
+            | StateEntry::Return(_)
             | StateEntry::Deferred(_)
             | StateEntry::PausedTenants
             | StateEntry::Stage

@@ -166,7 +166,9 @@ impl Search<'_> {
         let tasks = u32::try_from(ranges.len()).ok().and_then(NonZeroU32::new);
         let key = original.record.key.as_deref();
         let task = tasks.map(|tasks| source_key::place(sources.placement, origin, key, tasks));
-        ranges.retain(|range| Some(range.partition) == task);
+        // A failure goes to the task that has returned its record.
+        let is_anywhere = client.pipeline.policy.consumer.is_some();
+        ranges.retain(|range| is_anywhere || Some(range.partition) == task);
         let ranges = client.logs.since(ranges, |_| original.case.born)?;
         Ok(client.logs.read(&ranges, |task, record| {
             if !super::has_origin(&record, origin) {

@@ -365,6 +365,7 @@ fn count_fate(t: &Telemetry, key: &(Partition, Lane, Fate), count: u64, now: Mon
                 lane.failed(verdict.class).inc_by(count);
             }
         }
+        Fate::Returned => lane.rare("returned").inc_by(count),
         Fate::Hop => lane.hopped.inc_by(count),
         Fate::Hold => lane.held.inc_by(count),
         Fate::Defer => lane.deferred().inc_by(count),

@@ -12,14 +12,16 @@ use redrive_core::config::policy::Policy;
 
 /// An edit of the topology has separated a pipeline from settings that it must not run without.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "pipeline `{name}` is not in the topology file, and would run without the {setting} of `{replaced}`, which it replaces\n\
-     hint: rename or replace `{replaced}` in the file, or leave its `policy.name` unchanged"
-)]
-pub struct LostSetting {
-    name: String,
-    replaced: String,
-    setting: &'static str,
+#[error("{0}")]
+pub struct LostSetting(String);
+
+impl LostSetting {
+    fn by_replacement(name: &str, replaced: &str, setting: &str) -> Self {
+        Self(format!(
+            "pipeline `{name}` is not in the topology file, and would run without the {setting} of `{replaced}`, which it replaces\n\
+             hint: rename or replace `{replaced}` in the file, or leave its `policy.name` unchanged"
+        ))
+    }
 }
 
 /// Builds the topology that runs, in which each pipeline has its settings from the file.
@@ -42,6 +44,9 @@ pub fn reconcile(topology: &Topology) -> Result<model::Topology, LostSetting> {
     let configs = topology.pipelines.iter().map(|it| config_of(topology, it));
     let mut configs: Vec<_> = configs.collect();
     check_inputs(&configs)?;
+    configs
+        .iter()
+        .try_for_each(|it| check_consumer(&it.pipeline))?;
     sources::reserve(
         &mut configs,
         [&topology.audit, &topology.bulletins, &topology.jobs],
@@ -156,14 +161,32 @@ fn check_inputs(configs: &[PipelineConfig]) -> Result<(), LostSetting> {
         if pipeline.policy.sources.is_some()
             && let Some(first) = owners.insert(&pipeline.source, &pipeline.name)
         {
-            return Err(LostSetting {
-                name: pipeline.name.clone(),
-                replaced: first.clone(),
-                setting: "`sources`",
-            });
+            return Err(LostSetting::by_replacement(
+                &pipeline.name,
+                first,
+                "`sources`",
+            ));
         }
     }
     Ok(())
+}
+
+/// The released types show `handler.consumer` as a passthrough handler with an output.
+fn check_consumer(pipeline: &model::Pipeline) -> Result<(), LostSetting> {
+    let policy = &pipeline.policy;
+    let is_intact = policy.sources.is_some()
+        && policy.return_to().is_some()
+        && policy.due.is_none()
+        && !policy.order.keeps_state()
+        && matches!(pipeline.handler, HandlerSpec::Passthrough(_));
+    if policy.consumer.is_none() || is_intact {
+        return Ok(());
+    }
+    Err(LostSetting(format!(
+        "pipeline `{}` has `handler.consumer`, which cannot work with its edited source, handler, output, order or due header\n\
+         hint: change these in the topology file",
+        pipeline.name
+    )))
 }
 
 /// Moves the routes on the handler's server along with an edited `url`.
@@ -206,11 +229,11 @@ fn check_replacement(config: &PipelineConfig, new: &Pipeline) -> Result<(), Lost
         true if has_login => "login settings",
         _ => return Ok(()),
     };
-    Err(LostSetting {
-        name: new.name.clone(),
-        replaced: config.pipeline.name.clone(),
+    Err(LostSetting::by_replacement(
+        &new.name,
+        &config.pipeline.name,
         setting,
-    })
+    ))
 }
 
 /// The policy has copies of some fields of its pipeline. Updates those that were not edited

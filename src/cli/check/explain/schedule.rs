@@ -172,6 +172,8 @@ fn count_while(mut holds: impl FnMut(u32) -> Result<bool>) -> Result<u32> {
 /// Removes everything that depends on other records, on the record's content or on chance.
 fn isolated(mut policy: Policy, reason: Option<&Reason>) -> Policy {
     (policy.order, policy.limits.rate, policy.sources) = Default::default();
+    // The failure of a consumer takes the same steps as that of a call.
+    policy.consumer = None;
     (policy.in_place.cap, policy.flow.commit_interval) = Default::default();
     // With a breaker, the engine allows for another record having cut the call.
     policy

@@ -51,6 +51,36 @@ pub fn policy(tiers: &[u64]) -> Policy {
     }
 }
 
+/// Like [`policy`], for the consumer group `billing`. Records return through `orders.done`.
+pub fn with_consumer(tiers: &[u64]) -> Policy {
+    let (group, sources) = (
+        "billing".to_owned(),
+        Sources::new(Default::default(), "shop.orders.sources"),
+    );
+    Policy {
+        consumer: Some(OwnConsumer { group }),
+        sources: Some(sources.into()),
+        ..policy(tiers)
+    }
+}
+
+/// A record with the key `k` and these headers.
+pub fn failure(value: Option<&str>, headers: &[(&str, &str)]) -> crate::record::Record {
+    let header = |(name, value): &(&str, &str)| crate::record::Header {
+        name: HeaderName::new(name),
+        value: Some((*value).to_owned().into()),
+    };
+    crate::record::Record {
+        offset: crate::record::position::Offset(0),
+        timestamp: crate::time::Timestamp::from_millis(1),
+        key: value.map(|_| "k".into()),
+        value: value.map(|it| it.to_owned().into()),
+        headers: headers.iter().map(header).collect(),
+        unnamed_headers: 0,
+        decoded: None,
+    }
+}
+
 #[test]
 fn lanes_are_named_by_the_largest_unit_that_divides_their_delay() {
     let mut policy = policy(&[5, 60, 90, 7200]);

@@ -45,6 +45,9 @@ pub(super) fn read_connect(record: &Record) -> ForeignMetadata {
         attempts: None,
         headers: field::own(record, |name| name.starts_with(CONNECT)),
         has_payload: true,
+        // The default name of a sink's group.
+        group: field::group(&record.headers, &format!("{CONNECT}connector.name"))
+            .map(|name| format!("connect-{name}")),
     }
 }
 
@@ -62,6 +65,7 @@ pub(super) fn read_streams(record: &Record) -> ForeignMetadata {
         detail: chain.detail(),
         attempts: None,
         headers: field::own(record, |name| name.starts_with(STREAMS)),
+        group: None,
         has_payload: has_key_or_value(record),
     }
 }
@@ -87,6 +91,7 @@ pub(super) fn read_share_group(record: &Record) -> ForeignMetadata {
         attempts: field::last(&record.headers, &format!("{SHARE_GROUP}delivery.count"))
             .and_then(field::decimal),
         headers: field::own(record, |name| name.starts_with(SHARE_GROUP)),
+        group: field::group(&record.headers, &format!("{SHARE_GROUP}group")),
         has_payload: has_key_or_value(record),
     }
 }

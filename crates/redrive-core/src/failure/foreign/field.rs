@@ -87,3 +87,29 @@ pub(super) fn origin(topic: &[u8], partition: Partition, offset: Offset) -> Opti
         offset,
     })
 }
+
+/// An origin whose numbers are binary and big-endian. `part` returns the header for `topic`,
+/// `partition` or `offset`.
+pub(super) fn binary_origin<'a>(part: impl Fn(&str) -> Option<&'a [u8]>) -> Option<Origin> {
+    let (partition, offset) = (int(part("partition")?)?, long(part("offset")?)?);
+    origin(part("topic")?, Partition(partition), Offset(offset))
+}
+
+pub(super) fn binary_time(value: &[u8]) -> Option<Timestamp> {
+    known(Timestamp::from_millis(long(value)?))
+}
+
+pub(super) fn int(value: &[u8]) -> Option<i32> {
+    value.try_into().ok().map(i32::from_be_bytes)
+}
+
+fn long(value: &[u8]) -> Option<i64> {
+    value.try_into().ok().map(i64::from_be_bytes)
+}
+
+/// The name of a consumer group, from the last header with this name.
+pub(super) fn group(headers: &[Header], name: &str) -> Option<String> {
+    text(headers, name)
+        .filter(|it| !it.is_empty())
+        .map(Cow::into_owned)
+}

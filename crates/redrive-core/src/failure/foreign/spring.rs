@@ -9,9 +9,7 @@
 use crate::failure::class::Class;
 use crate::failure::foreign::exception::ExceptionChain;
 use crate::failure::foreign::{ForeignMetadata, ForeignSystem, class_after, field};
-use crate::record::position::{Offset, Origin, Partition};
 use crate::record::{Header, Record};
-use crate::time::Timestamp;
 
 pub(super) fn is_marker_header(name: &str) -> bool {
     [
@@ -49,11 +47,8 @@ pub(super) fn read(record: &Record) -> ForeignMetadata {
 
     let attempts = attempts(headers);
     ForeignMetadata {
-        origin: origin(original),
-        origin_timestamp: original("timestamp")
-            .and_then(long)
-            .map(Timestamp::from_millis)
-            .and_then(field::known),
+        origin: field::binary_origin(original),
+        origin_timestamp: original("timestamp").and_then(field::binary_time),
         // No listener is called after deserialisation fails, so the outcome is known even after a
         // timeout.
         class: if chain.has("DeserializationException") {
@@ -68,6 +63,7 @@ pub(super) fn read(record: &Record) -> ForeignMetadata {
         attempts,
         headers: field::own(record, is_added),
         has_payload: true,
+        group: field::group(headers, "kafka_dlt-original-consumer-group"),
     }
 }
 
@@ -80,18 +76,13 @@ fn family(name: &str, rest: &str) -> Option<&'static str> {
         .find(|prefix| name.strip_prefix(prefix) == Some(rest))
 }
 
-fn origin<'a>(original: impl Fn(&str) -> Option<&'a [u8]>) -> Option<Origin> {
-    let (partition, offset) = (int(original("partition")?)?, long(original("offset")?)?);
-    field::origin(original("topic")?, Partition(partition), Offset(offset))
-}
-
 fn attempts(headers: &[Header]) -> Option<u32> {
     let made = match field::last(headers, "retry_topic-attempts") {
         // The number of the next attempt. Old versions write one byte
         // (`DeadLetterPublishingRecovererFactory`).
         Some([next]) => i32::from(*next) - 1,
-        Some(next) => int(next)?.checked_sub(1)?,
-        None => int(field::last(headers, "kafka_deliveryAttempt")?)?,
+        Some(next) => field::int(next)?.checked_sub(1)?,
+        None => field::int(field::last(headers, "kafka_deliveryAttempt")?)?,
     };
     u32::try_from(made).ok().filter(|made| *made > 0)
 }
@@ -101,12 +92,4 @@ fn is_added(name: &str) -> bool {
         || name.starts_with("retry_topic-")
         || name.starts_with("springDeserializerException")
         || matches!(name, "kafka_deliveryAttempt" | "kafka_listenerInfo")
-}
-
-fn int(value: &[u8]) -> Option<i32> {
-    value.try_into().ok().map(i32::from_be_bytes)
-}
-
-fn long(value: &[u8]) -> Option<i64> {
-    value.try_into().ok().map(i64::from_be_bytes)
 }

@@ -3,6 +3,7 @@
 use crate::operator::case::CaseFloor;
 use crate::record::position::{CommitMark, InitialPartitionCount, Offset, TopicId};
 use crate::state::finished::RestoredFinished;
+use crate::state::returns::StoredReturns;
 use crate::state::{Keys, Pause, Withdrawn};
 
 /// A task's offsets and state, as read from Kafka on assignment.
@@ -33,6 +34,8 @@ pub struct Restored {
     pub finished: RestoredFinished,
     /// The number that new cases exceed after a failover.
     pub case_floor: Option<CaseFloor>,
+    /// The records of the returns to a team's own consumer.
+    pub returns: StoredReturns,
 }
 
 /// Where a lane resumes after an assignment.

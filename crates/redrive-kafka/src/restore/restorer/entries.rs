@@ -18,6 +18,7 @@ use redrive_core::state::deferred::StoredDeferrals;
 use redrive_core::state::finished::FinishedEntries;
 use redrive_core::state::guard::KeyHasher;
 use redrive_core::state::repartition::Barrier;
+use redrive_core::state::returns::StoredReturns;
 use redrive_core::state::{
     BadStateEntry, Keys, LanePosition, Pause, Setting, StateEntry, Withdrawn, quoted_key,
 };
@@ -38,6 +39,7 @@ pub(super) struct RestoredState {
     pub(super) deferrals: StoredDeferrals,
     pub(super) settings: Settings,
     pub(super) case_floor: Option<CaseFloor>,
+    pub(super) returns: StoredReturns,
 }
 
 /// Why the positions are not known yet.
@@ -74,6 +76,7 @@ pub(super) struct Entries {
     deferrals: StoredDeferrals,
     settings: Settings,
     case_floor: Option<CaseFloor>,
+    returns: StoredReturns,
 }
 
 impl Entries {
@@ -88,6 +91,7 @@ impl Entries {
             deferrals: StoredDeferrals::default(),
             settings: Settings::default(),
             case_floor: None,
+            returns: StoredReturns::default(),
         }
     }
 
@@ -147,6 +151,7 @@ impl Entries {
             Ok(Some(StateEntry::Withdrawn(lane, offset))) => {
                 self.withdrawn.set(lane, offset, value)
             }
+            Ok(Some(StateEntry::Return(id))) => self.returns.set(id, value),
             Ok(Some(StateEntry::Finished(lane))) => self.finished.set(lane, value),
             Ok(Some(StateEntry::Deferred(_) | StateEntry::PausedTenants)) => {
                 self.deferrals.take(Offset(found.offset()), key, value);
@@ -197,6 +202,7 @@ impl Entries {
             deferrals: self.deferrals,
             settings: self.settings,
             case_floor: self.case_floor,
+            returns: self.returns,
         }
     }
 }

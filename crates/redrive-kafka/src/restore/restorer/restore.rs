@@ -136,6 +136,7 @@ impl RestoreLoop {
             deferrals,
             settings: _,
             case_floor,
+            returns,
         } = state;
         let policy = &self.pipeline.policy;
         let old_source = notes
@@ -209,6 +210,7 @@ impl RestoreLoop {
             withdrawn,
             is_mark_missing,
             case_floor,
+            returns,
             ..Restored::default()
         };
         let (mut losses, mut recreated) = (Vec::new(), Vec::new());

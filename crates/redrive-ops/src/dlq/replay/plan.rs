@@ -24,6 +24,7 @@ use crate::dlq::select::{CaseReader, DlqSource, NamedCases};
 use crate::dlq::stored_origin::{Fingerprint, LastFailover};
 use crate::dlq::versions::{OffsetOrder, Versions};
 use redrive_core::failure::class::{Class, Reason};
+use redrive_core::failure::consumer::OTHER_GROUP;
 use redrive_core::operator::case::{Case, State};
 use redrive_core::operator::replay::{ReplayKind, ReplayResult};
 use redrive_core::record::headers::name;
@@ -104,6 +105,7 @@ pub fn describe_skip_reason(why: &str) -> &'static str {
         }
         "finished" => "they are recovered or closed; a record that failed again has a new case",
         "max-replays" => "they were replayed `max-replays` times",
+        "other-group" => "they are failures of another consumer group",
         "bad-header-name" => {
             "a header name is not UTF-8; only `edit` sends them, without that header"
         }
@@ -524,6 +526,10 @@ impl Planner<'_> {
                 letter.is_history_lost && !self.order.options.ignore_lost_history,
             ),
             ("dead-letter", is_dead),
+            (
+                "other-group",
+                self.committed.is_some() && letter.parsed(&name::REASON) == Some(OTHER_GROUP),
+            ),
             (
                 CHANGED,
                 self.has_changed(case) && case.owner(self.now) != Some(self.by),

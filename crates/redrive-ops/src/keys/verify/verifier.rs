@@ -275,6 +275,7 @@ impl StateVerifier {
                 | StateEntry::Finished(_)
                 | StateEntry::VersionPrecision
                 | StateEntry::Withdrawn(..)
+                | StateEntry::Return(_)
                 | StateEntry::Deferred(_)
                 | StateEntry::PausedTenants
                 | StateEntry::Placed

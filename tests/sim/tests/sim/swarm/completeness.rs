@@ -139,6 +139,7 @@ const NOT_GENERATED: &[(&str, &str)] = &[
          handler.http.signing-secrets handler.http.forward-headers handler.http.trace-context \
          handler.http.body handler.http.code",
     ),
+    ("`engine::tests::consumer` covers it", "handler.consumer"),
     ("it becomes a `failure` rule", "retry.transient-statuses"),
     (
         "it divides `limits.rate`, which `engine::tests::rate` covers",

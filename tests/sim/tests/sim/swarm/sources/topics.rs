@@ -158,7 +158,7 @@ impl Topics {
         let count = match self.placement {
             // Another count would move keys to other tasks.
             Placement::SourcePartition => 1 + number as u64 % 3,
-            Placement::Key => random.between(1, 3),
+            Placement::Key | Placement::Failure => random.between(1, 3),
         };
         let log = |_| {
             let start = *random.pick(&[0, 3, 20, 5_000]) * i64::from(is_new);

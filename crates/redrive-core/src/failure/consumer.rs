@@ -1,0 +1,196 @@
+//! Normalises the failures that a team's own consumer publishes, whichever system writes them.
+//!
+//! Does no IO. If [`FailureCopy::wanted`] names a record, the caller reads it for
+//! [`FailureCopy::complete`].
+
+use std::num::NonZeroU32;
+
+use crate::config::policy::Policy;
+use crate::failure::class::{Class, Reason, ReasonName};
+use crate::failure::foreign::{ForeignSystem, plain};
+use crate::record::Record;
+use crate::record::headers::input::Copied;
+use crate::record::headers::report::{FailureReport, Returned};
+use crate::record::headers::{LONGEST_DETAIL, Packer, cut_detail};
+use crate::record::position::{Origin, Partition, TopicName};
+use crate::state::returns::PlacementHash;
+
+/// The failure is of another consumer group, and is skipped.
+pub const OTHER_GROUP: Reason = Reason::Named(ReasonName::from_static("other-group"));
+/// Neither the failure nor its origin has the record.
+pub const NO_PAYLOAD: Reason = Reason::Named(ReasonName::from_static("no-payload"));
+/// The failure is of a returned record, but its task has no record of that return.
+pub const UNMATCHED_RETURN: Reason = Reason::Named(ReasonName::from_static("unmatched-return"));
+/// The reason of a plain copy that gives none.
+const FAILED: ReasonName = ReasonName::from_static("consumer-failed");
+
+/// A failure as the input topic gets it.
+#[derive(Clone, Debug)]
+pub struct FailureCopy {
+    /// The consumer's record, without the publisher's headers. The offset and the timestamp are
+    /// those of the failure.
+    pub record: Record,
+    pub report: FailureReport,
+    /// Why `record` is not the whole record, and so must never be returned.
+    pub not_copied: Option<Reason>,
+    wants_origin: bool,
+    return_to: TopicName,
+}
+
+impl FailureCopy {
+    /// Reads a record of a source topic. Returns `None` unless the pipeline has `handler.consumer`.
+    pub fn of(failure: &Record, policy: &Policy) -> Option<Self> {
+        let (consumer, return_to) = policy.consumer.as_ref().zip(policy.return_to())?;
+        let (system, plain) = (ForeignSystem::of(failure), plain::read(&failure.headers));
+        let published = system.map(|it| it.read(failure));
+        let published = published.as_ref();
+        let origin = published.and_then(|it| it.origin.clone());
+        let reason = plain
+            .reason
+            .or_else(|| published.map(|it| it.reason.clone()));
+        let error = published
+            .filter(|_| plain.detail.is_empty())
+            .map_or(&plain.detail, |it| &it.detail);
+        let is_poison = plain.is_poison || published.is_some_and(|it| it.class == Class::Poison);
+        let report = FailureReport {
+            class: if is_poison {
+                Class::Poison
+            } else {
+                Class::Transient
+            },
+            reason: if let Some(Reason::Named(name)) = reason {
+                name
+            } else {
+                FAILED
+            },
+            detail: located(error, origin.as_ref()),
+            retry_after: plain.retry_after,
+            returned: Returned::of(&failure.headers, origin.as_ref(), return_to),
+            origin,
+        };
+        let mut record = failure.clone();
+        if let Some(published) = published {
+            record.headers.clone_from(&published.headers);
+        }
+
+        // Connect names only the connector, which says nothing about an overridden `group.id`.
+        let knows_group =
+            system != Some(ForeignSystem::Connect) || consumer.group.starts_with("connect-");
+        let group = published
+            .and_then(|it| it.group.as_ref())
+            .filter(|_| knows_group);
+        let has_payload = published.is_none_or(|it| it.has_payload)
+            && (record.key.is_some() || record.value.is_some());
+        let not_copied = if group.is_some_and(|it| *it != consumer.group) {
+            (record.key, record.headers, record.unnamed_headers) = (None, Vec::new(), 0);
+            Some(OTHER_GROUP)
+        } else if has_payload {
+            (record.unnamed_headers > 0).then_some(Reason::BadHeaderName)
+        } else {
+            Some(NO_PAYLOAD)
+        };
+        record.value.take_if(|_| not_copied.is_some());
+
+        // A share group's dead letter never has the record's headers.
+        let lacks_headers = system == Some(ForeignSystem::ShareGroup);
+        let is_wanted = |origin: &Origin| {
+            if origin.topic == *return_to {
+                !has_payload || report.returned == Returned::Unidentified
+            } else {
+                // Any producer can name any topic.
+                (!has_payload || lacks_headers)
+                    && (policy.sources.as_ref()).is_some_and(|it| !it.is_internal(&origin.topic))
+            }
+        };
+        let wants_origin =
+            not_copied != Some(OTHER_GROUP) && report.origin.as_ref().is_some_and(is_wanted);
+        Some(Self {
+            record,
+            report,
+            not_copied,
+            wants_origin,
+            return_to: return_to.clone(),
+        })
+    }
+
+    /// The origin whose record would add the payload, the headers or the token of a return.
+    pub fn wanted(&self) -> Option<&Origin> {
+        self.report.origin.as_ref().filter(|_| self.wants_origin)
+    }
+
+    /// Takes the [wanted](Self::wanted) record, or the reason why it cannot be read.
+    pub fn complete(&mut self, fetched: Result<Record, String>) {
+        let Some(origin) = self.wanted().cloned() else {
+            return;
+        };
+        let (has_payload, is_return) = (
+            self.not_copied != Some(NO_PAYLOAD),
+            origin.topic == self.return_to,
+        );
+        let found = match fetched {
+            Ok(found) => found,
+            Err(_) if has_payload => return,
+            Err(why) => {
+                let detail = format!("its origin cannot be read: {why}; {}", self.report.detail);
+                self.report.detail = cut_detail(detail);
+                return;
+            }
+        };
+        // A recreated or mirrored topic has another record there. A publisher may serialise a
+        // returned value again.
+        let is_same =
+            found.key == self.record.key && (is_return || found.value == self.record.value);
+        if has_payload && !is_same {
+            return;
+        }
+        if is_return {
+            self.report.returned = Returned::of(&found.headers, Some(&origin), &self.return_to);
+        }
+        self.not_copied = (found.unnamed_headers > 0).then_some(Reason::BadHeaderName);
+        self.record = Record {
+            offset: self.record.offset,
+            timestamp: self.record.timestamp,
+            value: found.value.filter(|_| self.not_copied.is_none()),
+            ..found
+        };
+    }
+
+    /// The input partition. State is stored by it, so the result must never change.
+    pub fn task(&self, partitions: NonZeroU32) -> Partition {
+        match self.report.returned {
+            Returned::As(token) if token.task.0.unsigned_abs() < partitions.get() => token.task,
+            Returned::As(_) | Returned::Unidentified | Returned::Unknown => {
+                PlacementHash::of(self.record.key.as_deref(), self.record.value.as_deref())
+                    .task(partitions)
+            }
+        }
+    }
+
+    /// The record for the input topic, still with the offset and the timestamp of the failure, which
+    /// is at `origin`.
+    pub fn into_record(self, origin: Origin) -> Record {
+        let copied = Copied {
+            origin,
+            timestamp: self.record.timestamp,
+            not_copied: self.not_copied,
+        };
+        let headers = copied.headers(&self.record.headers, &mut Packer::default());
+        Record {
+            headers: self.report.added_to(&headers).to_vec(),
+            unnamed_headers: 0,
+            ..self.record
+        }
+    }
+}
+
+/// The consumer's error, shortened so that the origin after it is kept.
+fn located(error: &str, origin: Option<&Origin>) -> String {
+    let place = origin.map(|it| format!(" (at {it})")).unwrap_or_default();
+    let end = error.floor_char_boundary(LONGEST_DETAIL.saturating_sub(place.len()));
+    format!("{}{place}", error.split_at(end).0)
+        .trim_start()
+        .to_owned()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,93 @@
+use super::*;
+use crate::config::policy::fixture::{failure, with_consumer};
+use crate::record::headers::report::ReturnToken;
+use crate::state::returns::HistoryId;
+
+fn copy(value: Option<&str>, headers: &[(&str, &str)]) -> FailureCopy {
+    FailureCopy::of(&failure(value, headers), &with_consumer(&[5])).unwrap()
+}
+
+fn of_share_group(group: &str, topic: &str) -> FailureCopy {
+    copy(
+        None,
+        &[
+            ("__dlq.errors.topic", topic),
+            ("__dlq.errors.partition", "1"),
+            ("__dlq.errors.offset", "7"),
+            ("__dlq.errors.group", group),
+        ],
+    )
+}
+
+fn token(topic: &str) -> ReturnToken {
+    ReturnToken {
+        scope: ReturnToken::scope_of(&TopicName::new(topic)),
+        task: Partition(900),
+        history: HistoryId(2),
+        number: 1,
+        check: 3,
+    }
+}
+
+#[test]
+fn a_plain_copy_gives_its_reason_and_delay_to_the_input_topic() {
+    let copy = copy(
+        Some("v"),
+        &[
+            ("redrive-failure-reason", "ValueError"),
+            ("redrive-retry-after", "30"),
+        ],
+    );
+    let report = copy.report.clone();
+    assert_eq!(
+        (report.class, report.reason.as_str()),
+        (Class::Transient, "value-error")
+    );
+    assert_eq!(report.retry_after.unwrap().as_secs(), 30);
+    let record = copy.into_record(Origin::read("dlt/0/0").unwrap());
+    assert_eq!(FailureReport::read(&record.headers), Ok(report));
+}
+
+#[test]
+fn a_missing_payload_is_wanted_only_for_the_own_group_and_from_a_topic_of_the_user() {
+    assert_eq!(
+        of_share_group("billing", "orders")
+            .wanted()
+            .unwrap()
+            .to_string(),
+        "orders/1/7"
+    );
+    for (group, topic, reason) in [
+        ("other", "orders", OTHER_GROUP),
+        ("billing", "shop.orders.state", NO_PAYLOAD),
+        ("billing", "__consumer_offsets", NO_PAYLOAD),
+    ] {
+        let copy = of_share_group(group, topic);
+        assert_eq!((copy.wanted(), &copy.not_copied), (None, &Some(reason)));
+    }
+}
+
+#[test]
+fn the_record_in_the_return_topic_supplies_the_payload_and_the_task() {
+    let (mut copy, token) = (
+        of_share_group("billing", "orders.done"),
+        token("orders.done"),
+    );
+    copy.complete(Ok(failure(
+        Some("v"),
+        &[("redrive-return", &token.to_string())],
+    )));
+    assert_eq!(
+        (&copy.not_copied, copy.report.returned),
+        (&None, Returned::As(token))
+    );
+    assert_eq!(copy.task(NonZeroU32::new(1000).unwrap()), Partition(900));
+    assert_eq!(copy.task(NonZeroU32::MIN), Partition(0));
+}
+
+#[test]
+fn the_token_of_another_pipeline_is_ignored_and_a_malformed_one_is_not() {
+    let returned = |text: &str| copy(Some("v"), &[("redrive-return", text)]).report.returned;
+    assert_eq!(returned(&token("other").to_string()), Returned::Unknown);
+    assert_eq!(returned("x"), Returned::Unidentified);
+}

@@ -1,0 +1,166 @@
+//! A task's record of the returns of one history: a record's failures in a team's own consumer.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use siphasher::sip::SipHasher24;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::guard::fingerprint;
+use super::repartition::Partitioner;
+use super::{PartReader, StateEntry, key_of};
+use crate::record::envelope::Envelope;
+use crate::record::position::{Origin, Partition};
+use crate::time::Timestamp;
+
+pub mod history;
+
+const RETURN: &[u8] = b"return";
+const FORMAT: u8 = 1;
+
+/// A hash of the origin of a history, which is the place of its first failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HistoryId(pub u64);
+
+/// Decides the task of a failure without a token: Kafka's hash of the key, or else of the value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PlacementHash(u32);
+
+/// What a task needs to recognise the next failure of a record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReturnEntry {
+    /// The key of the check values. It never leaves the state topic.
+    pub secret: u64,
+    /// The number of returns.
+    pub returns: u32,
+    /// The last return whose failure has arrived with its token.
+    pub confirmed: u32,
+    /// Whether the last return has not been reported as failed.
+    pub is_open: bool,
+    /// See [`content_hash`].
+    pub fingerprint: u64,
+    /// The [hash](origin_hash) of the origin that the first failure has named, or 0.
+    pub first_origin: u64,
+    pub placement: PlacementHash,
+    /// The time of the last return, or else of the first failure.
+    pub at: Timestamp,
+    /// The number of failed attempts at that time.
+    pub attempt: u32,
+    pub deadline_at: Timestamp,
+    /// The rest of the retry state, [encoded](history::encode). Only an open entry needs it.
+    pub history: Option<Bytes>,
+}
+
+/// The entries of one task.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoredReturns(pub BTreeMap<HistoryId, ReturnEntry>);
+
+impl HistoryId {
+    /// The timestamp tells the origin from that of a recreated topic.
+    pub fn of(envelope: &Envelope) -> Self {
+        let time = envelope.origin_timestamp.as_millis().cast_unsigned();
+        Self(xxh3_64_with_seed(
+            &origin_hash(&envelope.origin).to_be_bytes(),
+            time,
+        ))
+    }
+
+    /// The key of the state entry.
+    pub fn key(self) -> Bytes {
+        key_of(&[RETURN, &self.0.to_be_bytes()])
+    }
+
+    /// Derives the secret of a new entry from the random seed of the process.
+    pub fn secret(self, seed: u64, now: Timestamp) -> u64 {
+        SipHasher24::new_with_keys(seed, now.as_millis().cast_unsigned())
+            .hash(&self.0.to_be_bytes())
+    }
+}
+
+impl PlacementHash {
+    pub fn of(key: Option<&[u8]>, value: Option<&[u8]>) -> Self {
+        let hash = Partitioner::Java.place(key.or(value).unwrap_or_default(), NonZeroU32::MAX);
+        Self(hash.map_or(0, |it| it.0.cast_unsigned()))
+    }
+
+    pub fn task(self, partitions: NonZeroU32) -> Partition {
+        Partition((self.0 % partitions).cast_signed())
+    }
+}
+
+impl ReturnEntry {
+    /// The check value in the token of this return.
+    pub fn check(&self, number: u32) -> u64 {
+        SipHasher24::new_with_keys(self.secret, 0).hash(&number.to_be_bytes())
+    }
+
+    pub fn to_bytes(&self) -> Bytes {
+        let mut value = BytesMut::new();
+        value.put_u8(FORMAT);
+        value.put_u64(self.secret);
+        value.put_u32(self.returns);
+        value.put_u32(self.confirmed);
+        value.put_u8(self.is_open.into());
+        value.put_u64(self.fingerprint);
+        value.put_u64(self.first_origin);
+        value.put_u32(self.placement.0);
+        value.put_i64(self.at.as_millis());
+        value.put_u32(self.attempt);
+        value.put_i64(self.deadline_at.as_millis());
+        value.extend_from_slice(self.history.as_deref().unwrap_or_default());
+        value.freeze()
+    }
+
+    /// `None` for another format. The failures of such an entry match nothing, which loses no record.
+    pub fn read(value: &[u8]) -> Option<Self> {
+        let mut rest = PartReader(value.strip_prefix(&[FORMAT])?);
+        Some(Self {
+            secret: u64::from_be_bytes(rest.array()?),
+            returns: u32::from_be_bytes(rest.array()?),
+            confirmed: u32::from_be_bytes(rest.array()?),
+            is_open: u8::from_be_bytes(rest.array()?) == 1,
+            fingerprint: u64::from_be_bytes(rest.array()?),
+            first_origin: u64::from_be_bytes(rest.array()?),
+            placement: PlacementHash(u32::from_be_bytes(rest.array()?)),
+            at: Timestamp::from_millis(i64::from_be_bytes(rest.array()?)),
+            attempt: u32::from_be_bytes(rest.array()?),
+            deadline_at: Timestamp::from_millis(i64::from_be_bytes(rest.array()?)),
+            history: (!rest.0.is_empty()).then(|| Bytes::copy_from_slice(rest.0)),
+        })
+    }
+
+    /// Whether the entry stays in a failover, given the time before which the mirror has every write.
+    /// It makes repeated failures duplicates, which is safe only while their record is with the consumer.
+    pub fn survives_failover(&self, mirrored_until: Timestamp) -> bool {
+        self.is_open && self.at < mirrored_until
+    }
+}
+
+impl StoredReturns {
+    /// Applies the value of a [`StateEntry::Return`].
+    pub fn set(&mut self, id: HistoryId, value: Option<&[u8]>) {
+        match value.and_then(ReturnEntry::read) {
+            Some(entry) => self.0.insert(id, entry),
+            None => self.0.remove(&id),
+        };
+    }
+}
+
+/// The fingerprint of a record's key and value.
+pub fn content_hash(envelope: &Envelope) -> u64 {
+    let parts = [&envelope.key, &envelope.value].map(|it| fingerprint(it.as_deref()).to_be_bytes());
+    xxh3_64(parts.as_flattened())
+}
+
+/// Never 0.
+pub fn origin_hash(origin: &Origin) -> u64 {
+    xxh3_64(origin.to_string().as_bytes()).max(1)
+}
+
+pub(super) fn entry_of(key: &[u8]) -> Option<StateEntry<'_>> {
+    let mut rest = PartReader(key);
+    rest.part().filter(|kind| *kind == RETURN)?;
+    let id = u64::from_be_bytes(rest.part()?.try_into().ok()?);
+    Some(StateEntry::Return(HistoryId(id)))
+}

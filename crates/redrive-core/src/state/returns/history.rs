@@ -1,0 +1,85 @@
+//! The part of a returned record's state that its next failure continues, as a JSON array.
+
+use bytes::Bytes;
+
+use crate::operator::replay::Replay;
+use crate::record::envelope::{Envelope, FirstFailure, Identity, RetryState};
+use crate::record::position::Origin;
+use crate::time::Timestamp;
+
+/// Origin and its timestamp, event id, operation id, first attempt, first failure, history, replay.
+type Stored = (
+    String,
+    i64,
+    Option<String>,
+    Option<String>,
+    Option<i64>,
+    Option<StoredFailure>,
+    String,
+    Option<StoredReplay>,
+);
+/// Time, class, reason and lane.
+type StoredFailure = (i64, String, String, String);
+/// Id, count and case number.
+type StoredReplay = (String, u32, Option<u32>);
+
+pub fn encode(envelope: &Envelope) -> Option<Bytes> {
+    let (life, ids) = (&envelope.life, &envelope.identity);
+    let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
+    let operation_id = (ids.operation_id.as_ref()).filter(|_| ids.operation_id != ids.event_id);
+    let stored: Stored = (
+        envelope.origin.to_string(),
+        envelope.origin_timestamp.as_millis(),
+        ids.event_id.as_ref().map(text),
+        operation_id.map(text),
+        life.first_attempt_at.map(Timestamp::as_millis),
+        (life.first_failure.as_ref()).map(|it| {
+            (
+                it.at.as_millis(),
+                it.class.to_string(),
+                it.reason.to_string(),
+                text(&it.lane),
+            )
+        }),
+        life.history.to_string(),
+        (life.replay.as_ref()).map(|it| (it.id.to_string(), it.count, it.case)),
+    );
+    serde_json::to_vec(&stored).ok().map(Bytes::from)
+}
+
+/// Gives the envelope of a failure the origin, the ids and the earlier failures of its record. Changes
+/// nothing if they cannot be read.
+pub fn apply(stored: &[u8], envelope: &mut Envelope) -> Option<()> {
+    let (origin, timestamp, event_id, operation_id, first_attempt, failure, history, replay): Stored = serde_json::from_slice(stored).ok()?;
+    let first_failure = failure.and_then(|(at, class, reason, lane)| {
+        Some(FirstFailure {
+            at: Timestamp::from_millis(at),
+            class: class.parse().ok()?,
+            reason: reason.parse().ok()?,
+            lane: lane.into(),
+        })
+    });
+    let replay = replay.and_then(|(id, count, case)| {
+        Some(Replay {
+            id: id.parse().ok()?,
+            count,
+            case,
+            is_forced: false,
+            errand: None,
+        })
+    });
+    envelope.origin = Origin::read(&origin)?;
+    envelope.origin_timestamp = Timestamp::from_millis(timestamp);
+    envelope.identity = Identity {
+        event_id: event_id.map(Bytes::from),
+        operation_id: operation_id.map(Bytes::from),
+    };
+    envelope.life = RetryState {
+        first_attempt_at: first_attempt.map(Timestamp::from_millis),
+        first_failure,
+        history: history.parse().unwrap_or_default(),
+        replay: replay.map(Into::into),
+        ..RetryState::default()
+    };
+    Some(())
+}

@@ -1,0 +1,182 @@
+//! Treats the failure of a team's own consumer as an attempt that has ended, without a call.
+
+use std::sync::Arc;
+
+use redrive_core::failure::class::Reason;
+use redrive_core::failure::classify::classify;
+use redrive_core::failure::consumer::{NO_PAYLOAD, OTHER_GROUP, UNMATCHED_RETURN};
+use redrive_core::failure::outcome::{Cause, Failure, Verdict};
+use redrive_core::failure::retry::{self, Step};
+use redrive_core::record::Record;
+use redrive_core::record::envelope::{DeliveryId, Envelope};
+use redrive_core::record::headers::{self, report::FailureReport};
+use redrive_core::record::position::{Lane, Origin};
+use redrive_core::record::redact::Redactor;
+use redrive_core::state::returns::history;
+use redrive_core::worker::event::Dropped;
+
+use super::decode::{Admission, Inspection, dead_letter, decode_source};
+use crate::context::Context;
+use crate::delivery::Disposition;
+use crate::dispatch::{self, Dispatcher};
+use crate::failure;
+use crate::returns::{Change, Match};
+use crate::task::Task;
+
+/// Decodes a copy in the input topic. Pass the change to [`on_admitted`].
+pub(super) fn decode(
+    task: &mut Task,
+    record: Record,
+    found: Inspection,
+    position: Origin,
+    cx: &Context<'_>,
+) -> (Admission, Option<Change>) {
+    let report = FailureReport::read(&record.headers);
+    let admission = match (decode_source(task, record, found, position, cx), report) {
+        (Admission::Deliver { envelope, .. }, Ok(report)) => {
+            return match_failure(task, envelope, &report, cx);
+        }
+        (Admission::Deliver { envelope, .. }, Err(bad)) => {
+            let verdict = failure::poison(Reason::BadControlHeader);
+            dead_letter(Lane::Source, envelope, verdict, bad.to_string(), cx)
+        }
+        (
+            Admission::Settle {
+                envelope,
+                fate: Disposition::DeadLetter(verdict),
+            },
+            Ok(report),
+        ) => without_retry(envelope, verdict, &report, cx),
+        (admission, _) => admission,
+    };
+    (admission, None)
+}
+
+/// The record enters the window with this fate.
+pub(super) fn on_admitted(
+    task: &mut Task,
+    id: DeliveryId,
+    admission: &Admission,
+    change: Option<Change>,
+    dispatcher: &mut Dispatcher,
+) {
+    if let Some(change) = change {
+        task.returns.stage(id, change);
+    }
+    // The window counts the dead letters of a flood.
+    if let Admission::Settle { envelope, fate } = admission
+        && matches!(fate, Disposition::Retry { .. } | Disposition::DeadLetter(_))
+        && !dispatch::counts_as_flood(envelope, fate)
+    {
+        dispatcher.count_failure(envelope, None);
+    }
+}
+
+fn match_failure(
+    task: &mut Task,
+    mut envelope: Arc<Envelope>,
+    report: &FailureReport,
+    cx: &Context<'_>,
+) -> (Admission, Option<Change>) {
+    task.returns.expire(cx);
+    let (earlier, change) = match task.returns.find(report, &envelope) {
+        Match::New => (None, None),
+        Match::Earlier(entry, change) => (Some(entry), change),
+        Match::Duplicate => {
+            let fate = Disposition::Drop(Dropped::Duplicate);
+            return (Admission::Settle { envelope, fate }, None);
+        }
+        Match::Unmatched => {
+            let detail = format!("redrive has no record of this return; {}", report.detail);
+            let verdict = failure::permanent(UNMATCHED_RETURN);
+            return (
+                dead_letter(Lane::Source, envelope, verdict, detail, cx),
+                None,
+            );
+        }
+    };
+    if let Some(entry) = &earlier {
+        let envelope = Arc::make_mut(&mut envelope);
+        if let Some(stored) = &entry.history {
+            history::apply(stored, envelope);
+        }
+        (envelope.life.attempt, envelope.life.deadline_at) =
+            (entry.attempt, Some(entry.deadline_at));
+    }
+    let fate = end_attempt(&mut envelope, report, cx);
+    let is_first_retry = earlier.is_none() && matches!(fate, Disposition::Retry { .. });
+    let named = report.origin.as_ref().filter(|_| is_first_retry);
+    let change =
+        change.or_else(|| named.map(|origin| task.returns.first_entry(&envelope, origin, cx)));
+    (Admission::Settle { envelope, fate }, change)
+}
+
+fn end_attempt(
+    envelope: &mut Arc<Envelope>,
+    report: &FailureReport,
+    cx: &Context<'_>,
+) -> Disposition {
+    let (policy, now) = (cx.policy, cx.now.wall);
+    let life = &mut Arc::make_mut(envelope).life;
+    let attempt = life.attempt.saturating_add(1);
+    (life.attempt, life.executions) = (attempt, attempt);
+    life.first_attempt_at.get_or_insert(now);
+    let deadline_at = *life.deadline_at.get_or_insert(now.plus(policy.deadline));
+    let reported = Failure {
+        cause: Cause::Named {
+            class: report.class,
+            reason: report.reason.clone(),
+        },
+        detail: report.detail.clone(),
+        retry_after: report.retry_after,
+    };
+    let classified = classify(&policy.failure.rules, &reported);
+    failure::record_masked(
+        envelope,
+        Lane::Source,
+        &classified.verdict,
+        reported.detail,
+        cx,
+    );
+    let step = retry::after_attempt(policy, &classified, attempt, now, Some(deadline_at));
+    let verdict = classified.verdict;
+    match step {
+        Step::Tier { tier, wait } => Disposition::Retry {
+            tier,
+            due: now.plus(wait),
+            verdict,
+        },
+        Step::DeadLetter(reason) => Disposition::DeadLetter(Verdict { reason, ..verdict }),
+    }
+}
+
+/// Skips another group's failure. Any other copy that cannot be returned is a dead letter, which
+/// also shows the consumer's error.
+fn without_retry(
+    mut envelope: Arc<Envelope>,
+    verdict: Verdict,
+    report: &FailureReport,
+    cx: &Context<'_>,
+) -> Admission {
+    if verdict.reason == OTHER_GROUP {
+        let fate = Disposition::Filtered;
+        return Admission::Settle { envelope, fate };
+    }
+    let error: String = Redactor::for_envelope(&envelope, &cx.policy.dead_letters.mask)
+        .detail(&report.detail)
+        .into();
+    if let Some(last) = &mut Arc::make_mut(&mut envelope).life.last_failure {
+        let cause = if verdict.reason == NO_PAYLOAD {
+            "the failure lacks its record"
+        } else {
+            last.detail.as_str()
+        };
+        last.detail = headers::cut_detail(
+            format!("{cause}; {error}")
+                .trim_end_matches("; ")
+                .to_owned(),
+        );
+    }
+    let fate = Disposition::DeadLetter(verdict);
+    Admission::Settle { envelope, fate }
+}

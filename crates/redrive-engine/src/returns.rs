@@ -1,0 +1,261 @@
+//! A task's records of what it has returned to a team's own consumer.
+//!
+//! An entry changes in memory as soon as a record is settled, because the failure of a return can
+//! arrive before the result of its transaction. Each record writes the entry as it has left it. The
+//! current entry could commit the report of a failure whose own fate is then lost in a crash, and the
+//! next owner would drop that failure as a duplicate.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use redrive_core::failure::outcome::{Output, OutputName};
+use redrive_core::record::envelope::{DeliveryId, Envelope};
+use redrive_core::record::headers::{
+    self,
+    report::{FailureReport, ReturnToken, Returned},
+};
+use redrive_core::record::position::{Origin, Partition};
+use redrive_core::state::returns::{
+    HistoryId, PlacementHash, ReturnEntry, StoredReturns, content_hash, history, origin_hash,
+};
+use redrive_core::time::Timestamp;
+use redrive_core::worker::event::Write;
+
+use self::table::Table;
+use crate::commit_queue::MAX_RECORDS;
+use crate::context::Context;
+use crate::delivery::Disposition;
+use crate::write;
+
+mod table;
+
+#[derive(Debug)]
+pub(crate) struct Returns {
+    seed: u64,
+    table: Table,
+    /// What the uncommitted records write.
+    staged: BTreeMap<DeliveryId, Change>,
+    /// Entries that only the state topic still has.
+    expired: BTreeSet<HistoryId>,
+    /// Those that the next or the open transaction deletes.
+    deleting: BTreeSet<HistoryId>,
+}
+
+/// The new value of an entry.
+pub(crate) type Change = (HistoryId, ReturnEntry);
+
+/// What a failure is to the earlier returns.
+pub(crate) enum Match {
+    /// The first failure of its record.
+    New,
+    /// It continues the attempts of this entry, and its history if the entry has one.
+    Earlier(ReturnEntry, Option<Change>),
+    /// The same failure has been reported before.
+    Duplicate,
+    /// It claims to be a return, and is none that this task knows.
+    Unmatched,
+}
+
+impl Returns {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self {
+            seed,
+            table: Table::default(),
+            staged: BTreeMap::new(),
+            expired: BTreeSet::new(),
+            deleting: BTreeSet::new(),
+        }
+    }
+
+    pub(crate) fn restore(&mut self, stored: StoredReturns) {
+        for (id, entry) in stored.0 {
+            self.table.insert(id, entry);
+        }
+    }
+
+    pub(crate) fn find(&self, report: &FailureReport, envelope: &Envelope) -> Match {
+        let fingerprint = content_hash(envelope);
+        let named = match report.returned {
+            Returned::As(token) => return self.find_by_token(token, fingerprint),
+            Returned::Unidentified => None,
+            // Another origin shows that it is another record with the same content.
+            Returned::Unknown => report.origin.as_ref().map(origin_hash),
+        };
+        if let Some((id, entry)) = self.table.open_with(fingerprint, named) {
+            let closed = ReturnEntry {
+                is_open: false,
+                history: None,
+                ..entry.clone()
+            };
+            return Match::Earlier(entry.clone(), Some((id, closed)));
+        }
+        match self.table.closed_with(fingerprint, named) {
+            _ if report.returned == Returned::Unidentified => Match::Unmatched,
+            None => Match::New,
+            Some(_) if named.is_some() => Match::Duplicate,
+            // It may be an equal record, which must not be lost, or a second report, which must not
+            // start again.
+            Some((_, entry)) => Match::Earlier(entry.clone(), None),
+        }
+    }
+
+    fn find_by_token(&self, token: ReturnToken, fingerprint: u64) -> Match {
+        let is_issued =
+            |it: &&ReturnEntry| token.number <= it.returns && it.check(token.number) == token.check;
+        let Some(entry) = self.table.get(token.history).filter(is_issued) else {
+            return Match::Unmatched;
+        };
+        if token.number <= entry.confirmed {
+            // Other content shows that the consumer has passed the token on to another record.
+            return if entry.fingerprint == fingerprint {
+                Match::Duplicate
+            } else {
+                Match::Unmatched
+            };
+        }
+        let (mut earlier, mut after) = (entry.clone(), entry.clone());
+        after.confirmed = token.number;
+        if token.number == entry.returns {
+            (after.is_open, after.history, after.fingerprint) = (false, None, fingerprint);
+        } else {
+            // An equal record without a token has continued the history meanwhile.
+            earlier.history = None;
+        }
+        Match::Earlier(earlier, Some((token.history, after)))
+    }
+
+    /// The entry for a first failure that names its origin, and is retried.
+    pub(crate) fn first_entry(
+        &self,
+        envelope: &Envelope,
+        named: &Origin,
+        cx: &Context<'_>,
+    ) -> Change {
+        let (id, mut entry) = self.entry_of(envelope, cx);
+        entry.first_origin = origin_hash(named);
+        (id, entry)
+    }
+
+    /// Makes the success of the built-in handler a return. Its output comes from the envelope, so
+    /// that neither the codec nor tracing changes a byte.
+    pub(crate) fn on_settled(
+        &mut self,
+        delivery: DeliveryId,
+        envelope: &Envelope,
+        fate: Disposition,
+        cx: &Context<'_>,
+    ) -> Disposition {
+        let (Some(return_to), Disposition::Emit(_)) = (cx.policy.return_to(), &fate) else {
+            return fate;
+        };
+        let (id, mut entry) = self.entry_of(envelope, cx);
+        (entry.returns, entry.is_open) = (entry.returns.saturating_add(1), true);
+        entry.history = history::encode(envelope);
+        let token = ReturnToken {
+            scope: ReturnToken::scope_of(return_to),
+            task: delivery.partition,
+            history: id,
+            number: entry.returns,
+            check: entry.check(entry.returns),
+        };
+        self.stage(delivery, (id, entry));
+        let mut headers = headers::foreign(envelope.foreign.clone());
+        headers.push(token.header());
+        Disposition::Emit(vec![Output {
+            to: OutputName::Main,
+            key: envelope.key.clone(),
+            value: envelope.value.clone(),
+            headers,
+        }])
+    }
+
+    /// Changes an entry now, and writes it in the transaction of this record.
+    pub(crate) fn stage(&mut self, delivery: DeliveryId, (id, entry): Change) {
+        self.expired.remove(&id);
+        self.deleting.remove(&id);
+        self.table.insert(id, entry.clone());
+        self.staged.insert(delivery, (id, entry));
+    }
+
+    pub(crate) fn write_of(&self, delivery: DeliveryId, now: Timestamp) -> Option<Write> {
+        let (id, entry) = self.staged.get(&delivery)?;
+        Some(write::state_entry(
+            delivery.partition,
+            id.key(),
+            Some(entry.to_bytes()),
+            now,
+        ))
+    }
+
+    /// Forgets the entries that are older than the deadline.
+    pub(crate) fn expire(&mut self, cx: &Context<'_>) {
+        let before = cx.now.wall.minus(cx.policy.deadline);
+        while let Some(id) = self.table.pop_oldest_if(|at| at < before) {
+            self.expired.insert(id);
+        }
+    }
+
+    /// Expires entries, reduces the rest to `limit` bytes, and chooses what the next transaction deletes.
+    pub(crate) fn choose_tombstones(&mut self, limit: usize, cx: &Context<'_>) {
+        self.expire(cx);
+        self.table.drop_histories(limit);
+        while self.table.bytes() > limit
+            && let Some(id) = self.table.pop_oldest_if(|_| true)
+        {
+            self.expired.insert(id);
+        }
+        while self.deleting.len() < MAX_RECORDS
+            && let Some(id) = self.expired.pop_first()
+        {
+            self.deleting.insert(id);
+        }
+    }
+
+    pub(crate) fn tombstones(
+        &self,
+        task: Partition,
+        now: Timestamp,
+    ) -> impl Iterator<Item = Write> {
+        (self.deleting.iter()).map(move |id| write::state_entry(task, id.key(), None, now))
+    }
+
+    pub(crate) fn on_committed(&mut self, records: impl Iterator<Item = DeliveryId>) {
+        self.deleting.clear();
+        if !self.staged.is_empty() {
+            for delivery in records {
+                self.staged.remove(&delivery);
+            }
+        }
+    }
+
+    /// Whether another transaction is needed to delete entries.
+    pub(crate) fn has_expired(&self) -> bool {
+        !self.expired.is_empty()
+    }
+
+    /// A closed entry with the current state of a record.
+    fn entry_of(&self, envelope: &Envelope, cx: &Context<'_>) -> Change {
+        let (id, now) = (HistoryId::of(envelope), cx.now.wall);
+        let earlier = self.table.get(id);
+        let entry = ReturnEntry {
+            secret: earlier.map_or_else(|| id.secret(self.seed, now), |it| it.secret),
+            returns: earlier.map_or(0, |it| it.returns),
+            confirmed: earlier.map_or(0, |it| it.confirmed),
+            is_open: false,
+            fingerprint: content_hash(envelope),
+            first_origin: earlier.map_or(0, |it| it.first_origin),
+            placement: PlacementHash::of(envelope.key.as_deref(), envelope.value.as_deref()),
+            at: now,
+            attempt: envelope.life.attempt,
+            deadline_at: (envelope.life.deadline_at).unwrap_or(now.plus(cx.policy.deadline)),
+            history: None,
+        };
+        (id, entry)
+    }
+}
+
+/// Whether the consumer has failed on a record since its replay, which starts an empty history.
+pub(crate) fn has_failed_since_replay(envelope: &Envelope) -> bool {
+    let life = &envelope.life;
+    let is_submitted = life.replay.as_ref().is_some_and(|it| it.errand.is_some());
+    !is_submitted && life.history.entries().iter().any(|it| it.lane == "source")
+}

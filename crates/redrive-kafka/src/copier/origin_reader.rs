@@ -1,0 +1,192 @@
+//! Reads the records that the failures of a team's own consumer name as their origin.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use rdkafka::consumer::Consumer;
+use rdkafka::error::RDKafkaErrorCode;
+
+use super::Failure;
+use super::lookup::Place;
+use crate::client::config;
+use crate::client::convert::Converter;
+use crate::client::raw::{self, DescribedTopic};
+use crate::client::stopwatch::MonotonicTimer;
+use crate::restore::restorer::RestoreConsumer;
+use crate::task_reader::partition_reader::PartitionReader;
+use crate::transaction::TransactorSettings;
+use redrive_core::record::Record;
+use redrive_core::record::position::{Offset, Origin};
+use redrive_core::time::Monotonic;
+
+/// The limit of one read. The copier's transaction may be open meanwhile.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// How long failures wait for a partition, which outlasts a leader election. For as long again, they
+/// then become dead letters at once.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// In an outage of the consumer, neighbouring records fail. So a read keeps those that follow.
+const READ_AHEAD: i64 = 500;
+const CACHE_BYTES: usize = 4 << 20;
+/// A topic may be recreated.
+const CACHE_FOR: Duration = Duration::from_secs(5);
+
+pub(super) enum Lookup {
+    /// The record, or why there is none.
+    Done(Result<Record, String>),
+    /// The partition does not respond. The failure must be copied later.
+    Unavailable(String),
+}
+
+#[derive(Default)]
+pub(super) struct OriginReader {
+    /// With the time since its last read.
+    client: Option<(RestoreConsumer, MonotonicTimer)>,
+    cache: BTreeMap<Origin, Record>,
+    cached_bytes: usize,
+    /// The first and the last of the consecutive reads that have failed.
+    outages: BTreeMap<Place, (Monotonic, Monotonic)>,
+}
+
+impl OriginReader {
+    pub(super) fn read(
+        &mut self,
+        settings: &TransactorSettings,
+        origin: &Origin,
+        now: Monotonic,
+    ) -> Lookup {
+        if let Some(record) = self.cache.remove(origin) {
+            return Lookup::Done(Ok(record));
+        }
+        let place = (origin.topic.clone(), origin.partition);
+        self.outages
+            .retain(|_, (_, last)| now.since(*last) < PATIENCE);
+        let (first, last) = self.outages.get(&place).copied().unwrap_or((now, now));
+        if last.since(first) >= PATIENCE {
+            return Lookup::Done(Err(
+                "its partition is unavailable, or redrive lacks the ACL READ".to_owned(),
+            ));
+        }
+        match self.fetch(settings, origin) {
+            Ok(found) => {
+                self.outages.remove(&place);
+                Lookup::Done(found.map_err(str::to_owned))
+            }
+            Err(Failure::Request(error))
+                if error.rdkafka_error_code()
+                    == Some(RDKafkaErrorCode::TopicAuthorizationFailed) =>
+            {
+                Lookup::Done(Err("redrive lacks the ACL READ on its topic".to_owned()))
+            }
+            Err(error) => {
+                self.outages.insert(place, (first, now));
+                Lookup::Unavailable(format!(
+                    "cannot read `{origin}`, which a failure names: {error}"
+                ))
+            }
+        }
+    }
+
+    pub(super) fn release_unused(&mut self) {
+        let Some((_, used)) = &self.client else {
+            return;
+        };
+        let idle = used.elapsed();
+        if idle >= CACHE_FOR {
+            self.clear_cache();
+        }
+        self.client.take_if(|_| idle >= PATIENCE);
+    }
+
+    fn clear_cache(&mut self) {
+        (self.cache, self.cached_bytes) = (BTreeMap::new(), 0);
+    }
+
+    fn fetch(
+        &mut self,
+        settings: &TransactorSettings,
+        origin: &Origin,
+    ) -> Result<Result<Record, &'static str>, Failure> {
+        if self.cached_bytes >= CACHE_BYTES {
+            self.clear_cache();
+        }
+        let (client, used) = match &mut self.client {
+            Some(open) => open,
+            closed => {
+                let config = config::origin_consumer(&settings.kafka, &settings.pipeline);
+                let client = RestoreConsumer::new(&config, &settings.kafka)
+                    .map_err(|error| Failure::Other(error.to_string()))?;
+                closed.insert((client, MonotonicTimer::start()))
+            }
+        };
+        *used = MonotonicTimer::start();
+        let left = || {
+            TIMEOUT
+                .saturating_sub(used.elapsed())
+                .max(Duration::from_millis(1))
+        };
+        let Origin {
+            topic,
+            partition,
+            offset,
+        } = origin;
+        let count = match raw::topics(&client.0, &[topic], left())?.first() {
+            Some(DescribedTopic::There { partitions, .. }) => *partitions,
+            Some(DescribedTopic::Missing) | None => 0,
+        };
+        if usize::try_from(partition.0).unwrap_or(usize::MAX) >= count {
+            return Ok(Err(
+                "its partition does not exist, or redrive may not read it",
+            ));
+        }
+        let (start, end) = client
+            .0
+            .fetch_watermarks(topic.as_str(), partition.0, left())?;
+        if offset.0 < start {
+            return Ok(Err("retention has deleted it"));
+        }
+        if offset.0 < end {
+            let (cache, bytes, mut converter) = (
+                &mut self.cache,
+                &mut self.cached_bytes,
+                Converter::default(),
+            );
+            let end = Offset(end.min(offset.0.saturating_add(READ_AHEAD)));
+            let reader = PartitionReader::assign(client, topic, *partition, *offset, left())?;
+            let read = reader.read_to(
+                end,
+                || used.elapsed() < TIMEOUT,
+                |message| {
+                    let record = converter.record(message);
+                    let values = record
+                        .headers
+                        .iter()
+                        .map(|it| &it.value)
+                        .chain([&record.key, &record.value]);
+                    // The constant stands for the fixed-size fields.
+                    *bytes += 256 + values.flatten().map(|it| it.len()).sum::<usize>();
+                    cache.insert(
+                        Origin {
+                            offset: record.offset,
+                            ..origin.clone()
+                        },
+                        record,
+                    );
+                    if *bytes < CACHE_BYTES {
+                        ControlFlow::Continue(())
+                    } else {
+                        ControlFlow::Break(())
+                    }
+                },
+            );
+            client.0.unassign()?;
+            if !self.cache.contains_key(origin) {
+                read?;
+            }
+        }
+        Ok(self
+            .cache
+            .remove(origin)
+            .ok_or("there is no committed record at that offset"))
+    }
+}

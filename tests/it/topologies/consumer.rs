@@ -1,0 +1,50 @@
+//! Pipelines with `handler.consumer`.
+
+use redrive_topology::model::Topology;
+use redrive_topology::released::{self, reconcile};
+
+use super::Given;
+
+fn text(keys: &str) -> String {
+    format!(
+        "app = 'shop'\nkafka.bootstrap = 'localhost:9092'\n[pipeline.p]\nstart = 'latest'\nretry.tiers = ['5s']\n\
+         handler.consumer = {{ group = 'billing', return-to = 'back' }}\n{keys}"
+    )
+}
+
+#[test]
+fn a_source_is_copied_and_no_glob_matches_the_return_topic() {
+    for keys in ["source = 'dlt'", "sources = '*'"] {
+        let mut topology = released::Topology::compile(&text(keys), "t.toml", &Given).unwrap();
+        let policy = reconcile(&topology).unwrap().pipelines.remove(0).policy;
+        assert_eq!(policy.return_to().unwrap().as_str(), "back");
+        assert!(
+            policy
+                .sources
+                .is_some_and(|it| it.matches("dlt") && !it.matches("back"))
+        );
+        topology.pipelines[0].output = None;
+        assert!(reconcile(&topology).is_err());
+    }
+}
+
+#[test]
+fn settings_that_cannot_work_are_refused() {
+    for (keys, message) in [
+        (
+            "order = { guard = 'latest', version = 'offset' }",
+            "order` cannot work",
+        ),
+        ("order.while-retrying = 'park'", "order` cannot work"),
+        ("output = 'out'", "output` cannot work"),
+        ("tenants.key.header = 't'", "tenants` cannot work"),
+        ("due.header = 'at'", "due` cannot work"),
+        ("", "return-to `back` is the source"),
+    ] {
+        let text = text(&format!("source = 'back'\n{keys}"));
+        let problems = Topology::compile(&text, "t.toml", &Given)
+            .unwrap_err()
+            .to_string();
+        assert!(problems.contains(message), "{problems}");
+    }
+}
