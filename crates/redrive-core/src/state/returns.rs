@@ -164,3 +164,35 @@ pub(super) fn entry_of(key: &[u8]) -> Option<StateEntry<'_>> {
     let id = u64::from_be_bytes(rest.part()?.try_into().ok()?);
     Some(StateEntry::Return(HistoryId(id)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::repartition::{StateSnapshot, return_copies};
+
+    /// Open, with the placement hash 7, the time 9 and the history `h`.
+    const STORED: &[u8] =
+        b"\x01\0\0\0\0\0\0\0\x01\0\0\0\x03\0\0\0\x02\x01\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\x05\
+        \0\0\0\x07\0\0\0\0\0\0\0\x09\0\0\0\x06\0\0\0\0\0\0\0\x0ah";
+
+    #[test]
+    fn a_stored_entry_stays_readable_and_survives_a_failover_only_if_it_is_open_and_mirrored() {
+        let mut entry = ReturnEntry::read(STORED).unwrap();
+        assert_eq!((entry.returns, entry.confirmed, entry.attempt), (3, 2, 6));
+        assert_eq!(entry.to_bytes(), STORED);
+        let [early, late] = [9, 10].map(Timestamp::from_millis);
+        assert!(entry.survives_failover(late) && !entry.survives_failover(early));
+        entry.is_open = false;
+        assert!(!entry.survives_failover(late));
+    }
+
+    #[test]
+    fn growth_copies_an_entry_to_the_task_of_its_key_once() {
+        let (mut snapshot, tasks) = (StateSnapshot::default(), NonZeroU32::new(4).unwrap());
+        snapshot.take(Partition(1), &HistoryId(1).key(), Some(STORED), Vec::new);
+        let put = return_copies(&snapshot, tasks).next().unwrap();
+        assert_eq!(put.partition, Partition(3));
+        snapshot.take(put.partition, &put.key, put.value.as_deref(), Vec::new);
+        assert_eq!(return_copies(&snapshot, tasks).count(), 0);
+    }
+}

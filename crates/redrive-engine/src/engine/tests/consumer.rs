@@ -141,6 +141,19 @@ fn a_forged_or_expired_token_makes_a_dead_letter() {
 }
 
 #[test]
+fn beyond_the_memory_budget_entries_are_deleted() {
+    let mut pipeline = Pipeline::new(&[5]);
+    let first = pipeline.fail(&[]);
+    pipeline.wait_out(first);
+    pipeline.policy.memory_bytes = Some(300);
+    pipeline.fail(&[("redrive-return", "x-y")]);
+    assert_eq!(pipeline.stored.0.len(), 1);
+    pipeline.policy.memory_bytes = Some(200);
+    pipeline.fail(&[("redrive-return", "x-y")]);
+    assert!(pipeline.stored.0.is_empty());
+}
+
+#[test]
 fn a_failure_after_a_replay_opens_the_next_case() {
     let mut pipeline = Pipeline::new(&[]);
     let letter = pipeline.fail(&[]).unwrap();
