@@ -57,6 +57,7 @@ mod lag;
 mod lateness;
 mod ledger_watch;
 mod local_kafka;
+mod long_jobs;
 mod lost_records;
 mod masks;
 mod memory;
