@@ -6,6 +6,7 @@
 mod app;
 mod batches;
 mod cdc;
+mod consumers;
 mod defaults;
 mod hung;
 mod ids;

@@ -1,0 +1,15 @@
+from billing import CONSUMER_CONFIG, PRODUCER_CONFIG, charge
+from confluent_kafka import Consumer, KafkaException, Producer
+
+consumer, producer = Consumer(CONSUMER_CONFIG), Producer(PRODUCER_CONFIG)
+consumer.subscribe(["orders", "billing.retry"])
+for record in iter(consumer.poll, None):
+    if record.error():
+        raise KafkaException(record.error())
+    try:
+        charge(record.value())
+    except Exception as error:
+        headers = [*(record.headers() or []), ("redrive-failure-detail", repr(error))]
+        producer.produce("orders-dlt", record.value(), record.key(), headers=headers)
+        producer.flush()
+    consumer.commit(record)
