@@ -31,6 +31,7 @@ mod failure;
 mod footprint;
 mod handler;
 mod identity;
+mod jobs;
 mod login;
 mod mask;
 mod order;
@@ -47,7 +48,7 @@ pub(crate) struct CheckArgs {
     /// Describe a response with status=N or success, plus code=, header.NAME= and retry-after=.
     /// Describe a missing response with timeout, cut or sent=false. Describe a failure that the
     /// handler classifies with class=, and its reason with code=. Use stage=verify for a verify
-    /// call and stage=decode for a decoding failure. attempt=N and elapsed=TIME set the record's
+    /// call and stage=decode for a decoding failure. Add poll for the poll of a job. attempt=N and elapsed=TIME set the record's
     /// retry progress.
     #[arg(long, value_name = "PARTS")]
     explain: Option<explain::ExplainQuery>,
@@ -259,6 +260,7 @@ fn describe_pipeline(config: &PipelineConfig) -> String {
     handler::describe(config)
         .into_iter()
         .for_each(|(name, what)| line(name, what));
+    (jobs::describe(config).into_iter()).for_each(|(name, what)| line(name, what));
     (sources::describe(pipeline).into_iter()).for_each(|(name, what)| line(name, what));
     payload::describe(config).for_each(|(name, what)| line(name, what));
     for tier in &pipeline.tiers {
@@ -503,6 +505,7 @@ fn pipeline_to_json(config: &PipelineConfig) -> Value {
         if config.pipeline.policy.version_precision == Precision::Microseconds {
             fields.insert("version_precision".to_owned(), "microseconds".into());
         }
+        fields.extend(jobs::to_json(config).map(|value| ("accepted".to_owned(), value)));
         fields.extend(handler::to_json(config).map(|(name, value)| (name.to_owned(), value)));
     }
     value

@@ -107,7 +107,7 @@ pub(crate) fn run(args: &TryArgs, topology: &Topology, out: &mut dyn Write) -> R
             }
         }
     }
-    Ok(if report.next.is_failure() {
+    Ok(if report.is_failure() {
         ExitCode::FAILURE
     } else {
         ExitCode::SUCCESS

@@ -31,6 +31,7 @@ pub(crate) mod canary;
 pub(crate) mod clock;
 mod error;
 pub(crate) mod http;
+pub(crate) mod jobs;
 mod limits;
 mod memory;
 pub(crate) mod observer;
@@ -147,6 +148,7 @@ pub(crate) fn run_with(
         let pipeline = Arc::new(config.pipeline.clone());
         let found = verified.pipelines.get(&pipeline.name);
         let partitions = found.map_or(1, |found| found.partitions);
+        jobs::check_limit(&pipeline.policy, partitions)?;
         let batch_bytes = found.map_or(BATCH_BYTES, |found| found.batch_bytes);
         for (thread, reporter) in (0..pipeline.workers.threads).zip(&mut reporters) {
             let (writer, seed) = (WriterId(random()), random());

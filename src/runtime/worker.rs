@@ -327,6 +327,11 @@ impl WorkerLoop {
                 self.calls.ended(delivery);
                 self.inputs.push_back(Input::Verified { delivery, finding });
             }
+            WorkerMessage::JobAnswered(delivery, status) => {
+                self.calls.ended(delivery);
+                self.inputs
+                    .push_back(Input::JobAnswered { delivery, status });
+            }
             WorkerMessage::Transactor(event) => {
                 match self.transactions.on_event(event, &self.reporter) {
                     Ok(input) => self.inputs.extend(input),

@@ -31,6 +31,7 @@ retry.tiers = ["5s"]
 filter.prefix.key = "eu-"
 [pipeline.users.handler.http]
 url = "http://localhost:8080"
+accepted = { poll = "/jobs?id={operation-id}&token=hunter2", max-open = 8 }
 [[pipeline.users.handler.http.routes]]
 when.tombstone = true
 method = "DELETE"
@@ -191,4 +192,18 @@ fn a_condition_with_an_empty_literal_or_stray_whitespace_gets_a_warning() {
         assert!(warnings(keys).contains(words), "{keys}");
     }
     assert!(!warnings("filter.exact.key = 'a b'").contains("whitespace"));
+}
+
+#[test]
+fn jobs_and_their_polls_are_described_and_explained() {
+    assert!(check(&[]).contains("at most 8 open"));
+    for (question, expected) in [
+        ("status=202", "open job"),
+        ("poll status=500", "not posted again"),
+        ("poll status=404", "job-vanished"),
+        ("poll status=422", "permanent, reason http-422"),
+    ] {
+        let text = check(&["--pipeline", "users", "--explain", question]);
+        assert!(text.contains(expected), "{text}");
+    }
 }

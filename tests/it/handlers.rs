@@ -5,6 +5,7 @@ mod calls;
 mod connections;
 mod failures;
 mod http2;
+mod jobs;
 mod messages;
 pub(crate) mod mutual_tls;
 pub(crate) mod oauth2;

@@ -423,3 +423,22 @@ fn the_detail_of_a_dead_letter_is_printed_once_even_if_the_call_succeeded() {
         assert_eq!(text.lines().filter(is_it).count(), 1, "{text}");
     }
 }
+
+#[test]
+fn a_short_job_is_polled_to_its_end_and_a_long_one_stays_open() {
+    let keys = format!("{TIERS}output = 'out'\nhandler.http.accepted = {{}}");
+    let fixture = Fixture::new(&keys, |request| match request.body.as_slice() {
+        b"short" => answer(202, &["location: /jobs/1?key=hunter2"], b""),
+        b"long" => answer(202, &["location: /jobs/2", "retry-after: 60"], b""),
+        _ => answer(200, &[], b"encoded"),
+    });
+    let (code, report) = fixture.json(&["--value", "short"]);
+    assert_eq!(
+        (code, &report["next"]["outputs"][0]["value"]),
+        (0, &json!("encoded"))
+    );
+    assert!(!report.to_string().contains("hunter2"), "{report}");
+    let (code, report) = fixture.json(&["--value", "long"]);
+    assert_eq!((code, &report["next"]["action"]), (0, &json!("poll")));
+    assert_eq!(fixture.server.seen().len(), 3);
+}

@@ -5,6 +5,7 @@ pub mod classify;
 pub mod consumer;
 pub mod foreign;
 pub mod history;
+pub mod job;
 pub mod outcome;
 pub mod retry;
 pub mod rule;

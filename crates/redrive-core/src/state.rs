@@ -24,6 +24,7 @@ pub mod expiry;
 pub mod failover;
 pub mod finished;
 pub mod guard;
+pub mod job_slots;
 pub mod loss;
 pub mod provenance;
 pub mod recovery;
@@ -48,6 +49,7 @@ mod withdrawn;
 use crate::record::position::{InitialPartitionCount, Offset, TopicId, TopicName};
 use crate::state::deferred::DeferredEntry;
 use crate::state::guard::MICROSECONDS_KEY;
+use crate::state::job_slots::JobSlotId;
 use crate::state::repartition::{KEYS_MOVED_KEY, STAGE_KEY};
 use crate::time::Timestamp;
 use applied::APPLIED;
@@ -117,6 +119,8 @@ pub enum StateEntry<'a> {
     Return(returns::HistoryId),
     /// A part of the list of deferred records.
     Deferred(DeferredEntry),
+    /// The slot of a job that may be open.
+    JobSlot(JobSlotId),
     /// The list of paused tenants.
     PausedTenants,
     /// The stage of repartitioning.
@@ -319,6 +323,7 @@ impl<'a> StateEntry<'a> {
                     None => withdrawn::entry_of(whole)
                         .or_else(|| returns::entry_of(whole))
                         .or_else(|| deferred::entry_of(whole))
+                        .or_else(|| JobSlotId::read(whole).map(Self::JobSlot))
                         .or_else(|| Setting::read(whole).map(Self::Setting))
                         .unwrap_or(Self::Unknown),
                 },

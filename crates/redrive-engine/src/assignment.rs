@@ -189,6 +189,7 @@ impl Assignment {
             && (task.commit_order == CommitOrder::Partition || task.is_worker_shutting_down)
             && task.can_call()
             && task.commit.backoff(Part::Records).is_none()
+            && !task.dispatch.awaits_job_slot()
             && !dispatcher.is_breaker_open();
         if can_call && task.lanes.iter().any(|lane| lane.has_hole(cx.policy)) {
             return;

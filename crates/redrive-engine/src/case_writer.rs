@@ -213,6 +213,7 @@ impl CaseWriter<'_> {
             }
             Disposition::Retry { .. }
             | Disposition::Hop { .. }
+            | Disposition::Wait { .. }
             | Disposition::Hold { .. }
             | Disposition::Store { .. }
                 if is_first || settled.id.lane == Lane::Source =>
@@ -221,6 +222,7 @@ impl CaseWriter<'_> {
             }
             Disposition::Retry { .. }
             | Disposition::Hop { .. }
+            | Disposition::Wait { .. }
             | Disposition::Hold { .. }
             | Disposition::Defer
             | Disposition::Store { .. }

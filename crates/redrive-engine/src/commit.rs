@@ -22,6 +22,7 @@ use crate::commit_queue::bisect::WriteIndex;
 use crate::context::Context;
 use crate::deferral::DeferralChanges;
 use crate::delivery::Settled;
+use crate::dispatch::job_slots::SlotChanges;
 use crate::ordering::state_write::KeyWrites;
 use crate::outbox::Timer;
 use crate::task::Task;
@@ -94,6 +95,7 @@ struct OpenTask {
     checkpoints: Vec<Checkpoint>,
     key_writes: KeyWrites,
     deferrals: DeferralChanges,
+    job_slots: SlotChanges,
     /// Whether the mark says that this owner calls the handler.
     claims: bool,
     /// Whether it commits that an operator has accepted repeats.

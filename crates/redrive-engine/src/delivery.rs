@@ -9,7 +9,7 @@ use redrive_core::failure::classify::Classified;
 use redrive_core::failure::outcome::{Output, Verdict};
 use redrive_core::operator::control::{Reply, Trace};
 use redrive_core::record::envelope::{DeliveryId, Envelope, RetryState};
-use redrive_core::record::headers::input;
+use redrive_core::record::headers::{input, job};
 use redrive_core::record::position::{Lane, Offset, TierIndex};
 use redrive_core::state::DeadPredecessor;
 use redrive_core::state::deferred::{Section, body_position};
@@ -43,6 +43,13 @@ pub enum Disposition {
         tier: TierIndex,
         due: Timestamp,
     },
+    /// It has passed the guard and has not failed. It waits in a tier without using an attempt, and
+    /// its key waits for it as for a retry.
+    Wait {
+        tier: TierIndex,
+        due: Timestamp,
+        waits_for: WaitsFor,
+    },
     /// It is held in the state topic, at this position among the records of its key. A gap before
     /// it times out at `due` on the gap clock, at the earliest.
     Hold {
@@ -63,6 +70,15 @@ pub enum Disposition {
     Drop(Dropped),
     /// The response to an operator's request, which was applied or refused.
     Answered(Box<Reply>),
+}
+
+/// Why a record that has not failed waits in a tier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WaitsFor {
+    /// The next poll of its open job.
+    Poll,
+    /// A free job slot.
+    Slot,
 }
 
 impl Disposition {
@@ -101,6 +117,10 @@ impl From<&Disposition> for Fate {
             Disposition::Emit(_) => Self::Emit,
             Disposition::Retry { verdict, .. } => Self::Retry(verdict.clone()),
             Disposition::Hop { .. } => Self::Hop,
+            Disposition::Wait { waits_for, .. } => match waits_for {
+                WaitsFor::Poll => Self::InProgress,
+                WaitsFor::Slot => Self::Hop,
+            },
             Disposition::Hold { .. } => Self::Hold,
             Disposition::Defer | Disposition::Store { .. } => Self::Defer,
             Disposition::DeadLetter(verdict) => Self::DeadLetter(verdict.clone()),
@@ -250,6 +270,7 @@ impl ActiveDelivery {
     pub(crate) fn verifies_first(&self, policy: &Policy) -> bool {
         policy.verifies()
             && self.envelope.life.in_doubt
+            && !job::is_open(&self.envelope)
             && self
                 .verification
                 .as_ref()

@@ -5,6 +5,7 @@
 //! backlog stays in Kafka, holds no key that a record of another share needs, and leaves nothing
 //! half done when the worker stops. [`lookahead`] describes the exceptions.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use redrive_core::config::batch::Batch;
@@ -27,6 +28,7 @@ use self::concurrency::NextCall;
 use self::destination::{Destinations, Router};
 use self::handler_crash::HandlerCrashTracker;
 use self::isolation::{CrashIsolation, IsolationStep};
+use self::job_slots::SlotCheck;
 use self::limits::WorkerLimits;
 use self::lookahead::LookaheadSelector;
 use self::postponement::Postponements;
@@ -37,6 +39,7 @@ use self::turns::Turns;
 use crate::call::DestinationId;
 use crate::context::Context;
 use crate::delivery::{ActiveDelivery, DeliveryStage, Disposition};
+use crate::state::job_slots::JobSlots;
 use crate::task::Task;
 use crate::tasks::Tasks;
 
@@ -49,6 +52,7 @@ pub(crate) mod concurrency;
 pub(crate) mod destination;
 pub(crate) mod handler_crash;
 mod isolation;
+pub(crate) mod job_slots;
 mod limits;
 mod lookahead;
 mod outcome;
@@ -81,6 +85,8 @@ pub(crate) struct Dispatcher {
     lookahead: LookaheadSelector,
     postponements: Postponements,
     isolation: CrashIsolation,
+    /// Records that have found no job slot, and may not wait for one in their lanes.
+    without_slot: VecDeque<DeliveryId>,
     failing_keys: FailingKeys,
     handler_crashes: HandlerCrashTracker,
     /// Records whose calls are in flight, over all tasks.
@@ -116,6 +122,7 @@ impl Dispatcher {
             lookahead: LookaheadSelector::default(),
             postponements: Postponements::default(),
             isolation: CrashIsolation::default(),
+            without_slot: VecDeque::new(),
             failing_keys: FailingKeys::default(),
             handler_crashes: HandlerCrashTracker::default(),
             in_flight: 0,
@@ -128,6 +135,13 @@ impl Dispatcher {
 
     /// Calls the handler for a record that owns its key, or queues the call.
     pub(crate) fn dispatch(&mut self, task: &mut Task, id: DeliveryId, cx: &mut Context<'_>) {
+        if let Some(limit) = self.limits.job_slots(task.partition, cx.policy) {
+            match job_slots::check(task, id, limit, cx) {
+                SlotCheck::Call => {}
+                SlotCheck::Wait => return,
+                SlotCheck::Leave => return self.without_slot.push_back(id),
+            }
+        }
         let (now, is_isolated) = (cx.now.mono, task.dispatch.is_isolated());
         let mut to = DestinationId::default();
         if (self.batches.is_some() || self.destinations.len() > 1)
@@ -169,6 +183,12 @@ impl Dispatcher {
             batches.clear_deadline();
         }
         self.postponements.recall(&self.destinations, tasks, cx);
+        while let Some(id) = self.without_slot.pop_front() {
+            let task = tasks.current(id.partition, id.epoch);
+            if let Some(completion) = task.and_then(|task| job_slots::leave(task, id, cx)) {
+                return Some(completion);
+            }
+        }
         if let Some(completion) = self.turns.evict(tasks, cx) {
             return Some(completion);
         }
@@ -208,6 +228,10 @@ impl Dispatcher {
 
     /// Updates the recovery state of a task that has changed, and its entries in the schedulers.
     pub(crate) fn refresh_task(&mut self, task: &mut Task, cx: &mut Context<'_>) {
+        let limit = self.limits.job_slots(task.partition, cx.policy);
+        for id in job_slots::update(task, limit.unwrap_or(0), cx) {
+            self.dispatch(task, id, cx);
+        }
         let was_isolated = task.dispatch.is_isolated();
         recovery::update(task, cx);
         if was_isolated && !task.dispatch.is_isolated() && self.turns.has_tenants() {
@@ -249,9 +273,15 @@ impl Dispatcher {
         std::mem::replace(cx.is_blocked_by_breaker, stalled) != stalled
     }
 
-    /// Takes over the recovery data that the previous owner of a task has committed.
-    pub(crate) fn restore_task(&mut self, task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
+    /// Takes over the recovery data and the job slots that the previous owner of a task has committed.
+    pub(crate) fn restore_task(
+        &mut self,
+        task: &mut Task,
+        found: &mut Restored,
+        cx: &mut Context<'_>,
+    ) {
         recovery::restore(task, found, cx);
+        task.dispatch.job_slots = JobSlots::restore(std::mem::take(&mut found.job_slots));
         if task.dispatch.is_isolated() {
             self.isolation.add(task.partition);
         }

@@ -19,7 +19,7 @@ use crate::commit::{Committer, checkpoint};
 use crate::commit_queue::CommitQueue;
 use crate::context::{Context, LaneNames, WorkerState};
 use crate::control::{cases, loss, lost_offsets, withdrawal};
-use crate::dispatch::Dispatcher;
+use crate::dispatch::{Dispatcher, job_slots};
 use crate::lane::LaneTopicState;
 use crate::memory::MemoryBudget;
 use crate::ordering::{expiry, gap, orphan_check, release};
@@ -273,6 +273,11 @@ impl Engine {
                     ordering::complete(task, completion, dispatcher, cx);
                 }
             }
+            Input::JobAnswered { delivery, status } => {
+                let task = tasks.current(delivery.partition, delivery.epoch)?;
+                let completion = dispatcher.on_job_status(task, delivery, status, cx)?;
+                ordering::complete(task, completion, dispatcher, cx);
+            }
             Input::ExecutionExcluded(id) => {
                 let task = tasks.current(id.partition, id.epoch)?;
                 let completion = dispatcher.on_execution_excluded(task, id, cx)?;
@@ -335,6 +340,7 @@ impl Engine {
             Timer::SaveClock(..) => gap::on_save_timer(task, cx),
             Timer::OrphanCheck(..) => orphan_check::start(task, cx),
             Timer::ExpiryScan(..) => expiry::on_timer(task, cx),
+            Timer::JobSlots(..) => job_slots::on_expiry_timer(task, cx),
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use redrive_core::failure::class::{Class, Reason};
 use redrive_core::failure::outcome::Verdict;
 use redrive_core::record::envelope::{Envelope, FirstFailure, LastFailure};
-use redrive_core::record::headers;
+use redrive_core::record::headers::{self, job};
 use redrive_core::record::position::Lane;
 use redrive_core::record::redact::Redactor;
 
@@ -54,6 +54,15 @@ pub(crate) fn with_previous_detail(detail: String, envelope: &Envelope) -> Strin
     match &envelope.life.last_failure {
         Some(last) if !last.detail.is_empty() => format!("{detail}; before that: {}", last.detail),
         Some(_) | None => detail,
+    }
+}
+
+/// The class of a waiting record that becomes a dead letter without another call.
+pub(crate) fn class_of_waiting(envelope: &Envelope) -> Class {
+    match &envelope.life.last_failure {
+        _ if job::is_open(envelope) => Class::Unknown,
+        Some(last) => last.class,
+        None => Class::Permanent,
     }
 }
 

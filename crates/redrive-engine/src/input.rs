@@ -6,6 +6,7 @@ use redrive_core::config::batch::BatchResult;
 use redrive_core::config::limits::{Limits, PartitionCounts};
 use redrive_core::config::options::BreakerRule;
 use redrive_core::config::tenant::TenantLimits;
+use redrive_core::failure::job::JobStatus;
 use redrive_core::failure::outcome::{Outcome, VerifyResult};
 use redrive_core::record::Record;
 use redrive_core::record::envelope::DeliveryId;
@@ -97,6 +98,12 @@ pub enum Input {
     Verified {
         delivery: DeliveryId,
         finding: VerifyResult,
+    },
+    /// Response to [`Output::Job`]. If the filter turns out to exclude the record, a request is
+    /// answered like [`Output::Handle`], and a poll like [`Output::Verify`].
+    JobAnswered {
+        delivery: DeliveryId,
+        status: JobStatus,
     },
     /// Response to [`Output::Handle`] for a record that the filter turns out to exclude.
     ExecutionExcluded(DeliveryId),

@@ -50,6 +50,8 @@ pub(crate) struct LaneState {
     pub(crate) wakes_at: Option<Monotonic>,
     /// How many of its records are in the call queue.
     pub(crate) queued_calls: usize,
+    /// How many of its records wait for a job slot, or for its commit.
+    pub(crate) slot_waiters: usize,
     /// Its end offset when the task was assigned. No earlier owner has read further.
     pub(crate) initial_end: Offset,
     /// Whether the task had an owner before, which one of its records may have crashed.
@@ -124,6 +126,7 @@ impl LaneState {
             fetching: false,
             wakes_at: None,
             queued_calls: 0,
+            slot_waiters: 0,
             initial_end: committed,
             had_owner: true,
             committed_records: 0,
@@ -291,9 +294,11 @@ impl LaneState {
             .saturating_sub(self.queued(records_per_call).min(queued))
     }
 
-    /// The records that wait for their key, or for a call after the next one.
+    /// The records that wait for their key, for a job slot, or for a call after the next one.
     pub(crate) fn queued(&self, records_per_call: usize) -> usize {
-        self.window.behind_key() + self.queued_calls.saturating_sub(records_per_call)
+        self.window.behind_key()
+            + self.slot_waiters
+            + self.queued_calls.saturating_sub(records_per_call)
     }
 
     /// The offset after the highest of the first `count` ready records.

@@ -54,7 +54,7 @@ mod window;
 mod write;
 
 pub use context::EngineConfig;
-pub use delivery::Disposition;
+pub use delivery::{Disposition, WaitsFor};
 pub use dispatch::destination::Router;
 pub use engine::Engine;
 pub use input::Input;

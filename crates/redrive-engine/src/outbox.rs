@@ -38,6 +38,8 @@ pub(crate) enum Timer {
     SaveClock(Partition, Epoch),
     OrphanCheck(Partition, Epoch),
     ExpiryScan(Partition, Epoch),
+    /// The slots of jobs may have expired.
+    JobSlots(Partition, Epoch),
 }
 
 impl Timer {
@@ -53,6 +55,7 @@ impl Timer {
             | Self::Gap(partition, epoch)
             | Self::SaveClock(partition, epoch)
             | Self::OrphanCheck(partition, epoch)
+            | Self::JobSlots(partition, epoch)
             | Self::ExpiryScan(partition, epoch) => (partition, epoch),
         }
     }

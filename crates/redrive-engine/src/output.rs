@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use redrive_core::config::batch::Batch;
 use redrive_core::record::envelope::{DeliveryId, Envelope};
+use redrive_core::record::headers::job::JobLocation;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::state::deferred::DeferredLoad;
 use redrive_core::state::expiry::ExpiryScan;
@@ -70,6 +71,12 @@ pub enum Output {
     Batch(Batch),
     /// Ask the handler whether an earlier call took effect.
     Verify(HandlerCall),
+    /// Poll the record's open job. Without a location, call the handler, which may open one. In a
+    /// pipeline with jobs, this replaces [`Output::Handle`].
+    Job {
+        call: HandlerCall,
+        poll: Option<JobLocation>,
+    },
     /// Execute a transaction. At most one is open per worker.
     Transact(Box<Transaction>),
     /// Resolve a commit whose result is unknown: create a new producer with the same transactional

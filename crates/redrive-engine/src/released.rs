@@ -503,6 +503,8 @@ impl Processor {
                     epoch,
                     offsets,
                 },
+                // The policy of a processor cannot have jobs.
+                Output::Job { .. } => continue,
                 // A processor has no tenants, and is restored without deferred records.
                 Output::LoadDeferred(_) | Output::DeferredLost { .. } => continue,
                 Output::LoadCases(CaseLoad { partition, epoch }) => {
@@ -553,7 +555,7 @@ impl Processor {
                 }
                 Fate::Emit | Fate::Returned => FateKind::Emit,
                 Fate::Retry(verdict) => FateKind::Retry(verdict),
-                Fate::Hop => FateKind::Hop,
+                Fate::Hop | Fate::InProgress => FateKind::Hop,
                 Fate::Hold | Fate::Defer => FateKind::Hold,
                 Fate::DeadLetter(verdict) => FateKind::DeadLetter(verdict),
                 Fate::Drop(reason) => FateKind::Drop(reason),

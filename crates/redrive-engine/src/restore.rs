@@ -62,7 +62,7 @@ pub(crate) fn start(
     finished::restore(task, std::mem::take(&mut found.finished), cx);
     commit::schedule_recommit(task, cx);
     pause::restore(task, &mut found, cx);
-    dispatcher.restore_task(task, &found, cx);
+    dispatcher.restore_task(task, &mut found, cx);
     withdrawal::restore(task, std::mem::take(&mut found.withdrawn), cx);
     cx.outbox
         .push(Output::LoadCases(CaseLoad { partition, epoch }));

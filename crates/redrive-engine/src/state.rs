@@ -6,4 +6,5 @@
 pub(crate) mod commit;
 pub(crate) mod control;
 pub(crate) mod dispatch;
+pub(crate) mod job_slots;
 pub(crate) mod ordering;

@@ -186,15 +186,28 @@ impl Task {
             .is_none_or(|most| state.window.len() < most);
         // A poison pill must be committed before the next one crashes the process, because the
         // commit mark names only one.
-        let is_first = lane == Lane::Control || state.window.is_empty();
+        let is_first = lane == Lane::Control
+            || state.window.is_empty()
+            // Only the polls behind these records can free a slot.
+            || matches!(lane, Lane::Tier(_) | Lane::Replay)
+                && self.dispatch.awaits_job_slot()
+                && state.window.len() == state.slot_waiters + state.window.behind_key();
         // The next record may be of a tenant whose turn it is.
         let looks_ahead = self.dispatch.looks_ahead(lane) || cx.policy.tenants.is_some();
         (state.queued_calls < cx.records_per_call || looks_ahead)
             && !self.is_deferral_full(lane, cx)
+            && (lane != Lane::Source || self.has_room_for_slot_waiter(lane, cx))
             && is_below_limit
             && (is_first || !self.dispatch.is_isolated())
             && self.free_window_slots(lane, cx) > 0
             && (is_first || cx.memory.has_room(self.partition))
+    }
+
+    /// Whether one more record of a lane may wait for a job slot in memory. Enough of them wait to
+    /// share a commit, and to reach the records that have a slot from an earlier owner.
+    pub(crate) fn has_room_for_slot_waiter(&self, lane: Lane, cx: &Context<'_>) -> bool {
+        let most = (cx.policy.flow.window / 4).max(1);
+        self.lane(lane).is_none_or(|it| it.slot_waiters < most)
     }
 
     /// Whether a lane is paused because its next record may have to be deferred. Deferred source
@@ -211,7 +224,10 @@ impl Task {
                 let last = stored.iter().next_back().map(|it| it.offset);
                 first.is_some() && last < read_to
             }
-            Lane::Tier(_) | Lane::Replay => first == Some(Section::Front),
+            // The deferred records may wait for the slots that polls free.
+            Lane::Tier(_) | Lane::Replay => {
+                first == Some(Section::Front) && cx.policy.jobs.is_none()
+            }
             Lane::Control | Lane::Held => false,
         }
     }

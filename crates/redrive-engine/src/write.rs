@@ -54,7 +54,9 @@ pub(crate) fn write_fate(
                 },
             })
         })),
-        Disposition::Retry { tier, due, .. } | Disposition::Hop { tier, due } => {
+        Disposition::Retry { tier, due, .. }
+        | Disposition::Hop { tier, due }
+        | Disposition::Wait { tier, due, .. } => {
             let due = earliest_due_in_tier(policy, *tier, now).max(*due);
             writes.push(copy(
                 settled,
@@ -198,6 +200,7 @@ pub(crate) fn estimated_bytes(settled: &Settled) -> usize {
             .sum(),
         Disposition::Retry { .. }
         | Disposition::Hop { .. }
+        | Disposition::Wait { .. }
         | Disposition::Hold { .. }
         | Disposition::Store { .. }
         | Disposition::DeadLetter(_)
@@ -227,6 +230,7 @@ pub(crate) fn largest_payload(settled: &Settled, target: Target, policy: &Policy
         }
         Disposition::Retry { .. }
         | Disposition::Hop { .. }
+        | Disposition::Wait { .. }
         | Disposition::Hold { .. }
         | Disposition::Store { .. }
         | Disposition::DeadLetter(_)

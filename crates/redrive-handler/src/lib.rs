@@ -3,6 +3,7 @@
 //! This crate passes deliveries to user code and returns the outcomes. The engine decides on
 //! classification, retries and dead letters.
 
+use std::any::Any;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -158,7 +159,7 @@ impl std::fmt::Debug for Caller {
     }
 }
 
-trait Erased: Send + Sync {
+trait Erased: Any + Send + Sync {
     fn caller(self: Arc<Self>) -> Caller;
     fn handle(self: Arc<Self>, delivery: Delivery) -> BoxFuture<'static, Outcome>;
     fn handle_batch(self: Arc<Self>, deliveries: Vec<Delivery>) -> BatchCall;

@@ -348,6 +348,7 @@ impl Search<'_> {
                     | StateEntry::Forgotten(_)
                     | StateEntry::Finished(_)
                     | StateEntry::VersionPrecision
+                    | StateEntry::JobSlot(_)
                     | StateEntry::Withdrawn(..)
                     | StateEntry::Return(_)
                     | StateEntry::Deferred(_)

@@ -56,6 +56,7 @@ impl GuardSeries {
             Fate::Drop(Dropped::Withdrawn)
             | Fate::Retry(_)
             | Fate::Hop
+            | Fate::InProgress
             | Fate::Defer
             | Fate::Answered
             | Fate::Returned

@@ -28,7 +28,7 @@ pub(super) struct LaneSeries {
     dropped: [IntCounter; Dropped::ALL.len()],
     pub(super) bytes: IntCounter,
     pub(super) lateness: Histogram,
-    /// All fates, and the pipeline. A lane without deferred records has no series for them.
+    /// All fates, and the pipeline. A lane without deferred records or jobs has no series for them.
     records: (IntCounterVec, String),
     succeeded: IntCounter,
     failed: [IntCounter; Class::ALL.len()],

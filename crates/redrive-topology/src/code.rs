@@ -86,7 +86,7 @@ codes! {
     NoSuchTier = "no-such-tier",
     /// A rule has tiers, but its class is never retried.
     TiersUnused = "tiers-unused",
-    /// `due` or `verify` is set, but there are no tiers.
+    /// `due`, `verify` or `accepted` is set, but there are no tiers.
     NeedsTiers = "needs-tiers",
     /// A failure rule has no condition.
     RuleWithoutCondition = "rule-without-condition",
@@ -161,6 +161,8 @@ codes! {
     EmptyValue = "empty-value",
     /// `tenants` is combined with an order or a commit order of the whole partition.
     TenantsNeedKeys = "tenants-need-keys",
+    /// `accepted` is combined with a setting under which jobs cannot work.
+    AcceptedConflict = "accepted-conflict",
 }
 
 impl fmt::Display for Code {

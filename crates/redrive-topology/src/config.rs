@@ -2,8 +2,8 @@
 //! setting belongs here.
 
 use crate::model::{
-    HttpOptions, Pipeline, RegistryOptions, RootBytes, SchemaRegistry, TopicConfig, Topology,
-    Unwrap,
+    Accepted, HttpOptions, Pipeline, RegistryOptions, RootBytes, SchemaRegistry, TopicConfig,
+    Topology, Unwrap,
 };
 use crate::tenants::TenantSettings;
 use redrive_core::record::filter::Filter;
@@ -18,6 +18,8 @@ pub struct PipelineConfig {
     pub filter: Option<Filter>,
     pub tenants: Option<TenantSettings>,
     pub http: HttpOptions,
+    /// How the jobs of an HTTP handler are polled. It is set together with the policy's `jobs`.
+    pub accepted: Option<Accepted>,
     /// Whether static membership applies only if the process's instance is named explicitly.
     pub static_needs_name: bool,
     /// Whether `json-schema` keys and values are read without validation.
@@ -67,6 +69,7 @@ impl PipelineConfig {
             filter: None,
             tenants: None,
             http: HttpOptions::default(),
+            accepted: None,
             static_needs_name: false,
             skips_schema_validation: false,
             avro_root_bytes: RootBytes::default(),

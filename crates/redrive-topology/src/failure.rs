@@ -89,7 +89,7 @@ fn rule(
     })
 }
 
-fn condition(parser: &Parser<'_>, section: &Section<'_>) -> ParseResult<Condition> {
+pub(crate) fn condition(parser: &Parser<'_>, section: &Section<'_>) -> ParseResult<Condition> {
     let listed = |name| {
         section
             .field(name)
@@ -210,7 +210,7 @@ fn tiers(
     found.collect::<Vec<_>>().into_iter().collect()
 }
 
-const STATUS: Setting<Numbers> = number(
+pub(crate) const STATUS: Setting<Numbers> = number(
     "status",
     STATUSES,
     "Matches a response with one of these statuses: {min} to {max}.",

@@ -17,6 +17,7 @@ use redrive_core::config::batch::BatchLimits;
 use redrive_core::failure::class::{Class, Reason, ReasonName};
 use redrive_core::failure::outcome::AFTER_SUCCESS;
 
+pub(crate) mod accepted;
 mod batch;
 pub(crate) mod consumer;
 pub(super) mod http;

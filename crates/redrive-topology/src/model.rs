@@ -14,6 +14,7 @@ use redrive_core::record::pointer::Pointer;
 use redrive_core::record::position::{Lane, TierIndex, TopicName};
 use redrive_core::time::Timestamp;
 
+pub use accepted::{Accepted, PollMeaning};
 pub use id_basis::IdBasis;
 pub use login::{ClientAuth, ClientCertificate, ClientLogin, OAuth2, Proxy, RegistryOptions};
 pub use payload::{Auth, Body, Format, OutputSchema, Payload, RootBytes, SchemaRegistry, Unwrap};
@@ -23,6 +24,7 @@ pub use telemetry::{LogLevel, Tracing};
 pub use topic_config::{Override, TopicConfig, TopicOverrides};
 pub use verify::{Verify, VerifyMethod, VerifyStatus};
 
+mod accepted;
 mod id_basis;
 mod login;
 mod payload;

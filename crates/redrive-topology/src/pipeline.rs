@@ -13,6 +13,7 @@ use crate::field_source::source;
 use crate::field_source::{AVRO_KEY, HEADER_KEY, JSON_KEY};
 use crate::filter::{self, Readable};
 use crate::handler;
+use crate::handler::accepted::{self, JobContext};
 use crate::keys;
 use crate::limits::{self, RateGroupMember};
 use crate::model::{Body, Format, HandlerSpec, Pipeline, Protocol, Start, Unwrap};
@@ -210,6 +211,17 @@ pub(crate) fn read(
     let others = (readable, &order.policy, &dead_letters.mask);
     let (tenants, tenant_limits) =
         crate::tenants::read(parser, &section, others, &mut policy.commit_order).unzip();
+    let accepted = if let Ok(HandlerSpec::Http(handler)) = &handler {
+        let context = JobContext {
+            handler,
+            routes: &http.routes,
+            order: &order.policy,
+            retry: &retry,
+        };
+        accepted::read(parser, &section, &context, &mut policy)
+    } else {
+        None
+    };
     let mut own = Vec::new();
     let topics = topics::read(
         parser,
@@ -315,6 +327,7 @@ pub(crate) fn read(
             filter,
             tenants,
             http,
+            accepted,
             static_needs_name: static_membership == StaticMembership::IfNamed,
             skips_schema_validation,
             avro_root_bytes,

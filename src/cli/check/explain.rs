@@ -18,12 +18,14 @@ use redrive_core::failure::class::{Class, Reason};
 use redrive_core::failure::classify::{
     Classified, classify, classify_undecodable, classify_unverified,
 };
-use redrive_core::failure::outcome::{Cause, Outcome, Verdict, VerifyResult};
+use redrive_core::failure::outcome::{Cause, Failure, Outcome, Verdict, VerifyResult};
 use redrive_core::failure::retry::Step;
 use redrive_core::record::position::Lane;
 use redrive_core::time::format_duration;
 use redrive_topology::config::PipelineConfig;
-use redrive_topology::model::{HandlerSpec, Pipeline, Topology, VerifyStatus};
+use redrive_topology::model::{
+    Accepted, HandlerSpec, Pipeline, PollMeaning, Topology, VerifyStatus,
+};
 use schedule::{FailurePath, TimedStep};
 
 mod question;
@@ -140,6 +142,14 @@ impl Explanation {
                 // Rules apply to successful responses only with the HTTP handler.
                 let is_http = matches!(pipeline.handler, HandlerSpec::Http(_));
                 if is_2xx(&response.cause) && (failure.rule.is_none() || !is_http) {
+                    if config.accepted.is_some()
+                        && matches!(response.cause, Cause::Status { status: 202, .. })
+                    {
+                        return if_called(
+                            "in-progress",
+                            "the record is stored as an open job, and polled",
+                        );
+                    }
                     return if_called("success", "the record is done");
                 }
                 if is_http && matches!(response.cause, Cause::Named { .. }) {
@@ -147,6 +157,9 @@ impl Explanation {
                 }
                 handled = Outcome::Failed(response.clone());
                 failure
+            }
+            ExplainedCall::Poll(response) => {
+                return Self::of_poll(config, question, response.clone());
             }
             ExplainedCall::Verification(response) => {
                 let Some(verify) = pipeline.handler.verify() else {
@@ -184,6 +197,58 @@ impl Explanation {
         };
         FailurePath::of(config, question, failure, FixedResults(handled, verified))
             .map(Self::Failed)
+    }
+
+    /// The `code` of the query is both the job's state and the code that failure rules match.
+    fn of_poll(
+        config: &PipelineConfig,
+        question: &ExplainQuery,
+        mut response: Failure,
+    ) -> Result<Self> {
+        let plain = |outcome, meaning| Ok(Self::Plain(outcome, meaning));
+        let Some(accepted) = &config.accepted else {
+            return plain("impossible", "this pipeline has no `accepted`");
+        };
+        let meaning = if let Cause::Status { status, code, .. } = &response.cause {
+            accepted.meaning(*status, code.clone())
+        } else {
+            PollMeaning::Inconclusive
+        };
+        let rules = &config.pipeline.policy.failure.rules;
+        match meaning {
+            PollMeaning::Running => {
+                return plain("in-progress", "the job is polled again, until its deadline");
+            }
+            PollMeaning::Inconclusive => {
+                return plain(
+                    "poll-failed",
+                    "the poll is repeated until the deadline; the record is not posted again",
+                );
+            }
+            PollMeaning::SeeOther => {
+                return plain(
+                    "redirect",
+                    "the result is read from the Location, if that is on the same server",
+                );
+            }
+            PollMeaning::Vanished => {
+                return plain("vanished", "dead letter (job-vanished) of class unknown");
+            }
+            PollMeaning::Succeeded if classify(rules, &response).rule.is_none() => {
+                return plain(
+                    "success",
+                    "the record is done, with this body as its result",
+                );
+            }
+            PollMeaning::Succeeded => {}
+            PollMeaning::Failed => Accepted::name_failure(&mut response),
+        }
+        // The failure of a job ends its attempt, without in-place retries.
+        let mut config = config.clone();
+        config.pipeline.policy.in_place.executions = 1;
+        let failure = classify(rules, &response);
+        let results = FixedResults(Outcome::Failed(response), VerifyResult::NotApplied);
+        FailurePath::of(&config, question, failure, results).map(Self::Failed)
     }
 
     fn to_text(&self, pipeline: &Pipeline, notes: Vec<(&str, String)>) -> String {

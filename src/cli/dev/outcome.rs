@@ -8,7 +8,7 @@ use crate::cli::table::{cut, escape_control};
 use crate::cli::write_header::header;
 use redrive_core::record::HeaderName;
 use redrive_core::record::envelope::Envelope;
-use redrive_core::record::headers::name;
+use redrive_core::record::headers::{job, name};
 use redrive_core::record::position::{Lane, Offset, Origin, Partition, TopicName};
 use redrive_core::worker::event::{Dropped, Target, Write};
 use redrive_engine::Disposition;
@@ -38,6 +38,8 @@ pub(super) enum OutcomeKind {
         tier: String,
         cause: String,
     },
+    /// Its job is open.
+    Accepted,
     Held,
     Deferred,
     Dropped(Dropped),
@@ -84,7 +86,15 @@ impl OutcomeKind {
                 Self::Success
             }
             Disposition::Filtered => Self::Filtered,
-            Disposition::Retry { tier, .. } | Disposition::Hop { tier, .. } => {
+            Disposition::Hop { tier, .. } | Disposition::Wait { tier, .. }
+                if job::is_open(envelope) =>
+            {
+                take_copy(Target::Tier(tier));
+                Self::Accepted
+            }
+            Disposition::Retry { tier, .. }
+            | Disposition::Hop { tier, .. }
+            | Disposition::Wait { tier, .. } => {
                 let (_, cause) = take_copy(Target::Tier(tier));
                 let tier = pipeline.label_of(Lane::Tier(tier)).to_owned();
                 Self::Retry { tier, cause }
@@ -151,6 +161,7 @@ impl fmt::Display for Outcome {
             OutcomeKind::Success => ("success", "no output".to_owned()),
             OutcomeKind::Filtered => ("filtered", "the handler was not called".to_owned()),
             OutcomeKind::Retry { tier, cause } => ("retry", with(tier, cause)),
+            OutcomeKind::Accepted => ("in progress", "polling its job".to_owned()),
             OutcomeKind::Held => ("held", "waits for an earlier record of its key".to_owned()),
             OutcomeKind::Deferred => ("deferred", "waits for its tenant or route".to_owned()),
             OutcomeKind::Dropped(reason) => ("dropped", reason.as_str().to_owned()),

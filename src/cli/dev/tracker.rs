@@ -33,6 +33,8 @@ enum Stage {
     InProgress,
     /// In the tier with this label.
     Retry(String),
+    /// Its job is polled.
+    Job,
     Held,
     Deferred,
 }
@@ -90,6 +92,7 @@ impl<'a> Tracker<'a> {
             Stage::InProgress => format!("{origin} (in progress)"),
             Stage::Retry(tier) => format!("{origin} (in {tier})"),
             Stage::Held => format!("{origin} (held)"),
+            Stage::Job => format!("{origin} (open job)"),
             Stage::Deferred => format!("{origin} (deferred)"),
         };
         let mut parts: Vec<_> = self
@@ -129,9 +132,14 @@ impl<'a> Tracker<'a> {
             Observation::Output(Output::Open { partition, .. }) => {
                 self.tasks.entry(partition).or_default();
             }
-            Observation::Output(Output::Handle(delivery) | Output::Verify(delivery)) => {
-                self.on_call(&delivery)
-            }
+            Observation::Output(
+                Output::Handle(delivery)
+                | Output::Verify(delivery)
+                | Output::Job {
+                    call: delivery,
+                    poll: None,
+                },
+            ) => self.on_call(&delivery),
             Observation::Output(Output::Batch(batch)) => {
                 batch.deliveries.iter().for_each(|call| self.on_call(call))
             }
@@ -226,6 +234,11 @@ impl<'a> Tracker<'a> {
                 if let OutcomeKind::Retry { tier, .. } = &kind {
                     self.unfinished
                         .insert(origin.clone(), Stage::Retry(tier.clone()));
+                } else if matches!(kind, OutcomeKind::Accepted) {
+                    // A job gets one line, and not one for each poll.
+                    if self.unfinished.insert(origin.clone(), Stage::Job) == Some(Stage::Job) {
+                        continue;
+                    }
                 } else if matches!(kind, OutcomeKind::Deferred) {
                     self.unfinished.insert(origin.clone(), Stage::Deferred);
                 } else if !matches!(kind, OutcomeKind::Held) {

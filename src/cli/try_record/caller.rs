@@ -10,21 +10,33 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::simulation::Responder;
 use crate::cli::print_stderr;
-use crate::runtime::RunError;
 use crate::runtime::clock::Clock;
+use crate::runtime::{RunError, jobs};
 use redrive_codec::{Awaited, Codec, NoCall, OutputEncoder, Rendered};
+use redrive_core::failure::job::JobStatus;
 use redrive_core::failure::outcome::{Outcome, VerifyResult};
+use redrive_core::record::headers::job::JobLocation;
 use redrive_core::record::headers::name;
 use redrive_core::record::position::{Lane, Offset, TopicName};
 use redrive_core::record::trace;
 use redrive_core::record::{Header, Record};
 use redrive_core::worker::event::HandlerCall;
+use redrive_handler::http::call_job;
 use redrive_handler::http::recording::{Exchange, Recording};
 use redrive_handler::{AnyHandler, Handlers, build_with};
 use redrive_topology::config::PipelineConfig;
 
 /// How often a schema lookup is checked. The registry's `timeout` ends it.
 const SCHEMA_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How long a job is polled. That shows a short job to its end, and the first poll of a long one.
+const JOB_WAIT: Duration = Duration::from_secs(10);
+
+/// The wait between two polls of a job, unless `Retry-After` is longer.
+const JOB_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+const CALLING: &str =
+    "note: calling the handler; its side effects are real, but nothing is written to Kafka";
 
 #[derive(Debug)]
 pub(super) struct Caller {
@@ -51,6 +63,9 @@ pub(super) struct Call {
 pub(super) enum CallResult {
     Handled(Outcome),
     Verified(VerifyResult),
+    /// A request that has opened a job. Any other is `Handled`.
+    Accepted(JobStatus),
+    Polled(JobStatus),
 }
 
 impl Caller {
@@ -135,6 +150,63 @@ impl Caller {
         self.codec.prepare_call(delivery, &mut Awaited::one_try())
     }
 
+    /// Makes one request or poll. Of several polls, only the last is kept.
+    fn call_job(
+        &mut self,
+        delivery: &HandlerCall,
+        poll: Option<JobLocation>,
+        encoder: Option<&OutputEncoder>,
+    ) -> (JobStatus, Duration) {
+        let (clock, is_poll) = (Clock::start(), poll.is_some());
+        let began = clock.mono();
+        let call = call_job(self.handler.clone(), delivery.clone().into(), poll);
+        let mut status = self.runtime.block_on(call);
+        jobs::finish(&mut status, encoder, &delivery.envelope);
+        let took = clock.mono().since(began);
+        (self.calls).retain(|call| !matches!(call.result, CallResult::Polled(_)));
+        let result = match status.clone() {
+            _ if is_poll => CallResult::Polled(status.clone()),
+            JobStatus::Ended(outcome) => CallResult::Handled(outcome),
+            JobStatus::NoAnswer(failure) => CallResult::Handled(Outcome::Failed(failure)),
+            status @ (JobStatus::Running { .. } | JobStatus::Lost { .. }) => {
+                CallResult::Accepted(status)
+            }
+        };
+        self.record(result, took);
+        (status, took)
+    }
+
+    /// Polls the job of the last call until it is no longer running, or for [`JOB_WAIT`].
+    fn follow_job(
+        &mut self,
+        delivery: &HandlerCall,
+        encoder: Option<&OutputEncoder>,
+    ) -> Option<(JobStatus, Duration)> {
+        let CallResult::Accepted(accepted) = &self.calls.last()?.result else {
+            return None;
+        };
+        let (mut last, mut spent) = ((accepted.clone(), Duration::ZERO), Duration::ZERO);
+        let mut interval = Duration::ZERO;
+        while let (
+            JobStatus::Running {
+                location,
+                retry_after,
+            },
+            took,
+        ) = last.clone()
+        {
+            let wait = retry_after.unwrap_or_default().max(interval);
+            spent = spent.saturating_add(took).saturating_add(wait);
+            if spent > JOB_WAIT {
+                break;
+            }
+            thread::sleep(wait);
+            last = self.call_job(delivery, Some(location), encoder);
+            interval = JOB_POLL_INTERVAL;
+        }
+        Some(last)
+    }
+
     fn record(&mut self, result: CallResult, took: Duration) {
         self.calls.push(Call {
             exchanges: self.recording.take(),
@@ -158,9 +230,7 @@ impl Responder for Caller {
                 return Some((Outcome::Failed(failure), Duration::ZERO));
             }
         };
-        print_stderr(format_args!(
-            "note: calling the handler; its side effects are real, but nothing is written to Kafka"
-        ));
+        print_stderr(format_args!("{CALLING}"));
         let clock = Clock::start();
         let began = clock.mono();
         let mut outcome = if self.takes_batches {
@@ -179,6 +249,31 @@ impl Responder for Caller {
         let took = clock.mono().since(began);
         self.record(CallResult::Handled(outcome.clone()), took);
         Some((outcome, took))
+    }
+
+    fn job(
+        &mut self,
+        mut delivery: HandlerCall,
+        poll: Option<JobLocation>,
+    ) -> Option<(JobStatus, Duration)> {
+        if (self.calls.iter()).any(|call| matches!(call.result, CallResult::Handled(_))) {
+            let (outcome, took) = self.handle(delivery)?;
+            return Some((outcome.into(), took));
+        }
+        let encoder = match self.prepare(&mut delivery) {
+            Ok(encoder) => encoder,
+            Err(NoCall::Excluded) => return None,
+            Err(NoCall::Failed(failure)) => {
+                return Some((JobStatus::NoAnswer(failure), Duration::ZERO));
+            }
+        };
+        if poll.is_some() {
+            let seconds = JOB_WAIT.as_secs();
+            print_stderr(format_args!("note: polling the job for up to {seconds} s"));
+            return self.follow_job(&delivery, encoder.as_deref());
+        }
+        print_stderr(format_args!("{CALLING}"));
+        Some(self.call_job(&delivery, None, encoder.as_deref()))
     }
 
     /// A result from before the handler call is not reused after it.

@@ -7,7 +7,7 @@ use hyper::Uri;
 use hyper::header::HeaderValue;
 
 use super::caller::Call;
-use redrive_core::record::headers::PREFIX;
+use redrive_core::record::headers::{PREFIX, job};
 use redrive_core::record::mask::MASKED;
 use redrive_core::record::redact::{BytesView, Redacted, Redactor};
 use redrive_core::record::{HeaderName, Record};
@@ -29,8 +29,9 @@ pub(super) struct CallRedactor<'a> {
     redactor: Redactor,
     record: &'a Record,
     /// The path segments that the topology spells out, if the others must be hidden. A route fills
-    /// them with the record's headers and fields.
+    /// them with the record's headers and fields, and so may the location of a job.
     fixed_segments: Option<Vec<&'a str>>,
+    has_jobs: bool,
 }
 
 impl<'a> CallRedactor<'a> {
@@ -52,12 +53,14 @@ impl<'a> CallRedactor<'a> {
         };
         let urls = || url.into_iter().chain(routes.iter().map(|route| &route.url));
         let query = urls().filter_map(|url| Some(url.split_once('?')?.1.as_bytes()));
-        let fixed_segments = (redactor.hides_values() && !routes.is_empty())
+        let has_jobs = pipeline.policy.jobs.is_some();
+        let fixed_segments = (redactor.hides_values() && (has_jobs || !routes.is_empty()))
             .then(|| urls().flat_map(|url| url.split(['/', '?'])).collect());
         Self {
             redactor: redactor.with_credentials(sensitive.chain(query)),
             record,
             fixed_segments,
+            has_jobs,
         }
     }
 
@@ -124,6 +127,9 @@ impl<'a> CallRedactor<'a> {
     pub(super) fn response_header(&self, name: &str, value: &HeaderValue) -> BytesView {
         match name {
             "authorization" | "set-cookie" => BytesView::masked(),
+            "location" if self.has_jobs => encoded(value.as_bytes(), |location| {
+                self.record_header(job::JOB.as_str(), location)
+            }),
             _ if RESPONSE_METADATA.contains(&name) => self.redactor.id_bytes(value.as_bytes()),
             // A handler's `redrive-*` header is no control header, and may contain anything.
             _ => encoded(value.as_bytes(), |value| {

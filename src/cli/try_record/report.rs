@@ -9,6 +9,7 @@ use super::input::{Input, Provenance};
 use super::redact::CallRedactor;
 use super::simulation::Fate;
 use redrive_core::failure::classify::{Classified, classify, classify_unverified};
+use redrive_core::failure::job::JobStatus;
 use redrive_core::failure::outcome::{Failure, Outcome, VerifyResult};
 use redrive_core::record::headers::name;
 use redrive_core::record::position::TopicName;
@@ -41,11 +42,12 @@ pub(super) struct Report {
 
 #[derive(Debug, Serialize)]
 pub(super) struct CallView {
-    /// `handler` or `verify`.
+    /// `handler`, `verify` or `poll`.
     pub(super) kind: &'static str,
     pub(super) exchanges: Vec<ExchangeView>,
     pub(super) duration_ms: u128,
-    /// `success` or `failure`; for `verify`, `applied`, `not-applied`, `pending` or `failure`.
+    /// `success`, `accepted` or `failure`; for `verify`, `applied`, `not-applied`, `pending` or
+    /// `failure`; for a poll, `running`, `success`, `job-failed` or `failure`.
     pub(super) outcome: &'static str,
     #[serde(flatten)]
     pub(super) failure: Option<FailureView>,
@@ -102,6 +104,8 @@ pub(super) enum Next {
     Filter,
     /// The record's due header is in the future.
     Delay(TierWait),
+    /// The record's job is open.
+    Poll(TierWait),
     DeadLetter {
         topic: String,
         class: &'static str,
@@ -167,6 +171,14 @@ impl Report {
             warnings: Vec::new(),
         }
     }
+
+    pub(super) fn is_failure(&self) -> bool {
+        match self.next {
+            Next::Commit { .. } | Next::Return { .. } | Next::Filter | Next::Delay(_) => false,
+            Next::Poll(_) => self.calls.last().is_some_and(|it| it.failure.is_some()),
+            Next::Retry { .. } | Next::DeadLetter { .. } | Next::Wait => true,
+        }
+    }
 }
 
 impl CallView {
@@ -182,7 +194,27 @@ impl CallView {
             Outcome::Done(_) => None,
             Outcome::Failed(failure) => Some(view(failure, classify(rules, failure))),
         };
+        let of_job = |kind, running, status: &JobStatus| match status.clone() {
+            JobStatus::Running { .. } => (kind, running, None),
+            JobStatus::Ended(Outcome::Done(_)) => (kind, "success", None),
+            JobStatus::Ended(failed) => (kind, "job-failed", failure_in(&failed)),
+            JobStatus::NoAnswer(failure) => (
+                kind,
+                "failure",
+                Some(view(&failure, classify_unverified(&[], &failure))),
+            ),
+            JobStatus::Lost { reason, detail } => {
+                let failure = JobStatus::unknown(reason, detail);
+                (
+                    kind,
+                    "failure",
+                    Some(view(&failure, classify(&[], &failure))),
+                )
+            }
+        };
         let (kind, outcome, failure) = match &call.result {
+            CallResult::Accepted(status) => of_job("handler", "accepted", status),
+            CallResult::Polled(status) => of_job("poll", "running", status),
             CallResult::Handled(Outcome::Done(_)) => ("handler", "success", None),
             CallResult::Handled(failed) => ("handler", "failure", failure_in(failed)),
             CallResult::Verified(VerifyResult::Applied(outcome)) => {
@@ -237,13 +269,6 @@ impl ExchangeView {
 }
 
 impl Next {
-    pub(super) const fn is_failure(&self) -> bool {
-        !matches!(
-            self,
-            Self::Commit { .. } | Self::Return { .. } | Self::Filter | Self::Delay(_)
-        )
-    }
-
     fn of(pipeline: &Pipeline, fate: &Fate, redactor: &CallRedactor<'_>) -> Self {
         let wait = fate.retry_copy().map(|(lane, copy, due)| TierWait {
             tier: pipeline.policy.name_of(lane),
@@ -270,6 +295,7 @@ impl Next {
                 verifies_first: pipeline.policy.verifies() && fate.state.in_doubt,
             },
             (Some(Disposition::Hop { .. }), Some(wait)) => Self::Delay(wait),
+            (Some(Disposition::Wait { .. }), Some(wait)) => Self::Poll(wait),
             (Some(Disposition::DeadLetter(verdict)), _) => Self::DeadLetter {
                 topic: pipeline.dead_letter.name.to_string(),
                 class: verdict.class.as_str(),

@@ -11,9 +11,11 @@ use super::caller::Caller;
 use super::input;
 use redrive_core::config::policy::{First, Guard, Policy};
 use redrive_core::failure::class::{Class, ReasonName};
+use redrive_core::failure::job::JobStatus;
 use redrive_core::failure::outcome::{Cause, Failure, Outcome, VerifyResult};
 use redrive_core::record::Record;
 use redrive_core::record::envelope::RetryState;
+use redrive_core::record::headers::job::JobLocation;
 use redrive_core::record::position::{Lane, Offset, Partition, WriterId};
 use redrive_core::state::Keys;
 use redrive_core::state::guard::KeyHasher;
@@ -37,6 +39,16 @@ const MAX_STEPS: u32 = 10_000;
 pub(in crate::cli) trait Responder {
     fn handle(&mut self, delivery: HandlerCall) -> Option<(Outcome, Duration)>;
     fn verify(&mut self, delivery: HandlerCall) -> Option<(VerifyResult, Duration)>;
+
+    /// By default, no call opens a job.
+    fn job(
+        &mut self,
+        delivery: HandlerCall,
+        _poll: Option<JobLocation>,
+    ) -> Option<(JobStatus, Duration)> {
+        let (outcome, took) = self.handle(delivery)?;
+        Some((outcome.into(), took))
+    }
 }
 
 /// Gives every call the same result, immediately.
@@ -101,6 +113,10 @@ pub(super) fn run(
         let mut fate = worker.run(input.partition, responder)?;
         fate.attempt = number;
         match (&fate.kind, fate.retry_copy()) {
+            // The attempt continues with the poll of its job.
+            (Some(Disposition::Wait { .. }), Some((tier, copy, due))) if fate.executions > 0 => {
+                (lane, record, start) = (tier, copy, due);
+            }
             _ if number == attempt => return Ok(fate),
             (Some(Disposition::Retry { .. }), Some((tier, copy, due))) => {
                 (lane, record, start, number) = (tier, copy, due, number + 1);
@@ -121,7 +137,11 @@ pub(super) fn run(
 impl Fate {
     /// The tier, the copy as a worker would fetch it, and its due time.
     pub(super) fn retry_copy(&self) -> Option<(Lane, Record, Timestamp)> {
-        let Some(Disposition::Retry { tier, due, .. } | Disposition::Hop { tier, due }) = self.kind
+        let Some(
+            Disposition::Retry { tier, due, .. }
+            | Disposition::Hop { tier, due }
+            | Disposition::Wait { tier, due, .. },
+        ) = self.kind
         else {
             return None;
         };
@@ -247,6 +267,18 @@ impl Worker {
                 };
                 self.fate.took += took;
                 Input::Verified { delivery, finding }
+            }
+            Output::Job { call, poll } => {
+                let (delivery, is_poll) = (call.id, poll.is_some());
+                self.fate.executions += u32::from(!is_poll);
+                match responder.job(call, poll) {
+                    Some((status, took)) => {
+                        self.fate.took += took;
+                        Input::JobAnswered { delivery, status }
+                    }
+                    None if is_poll => Input::VerificationExcluded(delivery),
+                    None => Input::ExecutionExcluded(delivery),
+                }
             }
             Output::Transact(transaction) => {
                 self.fate.writes.extend(transaction.writes);

@@ -135,6 +135,10 @@ fn next_fields(report: &Report) -> Vec<Fact> {
                 wait_fields(wait),
             )
         }
+        Next::Poll(wait) => (
+            "keep the job open and poll it".to_owned(),
+            wait_fields(wait),
+        ),
         Next::Delay(wait) => (
             "delay the record until it is due".to_owned(),
             wait_fields(wait),

@@ -27,6 +27,7 @@ use redrive_telemetry::event::{ExecutionEnded, ExecutionStarted};
 use redrive_telemetry::span::{CallKind, Span, Tracer};
 
 mod batch;
+mod job;
 
 /// A worker's handler and its calls in flight.
 #[derive(Debug)]
@@ -44,7 +45,7 @@ pub(crate) struct HandlerCalls {
     batches: BTreeMap<BatchId, batch::RunningBatch>,
 }
 
-/// A single call or a verification in flight.
+/// A single call, a verification or a poll in flight.
 #[derive(Debug)]
 struct RunningCall {
     task: AbortHandle,

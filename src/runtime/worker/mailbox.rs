@@ -9,6 +9,7 @@ use redrive_core::config::batch::BatchResult;
 use redrive_core::config::limits::{Limits, PartitionCounts};
 use redrive_core::config::options::BreakerRule;
 use redrive_core::config::tenant::TenantLimits;
+use redrive_core::failure::job::JobStatus;
 use redrive_core::failure::outcome::{Outcome, VerifyResult};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_kafka::consumer::reader::{LaneId, Wake};
@@ -23,6 +24,7 @@ pub(crate) enum WorkerMessage {
     Handled(Vec<(DeliveryId, Outcome)>),
     BatchEnded(BatchResult),
     Verified(DeliveryId, VerifyResult),
+    JobAnswered(DeliveryId, JobStatus),
     Transactor(TransactorEvent),
     /// A result from a background reader.
     Background(BackgroundResult),

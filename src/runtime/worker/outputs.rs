@@ -3,8 +3,10 @@
 use crate::runtime::worker::{LoopControl, WorkerError, WorkerLoop};
 use redrive_codec::NoCall;
 use redrive_core::config::batch::Batch;
+use redrive_core::failure::job::JobStatus;
 use redrive_core::failure::outcome::{Outcome, VerifyResult};
 use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::headers::job::JobLocation;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::worker::event::HandlerCall;
 use redrive_engine::{Input, Output};
@@ -96,6 +98,11 @@ impl WorkerLoop {
                     self.verify(delivery);
                 }
             }
+            Output::Job { call, poll } => {
+                if self.owns(call.id) {
+                    self.call_job(call, poll);
+                }
+            }
             Output::Transact(mut transaction) => {
                 let topology = &self.settings.topology;
                 topology.add_entries(&mut transaction);
@@ -177,6 +184,26 @@ impl WorkerLoop {
                 });
             }
         }
+    }
+
+    fn call_job(&mut self, mut call: HandlerCall, poll: Option<JobLocation>) {
+        let delivery = call.id;
+        let input = match self.fetcher.decoder().prepare(&mut call) {
+            Ok(encoder) => {
+                let now = self.clock.mono();
+                if self.membership.verify(self.fetcher.source(), now) {
+                    self.calls.begin_job(call, poll, encoder);
+                }
+                return;
+            }
+            Err(NoCall::Excluded) if poll.is_some() => Input::VerificationExcluded(delivery),
+            Err(NoCall::Excluded) => Input::ExecutionExcluded(delivery),
+            Err(NoCall::Failed(failure)) => Input::JobAnswered {
+                delivery,
+                status: JobStatus::NoAnswer(failure),
+            },
+        };
+        self.inputs.push_back(input);
     }
 
     fn open(

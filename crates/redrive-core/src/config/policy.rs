@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::batch::BatchLimits;
+use crate::config::jobs::JobLimits;
 use crate::config::limits::Limits;
 use crate::config::options::{
     BreakerCounts, BreakerRule, CommitOrder, DefaultId, DeferralLimits, OutOfOrderLimits,
@@ -92,6 +93,9 @@ pub struct Policy {
     pub memory_bytes: Option<usize>,
     /// If set, executions are emitted as batches instead of one by one.
     pub batch: Option<BatchLimits>,
+    /// If set, the handler may accept a record as a job, which is then polled. It needs a tier and
+    /// [`CommitOrder::Key`], and excludes `batch`.
+    pub jobs: Option<JobLimits>,
     /// Whether a value can be a change event that lacks unchanged columns.
     pub partial_rows: bool,
     /// If set, tenants are isolated from each other.
@@ -157,6 +161,7 @@ impl Default for Policy {
             deferral: DeferralLimits::default(),
             memory_bytes: None,
             batch: None,
+            jobs: None,
             partial_rows: false,
             tenants: None,
             sources: None,

@@ -15,6 +15,7 @@ use crate::record::{Header, Record};
 
 mod copy;
 pub mod input;
+pub mod job;
 mod packed;
 mod read;
 pub mod report;

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use crate::state::deferred::DeferredSummary;
+use crate::state::job_slots::JobSummary;
 use crate::state::loss::Lost;
 use crate::state::recovery::RecoveryInfo;
 
@@ -255,11 +256,13 @@ pub struct CommitMark {
     pub recovery: RecoveryInfo,
     /// Unacknowledged data loss.
     pub lost: Option<Lost>,
-    /// Whether the state topic has finished offsets, deferred records, paused tenants or a case
-    /// floor. The mark then has format 2.
+    /// Whether the state topic has finished offsets, deferred records, paused tenants, job slots or a
+    /// case floor. The mark then has format 2.
     pub has_entries: bool,
     /// The deferred records, if there are any. Only in format 2.
     pub deferred: Option<DeferredSummary>,
+    /// The slots of jobs, if there are any. Only in format 2.
+    pub jobs: Option<JobSummary>,
 }
 
 /// Whether a task may resume from its committed offset.
@@ -304,6 +307,9 @@ impl fmt::Display for CommitMark {
             ResumeState::On => {}
             ResumeState::Holding(count) => write!(f, " held={count}")?,
             ResumeState::Stale => f.write_str(" stale")?,
+        }
+        if let Some(jobs) = self.jobs {
+            write!(f, " {jobs}")?;
         }
         self.deferred
             .map_or(Ok(()), |deferred| write!(f, " {deferred}"))
@@ -456,6 +462,7 @@ impl FromStr for CommitMark {
                 lost,
                 has_entries,
                 deferred: DeferredSummary::read(text),
+                jobs: JobSummary::read(text),
             }),
             (None, ..) | (_, None, _) | (.., None) => Err(bad()),
         }

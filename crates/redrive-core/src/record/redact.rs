@@ -10,7 +10,7 @@ use crate::config::policy::{Policy, Source};
 use crate::operator::case::CaseId;
 use crate::record::envelope::Envelope;
 use crate::record::filter::RecordPart;
-use crate::record::headers::{PREFIX, name};
+use crate::record::headers::{PREFIX, job, name};
 use crate::record::mask::{MASKED, Mask, Secrets};
 use crate::record::{Header, HeaderName, Record, content_id, unique_id};
 use crate::state::guard::Version;
@@ -273,8 +273,11 @@ impl Redactor {
             _ if name::ALL.contains(name) && !FROM_THE_RECORD.contains(name) => {
                 self.unchanged(value)
             }
+            // The handler has chosen it, and may have put parts of the record into it.
+            Redaction::Hidden if *name == job::JOB => BytesView::hidden(value),
             Redaction::Hidden if !is_control => BytesView::hidden(value),
             _ if self.is_blind => BytesView::hidden(value),
+            _ if *name == job::JOB => self.scrubbed(&job::with_masked_query(value)),
             Redaction::Hidden | Redaction::Masked | Redaction::Plain => self.scrubbed(value),
         }
     }

@@ -97,7 +97,7 @@ twin! {
     struct CommitMark = internal::CommitMark {
         sequence, writer, founding as initial_partitions, topic, going as resume, paused,
         withdraws as has_withdrawals, custody as recovery: Into::into, lost,
-    } without { has_entries, deferred }
+    } without { has_entries, deferred, jobs }
 }
 
 impl fmt::Display for CommitMark {

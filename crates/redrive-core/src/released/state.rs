@@ -76,6 +76,7 @@ impl<'a> StateEntry<'a> {
             | Internal::Forgotten(_)
             | Internal::Finished(_)
             | Internal::VersionPrecision
+            | Internal::JobSlot(_)
             | Internal::Withdrawn(..)
             | Internal::Return(_)
             | Internal::Deferred(_)

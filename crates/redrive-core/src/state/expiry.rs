@@ -97,6 +97,7 @@ impl ExpiryFilter {
                 | StateEntry::Forgotten(_)
                 | StateEntry::Finished(_)
                 | StateEntry::VersionPrecision
+                | StateEntry::JobSlot(_)
                 | StateEntry::Withdrawn(..)
                 | StateEntry::Return(_)
                 | StateEntry::Deferred(_)

@@ -202,6 +202,7 @@ impl Keys {
             }
             StateEntry::Finished(_)
             | StateEntry::VersionPrecision
+            | StateEntry::JobSlot(_)
             | StateEntry::Withdrawn(..)
             | StateEntry::Return(_)
             | StateEntry::Deferred(_)

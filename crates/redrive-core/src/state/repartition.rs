@@ -246,6 +246,7 @@ impl StateSnapshot {
                 | StateEntry::Forgotten(_)
                 | StateEntry::Finished(_)
                 | StateEntry::VersionPrecision
+                | StateEntry::JobSlot(_)
                 | StateEntry::Withdrawn(..)
                 | StateEntry::Setting(_)
                 | StateEntry::Unknown,

@@ -22,6 +22,8 @@ pub enum Fate {
     Retry(Verdict),
     /// Copied to another tier without an attempt.
     Hop,
+    /// Its job is open, and it waits in a tier for the next poll.
+    InProgress,
     /// Held behind its key.
     Hold,
     /// Left in the source until its tenant can take calls.

@@ -19,6 +19,7 @@ use crate::context::Context;
 use crate::control::{loss, lost_offsets, pause, withdrawal};
 use crate::deferral::{DeferralChanges, JournalUse};
 use crate::delivery::{Disposition, Settled};
+use crate::dispatch::job_slots::SlotChanges;
 use crate::dispatch::recovery;
 use crate::lane::{LaneState, LaneTopicState};
 use crate::ordering::state_write::{KeyWrites, NewestEffects};
@@ -125,6 +126,7 @@ impl Committer {
         for plan in &open.tasks {
             if let Some(task) = tasks.get_mut(plan.partition) {
                 task.dispatch.on_commit_begun(plan.mark.recovery);
+                plan.job_slots.on_begun(task);
                 for (lane, count) in task.lanes.iter_mut().zip(&plan.counts) {
                     lane.window.begin(*count);
                 }
@@ -238,6 +240,7 @@ impl Committer {
             if task.can_write_state() {
                 writes.extend(task.returns.tombstones(task.partition, cx.now.wall));
             }
+            plan.job_slots.write(task, cx.now.wall, &mut writes);
             if !plan.deferrals.is_empty() {
                 let source = SourceId::new(&cx.policy.source, task.commit.topic_id(Lane::Source));
                 let entry =
@@ -371,7 +374,12 @@ fn plan_task(
     let checkpoints = checkpoint::plan(task, &counts, probe, cx.now.mono);
     let key_writes = KeyWrites::plan(task, &counts);
     let deferrals = plan_deferrals(task, &counts, cx);
+    let taken = scope
+        .includes(Part::Records)
+        .then(|| all_taken(task, &counts));
+    let job_slots = SlotChanges::plan(task, taken, cx);
     let has_writes = !deferrals.is_empty()
+        || !job_slots.is_empty()
         || task.control.lost_uncopied() > 0
         || counts.iter().any(|count| *count > 0)
         || key_writes.are_needed()
@@ -386,7 +394,7 @@ fn plan_task(
         return None;
     }
     let finished = FinishedPlan::new(task, &counts, &checkpoints, cx);
-    let mut mark = mark_after(task, &counts, &finished, &deferrals, cx);
+    let mut mark = mark_after(task, &counts, &finished, &deferrals, &job_slots, cx);
     let lost = deferrals
         .lost()
         .saturating_add(task.control.lost_uncopied());
@@ -398,6 +406,7 @@ fn plan_task(
         epoch: task.epoch,
         mark,
         deferrals,
+        job_slots,
         offsets: offsets_after(task, &counts, cx),
         finished,
         scope,
@@ -443,6 +452,7 @@ fn mark_after(
     counts: &[usize],
     finished: &FinishedPlan,
     deferrals: &DeferralChanges,
+    job_slots: &SlotChanges,
     cx: &Context<'_>,
 ) -> CommitMark {
     let resume = if lost_offsets::has_lost_offsets_after(task, counts) {
@@ -464,8 +474,10 @@ fn mark_after(
         resume,
         has_entries: finished.has_entries()
             || deferrals.has_entries()
+            || job_slots.summary.is_some()
             || task.control.case_floor().is_some(),
         deferred: deferrals.summary(),
+        jobs: job_slots.summary,
     }
 }
 

@@ -110,6 +110,7 @@ fn fallback(settled: &Settled, target: Target) -> Option<Fallback> {
     Some(match &settled.fate {
         Disposition::Retry { .. }
         | Disposition::Hop { .. }
+        | Disposition::Wait { .. }
         | Disposition::Hold { .. }
         | Disposition::Store { .. }
         | Disposition::DeadLetter(_)
@@ -123,8 +124,11 @@ fn fallback(settled: &Settled, target: Target) -> Option<Fallback> {
         }
         Disposition::Retry { verdict, .. } => Fallback::DeadLetter(verdict.class),
         Disposition::Defer if settled.writes_body() => Fallback::Smaller(CopyForm::Reference),
-        Disposition::Hop { .. } | Disposition::Hold { .. } | Disposition::Store { .. } => {
-            Fallback::DeadLetter(last.map_or(Class::Permanent, |last| last.class))
+        Disposition::Hop { .. }
+        | Disposition::Wait { .. }
+        | Disposition::Hold { .. }
+        | Disposition::Store { .. } => {
+            Fallback::DeadLetter(failure::class_of_waiting(&settled.envelope))
         }
         Disposition::DeadLetter(_)
             if settled.form != CopyForm::Reference && settled.envelope.value.is_some() =>

@@ -153,6 +153,7 @@ impl Committer {
                 CommitOutcome::Aborted
             };
             expiry::on_transaction_end(task, ended, cx);
+            plan.job_slots.on_ended(task, ended);
             breaches.extend(check_prefix(task, plan, ended));
             cx.outbox.mark_dirty(partition);
             if ended == CommitOutcome::Aborted {

@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redrive_core::config::batch::{BatchResult, OutcomeScope, is_split_after};
-use redrive_core::failure::class::Class;
+use redrive_core::failure::class::{Class, Reason};
 use redrive_core::failure::classify::classify;
+use redrive_core::failure::job::JobStatus;
 use redrive_core::failure::outcome::{Cause, Failure, Outcome, VerifyResult};
 use redrive_core::record::envelope::DeliveryId;
-use redrive_core::record::headers::input;
+use redrive_core::record::headers::{input, job};
+use redrive_core::state::job_slots::JobSlotId;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::breaker::Trip;
 use redrive_core::worker::invariant::Invariant;
@@ -58,9 +60,113 @@ impl Dispatcher {
         cx: &mut Context<'_>,
     ) -> Option<Completion> {
         let mut pending = self.end_call(task, id, cx)?;
+        if cx.policy.jobs.is_some() {
+            let (slots, slot) = (
+                &mut task.dispatch.job_slots,
+                JobSlotId::of(&pending.envelope),
+            );
+            match result {
+                VerifyResult::Pending => slots.mark_in_use(slot),
+                VerifyResult::Applied(_) | VerifyResult::NotApplied => slots.mark_unused(slot),
+                VerifyResult::NoAnswer(_) => {}
+            }
+        }
         let next = self
             .outcome_rules()
             .after_verification(id.lane, &mut pending, result, cx);
+        self.proceed(task, id, pending, next, cx)
+    }
+
+    /// Handles the result of a request that may open a job, or of a poll. Returns the record if its
+    /// delivery has ended.
+    pub(crate) fn on_job_status(
+        &mut self,
+        task: &mut Task,
+        id: DeliveryId,
+        status: JobStatus,
+        cx: &mut Context<'_>,
+    ) -> Option<Completion> {
+        let DeliveryStage::Running(running) = task.stage_mut(id)? else {
+            // This reports the second answer.
+            self.end_call(task, id, cx);
+            return None;
+        };
+        let slot = JobSlotId::of(&running.envelope);
+        if job::is_open(&running.envelope) {
+            return self.on_polled(task, id, slot, status, cx);
+        }
+        let (mut pending, next);
+        match status {
+            JobStatus::Ended(outcome @ Outcome::Done(_)) => {
+                return self.on_handled(task, id, outcome, cx);
+            }
+            JobStatus::Ended(Outcome::Failed(failure)) | JobStatus::NoAnswer(failure) => {
+                if may_have_effect(&failure, cx) {
+                    task.dispatch.job_slots.mark_in_use(slot);
+                }
+                return self.on_handled(task, id, Outcome::Failed(failure), cx);
+            }
+            JobStatus::Running {
+                location,
+                retry_after,
+            } => {
+                task.dispatch.job_slots.mark_in_use(slot);
+                pending = self.end_accepted_call(task, id, cx)?;
+                next = (self.outcome_rules()).job_opened(
+                    id.lane,
+                    &mut pending,
+                    location,
+                    retry_after,
+                    cx,
+                );
+            }
+            JobStatus::Lost { reason, detail } => {
+                pending = self.end_accepted_call(task, id, cx)?;
+                let reason = Reason::Named(reason);
+                next = (self.outcome_rules()).job_lost(id.lane, &mut pending, reason, detail, cx);
+            }
+        }
+        self.proceed(task, id, pending, next, cx)
+    }
+
+    fn end_accepted_call(
+        &mut self,
+        task: &mut Task,
+        id: DeliveryId,
+        cx: &mut Context<'_>,
+    ) -> Option<Box<ActiveDelivery>> {
+        let pending = self.end_call(task, id, cx)?;
+        self.adapt_to_execution(&pending, Load::Success, cx.now.mono);
+        task.dispatch
+            .clear_evidence(input::offset(&pending.envelope));
+        Some(pending)
+    }
+
+    fn on_polled(
+        &mut self,
+        task: &mut Task,
+        id: DeliveryId,
+        slot: JobSlotId,
+        status: JobStatus,
+        cx: &mut Context<'_>,
+    ) -> Option<Completion> {
+        let mut pending = self.end_call(task, id, cx)?;
+        task.dispatch
+            .clear_evidence(input::offset(&pending.envelope));
+        let (mut rules, lane) = (self.outcome_rules(), id.lane);
+        let next = match status {
+            JobStatus::Running { retry_after, .. } => {
+                rules.job_running(lane, &mut pending, retry_after, cx)
+            }
+            JobStatus::Ended(outcome) => {
+                task.dispatch.job_slots.mark_unused(slot);
+                rules.job_ended(lane, &mut pending, outcome, cx)
+            }
+            JobStatus::Lost { reason, detail } => {
+                rules.job_lost(lane, &mut pending, Reason::Named(reason), detail, cx)
+            }
+            JobStatus::NoAnswer(failure) => rules.poll_failed(lane, &mut pending, failure, cx),
+        };
         self.proceed(task, id, pending, next, cx)
     }
 
@@ -256,8 +362,7 @@ impl Dispatcher {
             {
                 undo_call(&mut pending);
                 let rules = &cx.policy.failure.rules;
-                let is_unknown = !failure.had_no_effect()
-                    || classify(rules, &failure).verdict.class == Class::Unknown;
+                let is_unknown = may_have_effect(&failure, cx);
                 if is_unknown {
                     pending.effect_status = EffectStatus::MayBeApplied;
                     self.turns.suspect(&pending.tenant, cx.now.mono);
@@ -283,6 +388,11 @@ impl Dispatcher {
         }
         outcomes
     }
+}
+
+fn may_have_effect(failure: &Failure, cx: &Context<'_>) -> bool {
+    !failure.had_no_effect()
+        || classify(&cx.policy.failure.rules, failure).verdict.class == Class::Unknown
 }
 
 pub(super) fn load_of(outcome: &Outcome) -> Load {

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use redrive_core::config::limits::{Limits, PartitionCounts, Rate, Share, Shares};
+use redrive_core::config::policy::Policy;
+use redrive_core::record::position::Partition;
 use redrive_core::time::Monotonic;
 
 use super::destination::Destinations;
@@ -70,6 +72,11 @@ impl WorkerLimits {
         for destination in destinations.iter_mut() {
             destination.breaker.configure(limits.breaker, flood, now);
         }
+    }
+
+    /// A task's share of `max-open`, if the pipeline has jobs.
+    pub(super) fn job_slots(&self, task: Partition, policy: &Policy) -> Option<usize> {
+        Some(policy.jobs?.share(task, self.partition_counts.pipeline))
     }
 
     pub(super) const fn shares(&self) -> &Shares {

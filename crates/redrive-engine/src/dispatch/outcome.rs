@@ -29,6 +29,10 @@ use crate::context::Context;
 use crate::delivery::{ActiveDelivery, Disposition, EffectStatus, Verification};
 use crate::failure;
 
+pub(super) use jobs::wait_for_poll;
+
+mod jobs;
+
 /// The wait before a call is tried again whose schema is missing.
 const SCHEMA_WAIT: Duration = Duration::from_millis(500);
 

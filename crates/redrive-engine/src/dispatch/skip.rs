@@ -2,31 +2,42 @@
 
 use std::sync::Arc;
 
-use redrive_core::failure::class::{Class, Reason};
+use redrive_core::failure::class::Reason;
+use redrive_core::failure::job::JOB_ABANDONED;
 use redrive_core::failure::outcome::Verdict;
 use redrive_core::record::envelope::DeliveryId;
-use redrive_core::record::headers::input;
+use redrive_core::record::headers::{input, job};
 use redrive_core::record::position::Lane;
 use redrive_core::state::deferred::Section;
 use redrive_core::state::recovery::CrashEvidence;
 use redrive_core::time::format_duration;
 
 use super::Completion;
+use super::outcome::wait_for_poll;
 use crate::context::Context;
 use crate::delivery::{ActiveDelivery, Disposition, EffectStatus};
 use crate::failure;
 use crate::task::Task;
 
-/// Why a waiting record is dead-lettered without a call: it crashes the process, or it has
-/// expired.
+/// Why a waiting record is dead-lettered without a call: its job can no longer be polled, it crashes
+/// the process, or it has expired.
 pub(super) fn reason(task: &Task, id: DeliveryId, cx: &Context<'_>) -> Option<(Reason, String)> {
+    if cx.policy.jobs.is_none()
+        && id.lane != Lane::Source
+        && task
+            .waiting(id)
+            .is_some_and(|it| job::is_open(&it.envelope))
+    {
+        let detail = "its job was still open when `handler.http.accepted` was removed";
+        return Some((Reason::Named(JOB_ABANDONED), detail.to_owned()));
+    }
     let expires_after = cx.policy.failure.expires_after;
     if expires_after.is_none() && task.dispatch.recovery.suspect.is_none() {
         return None;
     }
     let pending = task.waiting(id)?;
-    // Verify first: a record that was already applied is neither a poison pill nor expired.
-    let verifies = pending.verifies_first(cx.policy);
+    // Verify or poll first: a record that was already applied is neither a poison pill nor expired.
+    let verifies = pending.verifies_first(cx.policy) || job::is_open(&pending.envelope);
     let recovery = &task.dispatch.recovery;
     let lethal = CrashEvidence::CrashedTwice(input::offset(&pending.envelope));
     if recovery.suspect.is_some()
@@ -60,10 +71,7 @@ pub(super) fn dead_letter(
     life.attempt = life
         .attempt
         .saturating_add(u32::from(pending.executions > 0));
-    let class = life
-        .last_failure
-        .as_ref()
-        .map_or(Class::Permanent, |last| last.class);
+    let class = failure::class_of_waiting(&pending.envelope);
     let verdict = Verdict { class, reason };
     let detail = failure::with_previous_detail(detail, &pending.envelope);
     failure::record(&mut pending.envelope, id.lane, &verdict, detail, cx);
@@ -79,6 +87,12 @@ pub(super) fn dead_letter(
 pub(super) fn defer(task: &mut Task, id: DeliveryId, cx: &Context<'_>) -> Option<Completion> {
     let mut pending = task.stage_mut(id)?.take_waiting()?;
     let from = pending.read_from;
+    // Behind deferred records that wait for a slot, the poll that frees one would never be made.
+    if job::is_open(&pending.envelope)
+        && let Some(fate) = wait_for_poll(&mut pending, None, cx)
+    {
+        return Some(Completion { id, pending, fate });
+    }
     if pending.executions > 0 {
         end_attempt(&mut pending, cx);
         let life = &mut Arc::make_mut(&mut pending.envelope).life;

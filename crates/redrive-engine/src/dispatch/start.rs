@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use redrive_core::record::completeness;
 use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::headers::job::{self, JobLocation};
 use redrive_core::time::Monotonic;
 use redrive_core::worker::breaker::BreakerState;
 use redrive_core::worker::event::HandlerCall;
@@ -21,10 +22,11 @@ use crate::task::Task;
 use crate::tasks::Tasks;
 
 /// What a call does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum CallKind {
     Execution,
     Verification,
+    Poll(JobLocation),
 }
 
 impl Dispatcher {
@@ -167,6 +169,13 @@ impl Dispatcher {
     pub(super) fn start_call(&mut self, task: &mut Task, id: DeliveryId, cx: &mut Context<'_>) {
         match self.begin_call(task, id, cx) {
             Some((CallKind::Verification, delivery)) => cx.outbox.push(Output::Verify(delivery)),
+            Some((CallKind::Poll(location), call)) => cx.outbox.push(Output::Job {
+                call,
+                poll: Some(location),
+            }),
+            Some((CallKind::Execution, call)) if cx.policy.jobs.is_some() => {
+                cx.outbox.push(Output::Job { call, poll: None });
+            }
             Some((CallKind::Execution, delivery)) if self.batches.is_some() => {
                 self.send_batch(vec![delivery], cx.now.mono);
             }
@@ -185,7 +194,12 @@ impl Dispatcher {
         let (policy, now) = (cx.policy, cx.now);
         let stage = task.stage_mut(id)?;
         let mut pending = stage.take_waiting()?;
-        let (verifies, is_first) = (pending.verifies_first(policy), pending.started_at.is_none());
+        let kind = match job::location(&pending.envelope) {
+            Some(location) => CallKind::Poll(location),
+            None if pending.verifies_first(policy) => CallKind::Verification,
+            None => CallKind::Execution,
+        };
+        let is_first = pending.started_at.is_none();
         let life = &pending.envelope.life;
         if life.deadline_at.is_none() || life.in_doubt != policy.verifies() {
             let life = &mut Arc::make_mut(&mut pending.envelope).life;
@@ -204,16 +218,18 @@ impl Dispatcher {
         self.handler_crashes
             .start(id, &mut pending, policy, now.mono);
         let destination = self.destinations.get_mut(to);
-        if !verifies {
+        if kind == CallKind::Execution {
             pending.executions = pending.executions.saturating_add(1);
             pending.verification = None;
             if let (Some(limiter), None) = (&mut destination.limiter, &self.batches) {
                 pending.permit = limiter.start(attempt, destination.in_flight, now.mono);
             }
         }
+        let mut envelope = completeness::without_header(&pending.envelope);
+        job::close(&mut envelope);
         let delivery = HandlerCall {
             id,
-            envelope: completeness::without_header(&pending.envelope),
+            envelope,
             attempt: pending.envelope.life.attempt.saturating_add(1),
             execution: pending.executions.max(1),
             due: pending.due,
@@ -231,11 +247,6 @@ impl Dispatcher {
         self.in_flight = self.in_flight.saturating_add(1);
         self.limits.record_call(share_of(lane), now.mono);
         invariant::check_due(id, release, cx);
-        let kind = if verifies {
-            CallKind::Verification
-        } else {
-            CallKind::Execution
-        };
         Some((kind, delivery))
     }
 

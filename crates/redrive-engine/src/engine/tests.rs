@@ -60,6 +60,7 @@ mod expiry;
 mod filter;
 mod guard_fixture;
 mod invariant;
+mod jobs;
 mod latest;
 mod loss;
 mod offsets;

@@ -7,7 +7,7 @@ use redrive_core::config::tenant::Tenant;
 use redrive_core::failure::class::Reason;
 use redrive_core::record::Record;
 use redrive_core::record::envelope::Envelope;
-use redrive_core::record::headers::{self, input};
+use redrive_core::record::headers::{self, input, job};
 use redrive_core::record::position::{Lane, Offset};
 use redrive_core::state::deferred::{DeferredLoad, LoadFrom, Section};
 use redrive_core::time::Timestamp;
@@ -45,6 +45,8 @@ pub(super) fn check_source_record(
                     task.deferral.has_long_backlog(tenant, &cx.policy.deferral)
                         && !dispatcher.turns().awaits_probe(tenant, cx)
                         || crowds_out_others(task, envelope, cx)
+                        // The deferred records of all tenants take turns for the slots.
+                        || task.dispatch.awaits_job_slot() && !task.dispatch.has_job_slot(envelope)
                 },
                 cx,
             );
@@ -74,6 +76,7 @@ pub(super) fn check_redelivery(
         order.key_of(&envelope).is_some_and(follows) || turns.defers(task, tenant, || false, cx);
     // Behind the owner of its key, it is stored only after that one, or it would overtake it.
     if must_wait
+        && !job::is_open(&envelope)
         && !task.order.is_owned(&envelope, order)
         && !task.order.is_set_aside(&envelope, order)
     {
@@ -146,7 +149,7 @@ pub(super) fn release(
             };
             let before = offsets.len();
             task.deferral.pick(&tenant, budget, end, &mut offsets);
-            if offsets.len() == before && next_ready(task, &tenant, cx).is_none() {
+            if offsets.len() == before && next_ready(task, &tenant, |_| true, cx).is_none() {
                 let key = |envelope: &Envelope| task.order.owned_key(envelope, &cx.policy.order);
                 task.deferral
                     .pick_other_keys(&tenant, budget, end, key, &mut offsets);
@@ -305,7 +308,9 @@ fn admit_next(
     if !task.can_admit(Lane::Held, cx) || task.order.has_tombstones() {
         return None;
     }
-    let offset = next_ready(task, tenant, cx)?;
+    let has_room = task.has_room_for_slot_waiter(Lane::Held, cx);
+    let fits = |envelope: &Envelope| has_room || task.dispatch.has_job_slot(envelope);
+    let offset = next_ready(task, tenant, fits, cx)?;
     let Loaded {
         envelope,
         fate,
@@ -330,13 +335,19 @@ fn admit_next(
     Some(())
 }
 
-/// The first loaded record of a tenant that does not wait for its key.
-fn next_ready(task: &Task, tenant: &Tenant, cx: &Context<'_>) -> Option<Offset> {
+/// The first loaded record of a tenant that `fits` and does not wait for its key.
+fn next_ready(
+    task: &Task,
+    tenant: &Tenant,
+    fits: impl Fn(&Envelope) -> bool,
+    cx: &Context<'_>,
+) -> Option<Offset> {
     let is_ready = |position, envelope: &Envelope| match Section::of(position) {
         Section::Source => !task.order.pauses_source() && is_next_of_key(task, envelope, cx),
         Section::Front | Section::Back => !task.order.is_owned(envelope, &cx.policy.order),
     };
-    task.deferral.next_loaded(tenant, is_ready)
+    task.deferral
+        .next_loaded(tenant, |at, it| fits(it) && is_ready(at, it))
 }
 
 /// Whether the key of a loaded record is free, and no earlier record of it is uncommitted in the

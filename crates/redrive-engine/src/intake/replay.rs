@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::failure::class::{Class, Reason};
+use redrive_core::failure::class::Reason;
 use redrive_core::failure::outcome::Verdict;
 use redrive_core::failure::retry;
 use redrive_core::operator::replay::ReplayKind;
@@ -105,9 +105,8 @@ pub(super) fn decode(
         }
         ReplayKind::Cancel(detail) => {
             envelope.order_key = order_key_in(&inspection.decoding);
-            let last = envelope.life.last_failure.as_ref();
             let verdict = Verdict {
-                class: last.map_or(Class::Permanent, |last| last.class),
+                class: failure::class_of_waiting(&envelope),
                 reason: Reason::Cancelled,
             };
             dead_letter(Lane::Replay, envelope.into(), verdict, detail, cx)

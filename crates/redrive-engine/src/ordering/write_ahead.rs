@@ -25,7 +25,7 @@ use redrive_core::state::guard::{KeyHash, Version};
 
 use crate::commit_queue::MAX_RECORDS;
 use crate::context::Context;
-use crate::delivery::{DeliveryStage, Disposition, Effect, EffectStatus, Settled};
+use crate::delivery::{DeliveryStage, Disposition, Effect, EffectStatus, Settled, WaitsFor};
 use crate::dispatch::Dispatcher;
 use crate::lane::LaneState;
 use crate::prefix::LaneOffset;
@@ -86,9 +86,10 @@ pub(super) fn on_settled(
         Disposition::Emit(_) | Disposition::Filtered => (false, is_redelivery(lane)),
         Disposition::Defer => (false, false),
         Disposition::DeadLetter(_) => (true, true),
-        Disposition::Retry { .. } | Disposition::Hop { .. } | Disposition::Store { .. } => {
-            (true, false)
-        }
+        Disposition::Retry { .. }
+        | Disposition::Hop { .. }
+        | Disposition::Wait { .. }
+        | Disposition::Store { .. } => (true, false),
         Disposition::Hold { .. } | Disposition::Drop(_) | Disposition::Answered(_) => return,
     };
     if let Some(key) = settled.key.filter(|_| is_predecessor && store.mode.holds()) {
@@ -127,7 +128,14 @@ pub(super) fn on_settled(
         // a call, and does not run before the first one. The entry can be much older than that call
         // if the record is a replay, or is read again after a restart.
         let is_bounded = matches!(&settled.fate, Disposition::Retry { verdict, .. }
-            if verdict.reason != Reason::Named(BREAKER_OPEN));
+            if verdict.reason != Reason::Named(BREAKER_OPEN))
+            || matches!(
+                settled.fate,
+                Disposition::Wait {
+                    waits_for: WaitsFor::Poll,
+                    ..
+                }
+            );
         let is_from_tier = matches!(settled.id.lane, Lane::Tier(_));
         if !is_bounded || !is_from_tier || settled.read_from.is_stored() {
             store.attempts.renew(record);

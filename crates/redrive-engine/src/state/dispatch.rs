@@ -5,14 +5,17 @@ use std::collections::VecDeque;
 use redrive_core::config::limits::{ByShare, Share};
 use redrive_core::config::options::CommitOrder;
 use redrive_core::config::policy::Policy;
-use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::envelope::{DeliveryId, Envelope};
+use redrive_core::record::headers::job;
 use redrive_core::record::position::{Lane, Offset};
+use redrive_core::state::job_slots::JobSlotId;
 use redrive_core::state::recovery::{
     CrashEvidence, CrashSuspicion, InFlightMarker, RecoveryInfo, RecoveryState,
 };
 use redrive_core::time::Monotonic;
 
 use crate::call::DestinationId;
+use crate::state::job_slots::JobSlots;
 
 /// From this count of starts on, a task is taken to be in a crash loop.
 pub(crate) const CRASH_LOOP: u32 = 2;
@@ -28,11 +31,22 @@ pub(crate) struct DispatchState {
     pub(crate) suspended: Vec<DeliveryId>,
     lookahead: Lookahead,
     pub(crate) recovery: RecoveryState,
+    pub(crate) job_slots: JobSlots,
 }
 
 impl DispatchState {
     pub(crate) fn in_flight(&self) -> usize {
         self.in_flight.iter().sum()
+    }
+
+    /// Whether a record waits until a job ends.
+    pub(crate) fn awaits_job_slot(&self) -> bool {
+        !self.job_slots.awaiting_slot.is_empty()
+    }
+
+    /// Whether a record's next call needs no free slot.
+    pub(crate) fn has_job_slot(&self, envelope: &Envelope) -> bool {
+        job::is_open(envelope) || self.job_slots.get(JobSlotId::of(envelope)).is_some()
     }
 
     /// Whether a lane admits records although others already wait for a call.

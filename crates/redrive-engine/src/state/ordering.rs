@@ -7,7 +7,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use redrive_core::config::policy::{OrderPolicy, Policy};
 use redrive_core::record::envelope::Envelope;
-use redrive_core::record::headers::input;
+use redrive_core::record::headers::{input, job};
 use redrive_core::record::position::Offset;
 use redrive_core::state::guard::{KeyHash, KeyHasher};
 use redrive_core::state::note_history;
@@ -91,6 +91,11 @@ impl KeyOrder {
     /// The hash of a record's order key; `None` for a null key.
     pub(crate) fn key_of(&self, envelope: &Envelope, order: &OrderPolicy) -> Option<KeyHash> {
         let key = order.key_of(envelope)?;
+        // The owner of the key may wait for the slot that this poll frees. Where records are parked,
+        // the job keeps all others from owning the key.
+        if self.store.is_none() && job::is_open(envelope) {
+            return None;
+        }
         Some(match &self.store {
             Some(store) => store.applied.hash(key),
             None => self.hasher.hash_for_turns(key),

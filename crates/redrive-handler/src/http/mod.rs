@@ -1,4 +1,4 @@
-//! The HTTP handler: one request per execution or batch, and one per verification.
+//! The HTTP handler: one request per execution or batch, and one per verification or poll.
 //!
 //! It sends requests and reports their results. The engine decides what a result means for the
 //! record.
@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 use crate::http::client::{EndpointClient, HttpRequest};
 use crate::http::delete_check::DeleteCheck;
+use crate::http::jobs::Jobs;
 use crate::http::outcome::ResponseReader;
 use crate::http::recording::Recording;
 use crate::http::request::RequestTemplate;
@@ -47,6 +48,7 @@ mod delete_check;
 mod error_message;
 mod http1;
 mod http2;
+mod jobs;
 mod outcome;
 mod outputs;
 mod payload_headers;
@@ -63,6 +65,7 @@ mod value;
 mod verify;
 
 pub use batch_response::read_batch_response;
+pub use jobs::call_job;
 pub use proxy::needs_tunnel;
 
 /// The content type of a request that carries a batch.
@@ -83,6 +86,7 @@ pub(super) struct EndpointHandler {
     max_response_size: usize,
     reader: ResponseReader,
     verifier: Option<Verifier>,
+    jobs: Jobs,
     recording: Option<Recording>,
 }
 
@@ -109,6 +113,7 @@ impl EndpointHandler {
         Ok(Self {
             routes: Routes::new(&options.routes, (template.url(), &client), connect)?,
             delete_check: DeleteCheck::new(config),
+            jobs: Jobs::new(config.accepted.clone().unwrap_or_default(), template.url())?,
             warnings: config.data_warnings.clone(),
             body_part: options.body_part.clone(),
             client,
@@ -178,6 +183,45 @@ impl EndpointHandler {
             .await?;
         token.record_response(id, &bearer, sent_at, response.status);
         Ok(response)
+    }
+
+    /// Sends a record. Returns a 2xx response with the URL of its request, or else the outcome.
+    async fn execute(&self, delivery: &mut Delivery) -> Result<(FullResponse, Uri), Outcome> {
+        let record = routes::view(delivery);
+        let (index, route) = self.routes.find(&record).unzip();
+        self.delete_check.inspect(&record, index);
+        let (client, method, url) = match route.map(|route| (route, route.url(delivery))) {
+            None => (&self.client, Method::POST, self.template.uri().clone()),
+            Some((route, Ok(url))) => (&route.client, route.method.clone(), url),
+            Some((_, Err(unroutable))) => return Err(unroutable),
+        };
+        let part = self
+            .body_part
+            .as_ref()
+            .filter(|_| request::has_body(&method));
+        body_part::select(part, delivery)?;
+        let request = || self.template.request(method.clone(), url.clone(), delivery);
+        let subject = (&url, &delivery.envelope.origin);
+        let sent = self.send(client, self.timeout, subject, request).await;
+        let mut failure = match sent {
+            Ok(response) if response.status.is_success() => return Ok((response, url)),
+            Ok(response) if route.is_some_and(|route| route.counts_as_success(response.status)) => {
+                return Err(Outcome::done());
+            }
+            Ok(response) => self.reader.failure(&response),
+            Err(failure) => failure,
+        };
+        // Logs and reports know only the handler's own URL, and find another server here.
+        if !Arc::ptr_eq(client, &self.client)
+            && let Some(host) = url.host()
+        {
+            let port = url
+                .port()
+                .map(|port| format!(":{port}"))
+                .unwrap_or_default();
+            failure.detail = format!("{ROUTE_TO}{host}{port}: {}", failure.detail);
+        }
+        Err(Outcome::Failed(failure))
     }
 
     /// The outcome of a response whose status means that the work is done.
@@ -254,47 +298,10 @@ impl EndpointHandler {
 
 impl Handler for EndpointHandler {
     async fn handle(&self, mut delivery: Delivery) -> Outcome {
-        let record = routes::view(&delivery);
-        let (index, route) = self.routes.find(&record).unzip();
-        self.delete_check.inspect(&record, index);
-        let (client, method, url) = match route.map(|route| (route, route.url(&delivery))) {
-            None => (&self.client, Method::POST, self.template.uri().clone()),
-            Some((route, Ok(url))) => (&route.client, route.method.clone(), url),
-            Some((_, Err(unroutable))) => return unroutable,
-        };
-        let part = self
-            .body_part
-            .as_ref()
-            .filter(|_| request::has_body(&method));
-        if let Err(unroutable) = body_part::select(part, &mut delivery) {
-            return unroutable;
+        match self.execute(&mut delivery).await {
+            Ok((response, _)) => self.result(response, &delivery.envelope),
+            Err(outcome) => outcome,
         }
-        let request = || {
-            self.template
-                .request(method.clone(), url.clone(), &delivery)
-        };
-        let subject = (&url, &delivery.envelope.origin);
-        let mut failure = match self.send(client, self.timeout, subject, request).await {
-            Ok(response) if response.status.is_success() => {
-                return self.result(response, &delivery.envelope);
-            }
-            Ok(response) if route.is_some_and(|route| route.counts_as_success(response.status)) => {
-                return Outcome::done();
-            }
-            Ok(response) => self.reader.failure(&response),
-            Err(failure) => failure,
-        };
-        // Logs and reports know only the handler's own URL, and find another server here.
-        if !Arc::ptr_eq(client, &self.client)
-            && let Some(host) = url.host()
-        {
-            let port = url
-                .port()
-                .map(|port| format!(":{port}"))
-                .unwrap_or_default();
-            failure.detail = format!("{ROUTE_TO}{host}{port}: {}", failure.detail);
-        }
-        Outcome::Failed(failure)
     }
 
     async fn handle_batch(&self, mut deliveries: Vec<Delivery>) -> Result<Vec<Outcome>, Failure> {

@@ -191,7 +191,7 @@ impl ResponseReader {
 }
 
 /// The string or number at a pointer into a JSON body.
-fn code(body: &[u8], place: &Pointer) -> Option<String> {
+pub(super) fn code(body: &[u8], place: &Pointer) -> Option<String> {
     let document: Value = serde_json::from_slice(without_bom(body)).ok()?;
     match document.pointer(place.as_str())? {
         Value::String(text) => Some(text.clone()),

@@ -106,6 +106,11 @@ impl Endpoint {
         url.ok_or_else(|| unroutable("it would be too long, or lead to another path".to_owned()))
     }
 
+    /// For the scheme and the host.
+    pub(super) const fn server(&self) -> &Url {
+        self.template.url()
+    }
+
     pub(super) fn counts_as_success(&self, status: StatusCode) -> bool {
         self.spec.success_statuses.contains(&status.as_u16())
     }

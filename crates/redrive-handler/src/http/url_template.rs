@@ -5,6 +5,8 @@ use url::Url;
 
 use crate::BuildHandlerError;
 use crate::http::request;
+use redrive_core::record::envelope::Envelope;
+use redrive_topology::model::Verify;
 
 /// Stands for a placeholder during URL normalization, which leaves these characters unchanged.
 const MARK: &str = "~redrive~placeholder~";
@@ -54,5 +56,47 @@ impl UrlTemplate {
         }
         Url::parse(&text).ok().filter(|url| url.as_str() == text)?;
         Uri::try_from(text).ok()
+    }
+}
+
+/// A URL with `{operation-id}`, and possibly `{topic}`.
+#[derive(Debug)]
+pub(super) struct OperationUrl {
+    template: UrlTemplate,
+    /// For each placeholder, whether it is `{topic}` and not `{operation-id}`.
+    is_topic: Vec<bool>,
+}
+
+impl OperationUrl {
+    pub(super) fn new(url: &str) -> Result<Self, BuildHandlerError> {
+        let (mut literals, mut is_topic) = (Vec::new(), Vec::new());
+        for between_ids in url.split(Verify::PLACEHOLDER) {
+            for (index, literal) in between_ids.split("{topic}").enumerate() {
+                is_topic.extend((!literals.is_empty()).then_some(index > 0));
+                literals.push(literal);
+            }
+        }
+        let template = UrlTemplate::new(&literals)?.filter(|_| is_topic.contains(&false));
+        let template = template.ok_or_else(|| BuildHandlerError::Url {
+            url: url.split('?').next().unwrap_or_default().to_owned(),
+            why: "it is the same for every operation".to_owned(),
+            hint: "`{operation-id}` in its path or query, with no `..` after it",
+        })?;
+        Ok(Self { template, is_topic })
+    }
+
+    /// For the scheme and the host.
+    pub(super) const fn server(&self) -> &Url {
+        self.template.url()
+    }
+
+    /// `None` if the URL cannot represent the ID.
+    pub(super) fn fill(&self, envelope: &Envelope) -> Option<Uri> {
+        let (id, topic) = (envelope.operation_id(), envelope.origin.topic.as_str());
+        let values = self.is_topic.iter().enumerate().map(|(index, is_topic)| {
+            let value: &[u8] = if *is_topic { topic.as_bytes() } else { &id };
+            self.template.encode(index, value)
+        });
+        self.template.fill(values.collect::<Option<Vec<_>>>()?)
     }
 }

@@ -3,16 +3,13 @@
 //! A 404 allows the work to be repeated. So a request must go to exactly its operation's URL or not
 //! be sent, and must not be served from a cache.
 
-use hyper::Uri;
-
 use crate::http::client::EndpointClient;
 use crate::http::signature::Nonce;
-use crate::http::url_template::UrlTemplate;
+use crate::http::url_template::OperationUrl;
 use crate::http::{EndpointHandler, client};
 use crate::{BuildHandlerError, Delivery};
 use redrive_core::failure::class::{Class, ReasonName};
 use redrive_core::failure::outcome::{Cause, Failure, VerifyResult};
-use redrive_core::record::envelope::Envelope;
 use redrive_topology::model::{HttpHandler, HttpOptions, Verify, VerifyStatus};
 
 /// The operation id cannot be put into the URL.
@@ -23,9 +20,7 @@ pub(super) struct Verifier {
     spec: Verify,
     /// A separate client, because the scheme and timeout may differ from those of executions.
     client: EndpointClient,
-    template: UrlTemplate,
-    /// For each placeholder, whether it is `{topic}` and not `{operation-id}`.
-    is_topic: Vec<bool>,
+    url: OperationUrl,
 }
 
 impl Verifier {
@@ -34,24 +29,11 @@ impl Verifier {
         options: &HttpOptions,
         spec: &Verify,
     ) -> Result<Self, BuildHandlerError> {
-        let (mut literals, mut is_topic) = (Vec::new(), Vec::new());
-        for between_ids in spec.url.split(Verify::PLACEHOLDER) {
-            for (index, literal) in between_ids.split("{topic}").enumerate() {
-                is_topic.extend((!literals.is_empty()).then_some(index > 0));
-                literals.push(literal);
-            }
-        }
-        let template = UrlTemplate::new(&literals)?.filter(|_| is_topic.contains(&false));
-        let template = template.ok_or_else(|| BuildHandlerError::Url {
-            url: spec.url.split('?').next().unwrap_or_default().to_owned(),
-            why: "it is the same for every operation".to_owned(),
-            hint: "`{operation-id}` in its path or query, with no `..` after it",
-        })?;
+        let url = OperationUrl::new(&spec.url)?;
         Ok(Self {
-            client: client::new(handler, options, template.url(), spec.timeout)?,
+            client: client::new(handler, options, url.server(), spec.timeout)?,
             spec: spec.clone(),
-            template,
-            is_topic,
+            url,
         })
     }
 
@@ -61,7 +43,7 @@ impl Verifier {
         http: &EndpointHandler,
         delivery: &Delivery,
     ) -> Result<VerifyResult, Failure> {
-        let url = self.url(&delivery.envelope).ok_or_else(|| Failure {
+        let url = self.url.fill(&delivery.envelope).ok_or_else(|| Failure {
             cause: Cause::Named { class: Class::Unknown, reason: UNVERIFIABLE },
             detail: "with this operation id the path of `verify.url` would point to another resource: put `{operation-id}` into its query".to_owned(),
             retry_after: None,
@@ -91,15 +73,5 @@ impl Verifier {
             VerifyStatus::NotApplied => Ok(VerifyResult::NotApplied),
             VerifyStatus::Pending => Ok(VerifyResult::Pending),
         }
-    }
-
-    /// `None` if the URL cannot represent the ID.
-    fn url(&self, envelope: &Envelope) -> Option<Uri> {
-        let (id, topic) = (envelope.operation_id(), envelope.origin.topic.as_str());
-        let values = self.is_topic.iter().enumerate().map(|(index, is_topic)| {
-            let value: &[u8] = if *is_topic { topic.as_bytes() } else { &id };
-            self.template.encode(index, value)
-        });
-        self.template.fill(values.collect::<Option<Vec<_>>>()?)
     }
 }

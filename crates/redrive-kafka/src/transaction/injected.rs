@@ -238,6 +238,7 @@ fn transaction(number: u64, values: &[&[u8]]) -> Transaction {
         recovery: Default::default(),
         has_entries: false,
         deferred: None,
+        jobs: None,
     };
     let offsets = vec![(Lane::Source, offset), (Lane::Tier(TierIndex(0)), offset)];
     let tasks = vec![TaskCommit {

@@ -246,6 +246,7 @@ fn mark(number: u64) -> CommitMark {
         recovery: Default::default(),
         has_entries: false,
         deferred: None,
+        jobs: None,
     }
 }
 

@@ -82,6 +82,7 @@ fn is_checkpoint(write: &Write) -> bool {
             StateEntry::read(write.key.as_deref(), None),
             Ok(StateEntry::Position { .. }
                 | StateEntry::Finished(_)
+                | StateEntry::JobSlot(_)
                 | StateEntry::Setting(_)
                 | StateEntry::VersionPrecision
                 | StateEntry::Clock(_))

@@ -371,6 +371,7 @@ fn entries_of(mirror: &Mirror<'_>, task: Partition, plan: &TaskPlan) -> Entries 
         | StateEntry::Blockers { .. }
         | StateEntry::Late(_)
         | StateEntry::Finished(_)
+        | StateEntry::JobSlot(_)
         | StateEntry::Withdrawn(..)
         | StateEntry::Deferred(_) => true,
         StateEntry::Applied { .. }
@@ -423,6 +424,7 @@ fn source_metadata(
         // The state topic has the case floor.
         has_entries: true,
         deferred: None,
+        jobs: None,
     };
     // The state entry has the list.
     let finished = FinishedField {

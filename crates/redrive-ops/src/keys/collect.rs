@@ -263,6 +263,7 @@ pub fn key_of<'a>(entry: &'a Result<StateEntry<'a>, BadStateEntry>) -> Option<&'
             | StateEntry::Forgotten(_)
             | StateEntry::Finished(_)
             | StateEntry::VersionPrecision
+            | StateEntry::JobSlot(_)
             | StateEntry::Withdrawn(..)
             | StateEntry::Return(_)
             | StateEntry::Deferred(_)

@@ -367,6 +367,7 @@ fn count_fate(t: &Telemetry, key: &(Partition, Lane, Fate), count: u64, now: Mon
         }
         Fate::Returned => lane.rare("returned").inc_by(count),
         Fate::Hop => lane.hopped.inc_by(count),
+        Fate::InProgress => lane.rare("in-progress").inc_by(count),
         Fate::Hold => lane.held.inc_by(count),
         Fate::Defer => lane.deferred().inc_by(count),
         Fate::Answered => lane.obeyed.inc_by(count),

@@ -9,6 +9,7 @@ use crate::code::Code;
 use crate::field_source::JSON_KEY;
 use crate::field_source::{any_pointer, one_of};
 use crate::filter::Readable;
+use crate::handler::accepted::ACCEPTED_KEY;
 use crate::handler::batch::BATCH_KEY;
 use crate::handler::routes::ROUTE;
 use crate::handler::verify::VERIFY;
@@ -418,6 +419,7 @@ pub(crate) const HANDLER_HTTP: TableKeys = TableKeys {
             Shape::AnyOf(&[Shape::Table(&VERIFY), OFF]),
             r#"An endpoint that reports whether a call with an unknown outcome took effect. Default: `"off"`."#,
         ),
+        ACCEPTED_KEY,
     ],
 };
 

@@ -41,15 +41,7 @@ pub(super) fn read(
 
 fn url(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<String> {
     let url = address::url(parser, &field.resolved(parser)?)?;
-    let wrong = if !url.contains(Verify::PLACEHOLDER) {
-        "has no `{operation-id}`: every record would get the same response"
-    } else if url
-        .replace(Verify::PLACEHOLDER, "_")
-        .replace("{topic}", "_")
-        .contains(['{', '}'])
-    {
-        "has braces other than the placeholders `{operation-id}` and `{topic}`"
-    } else {
+    let Some(wrong) = placeholder_problem(&url) else {
         return Ok(url);
     };
     let message = format!("`{}` {wrong}", field.path);
@@ -59,6 +51,18 @@ fn url(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<String> {
         message,
         format!("like `{EXAMPLE}`"),
     ))
+}
+
+/// What is wrong with the placeholders of a URL that must identify an operation.
+pub(super) fn placeholder_problem(url: &str) -> Option<&'static str> {
+    if !url.contains(Verify::PLACEHOLDER) {
+        return Some("has no `{operation-id}`: every record would get the same response");
+    }
+    let rest = url
+        .replace(Verify::PLACEHOLDER, "_")
+        .replace("{topic}", "_");
+    rest.contains(['{', '}'])
+        .then_some("has braces other than the placeholders `{operation-id}` and `{topic}`")
 }
 
 /// A status in one of the lists.

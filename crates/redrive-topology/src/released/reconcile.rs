@@ -107,6 +107,10 @@ pub fn config_of(topology: &Topology, pipeline: &Pipeline) -> PipelineConfig {
         };
         update_sources(&mut config.pipeline, &compiled.pipeline);
         follow_url(&mut config, &compiled.pipeline, topology);
+        // Only an HTTP handler can open a job.
+        if !matches!(config.pipeline.handler, HandlerSpec::Http(_)) {
+            (config.accepted, config.pipeline.policy.jobs) = (None, None);
+        }
         // Copies of one pipeline must not share idempotency keys.
         if let DefaultId::Unique { scope } | DefaultId::Content { scope } =
             &mut config.pipeline.policy.default_id
@@ -224,6 +228,7 @@ fn check_replacement(config: &PipelineConfig, new: &Pipeline) -> Result<(), Lost
         _ if config.filter.is_some() => "filter",
         _ if config.tenants.is_some() => "tenants",
         _ if config.unwrap.is_some() => "`unwrap` setting",
+        true if config.accepted.is_some() => "`accepted` setting",
         true if !http.routes.is_empty() => "routes",
         true if http.body_part.is_some() => "body",
         true if has_login => "login settings",

@@ -9,7 +9,7 @@ use redrive_core::failure::rule::Stage;
 use redrive_topology::duration;
 
 const PARTS: &str = "like 'status=429 retry-after=90'; the parts are status=, code=, header.NAME=, retry-after=, stage=, \
-                     sent=, class=, attempt=, elapsed=, timeout, cut, success";
+                     sent=, class=, attempt=, elapsed=, timeout, cut, success, poll";
 
 /// A call result and the record's retry progress.
 #[derive(Clone, Debug)]
@@ -28,6 +28,7 @@ pub(super) enum ExplainedCall {
     Decoding,
     Execution(Failure),
     Verification(Failure),
+    Poll(Failure),
 }
 
 /// The argument does not describe a valid call result.
@@ -62,6 +63,7 @@ impl FromStr for ExplainQuery {
             text.to_ascii_lowercase().parse().ok()
         })?;
         let described = parts.failure()?;
+        let is_poll = described.is_some() && stage.is_none() && parts.has("poll")?;
         if let Some(name) = parts.0.keys().next() {
             return Err(ParseExplainError {
                 what: format!("`{name}` is unknown, or does not go with the other parts"),
@@ -72,6 +74,7 @@ impl FromStr for ExplainQuery {
             (described, Some(Stage::Verify), _) => {
                 ExplainedCall::Verification(described.unwrap_or_else(|| bare(Cause::TimedOut)))
             }
+            (Some(failure), _, _) if is_poll => ExplainedCall::Poll(failure),
             (Some(failure), _, _) => ExplainedCall::Execution(failure),
             (None, Some(Stage::Decode), _) => ExplainedCall::Decoding,
             (None, Some(Stage::Connect), _) | (None, None, Some(false)) => {
@@ -89,7 +92,9 @@ impl FromStr for ExplainQuery {
         };
         let at = match &call {
             ExplainedCall::Decoding => Stage::Decode,
-            ExplainedCall::Execution(failure) => Stage::of(&failure.cause),
+            ExplainedCall::Execution(failure) | ExplainedCall::Poll(failure) => {
+                Stage::of(&failure.cause)
+            }
             ExplainedCall::Verification(_) => Stage::Verify,
         };
         if stage.is_some_and(|stage| stage != at) || sent.is_some_and(|sent| sent != at.is_sent()) {

@@ -174,6 +174,7 @@ fn isolated(mut policy: Policy, reason: Option<&Reason>) -> Policy {
     (policy.order, policy.limits.rate, policy.sources) = Default::default();
     // The failure of a consumer takes the same steps as that of a call.
     policy.consumer = None;
+    policy.jobs = None;
     (policy.in_place.cap, policy.flow.commit_interval) = Default::default();
     // With a breaker, the engine allows for another record having cut the call.
     policy

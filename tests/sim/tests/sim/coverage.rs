@@ -120,7 +120,7 @@ fn of_report(report: &Report) -> Vec<Situation> {
 pub(crate) fn of_fate(fate: &Fate) -> Option<Situation> {
     match fate {
         Fate::Filtered => Some(Situation::Input("filtered")),
-        Fate::Emit | Fate::Returned | Fate::Defer | Fate::Answered => None,
+        Fate::Emit | Fate::Returned | Fate::InProgress | Fate::Defer | Fate::Answered => None,
         Fate::Retry(_) => Some(Situation::Retried),
         Fate::Hop => Some(Situation::Hopped),
         Fate::Hold => Some(Situation::Held),

@@ -408,6 +408,7 @@ proptest! {
             recovery: Default::default(),
             has_entries: false,
             deferred: None,
+jobs: None,
             lost: None,
         };
         prop_assert_eq!(format!("{mark}{more}").parse::<CommitMark>().unwrap(), mark);

@@ -31,6 +31,8 @@ macro_rules! input_names {
                 // No seed filters a held record. The engine's `engine::tests::filter` does.
                 Input::ExecutionExcluded(_) => "ExecutionExcluded",
                 Input::VerificationExcluded(_) => "VerificationExcluded",
+                // No seed has jobs. The engine's `engine::tests::jobs` has them.
+                Input::JobAnswered { .. } => "JobAnswered",
                 // No seed deletes uncopied records. The engine's `engine::tests::loss` has them.
                 Input::LostUncopied { .. } => "LostUncopied",
             }

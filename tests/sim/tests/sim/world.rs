@@ -514,6 +514,7 @@ impl World {
                 lane,
             }) => self.find_end(slot, partition, epoch, lane),
             Output::ScanExpiry(scan) => self.scan_expiry(slot, &scan),
+            Output::Job { .. } => unreachable!("no seed has jobs"),
             Output::Verify(delivery) => self.verify(slot, &delivery),
             Output::LoadHeld(HeldLoad {
                 partition,

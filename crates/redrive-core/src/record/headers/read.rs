@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::copy::replay;
-use super::{PREFIX, foreign, input, is_foreign, name};
+use super::{PREFIX, foreign, input, is_foreign, job, name};
 use crate::failure::class::{Class, Reason};
 use crate::failure::history::History;
 use crate::record::envelope::{Envelope, FirstFailure, Identity, LastFailure, RetryState};
@@ -170,7 +170,14 @@ fn read(
     let gap_due = control
         .optional(&name::GAP_DUE, non_negative)?
         .map(Duration::from_millis);
-    let life = read_retry_state(&control, attempt, executions)?;
+    let mut life = read_retry_state(&control, attempt, executions)?;
+    let job = job::stored(&control)?;
+    // An open job has a deadline even if it has never failed.
+    if job.is_some() {
+        life.first_attempt_at = Some(control.required(&name::FIRST_ATTEMPT_AT, time)?);
+        life.deadline_at = Some(control.required(&name::DEADLINE_AT, time)?);
+    }
+    let user_headers = record.headers.iter().filter(|header| is_foreign(header));
 
     if attempt > MOST_ATTEMPTS || attempt > executions {
         return Err(BadControlHeader {
@@ -181,11 +188,9 @@ fn read(
     Ok(Envelope {
         key: record.key.clone(),
         value: record.value.clone(),
-        foreign: record
-            .headers
-            .iter()
-            .filter(|header| is_foreign(header))
-            .cloned()
+        foreign: job
+            .into_iter()
+            .chain(user_headers.cloned())
             .chain(input::stored(&control)?)
             .collect(),
         identity,

@@ -1,6 +1,6 @@
 //! The headers of each kind of outgoing record. User headers come first.
 
-use super::{LONGEST_DETAIL, Packed, Packer, Payload, input, is_foreign, name};
+use super::{LONGEST_DETAIL, Packed, Packer, Payload, input, is_foreign, job, name};
 use crate::failure::class::{Class, Reason};
 use crate::failure::outcome::Verdict;
 use crate::record::Header;
@@ -48,6 +48,7 @@ impl Packer {
             self.counts(&envelope.life);
         }
         self.verdict(verdict.class, &verdict.reason);
+        self.job(envelope);
         self.text(&name::CASE, format_args!("{}#{case}", envelope.origin));
         match payload {
             Payload::Carried => {}
@@ -142,6 +143,7 @@ impl Packer {
     fn unfinished(&mut self, envelope: &Envelope) {
         self.common(envelope);
         self.counts(&envelope.life);
+        self.job(envelope);
         if let Some(replay) = &envelope.life.replay {
             replay.case.into_iter().for_each(|case| {
                 self.text(&name::CASE, format_args!("{}#{case}", envelope.origin))
@@ -160,6 +162,12 @@ impl Packer {
         self.number(&name::ORIGIN_PARTITION, origin.partition.0);
         self.number(&name::ORIGIN_OFFSET, origin.offset.0);
         self.number(&name::ORIGIN_TIMESTAMP, timestamp.as_millis());
+    }
+
+    fn job(&mut self, envelope: &Envelope) {
+        if let Some(location) = job::header(envelope) {
+            self.header(location);
+        }
     }
 
     fn counts(&mut self, life: &RetryState) {

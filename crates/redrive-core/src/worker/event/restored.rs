@@ -3,6 +3,7 @@
 use crate::operator::case::CaseFloor;
 use crate::record::position::{CommitMark, InitialPartitionCount, Offset, TopicId};
 use crate::state::finished::RestoredFinished;
+use crate::state::job_slots::StoredJobSlots;
 use crate::state::returns::StoredReturns;
 use crate::state::{Keys, Pause, Withdrawn};
 
@@ -32,6 +33,8 @@ pub struct Restored {
     pub deleted: Option<u64>,
     /// The offsets that earlier owners have finished out of order, or deferred.
     pub finished: RestoredFinished,
+    /// The slots of the jobs that may be open.
+    pub job_slots: StoredJobSlots,
     /// The number that new cases exceed after a failover.
     pub case_floor: Option<CaseFloor>,
     /// The records of the returns to a team's own consumer.

@@ -400,6 +400,7 @@ fn the_commit_mark_resolves_an_unknown_transaction_result() {
             recovery: Default::default(),
             has_entries: false,
             deferred: None,
+            jobs: None,
         })
     };
     let cases = [

@@ -2,10 +2,12 @@
 
 use super::*;
 use redrive_core::config::limits::PartitionCounts;
+use redrive_core::failure::job::JobStatus;
 use redrive_core::failure::outcome::VerifyResult;
 use redrive_core::operator::control::{Command, Request};
 use redrive_core::state::Withdrawn;
 use redrive_core::state::finished::{FinishedField, FinishedOffsets};
+use redrive_core::state::job_slots::StoredJobSlots;
 use redrive_core::worker::breaker::BreakerState;
 use redrive_core::worker::isolation::IsolationGrant;
 use redrive_core::worker::read::{FoundRecord, RestoredTask};
@@ -22,10 +24,14 @@ pub(super) struct Call {
 /// The outcome of a call; `None` crashes the process.
 type Handler = Box<dyn FnMut(&HandlerCall) -> Option<Outcome>>;
 
+/// The result of a request, or of a poll if it has a location.
+type Jobs = Box<dyn FnMut(&HandlerCall, Option<&str>) -> JobStatus>;
+
 pub(super) struct Deployment {
     pub(super) policy: Policy,
     pub(super) worker: Worker,
     pub(super) handler: Handler,
+    pub(super) jobs: Jobs,
     /// The results of the next verifications. After those, the result is "not applied".
     pub(super) findings: VecDeque<VerifyResult>,
     /// How long a call takes, in ms.
@@ -54,6 +60,7 @@ impl Deployment {
             worker: Worker::new(policy.clone()),
             policy,
             handler: Box::new(|_| Some(done())),
+            jobs: Box::new(|_, _| done().into()),
             findings: VecDeque::new(),
             takes: 1,
             commit_takes: 0,
@@ -112,6 +119,12 @@ impl Deployment {
                 state
                     .for_each(|write| withdrawn.take(write.key.as_deref(), write.value.as_deref()));
             }
+            let mut job_slots = StoredJobSlots::default();
+            for write in own().filter(|write| write.target == Target::State) {
+                if let Ok(StateEntry::JobSlot(id)) = StateEntry::read(write.key.as_deref(), None) {
+                    job_slots.set(id, write.value.as_deref());
+                }
+            }
             self.worker.cases = Some(cases);
             self.worker.handle(Input::Assigned(vec![partition]));
             let start = |lane| {
@@ -130,6 +143,7 @@ impl Deployment {
                     .map(|lane| self.end(partition, lane))
                     .collect(),
                 withdrawn,
+                job_slots,
                 is_mark_missing: self.is_rewound && !self.marks.contains_key(&partition),
                 finished: RestoredFinished {
                     lanes: self.finished.get(&partition).cloned().unwrap_or_default(),
@@ -314,6 +328,17 @@ impl Deployment {
                         at,
                         asks: true,
                         delivery,
+                    });
+                }
+                Output::Job { call, poll } => {
+                    let status = (self.jobs)(&call, poll.as_ref().map(|it| it.as_str()));
+                    let delivery = call.id;
+                    self.answers
+                        .push_back((at + self.takes, Input::JobAnswered { delivery, status }));
+                    self.calls.push(Call {
+                        at,
+                        asks: poll.is_some(),
+                        delivery: call,
                     });
                 }
                 Output::ReadRecord(id) => {

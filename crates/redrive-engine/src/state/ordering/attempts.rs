@@ -356,7 +356,10 @@ impl<'a> Unapplied<'a> {
         order: &'a OrderPolicy,
         now: Timestamp,
     ) -> Option<Self> {
-        let (Disposition::Retry { due, .. } | Disposition::Hop { due, .. }) = &settled.fate else {
+        let (Disposition::Retry { due, .. }
+        | Disposition::Hop { due, .. }
+        | Disposition::Wait { due, .. }) = &settled.fate
+        else {
             return None;
         };
         Some(Self {

@@ -252,7 +252,10 @@ impl HeldRecords {
     pub(crate) fn is_affected(&self, key: KeyHash, settled: &Settled) -> bool {
         let waits = matches!(
             settled.fate,
-            Disposition::Retry { .. } | Disposition::Hop { .. } | Disposition::Store { .. }
+            Disposition::Retry { .. }
+                | Disposition::Hop { .. }
+                | Disposition::Wait { .. }
+                | Disposition::Store { .. }
         );
         waits || settled.dead_predecessor.is_some() || self.keys.contains_key(&key)
     }

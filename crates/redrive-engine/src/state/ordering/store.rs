@@ -373,6 +373,7 @@ impl KeyStore {
                     // The sequence starts with the first record that passes the guard, whatever its
                     // fate.
                     Disposition::Retry { .. }
+                    | Disposition::Wait { .. }
                     | Disposition::Store { .. }
                     | Disposition::DeadLetter(_)
                         if known.is_none() =>
@@ -381,6 +382,7 @@ impl KeyStore {
                     }
                     Disposition::Retry { .. }
                     | Disposition::Hop { .. }
+                    | Disposition::Wait { .. }
                     | Disposition::Hold { .. }
                     | Disposition::Defer
                     | Disposition::Store { .. }

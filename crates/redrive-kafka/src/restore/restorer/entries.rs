@@ -17,6 +17,7 @@ use redrive_core::record::redact::{Redaction, Redactor};
 use redrive_core::state::deferred::StoredDeferrals;
 use redrive_core::state::finished::FinishedEntries;
 use redrive_core::state::guard::KeyHasher;
+use redrive_core::state::job_slots::StoredJobSlots;
 use redrive_core::state::repartition::Barrier;
 use redrive_core::state::returns::StoredReturns;
 use redrive_core::state::{
@@ -35,6 +36,7 @@ pub(super) struct RestoredState {
     pub(super) gate: Barrier,
     pub(super) pause: Option<Pause>,
     pub(super) withdrawn: Withdrawn,
+    pub(super) job_slots: StoredJobSlots,
     pub(super) finished: FinishedEntries,
     pub(super) deferrals: StoredDeferrals,
     pub(super) settings: Settings,
@@ -72,6 +74,7 @@ pub(super) struct Entries {
     gate: Barrier,
     pause: Option<Pause>,
     withdrawn: Withdrawn,
+    job_slots: StoredJobSlots,
     finished: FinishedEntries,
     deferrals: StoredDeferrals,
     settings: Settings,
@@ -87,6 +90,7 @@ impl Entries {
             gate: Barrier::default(),
             pause: None,
             withdrawn: Withdrawn::default(),
+            job_slots: StoredJobSlots::default(),
             finished: FinishedEntries::default(),
             deferrals: StoredDeferrals::default(),
             settings: Settings::default(),
@@ -152,6 +156,7 @@ impl Entries {
                 self.withdrawn.set(lane, offset, value)
             }
             Ok(Some(StateEntry::Return(id))) => self.returns.set(id, value),
+            Ok(Some(StateEntry::JobSlot(id))) => self.job_slots.set(id, value),
             Ok(Some(StateEntry::Finished(lane))) => self.finished.set(lane, value),
             Ok(Some(StateEntry::Deferred(_) | StateEntry::PausedTenants)) => {
                 self.deferrals.take(Offset(found.offset()), key, value);
@@ -198,6 +203,7 @@ impl Entries {
             gate: self.gate,
             pause: self.pause,
             withdrawn: self.withdrawn,
+            job_slots: self.job_slots,
             finished: self.finished,
             deferrals: self.deferrals,
             settings: self.settings,

@@ -274,6 +274,7 @@ impl StateVerifier {
                 | StateEntry::Forgotten(_)
                 | StateEntry::Finished(_)
                 | StateEntry::VersionPrecision
+                | StateEntry::JobSlot(_)
                 | StateEntry::Withdrawn(..)
                 | StateEntry::Return(_)
                 | StateEntry::Deferred(_)

@@ -278,6 +278,7 @@ fn event_of(input: Input, processor: &mut Processor) -> Event {
                 .collect(),
         },
         Input::LostUncopied { .. } => unreachable!("no action deletes uncopied records"),
+        Input::JobAnswered { .. } => unreachable!("no action opens a job"),
         Input::SourceScanned(_) => unreachable!("no action scans the source"),
         Input::DeferredLoaded(_) | Input::TenantLimits(_) => unreachable!("no tenants"),
         Input::Tick => Event::Tick,

@@ -140,6 +140,10 @@ const NOT_GENERATED: &[(&str, &str)] = &[
          handler.http.body handler.http.code",
     ),
     ("`engine::tests::consumer` covers it", "handler.consumer"),
+    (
+        "no seed has jobs, which `engine::tests::jobs` covers",
+        "handler.http.accepted",
+    ),
     ("it becomes a `failure` rule", "retry.transient-statuses"),
     (
         "it divides `limits.rate`, which `engine::tests::rate` covers",

@@ -30,6 +30,7 @@ fn update_retries(blockers: &mut Blockers, settled: &Settled) {
     let position = || input::position(&settled.envelope);
     match &settled.fate {
         Disposition::Retry { .. }
+        | Disposition::Wait { .. }
         | Disposition::Store {
             blocks_key: true, ..
         } => {

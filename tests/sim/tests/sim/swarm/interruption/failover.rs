@@ -43,6 +43,7 @@ pub(super) fn plan(mirror: &Mirror, new: &mut World) -> (State, Offsets) {
         | StateEntry::Blockers { .. }
         | StateEntry::Late(_)
         | StateEntry::Finished(_)
+        | StateEntry::JobSlot(_)
         | StateEntry::Withdrawn(..)
         | StateEntry::Deferred(_) => false,
         _ => true,
@@ -167,6 +168,7 @@ fn mark(mirror: &Mirror, new: &World, task: i32, plan: &TaskPlan) -> String {
         has_entries: !plan.finished.is_empty()
             || entries().any(|it| it == StateEntry::PausedTenants),
         deferred: None,
+        jobs: None,
     };
     let finished = FinishedField {
         count: plan.finished.count(),

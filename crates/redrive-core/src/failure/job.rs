@@ -1,0 +1,69 @@
+//! What a handler reports about a job, and when the job is polled next.
+
+use std::time::Duration;
+
+use crate::config::policy::Policy;
+use crate::failure::class::{Class, ReasonName};
+use crate::failure::outcome::{Cause, Failure, Outcome};
+use crate::failure::retry;
+use crate::record::headers::job::JobLocation;
+use crate::record::position::TierIndex;
+use crate::time::Timestamp;
+
+/// A `failed` rule matches a 2xx response to a poll.
+pub const JOB_FAILED: ReasonName = ReasonName::from_static("job-failed");
+/// The handler no longer knows the job.
+pub const JOB_VANISHED: ReasonName = ReasonName::from_static("job-vanished");
+/// The handler has named no location that may be polled.
+pub const JOB_LOCATION: ReasonName = ReasonName::from_static("job-location");
+/// The job was still open when the pipeline stopped accepting jobs.
+pub const JOB_ABANDONED: ReasonName = ReasonName::from_static("job-abandoned");
+
+/// The result of a request that may open a job, or of a poll.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use]
+pub enum JobStatus {
+    /// The job is open.
+    Running {
+        location: JobLocation,
+        retry_after: Option<Duration>,
+    },
+    /// The job has ended like this, or the request has opened none.
+    Ended(Outcome),
+    /// The outcome of the job cannot be found out any more.
+    Lost { reason: ReasonName, detail: String },
+    /// The poll itself has failed, which says nothing about the job. For a request, this is its failure.
+    NoAnswer(Failure),
+}
+
+impl JobStatus {
+    /// Describes a [lost](Self::Lost) job to code that only knows failures.
+    pub const fn unknown(reason: ReasonName, detail: String) -> Failure {
+        let class = Class::Unknown;
+        Failure {
+            cause: Cause::Named { class, reason },
+            detail,
+            retry_after: None,
+        }
+    }
+}
+
+impl From<Outcome> for JobStatus {
+    fn from(outcome: Outcome) -> Self {
+        Self::Ended(outcome)
+    }
+}
+
+/// The tier in which an open job waits, and when it is due. The last poll is at the deadline, so
+/// that a job which ends in time is not missed. `None` if there is no tier.
+pub fn next_poll(
+    policy: &Policy,
+    retry_after: Option<Duration>,
+    now: Timestamp,
+    deadline_at: Option<Timestamp>,
+) -> Option<(TierIndex, Timestamp)> {
+    let left = deadline_at.map_or(policy.deadline, |at| at.since(now));
+    let interval = policy.schedule.delay(TierIndex(0))?;
+    let wait = retry_after.unwrap_or_default().min(left).max(interval);
+    Some((retry::hop(&policy.schedule, wait)?, now.plus(wait)))
+}

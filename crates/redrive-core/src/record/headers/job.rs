@@ -1,0 +1,103 @@
+//! The header that makes a waiting record an open job.
+//!
+//! [`Envelope`] is released and cannot gain a field, so this is its first header. No handler and no
+//! output gets it, and a replay drops it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::BadControlHeader;
+use super::read::ControlHeaders;
+use crate::record::envelope::Envelope;
+use crate::record::mask::MASKED;
+use crate::record::{Header, HeaderName};
+
+/// The [`JobLocation`].
+pub const JOB: HeaderName = HeaderName::from_static("redrive-job");
+
+/// The path and the query of a poll. It has no server, so a poll can only go to the one that gets
+/// the record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JobLocation(Bytes);
+
+impl JobLocation {
+    /// In bytes. Common servers accept twice as much in a request line.
+    pub const LONGEST: usize = 4_096;
+
+    /// Returns `None` unless `text` is an absolute path in visible ASCII, and short enough.
+    pub fn new(text: impl Into<Bytes>) -> Option<Self> {
+        let text = text.into();
+        let is_valid = text.starts_with(b"/")
+            && text.len() <= Self::LONGEST
+            && text.iter().all(u8::is_ascii_graphic);
+        is_valid.then_some(Self(text))
+    }
+
+    pub fn as_str(&self) -> &str {
+        str::from_utf8(&self.0).unwrap_or_default()
+    }
+}
+
+/// Whether the record's next call is a poll.
+pub fn is_open(envelope: &Envelope) -> bool {
+    header(envelope).is_some()
+}
+
+pub fn location(envelope: &Envelope) -> Option<JobLocation> {
+    header(envelope)?.value.clone().map(JobLocation)
+}
+
+pub fn open(envelope: &mut Arc<Envelope>, location: JobLocation) {
+    if !is_open(envelope) {
+        let (name, value) = (JOB, Some(location.0));
+        Arc::make_mut(envelope)
+            .foreign
+            .insert(0, Header { name, value });
+    }
+}
+
+pub fn close(envelope: &mut Arc<Envelope>) {
+    if is_open(envelope) {
+        Arc::make_mut(envelope).foreign.remove(0);
+    }
+}
+
+/// Masks the query of a location, which may be a credential.
+pub fn with_masked_query(location: &[u8]) -> Vec<u8> {
+    let mut parts = location.split_inclusive(|byte| *byte == b'?');
+    let (path, query) = (parts.next(), parts.next().map(|_| MASKED.as_bytes()));
+    path.into_iter().chain(query).flatten().copied().collect()
+}
+
+pub(super) fn header(envelope: &Envelope) -> Option<&Header> {
+    envelope.foreign.first().filter(|it| it.name == JOB)
+}
+
+/// Parses the header of a stored record.
+pub(super) fn stored(control: &ControlHeaders<'_>) -> Result<Option<Header>, BadControlHeader> {
+    control.optional(&JOB, |value| {
+        let value = Some(JobLocation::new(value.clone())?.0);
+        Some(Header { name: JOB, value })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_location_cannot_continue_the_host_or_the_request_line() {
+        let long = format!("/{}", "a".repeat(JobLocation::LONGEST));
+        for text in ["", "@other/1", ".other/1", "http://other/1", "/a b", &long] {
+            assert_eq!(JobLocation::new(text.to_owned()), None, "{text}");
+        }
+        assert_eq!(JobLocation::new("/1?a=b").unwrap().as_str(), "/1?a=b");
+    }
+
+    #[test]
+    fn only_the_query_is_masked() {
+        assert_eq!(with_masked_query(b"/jobs/1?sig=a?b"), b"/jobs/1?***");
+        assert_eq!(with_masked_query(b"/jobs/1"), b"/jobs/1");
+    }
+}

@@ -1,0 +1,238 @@
+//! Keeps the open jobs of a task within its share of `max-open`, also across crashes.
+//!
+//! 1. A record that may be called reserves a slot, or waits until one is free.
+//! 2. The slot is committed to the state topic, and only then is the record posted.
+//! 3. The slot is deleted with the record's final fate, or with any other that leaves no open job.
+//!
+//! Only polls free slots, so no waiting record may hold them up. The source and the deferred records
+//! are no longer admitted once enough of them wait. The tiers and the replay lane also carry polls
+//! and cancellations, so their further records wait in the first tier instead.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use redrive_core::config::policy::Policy;
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::headers::job;
+use redrive_core::record::position::{Lane, TierIndex};
+use redrive_core::state::job_slots::{JobSlotId, JobSummary};
+use redrive_core::time::Timestamp;
+use redrive_core::worker::event::{Dropped, Write};
+
+use super::Completion;
+use crate::commit_queue::CommitOutcome;
+use crate::context::Context;
+use crate::delivery::{DeliveryStage, Disposition, Settled, WaitsFor};
+use crate::outbox::Timer;
+use crate::state::job_slots::{JobSlots, SlotWrites};
+use crate::task::Task;
+use crate::write;
+
+/// How often expired slots are looked for. A slot lasts this much longer than its job can, so that
+/// it needs no renewal if the job starts a little after the reservation.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
+
+/// What becomes of a record that could otherwise be called.
+pub(super) enum SlotCheck {
+    /// It has a committed slot, or needs none.
+    Call,
+    /// [`update`] returns it once it has one.
+    Wait,
+    /// It must [`leave`] its lane.
+    Leave,
+}
+
+/// What one transaction changes.
+#[derive(Debug, Default)]
+pub(crate) struct SlotChanges {
+    writes: SlotWrites,
+    /// For the commit mark.
+    pub(crate) summary: Option<JobSummary>,
+}
+
+/// Finds or requests the slot of a waiting record. `limit` is the task's share.
+pub(super) fn check(
+    task: &mut Task,
+    id: DeliveryId,
+    limit: usize,
+    cx: &mut Context<'_>,
+) -> SlotCheck {
+    let Some(pending) = task.waiting(id).filter(|it| !job::is_open(&it.envelope)) else {
+        return SlotCheck::Call;
+    };
+    let slot = JobSlotId::of(&pending.envelope);
+    let must_leave = matches!(id.lane, Lane::Tier(_) | Lane::Replay)
+        && !task.has_room_for_slot_waiter(id.lane, cx)
+        && !cx.policy.schedule.delays.is_empty();
+    let slots = &mut task.dispatch.job_slots;
+    slots.limit = limit;
+    if slots.claim(slot) {
+        return SlotCheck::Call;
+    }
+    cx.outbox.mark_dirty(id.partition);
+    if slots.is_changing(slot) || slots.awaiting_slot.is_empty() && slots.has_free() {
+        slots.reserve(slot);
+        slots.awaiting_commit.push((id, slot));
+    } else if must_leave {
+        return SlotCheck::Leave;
+    } else {
+        slots.awaiting_slot.push_back((id, slot));
+    }
+    if let Some(lane) = task.lane_mut(id.lane) {
+        lane.slot_waiters += 1;
+    }
+    SlotCheck::Wait
+}
+
+/// Sends a record for which no slot is free to the first tier.
+pub(super) fn leave(task: &mut Task, id: DeliveryId, cx: &mut Context<'_>) -> Option<Completion> {
+    let tier = TierIndex(0);
+    let fate = Disposition::Wait {
+        tier,
+        due: cx.now.wall.plus(cx.policy.schedule.delay(tier)?),
+        waits_for: WaitsFor::Slot,
+    };
+    let pending = task.stage_mut(id)?.take_waiting()?;
+    cx.outbox.mark_dirty(id.partition);
+    Some(Completion { id, pending, fate })
+}
+
+/// Gives the free slots to waiting records, and asks for their commit. Returns the records whose
+/// slots were committed.
+pub(super) fn update(task: &mut Task, limit: usize, cx: &mut Context<'_>) -> Vec<DeliveryId> {
+    let (can_call, is_running) = (task.can_call(), task.is_running());
+    let (slots, mut ready) = (&mut task.dispatch.job_slots, Vec::new());
+    slots.limit = limit;
+    if std::mem::take(&mut slots.has_changed) {
+        for (id, slot) in std::mem::take(&mut slots.awaiting_commit) {
+            if slots.claim(slot) {
+                ready.push(id);
+            } else if slots.is_changing(slot) {
+                slots.awaiting_commit.push((id, slot));
+            } else {
+                slots.awaiting_slot.push_back((id, slot));
+            }
+        }
+    }
+    while can_call
+        && slots.has_free()
+        && let Some((id, slot)) = slots.awaiting_slot.pop_front()
+    {
+        slots.reserve(slot);
+        slots.awaiting_commit.push((id, slot));
+    }
+    if is_running && slots.needs_commit() {
+        cx.commit_queue.request_if_changed(task.partition);
+    }
+    if !slots.is_empty() && !std::mem::replace(&mut slots.has_expiry_timer, true) {
+        let timer = Timer::JobSlots(task.partition, task.epoch);
+        cx.outbox
+            .set_timer(cx.now.mono.plus(EXPIRY_INTERVAL), timer);
+    }
+    for id in &ready {
+        cx.outbox.mark_dirty(id.partition);
+        if let Some(lane) = task.lane_mut(id.lane) {
+            lane.slot_waiters -= 1;
+        }
+    }
+    ready
+}
+
+/// Frees the slots that no record has used until their time, which happens if the record was lost.
+pub(crate) fn on_expiry_timer(task: &mut Task, cx: &mut Context<'_>) {
+    let entries = task.lanes.iter().flat_map(|lane| lane.window.iter());
+    let admitted = entries.filter_map(|entry| match &entry.stage {
+        DeliveryStage::Queued(it) | DeliveryStage::Running(it) | DeliveryStage::Backoff(it) => {
+            Some(JobSlotId::of(&it.envelope))
+        }
+        DeliveryStage::Settled(it) => Some(JobSlotId::of(&it.envelope)),
+        DeliveryStage::Moving => None,
+    });
+    let admitted: BTreeSet<_> = admitted.collect();
+    task.dispatch.job_slots.expire(cx.now.wall, &admitted);
+    task.dispatch.job_slots.has_expiry_timer = false;
+    cx.outbox.mark_dirty(task.partition);
+}
+
+impl SlotChanges {
+    /// The changes of a transaction with the `taken` records. It is `None` if the task's records are
+    /// blocked, because the state topic may be the cause.
+    pub(crate) fn plan<'a>(
+        task: &Task,
+        taken: Option<impl Iterator<Item = &'a Settled>>,
+        cx: &Context<'_>,
+    ) -> Self {
+        let (slots, mut writes) = (&task.dispatch.job_slots, SlotWrites::new());
+        if cx.policy.jobs.is_none() && slots.is_empty() {
+            return Self::default();
+        }
+        if let Some(taken) = taken {
+            if task.is_running() {
+                let deadline = cx.now.wall.plus(cx.policy.deadline);
+                let expires_at = last_poll(deadline, cx.policy).plus(EXPIRY_INTERVAL);
+                writes = slots.pending_writes(expires_at);
+            }
+            taken.for_each(|settled| add_write(slots, settled, cx.policy, &mut writes));
+        }
+        let open = slots.count_after(&writes);
+        let is_full = (1..=open).contains(&slots.limit);
+        Self {
+            writes,
+            summary: (open > 0).then_some(JobSummary { open, is_full }),
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.writes.is_empty()
+    }
+
+    pub(crate) fn write(&self, task: &Task, now: Timestamp, writes: &mut Vec<Write>) {
+        let entries = self.writes.iter().map(|(id, at)| id.entry(*at));
+        writes.extend(
+            entries.map(|(key, value)| write::state_entry(task.partition, key, value, now)),
+        );
+    }
+
+    pub(crate) fn on_begun(&self, task: &mut Task) {
+        task.dispatch.job_slots.on_commit_begun(&self.writes);
+    }
+
+    pub(crate) fn on_ended(&self, task: &mut Task, ended: CommitOutcome) {
+        if ended == CommitOutcome::Committed {
+            task.dispatch.job_slots.on_committed(&self.writes);
+        }
+        task.dispatch.job_slots.on_transaction_end();
+    }
+}
+
+/// Deletes or renews the slot of a settled record.
+fn add_write(slots: &JobSlots, settled: &Settled, policy: &Policy, writes: &mut SlotWrites) {
+    let is_final = match settled.fate {
+        // Another copy of a withdrawn record has its slot.
+        Disposition::Answered(_) | Disposition::Drop(Dropped::Withdrawn) => return,
+        Disposition::Emit(_)
+        | Disposition::Filtered
+        | Disposition::DeadLetter(_)
+        | Disposition::Drop(_) => true,
+        Disposition::Retry { .. }
+        | Disposition::Hop { .. }
+        | Disposition::Wait { .. }
+        | Disposition::Hold { .. }
+        | Disposition::Defer
+        | Disposition::Store { .. } => false,
+    };
+    let (id, envelope) = (JobSlotId::of(&settled.envelope), &settled.envelope);
+    let slot = slots.get(id);
+    if is_final || !job::is_open(envelope) && slot.is_none_or(|it| !it.is_in_use) {
+        writes.extend(slot.map(|_| (id, None)));
+    } else if let Some(needed) = envelope.life.deadline_at.map(|at| last_poll(at, policy))
+        && slot.is_none_or(|it| it.expires_at < needed)
+    {
+        writes.insert(id, Some(needed.plus(EXPIRY_INTERVAL)));
+    }
+}
+
+/// When a job with this deadline is polled at the latest, unless its tier lags.
+fn last_poll(deadline: Timestamp, policy: &Policy) -> Timestamp {
+    deadline.plus(policy.schedule.delay(TierIndex(0)).unwrap_or_default())
+}

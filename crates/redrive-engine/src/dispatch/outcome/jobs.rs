@@ -1,0 +1,170 @@
+//! Decides what follows a request that has opened a job, and what follows a poll.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use redrive_core::failure::class::{Class, Reason};
+use redrive_core::failure::classify::{classify, classify_unverified};
+use redrive_core::failure::job::next_poll;
+use redrive_core::failure::outcome::{Cause, Failure, Outcome, Verdict};
+use redrive_core::failure::retry::Step;
+use redrive_core::record::headers::job::{self, JobLocation};
+use redrive_core::record::position::Lane;
+use redrive_core::record::redact::Redactor;
+use redrive_core::worker::calls::FailureKind;
+
+use super::{AfterCall, OutcomeHandler, check_outputs, count_failure, failure_fate};
+use crate::context::Context;
+use crate::delivery::{ActiveDelivery, Disposition, EffectStatus, WaitsFor};
+use crate::dispatch::breaker::Signal;
+use crate::failure;
+
+impl OutcomeHandler<'_> {
+    /// The handler has answered the request with a job. The call is a success, and the record is not.
+    pub(in crate::dispatch) fn job_opened(
+        &mut self,
+        lane: Lane,
+        pending: &mut ActiveDelivery,
+        location: JobLocation,
+        retry_after: Option<Duration>,
+        cx: &Context<'_>,
+    ) -> AfterCall {
+        self.record_signal(pending, Signal::Success, cx.now.mono);
+        self.failing_keys.record_success(pending.key);
+        self.handler_crashes.record_success();
+        self.counts.succeeded += 1;
+        job::open(&mut pending.envelope, location);
+        match wait_for_poll(pending, retry_after, cx) {
+            Some(fate) => AfterCall::Settle(fate),
+            None => self.job_lost(lane, pending, Reason::Exhausted, String::new(), cx),
+        }
+    }
+
+    /// A poll has found the job running. Polls far outnumber requests, so they would hide failing
+    /// requests from the circuit breaker if they counted as successes.
+    pub(in crate::dispatch) fn job_running(
+        &mut self,
+        lane: Lane,
+        pending: &mut ActiveDelivery,
+        retry_after: Option<Duration>,
+        cx: &Context<'_>,
+    ) -> AfterCall {
+        self.destinations.probe_again(pending.call, cx.now.mono);
+        let detail = "the job was still running at its deadline".to_owned();
+        self.poll_again(lane, pending, retry_after, detail, cx)
+    }
+
+    /// A failed poll is logged, but is no failure of the record. It never opens the circuit breaker,
+    /// which does not see the polls that succeed.
+    pub(in crate::dispatch) fn poll_failed(
+        &mut self,
+        lane: Lane,
+        pending: &mut ActiveDelivery,
+        failure: Failure,
+        cx: &Context<'_>,
+    ) -> AfterCall {
+        let Verdict { class, reason } = classify_unverified(&[], &failure).verdict;
+        let redactor = Redactor::for_envelope(&pending.envelope, &cx.policy.dead_letters.mask);
+        let detail: String = redactor.detail(&format!("poll: {}", failure.detail)).into();
+        if failure.cause == Cause::NoToken {
+            self.await_token(&failure, cx);
+        } else if failure.cause == Cause::NoSchema {
+            self.destinations.probe_again(pending.call, cx.now.mono);
+        } else {
+            let status = if let Cause::Status { status, .. } = failure.cause {
+                Some(status)
+            } else {
+                None
+            };
+            let kind = FailureKind {
+                class,
+                reason,
+                status,
+            };
+            (self.counts).add_record_failure(kind, &detail, &pending.envelope.origin);
+        }
+        let detail = format!("the job did not end before its deadline; {detail}");
+        self.poll_again(lane, pending, failure.retry_after, detail, cx)
+    }
+
+    /// A failure of the job ends the attempt, so that a transient one is posted again from a tier.
+    pub(in crate::dispatch) fn job_ended(
+        &mut self,
+        lane: Lane,
+        pending: &mut ActiveDelivery,
+        outcome: Outcome,
+        cx: &Context<'_>,
+    ) -> AfterCall {
+        job::close(&mut pending.envelope);
+        pending.effect_status = EffectStatus::MayBeApplied;
+        let failure = match check_outputs(outcome, cx.policy) {
+            Outcome::Done(outputs) => {
+                self.record_signal(pending, Signal::Success, cx.now.mono);
+                return self.succeeded(outputs);
+            }
+            Outcome::Failed(failure) => failure,
+        };
+        let classified = classify(&cx.policy.failure.rules, &failure);
+        let class = classified.verdict.class;
+        let signal = self.breaker(pending).signal_of(class, &failure.cause);
+        self.record_signal(pending, signal, cx.now.mono);
+        let life = &mut Arc::make_mut(&mut pending.envelope).life;
+        life.executions = life.executions.saturating_add(1);
+        life.in_doubt &= class == Class::Unknown || failure.cause.follows_success();
+        self.record_failed_call(lane, pending, &classified.verdict, failure, cx);
+        self.end_attempt(pending, classified, cx)
+    }
+
+    /// Dead-letters a job whose outcome stays unknown, whatever `retry.unknown` says: it may still be
+    /// running.
+    pub(in crate::dispatch) fn job_lost(
+        &mut self,
+        lane: Lane,
+        pending: &mut ActiveDelivery,
+        reason: Reason,
+        detail: String,
+        cx: &Context<'_>,
+    ) -> AfterCall {
+        let (class, step) = (Class::Unknown, Step::DeadLetter(reason.clone()));
+        let verdict = Verdict { class, reason };
+        failure::record_masked(&mut pending.envelope, lane, &verdict, detail, cx);
+        count_failure(self.counts, &pending.envelope, None);
+        pending.effect_status = EffectStatus::MayBeApplied;
+        let life = &mut Arc::make_mut(&mut pending.envelope).life;
+        life.attempt = life.attempt.saturating_add(1);
+        life.executions = life.executions.saturating_add(1);
+        AfterCall::Settle(failure_fate(pending, step, verdict, cx.now.wall))
+    }
+
+    /// `detail` is that of the dead letter, if the deadline has passed.
+    fn poll_again(
+        &mut self,
+        lane: Lane,
+        pending: &mut ActiveDelivery,
+        retry_after: Option<Duration>,
+        detail: String,
+        cx: &Context<'_>,
+    ) -> AfterCall {
+        let has_time = pending.envelope.life.deadline_at > Some(cx.now.wall);
+        match wait_for_poll(pending, retry_after, cx).filter(|_| has_time) {
+            Some(fate) => AfterCall::Settle(fate),
+            None => self.job_lost(lane, pending, Reason::Deadline, detail, cx),
+        }
+    }
+}
+
+/// The fate of an open job until its next poll. `None` if there is no tier.
+pub(in crate::dispatch) fn wait_for_poll(
+    pending: &mut ActiveDelivery,
+    retry_after: Option<Duration>,
+    cx: &Context<'_>,
+) -> Option<Disposition> {
+    pending.effect_status = EffectStatus::MayBeApplied;
+    let deadline_at = pending.envelope.life.deadline_at;
+    let (tier, due) = next_poll(cx.policy, retry_after, cx.now.wall, deadline_at)?;
+    Some(Disposition::Wait {
+        tier,
+        due,
+        waits_for: WaitsFor::Poll,
+    })
+}

@@ -1,0 +1,270 @@
+//! Jobs that finish later: their polls, their ends and their slots.
+
+use super::cases::refusal;
+use super::deployment::{Deployment, TIER, failure, status};
+use super::guard_fixture::{GuardFixture, parking};
+use super::*;
+use redrive_core::config::jobs::JobLimits;
+use redrive_core::config::options::CommitOrder;
+use redrive_core::config::policy::{OnExhausted, UnknownOutcome};
+use redrive_core::failure::job::{JOB_VANISHED, JobStatus};
+use redrive_core::operator::control::Command;
+use redrive_core::record::headers::job::JobLocation;
+
+fn with_jobs(max_open: u32, policy: Policy) -> Policy {
+    Policy {
+        jobs: Some(JobLimits { max_open }),
+        commit_order: CommitOrder::Key,
+        ..once(policy)
+    }
+}
+
+fn running_for(seconds: Option<u64>) -> JobStatus {
+    JobStatus::Running {
+        location: JobLocation::new("/jobs/1").unwrap(),
+        retry_after: seconds.map(Duration::from_secs),
+    }
+}
+
+fn running() -> JobStatus {
+    running_for(None)
+}
+
+/// One record, whose calls have these results. After those, its job keeps running.
+fn scripted(policy: Policy, results: Vec<JobStatus>) -> Deployment {
+    let mut deployment = Deployment::new(with_jobs(1, policy), 1);
+    let mut results = VecDeque::from(results);
+    deployment.jobs = Box::new(move |call, _| {
+        assert_eq!(call.envelope.foreign, []);
+        results.pop_front().unwrap_or_else(running)
+    });
+    deployment.send(1);
+    deployment
+}
+
+/// Requests as `x`, polls as `?`, each with its attempt.
+fn trace(deployment: &Deployment) -> String {
+    let calls = deployment.calls.iter();
+    let words =
+        calls.map(|it| format!("{}{}", if it.asks { '?' } else { 'x' }, it.delivery.attempt));
+    words.collect::<Vec<_>>().join(" ")
+}
+
+fn dead(deployment: &Deployment) -> String {
+    let values = ["class", "reason"].map(|name| deployment.header_values(Target::DeadLetter, name));
+    values.concat().join(" ")
+}
+
+fn slots(deployment: &Deployment) -> usize {
+    deployment.marks[&P].jobs.map_or(0, |jobs| jobs.open)
+}
+
+#[test]
+fn every_result_of_a_poll_has_its_next_step() {
+    let silent = || JobStatus::NoAnswer(failure(Cause::status(500)));
+    let vanished = JobStatus::Lost {
+        reason: JOB_VANISHED,
+        detail: String::new(),
+    };
+    for (polls, calls, letter) in [
+        (vec![running(), done().into()], "x1 ?1 ?1", ""),
+        (vec![silent(), silent(), done().into()], "x1 ?1 ?1 ?1", ""),
+        (vec![status(422).into()], "x1 ?1", "permanent http-422"),
+        (
+            vec![status(500).into(), running(), done().into()],
+            "x1 ?1 x2 ?2",
+            "",
+        ),
+        (vec![vanished], "x1 ?1", "unknown job-vanished"),
+        (vec![], "x1 ?1 ?1 ?1 ?1", "unknown deadline"),
+        (vec![silent(); 9], "x1 ?1 ?1 ?1 ?1", "unknown deadline"),
+    ] {
+        for unknown in [UnknownOutcome::Retry, UnknownOutcome::Verify] {
+            let policy = Policy {
+                unknown,
+                deadline: Duration::from_secs(18),
+                ..policy(&[5])
+            };
+            let mut deployment = scripted(policy, [vec![running()], polls.clone()].concat());
+            deployment.run(60_000);
+            assert_eq!([trace(&deployment), dead(&deployment)], [calls, letter]);
+            assert_eq!(
+                deployment.to(Target::Output).len(),
+                usize::from(letter.is_empty())
+            );
+            assert_eq!(slots(&deployment), 0, "{calls}");
+        }
+    }
+}
+
+#[test]
+fn an_open_job_has_no_failure_does_not_expire_and_is_only_polled_after_a_crash() {
+    let mut policy = policy(&[5]);
+    policy.failure.expires_after = Some(Duration::from_secs(1));
+    let mut deployment = scripted(policy, Vec::new());
+    deployment.run(1_000);
+    deployment.restart();
+    deployment.run(10_000);
+    assert_eq!(trace(&deployment), "x1 ?1 ?1");
+    assert_eq!(deployment.header_values(TIER, "job"), ["/jobs/1"; 3]);
+    assert_eq!(deployment.header_values(TIER, "history"), [""; 0]);
+}
+
+#[test]
+fn retry_after_delays_the_poll_but_not_beyond_the_deadline() {
+    let policy = Policy {
+        deadline: Duration::from_secs(100),
+        ..policy(&[5])
+    };
+    let results = vec![
+        running_for(Some(30)),
+        running_for(Some(9_000)),
+        done().into(),
+    ];
+    let mut deployment = scripted(policy, results);
+    let seconds: Vec<_> = deployment
+        .run(200_000)
+        .iter()
+        .map(|it| it.at / 1_000)
+        .collect();
+    assert_eq!(seconds, [0, 30, 100]);
+}
+
+#[test]
+fn a_record_is_not_posted_until_its_slot_is_committed() {
+    let mut deployment = scripted(policy(&[5]), Vec::new());
+    deployment.aborts = true;
+    assert!(deployment.run(3_000).is_empty());
+    deployment.aborts = false;
+    deployment.run(60_000);
+    assert!(trace(&deployment).starts_with("x1 ?1"));
+}
+
+#[test]
+fn only_a_request_that_may_have_opened_a_job_keeps_its_slot() {
+    for (code, kept) in [(500, 0), (504, 1)] {
+        let policy = Policy {
+            unknown: UnknownOutcome::Retry,
+            ..policy(&[5])
+        };
+        let mut deployment = scripted(policy, vec![status(code).into()]);
+        deployment.run(1_000);
+        assert_eq!(slots(&deployment), kept);
+    }
+}
+
+/// Keys repeat, and the first job of every third record fails, so retries wait for slots too.
+#[test]
+fn crashes_and_waiting_records_neither_exceed_the_limit_nor_stop_the_polls() {
+    let mut deployment = Deployment::new(with_jobs(6, policy(&[5])), 2);
+    let mut open = BTreeSet::new();
+    deployment.jobs = Box::new(move |call, poll| {
+        let origin = call.envelope.origin.clone();
+        if poll.is_none() {
+            open.insert(origin);
+            assert!(open.len() <= 6, "{open:?}");
+            return running();
+        }
+        open.remove(&origin);
+        let fails = call.attempt == 1 && origin.offset.0 % 3 == 0;
+        JobStatus::Ended(if fails { status(500) } else { done() })
+    });
+    (deployment.takes, deployment.commit_takes) = (300, 200);
+    for number in 0..120 {
+        let key = (number % 3).to_string();
+        deployment.append(Partition(number % 2), Lane::Source, record(0, &key));
+    }
+    for millis in [350, 700, 5_600, 6_100, 11_300] {
+        deployment.run(millis);
+        deployment.restart();
+    }
+    deployment.run(1_000_000);
+    assert_eq!(
+        (deployment.to(Target::Output).len(), slots(&deployment)),
+        (120, 0)
+    );
+}
+
+#[test]
+fn a_full_task_says_so_and_shuts_down_at_once() {
+    let mut deployment = scripted(policy(&[5]), Vec::new());
+    deployment.send(50);
+    deployment.run(1_000);
+    assert!(
+        deployment.marks[&P]
+            .to_string()
+            .ends_with("jobs=1 jobs-full")
+    );
+    deployment.restart_gracefully();
+    assert!(deployment.worker.millis < 1_100);
+}
+
+#[test]
+fn a_cancelled_or_abandoned_job_is_unknown_and_frees_its_slot() {
+    let mut deployment = scripted(policy(&[5]), Vec::new());
+    deployment.run(200);
+    let cancel = Command::Cancel {
+        lane: "retry.5s".to_owned(),
+        offset: Offset(0),
+    };
+    assert_eq!(refusal(&mut deployment, "ada", cancel), None);
+    deployment.run(10_000);
+    assert_eq!(
+        (dead(&deployment).as_str(), slots(&deployment)),
+        ("unknown cancelled", 0)
+    );
+
+    let mut deployment = scripted(policy(&[5]), Vec::new());
+    deployment.run(200);
+    deployment.policy.jobs = None;
+    deployment.restart();
+    assert!(deployment.run(10_000).is_empty());
+    assert_eq!(
+        (dead(&deployment).as_str(), slots(&deployment)),
+        ("unknown job-abandoned", 0)
+    );
+}
+
+#[test]
+fn the_slot_of_a_lost_record_expires_after_the_deadline() {
+    let policy = Policy {
+        deadline: Duration::from_secs(60),
+        ..policy(&[5])
+    };
+    let mut owner = scripted(policy.clone(), Vec::new());
+    owner.run(200);
+    let mut deployment = Deployment::new(with_jobs(1, policy), 1);
+    deployment.written = owner.written;
+    deployment.restart();
+    let timestamp = Timestamp::from_millis(WALL + 1);
+    deployment.append(
+        P,
+        Lane::Source,
+        Record {
+            timestamp,
+            ..record(0, "b")
+        },
+    );
+    assert!(deployment.run(100_000).is_empty());
+    assert_eq!(deployment.run(100_000).len(), 1);
+}
+
+#[test]
+fn an_open_job_parks_its_key() {
+    let mut fixture = GuardFixture::new(with_jobs(9, parking(OnExhausted::Continue)));
+    fixture.fetch(Lane::Source, record(0, "k"));
+    fixture.commit_all();
+    let is_job = |output: &mut Output| matches!(output, Output::Job { .. });
+    let jobs: Vec<_> = fixture.worker.others.extract_if(.., is_job).collect();
+    let [Output::Job { call, poll: None }] = jobs.as_slice() else {
+        panic!("{jobs:?}")
+    };
+    let (delivery, status) = (call.id, running());
+    fixture
+        .worker
+        .handle(Input::JobAnswered { delivery, status });
+    fixture.commit_all();
+    fixture.fetch(Lane::Source, record(1, "k"));
+    fixture.commit_all();
+    assert_eq!(fixture.fates, [Fate::InProgress, Fate::Hold]);
+}

@@ -1,0 +1,149 @@
+//! The slots of a task's jobs, and the records that wait for one.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::state::job_slots::{JobSlotId, StoredJobSlots};
+use redrive_core::time::Timestamp;
+
+/// The expiry time of each slot that a transaction writes, or `None` if it deletes the slot.
+pub(crate) type SlotWrites = BTreeMap<JobSlotId, Option<Timestamp>>;
+
+#[derive(Debug, Default)]
+pub(crate) struct JobSlots {
+    /// The task's share of `max-open`.
+    pub(crate) limit: usize,
+    committed: BTreeMap<JobSlotId, JobSlot>,
+    /// Taken, and not in the state topic yet.
+    reserved: BTreeSet<JobSlotId>,
+    /// Those that the open transaction deletes.
+    deleting: BTreeSet<JobSlotId>,
+    /// Those whose records are taken to be lost.
+    expired: BTreeSet<JobSlotId>,
+    /// The records for which no slot is free, oldest first.
+    pub(crate) awaiting_slot: VecDeque<(DeliveryId, JobSlotId)>,
+    /// The records whose slots are reserved or are being deleted.
+    pub(crate) awaiting_commit: Vec<(DeliveryId, JobSlotId)>,
+    /// Whether a transaction has ended since `awaiting_commit` was checked.
+    pub(crate) has_changed: bool,
+    pub(crate) has_expiry_timer: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct JobSlot {
+    pub(crate) expires_at: Timestamp,
+    /// Whether the handler may have an open job for it.
+    pub(crate) is_in_use: bool,
+}
+
+impl JobSlots {
+    /// An earlier owner may have posted the record of any slot.
+    pub(crate) fn restore(StoredJobSlots(stored): StoredJobSlots) -> Self {
+        let slot = |(id, expires_at)| {
+            let is_in_use = true;
+            (
+                id,
+                JobSlot {
+                    expires_at,
+                    is_in_use,
+                },
+            )
+        };
+        Self {
+            committed: stored.into_iter().map(slot).collect(),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.committed.is_empty() && self.reserved.is_empty()
+    }
+
+    pub(crate) fn has_free(&self) -> bool {
+        self.committed.len() + self.reserved.len() < self.limit
+    }
+
+    /// A committed slot.
+    pub(crate) fn get(&self, id: JobSlotId) -> Option<JobSlot> {
+        self.committed.get(&id).copied()
+    }
+
+    /// Whether the record of a slot may be posted now. The slot then no longer counts as expired.
+    pub(crate) fn claim(&mut self, id: JobSlotId) -> bool {
+        self.expired.remove(&id);
+        self.committed.contains_key(&id) && !self.deleting.contains(&id)
+    }
+
+    /// Whether a transaction is about to write or delete a slot.
+    pub(crate) fn is_changing(&self, id: JobSlotId) -> bool {
+        self.reserved.contains(&id) || self.deleting.contains(&id)
+    }
+
+    pub(crate) fn reserve(&mut self, id: JobSlotId) {
+        if !self.committed.contains_key(&id) {
+            self.reserved.insert(id);
+        }
+    }
+
+    /// The handler may have opened a job for this slot.
+    pub(crate) fn mark_in_use(&mut self, id: JobSlotId) {
+        (self.committed.entry(id)).and_modify(|slot| slot.is_in_use = true);
+    }
+
+    /// The handler is known to have no open job for this slot.
+    pub(crate) fn mark_unused(&mut self, id: JobSlotId) {
+        (self.committed.entry(id)).and_modify(|slot| slot.is_in_use = false);
+    }
+
+    /// Marks the slots for deletion whose time has passed, except those in `kept`.
+    pub(crate) fn expire(&mut self, now: Timestamp, kept: &BTreeSet<JobSlotId>) {
+        let old = self.committed.iter().filter(|(_, it)| it.expires_at < now);
+        let old = old.map(|(id, _)| *id);
+        self.expired = old.filter(|id| !kept.contains(id)).collect();
+    }
+
+    pub(crate) fn needs_commit(&self) -> bool {
+        !self.reserved.is_empty() || !self.expired.is_empty()
+    }
+
+    /// The writes that belong to no fate. New slots expire at this time.
+    pub(crate) fn pending_writes(&self, expires_at: Timestamp) -> SlotWrites {
+        let reserved = self.reserved.iter().map(|id| (*id, Some(expires_at)));
+        let expired = self.expired.iter().map(|id| (*id, None));
+        reserved.chain(expired).collect()
+    }
+
+    /// How many slots the state topic has after these writes.
+    pub(crate) fn count_after(&self, writes: &SlotWrites) -> usize {
+        let stored = writes.keys().filter(|id| self.committed.contains_key(id));
+        self.committed.len() - stored.count() + writes.values().flatten().count()
+    }
+
+    pub(crate) fn on_commit_begun(&mut self, writes: &SlotWrites) {
+        let deleted = writes.iter().filter(|(_, at)| at.is_none());
+        self.deleting.extend(deleted.map(|(id, _)| *id));
+    }
+
+    pub(crate) fn on_committed(&mut self, writes: &SlotWrites) {
+        for (id, expires_at) in writes {
+            self.expired.remove(id);
+            // Only an open job writes a slot that it has not reserved.
+            let is_in_use = !self.reserved.remove(id);
+            if let Some(expires_at) = *expires_at {
+                let new = JobSlot {
+                    expires_at,
+                    is_in_use,
+                };
+                self.committed.entry(*id).or_insert(new).expires_at = expires_at;
+            } else {
+                self.committed.remove(id);
+            }
+        }
+    }
+
+    /// The open transaction has ended, with any result.
+    pub(crate) fn on_transaction_end(&mut self) {
+        self.deleting.clear();
+        self.has_changed = true;
+    }
+}

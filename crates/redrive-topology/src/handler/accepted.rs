@@ -1,0 +1,199 @@
+//! Parses `[pipeline.NAME.handler.http.accepted]`, and checks that the pipeline can have jobs.
+
+use crate::address;
+use crate::code::Code;
+use crate::failure::{STATUS, condition};
+use crate::field_source::any_pointer;
+use crate::handler::routes::origin;
+use crate::handler::verify::placeholder_problem;
+use crate::model::{Accepted, HttpHandler, Route};
+use crate::parser::{ParseResult, Parser};
+use crate::retry::Retry;
+use crate::section::{Field, Section};
+use crate::setting::{NumberKey, number};
+use crate::shape::{Key, OFF, Shape, TableKeys, key};
+use crate::value::or;
+use crate::workers::COMMIT_ORDER;
+use redrive_core::config::jobs::JobLimits;
+use redrive_core::config::options::CommitOrder;
+use redrive_core::config::policy::{Guard, OrderPolicy, Policy};
+use redrive_core::failure::rule::Condition;
+
+/// The settings of a pipeline that its jobs depend on.
+pub(crate) struct JobContext<'a> {
+    pub(crate) handler: &'a HttpHandler,
+    pub(crate) routes: &'a [Route],
+    pub(crate) order: &'a OrderPolicy,
+    pub(crate) retry: &'a Retry,
+}
+
+/// Returns `None` if a 202 is a success. Otherwise also sets the limit and the commit order.
+pub(crate) fn read(
+    parser: &Parser<'_>,
+    pipeline: &Section<'_>,
+    context: &JobContext<'_>,
+    policy: &mut Policy,
+) -> Option<Accepted> {
+    let handlers = pipeline.open_section(parser, "handler");
+    let http = handlers.open_section(parser, "http");
+    let section = http.section_unless_off(parser, "accepted", ACCEPTED)?;
+    let waits = "an open job waits in the first tier for its next poll";
+    (context.retry).need_tier(parser, Code::NeedsTiers, "accepted", waits);
+
+    let workers = pipeline.open_section(parser, "workers");
+    let is_in_partition_order = workers.field(COMMIT_ORDER.name()).is_some()
+        && policy.commit_order == CommitOrder::Partition;
+    let batches = http.unless_off("batch").map(|_| {
+        let hint = "a 202 opens the job of one record: write `batch = \"off\"`";
+        ("`batch`", hint)
+    });
+    let commit_order = is_in_partition_order.then_some((
+        "`workers.commit-order = \"partition\"`",
+        "records that wait for a slot would hold up the jobs that free one: set it to `\"key\"`, or remove it",
+    ));
+    for (setting, hint) in [batches, commit_order, guard_conflict(context.order)]
+        .into_iter()
+        .flatten()
+    {
+        let message = format!("`{}` cannot be combined with {setting}", section.path);
+        parser.report_with_hint(Code::AcceptedConflict, &section.key_at, message, hint);
+    }
+    policy.commit_order = CommitOrder::Key;
+    policy.jobs = Some(JobLimits {
+        max_open: MAX_OPEN.read(parser, &section),
+    });
+
+    let accepted = Accepted {
+        poll: or(section.field("poll"), None, |field| {
+            poll(parser, &field, context)
+        }),
+        code: or(
+            section.field("code"),
+            context.handler.code.clone(),
+            |field| any_pointer(parser, &field, &field.resolved(parser)?).map(Some),
+        ),
+        running: rules(parser, &section, "running"),
+        failed: rules(parser, &section, "failed"),
+    };
+    if accepted.reads_code() && accepted.code.is_none() && section.field("code").is_none() {
+        let message = format!(
+            "`{}` has a rule with `code`, but no pointer to it",
+            section.path
+        );
+        let hint = "add a JSON pointer like `code = \"/status\"` to `accepted`";
+        parser.report_with_hint(Code::NeedsCode, &section.key_at, message, hint);
+    }
+    Some(accepted)
+}
+
+fn guard_conflict(order: &OrderPolicy) -> Option<(&'static str, &'static str)> {
+    match order.guard {
+        Guard::None => None,
+        Guard::Latest(_) => order.parks().is_none().then_some((
+            "a guard without `park`",
+            "a newer version could end before the open job of an older one: add `order.while-retrying = \"park\"`",
+        )),
+        Guard::Contiguous(_) => Some((
+            "`guard = \"contiguous\"`",
+            "an open job must park its key: use `guard = \"latest\"` with `while-retrying = \"park\"`",
+        )),
+    }
+}
+
+/// Returns the path and the query, or `None` for `"location"`.
+fn poll(
+    parser: &Parser<'_>,
+    field: &Field<'_>,
+    context: &JobContext<'_>,
+) -> ParseResult<Option<String>> {
+    let mut resolved = field.resolved(parser)?;
+    if resolved.text.trim().eq_ignore_ascii_case("location") {
+        return Ok(None);
+    }
+    let (own, is_path) = (origin(&context.handler.url), resolved.text.starts_with('/'));
+    if is_path {
+        resolved.text.insert_str(0, own);
+    }
+    let url = address::url(parser, &resolved)?;
+    let routes = context.routes.iter().map(|route| origin(&route.url));
+    let mut servers = routes.chain([own]);
+    let is_foreign = !is_path && servers.any(|it| !it.eq_ignore_ascii_case(origin(&url)));
+    let foreign = is_foreign
+        .then_some("is not on the server that gets the record, and a poll goes nowhere else");
+    if let Some(wrong) = foreign.or(placeholder_problem(&url)) {
+        let message = format!("`{}` {wrong}", field.path);
+        let hint = "write `\"location\"`, or a path like `\"/jobs?id={operation-id}\"`";
+        return Err(parser.report_with_hint(Code::BadUrl, &field.at, message, hint));
+    }
+    Ok(url.strip_prefix(origin(&url)).map(str::to_owned))
+}
+
+fn rules(parser: &Parser<'_>, section: &Section<'_>, name: &str) -> Vec<Condition> {
+    let rule = |item: Field<'_>| {
+        let rule = item.section(parser, POLL_RULE).ok()?;
+        if POLL_RULE.names().all(|name| rule.field(name).is_none()) {
+            let message = format!("`{}` has no condition", item.path);
+            let hint = "add `status` or `code`";
+            parser.report_with_hint(Code::RuleWithoutCondition, &item.at, message, hint);
+            return None;
+        }
+        condition(parser, &rule).ok()
+    };
+    let items = section
+        .field(name)
+        .into_iter()
+        .flat_map(|it| it.one_or_more(parser));
+    items.filter_map(rule).collect()
+}
+
+const MAX_OPEN: NumberKey<u32> = number(
+    "max-open",
+    1..=1_000_000,
+    "The most open jobs of the pipeline, including requests in flight: {min} to {max}. It is divided among the partitions, and must be at least their number. Default: {default}.",
+)
+.with_default(100);
+
+const POLL_RULE: TableKeys = TableKeys {
+    id: "poll-rule",
+    keys: &[
+        STATUS.key(),
+        key(
+            "code",
+            Shape::OneOrMore(&Shape::AnyOf(&[Shape::Text, Shape::Literal("integer")])),
+            "Matches a response with one of these values at `accepted.code`. Without `status`, it must be a 2xx response.",
+        ),
+    ],
+};
+
+const ACCEPTED: TableKeys = TableKeys {
+    id: "accepted",
+    keys: &[
+        key(
+            "poll",
+            Shape::Text,
+            r#"Where a job is polled: `"location"` for the `Location` header of the 202, or a path or URL on the handler's server with `{operation-id}`. Default: `"location"`."#,
+        ),
+        MAX_OPEN.key(),
+        key(
+            "code",
+            Shape::Text,
+            "A JSON pointer to the job's state in the body of a poll's response. Default: `handler.http.code`.",
+        ),
+        key(
+            "running",
+            Shape::OneOrMore(&Shape::Table(&POLL_RULE)),
+            "Further responses to a poll that mean that the job is still running. Default: `[]`.",
+        ),
+        key(
+            "failed",
+            Shape::OneOrMore(&Shape::Table(&POLL_RULE)),
+            "Further responses to a poll that mean that the job has failed. They take precedence over `running`. Default: `[]`.",
+        ),
+    ],
+};
+
+pub(crate) const ACCEPTED_KEY: Key = key(
+    "accepted",
+    Shape::AnyOf(&[Shape::Table(&ACCEPTED), OFF]),
+    r#"Treats a 202 as a [job that finishes later](jobs.md), and polls it. Default: `"off"`."#,
+);

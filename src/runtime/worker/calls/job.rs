@@ -1,0 +1,75 @@
+//! Runs the requests that may open a job, and the polls.
+
+use std::sync::Arc;
+
+use super::{HandlerCalls, RunningCall};
+use crate::runtime::jobs;
+use crate::runtime::panic::AbortOnPanic;
+use crate::runtime::worker::mailbox::WorkerMessage;
+use redrive_codec::OutputEncoder;
+use redrive_core::failure::job::JobStatus;
+use redrive_core::failure::outcome::{Outcome, VerifyResult};
+use redrive_core::record::headers::job::JobLocation;
+use redrive_core::worker::event::HandlerCall;
+use redrive_handler::http::call_job;
+use redrive_telemetry::event::{ExecutionEnded, ExecutionStarted};
+use redrive_telemetry::span::CallKind;
+
+impl HandlerCalls {
+    /// In metrics and spans, a request is an execution and a poll is a verification.
+    pub(crate) fn begin_job(
+        &mut self,
+        mut delivery: HandlerCall,
+        poll: Option<JobLocation>,
+        encoder: Option<Box<OutputEncoder>>,
+    ) {
+        let (id, clock, is_poll) = (delivery.id, self.clock, poll.is_some());
+        let (messages, telemetry) = (self.messages.clone(), Arc::clone(&self.telemetry));
+        let span = if is_poll {
+            self.span(CallKind::Verification, &mut delivery)
+        } else {
+            telemetry.emit(ExecutionStarted {
+                delivery: &delivery,
+            });
+            self.span(CallKind::Execution, &mut delivery)
+        };
+        let began = clock.mono();
+        let call = call_job(self.handler.clone(), delivery.clone().into(), poll);
+        let task = self.runtime.spawn(async move {
+            let _abort = AbortOnPanic;
+            let mut status = call.await;
+            jobs::finish(&mut status, encoder.as_deref(), &delivery.envelope);
+            if !is_poll {
+                let outcome = outcome_of_call(&status);
+                telemetry.emit(ExecutionEnded {
+                    delivery: &delivery,
+                    outcome: &outcome,
+                    took: clock.mono().since(began),
+                });
+                if let Some(span) = span {
+                    span.handled(&outcome);
+                }
+            } else if let Some(span) = span {
+                span.verified(&match outcome_of_call(&status) {
+                    _ if matches!(status, JobStatus::Running { .. }) => VerifyResult::Pending,
+                    Outcome::Failed(failure) => VerifyResult::NoAnswer(failure),
+                    done @ Outcome::Done(_) => VerifyResult::Applied(done),
+                });
+            }
+            // Fails only if the worker has stopped.
+            let _ = messages.send(WorkerMessage::JobAnswered(id, status));
+        });
+        let task = task.abort_handle();
+        self.running.insert(id, RunningCall { task, began });
+    }
+}
+
+/// How the call has ended. One that finds the job running has not failed.
+fn outcome_of_call(status: &JobStatus) -> Outcome {
+    match status.clone() {
+        JobStatus::Running { .. } => Outcome::done(),
+        JobStatus::Ended(outcome) => outcome,
+        JobStatus::NoAnswer(failure) => Outcome::Failed(failure),
+        JobStatus::Lost { reason, detail } => Outcome::Failed(JobStatus::unknown(reason, detail)),
+    }
+}
