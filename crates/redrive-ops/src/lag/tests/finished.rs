@@ -67,3 +67,13 @@ fn the_forecast_is_steady_while_the_offset_stands_and_when_it_jumps() {
         assert!(error <= 10, "{steps}: {forecast:?}");
     }
 }
+
+#[test]
+fn a_long_call_raises_no_alert_until_its_timeout() {
+    let mut world = after("timeout 1800, hang source, write source 5 0, wait 1790");
+    assert_eq!(world.lag.state, PipelineState::Ok);
+    world.play("wait 90");
+    assert_eq!(world.lag.state, PipelineState::Stalled);
+    let world = after("timeout 30, hang source, write source 5 0, wait 70");
+    assert_eq!(world.lag.state, PipelineState::Stalled);
+}

@@ -292,3 +292,9 @@ fn a_breaker_is_off_only_if_its_worker_reports_none_and_it_is_closed() {
         "an older worker does not report it"
     );
 }
+
+#[test]
+fn the_failures_of_a_teams_own_consumer_are_no_incident() {
+    let lag = after("consumer, write retry.2d 5 0, arrive 50, failing, wait 40").lag;
+    assert_eq!((lag.incident, lag.nothing_succeeds), (None, false));
+}

@@ -13,7 +13,8 @@ use crate::lag::report::PipelineLag;
 use crate::lag::tracker::{PipelineSample, Tracker};
 use crate::lag::warning::hung_calls;
 use crate::lag::workers::LiveWorkers;
-use redrive_core::record::position::{CommitMark, Lane, Offset, Partition, ResumeState};
+use redrive_core::config::policy::OwnConsumer;
+use redrive_core::record::position::{CommitMark, Lane, Offset, Partition, ResumeState, TopicName};
 use redrive_core::state::deferred::DeferredSummary;
 use redrive_core::state::finished::FinishedField;
 use redrive_core::state::loss::Lost;
@@ -220,6 +221,14 @@ impl World {
                     self.worker.hung = hung_calls(ages, Some(64));
                 }
                 ["data-warning", text] => self.worker.data_warnings.push(text.to_string()),
+                ["timeout", seconds] => {
+                    self.pipeline.policy.handler_timeout = now.wall.since(ago(seconds))
+                }
+                ["consumer"] => {
+                    let (policy, group) = (&mut self.pipeline.policy, "billing".to_owned());
+                    policy.consumer = Some(OwnConsumer { group });
+                    policy.outputs.main = Some(TopicName::new("billing.retry"));
+                }
                 ["ack"] => self.mark.lost = None,
                 ["pause", task] => {
                     self.task(task).pause = Some(PauseSummary {
