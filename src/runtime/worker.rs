@@ -219,8 +219,12 @@ impl WorkerLoop {
             stats: &stats,
             prefetched: self.fetcher.sample_prefetch(),
         });
-        let slots = self.settings.pipeline.policy.concurrency;
-        let hung = hung_calls(self.calls.ages(now.mono), slots);
+        let policy = &self.settings.pipeline.policy;
+        let hung = hung_calls(
+            self.calls.ages(now.mono),
+            policy.concurrency,
+            policy.handler_timeout,
+        );
         self.heartbeat_publisher
             .publish(stats, &self.reporter, hung, now);
         self.reporter.advance(now.mono);

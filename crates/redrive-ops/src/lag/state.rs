@@ -103,6 +103,8 @@ pub(super) struct StateInputs {
     pub(super) lacks_retention: bool,
     /// Whether the group's offsets were committed on another cluster.
     pub(super) has_foreign_offsets: bool,
+    /// The seconds that a slow handler adds to the thresholds of `BEHIND` and `STALLED`.
+    pub(super) long_call: f64,
 }
 
 /// Sets the findings of a report and the fields derived from the first.
@@ -126,11 +128,12 @@ pub(super) fn judge(lag: &mut PipelineLag, inputs: &StateInputs) {
         blocked(lag, inputs),
         found(PipelineState::LsoStuck, pinned(lag)),
         breaker(lag).or_else(|| paused(lag)),
-        found(PipelineState::Stalled, stalled(lag)).or_else(|| copier_stalled(lag)),
-        behind(lag)
+        found(PipelineState::Stalled, stalled(lag, inputs)).or_else(|| copier_stalled(lag)),
+        behind(lag, BEHIND)
             .and_then(|_| at_risk(lag, inputs))
             .map(|reason| PipelineState::RetentionRisk.found(reason, &catch_up)),
-        behind(lag).map(|reason| PipelineState::Behind.found(reason + caveat, &catch_up)),
+        behind(lag, BEHIND + inputs.long_call)
+            .map(|reason| PipelineState::Behind.found(reason + caveat, &catch_up)),
     ];
     lag.findings = findings.into_iter().flatten().collect();
     if needs_failover(lag, inputs) {
@@ -142,7 +145,7 @@ pub(super) fn judge(lag: &mut PipelineLag, inputs: &StateInputs) {
         .findings
         .first()
         .cloned()
-        .unwrap_or_else(|| healthy(lag));
+        .unwrap_or_else(|| healthy(lag, inputs));
     if lag.findings.is_empty() {
         lag.findings.push(first.clone());
     }
@@ -346,8 +349,10 @@ fn paused(lag: &PipelineLag) -> Option<Finding> {
     Some(PipelineState::Paused.found(reason, &format!("pause {name}")))
 }
 
-fn stalled(lag: &PipelineLag) -> Option<String> {
-    let (seconds, place) = worst_of(lane_partitions(lag), stood)?;
+fn stalled(lag: &PipelineLag, inputs: &StateInputs) -> Option<String> {
+    let (seconds, place) = worst_of(lane_partitions(lag), |it| {
+        stood(it, STALLED + inputs.long_call)
+    })?;
     let cause = if lag.restoring.is_empty() {
         "a call hangs, or transactions fail".to_owned()
     } else {
@@ -360,7 +365,7 @@ fn stalled(lag: &PipelineLag) -> Option<String> {
 }
 
 fn copier_stalled(lag: &PipelineLag) -> Option<Finding> {
-    let (seconds, place) = worst_of(source_topics(lag), stood)?;
+    let (seconds, place) = worst_of(source_topics(lag), |it| stood(it, STALLED))?;
     let reason = format!(
         "nothing was copied from {place} for {}, although the input topic has room; an ACL may be missing, or the copier's transactions fail: see the log of the worker that owns task 0",
         span(seconds)
@@ -368,8 +373,8 @@ fn copier_stalled(lag: &PipelineLag) -> Option<Finding> {
     Some(PipelineState::Stalled.found(reason, "doctor"))
 }
 
-fn stood(place: &Place<'_>) -> Option<f64> {
-    Some(place.numbers.stalled_seconds).filter(|stood| *stood >= STALLED)
+fn stood(place: &Place<'_>, threshold: f64) -> Option<f64> {
+    Some(place.numbers.stalled_seconds).filter(|stood| *stood >= threshold)
 }
 
 fn mark_topics_at_risk(lag: &mut PipelineLag, inputs: &StateInputs) {
@@ -418,7 +423,9 @@ fn at_risk(lag: &PipelineLag, inputs: &StateInputs) -> Option<String> {
             outlook(lag)
         ));
     }
-    let grows = drain.is_none() && inputs.has_grown && inputs.can_expire;
+    // A backlog also grows while the first long calls run.
+    let is_behind = behind(lag, BEHIND + inputs.long_call).is_some();
+    let grows = is_behind && drain.is_none() && inputs.has_grown && inputs.can_expire;
     grows.then(|| {
         format!(
             "the backlog has been growing for 5m or more{}",
@@ -427,8 +434,10 @@ fn at_risk(lag: &PipelineLag, inputs: &StateInputs) -> Option<String> {
     })
 }
 
-fn behind(lag: &PipelineLag) -> Option<String> {
-    let (seconds, place) = worst(lag, |it| it.due_lag_seconds.filter(|late| *late > BEHIND))?;
+fn behind(lag: &PipelineLag, threshold: f64) -> Option<String> {
+    let (seconds, place) = worst(lag, |it| {
+        it.due_lag_seconds.filter(|late| *late > threshold)
+    })?;
     let LagNumbers { due, deferred, .. } = lag.total?;
     let deferred = (deferred > 0)
         .then(|| format!(", {deferred} of them deferred for their tenants or routes"));
@@ -463,7 +472,7 @@ fn waits_for_paused_tenant(lag: &PipelineLag) -> bool {
         && partitions.any(|it| it.numbers.deferred > 0 && it.numbers.due_lag_seconds >= longest)
 }
 
-fn healthy(lag: &PipelineLag) -> Finding {
+fn healthy(lag: &PipelineLag, inputs: &StateInputs) -> Finding {
     let LagNumbers {
         due,
         waiting,
@@ -486,7 +495,7 @@ fn healthy(lag: &PipelineLag) -> Finding {
             PipelineState::Ok,
             format!(
                 "{due} due, none known to be late by more than {}",
-                span(BEHIND)
+                span(BEHIND + inputs.long_call)
             ),
         ),
     };

@@ -15,6 +15,7 @@ use crate::lag::sources::tracker::SourceTracker;
 use crate::lag::spans::Spans;
 use crate::lag::state::{self, StateInputs};
 use crate::lag::trend::{TaskBacklog, Trend};
+use crate::lag::warning::long_call;
 use crate::lag::workers::LiveWorkers;
 use redrive_core::record::position::{Lane, Offset, Partition, Sequence};
 use redrive_core::state::finished::FinishedField;
@@ -123,6 +124,7 @@ impl Tracker {
         let mut inputs = StateInputs {
             unknown: self.trouble(sample),
             has_foreign_offsets: reading.is_from_other_cluster(),
+            long_call: long_call(pipeline.policy.handler_timeout).as_secs_f64(),
             ..StateInputs::default()
         };
         if lag.tasks > 0 {

@@ -18,6 +18,9 @@ use crate::lag::task_list::named;
 /// most of its duration.
 const HUNG_AFTER: Duration = Duration::from_secs(10);
 
+/// The largest default timeout. A longer one declares that calls are slow.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// Holding a record through the short tiers of a retry schedule is routine.
 const BLOCKED_SECONDS: f64 = 300.0;
 
@@ -53,10 +56,24 @@ impl WarningKind {
     }
 }
 
+/// How long a call may take without any alert. Zero unless the handler's timeout was raised.
+pub(super) fn long_call(timeout: Duration) -> Duration {
+    if timeout > DEFAULT_TIMEOUT {
+        timeout
+    } else {
+        Duration::ZERO
+    }
+}
+
 /// Summarises the ages of a worker's running calls. `slots` is the configured concurrency, because
 /// the adaptive limit grows past hung calls.
-pub fn hung_calls(ages: impl Iterator<Item = Duration>, slots: Option<usize>) -> Option<HungCalls> {
-    let hung: Vec<_> = ages.filter(|age| *age >= HUNG_AFTER).collect();
+pub fn hung_calls(
+    ages: impl Iterator<Item = Duration>,
+    slots: Option<usize>,
+    timeout: Duration,
+) -> Option<HungCalls> {
+    let hung_after = HUNG_AFTER.max(long_call(timeout));
+    let hung: Vec<_> = ages.filter(|age| *age >= hung_after).collect();
     Some(HungCalls {
         calls: hung.len(),
         oldest_seconds: hung.iter().max()?.as_secs_f64(),

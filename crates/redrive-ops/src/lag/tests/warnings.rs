@@ -31,8 +31,12 @@ fn an_open_breaker_and_a_pause_share_a_state_but_not_a_label() {
 #[test]
 fn all_slots_are_hung_only_if_none_is_free_or_has_a_recent_call() {
     let hung = |ages: [u64; 2], slots| {
-        hung_calls(ages.into_iter().map(Duration::from_secs), slots)
-            .map(|hung| (hung.calls, hung.oldest_seconds, hung.all_slots))
+        hung_calls(
+            ages.into_iter().map(Duration::from_secs),
+            slots,
+            Duration::from_secs(30),
+        )
+        .map(|hung| (hung.calls, hung.oldest_seconds, hung.all_slots))
     };
     assert_eq!(hung([9, 0], Some(2)), None);
     assert_eq!(hung([9, 25], Some(2)), Some((1, 25.0, false)));
@@ -94,4 +98,9 @@ fn brief_holds_in_a_backlog_do_not_add_up() {
         world.play(&format!("oldest-held {}, wait 10", 100 + 9 * step));
         assert!(warnings(&world).is_empty(), "step {step}");
     }
+}
+
+#[test]
+fn a_call_within_a_raised_timeout_is_not_hung() {
+    assert!(warnings(&after("timeout 60, hung-calls 64, wait 2")).is_empty());
 }

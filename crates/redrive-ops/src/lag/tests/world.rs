@@ -218,7 +218,8 @@ impl World {
                 }
                 ["hung-calls", calls] => {
                     let ages = std::iter::repeat_n(Duration::from_secs(20), count(calls));
-                    self.worker.hung = hung_calls(ages, Some(64));
+                    self.worker.hung =
+                        hung_calls(ages, Some(64), self.pipeline.policy.handler_timeout);
                 }
                 ["data-warning", text] => self.worker.data_warnings.push(text.to_string()),
                 ["timeout", seconds] => {
