@@ -145,8 +145,11 @@ groups:
           description: "A dead letter has been unresolved for more than 3 days."
           runbook_url: docs/runbooks/case-too-old.md
 
+      # The threshold of BEHIND includes a long handler timeout.
       - alert: RedriveDueLagHigh
-        expr: max by (namespace, app, pipeline, lane) (redrive_due_lag_seconds) > 120
+        expr: |
+          max by (namespace, app, pipeline, lane) (redrive_due_lag_seconds) > 120
+          unless on (namespace, app, pipeline) max by (namespace, app, pipeline) (redrive_pipeline_condition{state="BEHIND"}) == 0
         for: 5m
         labels:
           severity: warning
@@ -185,6 +188,7 @@ groups:
         expr: |
           sum by (namespace, app, pipeline) (rate(redrive_records_total{fate="dead-letter"}[10m]))
           / sum by (namespace, app, pipeline) (rate(redrive_records_total{fate=~"emit|dead-letter"}[10m])) > 0.01
+          unless on (namespace, app, pipeline) redrive_records_total{fate="returned"}
         for: 5m
         labels:
           severity: warning

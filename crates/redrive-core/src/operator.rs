@@ -3,3 +3,4 @@
 pub mod case;
 pub mod control;
 pub mod replay;
+pub mod wording;

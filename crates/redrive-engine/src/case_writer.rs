@@ -14,6 +14,7 @@ use redrive_core::operator::case::{
 };
 use redrive_core::operator::control::Trace;
 use redrive_core::operator::replay::{Replay, ReplayKind, ReplayResult};
+use redrive_core::operator::wording::Wording;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::filter::FILTERED_NOTE;
 use redrive_core::record::headers::Payload;
@@ -49,7 +50,7 @@ impl StagedCases {
             index,
             staged: self,
             partition,
-            has_consumer: cx.policy.consumer.is_some(),
+            wording: Wording::of(cx.policy),
             now: cx.now.wall,
             writes,
         };
@@ -95,7 +96,7 @@ struct CaseWriter<'a> {
     index: &'a CaseIndex,
     staged: &'a mut StagedCases,
     partition: Partition,
-    has_consumer: bool,
+    wording: Wording,
     now: Timestamp,
     writes: &'a mut Vec<Write>,
 }
@@ -205,7 +206,7 @@ impl CaseWriter<'_> {
                 let detail = match &case {
                     _ if imported => "it is there already".to_owned(),
                     Some(case) if case.state_at(self.now) > State::Open => {
-                        format!("its case is {}", case.in_words(self.now))
+                        format!("its case is {}", self.wording.describe(case, self.now))
                     }
                     Some(_) | None => "it is on its way already".to_owned(),
                 };
@@ -254,7 +255,8 @@ impl CaseWriter<'_> {
             self.write_step(&Step::new(id, case, &info));
         }
         // The receipt of the return was the last one. Another would count the record twice.
-        if self.has_consumer && returns::has_failed_since_replay(&settled.envelope) {
+        if self.wording == Wording::Returned && returns::has_failed_since_replay(&settled.envelope)
+        {
             return;
         }
         let receipt = Receipt {

@@ -28,6 +28,7 @@ mod own_topic;
 pub mod plan;
 pub mod probe;
 pub mod repartition;
+pub mod return_topic;
 pub(crate) mod topic_spec;
 mod validation;
 

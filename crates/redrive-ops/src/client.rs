@@ -10,6 +10,7 @@ use crate::dlq::DlqError;
 use crate::warning::{ReadWarnings, Warning};
 use redrive_codec::Codec;
 use redrive_core::operator::case::CaseFloor;
+use redrive_core::operator::wording::Wording;
 use redrive_core::record::position::TopicName;
 use redrive_core::record::redact::{Redaction, Redactor};
 use redrive_core::time::{Monotonic, Now, Timestamp};
@@ -63,6 +64,10 @@ impl PipelineClient {
     /// For what an operator has typed, such as a filter.
     pub fn redactor(&self) -> Redactor {
         Redactor::without_record(&self.pipeline.policy.dead_letters.mask, Redaction::Masked)
+    }
+
+    pub(crate) const fn wording(&self) -> Wording {
+        Wording::of(&self.pipeline.policy)
     }
 
     pub fn now(&self) -> Timestamp {

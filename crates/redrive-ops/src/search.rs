@@ -118,6 +118,8 @@ pub enum Verdict {
     Waiting,
     Held,
     Succeeded,
+    /// Written to `return-to`. The result in the consumer is unknown.
+    Returned,
     Dropped,
     Dead,
     /// Kafka does not show what happened to it.
@@ -523,7 +525,8 @@ impl Search<'_> {
         let found = std::mem::take(&mut self.found).into_iter();
         let records = found.map(|(id, evidence)| {
             let alternatives = snapshot.alternatives(self.client, &id, &evidence, self.since);
-            evidence.into_record(id, alternatives.as_deref(), unread, self.client.now())
+            let (wording, now) = (self.client.wording(), self.client.now());
+            evidence.into_record(id, alternatives.as_deref(), unread, wording, now)
         });
         Ok(Trace {
             records: records.collect(),

@@ -158,7 +158,7 @@ impl fmt::Display for Warning {
             } => write!(
                 f,
                 "`{topic}/{partition}` has no history for dead letters written until {}: {}, \
-                 so cases that are shown as open may already be recovered or closed",
+                 so cases that are shown as open may already be replayed or closed",
                 Timestamp::from_millis(*newest).to_rfc3339(),
                 if *expired {
                     "they are older than the topic's retention"

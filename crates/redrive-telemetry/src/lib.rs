@@ -12,6 +12,7 @@ use crate::change_log::ChangeLog;
 use crate::guard::GuardSeries;
 use crate::metrics::Metrics;
 use crate::series::{LaneSeries, WorkerSeries};
+use redrive_core::operator::wording::Wording;
 use redrive_core::record::mask::Mask;
 use redrive_core::record::position::{Lane, OffsetRange, Partition};
 use redrive_core::time::Monotonic;
@@ -38,6 +39,7 @@ pub mod tenant_check;
 /// Metric series are resolved once, so counting a record is a single addition.
 #[derive(Debug)]
 pub struct Telemetry {
+    wording: Wording,
     metrics: Metrics,
     pipeline: String,
     worker: usize,
@@ -72,7 +74,9 @@ impl Telemetry {
             .policy
             .task_lanes()
             .map(|lane| pipeline.label_of(lane));
+        let wording = Wording::of(&pipeline.policy);
         Self {
+            wording,
             metrics: metrics.clone(),
             pipeline: pipeline.name.clone(),
             worker,
@@ -83,9 +87,9 @@ impl Telemetry {
             },
             stale_hint: stale_log::hint(pipeline),
             lanes: lanes
-                .map(|label| LaneSeries::new(metrics, &pipeline.name, label))
+                .map(|label| LaneSeries::new(metrics, &pipeline.name, label, wording))
                 .collect(),
-            series: WorkerSeries::new(metrics, &pipeline.name),
+            series: WorkerSeries::new(metrics, &pipeline.name, wording),
             guard: GuardSeries::new(metrics, pipeline),
             blocked: Mutex::new(BlockedClock::default()),
             changes: Mutex::default(),

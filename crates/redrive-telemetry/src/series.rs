@@ -11,6 +11,7 @@ use crate::metrics::{CALL_SECONDS, Metrics};
 use redrive_core::failure::class::Class;
 use redrive_core::failure::outcome::{Cause, Outcome};
 use redrive_core::operator::replay::ReplayResult;
+use redrive_core::operator::wording::Wording;
 use redrive_core::worker::event::Dropped;
 use redrive_core::worker::invariant::Invariant;
 
@@ -35,7 +36,7 @@ pub(super) struct LaneSeries {
 }
 
 impl LaneSeries {
-    pub(super) fn new(metrics: &Metrics, pipeline: &str, lane: &str) -> Self {
+    pub(super) fn new(metrics: &Metrics, pipeline: &str, lane: &str, wording: Wording) -> Self {
         let families = metrics.families();
         let fate = |fate| families.records.with_label_values(&[pipeline, lane, fate]);
         let attempts = |class| {
@@ -45,7 +46,10 @@ impl LaneSeries {
         };
         Self {
             label: lane.to_owned(),
-            emitted: fate("emit"),
+            emitted: fate(match wording {
+                Wording::Succeeded => "emit",
+                Wording::Returned => "returned",
+            }),
             filtered: fate("filtered"),
             retried: fate("retry"),
             hopped: fate("hop"),
@@ -110,7 +114,7 @@ pub(super) struct WorkerSeries {
 }
 
 impl WorkerSeries {
-    pub(super) fn new(metrics: &Metrics, pipeline: &str) -> Self {
+    pub(super) fn new(metrics: &Metrics, pipeline: &str, wording: Wording) -> Self {
         let families = metrics.families();
         // Initialise the series to 0, so that alerts see the first event as an increase.
         for cause in RecreateCause::ALL {
@@ -121,7 +125,7 @@ impl WorkerSeries {
         for result in ReplayResult::ALL {
             families
                 .replays
-                .with_label_values(&[pipeline, result.as_str()]);
+                .with_label_values(&[pipeline, wording.shown(result.as_str())]);
         }
         for kind in Rebalance::ALL {
             families

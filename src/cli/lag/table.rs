@@ -117,10 +117,10 @@ pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
             "not known until every task has a worker; `redrive dlq groups` counts them",
         ));
     }
-    lines
-        .extend(lag.forecast.map(|forecast| {
-            labelled("forecast", &format_forecast(forecast, lag.nothing_succeeds))
-        }));
+    lines.extend(
+        lag.forecast
+            .map(|forecast| labelled("forecast", &format_forecast(forecast, lag))),
+    );
     lines
 }
 
@@ -191,9 +191,10 @@ fn time(seconds: f64) -> String {
     }
 }
 
-fn format_forecast(forecast: Forecast, nothing_succeeds: bool) -> String {
+fn format_forecast(forecast: Forecast, lag: &PipelineLag) -> String {
+    let done = lag.return_to.as_ref().map_or("completed", |_| "returned");
     let outlook = match forecast.drain_seconds {
-        _ if nothing_succeeds => "nothing succeeds".to_owned(),
+        _ if lag.nothing_succeeds => "nothing succeeds".to_owned(),
         _ if forecast.keeps_up => "it keeps up".to_owned(),
         Some(seconds) => format!("drained in about {}", span(approximate(seconds))),
         None => "the slowest partition does not drain at this pace".to_owned(),
@@ -203,7 +204,7 @@ fn format_forecast(forecast: Forecast, nothing_succeeds: bool) -> String {
         .map(|rate| format!(", {rate:.1}/s are dead letters"))
         .unwrap_or_default();
     format!(
-        "{:.1}/s arrive, {:.1}/s are completed{dead}: {outlook}",
+        "{:.1}/s arrive, {:.1}/s are {done}{dead}: {outlook}",
         forecast.arrivals_per_second, forecast.completions_per_second
     )
 }

@@ -38,8 +38,8 @@ const FIRING: &[(&str, u32, Changes)] = &[
     ("EvidenceExpires", 0, &["case_evidence_expires_seconds -60-60x20"]),
     ("EvidenceLost", 3, &["cases{state=evidence-lost} 0x2 1x20"]),
     ("CaseTooOld", 3, &["case_oldest_seconds{state=open} 259080+60x20"]),
-    ("DueLagHigh", 5, &["due_lag_seconds{lane=replay} 121x20"]),
-    ("DueLagHigh", 5, &["due_lag_seconds{lane=source} 121x20"]),
+    ("DueLagHigh", 5, &["due_lag_seconds{lane=replay} 121x20", "pipeline_condition{state=BEHIND} 1x20"]),
+    ("DueLagHigh", 5, &["due_lag_seconds{lane=source} 121x20", "pipeline_condition{state=BEHIND} 1x20"]),
     ("SourceTrouble", 5, &["source_topics_in_trouble 1x20"]),
     ("SourceTrouble", 5, &["source_topics 0x20"]),
     ("LatenessHigh", 11, &[
@@ -67,7 +67,8 @@ const SILENT: &[(&str, Changes)] = &[
         "pipeline_condition{state=BLOCKED|UNKNOWN} 1x3 0x20", "producer_reinits_total{cause=unknown} 0x2 4x20",
     ]),
     ("a pause", &["pipeline_condition{state=PAUSED|STALLED} 1x20"]),
-    ("a burst", &["due_lag_seconds 600x3 119x20", "pipeline_condition{state=RETENTION_RISK|STALLED} 1 1 0x20"]),
+    ("a long call within its timeout", &["due_lag_seconds 0+60x20"]),
+    ("a burst", &["due_lag_seconds 600x3 119x20", "pipeline_condition{state=BEHIND} 1x20", "pipeline_condition{state=RETENTION_RISK|STALLED} 1 1 0x20"]),
     ("the breaker of a worker without tasks", &["breaker_state{state=failing} 1x20"]),
     ("a breaker that closes", &[
         "breaker_state{state=failing} 1 1 0x20", "breaker_state{state=closing} 0 0 1x20",

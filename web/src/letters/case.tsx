@@ -45,7 +45,7 @@ export function Case({ pipeline, query }: Place): VNode {
     {status}
     <div class="row"><h3>{id}</h3><StateBadge state={state} />{found.state !== state && <span><Prose text={found.state} /></span>}</div>
     <Ownership owner={found.team} runbook={found.runbook} />
-    {may('operator') && state !== 'recovered' && <Form onSubmit={change}>
+    {may('operator') && state !== 'recovered' && state !== 'returned' && <Form onSubmit={change}>
       <div class="fields"><TicketField />{isUnfinished && <><LeaseField /><CloseFields asksLater={asksLater} /></>}</div>
       <div class="row">
         {/* Enter in a field presses the first button, unless that is disabled. Here it must do nothing. */}

@@ -10,7 +10,7 @@ export const UNFINISHED = ['open', 'claimed', 'replaying', 'evidence-lost'];
 export const CLOSED = ['wont-fix', 'compensated', 'duplicate', 'stale', 'cancelled', 'failed'];
 
 export const TERMS: Record<string, FieldKind> = {
-  'state': ['State', ['awaiting', ...UNFINISHED, 'recovered', 'closed', ...CLOSED, 'any']],
+  'state': ['State', ['awaiting', ...UNFINISHED, 'recovered', 'returned', 'closed', ...CLOSED, 'any']],
   'class': ['Class', ['', 'permanent', 'transient', 'throttled', 'unknown', 'poison']],
   'reason': ['Reason', 'http-422'], 'since': ['Since', '2h'], 'key': ['Key', ''], 'detail-matches': ['Detail matches', 'timeout'],
   'source-topic': ['Source topic', 'db.public.*'],

@@ -50,7 +50,7 @@ export function JobForm({ pipeline, kind, task, preview, filter: filterOf, hasLo
     <div class="fields"><TicketField />{Object.entries(OPTIONS).map(([name, kind]) => <Field name={name} kind={kind} />)}</div>
     <small>A ticket is required. The other fields in this row are optional.</small>
     {kind === 'Replay' && <Checkbox name="verified" text="I have verified that the records of class `unknown` were not applied" />}
-    {hasLostHistory && <Checkbox name="lost" text="Also replay cases whose history is lost, although they may already be recovered or closed" />}
+    {hasLostHistory && <Checkbox name="lost" text="Also replay cases whose history is lost, although they may already be replayed or closed" />}
     <div><Button label="Preview" task={task} isMain={!preview.value} /></div>
     {preview.value && <Plan reply={preview.value}><Button label={`${kind} ${count(preview.value.preview.to_send)}`} value="start" task={task} isMain /></Plan>}
   </Form>;

@@ -10,7 +10,7 @@ type Letter = Schemas['DeadLetter'];
 
 /** The states of cases and of jobs. */
 const TONES: Record<string, Tone> = {
-  'open': 'warn', 'claimed': 'calm', 'replaying': 'calm', 'recovered': 'good', 'evidence-lost': 'bad',
+  'open': 'warn', 'claimed': 'calm', 'replaying': 'calm', 'recovered': 'good', 'returned': 'calm', 'evidence-lost': 'bad',
   'running': 'calm', 'paused': 'warn', 'interrupted': 'warn', 'stopped': 'bad', 'cancelled': 'warn',
 };
 

@@ -13,7 +13,7 @@ const DEFAULT_SINCE = '24h';
 const ROWS = 20;
 
 const TONES: Record<Schemas['Verdict'], Tone> = {
-  'not-yet-handled': 'calm', 'waiting': 'calm', 'held': 'warn', 'succeeded': 'good', 'dropped': 'calm', 'dead': 'bad', 'unknown': 'warn',
+  'not-yet-handled': 'calm', 'waiting': 'calm', 'held': 'warn', 'succeeded': 'good', 'returned': 'calm', 'dropped': 'calm', 'dead': 'bad', 'unknown': 'warn',
 };
 
 export const OriginLink = ({ pipeline, origin }: { pipeline: string; origin: string }): VNode =>

@@ -23,7 +23,7 @@ export function Cases({ p }: { p: PipelineLag }): VNode {
 function States({ pipeline, cases }: { pipeline: string; cases: Schemas['Cases'] }): VNode {
   const { states, oldest_seconds: oldest, evidence_expires_seconds: left, owner, runbook } = cases;
   const { letters } = useLinks(pipeline);
-  const shown = [...new Set([...UNFINISHED, 'recovered', ...Object.keys(states)])].filter(state => states[state] || state === 'open');
+  const shown = [...new Set([...UNFINISHED, 'recovered', 'returned', ...Object.keys(states)])].filter(state => states[state] || state === 'open');
   const expiry = `Retention may delete the dead letter of a case ${when(left)}.`;
   return <>
     <ul class="row cases">{shown.map(state => <li key={state} class={state === 'evidence-lost' ? 'bad toned' : ''}>

@@ -9,7 +9,7 @@ const STATES: Record<string, [Tone, string]> = {
   LOST: ['bad', '✕'], UNKNOWN: ['bad', '?'], STOPPED: ['bad', '■'], BLOCKED: ['bad', '■'], LSO_STUCK: ['bad', '■'],
   BREAKER_OPEN: ['bad', '⊘'], PAUSED: ['warn', '❚❚'], STALLED: ['bad', '■'], RETENTION_RISK: ['bad', '▲'], FAILING: ['bad', '✕'],
   BEHIND: ['warn', '▲'], DEAD_LETTERS: ['warn', '▲'], CALLS_HUNG: ['warn', '▲'], KEY_BLOCKED: ['warn', '▲'],
-  DEFERRAL_FULL: ['warn', '▲'], DATA_AT_RISK: ['warn', '▲'], SOURCE_TROUBLE: ['warn', '▲'],
+  DEFERRAL_FULL: ['warn', '▲'], DATA_AT_RISK: ['warn', '▲'], SOURCE_TROUBLE: ['warn', '▲'], RETURNS_UNREAD: ['warn', '▲'],
   WAITING: ['calm', '◷'], OK: ['good', '✓'],
 };
 

@@ -43,6 +43,9 @@ const CHARTS: Record<string, (Omit<Line, 'values'> & { column: Column })[]> = {
   ],
 };
 
+/** The result of a team's own consumer is unknown. */
+const RETURNED = { label: 'returned', color: 'calm' } as const;
+
 /** Those with a tone are also marked in the charts. */
 const PERIODS: { label: string; columns: Column[]; above?: number; tone?: Tone }[] = [
   { label: 'Lag', columns: ['due_lag_seconds'], above: LAG_SECONDS },
@@ -52,13 +55,13 @@ const PERIODS: { label: string; columns: Column[]; above?: number; tone?: Tone }
   { label: 'Replay', columns: ['replaying'], tone: 'calm' },
 ];
 
-export function History({ pipeline }: { pipeline: string }): VNode {
+export function History({ pipeline, returns }: { pipeline: string; returns: boolean }): VNode {
   const [history, setHistory] = useState<Schemas['History']>();
   const [error, setError] = useState<Error | null>(null);
   const [range, setRange] = useState<keyof typeof RANGES>('1 hour');
   usePolling(POLL_MS, () => get(pipeline, 'history').then(setHistory).then(() => setError(null), setError), true);
   const [name, duration] = RANGES[range];
-  const charts = useMemo(() => history && <Charts series={history[name]} hour={history.hour} duration={duration} />, [history, range]);
+  const charts = useMemo(() => history && <Charts series={history[name]} hour={history.hour} duration={duration} returns={returns} />, [history, range, returns]);
   return <div class="part spaced history">
     <div class="row apart">
       <h3>History</h3>
@@ -70,7 +73,7 @@ export function History({ pipeline }: { pipeline: string }): VNode {
   </div>;
 }
 
-function Charts({ series, hour, duration }: { series: Series; hour: Series; duration: number }): VNode {
+function Charts({ series, hour, duration, returns }: { series: Series; hour: Series; duration: number; returns: boolean }): VNode {
   const step = series.step_seconds * 1000;
   const steps = Math.min(duration / series.step_seconds, series.due.length);
   const start = series.start + (series.due.length - steps) * step;
@@ -93,7 +96,7 @@ function Charts({ series, hour, duration }: { series: Series; hour: Series; dura
       </li>;
     })}</ul>
     <div class="charts">{Object.entries(CHARTS).map(([title, lines]) =>
-      <Chart key={title} title={title} times={times} bands={bands} lines={lines.map(line => ({ ...line, values: values(line.column) }))} />)}</div>
+      <Chart key={title} title={title} times={times} bands={bands} lines={lines.map(line => ({ ...line, ...returns && line.column === 'succeeded' && RETURNED, values: values(line.column) }))} />)}</div>
     <small>All workers, in steps of {span(series.step_seconds)}. Times are UTC. A gap means that nothing was measured.</small>
   </>;
 }

@@ -35,7 +35,7 @@ function Upcoming({ p: { timeline, lanes } }: { p: PipelineLag }): VNode {
   </>;
 }
 
-function Forecast({ p: { forecast, workers, nothing_succeeds } }: { p: PipelineLag }): VNode {
+function Forecast({ p: { forecast, workers, nothing_succeeds, return_to } }: { p: PipelineLag }): VNode {
   if (!forecast) return <p class="soft">{workers.length ? 'The rates are being measured.' : 'Needs a worker heartbeat.'}</p>;
   const { arrivals_per_second: arrivals, completions_per_second: completions, keeps_up, drain_seconds: drain } = forecast;
   const [verdict, why, tone] = nothing_succeeds ? ['Nothing succeeds', 'every recent call failed', 'warn']
@@ -44,7 +44,7 @@ function Forecast({ p: { forecast, workers, nothing_succeeds } }: { p: PipelineL
         : ['Does not drain', completions > arrivals ? 'μ ≤ λ on at least one partition' : 'μ ≤ λ', 'warn'];
   return <ul>
     <li class={tone}><b class="toned">{verdict}</b><small>{why}</small></li>
-    {Object.entries({ 'λ arrivals': arrivals, 'μ completions': completions }).map(([name, n]) =>
+    {Object.entries({ 'λ arrivals': arrivals, [return_to ? 'μ returns' : 'μ completions']: completions }).map(([name, n]) =>
       <li><Apart left={name} right={rate(n)} /><Bar whole={Math.max(arrivals, completions)} solid={n} /></li>)}
   </ul>;
 }

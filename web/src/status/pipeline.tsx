@@ -37,7 +37,7 @@ export function Pipeline({ p, isOutdated }: { p: PipelineLag; isOutdated: boolea
     <Answers p={p} />
     <Troubles p={p} />
     {p.tenants && p.tenants.top.length > 0 && <Tenants pipeline={p.pipeline} tenants={p.tenants} />}
-    <History pipeline={p.pipeline} />
+    <History pipeline={p.pipeline} returns={!!p.return_to} />
     {p.total && <>
       <Flow p={p} /><Cases p={p} /><Panels p={p} total={p.total} />
       {p.sources && <SourcesTable p={p} sources={p.sources} />}<PartitionsTable p={p} /><LanesTable p={p} total={p.total} />

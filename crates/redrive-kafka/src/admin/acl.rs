@@ -146,6 +146,7 @@ impl AclList<'_> {
                 pipeline.policy.return_to(),
                 &[(Read, "matching failures by their position")],
             );
+            self.consumer_group(pipeline);
             self.topics(created(pipeline), &own);
             self.topics(retired(pipeline), &[read, describe]);
             for group in start_groups(pipeline) {
@@ -172,6 +173,7 @@ impl AclList<'_> {
             let (control, replay) = (&pipeline.control.name, &pipeline.replay.name);
             self.sources(pipeline, &[(Read, "lag, trace and resend"), expiry]);
             self.topics(outputs(pipeline), &[(Read, "trace")]);
+            self.consumer_group(pipeline);
             self.topics(created(pipeline).chain(retired(pipeline)), &[read]);
             let tiers = tiers(pipeline).chain(retired(pipeline));
             let expiring = tiers.chain([control, replay]).chain(input(pipeline));
@@ -200,6 +202,13 @@ impl AclList<'_> {
             );
             self.topics(created(pipeline), &own);
             self.topics(retired(pipeline), &[grow]);
+        }
+    }
+
+    fn consumer_group(&mut self, pipeline: &Pipeline) {
+        if let Some(consumer) = &pipeline.policy.consumer {
+            let needs = [(Describe, "checking that it reads return-to")];
+            self.add(Group, PatternType::Literal, &consumer.group, &needs);
         }
     }
 

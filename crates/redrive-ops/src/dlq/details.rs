@@ -126,7 +126,7 @@ impl CaseReader<'_> {
             state: if is_lost {
                 State::EvidenceLost.to_string()
             } else {
-                case.in_words(self.client.now())
+                self.client.wording().describe(case, self.client.now())
             },
             claim_version: case.version,
             applied_version: applied.map(|(_, entry)| entry.version.0),
@@ -192,7 +192,9 @@ impl CaseReader<'_> {
                 .unwrap_or_default();
             let replay = case.replay().map(|id| format!(" {id}")).unwrap_or_default();
             let note = note.map(|note| format!(": {note}")).unwrap_or_default();
-            let what = format!("{what}{replay}{by}{ticket} → {}{note}", case.state);
+            let stored = case.state.to_string();
+            let state = self.client.wording().shown(&stored);
+            let what = format!("{what}{replay}{by}{ticket} → {state}{note}");
             TimelineEntry {
                 at: case.changed.as_millis(),
                 place: format!("case #{}", step.id.number),

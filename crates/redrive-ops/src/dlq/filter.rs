@@ -18,6 +18,7 @@ use redrive_core::config::sources::TopicPattern;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::failure::class::{Class, UnknownWord};
 use redrive_core::operator::case::{Case, CaseId, State};
+use redrive_core::operator::wording::Wording;
 use redrive_core::record::HeaderName;
 use redrive_core::record::headers::name;
 use redrive_core::record::mask::Mask;
@@ -537,12 +538,15 @@ fn states(word: &str) -> Result<Vec<State>, DlqError> {
             .into_iter()
             .filter(|state| state.is_closed())
             .collect()),
-        _ => word.parse().map(|state| vec![state]).map_err(|error| {
-            DlqError::Input(format!(
-                "{error}\nhint: {}; or awaiting, closed, any",
-                State::ALL.map(State::as_str).join(", ")
-            ))
-        }),
+        _ => Wording::stored(word)
+            .parse()
+            .map(|state| vec![state])
+            .map_err(|error| {
+                DlqError::Input(format!(
+                    "{error}\nhint: {}; or awaiting, closed, any",
+                    State::ALL.map(State::as_str).join(", ")
+                ))
+            }),
     }
 }
 

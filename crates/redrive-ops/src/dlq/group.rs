@@ -101,6 +101,11 @@ impl CaseReader<'_> {
                 counts.total += 1;
             }
         }
+        // The id of a group keeps the stored name, which filters compare.
+        let states = counts.by.entry(GroupKind::State).or_default();
+        for group in states.values_mut() {
+            group.name = self.client.wording().shown(&group.name).to_owned();
+        }
         Ok(counts.sorted())
     }
 }

@@ -195,7 +195,7 @@ impl<'a> Importer<'a> {
         counts.results = results
             .counts
             .iter()
-            .map(|(result, count)| (ReplayResult::as_str(*result), *count))
+            .map(|(result, count)| (self.client.wording().shown(result.as_str()), *count))
             .collect();
         counts.results.extend(
             Some((

@@ -16,6 +16,7 @@ use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
 use redrive_core::config::limits::Share;
 use redrive_core::operator::replay::{ReplayId, ReplayResult};
+use redrive_core::operator::wording::Wording;
 use redrive_core::record::Record;
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::control_client::random;
@@ -160,7 +161,8 @@ impl ReplayOptions {
         let expected = |part: &str| {
             let (word, count) = part.split_once('=')?;
             let result = ReplayResult::ALL.into_iter().find(|result| {
-                result.as_str().eq_ignore_ascii_case(word) && *result < ReplayResult::Imported
+                result.as_str().eq_ignore_ascii_case(Wording::stored(word))
+                    && *result < ReplayResult::Imported
             })?;
             Some((result, count.parse().ok()?))
         };

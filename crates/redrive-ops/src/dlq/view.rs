@@ -111,7 +111,9 @@ impl RecordReader<'_> {
         } else {
             self.client.codec().render_key(&letter.record)
         };
-        DeadLetterView::of(letter, &rendered, mask, redaction, self.client.now())
+        let mut view = DeadLetterView::of(letter, &rendered, mask, redaction, self.client.now());
+        view.state = self.client.wording().shown(&view.state).to_owned();
+        view
     }
 }
 

@@ -4,6 +4,7 @@ use super::{Check, Finding, topics};
 use redrive_kafka::admin::probe::{
     AclReport, ClusterProbe, MissingAcl, OffsetMetadata, Release, TransactionProbeError,
 };
+use redrive_kafka::admin::return_topic::Subscription;
 use redrive_kafka::admin::{self, AdminError};
 use redrive_kafka::client::cause::{Cause, Layer};
 use redrive_kafka::client::security;
@@ -47,7 +48,14 @@ pub fn check_cluster<E>(
     report(or_failure(Check::Version, release))?;
     report(or_failure(Check::Acls, probe.acls().map(acls)))?;
     let plan = admin::plan(topology).map(|plan| topics::findings(topology, &plan));
-    report(or_failure(Check::Topics, plan))?;
+    let mut findings = or_failure(Check::Topics, plan);
+    findings.extend(
+        topology
+            .pipelines
+            .iter()
+            .filter_map(|it| subscription(kafka, it)),
+    );
+    report(findings)?;
     for pipeline in &topology.pipelines {
         report(transaction(&probe, pipeline))?;
     }
@@ -177,6 +185,16 @@ fn acls(AclReport { missing, unchecked }: AclReport) -> Vec<Finding> {
         );
     }
     findings
+}
+
+fn subscription(kafka: &Kafka, pipeline: &Pipeline) -> Option<Finding> {
+    Some(match Subscription::check(kafka, pipeline)? {
+        Subscription::Found(text) => Check::Topics.ok(text),
+        Subscription::Missing(text) => Check::Topics
+            .warning(text)
+            .hint("the consumer also needs `isolation.level=read_committed`"),
+        Subscription::Unknown(text) => Check::Topics.skipped(text),
+    })
 }
 
 fn transaction(probe: &ClusterProbe<'_>, pipeline: &Pipeline) -> Vec<Finding> {

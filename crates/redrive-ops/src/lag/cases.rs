@@ -6,6 +6,7 @@ use crate::lag::heartbeat::CaseSummary;
 use crate::lag::report::Cases;
 use crate::lag::workers::LiveWorkers;
 use redrive_core::operator::case::State;
+use redrive_core::operator::wording::Wording;
 use redrive_core::record::position::Lane;
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::offsets::{OffsetSnapshot, Retention};
@@ -53,7 +54,7 @@ pub(super) fn of(
                 .filter_map(|news| news.states.get(state.as_str()))
         };
         cases.states.insert(
-            state.as_str(),
+            Wording::of(&pipeline.policy).shown(state.as_str()),
             reported()
                 .map(|(count, _)| *count)
                 .fold(0, u64::saturating_add),

@@ -16,6 +16,7 @@ use crate::lag::workers::LiveWorkers;
 use redrive_core::time::{Now, Timestamp};
 use redrive_kafka::admin::AdminError;
 use redrive_kafka::admin::offsets::OffsetFetcher;
+use redrive_kafka::admin::return_topic::Subscription;
 use redrive_kafka::operator::heartbeat::HeartbeatConsumer;
 use redrive_kafka::operator::scan::Scan;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
@@ -127,6 +128,7 @@ impl Collector {
     /// Refreshes the pipelines in parallel, so that broker timeouts do not add up.
     fn refresh(&mut self, detail: Detail) -> Lag {
         let look = Refresh {
+            kafka: &self.kafka,
             board: &self.board,
             clocks: &self.clocks,
             subscriber_error: self.subscriber.trouble(),
@@ -200,6 +202,7 @@ fn is_conclusive(lag: &PipelineLag) -> bool {
 
 /// One refresh.
 struct Refresh<'a> {
+    kafka: &'a Kafka,
     board: &'a HeartbeatCache,
     clocks: &'a Clocks,
     subscriber_error: Option<String>,
@@ -222,6 +225,10 @@ impl Refresh<'_> {
             .err()
             .map(|error| error.to_string().replace("\nhint: ", "; "))
             .or_else(|| self.subscriber_error.clone());
+        if read.is_ok() {
+            let check = || Subscription::check(self.kafka, gauge.pipeline());
+            tracker.subscription.refresh(now.mono, check);
+        }
         let is_refused = matches!(read, Err(AdminError::Authentication { .. }));
         let sample = PipelineSample {
             pipeline: gauge.pipeline(),

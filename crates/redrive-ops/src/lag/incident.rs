@@ -43,14 +43,25 @@ impl IncidentKind {
 
 /// Sets the incident of a report that has its state, and the fields that depend on it.
 pub(super) fn assess(lag: &mut PipelineLag) {
+    // A consumer reports only its failures, so they show nothing about the share of calls that fail.
+    let reported = lag.recent_calls.take_if(|_| lag.return_to.is_some());
     let dead_letters = open_dead_letters(lag);
     let failing = lag
         .recent_calls
         .filter(|calls| is_failing(lag, calls, dead_letters));
     lag.nothing_succeeds = match lag.recent_calls {
         Some(_) => failing.is_some_and(|calls| all_fail(&calls)),
-        None => rates_show_no_success(lag),
+        None => lag.return_to.is_none() && rates_show_no_success(lag),
     };
+    if let Some(calls) = reported.filter(|it| it.failed > 0 && it.age_seconds < Some(IDLE_SECONDS))
+        && lag.state >= PipelineState::Behind
+    {
+        let failures = plural(calls.failed, "recent failure");
+        lag.reason = format!("{}; the consumer has reported {failures}", lag.reason);
+        if let Some(finding) = lag.findings.first_mut() {
+            finding.reason.clone_from(&lag.reason);
+        }
+    }
     lag.incident = find(lag, failing, dead_letters);
     lag.needs_attention = lag.exit_code != 0 || lag.incident.is_some();
     let Some(incident) = &lag.incident else {

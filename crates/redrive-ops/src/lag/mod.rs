@@ -20,6 +20,7 @@ pub(crate) mod incident;
 pub mod monitor;
 mod place;
 pub mod report;
+mod returns;
 pub mod sources;
 mod spans;
 pub mod stale;

@@ -62,6 +62,9 @@ impl Lag {
 pub struct PipelineLag {
     pub pipeline: String,
     pub group: String,
+    /// Set if the handler is a consumer. Completed records are then only returned to this topic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub return_to: Option<String>,
     pub at: i64,
     /// How long the broker requests took.
     pub took_seconds: f64,

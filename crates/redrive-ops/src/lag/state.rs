@@ -105,6 +105,8 @@ pub(super) struct StateInputs {
     pub(super) has_foreign_offsets: bool,
     /// The seconds that a slow handler adds to the thresholds of `BEHIND` and `STALLED`.
     pub(super) long_call: f64,
+    /// The warning that a team's own consumer does not read `return-to`.
+    pub(super) missing_subscription: Option<String>,
 }
 
 /// Sets the findings of a report and the fields derived from the first.
@@ -161,7 +163,7 @@ pub(super) fn judge(lag: &mut PipelineLag, inputs: &StateInputs) {
         u8::from(lag.findings.iter().any(|finding| finding.needs_person)),
     );
     incident::assess(lag);
-    warning::assess(lag);
+    warning::assess(lag, inputs);
 }
 
 /// Whether the pipeline is on a mirror, where no other command helps before the failover. Workers

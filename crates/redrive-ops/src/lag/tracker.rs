@@ -11,6 +11,7 @@ use crate::lag::cache::HEARTBEAT_TIMEOUT;
 use crate::lag::deferred::DeferredAges;
 use crate::lag::heartbeat::HeadSummary;
 use crate::lag::report::{LagNumbers, LaneLag, LossReport, PartitionLag, PipelineLag};
+use crate::lag::returns::SubscriptionCache;
 use crate::lag::sources::tracker::SourceTracker;
 use crate::lag::spans::Spans;
 use crate::lag::state::{self, StateInputs};
@@ -56,6 +57,7 @@ pub(super) struct Tracker {
     deferred: DeferredAges,
     /// Must follow each sample before it is assessed.
     pub(super) sources: SourceTracker,
+    pub(super) subscription: SubscriptionCache,
     /// Whether this tracker has itself seen the backlog grow for five minutes.
     pub(super) saw_growth: bool,
     /// When reading offsets or heartbeats last failed.
@@ -121,7 +123,9 @@ impl Tracker {
         let mut lag = live_workers.report(pipeline, reading, now.wall);
         (lag.pipeline, lag.group) = (pipeline.name.clone(), pipeline.group.clone());
         (lag.at, lag.tasks) = (now.wall.as_millis(), reading.tasks().count());
+        lag.return_to = pipeline.policy.return_to().map(ToString::to_string);
         let mut inputs = StateInputs {
+            missing_subscription: self.subscription.missing.clone(),
             unknown: self.trouble(sample),
             has_foreign_offsets: reading.is_from_other_cluster(),
             long_call: long_call(pipeline.policy.handler_timeout).as_secs_f64(),

@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 
 use crate::lag::heartbeat::Heartbeat;
 use crate::lag::report::{HungCalls, PipelineLag, Warning};
-use crate::lag::state::{PipelineState, span};
+use crate::lag::state::{PipelineState, StateInputs, span};
 use crate::lag::task_list::named;
 
 /// A call counts as hung after a third of edition 2's default timeout, so that it is reported for
@@ -42,6 +42,8 @@ pub enum WarningKind {
     DataAtRisk,
     /// A source topic cannot be copied or has lost records, or no topic matches `sources`.
     SourceTrouble,
+    /// A team's own consumer does not read `return-to`.
+    ReturnsUnread,
 }
 
 impl WarningKind {
@@ -52,6 +54,7 @@ impl WarningKind {
             Self::DeferralFull => "DEFERRAL_FULL",
             Self::DataAtRisk => "DATA_AT_RISK",
             Self::SourceTrouble => "SOURCE_TROUBLE",
+            Self::ReturnsUnread => "RETURNS_UNREAD",
         }
     }
 }
@@ -94,8 +97,9 @@ pub(super) fn about_data<'a>(workers: impl Iterator<Item = &'a Heartbeat>) -> Ve
 }
 
 /// Completes the warnings of a report that has its state and incident.
-pub(super) fn assess(lag: &mut PipelineLag) {
+pub(super) fn assess(lag: &mut PipelineLag, inputs: &StateInputs) {
     let warnings = [
+        returns_unread(inputs),
         calls_hung(lag),
         key_blocked(lag),
         deferral_full(lag),
@@ -115,6 +119,14 @@ pub(super) fn assess(lag: &mut PipelineLag) {
         warning.next.clone_from(&lag.next);
     }
     lag.warnings.append(&mut about_data);
+}
+
+fn returns_unread(inputs: &StateInputs) -> Option<Warning> {
+    Some(Warning {
+        kind: WarningKind::ReturnsUnread,
+        reason: inputs.missing_subscription.clone()?,
+        next: "redrive doctor".to_owned(),
+    })
 }
 
 fn calls_hung(lag: &PipelineLag) -> Option<Warning> {

@@ -11,6 +11,7 @@ use crate::dlq::details::TimelineEntry;
 use crate::dlq::stored_origin::Fingerprint;
 use redrive_core::operator::case::{Case, CaseId, State, Step};
 use redrive_core::operator::replay::ReplayKind;
+use redrive_core::operator::wording::Wording;
 use redrive_core::record::filter::FILTERED_NOTE;
 use redrive_core::record::headers::name;
 use redrive_core::record::position::{Origin, Partition};
@@ -207,8 +208,13 @@ impl Evidence {
         id: RecordId,
         alternatives: Option<&[&str]>,
         unread: Option<&str>,
+        wording: Wording,
         now: Timestamp,
     ) -> TracedRecord {
+        let (success, verb) = match wording {
+            Wording::Succeeded => ((Verdict::Succeeded, "succeeded"), "succeeded"),
+            Wording::Returned => ((Verdict::Returned, "returned"), "was returned"),
+        };
         let unfinished = self.unfinished(now).filter(|_| alternatives.is_some());
         let known = match unread.filter(|_| self.source != Some(SourceState::Unfinished)) {
             _ if self.source == Some(SourceState::NotCopied) && !self.has_copies() => {
@@ -216,11 +222,11 @@ impl Evidence {
                 Some((Verdict::NotYetHandled, detail.to_owned()))
             }
             Some(topic) => Some(unknown(&format!("`{topic}` was not read to its end"))),
-            None => unfinished.or_else(|| self.outcome(now)),
+            None => unfinished.or_else(|| self.outcome(success, now)),
         };
         let (verdict, detail) = known.unwrap_or_else(|| match alternatives {
-            Some([]) => (Verdict::Succeeded, "succeeded".to_owned()),
-            Some(others) => unknown(&format!("it succeeded, or {}", others.join(", or "))),
+            Some([]) => (success.0, success.1.to_owned()),
+            Some(others) => unknown(&format!("it {verb}, or {}", others.join(", or "))),
             None => {
                 unknown("the group's offsets have expired, or belong to an earlier source topic")
             }
@@ -264,12 +270,16 @@ impl Evidence {
     }
 
     /// `None` if a finished record has left no outcome in Kafka.
-    fn outcome(&self, now: Timestamp) -> Option<(Verdict, String)> {
+    fn outcome(
+        &self,
+        (success, word): (Verdict, &str),
+        now: Timestamp,
+    ) -> Option<(Verdict, String)> {
         let dropped = |why: &str| Some((Verdict::Dropped, format!("dropped {why}")));
         let is_open = (self.case.as_ref())
             .is_some_and(|(_, case, _)| case.state.awaits_person() && !self.lacks_history);
         if self.output > self.dead && !is_open {
-            return Some((Verdict::Succeeded, "succeeded".to_owned()));
+            return Some((success, word.to_owned()));
         }
         let Some((id, case, note)) = &self.case else {
             return match self.stale {
@@ -286,7 +296,7 @@ impl Evidence {
                 "it became the dead letter {id}, whose history is lost"
             ))),
             State::Recovered if is_filtered => dropped("by the filter"),
-            State::Recovered => Some((Verdict::Succeeded, "succeeded in a replay".to_owned())),
+            State::Recovered => Some((success, format!("{word} in a replay"))),
             State::Stale | State::Duplicate if is_by_replay => {
                 dropped(&format!("as {} in a replay", case.state.as_str()))
             }

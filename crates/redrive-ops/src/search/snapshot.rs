@@ -127,6 +127,10 @@ impl Snapshot {
         };
         let all = [
             (
+                policy.consumer.is_some() && !evidence.has_copies(),
+                "it continued or repeated an earlier failure, or it named another group",
+            ),
+            (
                 policy.order.is_guarded() && (may_have_copies || !policy.order.uses_offsets()),
                 "the guard dropped it",
             ),

@@ -8,6 +8,7 @@ use crate::Telemetry;
 use crate::cause;
 use crate::event::TelemetryEvent;
 use crate::failure_log::FailureLogEntry;
+use redrive_core::operator::wording::Wording;
 use redrive_core::time::lasting;
 use redrive_core::worker::calls::CallCounts;
 
@@ -15,6 +16,7 @@ use redrive_core::worker::calls::CallCounts;
 // log formats.
 impl TelemetryEvent for FailureLogEntry {
     fn tell(self, t: &Telemetry) {
+        let returns = t.wording == Wording::Returned;
         match self {
             Self::First(kind, failures) => {
                 let from_handler = cause::is_from_handler(&kind.reason);
@@ -52,7 +54,8 @@ impl TelemetryEvent for FailureLogEntry {
                     pipeline = t.pipeline,
                     worker = t.worker,
                     failed = tally.failed,
-                    succeeded = tally.succeeded,
+                    succeeded = (!returns).then_some(tally.succeeded),
+                    returned = returns.then_some(tally.succeeded),
                     period = lasting(period),
                     causes = causes.collect::<Vec<_>>().join(", "),
                     url = cause::called_url(t.handler_url(), &kind.reason, &most_frequent.detail),
@@ -66,7 +69,12 @@ impl TelemetryEvent for FailureLogEntry {
                 worker = t.worker,
                 failed,
                 lasted = lasting(lasted),
-                "recovered: calls succeed again"
+                "{}",
+                if returns {
+                    "the consumer has reported no further failures"
+                } else {
+                    "recovered: calls succeed again"
+                }
             ),
         }
     }

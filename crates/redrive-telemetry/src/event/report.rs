@@ -199,7 +199,7 @@ impl TelemetryEvent for EngineReported<'_> {
                 .metrics
                 .families()
                 .replays
-                .with_label_values(&[&t.pipeline, result.as_str()])
+                .with_label_values(&[t.pipeline.as_str(), t.wording.shown(result.as_str())])
                 .inc_by(*count),
             Report::InvariantViolated(breach) => {
                 let id = breach.id.to_string();
@@ -365,7 +365,7 @@ fn count_fate(t: &Telemetry, key: &(Partition, Lane, Fate), count: u64, now: Mon
                 lane.failed(verdict.class).inc_by(count);
             }
         }
-        Fate::Returned => lane.rare("returned").inc_by(count),
+        Fate::Returned => lane.emitted.inc_by(count),
         Fate::Hop => lane.hopped.inc_by(count),
         Fate::InProgress => lane.rare("in-progress").inc_by(count),
         Fate::Hold => lane.held.inc_by(count),

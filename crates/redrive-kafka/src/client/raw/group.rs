@@ -67,6 +67,10 @@ impl GroupDescriber {
         }
     }
 
+    pub(crate) const fn client(&self) -> &RestoreConsumer {
+        &self.client
+    }
+
     pub(crate) fn is_expired(&self) -> bool {
         self.created.elapsed() >= MAX_AGE
     }

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use crate::dlq::DlqError;
 use crate::dlq::dead_letter::{DeadLetter, record};
 use crate::dlq::view::BytesInput;
+use redrive_core::operator::wording::Wording;
 use redrive_core::record::position::Origin;
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::time::Timestamp;
@@ -99,8 +100,7 @@ impl Fields {
                 ..record
             },
         );
-        letter.case.state = self
-            .state
+        letter.case.state = Wording::stored(&self.state)
             .parse()
             .map_err(|_| "`state` is missing or invalid")?;
         Ok(letter)

@@ -21,6 +21,7 @@ use crate::dlq::replay::results::ReplayResults;
 use crate::dlq::replay::{ReplaySpec, per_second};
 use redrive_core::operator::control::RequestStatus;
 use redrive_core::operator::replay::{ReplayId, ReplayResult};
+use redrive_core::operator::wording::Wording;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, OffsetRange, Partition};
 use redrive_core::record::redact::Redactor;
@@ -177,7 +178,12 @@ impl Job {
     }
 
     /// Updates the results, and compares them with `expected` once the job has ended.
-    pub(super) fn note(&mut self, results: &ReplayResults, expected: &BTreeMap<ReplayResult, u64>) {
+    pub(super) fn note(
+        &mut self,
+        results: &ReplayResults,
+        expected: &BTreeMap<ReplayResult, u64>,
+        wording: Wording,
+    ) {
         // The stored counts are more complete until the receipts of an earlier process are reread,
         // and after receipts are deleted.
         if results.ended() < self.results.values().sum() {
@@ -186,7 +192,7 @@ impl Job {
         self.results = results
             .counts
             .iter()
-            .map(|(result, count)| (result.as_str().to_owned(), *count))
+            .map(|(result, count)| (wording.shown(result.as_str()).to_owned(), *count))
             .collect();
         self.troubles = [self.refused.as_slice(), &results.troubles].concat();
         let differs = |(result, count): (&ReplayResult, &u64)| {
@@ -194,7 +200,7 @@ impl Job {
             (found != *count).then(|| {
                 format!(
                     "{count} {} were expected, and there are {found}",
-                    result.as_str()
+                    wording.shown(result.as_str())
                 )
             })
         };
@@ -248,6 +254,7 @@ impl<'a> JobStore<'a> {
             job.note(
                 &ReplayResults::read(self.client, id, &job.receipts_from)?,
                 &expected,
+                self.client.wording(),
             );
         }
         Ok(Some(job))

@@ -103,7 +103,7 @@ pub fn describe_skip_reason(why: &str) -> &'static str {
         "claimed" => {
             "another operator has claimed them; `dlq show` prints the owner, `dlq release` releases the claim"
         }
-        "finished" => "they are recovered or closed; a record that failed again has a new case",
+        "finished" => "they are replayed or closed; a record that failed again has a new case",
         "max-replays" => "they were replayed `max-replays` times",
         "other-group" => "they are failures of another consumer group",
         "bad-header-name" => {
@@ -114,7 +114,7 @@ pub fn describe_skip_reason(why: &str) -> &'static str {
             "their value was stored only in the source topic, which has deleted it, or has it at another offset since a failover"
         }
         HISTORY_LOST => {
-            "the cases topic has lost their history, so they may already be recovered or closed; --ignore-lost-history sends them"
+            "the cases topic has lost their history, so they may already be replayed or closed; --ignore-lost-history sends them"
         }
         "moved" => {
             "their key moved to another partition when the source grew; use `export` and `import` to send them there"
@@ -641,7 +641,7 @@ impl Planner<'_> {
             preview.refusal.take(),
             (preview.matched == 0).then(|| "nothing matches\nhint: redrive dlq groups --state any".to_owned()),
             (preview.to_send == 0 && preview.left_out.contains_key(HISTORY_LOST)).then(|| {
-                "the history of these cases is lost, so they may already be recovered or closed\n\
+                "the history of these cases is lost, so they may already be replayed or closed\n\
                  hint: check the audit topic, then pass --ignore-lost-history"
                     .to_owned()
             }),

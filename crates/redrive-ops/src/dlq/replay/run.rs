@@ -368,7 +368,7 @@ impl<'a> Runner<'a> {
         } else if !is_all_sent && why.is_some() {
             (job.state, job.why) = (JobState::Stopped, why);
         }
-        job.note(results, &self.rules.expect);
+        job.note(results, &self.rules.expect, self.client.wording());
     }
 
     /// Waits a limited time for the results of sent records, then writes the final report.
@@ -377,7 +377,8 @@ impl<'a> Runner<'a> {
         while self.results.ended() < self.job.sent && self.now().since(began) < RESPONSE_TIMEOUT {
             self.results.poll_receipts(POLL_INTERVAL)?;
         }
-        self.job.note(&self.results, &self.rules.expect);
+        self.job
+            .note(&self.results, &self.rules.expect, self.client.wording());
         let action = AuditAction {
             actor: &self.actor,
             what: format!("end {}", self.id),

@@ -1,0 +1,101 @@
+//! Finds out whether a team's own consumer reads the topic to which records are returned.
+
+use std::time::Duration;
+
+use rdkafka::consumer::Consumer;
+use rdkafka::error::RDKafkaErrorCode;
+
+use crate::admin::offsets::WITHIN;
+use crate::client::config;
+use crate::client::raw::group::{AssignedTopics, GroupDescriber};
+use crate::client::raw::group_offsets;
+use crate::restore::restorer::RestoreConsumer;
+use redrive_core::record::position::TopicName;
+use redrive_topology::model::{Kafka, Pipeline};
+
+/// Whether the group reads `return-to`, with a sentence for operators.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Subscription {
+    Found(String),
+    Missing(String),
+    Unknown(String),
+}
+
+impl Subscription {
+    /// Sends at most two requests, which need DESCRIBE on the group and the topic. `None` for other
+    /// handlers.
+    pub fn check(kafka: &Kafka, pipeline: &Pipeline) -> Option<Self> {
+        let policy = &pipeline.policy;
+        let (group, topic) = (&policy.consumer.as_ref()?.group, policy.return_to()?);
+        Some(
+            match request(kafka, pipeline, group).and_then(|topics| topics.contain(topic)) {
+                Ok(true) => Self::Found(format!("group `{group}` reads `{topic}`")),
+                Ok(false) => Self::Missing(format!(
+                    "group `{group}` does not read `{topic}`, so returned records are not handled; subscribe the consumer to that topic"
+                )),
+                Err(why) => Self::Unknown(format!(
+                    "cannot check that group `{group}` reads `{topic}`: {why}"
+                )),
+            },
+        )
+    }
+}
+
+/// The topics that a group reads.
+enum GroupTopics {
+    /// Those of its members. Old offsets prove nothing while it has members.
+    Assigned(Vec<String>),
+    /// It has no members, because it is stopped or assigns partitions itself.
+    Committed(Vec<String>),
+}
+
+impl GroupTopics {
+    fn contain(&self, topic: &TopicName) -> Result<bool, String> {
+        match self {
+            Self::Assigned(topics) if topics.is_empty() => Err("its members have no partitions yet".to_owned()),
+            // To librdkafka, a share group looks like a group that does not exist.
+            Self::Committed(topics) if topics.is_empty() => Err(
+                "it has no members and no offsets; unless it is a share group, check its name and start the consumer".to_owned(),
+            ),
+            Self::Assigned(topics) | Self::Committed(topics) => Ok(topics.iter().any(|it| it == topic.as_str())),
+        }
+    }
+}
+
+fn request(kafka: &Kafka, pipeline: &Pipeline, group: &str) -> Result<GroupTopics, String> {
+    let client = RestoreConsumer::new(&config::admin(kafka, &pipeline.group), kafka)
+        .map_err(|error| error.to_string())?;
+    let mut describer = GroupDescriber::new(client, group);
+    match (0..WITHIN.as_secs()).find_map(|_| describer.poll(Duration::from_secs(1))) {
+        Some(Ok(AssignedTopics::Known(topics))) => {
+            Ok(GroupTopics::Assigned(Vec::from_iter(topics)))
+        }
+        Some(Ok(AssignedTopics::Rebalancing)) => Err("it is rebalancing".to_owned()),
+        Some(Ok(AssignedTopics::NoMembers) | Err(RDKafkaErrorCode::GroupIdNotFound)) => {
+            let offsets = group_offsets::list(describer.client().0.client(), group, WITHIN)
+                .map_err(|error| error.to_string())?;
+            let topics = offsets.iter().map(|((topic, _), _)| topic.to_string());
+            Ok(GroupTopics::Committed(topics.collect()))
+        }
+        Some(Err(code)) => Err(code.to_string()),
+        None => Err("its coordinator did not respond".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_group_that_reads_other_topics_is_known_to_ignore_the_returns() {
+        for kind in [GroupTopics::Assigned, GroupTopics::Committed] {
+            let reads = |topics: &[&str]| {
+                let topics = kind(topics.iter().map(ToString::to_string).collect());
+                topics.contain(&TopicName::new("retry")).ok()
+            };
+            assert_eq!(reads(&["orders", "retry"]), Some(true));
+            assert_eq!(reads(&["orders"]), Some(false));
+            assert_eq!(reads(&[]), None);
+        }
+    }
+}
