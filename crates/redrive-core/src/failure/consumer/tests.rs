@@ -91,3 +91,17 @@ fn the_token_of_another_pipeline_is_ignored_and_a_malformed_one_is_not() {
     assert_eq!(returned(&token("other").to_string()), Returned::Unknown);
     assert_eq!(returned("x"), Returned::Unidentified);
 }
+
+#[test]
+fn a_group_that_an_earlier_publisher_may_have_named_skips_no_failure() {
+    let spring = ("kafka_dlt-original-consumer-group", "other");
+    assert_eq!(copy(Some("v"), &[spring]).not_copied, Some(OTHER_GROUP));
+    let cloud_stream = [
+        spring,
+        ("x-original-topic", "orders"),
+        ("x-exception-stacktrace", ""),
+    ];
+    assert_eq!(copy(Some("v"), &cloud_stream).not_copied, None);
+    let smallrye = [("dead-letter-reason", "no stock"), spring];
+    assert_eq!(copy(Some("v"), &smallrye).not_copied, None);
+}

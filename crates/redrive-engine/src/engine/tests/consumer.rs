@@ -189,3 +189,37 @@ fn a_named_origin_tells_a_second_report_from_an_equal_record() {
         [first, None, first, None]
     );
 }
+
+#[test]
+fn a_publisher_that_drops_the_token_and_names_new_origins_makes_no_loop() {
+    let mut pipeline = Pipeline::new(&[3600]);
+    for offset in 0..24 {
+        let place = [
+            ("source_topic", "orders"),
+            ("source_partition", "0"),
+            ("source_offset", &offset.to_string()),
+            ("source_attempts", "1"),
+        ];
+        let write = pipeline.fail(&place).unwrap();
+        if write.target == Target::DeadLetter {
+            assert!(offset > 10, "a few equal records keep their own attempts");
+            assert_eq!(case_and_reason(&write)[1], "unmatched-return");
+            return;
+        }
+        pipeline.millis += 3_600_000;
+        pipeline.wait_out(Some(write));
+    }
+    panic!("the record still returns");
+}
+
+#[test]
+fn an_error_is_not_stored_if_the_masked_fields_of_its_record_are_unknown() {
+    let mut pipeline = Pipeline::new(&[5]);
+    pipeline.policy.dead_letters.mask.pointers = vec!["/card".parse().unwrap()];
+    let bare = failure(None, &[("redrive-failure-detail", "bad card 41111111")]);
+    let copy = FailureCopy::of(&bare, &pipeline.policy).unwrap();
+    let record = copy.into_record(Origin::read("dlt/0/0").unwrap());
+    let letter = pipeline.step(Lane::Source, record).unwrap();
+    let detail = header(&letter.headers, "redrive-detail").unwrap();
+    assert!(!detail.contains("41111111"), "{detail}");
+}
