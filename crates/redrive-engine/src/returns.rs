@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use redrive_core::config::policy::Policy;
 use redrive_core::failure::outcome::{Output, OutputName};
 use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::headers::{
@@ -27,6 +28,9 @@ use crate::delivery::Disposition;
 use crate::write;
 
 mod table;
+
+/// The upper bound of [`most_equal`].
+const MOST_EQUAL: usize = 100;
 
 #[derive(Debug)]
 pub(crate) struct Returns {
@@ -72,7 +76,12 @@ impl Returns {
         }
     }
 
-    pub(crate) fn find(&self, report: &FailureReport, envelope: &Envelope) -> Match {
+    pub(crate) fn find(
+        &self,
+        report: &FailureReport,
+        envelope: &Envelope,
+        policy: &Policy,
+    ) -> Match {
         let fingerprint = content_hash(envelope);
         let named = match report.returned {
             Returned::As(token) => return self.find_by_token(token, fingerprint),
@@ -90,6 +99,8 @@ impl Returns {
         }
         match self.table.closed_with(fingerprint, named) {
             _ if report.returned == Returned::Unidentified => Match::Unmatched,
+            // A publisher that drops the token and names a new origin each time would loop.
+            None if self.table.has_unconfirmed(fingerprint, most_equal(policy)) => Match::Unmatched,
             None => Match::New,
             Some(_) if named.is_some() => Match::Duplicate,
             // It may be an equal record, which must not be lost, or a second report, which must not
@@ -251,6 +262,15 @@ impl Returns {
         };
         (id, entry)
     }
+}
+
+/// How many equal records may be with the consumer before another failure counts as a loop. A loop
+/// through the first tier must reach this number before its first entry expires.
+fn most_equal(policy: &Policy) -> usize {
+    let first = policy.schedule.tiers().next();
+    let round = first.map_or(0, |(_, delay)| delay.as_secs()).max(1);
+    let half_of_rounds = policy.deadline.as_secs() / round / 2;
+    usize::try_from(half_of_rounds).map_or(MOST_EQUAL, |it| it.clamp(2, MOST_EQUAL))
 }
 
 /// Whether the consumer has failed on a record since its replay, which starts an empty history.

@@ -3,6 +3,7 @@
 //! Does no IO. If [`FailureCopy::wanted`] names a record, the caller reads it for
 //! [`FailureCopy::complete`].
 
+use std::mem;
 use std::num::NonZeroU32;
 
 use crate::config::policy::Policy;
@@ -19,6 +20,8 @@ use crate::state::returns::PlacementHash;
 pub const OTHER_GROUP: Reason = Reason::Named(ReasonName::from_static("other-group"));
 /// Neither the failure nor its origin has the record.
 pub const NO_PAYLOAD: Reason = Reason::Named(ReasonName::from_static("no-payload"));
+/// Like [`NO_PAYLOAD`], and the failure names an offset of the cluster before a failover.
+pub const OLD_ORIGIN: Reason = Reason::Named(ReasonName::from_static("failover"));
 /// The failure is of a returned record, but its task has no record of that return.
 pub const UNMATCHED_RETURN: Reason = Reason::Named(ReasonName::from_static("unmatched-return"));
 /// The reason of a plain copy that gives none.
@@ -76,9 +79,13 @@ impl FailureCopy {
         // Connect names only the connector, which says nothing about an overridden `group.id`.
         let knows_group =
             system != Some(ForeignSystem::Connect) || consumer.group.starts_with("connect-");
+        // These name no group, and keep the headers of a record that has failed elsewhere before.
+        let may_be_stale = [ForeignSystem::SmallRye, ForeignSystem::CloudStream]
+            .into_iter()
+            .any(|it| it.has_marker_header(failure));
         let group = published
             .and_then(|it| it.group.as_ref())
-            .filter(|_| knows_group);
+            .filter(|_| knows_group && !may_be_stale);
         let has_payload = published.is_none_or(|it| it.has_payload)
             && (record.key.is_some() || record.value.is_some());
         let not_copied = if group.is_some_and(|it| *it != consumer.group) {
@@ -116,6 +123,13 @@ impl FailureCopy {
     /// The origin whose record would add the payload, the headers or the token of a return.
     pub fn wanted(&self) -> Option<&Origin> {
         self.report.origin.as_ref().filter(|_| self.wants_origin)
+    }
+
+    /// For a failure from before a failover. The mirror may have another record at its origin.
+    pub fn distrust_origin(&mut self) {
+        if mem::take(&mut self.wants_origin) && self.not_copied == Some(NO_PAYLOAD) {
+            self.not_copied = Some(OLD_ORIGIN);
+        }
     }
 
     /// Takes the [wanted](Self::wanted) record, or the reason why it cannot be read.

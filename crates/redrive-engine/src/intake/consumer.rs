@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use redrive_core::failure::class::Reason;
 use redrive_core::failure::classify::classify;
-use redrive_core::failure::consumer::{NO_PAYLOAD, OTHER_GROUP, UNMATCHED_RETURN};
+use redrive_core::failure::consumer::{NO_PAYLOAD, OLD_ORIGIN, OTHER_GROUP, UNMATCHED_RETURN};
 use redrive_core::failure::outcome::{Cause, Failure, Verdict};
 use redrive_core::failure::retry::{self, Step};
 use redrive_core::record::Record;
@@ -31,8 +31,15 @@ pub(super) fn decode(
     position: Origin,
     cx: &Context<'_>,
 ) -> (Admission, Option<Change>) {
-    let report = FailureReport::read(&record.headers);
-    let admission = match (decode_source(task, record, found, position, cx), report) {
+    let mut report = FailureReport::read(&record.headers);
+    let admission = decode_source(task, record, found, position, cx);
+    if let Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } = &admission
+        && let Ok(report) = &mut report
+        && !can_mask(envelope, cx)
+    {
+        "`dead-letter.mask` hides the consumer's error".clone_into(&mut report.detail);
+    }
+    let admission = match (admission, report) {
         (Admission::Deliver { envelope, .. }, Ok(report)) => {
             return match_failure(task, envelope, &report, cx);
         }
@@ -50,6 +57,12 @@ pub(super) fn decode(
         (admission, _) => admission,
     };
     (admission, None)
+}
+
+/// Whether the masked fields can be found in an error. That takes the value, without an encoding.
+fn can_mask(envelope: &Envelope, cx: &Context<'_>) -> bool {
+    cx.policy.dead_letters.mask.is_empty()
+        || (!envelope.life.is_by_reference && envelope.schema_id.is_none())
 }
 
 /// The record enters the window with this fate.
@@ -79,7 +92,7 @@ fn match_failure(
     cx: &Context<'_>,
 ) -> (Admission, Option<Change>) {
     task.returns.expire(cx);
-    let (earlier, change) = match task.returns.find(report, &envelope) {
+    let (earlier, change) = match task.returns.find(report, &envelope, cx.policy) {
         Match::New => (None, None),
         Match::Earlier(entry, change) => (Some(entry), change),
         Match::Duplicate => {
@@ -168,6 +181,8 @@ fn without_retry(
     if let Some(last) = &mut Arc::make_mut(&mut envelope).life.last_failure {
         let cause = if verdict.reason == NO_PAYLOAD {
             "the failure lacks its record"
+        } else if verdict.reason == OLD_ORIGIN {
+            "the failure lacks its record, and names an offset of the old cluster"
         } else {
             last.detail.as_str()
         };

@@ -45,6 +45,17 @@ impl Table {
         self.last_with((fingerprint, false), origin)
     }
 
+    /// Whether this many entries with this fingerprint are open, and no failure has brought their tokens.
+    pub(super) fn has_unconfirmed(&self, fingerprint: u64, count: usize) -> bool {
+        let open = (self
+            .by_content
+            .range((fingerprint, true, 0, 0, HistoryId(0))..))
+        .take_while(|it| it.0 == fingerprint)
+        .take(count);
+        let entries = open.filter_map(|(.., id)| self.get(*id));
+        entries.filter(|it| it.confirmed == 0).count() == count
+    }
+
     pub(super) fn insert(&mut self, id: HistoryId, entry: ReturnEntry) {
         self.remove(id);
         self.by_content.insert(content_of(id, &entry));

@@ -90,7 +90,7 @@ impl RecordReader<'_> {
         if !self.is_same_on_mirror(&letter, &found)? {
             return Ok(None);
         }
-        let Some(found) = self.original_of(found)? else {
+        let Some(found) = self.original_of(&letter, found)? else {
             return Ok(None);
         };
         (letter.record.key, letter.record.value) = (found.key, found.value);
@@ -119,10 +119,13 @@ impl RecordReader<'_> {
 
     /// With `handler.consumer`, a source record is a failure. Returns the record that has failed, or
     /// `None` if it cannot be had whole.
-    fn original_of(&self, source: Record) -> Result<Option<Record>, DlqError> {
+    fn original_of(&self, letter: &DeadLetter, source: Record) -> Result<Option<Record>, DlqError> {
         let Some(mut failure) = FailureCopy::of(&source, &self.client.pipeline.policy) else {
             return Ok(Some(source));
         };
+        if LastFailover::of(self.client)?.is_some_and(|it| !it.trusts_origin(letter)) {
+            failure.distrust_origin();
+        }
         if let Some(origin) = failure.wanted()
             && let Some(found) = self.record_at(origin)?
         {

@@ -94,6 +94,8 @@ impl<'a> Copier<'a> {
             missing: BTreeMap::new(),
         };
         let (mut versions, mut unclear) = (Versions::empty(client), None);
+        // The copier would read the records that failures name at offsets of the old cluster.
+        let has_old_origins = pipeline.policy.consumer.is_some() && !request.offsets_preserved;
         for (topic, logs) in mirror.copied_logs() {
             let mirrored = offsets_of(&copier.group, logs)?;
             let first_count = input.first_count(topic, logs.len(), &mirrored);
@@ -114,7 +116,7 @@ impl<'a> Copier<'a> {
                     .map(|it| it.offset);
                 let first = missing.iter().find(|it| Some(**it) > last);
                 // A task verifies only the records that its source has when it starts.
-                let next = first.filter(|_| !pipeline.policy.verifies());
+                let next = first.filter(|_| !pipeline.policy.verifies() && !has_old_origins);
                 let next = next.copied().unwrap_or(log.to);
                 let until = if waiting.contains(&log.partition) {
                     next
@@ -144,9 +146,11 @@ impl<'a> Copier<'a> {
                     let (offset, gap) = (record.offset, gaps.get(&partition));
                     if let Some((_, next)) = gap.filter(|(missing, _)| missing.contains(&offset)) {
                         let origin = origin_of(topic, partition, &record);
-                        // Nothing is read for a failure without its payload: it names an offset of the old cluster.
                         let (task, copy) = match FailureCopy::of(&record, &pipeline.policy) {
-                            Some(failure) => {
+                            Some(mut failure) => {
+                                if has_old_origins {
+                                    failure.distrust_origin();
+                                }
                                 (failure.task(partitions), failure.into_record(origin))
                             }
                             None => (

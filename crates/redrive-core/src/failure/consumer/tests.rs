@@ -105,3 +105,14 @@ fn a_group_that_an_earlier_publisher_may_have_named_skips_no_failure() {
     let smallrye = [("dead-letter-reason", "no stock"), spring];
     assert_eq!(copy(Some("v"), &smallrye).not_copied, None);
 }
+
+#[test]
+fn an_origin_from_before_a_failover_supplies_no_payload() {
+    let mut copy = of_share_group("billing", "orders");
+    copy.distrust_origin();
+    copy.complete(Ok(failure(Some("another"), &[])));
+    assert_eq!(
+        (copy.not_copied, copy.record.value),
+        (Some(OLD_ORIGIN), None)
+    );
+}
