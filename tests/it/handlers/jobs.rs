@@ -122,3 +122,47 @@ async fn statuses_and_rules_give_a_poll_its_meaning() {
         assert_eq!(seen.header("authorization"), Some("Bearer sesame"));
     }
 }
+
+/// Polls the job that `opener` has opened.
+async fn open_and_poll(opener: &AnyHandler, poller: &AnyHandler) -> String {
+    let JobStatus::Running { location, .. } = call(opener, None).await else {
+        panic!("no job")
+    };
+    summary(call(poller, Some(location.as_str())).await)
+}
+
+#[tokio::test]
+async fn a_poll_goes_to_the_server_of_its_job_after_the_routes_have_changed() {
+    let owner = Server::with_response(bytes(202, &["location: /jobs/7"], b"")).await;
+    let other = Server::with_response(bytes(200, &[], b"another job's result")).await;
+    let route = format!(
+        "handler.http.accepted = {{}}\nhandler.http.routes = [{{ when.tombstone = true, url = '{}' }}]",
+        owner.url
+    );
+    for keys in ["", "poll = '/jobs?id={operation-id}'"] {
+        let opener = accepting(&owner, keys);
+        let polled = open_and_poll(&opener, &declared(&other.url, &route)).await;
+        assert!(polled.starts_with("running "), "{polled}");
+        let polled = open_and_poll(&opener, &accepting(&other, keys)).await;
+        assert_eq!(polled, "job-location");
+    }
+    assert!(other.seen().is_empty());
+}
+
+#[tokio::test]
+async fn a_state_that_cannot_be_read_is_no_success() {
+    let server = Server::start(|seen| async move {
+        let status = if seen.line.starts_with("POST") {
+            202
+        } else {
+            200
+        };
+        let body = format!(r#"{{"state":"busy","log":"{}"}}"#, "a".repeat(2_000));
+        answer(status, &["location: /jobs/7"], body.as_bytes())
+    })
+    .await;
+    let keys = "handler.http.max-response-size = '1KiB'\n\
+                handler.http.accepted = { code = '/state', running.code = 'busy' }";
+    let handler = declared(&server.url, keys);
+    assert_eq!(open_and_poll(&handler, &handler).await, "no answer");
+}

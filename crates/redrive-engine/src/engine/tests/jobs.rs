@@ -1,7 +1,7 @@
 //! Jobs that finish later: their polls, their ends and their slots.
 
 use super::cases::refusal;
-use super::deployment::{Deployment, TIER, failure, status};
+use super::deployment::{Call, Deployment, TIER, failure, status};
 use super::guard_fixture::{GuardFixture, parking};
 use super::*;
 use redrive_core::config::jobs::JobLimits;
@@ -267,4 +267,28 @@ fn an_open_job_parks_its_key() {
     fixture.fetch(Lane::Source, record(1, "k"));
     fixture.commit_all();
     assert_eq!(fixture.fates, [Fate::InProgress, Fate::Hold]);
+}
+
+/// `c` gets the slot before the second `a` and `b`, which are all that may wait after the crash.
+#[test]
+fn a_new_owner_reaches_the_record_that_has_the_only_slot() {
+    let mut policy = Policy {
+        deadline: Duration::from_secs(3_600),
+        ..policy(&[5])
+    };
+    policy.flow.window = 8;
+    let mut deployment = Deployment::new(with_jobs(1, policy), 1);
+    deployment.jobs = Box::new(|_, poll| poll.map_or_else(running, |_| done().into()));
+    deployment.takes = 300;
+    for key in ["a", "a", "b", "b", "c"] {
+        deployment.append(P, Lane::Source, record(0, key));
+    }
+    let is_last = |call: &Call| call.delivery.envelope.origin.offset == Offset(4);
+    assert!((0..600).any(|_| deployment.run(100).iter().any(is_last)));
+    deployment.restart();
+    deployment.run(200_000);
+    assert_eq!(
+        (deployment.to(Target::Output).len(), slots(&deployment)),
+        (5, 0)
+    );
 }
