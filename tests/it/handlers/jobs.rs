@@ -22,6 +22,11 @@ async fn call(handler: &AnyHandler, poll: Option<&str>) -> JobStatus {
     call_job(handler.clone(), delivery(envelope(Some(b"video"))), poll).await
 }
 
+fn origin(server: &Server) -> String {
+    let parts: Vec<_> = server.url.split('/').take(3).collect();
+    parts.join("/")
+}
+
 fn summary(status: JobStatus) -> String {
     match status {
         JobStatus::Running { location, .. } => format!("running {}", location.as_str()),
@@ -40,7 +45,7 @@ async fn a_202_opens_a_job_only_with_the_table() {
         b"",
     ))
     .await;
-    let location = JobLocation::new("/jobs/7?a=b").unwrap();
+    let location = JobLocation::new(format!("{}/jobs/7?a=b", origin(&server))).unwrap();
     let retry_after = Some(Duration::from_secs(30));
     assert_eq!(
         call(&accepting(&server, ""), None).await,
@@ -52,7 +57,7 @@ async fn a_202_opens_a_job_only_with_the_table() {
     let by_id = accepting(&server, "poll = '/jobs?id={operation-id}'");
     assert_eq!(
         summary(call(&by_id, None).await),
-        "running /jobs?id=payments.in%2F3%2F42"
+        format!("running {}/jobs?id=payments.in%2F3%2F42", origin(&server))
     );
     assert_eq!(
         deliver(&declared(&server.url, ""), b"").await,
@@ -67,8 +72,9 @@ async fn a_missing_or_foreign_location_loses_the_job() {
     for (status, poll) in [(202, None), (303, Some("/jobs/7"))] {
         for header in [foreign.as_str(), "server: test"] {
             let server = Server::with_response(bytes(status, &[header], b"")).await;
+            let poll = poll.map(|path| origin(&server) + path);
             assert_eq!(
-                summary(call(&accepting(&server, ""), poll).await),
+                summary(call(&accepting(&server, ""), poll.as_deref()).await),
                 "job-location"
             );
         }
@@ -111,8 +117,9 @@ async fn statuses_and_rules_give_a_poll_its_meaning() {
         ("/200/bad", "job-failed"),
         ("/500/bad", "no answer"),
     ] {
+        let url = origin(&server) + path;
         assert_eq!(
-            summary(call(&handler, Some(path)).await),
+            summary(call(&handler, Some(&url)).await).replace(&origin(&server), ""),
             expected,
             "{path}"
         );

@@ -1,7 +1,7 @@
 //! Jobs that finish later: the 202 that opens one, and its polls.
 //!
-//! A poll carries the handler's login. So it only goes to the server that gets the record, whatever a
-//! response or a stored header says.
+//! A poll carries the handler's login. So it only goes to the server that has opened the job, and only
+//! while the topology names that server, whatever a response or a stored header says.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -10,10 +10,11 @@ use hyper::header::LOCATION;
 use hyper::{StatusCode, Uri};
 use url::{Position, Url};
 
+use crate::http::client::EndpointClient;
 use crate::http::response_body::FullResponse;
 use crate::http::signature::Nonce;
 use crate::http::url_template::OperationUrl;
-use crate::http::{EndpointHandler, error_message, outcome, routes};
+use crate::http::{EndpointHandler, error_message, outcome};
 use crate::{AnyHandler, BuildHandlerError, Delivery};
 use redrive_auth::retry_after;
 use redrive_core::failure::job::{JOB_ABANDONED, JOB_LOCATION, JOB_VANISHED, JobStatus};
@@ -83,10 +84,14 @@ impl Jobs {
         {
             return http.result(response, &delivery.envelope).into();
         }
-        match configured
-            .flatten()
-            .map_or_else(|| location_in(&response, &url), Ok)
-        {
+        let location = match configured.flatten() {
+            Some(path) => Url::parse(&url.to_string())
+                .ok()
+                .and_then(|server| JobLocation::new(on_server(&server, path.as_str())))
+                .ok_or_else(|| "the URL of `accepted.poll` is too long".to_owned()),
+            None => location_in(&response, &url),
+        };
+        match location {
             Ok(location) => running(location, &response),
             Err(detail) => JobStatus::Lost {
                 reason: JOB_LOCATION,
@@ -101,18 +106,12 @@ impl Jobs {
         delivery: &Delivery,
         job: JobLocation,
     ) -> JobStatus {
-        let (client, server) = match http.routes.find(&routes::view(delivery)) {
-            Some((_, route)) => (&route.client, route.server()),
-            None => (&http.client, http.template.url()),
-        };
         let lost = |reason, detail| JobStatus::Lost { reason, detail };
         let (mut location, mut redirects) = (job.clone(), 0);
         loop {
-            let Ok(url) = Uri::try_from(on_server(server, location.as_str())) else {
-                return lost(
-                    JOB_LOCATION,
-                    "the job's location is not a valid URL".to_owned(),
-                );
+            let Some((client, url)) = endpoint(http, &location) else {
+                let detail = "the job's location is invalid, or on a server that the handler's `url` and routes no longer name";
+                return lost(JOB_LOCATION, detail.to_owned());
             };
             // A handler that deduplicates by message id would repeat an earlier response.
             let nonce = Nonce::random();
@@ -170,6 +169,27 @@ impl Jobs {
     }
 }
 
+/// The client and the URL for a poll. The routes may have changed since the job was opened, and
+/// another server could have another job at the same path.
+fn endpoint<'a>(
+    http: &'a EndpointHandler,
+    location: &JobLocation,
+) -> Option<(&'a EndpointClient, Uri)> {
+    let url = Url::parse(location.as_str()).ok()?;
+    let origin = url.origin();
+    let client: &EndpointClient = if origin == http.template.url().origin() {
+        &http.client
+    } else {
+        http.routes.client_for(&origin)?
+    };
+    Some((client, Uri::try_from(request_url(&url)).ok()?))
+}
+
+/// Leaves out a login and a fragment.
+fn request_url(url: &Url) -> String {
+    on_server(url, &url[Position::BeforePath..Position::AfterQuery])
+}
+
 fn on_server(server: &Url, path: &str) -> String {
     format!("{}{path}", server.origin().ascii_serialization())
 }
@@ -224,6 +244,5 @@ fn location_in(response: &FullResponse, url: &Uri) -> Result<JobLocation, String
             "{status} with a `Location` at {other}, but polls only go to {own}: send a relative one"
         ));
     }
-    JobLocation::new(target[Position::BeforePath..Position::AfterQuery].to_owned())
-        .ok_or_else(invalid)
+    JobLocation::new(request_url(&target)).ok_or_else(invalid)
 }

@@ -64,6 +64,13 @@ impl Routes {
             .map(Self)
     }
 
+    /// The client of the routes to a server.
+    pub(super) fn client_for(&self, server: &Origin) -> Option<&EndpointClient> {
+        let mut endpoints = self.0.iter();
+        let found = endpoints.find(|it| it.template.url().origin() == *server)?;
+        Some(&found.client)
+    }
+
     /// The first route that matches, with its index.
     pub(super) fn find(&self, record: &TopicRecord<'_>) -> Option<(usize, &Endpoint)> {
         let mut endpoints = self.0.iter().enumerate();
@@ -104,11 +111,6 @@ impl Endpoint {
         let values: Vec<_> = values.collect::<Result<_, _>>().map_err(unroutable)?;
         let url = self.template.fill(values);
         url.ok_or_else(|| unroutable("it would be too long, or lead to another path".to_owned()))
-    }
-
-    /// For the scheme and the host.
-    pub(super) const fn server(&self) -> &Url {
-        self.template.url()
     }
 
     pub(super) fn counts_as_success(&self, status: StatusCode) -> bool {

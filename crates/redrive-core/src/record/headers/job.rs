@@ -16,8 +16,7 @@ use crate::record::{Header, HeaderName};
 /// The [`JobLocation`].
 pub const JOB: HeaderName = HeaderName::from_static("redrive-job");
 
-/// The path and the query of a poll. It has no server, so a poll can only go to the one that gets
-/// the record.
+/// The URL of a poll, on the server that has opened the job. Only the handler interprets it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobLocation(Bytes);
 
@@ -25,12 +24,11 @@ impl JobLocation {
     /// In bytes. Common servers accept twice as much in a request line.
     pub const LONGEST: usize = 4_096;
 
-    /// Returns `None` unless `text` is an absolute path in visible ASCII, and short enough.
+    /// Returns `None` unless `text` is visible ASCII, and neither empty nor too long.
     pub fn new(text: impl Into<Bytes>) -> Option<Self> {
         let text = text.into();
-        let is_valid = text.starts_with(b"/")
-            && text.len() <= Self::LONGEST
-            && text.iter().all(u8::is_ascii_graphic);
+        let is_valid =
+            (1..=Self::LONGEST).contains(&text.len()) && text.iter().all(u8::is_ascii_graphic);
         is_valid.then_some(Self(text))
     }
 
@@ -87,9 +85,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_location_cannot_continue_the_host_or_the_request_line() {
+    fn a_location_cannot_continue_the_request_line() {
         let long = format!("/{}", "a".repeat(JobLocation::LONGEST));
-        for text in ["", "@other/1", ".other/1", "http://other/1", "/a b", &long] {
+        for text in ["", "/a\r\n", "/a b", &long] {
             assert_eq!(JobLocation::new(text.to_owned()), None, "{text}");
         }
         assert_eq!(JobLocation::new("/1?a=b").unwrap().as_str(), "/1?a=b");
