@@ -11,7 +11,7 @@ use hyper::{StatusCode, Uri};
 use url::{Position, Url};
 
 use crate::http::client::EndpointClient;
-use crate::http::response_body::FullResponse;
+use crate::http::response_body::{FullResponse, ResponseBody};
 use crate::http::signature::Nonce;
 use crate::http::url_template::OperationUrl;
 use crate::http::{EndpointHandler, error_message, outcome};
@@ -136,7 +136,14 @@ impl Jobs {
             };
             return match meaning {
                 PollMeaning::Running => running(job, &response),
-                PollMeaning::Succeeded => http.result(response, &delivery.envelope).into(),
+                PollMeaning::Succeeded => {
+                    // The part that was not read may say that the job is running or has failed.
+                    let has_state = redirects == 0 && self.spec.reads_code();
+                    match unread_body(http, &response).filter(|_| has_state) {
+                        Some(failure) => JobStatus::NoAnswer(failure),
+                        None => http.result(response, &delivery.envelope).into(),
+                    }
+                }
                 PollMeaning::Failed => Outcome::Failed(job_failure(http, &response, state)).into(),
                 PollMeaning::Vanished => {
                     let detail = http.reader.failure(&response).detail;
@@ -200,6 +207,19 @@ fn running(location: JobLocation, response: &FullResponse) -> JobStatus {
         location,
         retry_after,
     }
+}
+
+fn unread_body(http: &EndpointHandler, response: &FullResponse) -> Option<Failure> {
+    let why = match &response.body {
+        ResponseBody::Whole(_) => return None,
+        ResponseBody::Longer(limit) => {
+            format!("of more than {limit} bytes: raise `max-response-size`")
+        }
+        ResponseBody::Undecodable(why) => format!("that cannot be decoded: {why}"),
+    };
+    let mut failure = http.reader.failure(response);
+    failure.detail = format!("{} with a body {why}", failure.detail);
+    Some(failure)
 }
 
 fn job_failure(http: &EndpointHandler, response: &FullResponse, state: Option<String>) -> Failure {
