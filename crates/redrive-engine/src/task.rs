@@ -188,8 +188,8 @@ impl Task {
         // commit mark names only one.
         let is_first = lane == Lane::Control
             || state.window.is_empty()
-            // Only the polls behind these records can free a slot.
-            || matches!(lane, Lane::Tier(_) | Lane::Replay)
+            // Only the records behind these can free a slot.
+            || (matches!(lane, Lane::Tier(_) | Lane::Replay) || self.dispatch.searches_job_slot(lane))
                 && self.dispatch.awaits_job_slot()
                 && state.window.len() == state.slot_waiters + state.window.behind_key();
         // The next record may be of a tenant whose turn it is.
@@ -204,10 +204,11 @@ impl Task {
     }
 
     /// Whether one more record of a lane may wait for a job slot in memory. Enough of them wait to
-    /// share a commit, and to reach the records that have a slot from an earlier owner.
+    /// share a commit.
     pub(crate) fn has_room_for_slot_waiter(&self, lane: Lane, cx: &Context<'_>) -> bool {
         let most = (cx.policy.flow.window / 4).max(1);
         self.lane(lane).is_none_or(|it| it.slot_waiters < most)
+            || self.dispatch.searches_job_slot(lane)
     }
 
     /// Whether a lane is paused because its next record may have to be deferred. Deferred source

@@ -24,7 +24,7 @@ use crate::commit_queue::CommitOutcome;
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition, Settled, WaitsFor};
 use crate::outbox::Timer;
-use crate::state::job_slots::{JobSlots, SlotWrites};
+use crate::state::job_slots::{InheritedSlots, JobSlots, SlotWrites};
 use crate::task::Task;
 use crate::write;
 
@@ -58,6 +58,7 @@ pub(super) fn check(
     cx: &mut Context<'_>,
 ) -> SlotCheck {
     let Some(pending) = task.waiting(id).filter(|it| !job::is_open(&it.envelope)) else {
+        task.dispatch.job_slots.inherited = InheritedSlots::Found;
         return SlotCheck::Call;
     };
     let slot = JobSlotId::of(&pending.envelope);
@@ -67,6 +68,7 @@ pub(super) fn check(
     let slots = &mut task.dispatch.job_slots;
     slots.limit = limit;
     if slots.claim(slot) {
+        slots.inherited = InheritedSlots::Found;
         return SlotCheck::Call;
     }
     cx.outbox.mark_dirty(id.partition);
@@ -149,8 +151,12 @@ pub(crate) fn on_expiry_timer(task: &mut Task, cx: &mut Context<'_>) {
         DeliveryStage::Moving => None,
     });
     let admitted: BTreeSet<_> = admitted.collect();
-    task.dispatch.job_slots.expire(cx.now.wall, &admitted);
-    task.dispatch.job_slots.has_expiry_timer = false;
+    let slots = &mut task.dispatch.job_slots;
+    slots.expire(cx.now.wall, &admitted);
+    slots.has_expiry_timer = false;
+    if slots.inherited == InheritedSlots::Awaited {
+        slots.inherited = InheritedSlots::Searched;
+    }
     cx.outbox.mark_dirty(task.partition);
 }
 

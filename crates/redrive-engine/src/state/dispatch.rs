@@ -15,7 +15,7 @@ use redrive_core::state::recovery::{
 use redrive_core::time::Monotonic;
 
 use crate::call::DestinationId;
-use crate::state::job_slots::JobSlots;
+use crate::state::job_slots::{InheritedSlots, JobSlots};
 
 /// From this count of starts on, a task is taken to be in a crash loop.
 pub(crate) const CRASH_LOOP: u32 = 2;
@@ -42,6 +42,12 @@ impl DispatchState {
     /// Whether a record waits until a job ends.
     pub(crate) fn awaits_job_slot(&self) -> bool {
         !self.job_slots.awaiting_slot.is_empty()
+    }
+
+    /// Whether a lane is read on to find a record that has a slot from an earlier owner.
+    pub(crate) fn searches_job_slot(&self, lane: Lane) -> bool {
+        self.job_slots.inherited == InheritedSlots::Searched
+            && matches!(lane, Lane::Source | Lane::Held)
     }
 
     /// Whether a record's next call needs no free slot.

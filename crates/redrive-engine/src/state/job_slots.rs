@@ -27,6 +27,20 @@ pub(crate) struct JobSlots {
     /// Whether a transaction has ended since `awaiting_commit` was checked.
     pub(crate) has_changed: bool,
     pub(crate) has_expiry_timer: bool,
+    pub(crate) inherited: InheritedSlots,
+}
+
+/// Whether this owner has met a record that has a slot. Until then, none of an earlier owner's slots
+/// may ever be freed: their records can be behind all those that wait for one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum InheritedSlots {
+    /// It has met one, or has inherited no slot.
+    #[default]
+    Found,
+    /// The first poll usually comes soon.
+    Awaited,
+    /// The source and the deferred records are read on, however many of them wait.
+    Searched,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +64,11 @@ impl JobSlots {
             )
         };
         Self {
+            inherited: if stored.is_empty() {
+                InheritedSlots::Found
+            } else {
+                InheritedSlots::Awaited
+            },
             committed: stored.into_iter().map(slot).collect(),
             ..Self::default()
         }
