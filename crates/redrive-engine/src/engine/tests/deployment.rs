@@ -5,6 +5,7 @@ use redrive_core::config::limits::PartitionCounts;
 use redrive_core::failure::job::JobStatus;
 use redrive_core::failure::outcome::VerifyResult;
 use redrive_core::operator::control::{Command, Request};
+use redrive_core::record::envelope::Envelope;
 use redrive_core::state::Withdrawn;
 use redrive_core::state::finished::{FinishedField, FinishedOffsets};
 use redrive_core::state::job_slots::StoredJobSlots;
@@ -32,6 +33,8 @@ pub(super) struct Deployment {
     pub(super) worker: Worker,
     pub(super) handler: Handler,
     pub(super) jobs: Jobs,
+    /// If set, the next owner has routes to two servers, and this chooses a record's.
+    pub(super) router: Option<fn(&Envelope) -> usize>,
     /// The results of the next verifications. After those, the result is "not applied".
     pub(super) findings: VecDeque<VerifyResult>,
     /// How long a call takes, in ms.
@@ -61,6 +64,7 @@ impl Deployment {
             policy,
             handler: Box::new(|_| Some(done())),
             jobs: Box::new(|_, _| done().into()),
+            router: None,
             findings: VecDeque::new(),
             takes: 1,
             commit_takes: 0,
@@ -93,6 +97,11 @@ impl Deployment {
             millis: self.worker.millis,
             ..Worker::new(self.policy.clone())
         };
+        if let Some(router) = self.router {
+            let config = EngineConfig::new(Arc::new(self.policy.clone()));
+            let router: Router = Box::new(router);
+            self.worker.engine = Engine::new(config, Some((2, router)), WriterId(7), 1);
+        }
         self.answers.clear();
         self.commit_at = None;
         let all = self.tasks.unsigned_abs();

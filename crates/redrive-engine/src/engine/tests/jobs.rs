@@ -5,6 +5,7 @@ use super::deployment::{Call, Deployment, TIER, failure, status};
 use super::guard_fixture::{GuardFixture, parking};
 use super::*;
 use redrive_core::config::jobs::JobLimits;
+use redrive_core::config::limits::{BreakerPolicy, Fraction};
 use redrive_core::config::options::CommitOrder;
 use redrive_core::config::policy::{OnExhausted, UnknownOutcome};
 use redrive_core::failure::job::{JOB_VANISHED, JobStatus};
@@ -291,4 +292,26 @@ fn a_new_owner_reaches_the_record_that_has_the_only_slot() {
         (deployment.to(Target::Output).len(), slots(&deployment)),
         (5, 0)
     );
+}
+
+#[test]
+fn the_records_of_a_server_that_is_down_leave_the_slots_to_those_of_another() {
+    let mut policy = with_jobs(4, policy(&[5]));
+    policy.limits.breaker = Some(BreakerPolicy {
+        failing: Fraction::new(0.5).unwrap(),
+        over: Duration::from_secs(10),
+        min: 2,
+        probe_every: Duration::from_secs(600),
+    });
+    let mut deployment = Deployment::new(policy, 1);
+    deployment.router = Some(|record| usize::from(record.origin.offset.0 % 2 == 1));
+    deployment.restart();
+    deployment.jobs = Box::new(|call, poll| match poll {
+        _ if call.envelope.origin.offset.0 % 2 == 1 => status(503).into(),
+        Some(_) => done().into(),
+        None => running(),
+    });
+    deployment.send(80);
+    deployment.run(300_000);
+    assert_eq!(deployment.to(Target::Output).len(), 40);
 }
