@@ -325,6 +325,8 @@ impl Task {
             .most_uncommitted(self.commit_order, cx.policy)
             .unwrap_or(cx.policy.out_of_order.queued);
         self.commit_order == CommitOrder::Partition
+            // They keep their job slots while they wait.
+            || self.dispatch.awaits_job_slot()
             || self
                 .lane(lane)
                 .is_some_and(|state| state.queued(0) > most / 2)
