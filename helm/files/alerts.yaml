@@ -145,11 +145,13 @@ groups:
           description: "A dead letter has been unresolved for more than 3 days."
           runbook_url: docs/runbooks/case-too-old.md
 
+      # Records that wait for max-open are late on purpose. RedriveRetentionRisk and RedriveStalled still apply.
       # The threshold of BEHIND includes a long handler timeout.
       - alert: RedriveDueLagHigh
         expr: |
           max by (namespace, app, pipeline, lane) (redrive_due_lag_seconds) > 120
           unless on (namespace, app, pipeline) max by (namespace, app, pipeline) (redrive_pipeline_condition{state="BEHIND"}) == 0
+          unless on (namespace, app, pipeline) redrive_jobs_full_tasks > 0
         for: 5m
         labels:
           severity: warning
@@ -175,6 +177,7 @@ groups:
           histogram_quantile(0.99, sum by (namespace, app, pipeline, lane, le) (
             rate(redrive_delivery_lateness_seconds_bucket{lane=~"retry.+"}[5m])
           )) > 30
+          unless on (namespace, app, pipeline) redrive_jobs_full_tasks > 0
         for: 10m
         labels:
           severity: warning

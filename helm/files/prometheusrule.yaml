@@ -141,6 +141,7 @@ spec:
           expr: |
             max by (namespace, app, pipeline, lane) (redrive_due_lag_seconds) > 120
             unless on (namespace, app, pipeline) max by (namespace, app, pipeline) (redrive_pipeline_condition{state="BEHIND"}) == 0
+            unless on (namespace, app, pipeline) redrive_jobs_full_tasks > 0
           for: 5m
           labels:
             severity: warning
@@ -164,6 +165,7 @@ spec:
             histogram_quantile(0.99, sum by (namespace, app, pipeline, lane, le) (
               rate(redrive_delivery_lateness_seconds_bucket{lane=~"retry.+"}[5m])
             )) > 30
+            unless on (namespace, app, pipeline) redrive_jobs_full_tasks > 0
           for: 10m
           labels:
             severity: warning

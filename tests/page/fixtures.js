@@ -62,7 +62,7 @@ function pipeline(findings, { name = 'payments', size = 12, load = {}, rates = [
   return {
     pipeline: name, group: `shop.${name}`, at: NOW, took_seconds: 0.02, state, reason, next, findings, warnings: [],
     incident: null, needs_attention: Boolean(rest.incident) || findings.some(of => of.needs_person), nothing_succeeds: false, failure: null,
-    recent_calls: { succeeded: rates[1] * 30, failed: 0, consecutive_failures: 0, age_seconds: 0 }, stale: null, tenants: null, sources: null,
+    recent_calls: { succeeded: rates[1] * 30, failed: 0, consecutive_failures: 0, age_seconds: 0 }, stale: null, tenants: null, sources: null, jobs: null,
     exit_code: Number(findings.some(of => of.needs_person)), tasks: size, total: total(lanes), lanes,
     held: [{ partition: 7, records: hour ? 38 : 0, oldest_seconds: hour ? 740 : 0, blocked_seconds: 0, version_keys: 52_310 }],
     cases: cases({}),

@@ -16,7 +16,7 @@ use crate::request::{PrepareError, PreparedRequest};
 use redrive_core::config::policy::Guard;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::control::Command;
-use redrive_core::record::headers::name;
+use redrive_core::record::headers::{job, name};
 use redrive_core::record::position::{
     CommitMark, Offset, OffsetRange, Origin, Partition, TopicName,
 };
@@ -171,11 +171,12 @@ impl<'a> PendingRecords<'a> {
         Ok(DeferredSource::read(self.client, tenant.as_ref())?.count())
     }
 
-    /// Renders a record. In place of a failure that a deferred one has not had, it says what it is.
+    /// Renders a record. In place of a failure that a deferred one or an open job has not had, it says what it is.
     pub fn view(&self, pending: &PendingRetry, redaction: Redaction) -> DeadLetterView {
         let letter = &pending.letter;
         let mut view = RecordReader::new(self.client).view(letter, redaction);
         let reason = match pending.kind {
+            _ if letter.text(&job::JOB).is_some() => "in progress",
             PendingKind::InTier => return view,
             PendingKind::Deferred if letter.text(&name::REASON).is_some() => return view,
             PendingKind::Deferred if letter.text(&name::REPLAY_ID).is_some() => "replay",

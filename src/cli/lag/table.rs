@@ -85,6 +85,16 @@ pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
             ),
         ));
     }
+    if let Some(jobs) = &lag.jobs {
+        let full = (jobs.is_full())
+            .then(|| format!("; `max-open` is reached in {}", named(&jobs.full_tasks)));
+        let text = format!(
+            "{} in progress{}",
+            jobs.in_progress,
+            full.unwrap_or_default()
+        );
+        lines.push(labelled("jobs", &text));
+    }
     if lag.held_records() > 0 {
         let oldest = lag
             .held
@@ -196,6 +206,7 @@ fn format_forecast(forecast: Forecast, lag: &PipelineLag) -> String {
     let outlook = match forecast.drain_seconds {
         _ if lag.nothing_succeeds => "nothing succeeds".to_owned(),
         _ if forecast.keeps_up => "it keeps up".to_owned(),
+        _ if lag.waits_for_max_open() => "it waits for `max-open`".to_owned(),
         Some(seconds) => format!("drained in about {}", span(approximate(seconds))),
         None => "the slowest partition does not drain at this pace".to_owned(),
     };

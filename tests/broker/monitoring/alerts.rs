@@ -66,6 +66,7 @@ const SILENT: &[(&str, Changes)] = &[
     ("a short outage of the brokers", &[
         "pipeline_condition{state=BLOCKED|UNKNOWN} 1x3 0x20", "producer_reinits_total{cause=unknown} 0x2 4x20",
     ]),
+    ("a wait for max-open", &["due_lag_seconds{lane=source} 9000x20", "jobs_full_tasks 1x20"]),
     ("a pause", &["pipeline_condition{state=PAUSED|STALLED} 1x20"]),
     ("a long call within its timeout", &["due_lag_seconds 0+60x20"]),
     ("a burst", &["due_lag_seconds 600x3 119x20", "pipeline_condition{state=BEHIND} 1x20", "pipeline_condition{state=RETENTION_RISK|STALLED} 1 1 0x20"]),

@@ -60,7 +60,7 @@ export function Waiting({ pipeline, query }: Place): VNode {
       <Grid title="Waiting records, the earliest due time first" rows={found.records} columns={{
         Record: of => <>{selection.box(`Select ${of.origin}`, [of.record])}<OriginLink pipeline={pipeline} origin={of.origin} /></>,
         Due: of => <>{moment(of.due)}<small>{of.record}</small></>,
-        Reason: of => <>{of.reason}<small>{of.class}, {plural(of.attempts, 'attempt')}</small></>,
+        Reason: of => <>{of.reason}<small>{of.reason === 'in progress' ? 'an open job, due for a poll' : `${of.class}, ${plural(of.attempts, 'attempt')}`}</small></>,
         Key: of => <Key view={of.key} />,
         Detail: of => <Wraps>{of.detail}</Wraps>,
       }} />
@@ -88,7 +88,7 @@ function Withdraw({ pipeline, query, action }: Place & { action: 'expedite' | 'c
         ['Tiers', counts(tiers, tier => `in ${tier}`)],
       ]} />
       <Unselected pipeline={pipeline} query={query} n={unselected_source} />
-      {action === 'cancel' && <p>They become dead letters whose cases are closed as cancelled.</p>}
+      {action === 'cancel' && <p>They become dead letters whose cases are closed as cancelled. A job in progress is no longer polled, but its service is not told.</p>}
       {leaves_keys_blocked && <Message tone="warn" text="Later versions of these keys stay blocked" hint="Skip the missing versions under Held keys." />}
     </>}
   </Confirmation>;

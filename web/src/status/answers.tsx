@@ -22,7 +22,7 @@ export function Answers({ p }: { p: PipelineLag }): VNode {
   </div>;
   return <dl class="answers">
     {answer('Due', total ? due(p, total) : UNKNOWN, 'solid', Boolean(total?.due) && records(dueRetries(p) === total?.due ? 'waiting' : 'due'))}
-    {answer('Waiting', total ? waiting(p, total) : UNKNOWN, 'hatched', Boolean(total?.waiting) && records('waiting'))}
+    {answer('Waiting', total ? waiting(p, total) : UNKNOWN, 'hatched', Boolean(total?.waiting || p.jobs?.in_progress) && records('waiting'))}
     {answer('Stuck', stuck(p))}
     {answer('At risk', total ? risk(p, total) : UNKNOWN)}
   </dl>;
@@ -32,11 +32,12 @@ const dueRetries = (p: PipelineLag): number => sum(p.lanes, lane => lane.delay_s
 
 function due(p: PipelineLag, { due, due_lag_seconds: late }: Total): Answer {
   const note = !due ? 'nothing is late' : late == null ? 'age unknown' : `the oldest for ${span(late)}`;
-  return [atMost(due), note, holds(p, 'BEHIND') ? 'warn' : undefined];
+  return [atMost(due), p.jobs?.awaiting_slot ? `${note}; waits for max-open` : note, holds(p, 'BEHIND') ? 'warn' : undefined];
 }
 
 function waiting(p: PipelineLag, { next_due_seconds: next }: Total): Answer {
   const { n, text } = waitingIn(p.lanes);
+  if (p.jobs?.in_progress) return n ? [text, `and ${count(p.jobs.in_progress)} in progress`] : [`${count(p.jobs.in_progress)} in progress`, 'no retries are waiting'];
   return [text, !n ? dueRetries(p) ? 'all retries are due' : 'no retries are waiting' : next == null ? 'not late' : `not late; the next is due ${when(next)}`];
 }
 

@@ -25,7 +25,10 @@ function Row({ p, isOutdated }: { p: PipelineLag; isOutdated: boolean }): VNode 
     <b><a href={statusAddress(p.pipeline)}>{p.pipeline}</a></b>
     {p.total && <>
       <Figure n={p.total.due} text={atMost(p.total.due)} word="due" href={links.records('due')} />
-      <Figure {...waitingIn(p.lanes)} word="waiting" href={links.records('waiting')} />
+      <span>
+        <Figure {...waitingIn(p.lanes)} word="waiting" href={links.records('waiting')} />
+        {p.jobs && <div><Figure n={p.jobs.in_progress} word="in progress" href={links.records('waiting')} /></div>}
+      </span>
       <Figure n={heldIn(p)} word="held" href={links.records('keys')} />
     </>}
     {p.cases && <Figure n={p.cases.states.open ?? 0} word="dead" href={links.letters('list', { state: 'open' })} />}

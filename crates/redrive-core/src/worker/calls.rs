@@ -40,6 +40,10 @@ pub struct CallCounts {
     /// Batches that failed as a whole, and were sent again in halves.
     pub splits: u64,
     pub equal_ids: EqualIds,
+    /// Polls that found their job running. They are not in `succeeded`.
+    pub running_polls: u64,
+    /// The polls among `failed`.
+    pub failed_polls: u64,
 }
 
 /// The source records that had the content id of another one.

@@ -42,12 +42,14 @@ async fn scale(State(feed): State<Feed>, Path(name): Path<String>) -> Response {
         .tenants
         .as_ref()
         .map_or(0, Tenants::deferred_while_stopped);
+    // Nor would they raise `max-open`.
+    let awaiting_slot = it.jobs.as_ref().map_or(0, |jobs| jobs.awaiting_slot);
     let numbers = json!({
         "pipeline": name,
         "at": it.at,
         "state": it.state,
         "tasks": it.tasks,
-        "due": total.due - stopped.min(total.deferred),
+        "due": (total.due - stopped.min(total.deferred)).saturating_sub(awaiting_slot),
         "due_lag_seconds": total.due_lag_seconds,
         "waiting": total.waiting,
     });

@@ -31,6 +31,8 @@ pub struct CallHistory {
     /// The [`WINDOW`] that ends at the latest failure.
     failures: VecDeque<(Monotonic, BTreeMap<FailureKind, Failures>)>,
     consecutive_failures: u64,
+    /// Whether a call other than a poll has failed since the last success.
+    has_failed_request: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -43,10 +45,16 @@ struct CallSample {
 impl CallHistory {
     /// Takes the calls since the previous sample.
     pub fn record(&mut self, counts: CallCounts, now: Monotonic) {
-        let (succeeded, failed) = (
-            counts.succeeded,
-            sum(counts.failed.values().map(|it| it.count)),
-        );
+        let failed = sum(counts.failed.values().map(|it| it.count));
+        self.has_failed_request =
+            failed > counts.failed_polls || self.has_failed_request && counts.succeeded == 0;
+        // Running polls show that a failed poll was an exception. They far outnumber requests, so
+        // they must not hide the failures of those.
+        let succeeded = if self.has_failed_request {
+            counts.succeeded
+        } else {
+            counts.succeeded.saturating_add(counts.running_polls)
+        };
         if succeeded > 0 || failed > 0 {
             self.samples.push_back(CallSample {
                 at: now,

@@ -106,7 +106,21 @@ const OF_TASK: [Family<KeyStateReport>; 3] = [
     ),
 ];
 
-const OF_PIPELINE: [Family<PipelineLag>; 9] = [
+const OF_PIPELINE: [Family<PipelineLag>; 11] = [
+    (
+        "redrive_jobs_in_progress",
+        "Jobs that the handler has accepted and not finished.",
+        |it| it.total.map(|_| approximate(it.jobs_in_progress())),
+    ),
+    (
+        "redrive_jobs_full_tasks",
+        "Working tasks that have used their share of max-open.",
+        |it| {
+            it.total.and(count(
+                it.jobs.as_ref().map_or(0, |jobs| jobs.full_tasks.len()),
+            ))
+        },
+    ),
     (
         "redrive_consecutive_failures",
         "Failed calls since the last success while a pipeline is FAILING, else 0.",

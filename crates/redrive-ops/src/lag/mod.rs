@@ -4,7 +4,7 @@
 //! `collector` fetches offsets and worker heartbeats. The pure `tracker` turns them into the
 //! `report` that every interface shows. `spans` computes the counts, `trend` the forecast, `state`
 //! the state, `calls` and `incident` the failures, and `warning` hung calls and blocked keys.
-//! `sources` adds the records that are not copied to the input topic yet.
+//! `sources` adds the records that are not copied to the input topic yet, and `jobs` the open jobs.
 //! `monitor` keeps the latest report and the `history` in a [`Feed`].
 //! Nothing here affects the fate of a record.
 
@@ -17,6 +17,7 @@ mod exposition;
 pub mod heartbeat;
 pub(crate) mod history;
 pub(crate) mod incident;
+pub mod jobs;
 pub mod monitor;
 mod place;
 pub mod report;

@@ -11,6 +11,7 @@ use utoipa::ToSchema;
 
 pub use crate::lag::heartbeat::{Calls, HungCalls, ShareUsage, WorkerReport};
 use crate::lag::incident::IncidentKind;
+use crate::lag::jobs::OpenJobs;
 use crate::lag::sources::SourcesLag;
 use crate::lag::state::PipelineState;
 use crate::lag::tenants::Tenants;
@@ -95,6 +96,8 @@ pub struct PipelineLag {
     /// Set for a pipeline with `sources`, unless the broker requests failed. The lane `source` is then
     /// its input topic.
     pub sources: Option<SourcesLag>,
+    /// Set for a pipeline with `accepted`, unless the broker requests failed.
+    pub jobs: Option<OpenJobs>,
     /// The number of source partitions.
     pub tasks: usize,
     /// The sum over all lanes and `sources`. `None` if the broker requests failed; `lanes` is then empty.
@@ -294,6 +297,14 @@ pub struct LaneLag {
     #[serde(flatten)]
     pub numbers: LagNumbers,
     pub partitions: Vec<PartitionLag>,
+}
+
+impl LaneLag {
+    /// Sets its numbers from those of its partitions.
+    pub(super) fn add_up(&mut self) {
+        let numbers = self.partitions.iter().map(|partition| partition.numbers);
+        self.numbers = numbers.reduce(LagNumbers::and).unwrap_or_default();
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, ToSchema)]

@@ -97,6 +97,8 @@ pub(super) struct StateInputs {
     pub(super) has_grown: bool,
     /// Whether some task is known not to be working, so that growth is expected.
     pub(super) is_halted: bool,
+    /// Whether some task waits for `max-open`, so that growth is expected too.
+    pub(super) is_full: bool,
     /// Whether retention can ever delete a part of the backlog.
     pub(super) can_expire: bool,
     /// Whether the brokers did not report the retention.
@@ -396,7 +398,7 @@ fn overdue(place: &Place<'_>, drain: Option<u64>, inputs: &StateInputs) -> Optio
     let needed = match drain {
         Some(drain) => approximate(drain) + SAFETY,
         // The resume time is unknown, so warn while half of the retention is left.
-        None if inputs.is_halted || it.deferred > 0 => {
+        None if inputs.is_halted || inputs.is_full || it.deferred > 0 => {
             // The due lag may be that of a stored record, which retention cannot delete.
             let kept = place.retention_seconds.filter(|_| it.deferred > 0);
             let age = kept
@@ -483,6 +485,10 @@ fn healthy(lag: &PipelineLag, inputs: &StateInputs) -> Finding {
     } = lag.total.unwrap_or_default();
     let (state, mut reason) = match (due, waiting) {
         (0, 0) => (PipelineState::Ok, "nothing is due".to_owned()),
+        // The waiting offsets may all be the transaction markers between polls.
+        (0, _) if lag.jobs_in_progress() > 0 => {
+            (PipelineState::Waiting, "nothing is due".to_owned())
+        }
         (0, _) => {
             let next = next_due_seconds.map(|next| format!(", the next is due in {}", span(next)));
             (
@@ -501,6 +507,8 @@ fn healthy(lag: &PipelineLag, inputs: &StateInputs) -> Finding {
             ),
         ),
     };
+    let jobs = lag.jobs_in_progress();
+    reason.extend((jobs > 0).then(|| format!("; {jobs} in progress")));
     reason.extend(paused_backlog(lag));
     reason.extend(
         (lag.held_records() > 0)
@@ -518,6 +526,10 @@ fn healthy(lag: &PipelineLag, inputs: &StateInputs) -> Finding {
 }
 
 fn outlook(lag: &PipelineLag) -> String {
+    if lag.waits_for_max_open() {
+        let jobs = lag.jobs_in_progress();
+        return format!("; {jobs} in progress, so the pipeline waits for `max-open`");
+    }
     match lag
         .forecast
         .filter(|forecast| !forecast.keeps_up)

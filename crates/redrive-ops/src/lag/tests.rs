@@ -16,6 +16,7 @@ mod cases;
 mod deferred;
 mod finished;
 mod incidents;
+mod jobs;
 mod source_topics;
 mod sources;
 mod warnings;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::lag::cache::HEARTBEAT_TIMEOUT;
 use crate::lag::deferred::DeferredAges;
 use crate::lag::heartbeat::HeadSummary;
+use crate::lag::jobs::JobTracker;
 use crate::lag::report::{LagNumbers, LaneLag, LossReport, PartitionLag, PipelineLag};
 use crate::lag::returns::SubscriptionCache;
 use crate::lag::sources::tracker::SourceTracker;
@@ -55,6 +56,7 @@ pub(super) struct Tracker {
     losses: Vec<LossReport>,
     trend: Trend,
     deferred: DeferredAges,
+    jobs: JobTracker,
     /// Must follow each sample before it is assessed.
     pub(super) sources: SourceTracker,
     pub(super) subscription: SubscriptionCache,
@@ -148,14 +150,18 @@ impl Tracker {
                     pipeline.policy.delay_of(*lane),
                 )
             });
+            let mut reports = Vec::new();
             for lane in lanes {
                 let found = self.lane(sample, lane, &mut backlogs);
                 inputs.can_expire |= found.numbers.due > 0
                     && reading.retention.get(&lane) != Some(&Retention::Never);
                 inputs.lacks_retention |=
                     found.numbers.due > 0 && !reading.retention.contains_key(&lane);
-                lag.lanes.push(found);
+                reports.push((lane, found));
             }
+            lag.jobs = self.jobs.report(sample, &mut reports);
+            lag.lanes = reports.into_iter().map(|(_, found)| found).collect();
+            inputs.is_full = lag.waits_for_max_open();
             inputs.is_halted = !reading.tasks().all(|task| live_workers.works_on(task));
             // One full partition of the input topic can hold up every source topic.
             let has_room = !inputs.is_halted
@@ -163,6 +169,11 @@ impl Tracker {
                 && (self.lanes.iter()).all(|(id, it)| id.lane != Lane::Source || !it.has_backlog);
             let (sources, uncopied) = self.sources.report(sample, has_room, &mut inputs).unzip();
             lag.sources = sources;
+            if let Some((jobs, sources)) = lag.jobs.as_mut().zip(lag.sources.as_ref())
+                && inputs.is_full
+            {
+                jobs.awaiting_slot = jobs.awaiting_slot.saturating_add(sources.uncopied.due);
+            }
             lag.total = lag
                 .lanes
                 .iter()
@@ -186,9 +197,13 @@ impl Tracker {
                 live_workers,
                 lag.together.as_ref().and_then(|all| all.rate),
             );
+            // Jobs end in bursts, so the rates of ten seconds predict nothing.
+            if let Some(forecast) = lag.forecast.as_mut().filter(|_| inputs.is_full) {
+                forecast.drain_seconds = None;
+            }
             let pace = lag
                 .forecast
-                .filter(|pace| !pace.keeps_up && !inputs.is_halted);
+                .filter(|pace| !pace.keeps_up && !inputs.is_halted && !inputs.is_full);
             // One tenant's backlog can grow on purpose. Its age decides whether it is at risk.
             let LagNumbers { due, deferred, .. } = lag.total.unwrap_or_default();
             self.saw_growth = self.trend.has_grown(now.mono, due - deferred, pace);
@@ -377,7 +392,7 @@ impl Tracker {
                 numbers,
             });
         }
-        LaneLag {
+        let mut lag = LaneLag {
             lane: label.to_owned(),
             topic: sample.pipeline.topic_of(lane).to_string(),
             delay_seconds: sample
@@ -388,13 +403,11 @@ impl Tracker {
             retention_seconds: sample.retention_seconds(lane),
             waiting_records: None,
             lateness_seconds: sample.live_workers.lateness(label),
-            numbers: partitions
-                .iter()
-                .map(|partition| partition.numbers)
-                .reduce(LagNumbers::and)
-                .unwrap_or_default(),
+            numbers: LagNumbers::default(),
             partitions,
-        }
+        };
+        lag.add_up();
+        lag
     }
 
     /// An error lingers after recovery, because workers also need time to reconnect.

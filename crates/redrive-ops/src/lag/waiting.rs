@@ -8,6 +8,7 @@ use std::ops::{ControlFlow, Range};
 use std::time::Duration;
 
 use crate::lag::report::PipelineLag;
+use redrive_core::record::headers::job::JOB;
 use redrive_core::record::position::{Lane, Offset, OffsetRange, Partition, TopicName};
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::offsets::Isolation;
@@ -32,7 +33,7 @@ pub(super) struct WaitingCounter {
 #[derive(Debug)]
 struct Counted {
     read: Range<Offset>,
-    /// The offset and the timestamp of each record in that range.
+    /// The offset and the timestamp of each record in that range, except for open jobs.
     records: VecDeque<(Offset, Timestamp)>,
 }
 
@@ -111,7 +112,9 @@ impl WaitingCounter {
                 let read = reader.read(&unread, |partition, record| {
                     if let Some(counted) = own.get_mut(&partition) {
                         counted.read.end = record.offset.next();
-                        counted.records.push_back((record.offset, record.timestamp));
+                        if !record.headers.iter().any(|it| it.name == JOB) {
+                            counted.records.push_back((record.offset, record.timestamp));
+                        }
                     }
                     ControlFlow::Continue(())
                 });

@@ -156,6 +156,7 @@ fn key_blocked(lag: &PipelineLag) -> Option<Warning> {
         .iter()
         .filter_map(|held| Some((held.partition, held.blocked_seconds?)))
         .filter(|(_, seconds)| *seconds >= BLOCKED_SECONDS)
+        .filter(|(task, seconds)| !lag.jobs.iter().any(|it| it.explain_hold(*task, *seconds)))
         .unzip();
     let longest = span(durations.into_iter().reduce(f64::max)?);
     Some(Warning {

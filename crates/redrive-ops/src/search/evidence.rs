@@ -13,9 +13,12 @@ use redrive_core::operator::case::{Case, CaseId, State, Step};
 use redrive_core::operator::replay::ReplayKind;
 use redrive_core::operator::wording::Wording;
 use redrive_core::record::filter::FILTERED_NOTE;
-use redrive_core::record::headers::name;
+use redrive_core::record::headers::{job, name};
 use redrive_core::record::position::{Origin, Partition};
 use redrive_core::time::Timestamp;
+
+/// The timeline entry of an open job.
+const IN_PROGRESS: &str = "in progress";
 
 /// A source record. The timestamp tells it from a record at the same offset of a recreated topic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,6 +85,8 @@ pub(super) struct Evidence {
     copied: Option<Timestamp>,
     /// `pending expedite` and `cancel` replace a retry, which stays in its tier.
     withdrawn: Option<Timestamp>,
+    /// When it was last stored as an open job.
+    polled: Option<Timestamp>,
     resent: Option<Timestamp>,
     dead: Option<Timestamp>,
     stale: Option<Timestamp>,
@@ -138,7 +143,12 @@ impl Evidence {
                 let due = copy.parsed(&name::DUE).map(Timestamp::from_millis);
                 let due = due.unwrap_or(at).max(at.plus(delay));
                 self.retries.extend((!is_finished).then_some((at, due)));
-                format!("waits until {}{failure}", due.to_rfc3339())
+                if copy.text(&job::JOB).is_some() {
+                    self.polled = self.polled.max(Some(at));
+                    IN_PROGRESS.to_owned()
+                } else {
+                    format!("waits until {}{failure}", due.to_rfc3339())
+                }
             }
             Place::Held => "held behind its key".to_owned(),
             Place::Stored => format!("deferred for its tenant or route{failure}"),
@@ -232,6 +242,9 @@ impl Evidence {
             }
         });
         self.timeline.sort_by_key(|entry| entry.at);
+        // Every poll writes another copy.
+        (self.timeline)
+            .dedup_by(|next, first| next.what.starts_with(IN_PROGRESS) && next.what == first.what);
         // The source timestamp is arbitrary, so that entry comes first.
         let written = id.origin.as_ref().map(|origin| TimelineEntry {
             at: id.written.as_millis(),
@@ -250,9 +263,16 @@ impl Evidence {
         let retries = (self.retries.iter()).filter(|(at, _)| Some(*at) > self.withdrawn);
         if let Some(blocker) = &self.held_behind {
             Some((Verdict::Held, format!("held behind {blocker}")))
-        } else if let Some((_, due)) = retries.max() {
+        } else if let Some((at, due)) = retries.max() {
             let when = if *due > now { "until" } else { "and due since" };
-            let detail = format!("waiting {when} {}", due.to_rfc3339());
+            let detail = if self.polled == Some(*at) {
+                format!(
+                    "{IN_PROGRESS}; the next poll is due at {}",
+                    due.to_rfc3339()
+                )
+            } else {
+                format!("waiting {when} {}", due.to_rfc3339())
+            };
             Some((Verdict::Waiting, detail))
         } else if self.has_unfinished_cancel {
             let detail = "cancelled, and not yet a dead letter";

@@ -50,6 +50,7 @@ impl OutcomeHandler<'_> {
         cx: &Context<'_>,
     ) -> AfterCall {
         self.destinations.probe_again(pending.call, cx.now.mono);
+        self.counts.running_polls += 1;
         let detail = "the job was still running at its deadline".to_owned();
         self.poll_again(lane, pending, retry_after, detail, cx)
     }
@@ -82,6 +83,7 @@ impl OutcomeHandler<'_> {
                 status,
             };
             (self.counts).add_record_failure(kind, &detail, &pending.envelope.origin);
+            self.counts.failed_polls += 1;
         }
         let detail = format!("the job did not end before its deadline; {detail}");
         self.poll_again(lane, pending, failure.retry_after, detail, cx)

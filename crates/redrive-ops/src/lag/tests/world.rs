@@ -230,6 +230,10 @@ impl World {
                     policy.consumer = Some(OwnConsumer { group });
                     policy.outputs.main = Some(TopicName::new("billing.retry"));
                 }
+                [jobs, ..] if jobs.starts_with("jobs=") => {
+                    let mark = format!("1 seq=1 by=1 of=2 {}", step.trim());
+                    self.mark.jobs = mark.parse::<CommitMark>().unwrap().jobs;
+                }
                 ["ack"] => self.mark.lost = None,
                 ["pause", task] => {
                     self.task(task).pause = Some(PauseSummary {
