@@ -100,12 +100,14 @@ impl FailureCopy {
 
         // A share group's dead letter never has the record's headers.
         let lacks_headers = system == Some(ForeignSystem::ShareGroup);
+        // Only the origin shows whether a null value is a tombstone, or was left out.
+        let may_lack_value = !has_payload || record.value.is_none();
         let is_wanted = |origin: &Origin| {
             if origin.topic == *return_to {
-                !has_payload || report.returned == Returned::Unidentified
+                may_lack_value || report.returned == Returned::Unidentified
             } else {
                 // Any producer can name any topic.
-                (!has_payload || lacks_headers)
+                (may_lack_value || lacks_headers)
                     && (policy.sources.as_ref()).is_some_and(|it| !it.is_internal(&origin.topic))
             }
         };
@@ -152,8 +154,8 @@ impl FailureCopy {
         };
         // A recreated or mirrored topic has another record there. A publisher may serialise a
         // returned value again.
-        let is_same =
-            found.key == self.record.key && (is_return || found.value == self.record.value);
+        let is_same = found.key == self.record.key
+            && (is_return || self.record.value.is_none() || found.value == self.record.value);
         if has_payload && !is_same {
             return;
         }

@@ -116,3 +116,22 @@ fn an_origin_from_before_a_failover_supplies_no_payload() {
         (Some(OLD_ORIGIN), None)
     );
 }
+
+#[test]
+fn a_failure_with_a_key_and_a_null_value_takes_the_value_of_its_origin() {
+    let headers = [
+        ("__connect.errors.topic", "orders"),
+        ("__connect.errors.partition", "1"),
+        ("__connect.errors.offset", "7"),
+    ];
+    let keyed = |value, headers| Record {
+        key: Some("k".into()),
+        ..failure(value, headers)
+    };
+    for value in [Some("v"), None] {
+        let mut copy = FailureCopy::of(&keyed(None, &headers), &with_consumer(&[5])).unwrap();
+        copy.complete(Ok(keyed(value, &[])));
+        assert_eq!(copy.not_copied, None);
+        assert_eq!(copy.record.value.as_deref(), value.map(str::as_bytes));
+    }
+}
