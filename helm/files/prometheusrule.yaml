@@ -136,6 +136,7 @@ spec:
             summary: "{{ $labels.app }}/{{ $labels.pipeline }} has an unresolved dead letter that is {{ $value | humanizeDuration }} old"
             description: "A dead letter has been unresolved for more than 3 days."
             runbook_url: docs/runbooks/case-too-old.md
+        # Records that wait for max-open are late on purpose. RedriveRetentionRisk and RedriveStalled still apply.
         # The threshold of BEHIND includes a long handler timeout.
         - alert: RedriveDueLagHigh
           expr: |
