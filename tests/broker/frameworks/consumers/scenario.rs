@@ -2,6 +2,7 @@
 //! configuration names the topics.
 
 use std::thread;
+use std::time::Duration;
 
 use rdkafka::Message;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
@@ -18,7 +19,7 @@ use crate::fail_point_switch::FailPointSwitch;
 use crate::found::{self, Isolation};
 use crate::process::eventually;
 use crate::size;
-use crate::support::{BROKER_TIMEOUT, FetchedRecord, Kafka};
+use crate::support::{FetchedRecord, Kafka};
 
 const TIERS_MS: [i64; 2] = [2_000, 4_000];
 const TRACE: (&str, &str) = ("trace-id", "4bf92f35");
@@ -250,13 +251,17 @@ handler.consumer = {{ group = "{group}", return-to = "{RETURNS}" }}
         let shipping: BaseConsumer = config.create().unwrap();
         shipping.subscribe(&[ORDERS]).unwrap();
         let (mut keys, mut ends) = (Vec::new(), 0);
-        while ends < PARTITIONS {
-            match shipping.poll(BROKER_TIMEOUT).expect("a record or an end") {
-                Ok(record) => keys.push(record.key().unwrap().to_vec()),
-                Err(KafkaError::PartitionEOF(_)) => ends += 1,
-                Err(error) => panic!("{error}"),
+        // A poll that serves a rebalance returns nothing.
+        eventually("the other group has read every partition", || {
+            for polled in std::iter::from_fn(|| shipping.poll(Duration::from_millis(100))) {
+                match polled {
+                    Ok(record) => keys.push(record.key().unwrap().to_vec()),
+                    Err(KafkaError::PartitionEOF(_)) => ends += 1,
+                    Err(error) => panic!("{error}"),
+                }
             }
-        }
+            ends >= PARTITIONS
+        });
         let mut expected: Vec<_> = (0..self.sent).map(key).collect();
         keys.sort();
         expected.sort();
