@@ -385,7 +385,11 @@ impl Plan {
             + Duration::from_secs(1200);
         // Records of a parked key go through the retry schedule one after another.
         // Those of a tenant wait for each other's `Retry-After`.
-        let waits = self.policy.order.holds() || self.policy.tenants.is_some();
+        // Jobs wait for each other's slots, and a consumer may fail on a record many times.
+        let waits = self.policy.order.holds()
+            || self.policy.tenants.is_some()
+            || self.policy.jobs.is_some()
+            || self.policy.consumer.is_some();
         let behind = if waits { 10 } else { 1 };
         // Probes and crashes take extra time.
         one * behind * if self.has_failure_policy() { 10 } else { 1 }

@@ -38,12 +38,13 @@ impl Interruption {
         if plan.is_calm() || forgets_versions || !random.chance(40) {
             return None;
         }
+        let keeps_state = order.keeps_state() || plan.policy.consumer.is_some();
         let (placement, mut plan) = (plan.placement(), plan.clone());
         let swarm = plan.swarm.as_mut()?;
         let event = match random.below(5) {
-            0 if order.keeps_state() => Event::StateLoss,
+            0 if keeps_state => Event::StateLoss,
             // Only a hash of the key says where it moves.
-            1 if order.keeps_state() && placement != Some(Placement::SourcePartition) => {
+            1 if keeps_state && placement != Some(Placement::SourcePartition) => {
                 swarm.partitioner = Some(Partitioner::Java);
                 Event::Growth(random.between(1, 2) as i32)
             }

@@ -5,6 +5,7 @@
 //! and expiry, so that short runs reach every limit.
 
 pub mod actions;
+pub mod handlers;
 pub mod interruption;
 pub mod sources;
 pub mod tenants;
@@ -236,6 +237,12 @@ fn lowered_thresholds(random: &mut Random) -> DeferralLimits {
 }
 
 impl Plan {
+    /// Gives the rolling update the settings of a changed policy.
+    fn redraw_update(&mut self) {
+        let redraw = |_| Update::draw(self.seed, &self.policy, self.faults_end);
+        self.update = self.update.take().and_then(redraw);
+    }
+
     pub fn is_calm(&self) -> bool {
         self.swarm.as_ref().is_some_and(|swarm| swarm.is_calm)
     }

@@ -31,18 +31,10 @@ impl Plan {
         }
         let follows_partitions = policy.order.key != OrderKey::Record
             || policy.tenants.as_ref().is_some_and(|it| it.is_partitioned);
-        let list = TopicList {
-            include: vec![TopicPattern::new(&format!("{PREFIX}*"))],
-            exclude: Vec::new(),
-        };
-        policy.sources = Some(Arc::new(Sources {
-            partitions: (plan.partitions as u32).try_into().ok()?,
-            placement: match follows_partitions {
-                true => Placement::SourcePartition,
-                false => Placement::Key,
-            },
-            ..Sources::new(list, "shop.orders.sources")
-        }));
+        policy.sources = self.sources(match follows_partitions {
+            true => Placement::SourcePartition,
+            false => Placement::Key,
+        });
         if policy.order.uses_offsets() {
             plan.records = (plan.records).min(MOST_WITH_OFFSETS / plan.partitions as usize);
         } else if random.chance(15) {
@@ -51,6 +43,18 @@ impl Plan {
             plan.out_of_order.as_mut()?.first_arrival = plan.faults_end * 9 / 10;
         }
         Some(plan)
+    }
+
+    pub(super) fn sources(&self, placement: Placement) -> Option<Arc<Sources>> {
+        let list = TopicList {
+            include: vec![TopicPattern::new(&format!("{PREFIX}*"))],
+            exclude: Vec::new(),
+        };
+        Some(Arc::new(Sources {
+            partitions: (self.partitions as u32).try_into().ok()?,
+            placement,
+            ..Sources::new(list, "shop.orders.sources")
+        }))
     }
 
     pub fn placement(&self) -> Option<Placement> {

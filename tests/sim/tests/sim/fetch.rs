@@ -45,6 +45,7 @@ impl World {
         let has_positions =
             self.plan.out_of_order.is_some() || mark.is_some_and(|mark| mark.has_entries);
         let reads_state = self.plan.policy.order.keeps_state()
+            || self.plan.policy.consumer.is_some()
             || mark.is_some_and(|mark| mark.has_withdrawals)
             || has_positions && self.needs_positions(&places);
         let waits = is_pending && self.bug != Some(Bug::UnstableRestore)
@@ -142,6 +143,9 @@ impl World {
             .filter(|(_, stored)| self.cluster.counts(stored.by))
             .map(|(_, stored)| &stored.record);
         positions::restore(&self.plan.policy, lanes, state, found);
+        if self.bug == Some(Bug::ReturnsForgotten) {
+            found.returns.0.clear();
+        }
         if let Some(bug) = self.bug {
             self.corrupt_finished_restore(bug, partition, &mut found.finished);
             super::swarm::tenants::corrupt_restore(bug, &mut found.finished.deferrals);

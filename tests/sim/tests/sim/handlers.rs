@@ -59,6 +59,11 @@ impl World {
 
     /// The outcome of an execution, and its latency.
     pub(crate) fn handler_response(&mut self, delivery: &HandlerCall) -> (Outcome, Duration) {
+        if self.plan.policy.consumer.is_some() {
+            let checked = self.begin_return(delivery);
+            self.judge(checked);
+            return (Outcome::Done(Vec::new()), self.random.millis(0, 1));
+        }
         let (mut outcome, takes) = source::answer(
             &self.plan,
             self.mood.0,
@@ -118,8 +123,11 @@ impl World {
     }
 
     pub(crate) fn write_source(&mut self, place: TopicPartition, mut record: Record) {
+        if place.topic == Topic::Source && self.plan.policy.consumer.is_some() {
+            return self.fail_first(record);
+        }
         if place.topic == Topic::Source && self.sources.is_some() {
-            return self.write_to_sources(record);
+            return self.write_to_sources(record, None);
         }
         if held_records::count(&self.plan.policy.order).is_some() {
             // A key that moves keeps its counter.

@@ -14,6 +14,9 @@ use super::cluster::{Topic, TopicPartition};
 
 pub(crate) use redrive_sim::topic::topic_name;
 
+/// A return has no header with its position, so the simulated copier adds this user header.
+pub(crate) const STAMP: &str = "input-position";
+
 /// The original of a copy, a dead letter or an output: a source record, or a record that an
 /// external producer wrote to a tier. With `sources`, it is the record in the input topic.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -95,6 +98,9 @@ pub(crate) fn origin_of_write(headers: &[Header], value: Option<&Bytes>) -> Opti
         number(headers, "redrive-origin-offset"),
     ) {
         return RecordOrigin::new(topic, partition, offset);
+    }
+    if let Some(position) = text(headers, STAMP) {
+        return parse(position);
     }
     // The simulated handler writes the origin into its output's value: `out orders/1/17 0`.
     let value = std::str::from_utf8(value?).ok()?;

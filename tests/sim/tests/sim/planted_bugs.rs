@@ -196,6 +196,8 @@ pub(crate) enum Bug {
     LeadUnbounded,
     /// The copier takes an older topic that a changed list takes in for a new one.
     ListChangeMissed,
+    /// A new owner restores no records of returns.
+    ReturnsForgotten,
 }
 
 impl Bug {
@@ -270,7 +272,7 @@ impl Bug {
     ];
 
     /// The bugs that need a swarm seed, each with the check that must fail.
-    pub(crate) const IN_SWARM: [(Self, &'static str); 26] = [
+    pub(crate) const IN_SWARM: [(Self, &'static str); 27] = [
         (Self::DeferralNotWritten, "R1"),
         (Self::DeferralNotRemoved, "R1"),
         (Self::DeferredKeysForgotten, "R9"),
@@ -296,6 +298,7 @@ impl Bug {
         (Self::GrowthBarrierMissing, "copy order"),
         (Self::CopyOffsetsOutside, "copied once"),
         (Self::LeadUnbounded, "copy lead"),
+        (Self::ReturnsForgotten, "history"),
         (Self::ListChangeMissed, "copied once"),
     ];
 

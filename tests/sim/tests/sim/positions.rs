@@ -35,6 +35,7 @@ pub(crate) fn restore<'a>(
         match StateEntry::read(key, value).expect("a readable entry") {
             StateEntry::Position { lane, position } => drop(checkpoints.insert(lane, position)),
             StateEntry::Pause(pause) => found.pause = pause,
+            StateEntry::Return(id) => found.returns.set(id, value),
             _ => {}
         }
     }

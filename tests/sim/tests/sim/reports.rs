@@ -25,9 +25,8 @@ impl World {
 
     pub(crate) fn check_reports(&mut self) {
         let mut partitions = 0..self.plan.partitions;
-        if let Err(finding) = partitions.try_for_each(|it| self.check_task_reports(it)) {
-            self.finding.get_or_insert(finding);
-        }
+        let checked = partitions.try_for_each(|it| self.check_task_reports(it));
+        self.judge(checked);
     }
 
     fn check_task_reports(&mut self, partition: i32) -> Result<(), Finding> {

@@ -107,9 +107,19 @@ pub(crate) fn run(seed: u64, bug: Option<Bug>, lines: Option<usize>) -> Result<P
         comparison::check(&plan, &mut passed, bug, lines)?;
     }
     passed.reached.extend(interrupt(&plan, bug, lines)?);
-    if let Some(plan) = plan.with_sources() {
+    let jobs = plan.with_jobs();
+    for (name, other) in [
+        ("sources", plan.with_sources()),
+        ("a consumer", plan.with_consumer()),
+        (
+            "jobs and sources",
+            jobs.as_ref().and_then(Plan::with_sources),
+        ),
+        ("jobs", jobs),
+    ] {
+        let Some(plan) = other else { continue };
         let named = |failure: Failure| Failure {
-            detail: format!("with sources: {}", failure.detail),
+            detail: format!("with {name}: {}", failure.detail),
             ..failure
         };
         let interrupted = interrupt(&plan, bug, lines);

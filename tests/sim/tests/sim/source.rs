@@ -115,6 +115,7 @@ pub(crate) fn record(plan: &Plan, random: &mut Random, timestamp: Timestamp) -> 
 pub(crate) fn outputs_of(plan: &Plan, source: RecordOrigin) -> usize {
     match temper(plan.seed, source, 1) % 20 {
         _ if plan.policy.outputs.main.is_none() => 0,
+        _ if plan.policy.consumer.is_some() => 1,
         0 => 0,
         1 => 2,
         _ => 1,

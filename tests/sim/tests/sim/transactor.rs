@@ -494,6 +494,10 @@ impl World {
                 };
                 let checked = self.checker.committed(&self.cluster, serial, &by);
                 self.check(checked);
+                if self.plan.policy.consumer.is_some() && self.breach.is_none() {
+                    let checked = self.check_returns(serial);
+                    self.judge(checked);
+                }
                 self.react_to_dead_letters(serial);
                 if reply == Reply::Heard {
                     let step = WorkerStep::Verdict(Some(serial));

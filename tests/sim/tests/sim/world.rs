@@ -36,6 +36,7 @@ use super::slot::{ReadBackJob, Slot};
 use super::source;
 use super::source::HandlerHealth;
 use super::swarm::actions::Action;
+use super::swarm::consumer::Consumer;
 use super::swarm::sources::{Sources, value_keys};
 use super::trace::Trace;
 use super::transactor::SentCommit;
@@ -160,6 +161,7 @@ pub(crate) struct World {
     /// When retention last deleted source records.
     pub(crate) deleted_at: Option<Duration>,
     pub(crate) sources: Option<Box<Sources>>,
+    pub(crate) consumer: Consumer,
 }
 
 impl World {
@@ -196,6 +198,7 @@ impl World {
             actions_left: 0,
             deleted_at: None,
             sources: Sources::new(&plan),
+            consumer: Consumer::default(),
             plan,
         };
         if world.plan.identities == Identities::Twins {
@@ -299,6 +302,13 @@ impl World {
     pub(crate) fn check(&mut self, result: Result<(), Breach>) {
         if let Err(breach) = result {
             self.breach.get_or_insert(breach);
+        }
+    }
+
+    /// Keeps the first finding.
+    pub(crate) fn judge(&mut self, result: Result<(), Finding>) {
+        if let Err(finding) = result {
+            self.finding.get_or_insert(finding);
         }
     }
 

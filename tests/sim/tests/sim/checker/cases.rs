@@ -224,6 +224,11 @@ impl Checker {
             };
             found.push((step.id, what, state, replay));
         }
+        // Whether a case still follows its record depends on what operators have done since.
+        let continued = self.continued_replays(consumed);
+        for steps in [&mut found, &mut expected] {
+            steps.retain(|(.., replay)| replay.as_ref().is_none_or(|it| !continued.contains(it)));
+        }
         same("steps", found, expected)?;
         same("claim-versions", asked, seen)?;
         for (replay, id, place, offset) in std::mem::take(&mut self.cases.dropped) {
@@ -358,8 +363,10 @@ impl Checker {
                         && (before.state != case::State::Failed || before.replay().is_none())
                 }
                 "replay" => {
+                    let is_returned =
+                        self.policy.consumer.is_some() && before.state == case::State::Recovered;
                     is_free(before)
-                        || before.state == case::State::Replaying
+                        || (before.state == case::State::Replaying || is_returned)
                             && before.replay() == case.replay()
                 }
                 _ => false,

@@ -66,7 +66,8 @@ impl Checker {
         };
         let headers = &copy.record.headers;
         self.check_bytes_kept(source, original, place, copy)?;
-        let leads = lineage::origin_text(headers) == Some(source.in_source(&original.record))
+        let origins = self.failures.origins(source, &original.record);
+        let leads = lineage::origin_text(headers).is_some_and(|it| origins.contains(&it))
             && place.partition == source.place.partition
             && lineage::text(headers, "redrive-event-id").is_some();
         if !leads {
@@ -330,7 +331,7 @@ impl Checker {
         let is_shared = self.cases.shares_origin(source, headers);
         let history = self.histories.get_mut(&source).expect("it was consumed");
         history.ends.dead += 1;
-        if is_shared || matches!(history.pass, Pass::Resent(_)) {
+        if is_shared || self.policy.consumer.is_some() || matches!(history.pass, Pass::Resent(_)) {
             let number = lineage::text(headers, "redrive-case")
                 .and_then(|it| it.rsplit('#').next()?.parse().ok());
             history.skipped_cases = number.unwrap_or(1_usize) - history.ends.dead;

@@ -52,8 +52,13 @@ impl Checker {
         consumed.extend(undeferred);
         consumed.extend(self.consume(cluster, serial, &newly, by)?);
         self.holds.consumed = consumed.iter().map(|record| record.source).collect();
-        for record in &consumed {
+        for record in &mut consumed {
             let fate = written.remove(&record.source).unwrap_or_default();
+            if self.is_failure(record) {
+                let copy = fate.tiers.iter().chain(&fate.dead).next();
+                let copy = copy.and_then(|(place, offset)| cluster.log(*place).at(*offset));
+                self.take_failure(cluster, record, copy);
+            }
             self.check_fate(cluster, record, &fate, by)?;
             let reason = fate.dead.first().and_then(|(place, offset)| {
                 lineage::text(
@@ -267,7 +272,7 @@ impl Checker {
                 | Topic::Audit => Ok(()),
             },
             (0, [], [letter], []) => self.dead_lettered(cluster, consumed, *letter, by),
-            (0, [], [], []) if self.may_be_dropped(consumed) => {
+            (0, [], [], []) if self.may_be_dropped(consumed) || self.is_failure(consumed) => {
                 self.finish(source, State::Dropped);
                 Ok(())
             }

@@ -68,6 +68,10 @@ impl Checker {
         self.note_ending(root, fate, None);
     }
 
+    pub(crate) fn endings(&self) -> &[Ending] {
+        &self.journal.endings
+    }
+
     pub(crate) fn journal(&self, cluster: &Cluster) -> Journal {
         let roots = self
             .histories

@@ -9,6 +9,7 @@ mod concurrency;
 mod conservation;
 mod copies;
 mod deferred;
+mod failures;
 mod fates;
 mod finished;
 mod handler_data;
@@ -43,6 +44,7 @@ use self::calls::{Call, CallKey};
 use self::cases::Cases;
 use self::concurrency::TenantCalls;
 use self::deferred::Deferrals;
+use self::failures::Failures;
 use self::finished::Finished;
 use self::handler_data::HandlerData;
 use self::held::HeldRecords;
@@ -193,6 +195,7 @@ pub(crate) struct Checker {
     handler_data: HandlerData,
     holds: HeldRecords,
     cases: Cases,
+    failures: Failures,
     /// The positions of records that operators withdrew from their tiers.
     withdrawn: BTreeSet<(TopicPartition, i64)>,
     /// Owners that have executed a record.
@@ -278,6 +281,7 @@ impl Checker {
             handler_data: HandlerData::default(),
             holds: HeldRecords::default(),
             cases: Cases::default(),
+            failures: Failures::default(),
             withdrawn: BTreeSet::new(),
             widest_skew: plan.clock_jumps().map(i64::abs).sum(),
         }

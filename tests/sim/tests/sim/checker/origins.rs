@@ -14,10 +14,12 @@ use super::super::lineage::{self, RecordOrigin};
 use super::{Checker, broken};
 
 impl Checker {
-    /// The filter cannot exclude a record whose value it has not seen.
+    /// The filter cannot exclude a record whose value it has not seen. Another group's failure
+    /// is always excluded.
     pub(crate) fn note_if_uncopied(&mut self, root: RecordOrigin, copy: &Record) {
         if lineage::is_uncopied(copy) {
-            self.histories.get_mut(&root).expect("a root").is_filtered = false;
+            self.histories.get_mut(&root).expect("a root").is_filtered =
+                lineage::text(&copy.headers, "redrive-reason") == Some("other-group");
             self.reached.insert(Situation::Swarm("not copied"));
         }
     }
@@ -54,7 +56,13 @@ impl Checker {
         let id = default_id.of(&source).unwrap_or(source.event_id());
         let expected = (&source.origin, source.origin_timestamp, id);
         let found = (&called.origin, called.origin_timestamp, called.event_id());
-        let detail = if expected != found {
+        let history = (
+            called.origin.to_string(),
+            called.origin_timestamp.as_millis(),
+        );
+        let is_continued = history != root.in_source(original)
+            && self.failures.origins(root, original).contains(&history);
+        let detail = if expected != found && !is_continued {
             format!("{root:?} is called as {found:?} instead of {expected:?}")
         } else if lineage::is_uncopied(original) {
             format!("{root:?} is called without its value")

@@ -30,6 +30,7 @@ impl Checker {
                         | StateEntry::PausedTenants
                         | StateEntry::OffsetBase
                         | StateEntry::Placed
+                        | StateEntry::Return(_)
                         | StateEntry::Forgotten(_)
                         | StateEntry::Held { .. }
                         | StateEntry::Blockers { .. }

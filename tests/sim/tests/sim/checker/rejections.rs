@@ -70,7 +70,8 @@ impl Checker {
             return same_bytes(original, key, value, headers);
         }
         let reference = lineage::text(headers, "redrive-payload-ref");
-        if reference != Some(&source.in_source(&original.record).0) {
+        let origins = self.failures.origins(source, &original.record);
+        if origins.iter().all(|(it, _)| reference != Some(it)) {
             return broken(
                 Invariant::COPIES_PRESERVE_RECORD,
                 format!("{reference:?} is not the origin of {source:?}"),

@@ -25,6 +25,10 @@ impl Checker {
         self.unfinished == 0 && self.resends.is_empty()
     }
 
+    pub(crate) fn was_repeated(&self, root: RecordOrigin) -> bool {
+        self.histories[&root].was_repeated
+    }
+
     /// Returns false if the record cannot be resent now.
     pub(crate) fn begin_resend(&mut self, root: RecordOrigin) -> bool {
         let can_resend = self.can_repeat(root) && !self.histories[&root].is_filtered;

@@ -53,6 +53,7 @@ impl Interface {
                         deferral,
                         tenants,
                         sources: plan.policy.sources.clone(),
+                        consumer: plan.policy.consumer.clone(),
                         ..join(policy, options)
                     })),
                     routing,

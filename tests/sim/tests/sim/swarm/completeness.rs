@@ -56,6 +56,7 @@ generated! { |plan, options|
     "due" => plan.policy.due,
     "expires-after" => plan.policy.failure.expires_after,
     "failure" => plan.policy.failure.rules,
+    "handler.consumer" => plan.with_consumer().is_some(),
     "handler.http.timeout" => plan.policy.handler_timeout,
     "handler.http.concurrency" => plan.policy.concurrency,
     "handler.http.adaptive-concurrency" => options.adaptive_concurrency,
@@ -139,7 +140,6 @@ const NOT_GENERATED: &[(&str, &str)] = &[
          handler.http.signing-secrets handler.http.forward-headers handler.http.trace-context \
          handler.http.body handler.http.code",
     ),
-    ("`engine::tests::consumer` covers it", "handler.consumer"),
     (
         "no seed has jobs, which `engine::tests::jobs` covers",
         "handler.http.accepted",

@@ -3,6 +3,7 @@
 pub(crate) mod actions;
 pub(crate) mod comparison;
 pub(crate) mod completeness;
+pub(crate) mod consumer;
 pub(crate) mod interruption;
 mod seeds;
 pub(crate) mod sources;

@@ -16,7 +16,7 @@ use crate::{SEEDS, number_from, pinned};
 
 const IN_GATE: u64 = 120;
 
-const SITUATIONS: [&str; 27] = [
+const SITUATIONS: [&str; 31] = [
     "deferred",
     "deferred at rest",
     "stored",
@@ -44,6 +44,10 @@ const SITUATIONS: [&str; 27] = [
     "not copied",
     "copier fenced",
     "copier held",
+    "returned",
+    "invalid failure",
+    "second report",
+    "failed after replay",
 ];
 
 #[test]

@@ -12,12 +12,13 @@ use redrive_core::state::finished::{FinishedField, finished_entry};
 use redrive_core::state::guard::{Version, fingerprint};
 use redrive_core::state::recovery::RecoveryInfo;
 use redrive_core::state::repartition::bases_above_lost_state;
+use redrive_core::state::returns::ReturnEntry;
 use redrive_core::state::{
     GuardKey, LanePosition, PositionAccuracy, StateEntry, applied_key, base_on_mirror, position_key,
 };
 
 use super::mirror::Mirror;
-use super::{Offsets, State};
+use super::{Offsets, State, entry};
 use crate::cluster::{Topic, TopicPartition};
 use crate::coverage::Situation;
 use crate::lineage::topic_name;
@@ -47,6 +48,12 @@ pub(super) fn plan(mirror: &Mirror, new: &mut World) -> (State, Offsets) {
         | StateEntry::Withdrawn(..)
         | StateEntry::Deferred(_) => false,
         _ => true,
+    });
+    let until = mirror.complete_until(&policy);
+    state.0.retain(|(_, key, value)| {
+        let stored = ReturnEntry::read(value).zip(until);
+        !matches!(entry(key, value), StateEntry::Return(_))
+            || stored.is_some_and(|(it, until)| it.survives_failover(until))
     });
     let mut offsets = Offsets::new();
     for (task, plan) in (0..).zip(&plans) {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use redrive_core::config::policy::{First, OrderKey, Policy};
 use redrive_core::record::Record;
 use redrive_core::state::StateEntry;
@@ -11,10 +12,11 @@ use redrive_core::time::Timestamp;
 use super::{State, committed};
 use crate::cluster::Topic;
 use crate::held_records::count;
-use crate::lineage::{RecordOrigin, origin_of};
+use crate::lineage::{self, RecordOrigin, STAMP, origin_of};
 use crate::model::{Fate, Finding, Journal, found};
 use crate::planted_bugs::Bug;
 use crate::random::Random;
+use crate::swarm::consumer::set_header;
 use crate::versions::{order_key, version_of};
 use crate::world::World;
 
@@ -29,6 +31,8 @@ pub(super) struct Mirror {
     /// The records with a dead letter or a stale copy, likewise.
     failed: BTreeSet<RecordOrigin>,
     has_several_outputs: bool,
+    /// The key and the value of each output.
+    contents: BTreeSet<(Option<Bytes>, Option<Bytes>)>,
     /// The time of the last output of the partition that lags most.
     outputs_until: Option<Timestamp>,
 }
@@ -57,6 +61,9 @@ impl Mirror {
                     record.timestamp = old.wall(0);
                 }
                 let root = RecordOrigin::source(partition, offset);
+                if lineage::text(&record.headers, STAMP).is_some() {
+                    set_header(&mut record, STAMP, root.to_string());
+                }
                 mirror.source.insert(root, Mirrored { origin, record });
             }
             mirror.state.take(partition, &copy(Topic::State));
@@ -65,6 +72,7 @@ impl Mirror {
             for it in outputs {
                 let root = origin_of(&it).expect("it has a source record");
                 mirror.outputs.entry(root).or_insert(it.timestamp);
+                mirror.contents.insert((it.key, it.value.clone()));
                 mirror.has_several_outputs |= it.value.is_some_and(|it| it.ends_with(b" 1"));
             }
             let failed = [copy(Topic::DeadLetter), copy(Topic::StaleOutput)].concat();
@@ -74,10 +82,15 @@ impl Mirror {
         mirror
     }
 
+    /// The time before which the mirror has every output.
+    pub(super) fn complete_until(&self, policy: &Policy) -> Option<Timestamp> {
+        let timeout = policy.flow.transaction_timeout;
+        self.outputs_until.map(|it| it.minus(timeout))
+    }
+
     /// Unlike the command, this finds a record's results by its origin and not by its id.
     pub(super) fn proof(&self, origin: RecordOrigin, policy: &Policy) -> Proof {
-        let timeout = policy.flow.transaction_timeout;
-        let complete_until = self.outputs_until.map(|it| it.minus(timeout));
+        let complete_until = self.complete_until(policy);
         match self.outputs.get(&origin) {
             None if self.failed.contains(&origin) => Proof::Failed,
             None => Proof::Missing,
@@ -98,7 +111,8 @@ impl Mirror {
             let Mirrored { origin, record } = it;
             let keys = [before.keys.get(origin), after.keys.get(root)];
             let keys: BTreeSet<_> = keys.into_iter().flatten().flatten().collect();
-            if policy.default_id.is_content() && keys.len() > 1 {
+            // A repeated failure may start a history of its own.
+            if policy.default_id.is_content() && policy.consumer.is_none() && keys.len() > 1 {
                 return found("idempotency key", format!("{root:?} has {keys:?}"));
             }
 
@@ -125,7 +139,8 @@ impl Mirror {
             let has_result = has_output(it) || self.failed.contains(origin);
             let first = self.first_version(policy, root.place.partition, key.as_deref());
             let is_early = version_of(record).is_some_and(|version| Some(version) < first);
-            if !(has_result || is_passed_on || is_superseded || is_early) {
+            let is_duplicate = policy.consumer.is_some() && self.is_reported_again(record, &after);
+            if !(has_result || is_passed_on || is_superseded || is_early || is_duplicate) {
                 let (was, is) = (fates(&before, *origin).last(), fates(&after, *root).last());
                 let detail = format!("{root:?} was {was:?} as {origin:?}, and is {is:?}");
                 return found("lost in failover", detail);
@@ -140,6 +155,16 @@ impl Mirror {
             }
         }
         Ok(())
+    }
+
+    /// Whether the record of a failure has returned on the mirror, or another report of it counts.
+    fn is_reported_again(&self, failure: &Record, after: &Journal) -> bool {
+        let content = |it: &Record| (it.key.clone(), it.value.clone());
+        self.contents.contains(&content(failure))
+            || after.records.iter().any(|(at, other)| {
+                content(other) == content(failure)
+                    && fates(after, *at).any(|it| *it != Fate::Dropped)
+            })
     }
 
     /// The version before which a contiguous guard drops the records of a key.

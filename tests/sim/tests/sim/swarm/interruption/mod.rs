@@ -15,7 +15,7 @@ use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::state::StateEntry;
 use redrive_core::state::repartition::{
-    KEYS_MOVED, KEYS_MOVED_KEY, Layout, StateSnapshot, bases_above_all_tasks,
+    KEYS_MOVED, KEYS_MOVED_KEY, Layout, StateSnapshot, bases_above_all_tasks, return_copies,
 };
 use redrive_sim::swarm::interruption::{Event, Interruption};
 
@@ -53,7 +53,9 @@ pub(crate) fn run(
     if let Some((sources, earlier)) = new.sources.as_mut().zip(old.sources.as_ref()) {
         sources.inherit(earlier);
     }
+    new.consumer = old.consumer.after(event);
     run_world(&mut new, |new| {
+        new.publish_late_failures();
         let (name, state) = match event {
             Event::Failover(_) => {
                 new.reached.insert(Situation::Swarm("failover"));
@@ -123,6 +125,7 @@ fn grown_state(old: &World, new: &World) -> Result<State, Finding> {
             puts.extend(of_key.puts);
         }
     }
+    puts.extend(return_copies(&snapshot, partitions));
     puts.extend(snapshot.start_positions(policy, layout));
     if policy.order.uses_offsets() {
         puts.extend(bases_above_all_tasks(&snapshot, partitions, new.wall(0)));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use redrive_core::config::sources::TopicList;
 use redrive_core::failure::class::Reason;
+use redrive_core::failure::consumer::FailureCopy;
 use redrive_core::record::Record;
 use redrive_core::record::headers::Packer;
 use redrive_core::record::headers::input::Copied;
@@ -21,10 +22,11 @@ use super::topics::{SourceRecord, Start, Topics};
 use crate::cluster::TopicPartition;
 use crate::cluster::transactions::{TxnEnd, TxnNumber};
 use crate::coverage::Situation;
-use crate::lineage::RecordOrigin;
+use crate::lineage::{RecordOrigin, STAMP};
 use crate::model::{Finding, found};
 use crate::planted_bugs::Bug;
 use crate::random::Random;
+use crate::swarm::consumer::set_header;
 use crate::world::{Faults, World};
 
 /// The processes that share the copier's transactional id.
@@ -177,7 +179,12 @@ impl Sources {
                 continue;
             };
             let key = source.record.key.as_deref();
-            let Some(task) = process.copier.admit(&origin, key, 100, now) else {
+            let failure = world.consumer.normalise(&source.record, &world.plan.policy);
+            let task = match &failure {
+                Some(failure) => process.copier.admit_failure(&origin, failure, 100, now),
+                None => process.copier.admit(&origin, key, 100, now),
+            };
+            let Some(task) = task else {
                 continue;
             };
             *process.copied.entry(origin.topic.clone()).or_default() += 1;
@@ -186,8 +193,17 @@ impl Sources {
                 refused.push(origin);
                 continue;
             }
-            let copy = copy_of(source, &origin, form, world.wall(0));
-            writes.push((TopicPartition::lane(Lane::Source, task.0), copy));
+            let place = TopicPartition::lane(Lane::Source, task.0);
+            let copy = match failure {
+                Some(failure) => {
+                    let earlier = writes.iter().filter(|(it, _)| *it == place).count();
+                    let offset = world.cluster.log(place).end() + earlier as i64;
+                    let root = RecordOrigin { place, offset };
+                    copy_of_failure(failure, (&origin, root), form, world.wall(0))
+                }
+                None => copy_of(source, &origin, form, world.wall(0)),
+            };
+            writes.push((place, copy));
             origins.push(origin);
         }
         let offsets = process.copier.take_offsets(now);
@@ -226,7 +242,13 @@ impl Sources {
             let root = RecordOrigin { place, offset };
             world.log_line(format_args!("{origin} is at {root}"));
             let copy = &world.cluster.log(place).at(offset).expect("a copy").record;
-            (self.topics).check_copy((copy, topic), place.partition, &world.plan.policy.order)?;
+            let order = &world.plan.policy.order;
+            if let Some(report) = self
+                .topics
+                .check_copy((copy, topic), place.partition, order)?
+            {
+                world.consumer.on_copied(root, report);
+            }
             world.checker.root_written(root, &world.plan, world.now);
             world.checker.note_if_uncopied(root, copy);
         }
@@ -350,6 +372,23 @@ fn progress(world: &World) -> Vec<InputProgress> {
         InputProgress::new(&(Offset(log.start())..Offset(log.end())), task.as_ref())
     };
     (0..world.plan.partitions).map(of_task).collect()
+}
+
+fn copy_of_failure(
+    mut failure: FailureCopy,
+    (origin, root): (&Origin, RecordOrigin),
+    form: Option<Form>,
+    now: Timestamp,
+) -> Record {
+    if form.is_some_and(|it| it != Form::Alone) {
+        failure.not_copied.get_or_insert(Reason::TooLarge);
+        failure.record.value = None;
+    }
+    set_header(&mut failure.record, STAMP, root.to_string());
+    Record {
+        timestamp: now,
+        ..failure.into_record(origin.clone())
+    }
 }
 
 fn copy_of(source: &SourceRecord, origin: &Origin, form: Option<Form>, now: Timestamp) -> Record {

@@ -70,8 +70,8 @@ impl Sources {
 }
 
 impl World {
-    /// Writes a record to one of the source topics.
-    pub(crate) fn write_to_sources(&mut self, mut record: Record) {
+    /// Writes a record to one of the source topics. A consumer's failure has the index of its report.
+    pub(crate) fn write_to_sources(&mut self, mut record: Record, report: Option<usize>) {
         let sources = self.sources.as_mut().expect("the plan has sources");
         let random = &mut sources.random;
         let topic = sources.topics.pick(random);
@@ -91,7 +91,7 @@ impl World {
         if matches!(self.plan.policy.order.key, OrderKey::Value(_)) {
             value_keys::move_key(&mut record, is_too_large, random);
         }
-        if (sources.topics).append(topic, (key, record), is_too_large, random) {
+        if (sources.topics).append(topic, (key, record, report), is_too_large, random) {
             self.reached.insert(Situation::Swarm("origin reused"));
         }
         self.counts.records += 1;
@@ -112,9 +112,8 @@ impl World {
             let changed = sources.topics.lists.change(&mut sources.random);
             self.note_sources(changed);
         }
-        if let Err(finding) = sources.run_copiers(self) {
-            self.finding.get_or_insert(finding);
-        }
+        let checked = sources.run_copiers(self);
+        self.judge(checked);
         sources.is_running = has_faults || !sources.is_copied();
         if sources.is_running {
             self.after(sources.random.millis(10, 300), Step::Copy);

@@ -70,6 +70,8 @@ pub(super) struct Log {
 pub(super) struct SourceRecord {
     pub(super) record: Record,
     pub(super) is_too_large: bool,
+    /// The index of the consumer's report, if it is a failure.
+    report: Option<usize>,
     /// The key that chose its partition.
     key: Option<Bytes>,
     serial: usize,
@@ -238,7 +240,7 @@ impl Topics {
     pub(super) fn append(
         &mut self,
         topic: usize,
-        (key, record): (Option<Bytes>, Record),
+        (key, record, report): (Option<Bytes>, Record, Option<usize>),
         is_too_large: bool,
         random: &mut Random,
     ) -> bool {
@@ -262,6 +264,7 @@ impl Topics {
         let record = SourceRecord {
             record,
             is_too_large,
+            report,
             key,
             serial: self.written,
         };
@@ -285,12 +288,13 @@ impl Topics {
     }
 
     /// Checks a committed copy. Its headers say which record of the fetched topic it is.
+    /// Returns the report of a failure, whose bytes are checked when it returns.
     pub(super) fn check_copy(
         &mut self,
         (copy, topic): (&Record, usize),
         task: i32,
         order: &OrderPolicy,
-    ) -> Result<(), Finding> {
+    ) -> Result<Option<usize>, Finding> {
         let (name, partition, offset, timestamp) =
             lineage::origin_in(&copy.headers).expect("a copy has an origin");
         let origin = format!("{name}/{partition}/{offset}");
@@ -308,6 +312,9 @@ impl Topics {
         }
 
         let source = &log.records[&offset];
+        if source.report.is_some() {
+            return Ok(source.report);
+        }
         let (record, serial) = (&source.record, source.serial);
         let is_whole = !source.is_too_large && record.unnamed_headers == 0;
         let own = copy.headers.len() - lineage::foreign(&copy.headers).count();
@@ -332,7 +339,7 @@ impl Topics {
         let earlier = order_key(order, copy).and_then(|key| self.tasks.insert(key, task));
         match earlier.filter(|it| *it != task) {
             Some(other) => found("copy order", format!("{origin} is not in task {other}")),
-            None => Ok(()),
+            None => Ok(None),
         }
     }
 }

@@ -1,0 +1,75 @@
+//! The plans that run again with another kind of handler. Each keeps every setting that `check`
+//! allows beside it, and uses its own random stream.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use redrive_core::config::jobs::JobLimits;
+use redrive_core::config::options::CommitOrder;
+use redrive_core::config::policy::{Guard, OrderPolicy, OwnConsumer, UnknownOutcome};
+use redrive_core::config::sources::Placement;
+
+use super::actions::Action;
+use crate::out_of_order::CommitOrders;
+use crate::plan::Plan;
+use crate::random::Random;
+
+/// The group of the team's own consumer.
+pub const GROUP: &str = "billing";
+
+impl Plan {
+    /// The same plan with `handler.consumer`, for some swarm seeds.
+    pub fn with_consumer(&self) -> Option<Self> {
+        let mut plan = self.clone();
+        let swarm = plan.swarm.as_mut()?;
+        if !Random::new(self.seed ^ 0xc0_25e2).chance(20) {
+            return None;
+        }
+        (swarm.tenants, swarm.forgets) = (None, false);
+        (swarm.actions).retain(|(_, it)| {
+            matches!(
+                it,
+                Action::Resend(_) | Action::Rewind(_) | Action::Retention
+            )
+        });
+        let features = &mut plan.features;
+        (features.batches, features.routes, features.poison_pills) = (false, false, false);
+        // Each record fails several times.
+        plan.records = plan.records.min(20);
+        let policy = Arc::make_mut(&mut plan.policy);
+        let group = GROUP.to_owned();
+        policy.consumer = Some(OwnConsumer { group });
+        policy.sources = self.sources(Placement::Failure);
+        (policy.tenants, policy.due, policy.batch) = (None, None, None);
+        (policy.order, policy.in_place.executions) = (OrderPolicy::default(), 1);
+        if policy.verifies() {
+            policy.unknown = UnknownOutcome::Retry;
+        }
+        plan.redraw_update();
+        Some(plan)
+    }
+
+    /// The same plan with `handler.http.accepted`, for some swarm seeds.
+    pub fn with_jobs(&self) -> Option<Self> {
+        let (mut random, order) = (Random::new(self.seed ^ 0x10_b5), &self.policy.order);
+        let is_allowed = match order.guard {
+            Guard::None => true,
+            Guard::Latest(_) => order.parks().is_some(),
+            Guard::Contiguous(_) => false,
+        };
+        if self.swarm.is_none() || !is_allowed || !random.chance(40) {
+            return None;
+        }
+        let mut plan = self.clone();
+        plan.features.batches = false;
+        plan.records = plan.records.min(40);
+        plan.out_of_order.as_mut()?.orders = CommitOrders::All(CommitOrder::Key);
+        let policy = Arc::make_mut(&mut plan.policy);
+        let max_open = self.partitions as u32 + *random.pick(&[0, 1, 4, 10, 1_000]);
+        (policy.jobs, policy.batch) = (Some(JobLimits { max_open }), None);
+        // An endless job and the slot of a lost record last this long.
+        policy.deadline = policy.deadline.min(Duration::from_secs(200));
+        plan.redraw_update();
+        Some(plan)
+    }
+}

@@ -1,0 +1,172 @@
+//! Judges the returns, and the fate of each failure, against what the consumer has done.
+
+use std::time::Duration;
+
+use redrive_core::record::{Header, Record};
+use redrive_core::worker::event::HandlerCall;
+
+use super::{MESSAGE, Return, TOKEN};
+use crate::cluster::Topic;
+use crate::cluster::transactions::TxnNumber;
+use crate::coverage::Situation;
+use crate::lineage::{self, RecordOrigin, STAMP};
+use crate::model::{Fate, Finding, found};
+use crate::swarm::actions::RESEND;
+use crate::world::World;
+
+impl World {
+    /// The built-in handler is called.
+    pub(crate) fn begin_return(&mut self, call: &HandlerCall) -> Result<(), Finding> {
+        let (envelope, root) = (&call.envelope, RecordOrigin::of(&call.envelope));
+        let (life, skew) = (&envelope.life, self.widest_skew());
+        let replay = life
+            .replay
+            .as_ref()
+            .filter(|it| it.errand.is_none() || it.count > 0);
+        let returned = Return {
+            origin: envelope.origin.to_string(),
+            attempt: life.attempt,
+            replay: replay.map(|it| it.id.to_string()),
+            at: self.now,
+        };
+        let message = &mut self.consumer.messages[message_in(&envelope.foreign)?];
+        message.replays.extend(returned.replay.clone());
+        let is_resent = message.replays.iter().any(|it| it.starts_with(RESEND));
+        message.is_linear &= !is_resent && message.replays.len() <= message.dead_letters;
+        self.consumer.calls.insert(root, returned);
+
+        let delay = self.plan.policy.delay_of(call.id.lane);
+        let report = (self.consumer.roots.get(&root)).map(|it| &self.consumer.reports[*it]);
+        if let Some(report) = report.filter(|_| delay.is_some() && life.attempt > 0)
+            && let wait = report.retry_after.max(self.plan.policy.schedule.delays[0])
+            && self.now + skew < report.at + wait
+        {
+            return found("early return", format!("{root:?} is {report:?}"));
+        }
+        Ok(())
+    }
+
+    /// Judges a committed transaction, and lets the consumer read its returns.
+    pub(crate) fn check_returns(&mut self, serial: TxnNumber) -> Result<(), Finding> {
+        for (place, offset) in self.cluster.transactions.of(serial).writes.clone() {
+            let stored = self.cluster.log(place).at(offset).expect("it was written");
+            let Some(root) = stored.origin else { continue };
+            let record = stored.record.clone();
+            match place.topic {
+                Topic::Output => self.check_return(root, record)?,
+                Topic::Tier(_) | Topic::DeadLetter => {
+                    if place.topic == Topic::DeadLetter
+                        && let Ok(message) = message_in(&record.headers)
+                    {
+                        self.consumer.messages[message].dead_letters += 1;
+                    }
+                    self.check_failure(root, Some((place.topic, &record.headers)))?;
+                }
+                _ => {}
+            }
+        }
+        let endings = self.checker.endings();
+        let first = std::mem::replace(&mut self.consumer.endings, endings.len());
+        let dropped = endings[first..]
+            .iter()
+            .filter(|it| it.fate == Fate::Dropped);
+        let dropped: Vec<_> = dropped.map(|it| it.root).collect();
+        (dropped.into_iter()).try_for_each(|root| self.check_failure(root, None))
+    }
+
+    fn check_return(&mut self, root: RecordOrigin, record: Record) -> Result<(), Finding> {
+        let index = message_in(&record.headers)?;
+        let message = &self.consumer.messages[index];
+        let (original, headers) = (&message.record, &record.headers);
+        let user_headers = lineage::foreign(headers).filter(|it| it.name.as_str() != STAMP);
+        let is_faithful = (&record.key, &record.value) == (&original.key, &original.value)
+            && user_headers.eq(lineage::foreign(&original.headers))
+            && lineage::text(headers, TOKEN).is_some()
+            && headers.len() == lineage::foreign(headers).count() + 1;
+        if !is_faithful {
+            return found("return", format!("{record:?} returns {original:?}"));
+        }
+        // A second report without a token starts a history, and so does each replay.
+        let histories = 1 + u32::from(!message.is_linear) + message.replays.len() as u32;
+        let most = histories * self.plan.policy.schedule.most_attempts();
+        if message.is_tracked && message.returns >= most {
+            return found(
+                "loop",
+                format!("message {index} returns after {most} returns"),
+            );
+        }
+        self.reached.insert(Situation::Swarm("returned"));
+        self.read_return(index, record, self.consumer.calls[&root].clone());
+        Ok(())
+    }
+
+    /// Checks the retry or the dead letter of a failure. Without either, it is dropped.
+    fn check_failure(
+        &mut self,
+        root: RecordOrigin,
+        written: Option<(Topic, &[Header])>,
+    ) -> Result<(), Finding> {
+        let (skew, consumer) = (self.widest_skew(), &mut self.consumer);
+        let Some(report) = consumer.roots.get(&root) else {
+            return Ok(());
+        };
+        let report = &mut consumer.reports[*report];
+        let message = &mut consumer.messages[report.message];
+        message.is_tracked &= !self.checker.was_repeated(root);
+        if !consumer.judged.insert(root) {
+            return Ok(());
+        }
+        if report.is_invalid {
+            return match written {
+                Some((Topic::Tier(_), _)) => found("loop", format!("{root:?} is {report:?}")),
+                Some(_) | None => Ok(()),
+            };
+        }
+        let since = report.after.as_ref().map_or(report.at, |it| it.at);
+        message.is_tracked &= self.now + skew < since + self.plan.policy.deadline;
+        if !message.is_tracked || !message.is_linear {
+            return Ok(());
+        }
+        let Some((_, headers)) = written else {
+            self.reached.insert(Situation::Swarm("second report"));
+            let Some(left) = report.duplicates.checked_sub(1) else {
+                return found("history", format!("{root:?} is dropped, and is {report:?}"));
+            };
+            report.duplicates = left;
+            return Ok(());
+        };
+        let text = |name| lineage::text(headers, name);
+        let attempt = lineage::number(headers, "redrive-attempt").unwrap_or(0);
+        // It is unreadable, or not copied.
+        if attempt == 0 && text("redrive-reason") != Some("unmatched-return") {
+            return Ok(());
+        }
+        let (origin, _) = lineage::origin_text(headers).expect("an origin");
+        let follows = report.after.as_ref().map_or(attempt == 1, |it| {
+            (attempt, &origin) == (i64::from(it.attempt) + 1, &it.origin)
+                && (it.replay.is_none() || text("redrive-replay-id") == it.replay.as_deref())
+        });
+        if std::mem::replace(&mut report.is_continued, true) || !follows {
+            let reason = text("redrive-reason");
+            let detail =
+                format!("{root:?} is attempt {attempt} of {origin}, {reason:?}: {report:?}");
+            return found("history", detail);
+        }
+        if report.after.as_ref().is_some_and(|it| it.replay.is_some()) {
+            self.reached.insert(Situation::Swarm("failed after replay"));
+        }
+        Ok(())
+    }
+
+    /// The most that two clocks can differ, with the rounding to milliseconds.
+    fn widest_skew(&self) -> Duration {
+        Duration::from_millis(self.plan.clock_jumps().map(i64::unsigned_abs).sum::<u64>() + 2)
+    }
+}
+
+fn message_in(headers: &[Header]) -> Result<usize, Finding> {
+    match lineage::number(headers, MESSAGE) {
+        Some(index) => Ok(index as usize),
+        None => found("return", format!("no message has {headers:?}")),
+    }
+}
