@@ -161,6 +161,7 @@ impl World {
                 (VerifyResult::NoAnswer(silent), "no answer")
             }
             Some(1) => (VerifyResult::Pending, "pending"),
+            _ if self.service.is_running(root, self.now) => (VerifyResult::Pending, "pending"),
             _ if self.dependency.applied.contains(&root) => (
                 VerifyResult::Applied(source::done(&self.plan, root, delivery)),
                 "applied",
@@ -180,7 +181,7 @@ impl World {
         self.worker_after(slot, takes, WorkerStep::Deliver(Box::new(event)));
     }
 
-    fn called(&mut self, slot: usize, delivery: &HandlerCall) {
+    pub(crate) fn called(&mut self, slot: usize, delivery: &HandlerCall) {
         let partition = delivery.id.partition.0;
         let holding = (self.slots[slot].process(), partition, delivery.id.epoch);
         match self

@@ -39,15 +39,7 @@ impl World {
         }
         let (outcome, takes) = self.handler_response(&delivery);
         if !self.begin_execution(slot, &delivery, &outcome) {
-            if let Some(plan) = &self.plan.out_of_order
-                && !plan.crash_delay.is_zero()
-            {
-                let delay = self.random.time(Duration::ZERO, plan.crash_delay);
-                self.reached.insert(Situation::OutOfOrder("delayed crash"));
-                return self.worker_after(slot, delay, WorkerStep::Crash);
-            }
-            self.end_process(slot);
-            return self.after(takes, Step::Start(slot));
+            return self.crash_in_call(slot, takes);
         }
         if self.bug == Some(Bug::AnswerBeforeEnd) {
             let event = Input::Handled(vec![(id, outcome.clone())]);
@@ -55,6 +47,19 @@ impl World {
             self.worker_after(slot, takes / 4, WorkerStep::Deliver(Box::new(event)));
         }
         self.worker_after(slot, takes, WorkerStep::HandlerEnds(id, Box::new(outcome)));
+    }
+
+    /// A poison pill ends the process.
+    pub(crate) fn crash_in_call(&mut self, slot: usize, takes: Duration) {
+        if let Some(plan) = &self.plan.out_of_order
+            && !plan.crash_delay.is_zero()
+        {
+            let delay = self.random.time(Duration::ZERO, plan.crash_delay);
+            self.reached.insert(Situation::OutOfOrder("delayed crash"));
+            return self.worker_after(slot, delay, WorkerStep::Crash);
+        }
+        self.end_process(slot);
+        self.after(takes, Step::Start(slot));
     }
 
     /// The outcome of an execution, and its latency.

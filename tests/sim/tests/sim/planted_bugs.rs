@@ -198,6 +198,8 @@ pub(crate) enum Bug {
     ListChangeMissed,
     /// A new owner restores no records of returns.
     ReturnsForgotten,
+    /// Each task takes all of `max-open` for its share.
+    MaxOpenNotDivided,
 }
 
 impl Bug {
@@ -272,7 +274,7 @@ impl Bug {
     ];
 
     /// The bugs that need a swarm seed, each with the check that must fail.
-    pub(crate) const IN_SWARM: [(Self, &'static str); 27] = [
+    pub(crate) const IN_SWARM: [(Self, &'static str); 28] = [
         (Self::DeferralNotWritten, "R1"),
         (Self::DeferralNotRemoved, "R1"),
         (Self::DeferredKeysForgotten, "R9"),
@@ -299,6 +301,7 @@ impl Bug {
         (Self::CopyOffsetsOutside, "copied once"),
         (Self::LeadUnbounded, "copy lead"),
         (Self::ReturnsForgotten, "history"),
+        (Self::MaxOpenNotDivided, "max-open"),
         (Self::ListChangeMissed, "copied once"),
     ];
 

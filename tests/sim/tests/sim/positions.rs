@@ -36,6 +36,7 @@ pub(crate) fn restore<'a>(
             StateEntry::Position { lane, position } => drop(checkpoints.insert(lane, position)),
             StateEntry::Pause(pause) => found.pause = pause,
             StateEntry::Return(id) => found.returns.set(id, value),
+            StateEntry::JobSlot(id) => found.job_slots.set(id, value),
             _ => {}
         }
     }

@@ -123,7 +123,10 @@ pub(crate) fn run(seed: u64, bug: Option<Bug>, lines: Option<usize>) -> Result<P
             ..failure
         };
         let interrupted = interrupt(&plan, bug, lines);
-        let whole = drive_plan(plan, bug, lines).map_err(named)?;
+        let whole = drive_plan(plan.clone(), bug, lines).map_err(named)?;
+        if name == "jobs" {
+            comparison::check_beside_jobs(&plan, &whole, &passed.journal).map_err(named)?;
+        }
         passed.reached.extend(whole.reached);
         passed.reached.extend(interrupted.map_err(named)?);
     }
@@ -235,6 +238,8 @@ fn check_result(world: &mut World) -> Result<(), End> {
         world.is_at_rest() && world.is_quiet()
     })?;
     world.check_reports();
+    world.checker.check_slots_freed().map_err(wrong)?;
+    advance(world, patience, |world| !world.checker.has_job_slots())?;
     if !world.plan.is_calm() {
         // Later than any worker's clock.
         let seen = world.wall(0).plus(Duration::from_secs(3_600));

@@ -22,7 +22,7 @@ macro_rules! input_names {
         pub(crate) const INPUTS: &[&str] = &[$(stringify!($variant)),*];
 
         /// Only swarm seeds have these.
-        pub(crate) const TENANT_AND_SCAN_INPUTS: &[&str] = &[$(stringify!($swarm)),*];
+        pub(crate) const SWARM_INPUTS: &[&str] = &[$(stringify!($swarm)),*];
 
         pub(crate) const fn name_of(input: &Input) -> &'static str {
             match input {
@@ -31,8 +31,6 @@ macro_rules! input_names {
                 // No seed filters a held record. The engine's `engine::tests::filter` does.
                 Input::ExecutionExcluded(_) => "ExecutionExcluded",
                 Input::VerificationExcluded(_) => "VerificationExcluded",
-                // No seed has jobs. The engine's `engine::tests::jobs` has them.
-                Input::JobAnswered { .. } => "JobAnswered",
                 // No seed deletes uncopied records. The engine's `engine::tests::loss` has them.
                 Input::LostUncopied { .. } => "LostUncopied",
             }
@@ -44,7 +42,7 @@ input_names! {
     Assigned Restored Revoked Lost Fetched Passed Deleted TopicDeleted TopicAvailable TopicRecreated
     EndOffset HeldLoaded CasesLoaded RecordRead Stored ExpiryScanned Handled BatchEnded Verified Limits
     PartitionCounts Isolation Transacted ReadBack Tick Shutdown;
-    SourceScanned DeferredLoaded TenantLimits
+    SourceScanned DeferredLoaded TenantLimits JobAnswered
 }
 
 pub(crate) const SITUATIONS: [&str; 4] = ["filtered", "restart", "last records", "last position"];

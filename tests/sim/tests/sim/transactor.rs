@@ -498,6 +498,9 @@ impl World {
                     let checked = self.check_returns(serial);
                     self.judge(checked);
                 }
+                if self.plan.policy.jobs.is_some() {
+                    self.note_jobs(serial);
+                }
                 self.react_to_dead_letters(serial);
                 if reply == Reply::Heard {
                     let step = WorkerStep::Verdict(Some(serial));

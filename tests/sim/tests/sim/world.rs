@@ -37,6 +37,7 @@ use super::source;
 use super::source::HandlerHealth;
 use super::swarm::actions::Action;
 use super::swarm::consumer::Consumer;
+use super::swarm::jobs::{JobCall, JobService};
 use super::swarm::sources::{Sources, value_keys};
 use super::trace::Trace;
 use super::transactor::SentCommit;
@@ -99,6 +100,7 @@ pub(crate) enum WorkerStep {
     Watch(i32, Epoch, Lane),
     HandlerEnds(DeliveryId, Box<Outcome>),
     BatchEnds(BatchResult),
+    JobCallEnds(Box<JobCall>),
     ScriptedCallEnds(Box<ScriptedCall>),
     /// A poison pill crashes the process.
     Crash,
@@ -162,6 +164,7 @@ pub(crate) struct World {
     pub(crate) deleted_at: Option<Duration>,
     pub(crate) sources: Option<Box<Sources>>,
     pub(crate) consumer: Consumer,
+    pub(crate) service: JobService,
 }
 
 impl World {
@@ -199,6 +202,7 @@ impl World {
             deleted_at: None,
             sources: Sources::new(&plan),
             consumer: Consumer::default(),
+            service: JobService::default(),
             plan,
         };
         if world.plan.identities == Identities::Twins {
@@ -400,6 +404,7 @@ impl World {
                 self.watch(slot, Partition(partition), epoch, lane)
             }
             WorkerStep::ScriptedCallEnds(call) => self.scripted_call_ends(slot, *call),
+            WorkerStep::JobCallEnds(call) => self.job_call_ends(slot, *call),
             WorkerStep::BatchEnds(result) => self.batch_ends(slot, result),
             WorkerStep::HandlerEnds(delivery, outcome) => {
                 self.handler_ends(slot, delivery, *outcome)
@@ -524,7 +529,11 @@ impl World {
                 lane,
             }) => self.find_end(slot, partition, epoch, lane),
             Output::ScanExpiry(scan) => self.scan_expiry(slot, &scan),
-            Output::Job { .. } => unreachable!("no seed has jobs"),
+            Output::Job { call, poll: None } => self.post(slot, call),
+            Output::Job {
+                call,
+                poll: Some(location),
+            } => self.poll_job(slot, call, &location),
             Output::Verify(delivery) => self.verify(slot, &delivery),
             Output::LoadHeld(HeldLoad {
                 partition,

@@ -63,7 +63,7 @@ pub(super) enum HandlerResponse {
     NotSent,
     /// A failure with an earliest retry time.
     FailedUntil,
-    /// Verification reported that the result is still pending.
+    /// Verification reported that the result is still pending, or a job is open.
     Pending,
 }
 
@@ -162,7 +162,7 @@ impl Checker {
         self.one_per_key(holding, delivery)
     }
 
-    fn never_early(
+    pub(super) fn never_early(
         &self,
         slot: &Slot,
         holding: Ownership,

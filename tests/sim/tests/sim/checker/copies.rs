@@ -13,6 +13,7 @@ use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::lineage::{self, RecordOrigin};
 use super::super::model::Pass;
 use super::calls::HandlerResponse;
+use super::jobs::is_open_job;
 use super::{Checker, CommitAuthor, broken};
 
 /// R7: the key, value and user headers equal those of `original`.
@@ -121,8 +122,14 @@ impl Checker {
         let answer = consumed
             .answer
             .filter(|answer| !(taken_back && *answer == HandlerResponse::Done));
-        let expected =
-            before + i64::from(answer.is_some_and(|answer| answer != HandlerResponse::Pending));
+        // The deadline ends the attempt of an open job.
+        let is_given_up = is_open_job(copy)
+            && lineage::text(headers, "redrive-reason") == Some("deadline")
+            && lineage::text(headers, "redrive-due").is_none();
+        let expected = before
+            + i64::from(
+                answer.is_some_and(|answer| answer != HandlerResponse::Pending || is_given_up),
+            );
         // While the circuit breaker is open, a record keeps its position in the retry schedule. A
         // record that ends at the limiter may not have been executed.
         let counts_outages = self.breaker_counts == BreakerCounts::Outages;

@@ -17,6 +17,7 @@ use super::super::model::Pass;
 use super::super::stored_offsets::{self, Offsets};
 use super::super::versions::order_key;
 use super::copies::Consumed;
+use super::jobs::is_open_job;
 use super::{Checker, Ownership, State, broken};
 
 /// The offsets of each lane that a transaction commits for the first time, in ascending order.
@@ -85,6 +86,7 @@ impl Checker {
         now: Duration,
     ) -> Result<NewlyCommitted, Breach> {
         self.take_entries(cluster, serial)?;
+        self.take_job_slots(cluster, serial);
         let offsets = &cluster.transactions.of(serial).offsets;
         let mut newly = Vec::new();
         for (place, new, metadata) in offsets {
@@ -155,8 +157,14 @@ impl Checker {
                     continue;
                 }
             }
+            // Unless keys are parked, a poll neither waits for its key nor holds it.
+            let is_unordered = |it: &Stored| is_open_job(it) && !self.policy.order.keeps_state();
+            if log.at(offset).is_some_and(is_unordered) {
+                continue;
+            }
             let earlier = log.data(*committed, offset).find(|(at, stored)| {
                 cluster.counts(stored.by)
+                    && !is_unordered(stored)
                     && !self.is_committed(place, *at)
                     && !self.withdrawn.contains(&(place, *at))
                     && key_of(stored)
@@ -278,7 +286,9 @@ impl Checker {
         // With only one of the two, the old version would start without the mark, or a later owner
         // would not know of the entry.
         let (mark, position) = self.finished.unreadable_for_old_version(partition);
-        let position = position || self.deferrals.has_entries(partition);
+        let position = position
+            || self.deferrals.has_entries(partition)
+            || self.job_slots.iter().any(|(task, _)| *task == partition);
         if mark != position || has_finished && !mark {
             let (mark, entries) = (self.finished.mark(partition), &self.finished.entries);
             let detail = format!(

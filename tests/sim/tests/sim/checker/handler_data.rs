@@ -72,7 +72,7 @@ impl HandlerData {
 }
 
 impl Checker {
-    pub(super) fn is_owner(&self, holding: Ownership) -> bool {
+    pub(crate) fn is_owner(&self, holding: Ownership) -> bool {
         self.handler_data.owners.get(&holding.1) == Some(&holding)
     }
 

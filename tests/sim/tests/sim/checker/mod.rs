@@ -15,6 +15,7 @@ mod finished;
 mod handler_data;
 mod held;
 mod inheritance;
+mod jobs;
 mod journal;
 mod loss;
 mod origins;
@@ -36,6 +37,7 @@ use redrive_core::record::position::{
 };
 use redrive_core::state::LanePosition;
 use redrive_core::state::guard::Version;
+use redrive_core::state::job_slots::JobSlotId;
 use redrive_core::state::recovery::RecoveryInfo;
 use redrive_core::worker::event::{Target, Transaction};
 use redrive_core::worker::invariant::{Breach, Invariant, InvariantId};
@@ -196,6 +198,8 @@ pub(crate) struct Checker {
     holds: HeldRecords,
     cases: Cases,
     failures: Failures,
+    /// The slots in the state topic, each with its task.
+    job_slots: BTreeSet<(i32, JobSlotId)>,
     /// The positions of records that operators withdrew from their tiers.
     withdrawn: BTreeSet<(TopicPartition, i64)>,
     /// Owners that have executed a record.
@@ -282,6 +286,7 @@ impl Checker {
             holds: HeldRecords::default(),
             cases: Cases::default(),
             failures: Failures::default(),
+            job_slots: BTreeSet::new(),
             withdrawn: BTreeSet::new(),
             widest_skew: plan.clock_jumps().map(i64::abs).sum(),
         }

@@ -31,6 +31,7 @@ impl Checker {
                         | StateEntry::OffsetBase
                         | StateEntry::Placed
                         | StateEntry::Return(_)
+                        | StateEntry::JobSlot(_)
                         | StateEntry::Forgotten(_)
                         | StateEntry::Held { .. }
                         | StateEntry::Blockers { .. }

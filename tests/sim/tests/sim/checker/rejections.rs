@@ -118,6 +118,8 @@ impl Checker {
                 Invariant::ONE_FATE_PER_RECORD,
                 format!("{source:?} was handled and is written to {place:?}"),
             ),
+            // An open job has not failed.
+            Some(HandlerResponse::Pending) if self.policy.jobs.is_some() => Ok(()),
             Some(_) if !has_failure_details(headers) && !is_less => broken(
                 Invariant::COPIES_PRESERVE_RECORD,
                 format!("{source:?} lost its history but was never rejected"),

@@ -137,6 +137,7 @@ fn write_action(f: &mut Formatter<'_>, action: &Output) -> fmt::Result {
                 started.attempt, started.execution
             )
         }
+        Output::Job { call, poll } => write!(f, "Job {} {poll:?}", delivery(&call.id)),
         Output::Verify(asked) => write!(f, "Verify {}", delivery(&asked.id)),
         Output::Transact(transaction) => write_transaction(f, transaction),
         Output::Batch(batch) => {

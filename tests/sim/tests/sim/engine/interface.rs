@@ -36,7 +36,7 @@ impl Interface {
         router: Option<(usize, Router)>,
     ) -> Self {
         // The released types lack these settings.
-        let deferral = policy.deferral;
+        let (deferral, jobs) = (policy.deferral, policy.jobs);
         let tenants = policy.tenants.clone().filter(|_| options.tenants.is_some());
         let default_id = Some(policy.default_id.clone())
             .filter(|id| id.is_content())
@@ -54,6 +54,7 @@ impl Interface {
                         tenants,
                         sources: plan.policy.sources.clone(),
                         consumer: plan.policy.consumer.clone(),
+                        jobs,
                         ..join(policy, options)
                     })),
                     routing,

@@ -99,6 +99,11 @@ impl SimEngine {
             let overrides = Arc::make_mut(limits).overrides.values_mut();
             overrides.for_each(|it| it.concurrency = None);
         }
+        if bug == Some(Bug::MaxOpenNotDivided)
+            && let Some(limits) = &mut Arc::make_mut(&mut given).jobs
+        {
+            limits.max_open *= plan.partitions as u32;
+        }
         Self {
             engine: Interface::new(plan, given, options.clone(), writer, routing),
             options,

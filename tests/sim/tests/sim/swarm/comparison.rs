@@ -26,7 +26,7 @@ use crate::source::planned_failure;
 use crate::versions::{rules, version_of};
 
 /// How much later a healthy key may be with tenants than without.
-const MAX_DELAY: Duration = Duration::from_secs(2);
+pub(super) const MAX_DELAY: Duration = Duration::from_secs(2);
 
 /// How many tenants can start to hang at about the same time, according to `tenants.md`.
 const MAX_NEW_HANGS: usize = 5;
@@ -115,6 +115,44 @@ pub(crate) fn check(
             detail: format!("with and without {setting:?}: {detail}"),
             trace: passed.trace.clone(),
         })?;
+    }
+    Ok(())
+}
+
+/// Whether nothing but jobs can delay a call.
+pub(super) fn is_unhindered(plan: &Plan) -> bool {
+    plan.is_calm()
+        && plan.swarm.as_ref().is_some_and(|it| it.failing == 0)
+        && plan.policy.tenants.is_none()
+        && is_below_saturation(plan)
+}
+
+/// While slots are free, open jobs do not delay the first record of another key.
+pub(crate) fn check_beside_jobs(
+    plan: &Plan,
+    passed: &Passed,
+    without: &Journal,
+) -> Result<(), Failure> {
+    let with = &passed.journal;
+    let has_slots =
+        (plan.policy.jobs).is_some_and(|it| it.max_open as usize > with.records.len() * 3);
+    let first_arrival = plan.out_of_order.as_ref().map(|it| it.first_arrival);
+    let is_comparable = with.records == without.records && Some(with.last_opened) < first_arrival;
+    if !(has_slots && is_comparable && is_unhindered(plan)) {
+        return Ok(());
+    }
+    for (root, _) in with.lines(&plan.policy.order).map(|line| line[0]) {
+        let called = |journal: &Journal| Some(journal.calls.iter().find(|it| it.root == root)?.at);
+        if let Some((at, usual)) = called(with).zip(called(without))
+            && at > usual + MAX_DELAY
+        {
+            return Err(Failure {
+                seed: plan.seed,
+                kind: FailureKind::Wrong("isolation"),
+                detail: format!("{root:?} is called at {at:?} and {usual:?}"),
+                trace: passed.trace.clone(),
+            });
+        }
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use super::FIRST_SEED;
 use crate::coverage::Situation;
 use crate::held_records::count;
 use crate::plan::Plan;
-use crate::runtime_inputs::TENANT_AND_SCAN_INPUTS;
+use crate::runtime_inputs::SWARM_INPUTS;
 use crate::versions::rules;
 
 macro_rules! command_names {
@@ -34,7 +34,7 @@ command_names! { Pause Resume PauseTenant ResumeTenant AcknowledgeLoss AcceptRep
 
 /// The other inputs are required of the seeds with runtime inputs.
 pub(super) fn expected() -> impl Iterator<Item = Situation> {
-    let inputs = TENANT_AND_SCAN_INPUTS.iter().copied().map(Situation::Input);
+    let inputs = SWARM_INPUTS.iter().copied().map(Situation::Input);
     inputs.chain(COMMANDS.iter().copied().map(Situation::Command))
 }
 
@@ -57,6 +57,7 @@ generated! { |plan, options|
     "expires-after" => plan.policy.failure.expires_after,
     "failure" => plan.policy.failure.rules,
     "handler.consumer" => plan.with_consumer().is_some(),
+    "handler.http.accepted.max-open" => plan.with_jobs()?.policy.jobs,
     "handler.http.timeout" => plan.policy.handler_timeout,
     "handler.http.concurrency" => plan.policy.concurrency,
     "handler.http.adaptive-concurrency" => options.adaptive_concurrency,
@@ -138,11 +139,8 @@ const NOT_GENERATED: &[(&str, &str)] = &[
          handler.http.protocol handler.http.headers handler.http.token handler.http.ca-file \
          handler.http.cert-file handler.http.key-file handler.http.oauth2 handler.http.proxy \
          handler.http.signing-secrets handler.http.forward-headers handler.http.trace-context \
-         handler.http.body handler.http.code",
-    ),
-    (
-        "no seed has jobs, which `engine::tests::jobs` covers",
-        "handler.http.accepted",
+         handler.http.body handler.http.code handler.http.accepted.poll handler.http.accepted.code \
+         handler.http.accepted.running handler.http.accepted.failed",
     ),
     ("it becomes a `failure` rule", "retry.transient-statuses"),
     (

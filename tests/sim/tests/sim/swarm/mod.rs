@@ -5,6 +5,7 @@ pub(crate) mod comparison;
 pub(crate) mod completeness;
 pub(crate) mod consumer;
 pub(crate) mod interruption;
+pub(crate) mod jobs;
 mod seeds;
 pub(crate) mod sources;
 pub(crate) mod tenants;

@@ -16,7 +16,7 @@ use crate::{SEEDS, number_from, pinned};
 
 const IN_GATE: u64 = 120;
 
-const SITUATIONS: [&str; 31] = [
+const SITUATIONS: [&str; 36] = [
     "deferred",
     "deferred at rest",
     "stored",
@@ -48,6 +48,11 @@ const SITUATIONS: [&str; 31] = [
     "invalid failure",
     "second report",
     "failed after replay",
+    "job ended",
+    "poll failed",
+    "202 lost",
+    "job found again",
+    "max-open reached",
 ];
 
 #[test]

@@ -19,10 +19,7 @@ impl World {
     pub(crate) fn begin_return(&mut self, call: &HandlerCall) -> Result<(), Finding> {
         let (envelope, root) = (&call.envelope, RecordOrigin::of(&call.envelope));
         let (life, skew) = (&envelope.life, self.widest_skew());
-        let replay = life
-            .replay
-            .as_ref()
-            .filter(|it| it.errand.is_none() || it.count > 0);
+        let replay = life.replay.as_ref();
         let returned = Return {
             origin: envelope.origin.to_string(),
             attempt: life.attempt,
@@ -78,9 +75,10 @@ impl World {
         let index = message_in(&record.headers)?;
         let message = &self.consumer.messages[index];
         let (original, headers) = (&message.record, &record.headers);
-        let user_headers = lineage::foreign(headers).filter(|it| it.name.as_str() != STAMP);
         let is_faithful = (&record.key, &record.value) == (&original.key, &original.value)
-            && user_headers.eq(lineage::foreign(&original.headers))
+            && lineage::foreign(headers)
+                .filter(|it| it.name.as_str() != STAMP)
+                .eq(lineage::foreign(&original.headers))
             && lineage::text(headers, TOKEN).is_some()
             && headers.len() == lineage::foreign(headers).count() + 1;
         if !is_faithful {

@@ -1,0 +1,293 @@
+//! A service that accepts records as jobs, and the checks of the requests that it gets.
+//!
+//! A job counts as open until the service has told its end, which is later than a real service
+//! needs. Only the task's owner reaches the service, because the runtime stops the calls of others.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use redrive_core::failure::job::{JOB_LOCATION, JOB_VANISHED, JobStatus};
+use redrive_core::failure::outcome::{Cause, Failure, Outcome, VerifyResult};
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::headers::job::JobLocation;
+use redrive_core::worker::event::HandlerCall;
+use redrive_engine::Input;
+
+use super::comparison;
+use crate::cluster::Topic;
+use crate::cluster::transactions::TxnNumber;
+use crate::coverage::Situation;
+use crate::lineage::{self, RecordOrigin};
+use crate::model::{Finding, found};
+use crate::source;
+use crate::world::{WorkerStep, World};
+
+#[derive(Default)]
+pub(crate) struct JobService {
+    /// The location of a job is its index.
+    jobs: Vec<Job>,
+    /// The latest job of each record that has not ended.
+    current: BTreeMap<RecordOrigin, usize>,
+}
+
+struct Job {
+    root: RecordOrigin,
+    /// The order key, if the job must hold it.
+    key: Option<Vec<u8>>,
+    posted_as: DeliveryId,
+    posted_at: Duration,
+    ends_at: Duration,
+    retry_after: Option<Duration>,
+    /// `None` if it vanishes.
+    outcome: Option<Outcome>,
+    /// redrive has committed it as open.
+    is_stored: bool,
+    is_open: bool,
+}
+
+/// A request or a poll in flight.
+#[derive(Debug)]
+pub(crate) struct JobCall {
+    call: HandlerCall,
+    status: JobStatus,
+}
+
+impl JobService {
+    fn open(&self) -> impl Iterator<Item = (usize, &Job)> {
+        let jobs = self.current.values().map(|it| (*it, &self.jobs[*it]));
+        jobs.filter(|(_, it)| it.is_open)
+    }
+
+    /// Whether a verification finds the job of a record running. Otherwise it tells the end.
+    pub(crate) fn is_running(&mut self, root: RecordOrigin, now: Duration) -> bool {
+        self.current.get(&root).is_some_and(|index| {
+            let job = &mut self.jobs[*index];
+            job.is_open &= now < job.ends_at;
+            job.is_open
+        })
+    }
+
+    fn running(&self, index: usize) -> JobStatus {
+        JobStatus::Running {
+            location: JobLocation::new(format!("/{index}")).expect("a path"),
+            retry_after: self.jobs[index].retry_after,
+        }
+    }
+}
+
+impl World {
+    pub(crate) fn post(&mut self, slot: usize, call: HandlerCall) {
+        let (mut outcome, takes) = self.handler_response(&call);
+        let mut status = JobStatus::Ended(outcome.clone());
+        if self.is_by_owner(slot, &call) {
+            let checked = self.check_post(&call);
+            self.judge(checked);
+            if let Some(accepted) = self.accept(&call, &mut outcome) {
+                status = accepted;
+            }
+            let checked = self.check_open_jobs();
+            self.judge(checked);
+        }
+        if !self.begin_execution(slot, &call, &outcome) {
+            return self.crash_in_call(slot, takes);
+        }
+        let step = WorkerStep::JobCallEnds(Box::new(JobCall { call, status }));
+        self.worker_after(slot, takes, step);
+    }
+
+    pub(crate) fn poll_job(&mut self, slot: usize, call: HandlerCall, location: &JobLocation) {
+        let root = RecordOrigin::of(&call.envelope);
+        self.called(slot, &call);
+        let started = (self.checker).poll_starts(&self.cluster, &self.slots[slot], &call, self.now);
+        self.check(started);
+        let index: usize = location.as_str()[1..].parse().expect("a location");
+        let checked = self.check_poll(&call, index);
+        self.judge(checked);
+        let is_heard = self.is_by_owner(slot, &call)
+            && self.mood.0 == source::HandlerHealth::Well
+            && (self.plan.is_calm() || self.random.chance(90));
+        let job = &mut self.service.jobs[index];
+        let status = if !is_heard {
+            self.reached.insert(Situation::Swarm("poll failed"));
+            let causes = [Cause::NotSent, Cause::TimedOut, Cause::status(500)];
+            JobStatus::NoAnswer(Failure {
+                cause: self.random.pick(&causes).clone(),
+                detail: String::new(),
+                retry_after: None,
+            })
+        } else if self.now < job.ends_at {
+            self.service.running(index)
+        } else {
+            job.is_open = false;
+            self.reached.insert(Situation::Swarm("job ended"));
+            let (reason, detail) = (JOB_VANISHED, root.to_string());
+            (job.outcome.clone()).map_or(JobStatus::Lost { reason, detail }, JobStatus::Ended)
+        };
+        let takes = self.delay(1, 50);
+        let step = WorkerStep::JobCallEnds(Box::new(JobCall { call, status }));
+        self.worker_after(slot, takes, step);
+    }
+
+    pub(crate) fn job_call_ends(&mut self, slot: usize, JobCall { call, status }: JobCall) {
+        let (process, delivery) = (self.slots[slot].process(), call.id);
+        let outcome = match &status {
+            JobStatus::Ended(outcome) => Some(outcome.clone()),
+            JobStatus::Lost { .. } => Some(source::failed(Cause::Cut, None)),
+            JobStatus::Running { .. } | JobStatus::NoAnswer(_) => None,
+        };
+        if !matches!(status, JobStatus::Ended(_)) {
+            let root = RecordOrigin::of(&call.envelope);
+            (self.checker).verified(process, &call, root, &VerifyResult::Pending);
+        }
+        if let Some(outcome) = outcome {
+            self.checker
+                .on_handler_response(process, delivery, &outcome);
+        }
+        self.checker.handler_ends(process, delivery);
+        self.feed(slot, Input::JobAnswered { delivery, status });
+    }
+
+    /// Notes the jobs that a committed transaction stores, and forgets those whose records end.
+    pub(crate) fn note_jobs(&mut self, serial: TxnNumber) {
+        let JobService { jobs, current } = &mut self.service;
+        for tier in self.plan.policy.topic_lanes().map(Topic::from) {
+            for (.., copy) in self.cluster.written(serial, tier) {
+                if let Some(location) = lineage::text(&copy.record.headers, "redrive-job") {
+                    jobs[location[1..].parse::<usize>().expect("a location")].is_stored = true;
+                }
+            }
+        }
+        current.retain(|root, index| {
+            let has_ended = self.checker.has_ended(*root, jobs[*index].posted_as);
+            if has_ended {
+                // A replay posts again.
+                self.dependency.forget(*root);
+            }
+            !has_ended
+        });
+    }
+
+    fn is_by_owner(&self, slot: usize, call: &HandlerCall) -> bool {
+        let process = self.slots[slot].process();
+        (self.checker).is_owner((process, call.id.partition.0, call.id.epoch))
+    }
+
+    /// Opens a job that ends with `outcome`, or finds the open one and takes its outcome. With `None`,
+    /// `outcome` is the response to the request.
+    fn accept(&mut self, call: &HandlerCall, outcome: &mut Outcome) -> Option<JobStatus> {
+        let root = RecordOrigin::of(&call.envelope);
+        let existing = self.service.open().find(|(_, it)| it.root == root);
+        match outcome {
+            Outcome::Failed(it) if it.cause == Cause::NotSent => return None,
+            Outcome::Failed(it) if !it.had_no_effect() => {
+                if existing.is_none() && self.random.chance(50) {
+                    self.reached.insert(Situation::Swarm("202 lost"));
+                    self.open_job(call, source::done(&self.plan, root, call));
+                }
+                return None;
+            }
+            Outcome::Failed(_) if self.random.chance(40) => return None,
+            Outcome::Done(_) | Outcome::Failed(_) => {}
+        }
+        if let Some((index, job)) = existing {
+            *outcome = job.outcome.clone().unwrap_or(outcome.clone());
+            self.reached.insert(Situation::Swarm("job found again"));
+            return Some(self.service.running(index));
+        }
+        if self.random.chance(15) {
+            return None;
+        }
+        let index = self.open_job(call, outcome.clone());
+        let (reason, detail) = (JOB_LOCATION, root.to_string());
+        Some(match !self.plan.is_calm() && self.random.chance(2) {
+            true => JobStatus::Lost { reason, detail },
+            false => self.service.running(index),
+        })
+    }
+
+    fn open_job(&mut self, call: &HandlerCall, outcome: Outcome) -> usize {
+        let (root, random) = (RecordOrigin::of(&call.envelope), &mut self.random);
+        let (policy, index) = (&self.plan.policy, self.service.jobs.len());
+        let (lasts, retry_after) = match random.below(50) {
+            0 => (policy.deadline * 2, Some(policy.deadline / 5)),
+            1..=5 => (random.millis(0, 20_000), Some(random.millis(2_000, 30_000))),
+            _ => (policy.schedule.delays[0] * random.below(5) as u32, None),
+        };
+        let key = self.parked_key(call);
+        self.service.jobs.push(Job {
+            root,
+            key,
+            posted_as: call.id,
+            posted_at: self.now,
+            ends_at: self.now + lasts,
+            retry_after,
+            outcome: self.random.chance(97).then_some(outcome),
+            is_stored: false,
+            is_open: true,
+        });
+        self.service.current.insert(root, index);
+        index
+    }
+
+    /// The key of a record under `park`. A replay and a scheduled record join their key late.
+    fn parked_key(&self, call: &HandlerCall) -> Option<Vec<u8>> {
+        let (policy, envelope) = (&self.plan.policy, &call.envelope);
+        let is_scheduled =
+            (envelope.foreign.iter()).any(|it| Some(&it.name) == policy.due.as_ref());
+        policy.order.parks()?;
+        let key = policy.order.key_of(envelope)?;
+        (envelope.life.replay.is_none() && !is_scheduled).then(|| key.to_vec())
+    }
+
+    fn check_post(&self, call: &HandlerCall) -> Result<(), Finding> {
+        let (root, key) = (RecordOrigin::of(&call.envelope), self.parked_key(call));
+        if let Some(job) = self
+            .service
+            .current
+            .get(&root)
+            .map(|it| &self.service.jobs[*it])
+            && job.is_stored
+            && (job.is_open || !matches!(job.outcome, Some(Outcome::Failed(_))))
+        {
+            return found("posted again", format!("{root:?} has a stored job"));
+        }
+        let holds_key = |(_, job): &(usize, &Job)| {
+            job.is_stored && job.root.place == root.place && key.is_some() && job.key == key
+        };
+        match self.service.open().find(holds_key) {
+            Some((_, job)) => found("parked job", format!("{root:?} passes {:?}", job.root)),
+            None => Ok(()),
+        }
+    }
+
+    fn check_poll(&self, call: &HandlerCall, index: usize) -> Result<(), Finding> {
+        let (root, job) = (RecordOrigin::of(&call.envelope), &self.service.jobs[index]);
+        if job.root != root {
+            return found("poll", format!("{root:?} polls the job of {:?}", job.root));
+        }
+        let late = call
+            .due
+            .map_or(Duration::ZERO, |due| self.wall(0).since(due));
+        if late > comparison::MAX_DELAY * 5 && comparison::is_unhindered(&self.plan) {
+            return found("poll", format!("{root:?} is polled {late:?} late"));
+        }
+        Ok(())
+    }
+
+    fn check_open_jobs(&mut self) -> Result<(), Finding> {
+        let policy = &self.plan.policy;
+        // Each task has a slot, also after a growth.
+        let most = (policy.jobs.expect("it has jobs").max_open).max(self.plan.partitions as u32);
+        // A slot may expire once its job is past the deadline.
+        let open =
+            (self.service.open()).filter(|(_, it)| self.now < it.posted_at + policy.deadline);
+        let open: Vec<_> = open.map(|(_, it)| it.root).collect();
+        if open.len() == most as usize {
+            self.reached.insert(Situation::Swarm("max-open reached"));
+        }
+        match open.len() > most as usize {
+            true => found("max-open", format!("{open:?} are open, of {most}")),
+            false => Ok(()),
+        }
+    }
+}
