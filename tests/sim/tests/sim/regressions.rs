@@ -151,6 +151,10 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_419_507,
     // A record of a recreated topic lost its value, because an earlier one with its origin was too large.
     2_000_000_256,
+    // A consumer's retry lost its history in a rejected copy, and its replay got a second receipt.
+    2_000_000_033,
+    // A retry with the only job slot waited for its key, whose owner waited for that slot.
+    2_000_000_154,
 ];
 
 /// These seeds take long, so the full tier runs them.
