@@ -255,7 +255,8 @@ impl CaseWriter<'_> {
             self.write_step(&Step::new(id, case, &info));
         }
         // The receipt of the return was the last one. Another would count the record twice.
-        if self.wording == Wording::Returned && returns::has_failed_since_replay(&settled.envelope)
+        if self.wording == Wording::Returned
+            && returns::has_failed_since_replay(&settled.envelope, &settled.fate)
         {
             return;
         }

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use redrive_core::config::policy::Policy;
+use redrive_core::failure::class::Reason;
 use redrive_core::failure::outcome::{Output, OutputName};
 use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::headers::{
@@ -274,8 +275,14 @@ fn most_equal(policy: &Policy) -> usize {
 }
 
 /// Whether the consumer has failed on a record since its replay, which starts an empty history.
-pub(crate) fn has_failed_since_replay(envelope: &Envelope) -> bool {
+pub(crate) fn has_failed_since_replay(envelope: &Envelope, fate: &Disposition) -> bool {
     let life = &envelope.life;
+    // A copy that the broker has rejected loses its history, and keeps its attempts. The only
+    // attempt that is not the consumer's is a rejected return.
+    let is_rejected = matches!(fate, Disposition::DeadLetter(it)
+        if matches!(it.reason, Reason::TooLarge | Reason::Refused));
+    let has_failed = life.attempt > u32::from(is_rejected)
+        || life.history.entries().iter().any(|it| it.lane == "source");
     let is_submitted = life.replay.as_ref().is_some_and(|it| it.errand.is_some());
-    !is_submitted && life.history.entries().iter().any(|it| it.lane == "source")
+    !is_submitted && has_failed
 }
