@@ -363,6 +363,9 @@ impl Engine {
                 if let Some(task) = tasks.get_mut(partition) {
                     let staged = committer.staged_cases(partition);
                     intake::admit(task, staged, held_bytes, dispatcher, cx);
+                    if task.dispatch.awaits_job_slot() && task.is_running() {
+                        ordering::slot_holders::unblock(task, dispatcher, cx);
+                    }
                 }
                 assignment.wind_down(partition, dispatcher, committer, cx);
                 if let Some(task) = assignment.tasks_mut().get_mut(partition) {

@@ -33,6 +33,7 @@ pub(crate) mod offsets;
 pub(crate) mod orphan_check;
 pub(crate) mod reevaluate;
 pub(crate) mod release;
+pub(crate) mod slot_holders;
 pub(crate) mod source_index;
 pub(crate) mod state_write;
 mod tombstone;

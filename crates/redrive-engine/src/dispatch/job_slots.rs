@@ -86,8 +86,16 @@ pub(super) fn check(
     SlotCheck::Wait
 }
 
+/// Takes a record off the list of those for which no slot is free.
+pub(crate) fn stop_waiting(task: &mut Task, id: DeliveryId) {
+    (task.dispatch.job_slots.awaiting_slot).retain(|(it, _)| *it != id);
+    if let Some(lane) = task.lane_mut(id.lane) {
+        lane.slot_waiters -= 1;
+    }
+}
+
 /// Sends a record for which no slot is free to the first tier.
-pub(super) fn leave(task: &mut Task, id: DeliveryId, cx: &mut Context<'_>) -> Option<Completion> {
+pub(crate) fn leave(task: &mut Task, id: DeliveryId, cx: &mut Context<'_>) -> Option<Completion> {
     let tier = TierIndex(0);
     let fate = Disposition::Wait {
         tier,
