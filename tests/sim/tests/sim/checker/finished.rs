@@ -144,6 +144,10 @@ impl Checker {
             if is_stale && matches!(history.pass, Pass::Resent(_)) {
                 continue;
             }
+            // So is a consumer's second report. It changes no entry, so the first one still counts.
+            if is_stale && self.policy.consumer.is_some() {
+                continue;
+            }
             let key_of = |stored: &Stored| order_key(&self.policy.order, &stored.record);
             let log = cluster.log(place);
             // With offsets as versions, the source also decides on a dead letter that is older than
