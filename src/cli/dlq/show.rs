@@ -123,6 +123,7 @@ pub(super) fn run(args: &ShowArgs, context: &DlqContext, out: &mut dyn Write) ->
             context.next(out, "dlq replay --key KEY", &[])?
         }
         (None, Some(("open" | "claimed", _))) => context.next(out, "dlq replay", &[case])?,
+        (None, Some(("cancelled", _))) => context.next(out, "dlq reopen", &[case])?,
         (None, Some(("failed", Some(_)))) => {
             let origin = case
                 .rsplit_once('#')

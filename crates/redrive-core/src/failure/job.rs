@@ -19,6 +19,9 @@ pub const JOB_LOCATION: ReasonName = ReasonName::from_static("job-location");
 /// The job was still open when the pipeline stopped accepting jobs.
 pub const JOB_ABANDONED: ReasonName = ReasonName::from_static("job-abandoned");
 
+/// Starts the detail of an open job whose last poll has failed.
+pub const POLL_FAILED: &str = "the last poll failed";
+
 /// The result of a request that may open a job, or of a poll.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]

@@ -161,8 +161,13 @@ fn apply(
             };
             skip = skipped;
             let origin = &withdrawal.origin;
-            let message =
-                format!("`{origin}` is not handled, and ends as a dead letter `cancelled`");
+            let message = if cx.policy.jobs.is_some() {
+                format!(
+                    "`{origin}` ends as a dead letter `cancelled`; if its job is open, that may still finish"
+                )
+            } else {
+                format!("`{origin}` is not handled, and ends as a dead letter `cancelled`")
+            };
             (message, Trace::Withdrawn(withdrawal))
         }
         Command::Pause => {

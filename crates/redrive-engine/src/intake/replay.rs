@@ -103,7 +103,10 @@ pub(super) fn decode(
                 fate: Disposition::DeadLetter(verdict),
             }
         }
-        ReplayKind::Cancel(detail) => {
+        ReplayKind::Cancel(mut detail) => {
+            if headers::job::is_open(&envelope) {
+                detail.push_str("; its job was open, and may still finish");
+            }
             envelope.order_key = order_key_in(&inspection.decoding);
             let verdict = Verdict {
                 class: failure::class_of_waiting(&envelope),

@@ -93,7 +93,13 @@ fn find(lag: &PipelineLag, failing: Option<RecentCalls>, dead_letters: u64) -> O
             check_url: None,
         });
     }
-    let mut reason = failing.map_or_else(|| "no calls are succeeding".to_owned(), failed_calls);
+    let detail = lag.failure.as_ref().and_then(|it| it.detail.as_deref());
+    let is_poll = detail.is_some_and(|it| it.starts_with("poll: "));
+    let noun = if is_poll { "poll" } else { "call" };
+    let mut reason = failing.map_or_else(
+        || format!("no {noun}s are succeeding"),
+        |calls| failed_calls(calls, noun),
+    );
     reason.extend(
         lag.failure
             .as_ref()
@@ -159,7 +165,7 @@ fn open_dead_letters(lag: &PipelineLag) -> u64 {
         .fold(0, u64::saturating_add)
 }
 
-fn failed_calls(calls: RecentCalls) -> String {
+fn failed_calls(calls: RecentCalls, noun: &str) -> String {
     let RecentCalls {
         succeeded,
         failed,
@@ -169,12 +175,12 @@ fn failed_calls(calls: RecentCalls) -> String {
     let text = match consecutive_failures {
         _ if !all_fail(&calls) => {
             format!(
-                "{failed} of the last {} calls failed",
+                "{failed} of the last {} {noun}s failed",
                 failed.saturating_add(succeeded)
             )
         }
-        0 | 1 => "the last call failed".to_owned(),
-        failed => format!("the last {failed} calls failed"),
+        0 | 1 => format!("the last {noun} failed"),
+        failed => format!("the last {failed} {noun}s failed"),
     };
     match calls.age_seconds.filter(|age| *age >= IDLE_SECONDS) {
         Some(age) => format!("{text}, {} ago", span(age)),

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use redrive_core::failure::class::{Class, Reason};
 use redrive_core::failure::classify::{classify, classify_unverified};
-use redrive_core::failure::job::next_poll;
+use redrive_core::failure::job::{POLL_FAILED, next_poll};
 use redrive_core::failure::outcome::{Cause, Failure, Outcome, Verdict};
 use redrive_core::failure::retry::Step;
+use redrive_core::record::envelope::LastFailure;
+use redrive_core::record::headers::cut_detail;
 use redrive_core::record::headers::job::{self, JobLocation};
 use redrive_core::record::position::Lane;
 use redrive_core::record::redact::Redactor;
@@ -51,6 +53,12 @@ impl OutcomeHandler<'_> {
     ) -> AfterCall {
         self.destinations.probe_again(pending.call, cx.now.mono);
         self.counts.running_polls += 1;
+        let last = pending.envelope.life.last_failure.as_ref();
+        if last.is_some_and(|it| it.detail.starts_with(POLL_FAILED))
+            && let Some(last) = &mut Arc::make_mut(&mut pending.envelope).life.last_failure
+        {
+            last.detail.clear();
+        }
         let detail = "the job was still running at its deadline".to_owned();
         self.poll_again(lane, pending, retry_after, detail, cx)
     }
@@ -67,6 +75,18 @@ impl OutcomeHandler<'_> {
         let Verdict { class, reason } = classify_unverified(&[], &failure).verdict;
         let redactor = Redactor::for_envelope(&pending.envelope, &cx.policy.dead_letters.mask);
         let detail: String = redactor.detail(&format!("poll: {}", failure.detail)).into();
+        // Operators read this in the tier. An earlier attempt keeps its class and its reason.
+        let shown = cut_detail(format!(
+            "{POLL_FAILED} with {reason}: {}",
+            detail.trim_start_matches("poll: ")
+        ));
+        let life = &mut Arc::make_mut(&mut pending.envelope).life;
+        let last = life.last_failure.get_or_insert_with(|| LastFailure {
+            class,
+            reason: reason.clone(),
+            detail: String::new(),
+        });
+        last.detail = shown;
         if failure.cause == Cause::NoToken {
             self.await_token(&failure, cx);
         } else if failure.cause == Cause::NoSchema {

@@ -112,6 +112,20 @@ fn an_open_job_has_no_failure_does_not_expire_and_is_only_polled_after_a_crash()
 }
 
 #[test]
+fn an_open_job_shows_a_failed_poll_until_the_next_one() {
+    let silent = JobStatus::NoAnswer(failure(Cause::status(500)));
+    let mut deployment = scripted(policy(&[5]), vec![running(), silent]);
+    deployment.run(11_000);
+    assert_eq!(trace(&deployment), "x1 ?1 ?1");
+    let details = deployment.header_values(TIER, "detail");
+    assert!(
+        matches!(&details[..], [it] if it.starts_with("the last poll failed with http-500:")),
+        "{details:?}"
+    );
+    assert_eq!(deployment.header_values(TIER, "history"), [""; 0]);
+}
+
+#[test]
 fn retry_after_delays_the_poll_but_not_beyond_the_deadline() {
     let policy = Policy {
         deadline: Duration::from_secs(100),
@@ -214,6 +228,7 @@ fn a_cancelled_or_abandoned_job_is_unknown_and_frees_its_slot() {
         (dead(&deployment).as_str(), slots(&deployment)),
         ("unknown cancelled", 0)
     );
+    assert!(deployment.header_values(Target::DeadLetter, "detail")[0].contains("its job was open"));
 
     let mut deployment = scripted(policy(&[5]), Vec::new());
     deployment.run(200);
