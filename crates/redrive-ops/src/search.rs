@@ -28,11 +28,13 @@ use crate::keys::record_ref::RecordRef;
 use redrive_core::config::options::DefaultId;
 use redrive_core::config::sources::TopicPattern;
 use redrive_core::operator::case::CaseId;
+use redrive_core::record::headers::report::Returned;
 use redrive_core::record::headers::{input, name};
 use redrive_core::record::position::{Origin, Partition, TopicName};
 use redrive_core::record::unique_id;
 use redrive_core::record::{HeaderName, Record};
 use redrive_core::state::deferred::{DeferredEntry, read_body};
+use redrive_core::state::returns::HistoryId;
 use redrive_core::state::{Blockers, StateEntry};
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::scan::{Scan, ScanProgress};
@@ -426,6 +428,9 @@ impl Search<'_> {
         if matches!(self.request.subject, TraceSubject::Key(_)) && self.found.is_empty() {
             return Ok(());
         }
+        if self.client.pipeline.policy.return_to() == Some(topic) {
+            return self.read_returns(topic);
+        }
         let mut by_event = BTreeMap::<Bytes, Vec<RecordId>>::new();
         for (id, evidence) in &self.found {
             for event in &evidence.event_ids {
@@ -468,6 +473,20 @@ impl Search<'_> {
                         id.origin.is_none() || is_complete && ids.len() == 1,
                     );
                 }
+            }
+        })
+    }
+
+    /// A return has no ids, but its token names its history.
+    fn read_returns(&mut self, topic: &TopicName) -> Result<(), DlqError> {
+        let histories = (self.found.iter_mut())
+            .filter_map(|(id, it)| Some((HistoryId::at(id.origin.as_ref()?, id.written), it)));
+        let mut histories = BTreeMap::from_iter(histories);
+        each_record(self.client, topic, self.since, |partition, record| {
+            if let Returned::As(token) = Returned::of(&record.headers, None, topic)
+                && let Some(evidence) = histories.get_mut(&token.history)
+            {
+                evidence.add_entry(&DeadLetter::new(topic, partition, record), "returned");
             }
         })
     }

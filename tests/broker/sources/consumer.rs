@@ -71,6 +71,19 @@ fn a_plain_copy_goes_through_a_retry_a_dead_letter_and_a_replay() {
     assert_eq!(dead_letter(&scene, "0#2").text("redrive-replays"), "1");
     assert_eq!(process.end().code(), Some(0));
     assert_eq!(scene.test.outputs().len(), 3);
+
+    assert_eq!(scene.command("dlq replay --all --canary 1").0, Some(2));
+    let resend = format!("resend --origin {} --all", scene.topic("retry-dlt"));
+    let preview = scene.command(&resend).1;
+    assert!(
+        preview.contains("3: they report the failure of a return"),
+        "{preview}"
+    );
+    let trace = scene.command("trace --key k").1;
+    assert_eq!(trace.matches("verdict: ").count(), 1, "{trace}");
+    let place = format!("{}/", scene.test.output());
+    let is_return = |line: &&str| line.contains(&place) && line.ends_with("returned");
+    assert_eq!(trace.lines().filter(is_return).count(), 3, "{trace}");
 }
 
 #[test]

@@ -59,11 +59,13 @@ pub struct StoredReturns(pub BTreeMap<HistoryId, ReturnEntry>);
 impl HistoryId {
     /// The timestamp tells the origin from that of a recreated topic.
     pub fn of(envelope: &Envelope) -> Self {
-        let time = envelope.origin_timestamp.as_millis().cast_unsigned();
-        Self(xxh3_64_with_seed(
-            &origin_hash(&envelope.origin).to_be_bytes(),
-            time,
-        ))
+        Self::at(&envelope.origin, envelope.origin_timestamp)
+    }
+
+    /// The history of the failure with this place and timestamp.
+    pub fn at(origin: &Origin, written: Timestamp) -> Self {
+        let time = written.as_millis().cast_unsigned();
+        Self(xxh3_64_with_seed(&origin_hash(origin).to_be_bytes(), time))
     }
 
     /// The key of the state entry.

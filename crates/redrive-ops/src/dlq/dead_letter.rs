@@ -30,6 +30,8 @@ pub struct DeadLetter {
     /// The case appears to need attention, but the cases topic has lost its history. It may have
     /// been recovered or closed.
     pub(crate) is_history_lost: bool,
+    /// It is a source record in which a team's own consumer reports the failure of a return.
+    pub(crate) is_repeat_failure: bool,
 }
 
 impl DeadLetter {
@@ -66,6 +68,7 @@ impl DeadLetter {
             record,
             is_lost: false,
             is_history_lost: false,
+            is_repeat_failure: false,
         }
     }
 

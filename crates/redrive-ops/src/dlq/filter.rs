@@ -94,7 +94,7 @@ pub struct FilterArgs {
     #[arg(long, value_name = "N")]
     pub schema_id: Option<u32>,
     /// Comma-separated states: open, claimed, replaying, recovered, failed, compensated, duplicate,
-    /// stale, wont-fix, cancelled, evidence-lost; or awaiting, closed, any
+    /// stale, wont-fix, cancelled, evidence-lost, returned; or awaiting, closed, any
     #[arg(long)]
     pub state: Option<String>,
     /// Claimed by this operator

@@ -75,7 +75,7 @@ pub struct ReplayOptions {
     #[arg(long)]
     pub(crate) all: bool,
     /// The results expected for success, like recovered=1200,stale=3; also failed, duplicate,
-    /// dropped
+    /// dropped, returned
     #[arg(long, value_name = "RESULT=N")]
     pub expect: Option<String>,
     /// Like 20/s or 100/5m. Default: the pipeline's replay share; without `limits.rate`, as fast as
@@ -158,6 +158,19 @@ impl ReplayOptions {
         if let Some((flag, _)) = counts.into_iter().find(|(_, count)| *count == Some(0)) {
             return Err(bad(flag, "0", "a positive integer"));
         }
+        let stops = [
+            self.canary.map(|_| "canary"),
+            self.stop_after_failures.map(|_| "stop-after-failures"),
+            (self.stop_at_failure_rate.as_ref()).map(|_| "stop-at-failure-rate"),
+        ];
+        if pipeline.policy.consumer.is_some()
+            && let Some(flag) = stops.into_iter().flatten().next()
+        {
+            return Err(DlqError::Input(format!(
+                "`--{flag}` cannot work with `handler.consumer`: a replay ends when its record is returned, before the consumer can fail\n\
+                 hint: send a few with --limit 5 and watch `redrive dlq ls`, then send the rest with --rate"
+            )));
+        }
         let expected = |part: &str| {
             let (word, count) = part.split_once('=')?;
             let result = ReplayResult::ALL.into_iter().find(|result| {
@@ -172,7 +185,7 @@ impl ReplayOptions {
                 bad(
                     "expect",
                     text,
-                    "RESULT=N\nhint: like recovered=1200,stale=3; also failed, duplicate, dropped",
+                    "RESULT=N\nhint: like recovered=1200,stale=3; also failed, duplicate, dropped, returned",
                 )
             })
         };

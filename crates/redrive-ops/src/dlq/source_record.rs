@@ -5,6 +5,7 @@ use crate::dlq::dead_letter::{DeadLetter, header, origin_headers};
 use redrive_core::config::policy::{Policy, Source};
 use redrive_core::failure::consumer::FailureCopy;
 use redrive_core::record::headers::input::{Copied, POSITION};
+use redrive_core::record::headers::report::FailureReport;
 use redrive_core::record::headers::{from_source, name};
 use redrive_core::record::position::{Origin, Partition, TopicName};
 use redrive_core::record::{Header, Record};
@@ -17,6 +18,8 @@ impl DeadLetter {
         let Some(copied) = copied else {
             return Self::of_producer(policy, &policy.source, task, record);
         };
+        let is_repeat_failure = policy.consumer.is_some()
+            && FailureReport::read(&record.headers).is_ok_and(|it| it.is_repeat());
         let record = Self::of_producer(policy, &policy.source, task, record).record;
         let mut headers = record.headers;
         headers.extend(origin_headers(&copied.origin, copied.timestamp));
@@ -32,6 +35,7 @@ impl DeadLetter {
         };
         let mut letter = Self::new(&policy.source, task, record);
         letter.set_position(&letter.place.clone());
+        letter.is_repeat_failure = is_repeat_failure;
         letter
     }
 
@@ -61,7 +65,9 @@ impl DeadLetter {
         partition: Partition,
         record: Record,
     ) -> Self {
-        let (record, is_partial, reason) = match FailureCopy::of(&record, policy) {
+        let failure = FailureCopy::of(&record, policy);
+        let is_repeat_failure = failure.as_ref().is_some_and(|it| it.report.is_repeat());
+        let (record, is_partial, reason) = match failure {
             Some(it) => {
                 let is_partial = it.wanted().is_some() || it.not_copied.is_some();
                 (it.record, is_partial, it.not_copied)
@@ -69,6 +75,7 @@ impl DeadLetter {
             None => (record, false, None),
         };
         let mut letter = Self::of_producer(policy, topic, partition, record);
+        letter.is_repeat_failure = is_repeat_failure;
         let reference = is_partial.then(|| header(name::PAYLOAD_REF, &letter.place));
         let reason = reason.map(|it| header(name::REASON, it));
         letter

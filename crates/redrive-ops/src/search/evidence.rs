@@ -9,6 +9,7 @@ use super::{TracedRecord, Verdict};
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::details::TimelineEntry;
 use crate::dlq::stored_origin::Fingerprint;
+use redrive_core::failure::job::POLL_FAILED;
 use redrive_core::operator::case::{Case, CaseId, State, Step};
 use redrive_core::operator::replay::ReplayKind;
 use redrive_core::operator::wording::Wording;
@@ -85,8 +86,8 @@ pub(super) struct Evidence {
     copied: Option<Timestamp>,
     /// `pending expedite` and `cancel` replace a retry, which stays in its tier.
     withdrawn: Option<Timestamp>,
-    /// When it was last stored as an open job.
-    polled: Option<Timestamp>,
+    /// When it was last stored as an open job, and the timeline's text for that.
+    polled: Option<(Timestamp, String)>,
     resent: Option<Timestamp>,
     dead: Option<Timestamp>,
     stale: Option<Timestamp>,
@@ -144,8 +145,13 @@ impl Evidence {
                 let due = due.unwrap_or(at).max(at.plus(delay));
                 self.retries.extend((!is_finished).then_some((at, due)));
                 if copy.text(&job::JOB).is_some() {
-                    self.polled = self.polled.max(Some(at));
-                    IN_PROGRESS.to_owned()
+                    // The rest of the detail is the handler's text, which a trace never shows.
+                    let failed = (copy.text(&name::DETAIL))
+                        .filter(|it| it.starts_with(POLL_FAILED))
+                        .and_then(|it| Some(format!("; {}", it.split_once(':')?.0)));
+                    let what = format!("{IN_PROGRESS}{}", failed.unwrap_or_default());
+                    self.polled = self.polled.take().max(Some((at, what.clone())));
+                    what
                 } else {
                     format!("waits until {}{failure}", due.to_rfc3339())
                 }
@@ -265,11 +271,8 @@ impl Evidence {
             Some((Verdict::Held, format!("held behind {blocker}")))
         } else if let Some((at, due)) = retries.max() {
             let when = if *due > now { "until" } else { "and due since" };
-            let detail = if self.polled == Some(*at) {
-                format!(
-                    "{IN_PROGRESS}; the next poll is due at {}",
-                    due.to_rfc3339()
-                )
+            let detail = if let Some((_, what)) = self.polled.as_ref().filter(|it| it.0 == *at) {
+                format!("{what}; the next poll is due at {}", due.to_rfc3339())
             } else {
                 format!("waiting {when} {}", due.to_rfc3339())
             };
@@ -348,7 +351,7 @@ impl Evidence {
         is_latest
     }
 
-    fn add_entry(&mut self, record: &DeadLetter, what: &str) {
+    pub(super) fn add_entry(&mut self, record: &DeadLetter, what: &str) {
         let replay = record.text(&name::REPLAY_ID);
         let replay = replay.map(|id| format!(" (replay {id})"));
         self.timeline.push(TimelineEntry {

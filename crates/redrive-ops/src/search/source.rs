@@ -241,6 +241,14 @@ impl Search<'_> {
         if !self.has_topic(letter.id.origin.topic.as_str()) {
             return None;
         }
+        // The timeline of the first failure shows what has followed this one.
+        let origin = Some(&letter.id.origin);
+        if letter.is_repeat_failure
+            && self.origin.as_ref() != origin
+            && self.named_origin().as_ref() != origin
+        {
+            return None;
+        }
         let (event_ids, operation_id) = self.versions.ids(letter, &self.default_id);
         let is_event = |id: &str| event_ids.iter().any(|own| own == id);
         let is_operation = |id: &str| operation_id.as_ref().map_or(is_event(id), |own| own == id);

@@ -104,7 +104,7 @@ impl fmt::Display for ReturnToken {
 
 impl Returned {
     /// Reads the untrusted headers of a record that the consumer has read at `origin`.
-    pub(crate) fn of(headers: &[Header], origin: Option<&Origin>, return_to: &TopicName) -> Self {
+    pub fn of(headers: &[Header], origin: Option<&Origin>, return_to: &TopicName) -> Self {
         let (scope, named) = (
             ReturnToken::scope_of(return_to),
             headers.iter().filter(|it| it.name == RETURN),
@@ -121,6 +121,11 @@ impl Returned {
 }
 
 impl FailureReport {
+    /// Whether it shows that its record has failed before, and was returned.
+    pub fn is_repeat(&self) -> bool {
+        self.returned != Returned::Unknown
+    }
+
     /// Parses the headers of a copy in the input topic.
     ///
     /// # Errors

@@ -106,6 +106,9 @@ pub fn describe_skip_reason(why: &str) -> &'static str {
         "finished" => "they are replayed or closed; a record that failed again has a new case",
         "max-replays" => "they were replayed `max-replays` times",
         "other-group" => "they are failures of another consumer group",
+        "repeat-failure" => {
+            "they report the failure of a return, and are no new records; resend the first failure, or replay its case"
+        }
         "bad-header-name" => {
             "a header name is not UTF-8; only `edit` sends them, without that header"
         }
@@ -172,6 +175,8 @@ struct Planner<'a> {
     unranked: Unranked,
     sought: PlaceSearch,
     has_unknown_keys: bool,
+    /// Whether a matching case was closed by an operator.
+    has_closed: bool,
     /// The restored value of an edit.
     value: Option<Bytes>,
     preview: Preview,
@@ -238,6 +243,7 @@ impl<'a> Replayer<'a> {
             unranked: Unranked::new(self.client, order.kind),
             sought: PlaceSearch::new(),
             has_unknown_keys: false,
+            has_closed: false,
             value: None,
             preview: Preview::default(),
         };
@@ -330,7 +336,7 @@ fn check(
                 && (since.is_none() || until.is_none())
                 && !(options.all && (origin.is_some() || source_topic.is_some())) =>
         {
-            "no range with a start and an end was given\nhint: --since TIME --until TIME, or --origin TOPIC/PARTITION/FROM-TO; a whole topic or partition needs --all"
+            "no range with a start and an end was given\nhint: --since TIME --until TIME, or --origin TOPIC/PARTITION/FROM-TO; for a whole topic or partition, --origin TOPIC[/PARTITION] --all"
         }
         ReplayMode::Resend
             if *filter
@@ -354,6 +360,7 @@ fn check(
 impl Planner<'_> {
     fn take(&mut self, mut letter: DeadLetter) -> ControlFlow<()> {
         self.preview.matched += 1;
+        self.has_closed |= letter.case.state.is_closed() && letter.case.replay().is_none();
         if let Some(edited) = &self.order.value {
             self.failed = self.restore(&letter, edited);
             if self.failed.is_err() {
@@ -530,6 +537,7 @@ impl Planner<'_> {
                 "other-group",
                 self.committed.is_some() && letter.parsed(&name::REASON) == Some(OTHER_GROUP),
             ),
+            ("repeat-failure", letter.is_repeat_failure),
             (
                 CHANGED,
                 self.has_changed(case) && case.owner(self.now) != Some(self.by),
@@ -634,6 +642,11 @@ impl Planner<'_> {
             self.has_unknown_keys,
         )
         .filter(|_| preview.to_send > 0);
+        let reopen = if self.has_closed {
+            "\nhint: run `redrive dlq reopen` on a cancelled or closed case first"
+        } else {
+            ""
+        };
         let refusals = [
             (order.kind == ReplayMode::Edit && !policy.dead_letters.allow_edit).then(|| {
                 format!("pipeline `{}` allows no edits\nhint: `allow-edit = true` under [pipeline.{}.dead-letter]", policy.name, policy.name)
@@ -645,7 +658,7 @@ impl Planner<'_> {
                  hint: check the audit topic, then pass --ignore-lost-history"
                     .to_owned()
             }),
-            (preview.to_send == 0).then(|| format!("all {} matching records are excluded", preview.matched)),
+            (preview.to_send == 0).then(|| format!("all {} matching records are excluded{reopen}", preview.matched)),
             (unknown > 0 && !policy.verifies() && !order.options.verified).then(|| {
                 format!(
                     "`{unknown}` of them are of class `unknown`: the handler may already have processed them\n\
