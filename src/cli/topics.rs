@@ -49,8 +49,8 @@ enum TopicsCommand {
         #[command(flatten)]
         view: OutputArgs,
     },
-    /// Repartition the per-key state of a guarded or parking pipeline after its source has gained
-    /// partitions. Stop the workers first
+    /// Repartition a pipeline's state after its source has gained partitions, or add partitions to
+    /// one with `sources` or `handler.consumer`. Stop the workers first
     Grow(grow::GrowArgs),
     /// Print redrive's own topics for Strimzi, Terraform or kafka-topics.sh. Does not connect to
     /// Kafka

@@ -87,7 +87,7 @@ pub(crate) fn run(args: &TryArgs, topology: &Topology, out: &mut dyn Write) -> R
     let redactor = Redactor::new(&input.record, (&rendered).into(), mask, redaction);
     let routes = &config.http.routes;
     let redactor = CallRedactor::new(redactor, &input.record, pipeline, routes, caller.calls());
-    let notes = notes(pipeline, &input, redaction, &caller);
+    let notes = notes(pipeline, &input, args.attempt, redaction, &caller);
     let mut report = Report::new(pipeline, &input, caller.calls(), &fate, &redactor, notes);
     if config.unwrap == Some(Unwrap::Debezium) && matches!(report.next, report::Next::Filter) {
         let note = "Debezium's heartbeats, messages, schema changes and transaction markers are \
@@ -133,17 +133,30 @@ fn check_supported(args: &TryArgs, pipeline: &Pipeline) -> Result<(), DlqError> 
 }
 
 /// How this run differs from a worker's, and what to do about it.
-fn notes(pipeline: &Pipeline, input: &Input, redaction: Redaction, caller: &Caller) -> Vec<String> {
+fn notes(
+    pipeline: &Pipeline,
+    input: &Input,
+    attempt: u32,
+    redaction: Redaction,
+    caller: &Caller,
+) -> Vec<String> {
     let (policy, was_called) = (&pipeline.policy, !caller.calls().is_empty());
     let is_from_flags = matches!(input.provenance, Provenance::Flags);
     let was_unreachable = caller.calls().iter().any(|call| {
         matches!(&call.result, CallResult::Handled(Outcome::Failed(failure)) if failure.cause == Cause::NotSent)
     });
+    let is_failure = policy.consumer.is_some()
+        && attempt == 1
+        && !matches!(input.provenance, Provenance::DeadLetter(_));
     let notes = [
         (
-            policy.consumer.is_some() && !matches!(input.provenance, Provenance::DeadLetter(_)),
+            is_failure,
             "the record is read as a failure of your consumer, without the state of earlier returns; \
-             another group's failure is filtered, and --attempt 2 shows the return",
+             another group's failure is filtered",
+        ),
+        (
+            is_failure && !pipeline.tiers.is_empty(),
+            "--attempt 2 shows the return",
         ),
         (
             was_unreachable,

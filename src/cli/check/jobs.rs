@@ -25,7 +25,7 @@ pub(super) fn describe(config: &PipelineConfig) -> Vec<(&'static str, String)> {
         all.collect::<Vec<_>>().join("; ")
     };
     let most = limits.max_open;
-    vec![
+    let mut lines = vec![
         (
             "jobs",
             format!("a 202 opens one; at most {most} open, divided among the partitions"),
@@ -36,7 +36,12 @@ pub(super) fn describe(config: &PipelineConfig) -> Vec<(&'static str, String)> {
         ),
         ("running", with("202", &accepted.running)),
         ("failed", with("400, 422", &accepted.failed)),
-    ]
+    ];
+    if accepted.reads_code() && accepted.running.is_empty() {
+        let warning = "`accepted` has no `running` rule, so a 200 for a job that still runs is its success; list those states in `running`";
+        lines.push(("warning", warning.to_owned()));
+    }
+    lines
 }
 
 pub(super) fn to_json(config: &PipelineConfig) -> Option<Value> {

@@ -48,3 +48,13 @@ fn settings_that_cannot_work_are_refused() {
         assert!(problems.contains(message), "{problems}");
     }
 }
+
+#[test]
+fn a_rule_with_the_name_of_an_exception_gets_its_reason_as_a_hint() {
+    let text = text("source = 'dlt'\nfailure = [{ code = 'ValueError', class = 'permanent' }]");
+    let problems = Topology::compile(&text, "t.toml", &Given).unwrap_err();
+    assert!(
+        problems.to_string().contains("write `value-error`"),
+        "{problems}"
+    );
+}

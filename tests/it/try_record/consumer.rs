@@ -20,3 +20,21 @@ fn a_failure_waits_in_a_tier_and_then_returns() {
     assert_eq!(second["next"]["action"], "return");
     assert_eq!(second["next"]["outputs"][0]["topic"], "back");
 }
+
+#[test]
+fn the_second_attempt_is_suggested_only_where_it_is_the_next_step() {
+    let without_tiers = TOPOLOGY.replace("'5s', '1m'", "");
+    for (topology, attempt, is_suggested) in [
+        (TOPOLOGY, "1", true),
+        (TOPOLOGY, "2", false),
+        (&without_tiers, "1", false),
+    ] {
+        let run = super::run(topology, &["--value", "v", "--attempt", attempt], b"");
+        assert_eq!(
+            run.stderr.contains("--attempt 2"),
+            is_suggested,
+            "{}",
+            run.stderr
+        );
+    }
+}

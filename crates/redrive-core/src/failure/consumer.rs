@@ -9,11 +9,11 @@ use std::num::NonZeroU32;
 use crate::config::policy::Policy;
 use crate::failure::class::{Class, Reason, ReasonName};
 use crate::failure::foreign::{ForeignSystem, plain};
-use crate::record::Record;
 use crate::record::headers::input::Copied;
-use crate::record::headers::report::{FailureReport, Returned};
+use crate::record::headers::report::{FailureReport, REASON, Returned};
 use crate::record::headers::{LONGEST_DETAIL, Packer, cut_detail};
 use crate::record::position::{Origin, Partition, TopicName};
+use crate::record::{Header, Record};
 use crate::state::returns::PlacementHash;
 
 /// The failure is of another consumer group, and is skipped.
@@ -197,6 +197,12 @@ impl FailureCopy {
             ..self.record
         }
     }
+}
+
+/// The reason of a failure that a consumer reports under this name, such as that of an exception.
+pub fn reason_for(name: &str) -> Option<Reason> {
+    let (name, value) = (REASON, Some(name.to_owned().into()));
+    plain::read(&[Header { name, value }]).reason
 }
 
 /// The consumer's error, shortened so that the origin after it is kept.

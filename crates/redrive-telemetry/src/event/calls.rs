@@ -32,7 +32,9 @@ impl TelemetryEvent for FailureLogEntry {
                     detail = failures.detail,
                     hint = cause::hint(&kind.reason, kind.status),
                     "{}",
-                    if from_handler {
+                    if from_handler && returns {
+                        "the consumer has reported a failure"
+                    } else if from_handler {
                         "handler call failed"
                     } else {
                         "record could not be processed"

@@ -11,8 +11,9 @@ use crate::failure::{PlacedRule, Rules};
 use crate::model::{HandlerSpec, Pipeline};
 use crate::parser::Parser;
 use redrive_core::config::policy::Policy;
-use redrive_core::failure::class::{Class, Reason};
+use redrive_core::failure::class::{Class, Reason, ReasonName};
 use redrive_core::failure::classify::Classified;
+use redrive_core::failure::consumer::reason_for;
 use redrive_core::failure::outcome::{Cause, Verdict};
 use redrive_core::failure::retry::{self, Step};
 use redrive_core::failure::rule::{Condition, Rule, Stage};
@@ -27,7 +28,16 @@ impl Rules {
         for (place, placed) in self.list.iter().enumerate() {
             let has_no_code =
                 matches!(&pipeline.handler, HandlerSpec::Http(http) if http.code.is_none());
-            if has_no_code && !placed.rule.when.code.is_empty() {
+            let mut codes = (placed.rule.when.code.iter())
+                .filter(|_| pipeline.policy.consumer.is_some() && !self.inherited)
+                .filter(|code| code.parse::<ReasonName>().is_err());
+            if let Some((code, reason)) = codes.find_map(|it| Some((it, reason_for(it)?))) {
+                let message = format!(
+                    "`{code}` never matches: a consumer's reason has only `a-z`, `0-9` and `-`"
+                );
+                let hint = format!("write `{reason}`");
+                parser.report_with_hint(Code::RuleNeverMatches, &placed.at, message, hint);
+            } else if has_no_code && !placed.rule.when.code.is_empty() {
                 let message = format!(
                     "this rule matches by `code`, but pipeline `{}` does not set `handler.http.code`",
                     pipeline.name

@@ -12,6 +12,7 @@ use crate::retry::Retry;
 use crate::section::{Field, Section};
 use crate::setting::{NumberKey, number};
 use crate::shape::{Key, OFF, Shape, TableKeys, key};
+use crate::suggest::nearest;
 use crate::value::or;
 use crate::workers::COMMIT_ORDER;
 use redrive_core::config::jobs::JobLimits;
@@ -36,6 +37,13 @@ pub(crate) fn read(
 ) -> Option<Accepted> {
     let handlers = pipeline.open_section(parser, "handler");
     let http = handlers.open_section(parser, "http");
+    let field = http.unless_off("accepted")?;
+    if field.value.as_bool().is_some() {
+        let message = format!("`{}` takes a table, found a boolean", field.path);
+        let hint = "write `accepted = {}` to poll the `Location` of a 202, or `accepted = \"off\"`";
+        parser.report_with_hint(Code::WrongType, &field.at, message, hint);
+        return None;
+    }
     let section = http.section_unless_off(parser, "accepted", ACCEPTED)?;
     let waits = "an open job waits in the first tier for its next poll";
     (context.retry).need_tier(parser, Code::NeedsTiers, "accepted", waits);
@@ -113,6 +121,10 @@ fn poll(
     let (own, is_path) = (origin(&context.handler.url), resolved.text.starts_with('/'));
     if is_path {
         resolved.text.insert_str(0, own);
+    } else if nearest(&resolved.text.to_ascii_lowercase(), ["location"]).is_some() {
+        let message = format!("`{}` is neither a path nor a URL", field.path);
+        let hint = "did you mean `\"location\"`?";
+        return Err(parser.report_with_hint(Code::BadUrl, &field.at, message, hint));
     }
     let url = address::url(parser, &resolved)?;
     let routes = context.routes.iter().map(|route| origin(&route.url));

@@ -232,7 +232,7 @@ impl<'a> Parts<'a> {
             let what = "a code or header needs a response status".to_owned();
             return Err(ParseExplainError {
                 what,
-                hint: "add status=, or class= for a Rust or passthrough handler",
+                hint: "add status= for an HTTP handler, or class= for a consumer or any other handler: 'class=transient code=no-stock'",
             });
         }
         Ok(status.map(|status| Failure {
