@@ -39,6 +39,9 @@ pub(crate) fn run(
     for pipeline in &topology.pipelines {
         report.add(runtime.block_on(services::handler(topology, pipeline)))?;
     }
+    if let Some(oidc) = &topology.oidc {
+        report.add([runtime.block_on(services::issuer(oidc))])?;
+    }
     // A host name lookup that has timed out may still block a thread.
     runtime.shutdown_background();
     Ok(report.finish()?)

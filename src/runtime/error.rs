@@ -132,7 +132,9 @@ impl From<ListenError> for RunError {
 impl From<OpenError> for RunError {
     fn from(error: OpenError) -> Self {
         let ended = match &error {
-            OpenError::Tokens(_) | OpenError::NeedsTokens(_) => Ended::BadConfiguration,
+            OpenError::Tokens(_) | OpenError::Oidc(_) | OpenError::NeedsTokens(_) => {
+                Ended::BadConfiguration
+            }
             OpenError::Listen { .. } => Ended::NeedsPerson,
         };
         Self::new(ended, error)

@@ -1,4 +1,5 @@
-//! TLS and logins for calls to handlers, schema registries and span collectors.
+//! TLS and logins for calls to handlers, schema registries and span collectors, and verification of
+//! OIDC tokens.
 
 use std::error::Error;
 
@@ -6,6 +7,7 @@ use redrive_topology::model::{ClientLogin, Token};
 use redrive_topology::text_file;
 
 mod oauth;
+pub mod oidc;
 mod reloaded;
 pub mod retry_after;
 pub mod tls;

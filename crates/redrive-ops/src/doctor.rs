@@ -23,6 +23,7 @@ pub enum Check {
     Transaction,
     Registry,
     Handler,
+    Oidc,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +90,7 @@ impl Check {
             Self::Transaction => "transaction",
             Self::Registry => "registry",
             Self::Handler => "handler",
+            Self::Oidc => "oidc",
         }
     }
 }

@@ -127,6 +127,12 @@ pub(crate) const TOKEN_SERVER: Peer = Peer {
     secrets: "pass credentials in `client-id` and `client-secret`",
 };
 
+pub(crate) const ISSUER: Peer = Peer {
+    name: "an OIDC issuer",
+    example: "like `https://login.example.com/realms/shop`",
+    secrets: "remove them: an issuer's keys are public",
+};
+
 pub(crate) const PROXY: Peer = Peer {
     name: "a proxy",
     example: "like `http://proxy:3128`",

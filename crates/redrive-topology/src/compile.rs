@@ -149,7 +149,7 @@ fn topology(
         .field(top)
         .and_then(|field| keys::MEMORY_BUDGET.parse(parser, &field).ok());
     let kafka = read_kafka(parser, top);
-    let http = http::read(parser, top);
+    let (http, oidc) = http::read(parser, top);
     let protocol = kafka.as_ref().ok().map(|kafka| kafka.protocol);
     let named = app
         .as_ref()
@@ -180,6 +180,7 @@ fn topology(
         app,
         kafka: kafka?,
         http,
+        oidc: oidc?,
         audit: shared.audit,
         bulletins: shared.bulletins,
         jobs: shared.jobs,

@@ -5,16 +5,18 @@ use std::path::PathBuf;
 
 use crate::address;
 use crate::code::Code;
-use crate::model::{AdminListen, Http};
-use crate::parser::Parser;
+use crate::model::{AdminListen, Http, Oidc};
+use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
 use crate::setting::{CustomKey, SwitchKey, custom, switch};
 use crate::shape::{OFF, Shape, TableKeys, key};
 use crate::value::or;
 
+mod oidc;
+
 const ADMIN_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9401);
 
-pub(crate) fn read(parser: &Parser<'_>, top: &Section<'_>) -> Http {
+pub(crate) fn read(parser: &Parser<'_>, top: &Section<'_>) -> (Http, ParseResult<Option<Oidc>>) {
     let http = top.section(parser, "http", HTTP);
     let listen: SocketAddr = LISTEN.read_with(parser, &http, |field| {
         field
@@ -39,17 +41,18 @@ pub(crate) fn read(parser: &Parser<'_>, top: &Section<'_>) -> Http {
             return Ok(AdminListen::Off);
         }
         let address = address::listener(parser, &resolved)?;
-        if !address.ip().is_loopback() && http.field("tokens-file").is_none() {
+        let has_login = http.field("tokens-file").or(http.field("oidc")).is_some();
+        if !address.ip().is_loopback() && !has_login {
             let message = format!(
                 "`{}`: at {resolved} anybody could read and replay dead letters",
                 field.path
             );
-            let hint = "set `tokens-file`, or listen on `127.0.0.1`";
+            let hint = "set `tokens-file` or `oidc`, or listen on `127.0.0.1`";
             return Err(parser.report_with_hint(Code::NeedsTokens, &resolved.at, message, hint));
         }
         Ok(AdminListen::At(address))
     };
-    Http {
+    let listeners = Http {
         listen,
         admin_listen: or(
             http.field("admin-listen"),
@@ -58,7 +61,9 @@ pub(crate) fn read(parser: &Parser<'_>, top: &Section<'_>) -> Http {
         ),
         tokens_file,
         compat: COMPAT.read(parser, &http),
-    }
+    };
+    let oidc = http.field("oidc").map(|field| oidc::read(parser, &field));
+    (listeners, oidc.transpose())
 }
 
 const COMPAT: SwitchKey = switch(
@@ -82,12 +87,17 @@ pub(crate) const HTTP: TableKeys = TableKeys {
         key(
             "admin-listen",
             Shape::AnyOf(&[Shape::Text, OFF]),
-            r#"The address of the [admin API](admin-http.md), which reads and replays dead letters. A non-loopback address needs `tokens-file`. Default: `"127.0.0.1:9401"`, if that port is free."#,
+            r#"The address of the [admin API](admin-http.md), which reads and replays dead letters. A non-loopback address needs `tokens-file` or `oidc`. Default: `"127.0.0.1:9401"`, if that port is free."#,
         ),
         key(
             "tokens-file",
             Shape::Text,
             "The path of the file with the tokens and roles for the admin API.",
+        ),
+        key(
+            "oidc",
+            Shape::Table(&oidc::OIDC),
+            "Accepts the tokens of an OpenID Connect issuer on the admin port.",
         ),
         COMPAT.key(),
     ],

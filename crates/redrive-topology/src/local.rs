@@ -68,6 +68,7 @@ impl LocalTopology {
                 .admin_listen
                 .map_or("off".to_owned(), |address| address.to_string());
             remove(http, "tokens-file");
+            remove(http, "oidc");
             remove(http, "admin-listen");
             http.insert("listen".into(), addresses.listen.to_string().into());
             http.insert("admin-listen".into(), admin.into());

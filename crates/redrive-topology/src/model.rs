@@ -17,6 +17,7 @@ use redrive_core::time::Timestamp;
 pub use accepted::{Accepted, PollMeaning};
 pub use id_basis::IdBasis;
 pub use login::{ClientAuth, ClientCertificate, ClientLogin, OAuth2, Proxy, RegistryOptions};
+pub use oidc::{Oidc, OidcRoles};
 pub use payload::{Auth, Body, Format, OutputSchema, Payload, RootBytes, SchemaRegistry, Unwrap};
 pub use route::{Placeholder, Route};
 pub use settings::{CloudEvents, Edition, HttpOptions, OutputHeaders};
@@ -27,6 +28,7 @@ pub use verify::{Verify, VerifyMethod, VerifyStatus};
 mod accepted;
 mod id_basis;
 mod login;
+mod oidc;
 mod payload;
 mod route;
 mod settings;
@@ -43,6 +45,8 @@ pub struct Topology {
     pub kafka: Kafka,
     /// The HTTP listeners.
     pub http: Http,
+    /// `http.oidc`. It is not in [`Http`], whose fields are frozen.
+    pub oidc: Option<Oidc>,
     /// The audit topic, shared by all pipelines. It has one partition.
     pub audit: OwnTopic,
     /// The topic of worker heartbeats, shared by all pipelines. It has one partition.

@@ -9,9 +9,9 @@ use crate::config::PipelineConfig;
 use crate::diagnostic::Diagnostics;
 use crate::environment::Environment;
 use crate::model::{
-    self, Edition, Format, HandlerSpec, Http, HttpOptions, Kafka, LogLevel, Membership, OwnTopic,
-    Payload, RegistryOptions, SchemaRegistry, Start, Tier, TopicConfig, TopicSettings, Tracing,
-    Unwrap, Workers,
+    self, Edition, Format, HandlerSpec, Http, HttpOptions, Kafka, LogLevel, Membership, Oidc,
+    OwnTopic, Payload, RegistryOptions, SchemaRegistry, Start, Tier, TopicConfig, TopicSettings,
+    Tracing, Unwrap, Workers,
 };
 use crate::restart_only::RestartOnlyValues;
 use redrive_core::config::policy::{self, DuplicateInstances};
@@ -45,6 +45,8 @@ pub struct Topology {
     pub kafka: Kafka,
     /// The HTTP listeners.
     pub http: Http,
+    /// Only kept for [`reconcile`].
+    pub(crate) oidc: Option<Oidc>,
     /// The audit topic, shared by all pipelines. It has one partition.
     pub audit: OwnTopic,
     /// The topic of worker heartbeats, shared by all pipelines. It has one partition.
@@ -149,6 +151,7 @@ impl From<model::Topology> for Topology {
             app,
             kafka,
             http,
+            oidc,
             audit,
             bulletins,
             jobs,
@@ -168,6 +171,7 @@ impl From<model::Topology> for Topology {
             app,
             kafka,
             http,
+            oidc,
             audit,
             bulletins,
             jobs,

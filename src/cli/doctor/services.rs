@@ -1,10 +1,11 @@
-//! The checks of the schema registry and the handlers.
+//! The checks of the schema registry, the handlers and the OIDC issuer.
 
 use std::time::Duration;
 
 use url::Url;
 
 use redrive_auth::AccessTokens;
+use redrive_auth::oidc::Issuer;
 use redrive_codec::Registry;
 use redrive_handler::http::needs_tunnel;
 use redrive_handler::http::probe::{Accepted, ProbeError, probe};
@@ -12,7 +13,7 @@ use redrive_handler::{Handlers, build_with};
 use redrive_ops::doctor::{Check, Finding};
 use redrive_ops::failure::FailureKind;
 use redrive_topology::config::PipelineConfig;
-use redrive_topology::model::{HandlerSpec, Pipeline, Topology};
+use redrive_topology::model::{HandlerSpec, Oidc, Pipeline, Topology};
 
 /// The timeout of a connection to a handler, including TLS.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -119,6 +120,27 @@ pub(super) async fn handler(topology: &Topology, pipeline: &Pipeline) -> Vec<Fin
         );
     }
     findings
+}
+
+/// Only warns about an unreachable issuer, because the workers do not need it.
+pub(super) async fn issuer(spec: &Oidc) -> Finding {
+    let hint = "check `issuer`, `ca-file` and `proxy` under [http.oidc]";
+    let keys = match Issuer::new(spec) {
+        Ok(issuer) => issuer.probe().await,
+        Err(why) => {
+            return Check::Oidc
+                .failed_as(FailureKind::InvalidInput, why)
+                .hint(hint);
+        }
+    };
+    let why = match keys {
+        Ok(0) => format!("{} publishes no supported signing key", spec.issuer),
+        Ok(_) => return Check::Oidc.ok(format_args!("{} publishes signing keys", spec.issuer)),
+        Err(why) => why,
+    };
+    Check::Oidc
+        .warning(format_args!("nobody can sign in with OIDC: {why}"))
+        .hint(hint)
 }
 
 const fn next_step(error: &ProbeError) -> &'static str {

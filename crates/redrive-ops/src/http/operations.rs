@@ -18,6 +18,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, get, on};
+use futures_util::StreamExt;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -44,11 +45,11 @@ pub(super) mod routes;
 mod stream;
 pub mod tokens;
 
-use auth::Authenticator;
+use auth::{Authenticator, Caller, OidcLogin};
 use executor::{Executor, Target};
 use response::{ApiError, ApiResponse, ErrorCode};
 use routes::{MAX_BODY, PREFIX, Queue, RELEASED_PREFIX, Route};
-use tokens::{Role, Tokens, TokensError, TokensFile, User};
+use tokens::{Role, Tokens, TokensError, TokensFile};
 
 /// Limits how long a slow upload can hold memory.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -65,9 +66,12 @@ pub enum OpenError {
     /// The tokens file is invalid.
     #[error(transparent)]
     Tokens(#[from] TokensError),
+    /// The client for the OIDC issuer cannot be configured.
+    #[error("`http.oidc`: {0}")]
+    Oidc(String),
     /// A non-loopback address requires tokens.
     #[error(
-        "`http.admin-listen`: at `{0}` anybody could read and replay dead letters\nhint: set `tokens-file`, or listen on `127.0.0.1`"
+        "`http.admin-listen`: at `{0}` anybody could read and replay dead letters\nhint: set `tokens-file` or `oidc`, or listen on `127.0.0.1`"
     )]
     NeedsTokens(SocketAddr),
     /// The address is in use or is not local.
@@ -93,6 +97,8 @@ struct Session {
     role: Role,
     /// Whether a tokens file is configured.
     tokens: bool,
+    /// Whether the caller used an OIDC token.
+    oidc: bool,
     pipelines: Vec<String>,
 }
 
@@ -110,7 +116,7 @@ struct NamedTenants {
 
 impl Operations {
     /// Returns `None` if the listener is `off`, or is not configured and the default address is in
-    /// use. Does not contact the brokers.
+    /// use. Contacts neither the brokers nor the OIDC issuer.
     pub fn open(topology: &Topology, lag: Feed, clocks: Clocks) -> Result<Option<Self>, OpenError> {
         let wanted = topology.http.admin_listen;
         let (AdminListen::IfFree(address) | AdminListen::At(address)) = wanted else {
@@ -122,13 +128,12 @@ impl Operations {
             .as_deref()
             .map(|path| TokensFile::open(path, clocks().mono))
             .transpose()?;
-        if tokens.is_none() && !address.ip().is_loopback() {
+        let oidc = oidc_login(topology)?;
+        let auth = Authenticator::new(&topology.app, tokens, oidc, Arc::clone(&clocks));
+        if !auth.has_login() && !address.ip().is_loopback() {
             return Err(OpenError::NeedsTokens(address));
         }
-        let (auth, executor) = (
-            Authenticator::new(&topology.app, tokens, Arc::clone(&clocks)),
-            Arc::new(Executor::new(topology, lag, clocks)),
-        );
+        let executor = Arc::new(Executor::new(topology, lag, clocks));
         let shared = Arc::new(OperationsInner { auth, executor });
         match serve("operations", address, executor::THREADS, router(&shared)) {
             Ok(listener) => {
@@ -143,12 +148,13 @@ impl Operations {
         }
     }
 
-    /// Fails if [`Self::open`] would refuse the tokens file. Does not listen.
+    /// Fails if [`Self::open`] would refuse the tokens file or `http.oidc`. Does not listen.
     pub fn check_tokens(topology: &Topology) -> Result<(), OpenError> {
-        if topology.http.admin_listen != AdminListen::Off
-            && let Some(path) = &topology.http.tokens_file
-        {
-            Tokens::load(path)?;
+        if topology.http.admin_listen != AdminListen::Off {
+            if let Some(path) = &topology.http.tokens_file {
+                Tokens::load(path)?;
+            }
+            oidc_login(topology)?;
         }
         Ok(())
     }
@@ -170,6 +176,11 @@ impl fmt::Debug for Operations {
             .field("listener", &self.listener)
             .finish_non_exhaustive()
     }
+}
+
+fn oidc_login(topology: &Topology) -> Result<Option<OidcLogin>, OpenError> {
+    let login = topology.oidc.as_ref().map(OidcLogin::new);
+    login.transpose().map_err(OpenError::Oidc)
 }
 
 fn router(shared: &Arc<OperationsInner>) -> Router {
@@ -217,11 +228,23 @@ async fn require_auth(
     State(shared): State<Arc<OperationsInner>>,
     request: Request,
     next: Next,
-) -> Response {
-    match shared.auth.admit(request.method(), request.headers()) {
-        Ok(_) => next.run(request).await,
-        Err(problem) => problem.into_response(),
-    }
+) -> Result<Response, ApiError> {
+    let (head, body) = request.into_parts();
+    let caller = shared.auth.admit(&head.method, &head.headers).await?;
+    let response = next.run(Request::from_parts(head, body)).await;
+    let kind = response.headers().get(header::CONTENT_TYPE);
+    let is_stream = kind.is_some_and(|kind| kind == "text/event-stream");
+    // A stream must not outlast its token. The web UI reconnects, and the proxy adds a new token.
+    Ok(match caller.oidc_valid_for.filter(|_| is_stream) {
+        Some(time) => response.map(|events| {
+            Body::from_stream(
+                events
+                    .into_data_stream()
+                    .take_until(tokio::time::sleep(time)),
+            )
+        }),
+        None => response,
+    })
 }
 
 async fn add_security_headers(mut response: Response) -> Response {
@@ -236,9 +259,10 @@ async fn add_security_headers(mut response: Response) -> Response {
 
 async fn session(
     State(shared): State<Arc<OperationsInner>>,
-    request: Request,
+    method: Method,
+    headers: HeaderMap,
 ) -> Result<ApiResponse, ApiError> {
-    Ok(shared.session_info(&shared.auth.admit(request.method(), request.headers())?))
+    Ok(shared.session_info(&shared.auth.admit(&method, &headers).await?))
 }
 
 async fn sign_in(
@@ -256,7 +280,11 @@ async fn sign_in(
     let SignIn { token } = serde_json::from_slice(&body).map_err(routes::unreadable)?;
     let user = shared.auth.holder(Some(&token))?;
     let cookie = shared.auth.cookie(Some(&token), &head.headers);
-    Ok((cookie, shared.session_info(&user)).into_response())
+    let caller = Caller {
+        user,
+        oidc_valid_for: None,
+    };
+    Ok((cookie, shared.session_info(&caller)).into_response())
 }
 
 async fn sign_out(
@@ -305,7 +333,8 @@ async fn operate(
     request: Request,
 ) -> Result<Response, ApiError> {
     let ((head, body), OperationsInner { auth, executor }) = (request.into_parts(), &*shared);
-    let user = auth.admit(&head.method, &head.headers);
+    let caller = auth.admit(&head.method, &head.headers).await;
+    let user = caller.map(|caller| caller.user);
     let is_permitted = (user.as_ref()).is_ok_and(|user| user.role >= route.permission.role);
     // Read the body of a rejected request too. Closing with unread bytes resets the connection, and
     // the response is lost.
@@ -352,7 +381,7 @@ async fn unknown_route(State(shared): State<Arc<OperationsInner>>, request: Requ
         head.method,
         head.uri.path()
     );
-    let refusal = shared.auth.admit(&head.method, &head.headers).err();
+    let refusal = shared.auth.admit(&head.method, &head.headers).await.err();
     refusal.unwrap_or_else(|| ApiError::new(ErrorCode::NotFound, words))
 }
 
@@ -369,11 +398,12 @@ async fn wrong_method(request: Request) -> ApiError {
 }
 
 impl OperationsInner {
-    fn session_info(&self, user: &User) -> ApiResponse {
+    fn session_info(&self, caller: &Caller) -> ApiResponse {
         ApiResponse::ok(&Session {
-            name: user.name.clone(),
-            role: user.role,
+            name: caller.user.name.clone(),
+            role: caller.user.role,
             tokens: self.auth.has_tokens(),
+            oidc: caller.oidc_valid_for.is_some(),
             pipelines: self
                 .executor
                 .pipelines()

@@ -74,7 +74,7 @@ impl Context<'_> {
         }
         let (by, has, least) = (&self.action.actor.by, self.role.as_str(), role.as_str());
         let why = format!(
-            "{action} requires the role `{least}`, and `{by}` is `{has}`\nhint: roles are given in `http.tokens-file`"
+            "{action} requires the role `{least}`, and `{by}` is `{has}`\nhint: roles are given in `http.tokens-file` or `http.oidc.roles`"
         );
         let audited = AuditLog::new(self.client).refuse(&self.action, &why);
         Err(ApiError::new(ErrorCode::Forbidden, audited.to_string()))

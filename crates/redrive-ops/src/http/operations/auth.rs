@@ -1,6 +1,7 @@
 //! Authenticates a request from its headers, and rejects cross-site requests.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderValue, Method};
 
@@ -8,22 +9,40 @@ use crate::client::Clocks;
 use crate::http::operations::response::{ApiError, ErrorCode};
 use crate::http::operations::tokens::{Role, TokensFile, User};
 
+mod oidc;
+
+pub(super) use oidc::OidcLogin;
+
 /// The audit name when no tokens are configured. It covers any local user, so it is not an admin.
 const LOCAL: &str = "localhost";
 
-/// Admits callers with a token, or local callers if no tokens are configured.
+/// An authenticated user.
+pub(super) struct Caller {
+    pub(super) user: User,
+    /// The time until the OIDC token expires, if the caller used one.
+    pub(super) oidc_valid_for: Option<Duration>,
+}
+
+/// Admits callers with a token, or local callers if neither tokens nor OIDC are configured.
 pub(super) struct Authenticator {
     tokens: Option<TokensFile>,
+    oidc: Option<OidcLogin>,
     clocks: Clocks,
     /// Cookies ignore ports, so two apps on one host need different names.
     cookie: String,
 }
 
 impl Authenticator {
-    pub(super) fn new(app: &str, tokens: Option<TokensFile>, clocks: Clocks) -> Self {
+    pub(super) fn new(
+        app: &str,
+        tokens: Option<TokensFile>,
+        oidc: Option<OidcLogin>,
+        clocks: Clocks,
+    ) -> Self {
         Self {
             clocks,
             tokens,
+            oidc,
             cookie: format!("redrive-{app}"),
         }
     }
@@ -32,13 +51,42 @@ impl Authenticator {
         self.tokens.is_some()
     }
 
-    /// Authenticates the caller. The `Authorization` header takes precedence over the cookie.
-    pub(super) fn admit(&self, method: &Method, headers: &HeaderMap) -> Result<User, ApiError> {
+    /// Whether every caller needs a token.
+    pub(super) const fn has_login(&self) -> bool {
+        self.has_tokens() || self.oidc.is_some()
+    }
+
+    /// Authenticates the caller by the first of the `Authorization` header, the access token that
+    /// oauth2-proxy forwards, and the cookie.
+    pub(super) async fn admit(
+        &self,
+        method: &Method,
+        headers: &HeaderMap,
+    ) -> Result<Caller, ApiError> {
         self.check(method, headers)?;
         let bearer = text(headers, "authorization").and_then(|value| value.split_once(' '));
         let bearer = bearer
             .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
             .map(|(_, token)| token.trim());
+        let forwarded = self
+            .oidc
+            .as_ref()
+            .and(text(headers, "x-forwarded-access-token"));
+        let sent = bearer.or(forwarded);
+        let listed = self.holder(sent.or_else(|| self.session_token(headers)));
+        match (listed, self.oidc.as_ref().zip(sent)) {
+            // A JWT has dots. So may a static token, which is therefore looked up first.
+            (Err(_), Some((oidc, token))) if token.contains('.') || !self.has_tokens() => {
+                oidc.caller(token, (self.clocks)().mono).await
+            }
+            (listed, _) => listed.map(|user| Caller {
+                user,
+                oidc_valid_for: None,
+            }),
+        }
+    }
+
+    fn session_token<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
         // Other programs on this host may set cookies with arbitrary bytes.
         let cookies = headers
             .get_all("cookie")
@@ -46,11 +94,9 @@ impl Authenticator {
             .flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
         let mut cookies =
             cookies.filter_map(|pair| str::from_utf8(pair).ok()?.trim().split_once('='));
-        self.holder(bearer.or_else(|| {
-            cookies
-                .find(|(name, _)| *name == self.cookie)
-                .map(|(_, token)| token)
-        }))
+        cookies
+            .find(|(name, _)| *name == self.cookie)
+            .map(|(_, token)| token)
     }
 
     /// Rejects cross-site requests, even with a valid token.
@@ -60,9 +106,9 @@ impl Authenticator {
         let is_relayed = ["forwarded", "x-forwarded-for"]
             .into_iter()
             .any(|name| headers.contains_key(name));
-        if self.tokens.is_none() && (is_relayed || !is_loopback(host)) {
+        if !self.has_login() && (is_relayed || !is_loopback(host)) {
             let words = "without tokens, only this machine may connect, as `localhost` or by a loopback address\n\
-                         hint: set `http.tokens-file` to allow another host name or a proxy";
+                         hint: set `http.tokens-file` or `http.oidc` to allow another host name or a proxy";
             return Err(ApiError::new(ErrorCode::CrossSite, words));
         }
         // Browsers send `Sec-Fetch-Site` only over HTTPS and to loopback
@@ -92,9 +138,13 @@ impl Authenticator {
         Ok(())
     }
 
-    /// The user that a token belongs to.
+    /// The user that a static token belongs to.
     pub(super) fn holder(&self, token: Option<&str>) -> Result<User, ApiError> {
         let Some(tokens) = &self.tokens else {
+            if self.oidc.is_some() {
+                let words = "there is no OIDC token\nhint: use the address of the sign-in proxy, which must pass the token in `Authorization` or `X-Forwarded-Access-Token`";
+                return Err(ApiError::new(ErrorCode::SignInRequired, words));
+            }
             return Ok(User {
                 name: LOCAL.to_owned(),
                 role: Role::Operator,

@@ -38,6 +38,7 @@ pub(in crate::http) enum ErrorCode {
     InvalidRequest,
     LaterVersionsWait,
     Unauthenticated,
+    SignInRequired,
     Forbidden,
     CrossSite,
     NotFound,
@@ -65,10 +66,11 @@ pub(super) struct ErrorBody {
 }
 
 impl ErrorCode {
-    pub(super) const ALL: [Self; 17] = [
+    pub(super) const ALL: [Self; 18] = [
         Self::InvalidRequest,
         Self::LaterVersionsWait,
         Self::Unauthenticated,
+        Self::SignInRequired,
         Self::Forbidden,
         Self::CrossSite,
         Self::NotFound,
@@ -88,7 +90,7 @@ impl ErrorCode {
     pub(super) const fn status(self) -> StatusCode {
         match self {
             Self::InvalidRequest | Self::LaterVersionsWait => StatusCode::BAD_REQUEST,
-            Self::Unauthenticated => StatusCode::UNAUTHORIZED,
+            Self::Unauthenticated | Self::SignInRequired => StatusCode::UNAUTHORIZED,
             Self::Forbidden | Self::CrossSite => StatusCode::FORBIDDEN,
             Self::NotFound => StatusCode::NOT_FOUND,
             Self::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,

@@ -1,6 +1,7 @@
 use std::sync::Arc;
 
 use axum::http::HeaderName;
+use futures_util::FutureExt;
 
 use super::*;
 use redrive_core::time::{Monotonic, Now, Timestamp};
@@ -13,7 +14,7 @@ fn open(tokens: Option<TokensFile>) -> Authenticator {
         wall: Timestamp::from_millis(0),
         mono: Monotonic::default(),
     };
-    Authenticator::new("shop", tokens, Arc::new(move || now))
+    Authenticator::new("shop", tokens, None, Arc::new(move || now))
 }
 
 fn locked() -> Authenticator {
@@ -36,7 +37,9 @@ fn headers(lines: &[&str]) -> HeaderMap {
 /// The name of the authenticated user, or the error status.
 fn post(auth: &Authenticator, lines: &[&str]) -> Result<String, u16> {
     auth.admit(&Method::POST, &headers(lines))
-        .map(|user| user.name)
+        .now_or_never()
+        .unwrap()
+        .map(|caller| caller.user.name)
         .map_err(|problem| problem.code.status().as_u16())
 }
 
@@ -73,8 +76,9 @@ fn without_tokens_only_loopback_hosts_are_accepted_and_nobody_is_admin() {
         "[::1]",
         "[::1]:9401",
     ] {
-        let user = auth.admit(&Method::GET, &headers(&[&format!("host: {host}")]));
-        assert_eq!(user.unwrap().role, Role::Operator, "{host}");
+        let headers = headers(&[&format!("host: {host}")]);
+        let caller = auth.admit(&Method::GET, &headers).now_or_never().unwrap();
+        assert_eq!(caller.unwrap().user.role, Role::Operator, "{host}");
     }
     for host in [
         "evil.example:9401",
