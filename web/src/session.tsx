@@ -24,6 +24,8 @@ export function useRole(): (role: Schemas['Role']) => boolean {
 export interface Login {
   session: Schemas['Session'] | null;
   needsToken: boolean;
+  /** The server wants an OIDC token, which only the proxy can add. */
+  needsProxy: boolean;
   task: Task;
   signIn: (token: string) => void;
 }
@@ -31,24 +33,32 @@ export interface Login {
 export function useLogin(): Login {
   // `undefined` until the server has responded, and null if it asks for a token.
   const [session, setSession] = useState<Schemas['Session'] | null>();
+  const [usesOidc, setUsesOidc] = useState(false);
   const task = useTask();
+  const enter = (next: Schemas['Session']): void => {
+    setUsesOidc(next.oidc);
+    // An OIDC session belongs to the proxy, so there is no cookie to sign out of.
+    setSession({ ...next, tokens: next.tokens && !next.oidc });
+  };
   useLayoutEffect(() => {
     if (ADMIN_PORT !== 'this') return;
     addEventListener(SIGNED_OUT, () => setSession(null));
-    task.run(() => request('GET').then(setSession, error => {
+    task.run(() => request('GET').then(enter, error => {
+      setUsesOidc(hasCode(error, 'sign-in-required'));
       if (!hasCode(error, 'unauthenticated')) throw error;
     }));
   }, []);
-  const signIn = (token: string): void => task.run(() => request('POST', { token: token.trim() }).then(setSession));
-  return { session: session ?? null, needsToken: session === null, task, signIn };
+  const signIn = (token: string): void => task.run(() => request('POST', { token: token.trim() }).then(enter));
+  return { session: session ?? null, needsToken: session === null && !usesOidc, needsProxy: session === null && usesOidc, task, signIn };
 }
 
 export const signOut = (): Promise<unknown> => request('DELETE').finally(() => location.reload());
 
-export function SignIn({ login: { needsToken, task, signIn } }: { login: Login }): VNode {
+export function SignIn({ login: { needsToken, needsProxy, task, signIn } }: { login: Login }): VNode {
   return <section class="card part spaced" aria-label="Sign in">
     <h2>Sign in</h2>
     <TaskStatus task={task} />
+    {needsProxy && <p>Your company sign-in is missing or has expired. <button onClick={() => location.reload()}>Sign in again</button></p>}
     {needsToken && <Form onSubmit={({ token = '' }) => signIn(token)}>
       <p><Prose text="Enter your token from `http.tokens-file`. It is stored in a session cookie that scripts cannot read." /></p>
       <div class="fields"><Field name="token" kind={['Token', '']} isSecret /><div><Button label="Sign in" task={task} isMain /></div></div>
