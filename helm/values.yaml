@@ -267,7 +267,7 @@ networkPolicy:
             protocol: UDP
           - port: 53
             protocol: TCP
-    # Egress rules for the OAuth/OIDC provider that issues tokens for the brokers.
+    # Egress rules for the OAuth/OIDC providers of the brokers and of `http.oidc`.
     oidc: []
     # Egress rules for the HTTP handlers.
     handler: []

@@ -100,7 +100,7 @@ class Files(unittest.TestCase):
 
     def test_helm_yamllint_and_hadolint_find_nothing(self):
         render.helm("lint", "--strict", CHART, "--kube-version", "1.33.0", "--set-file", f"topology={PROJECT / 'topology/minimal.toml'}")
-        sources = [(CHART / name).read_text() for name in ("Chart.yaml", "values.yaml", "values-ha.yaml", "values-sidecar.yaml")]
+        sources = [(CHART / name).read_text() for name in ("Chart.yaml", "values.yaml", "values-ha.yaml", "values-oidc.yaml", "values-sidecar.yaml")]
         for document in {part.strip("\n") for text in [*texts().values(), *sources] for part in re.split("(?m)^---\n", text)}:
             self.assertEqual([], list(linter.run(document + "\n", LINT)) if document else [], document)
         subprocess.run([Path(sys.executable).with_name("hadolint"), PROJECT / "Dockerfile"], check=True)
