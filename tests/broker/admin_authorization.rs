@@ -522,7 +522,7 @@ fn a_replay_started_in_the_web_ui_survives_its_process_and_recovers_the_cases() 
     drive(&[
         ("click", "Resume here"),
         ("see", "done 4 of 4 sent .* 4 recovered"),
-        ("click", "Pipelines"),
+        ("click", "Overview"),
         ("see", "0 open 4 recovered"),
     ]);
     browser.close();

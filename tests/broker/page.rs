@@ -81,10 +81,10 @@ fn the_web_ui_follows_a_real_pipeline_whose_reports_match_the_fixtures() {
     let probes = Probes::on_free_port();
     let worker = Binary::run(&draft.listen(probes.address()).text(kafka), 0);
     browser.open(&probes);
-    browser.wait_for_text("● Live .* OK .* Due 0 .* Waiting 0 .* breaker closed .* limit 50/s");
+    browser.wait_for_text("● Live .* Healthy .* 0 due .* breaker closed · limit 50/s .* 0 waiting");
     send(b"fails", 3);
     browser
-        .wait_for_text("FAILING .* recent failure: .* Due 0 .* Waiting 1 not late; .* 2 behind their keys .* 1 until 20m .* λ arrivals");
+        .wait_for_text("Needs attention .* 0 due .* 2 behind their keys .* 1 waiting .* 1 until 20m .* Arriving");
     assert_eq!(
         worker.end().code(),
         Some(0),
@@ -96,16 +96,16 @@ fn the_web_ui_follows_a_real_pipeline_whose_reports_match_the_fixtures() {
     let probes = Probes::on_free_port();
     let _page = Binary::page(&text, probes.address());
     browser.open(&probes);
-    browser.wait_for_text("STOPPED .* Due ≤ 7 .* Stuck Everything");
+    browser.wait_for_text("Stopped .* ≤ 7 due .* No worker is alive");
 
     // Cause every problem at once, so that the report has each kind of entry.
     kafka.delete_before(&source, 0, 8);
     let _worker = Binary::run(&text, 0);
-    browser.wait_for_text("At risk ≤ 5 lost .* Lost · task 0");
+    browser.wait_for_text("Records lost .* Lost · task 0");
     eventually("the pipeline is paused", || {
         redrive(&text, &["pause", "--ticket", "OPS-1", "--yes"]).0 == Some(0)
     });
     kafka.grow(&source, 2);
-    browser.wait_for_text("LOST .* Blocked · task 1 .* Paused · task 0 .* ticket OPS-1");
+    browser.wait_for_text("Records lost .* Blocked · task 1 .* Paused · task 0 .* ticket OPS-1");
     browser.finish();
 }

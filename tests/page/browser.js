@@ -60,7 +60,7 @@ export async function look(page, width, colorScheme) {
 
 /** Only a table may be wider than its place, and then it scrolls by itself. */
 export async function assertFits(page, where) {
-  const wide = await page.$$eval('html, .card, .answers > *, .panels > *, .node > ul, .column', all =>
+  const wide = await page.$$eval('html, .card, .problem, .panels > *, .node > :is(p, ol), .column', all =>
     all.filter(box => box.scrollWidth > box.clientWidth + 1).map(box => `${box.tagName}: ${box.textContent.slice(0, 40)}`));
   assert.deepEqual(wide, [], `${where}: too wide: ${wide}`);
 }

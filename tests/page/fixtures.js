@@ -75,11 +75,25 @@ function pipeline(findings, { name = 'payments', size = 12, load = {}, rates = [
       name: `${instance}/0`, tasks: tasks.filter(task => task % 3 === instance), breaker, open, since: open ? NOW - 95_000 : null,
       breaker_off: off, concurrency_limit: 48, hung: null, ...calls(1000, rates[1] / 2.7),
     })),
-    together: calls(3000, rates[1] / 0.9), losses: [], paused: [], blocked: [], restoring: [], on_trial: [], format_2_partitions: [], ...rest,
+    together: calls(3000, rates[1] / 0.9), losses: [], paused: [], blocked: [], restoring: [], on_trial: [], format_2_partitions: [],
+    rate_per_second: rates[1], error_share: rates[1] ? 0.021 : null, departed_workers: [], ...rest,
   };
 }
 
-export const lag = (...pipelines) => ({ app: 'shop', refresh_seconds: 2, pipelines });
+const action = (kind, label, more) => ({ kind, label, command: null, ...more });
+const problem = (pipeline, kind, title, more) => ({
+  id: `${pipeline}/${kind}`, kind, needs_attention: true, title, since: NOW - 95_000, pipeline, party: { kind: 'pipeline', name: pipeline },
+  records: null, explanation: null, example: null, actions: [], ...more,
+});
+
+/** Stands in for the server's ranking: a problem for each incident, unhealthy state and warning. */
+const problemsOf = p => [p.incident, ...p.findings.filter(of => !['OK', 'WAITING'].includes(of.state)), ...p.warnings].filter(Boolean).map(of =>
+  problem(p.pipeline, (of.kind ?? of.state).toLowerCase(), of.reason, {
+    needs_attention: of.needs_person ?? of === p.incident, actions: [action('due', 'Show due records', { command: of.next })],
+  }));
+
+export const lag = (...pipelines) =>
+  ({ app: 'shop', refresh_seconds: 2, pipelines, problems: pipelines.flatMap(problemsOf).sort((a, b) => b.needs_attention - a.needs_attention) });
 
 const RETRIES = {
   'retry.5s': { waiting: 90, next_due_seconds: 2 }, 'retry.1m': { waiting: 410, next_due_seconds: 11 }, 'retry.1h': { waiting: 1900, next_due_seconds: 70 },
@@ -123,7 +137,30 @@ export const callsHung = () => keyBlocked({
   workers: empty().workers.map((worker, place) => ({ ...worker, hung: { calls: place ? 1 : 48, oldest_seconds: 25, all_slots: !place } })),
 });
 
+const ofTenant = (name, ...actions) => ({ party: { kind: 'tenant', name }, actions: actions.map(of => ({ ...of, ...name && { tenant: name } })) });
+
+/** Small incidents that each affect one party. `tenant` is null where names are hidden. */
+export const incidents = (tenant, more) => ({
+  ...lag(
+    waitingOnly({ rates: [310, 260], ...more }), busy({ name: 'refunds', ...more }), empty({ name: 'emails', rates: [12, 12], ...more }),
+    empty({ name: 'invoices', departed_workers: [{ name: '3/0', host: 'shop-3', last_seen: NOW - 40_000, graceful: false }], ...more })),
+  problems: [
+    problem('payments', 'tenant-failing', `Every call of tenant ${tenant ?? '#1'} times out`, {
+      records: 457, example: { class: 'transient', reason: 'timeout', status: null, detail: 'no response within 10s', at: NOW - 4000 },
+      ...ofTenant(tenant, action('waiting', 'Show its records'), action('pause', 'Pause the tenant', { command: 'redrive pause payments --tenant acme' })),
+    }),
+    problem('refunds', 'dead-letters', '1,204 records of `db.refunds` became dead letters', {
+      actions: [action('dead-letters', 'Show the dead letters', { source_topic: 'db.refunds', reason: 'http-422' }), action('runbook', 'Runbook', { url: 'https://wiki.example/refunds' })],
+    }),
+    problem('payments', 'key-blocked', 'A key has been blocked for 12m', { needs_attention: false, records: 38, actions: [action('held-keys', 'Show held keys')] }),
+    problem('invoices', 'worker-lost', 'Worker 3/0 was lost', {
+      needs_attention: false, explanation: 'Other workers have its tasks.', actions: [action('workers', 'Show workers')],
+    }),
+  ],
+});
+
 export const STATES = {
+  'incidents': incidents(null),
   'failing': lag(failing()),
   'busy': lag(busy()),
   'waiting-only': lag(waitingOnly()),

@@ -17,15 +17,17 @@ const COLUMNS = {
   retried: between(42, 38, minute => wave(700, minute)),
   dead: between(42, 38, minute => wave(60, minute)),
   dropped: () => 0,
+  workers_lost: minute => Number(minute === 45),
   p50_seconds: minute => minute > 42 || minute <= 14 ? wave(0.018, minute) : minute > 38 ? wave(0.2, minute) : null,
   p99_seconds: minute => minute > 42 || minute <= 14 ? wave(0.07, minute) : minute > 38 ? wave(0.45, minute) : null,
 };
 
-function series(step_seconds, steps, isEmpty) {
+function series(step_seconds, steps, age) {
   const minutes = Array.from({ length: steps }, (_, index) => (steps - 1 - index) * step_seconds / 60);
-  const isGap = minute => isEmpty || minute <= 20 && minute > 18;
+  const isGap = minute => minute >= age || minute <= 20 && minute > 18;
   const columns = Object.entries(COLUMNS).map(([name, value]) => [name, minutes.map(minute => isGap(minute) ? null : value(minute))]);
   return { start: NOW - (steps - 1) * step_seconds * 1000, step_seconds, ...Object.fromEntries(columns) };
 }
 
-export const history = isEmpty => ({ hour: series(10, 360, isEmpty), day: series(300, 288, isEmpty) });
+/** `age` is that of the deployment, in minutes. */
+export const history = age => ({ hour: series(10, 360, age), day: series(300, 288, age) });

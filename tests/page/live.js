@@ -8,6 +8,8 @@ import { STATES } from './fixtures.js';
 
 /** The path and type of each value in it. */
 function shape(value, path = '') {
+  // Their fields depend on the incident, and the Rust tests cover them.
+  if (/\.(problems|departed_workers)$/.test(path)) return [path];
   if (Array.isArray(value)) return [path, `${path}: list`, ...value.flatMap(item => shape(item, `${path}[]`))];
   // The ages of cases are a map, with a field for each state that has any.
   if (value === null || path.endsWith('.cases.oldest_seconds')) return [path];

@@ -3,36 +3,36 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
 import { IS_FULL_TIER, SCREENSHOTS, assertFits, assertWhole, inEveryLook, inTwoLooks, launch, look, says, tab, unfold, words } from './browser.js';
-import { NOW, STATES, busy, callsHung, deadLetters, empty, failing, keyBlocked, lag, pausedByOperator, stalled, waitingOnly } from './fixtures.js';
+import { NOW, STATES, busy, callsHung, deadLetters, empty, incidents, keyBlocked, lag, pausedByOperator, stalled, waitingOnly } from './fixtures.js';
 import { serve } from './server.js';
 
 const RENDER_GOAL_MS = 200;
 
 /** What a person must be able to read in each state, with nothing unfolded. */
 const TOLD = {
-  'failing': [/1 pipeline needs attention/, /payments ✕ FAILING needs attention the last 2000 calls failed/, /Next redrive dlq groups/,
-    /recent failure: http-422 \(permanent\) · 2,000 times, last 8s ago The handler rejects/, /breaker off/, /Nothing succeeds/],
-  'busy': [/payments ▲ BEHIND .* also ▲ DEAD_LETTERS 1208 open dead letters Next redrive dlq groups/, /breaker closed/, /Due ≤ 51,026 the oldest for 42s/, /Drained in 1m 22s/, /λ arrivals 1,240\/s μ completions 2,150\/s/,
-    /2,389\/s, limit 3,000\/s/, /38 behind their keys/, /source \/ 7 has ≤ 6,200 due/, /replay 0 due/,
-    /1,204 open, the oldest 2h 3 claimed, the oldest 10m 40 replaying 1 evidence-lost 880 recovered 2 wont-fix/,
+  'incidents': [/2 problems need attention Every call of tenant #1 times out Needs attention payments started 1m 35s ago 457 records Example, 4s ago: timeout/,
+    /Pipeline Status Last 15 minutes Rate Errors Due Waiting Held Dead letters payments Needs attention 260\/s 2.1%/, /invoices Warning .* emails Healthy/],
+  'failing': [/payments Needs attention 1 problem needs attention The last 2000 calls failed/, /breaker off/, /Nothing succeeds/],
+  'busy': [/1208 open dead letters Needs attention .* 51026 due.* Warning/, /Source ≤ 51,026 due the oldest for 42s/, /Drained in 1m 22s/,
+    /Arriving 1,240\/s Finishing 2,150\/s/, /Handler 2,150\/s · 2.1% errors 3 workers · breaker closed · limit 3,000\/s/, /38 behind their keys/,
+    /source \/ 7 has ≤ 6,200 due/, /Dead letters 1,204 open/,
+    /1,204 open, the oldest 2h 3 claimed, the oldest 10m 40 replaying 1 deleted by retention 880 recovered 2 will not be fixed/,
     /▲ Retention may delete the dead letter of a case in 1d 1h.* Owned by team-payments. Runbook/],
-  'waiting-only': [/Due 0 nothing is late/, /not late; the next is due in 2s/, /Stuck Nothing/, /At risk Nothing/, /5.3K until 20m/, /Keeps up/],
-  'stalled': [/STALLED needs attention/, /Stuck for 4m/, /also ▲ BEHIND/, /Does not drain/, /At risk Not yet/],
-  'breaker-open': [/payments ⊘ BREAKER_OPEN needs attention/, /Stuck 12 tasks circuit breaker open/, /Breaker open on 3 of 3 workers: failing/, /Next redrive status payments/,
-    /also ✕ FAILING .* recent failure: connect \(transient\) · once, 12s ago/],
-  'retention-risk': [/At risk in 25m/, /source ▲ 25m left of 6h/, /Drained in 2h/],
-  'empty': [/No pipeline needs attention/, /✓ OK nothing is due/, /Due 0 .* Waiting 0 .* Stuck Nothing .* At risk Nothing/],
-  'lost': [/At risk ≤ 1,204 lost/, /Lost · task 3/, /Next redrive lag ack payments/],
-  'stopped': [/Stuck Everything/, /Handler No worker is alive/, /Forecast Needs a worker heartbeat/,
-    /Dead letter cases Not known/],
-  'unknown': [/did not answer/, /Due Not known .* Waiting Not known .* Stuck Not known .* At risk Not known/],
-  'several': [/2 pipelines need attention/, /BLOCKED refunds 0 due .* LSO_STUCK invoices .* PAUSED payments/],
+  'waiting-only': [/Healthy No problems Source 0 due/, /waiting · the next is due in 2s retry.5s .* retry.1m .* retry.1h/, /5.3K until 20m/, /Keeps up/],
+  'stalled': [/payments Stalled/, /nothing was committed for 4m/, /Does not drain/],
+  'breaker-open': [/payments Needs attention/, /Breaker open on 3 of 3 workers/],
+  'retention-risk': [/payments Retention risk/, /source ▲ 25m left of 6h/, /Drained in 2h/],
+  'empty': [/Healthy No problems/, /0 due .* 0 waiting .* 0 open/],
+  'lost': [/payments Records lost/, /Lost · task 3/],
+  'stopped': [/payments Stopped/, /No worker is alive/, /Forecast Needs a worker heartbeat/, /Dead letter cases Not known/],
+  'unknown': [/payments Unknown .* did not answer/],
+  'several': [/2 problems need attention/, /invoices Open transaction .* refunds Blocked .* payments Paused/],
 };
 /** The same for each pipeline of the state `several`. */
 const PAGES = {
-  refunds: /Stuck 1 task blocked: dlq .* Restoring · task 5 Isolating · task 6 .* Dead letters · blocked/,
-  invoices: /Stuck for 3m [\d,]+ behind an open transaction .* source \/ 7 has ≤ 500 uncommitted/,
-  payments: /payments ❚❚ PAUSED .* Stuck 2 tasks paused by an operator .* Paused · tasks 1, 2 · by on-call .* ticket OPS-1/,
+  refunds: /Dead letters · blocked .* Blocked · task 4 .* Restoring · task 5 Isolating · task 6/,
+  invoices: /[\d,]+ behind an open transaction .* source \/ 7 has ≤ 500 uncommitted/,
+  payments: /payments Paused .* Paused · tasks 1, 2 · by on-call · ticket OPS-1/,
 };
 
 /** Runs in the browser: its time passes only by `pass`, and each event is timed until its frame is painted. */
@@ -120,31 +120,49 @@ describe('the page', () => {
     await inEveryLook(page, 'unfolded', { auditsBoth: true });
   });
 
-  test('gives no all-clear that the numbers do not bear out', async () => {
-    const [risk, unknown, blocked] = ['retention-risk', 'unknown', 'several'].map(name => STATES[name].pipelines.at(-1));
-    const paused = pausedByOperator();
-    const cases = [
-      [{ ...paused, total: risk.total, needs_attention: true, findings: [...paused.findings, ...risk.findings] }, /1 pipeline needs attention.* At risk in 25m/],
-      [{ ...risk, total: { ...risk.total, expires_in_seconds: null } }, /At risk The backlog/],
-      [{ ...unknown, total: risk.total, lanes: risk.lanes }, /Stuck Not known .* No worker heartbeats/],
-      [{ ...blocked, total: null, lanes: [], blocked: [{ tasks: [], by: 'broker', why: '' }] }, /Due Not known .* Stuck A worker blocked: broker/],
-    ];
-    for (const [pipeline, told] of cases) {
-      await show(lag(pipeline));
-      assert.match(await words(page), told);
+  test('draws the topology of pipelines with sources, jobs or a consumer', async () => {
+    const { total } = busy();
+    const topics = [{ topic: 'db.orders', partitions: 3, retention_risk: false, trouble: null, uncopied: total }];
+    const cases = {
+      sources: [{ sources: { group: 'g', matched: 4, partitions: 12, topics, uncopied: total } }, /Sources .* input topic payments .* ≤ 51,026 uncopied in 4 topics db.orders/],
+      jobs: [{ jobs: { in_progress: 7, awaiting_slot: 2, deadline_seconds: 60, full_tasks: [], tasks: [] } }, /7 in progress · 2 waiting for max-open/],
+      consumer: [{ return_to: 'payments.again' }, /Failure topic .* Return to your consumer .* Returned 0\/s to payments.again/],
+    };
+    for (const [name, [more, told]] of Object.entries(cases)) {
+      await show(lag(waitingOnly(more)));
+      assert.match(await words(page, '.flow'), told);
+      await inTwoLooks(page, name);
     }
   });
 
-  test('shows hung calls and blocked keys in place of a healthy state', async () => {
-    await show(lag(keyBlocked()));
-    assert.match(await words(page), /1 pipeline with a warning.* payments ▲ KEY_BLOCKED task 7.* Stuck for 12m a key is blocked/);
+  test('shows an exact waiting count without its offsets', async () => {
+    const { lanes } = waitingOnly();
+    await show(lag(waitingOnly({ timeline: null, lanes: lanes.map(lane => ({ ...lane, waiting_records: lane.waiting && 11 })) })));
+    assert.match(await words(page, '.tiers'), /33 waiting .* retry.5s 11 waiting/);
+    assert.doesNotMatch(await words(page, 'main'), /≤ [\d,]+ waiting/);
+  });
+
+  test('never calls a pipeline with a problem healthy', async () => {
+    await show(lag(empty({ name: 'a' }), keyBlocked({ name: 'b' }), deadLetters({ name: 'c' })));
+    assert.deepEqual(await page.locator('.overview .badge').allTextContents(), ['Needs attention', 'Warning', 'Healthy']);
+    assert.equal(await page.title(), '1 problem · shop · redrive');
+  });
+
+  test('lists the workers, and those that were lost', async () => {
+    await page.getByRole('link', { name: 'Workers' }).click();
+    await show(STATES.incidents);
+    assert.match(await words(page), /3\/0 invoices Lost 40s ago shop-3 Alive .* 0\/0 payments Running/);
+    await inEveryLook(page, 'workers');
     await show(lag(callsHung()));
-    const text = await words(page);
-    assert.match(text, /payments ▲ CALLS_HUNG .* also ▲ KEY_BLOCKED .* Next redrive versions ls --held/);
-    assert.match(text, /Stuck 4 tasks hung calls take all slots .* 50 hung calls, the oldest for 25s/);
-    assert.doesNotMatch(text, /WAITING/);
-    await assertWhole(page);
-    await inEveryLook(page, 'warnings');
+    assert.match(await words(page), /48 hung calls for 25s/);
+    await show(STATES.stopped);
+    assert.match(await words(page), /No worker sends heartbeats/);
+  });
+
+  test('links to no records without a login', async () => {
+    await show(incidents('acme'));
+    assert.deepEqual(await page.locator('.problem .button').allTextContents(), ['Runbook', 'Show workers']);
+    assert.deepEqual(await page.locator('header :is(a, input)').allTextContents(), ['Overview', 'Workers']);
   });
 
   test('draws bars to scale', async () => {
@@ -153,23 +171,17 @@ describe('the page', () => {
     assert.deepEqual([await percent('.retention i'), await percent('.forecast i')], [93, 33]);
   });
 
-  test('puts first what needs a person, then the worse state', async () => {
-    await show(lag(empty({ name: 'a' }), waitingOnly({ name: 'b' }), pausedByOperator({ name: 'c' }), stalled({ name: 'd' })));
-    assert.deepEqual(await page.locator('.overview a').allTextContents(), ['d', 'c', 'b', 'a']);
-    assert.equal(await page.title(), 'STALLED · shop · redrive');
-  });
-
-  test('never shows a pipeline with an incident as OK, and puts it before healthy ones', async () => {
-    await show(lag(empty({ name: 'a' }), deadLetters({ name: 'b' }), failing({ name: 'c' })));
-    assert.deepEqual(await page.locator('.overview .badge').allTextContents(), ['✕ FAILING', '▲ DEAD_LETTERS', '✓ OK']);
-    assert.equal(await page.title(), 'FAILING · shop · redrive');
+  test('orders the pipelines by their problems, and then by name', async () => {
+    await show(lag(waitingOnly({ name: 'b' }), empty({ name: 'a' }), pausedByOperator({ name: 'c' }), stalled({ name: 'd' })));
+    assert.deepEqual(await page.locator('.overview a').allTextContents(), ['d', 'c', 'a', 'b']);
   });
 
   test('is used by keyboard in the order in which it is read', async () => {
     await show(lag(stalled()));
     const steps = [
-      ['Tab', /^Copy redrive lag payments/], ['Enter', /^Copied/], ['Tab', /^15 minutes/], ['Tab', /^1 hour/], ['Tab', /^24 hours/],
-      ['Tab', /^Worst partitions$/], ['Enter', /^Worst partitions$/], ['Tab', /^Worst partitions of payments$/], ['Tab', /^Lanes$/], ['Tab', /^Workers$/],
+      ['Tab', /^Overview/], ['Tab', /^Workers/], ['Tab', /^Command line/], ['Enter', /^Command line/], ['Tab', /^Copy redrive lag payments/], ['Enter', /^Copied/],
+      ['Tab', /^Command line/], ['Tab', /^3 workers/], ['Tab', /^5 minutes/], ['Tab', /^15 minutes/], ['Tab', /^1 hour/], ['Tab', /^24 hours/],
+      ['Tab', /^Worst partitions$/], ['Enter', /^Worst partitions$/], ['Tab', /^Worst partitions of payments$/], ['Tab', /^Lanes$/],
       ['Tab', /^JSON/], ['Tab', /^Metrics/],
     ];
     for (const [key, reached] of steps) {
@@ -183,15 +195,15 @@ describe('the page', () => {
 
   test('keeps focus, selection and what is unfolded while numbers, states and places change', async () => {
     await show(lag(busy({ name: 'refunds' }), waitingOnly()));
-    await page.getByRole('link', { name: 'payments' }).focus();
+    await page.getByRole('table').getByRole('link', { name: 'payments' }).focus();
     for (const payments of [stalled(), waitingOnly()]) {
       await show(lag(busy({ name: 'refunds' }), payments));
       assert.equal(await words(page, '.overview a'), payments.exit_code ? 'payments' : 'refunds');
       assert.equal(await focused(), 'payments');
     }
     await page.keyboard.press('Enter');
-    await page.locator('summary').first().press('Enter');
-    await page.$eval('h2', ({ firstChild: name }) => getSelection().setBaseAndExtent(name, 0, name, name.length));
+    await page.getByText('Worst partitions').press('Enter');
+    await page.$eval('h1', ({ firstChild: name }) => getSelection().setBaseAndExtent(name, 0, name, name.length));
     for (const payments of [stalled(), busy(), waitingOnly()]) {
       await show(lag(busy({ name: 'refunds' }), payments));
       assert.deepEqual([await focused(), await selection(), await page.locator('details[open]').count()], ['Worst partitions', 'payments', 1]);
@@ -208,26 +220,36 @@ describe('the page', () => {
 
   test('names the periods of the history in each range, and shows an empty history as gaps', async () => {
     await show(STATES.busy);
-    await says(page, /Lag from 09:12:00 until now, and 1 earlier Failures from 08:48:00 until 08:52:00 Paused from .* Breaker open from 08:52:00 until 09:06:00 Replay from/);
+    await says(page, /Lag from 09:12:00 until now, and 1 earlier Failures from 08:48:00 until 08:52:00 Paused from .* Breaker open from 08:52:00 until 09:06:00 Replay from .* Worker lost at 08:45:00/);
     await page.getByRole('button', { name: '15 minutes' }).click();
     await says(page, /Lag before 09:15:10 until now Paused before 09:15:10 until 09:16:00 Replay/);
     await page.getByRole('button', { name: '24 hours' }).click();
     await says(page, /Failures from 08:50:00 .* in steps of 5m/);
-    server.clearHistory();
+    server.limitHistory(0);
     await pass(5);
-    await says(page, /24 hours Due lag latest step due \(≤\) – age of the oldest –/);
+    await says(page, /24 hours Due lag peaks due \(≤\) – age of the oldest –/);
     await inTwoLooks(page, 'no-history');
+  });
+
+  test('fits the default range of the history to a young deployment', async () => {
+    server.limitHistory(3);
+    await show(STATES.busy);
+    await says(page, /Lag from/);
+    assert.equal(await words(page, '[aria-pressed=true]'), '5 minutes');
+    server.limitHistory(10);
+    await pass(5);
+    await page.getByRole('button', { name: '15 minutes', pressed: true }).waitFor();
   });
 
   test('shows markup in any text as text, however long', async () => {
     const markup = `"'><img src=x>\`<img src=x>\`${'w'.repeat(250)}`;
     await look(page, 400, 'light');
-    await show(JSON.parse(JSON.stringify(STATES.several), (field, value) => typeof value === 'string' && !['state', 'label'].includes(field) ? value + markup : value));
+    await show(JSON.parse(JSON.stringify(STATES.several), (field, value) => typeof value === 'string' && !['state', 'label', 'kind'].includes(field) ? value + markup : value));
     await assertFits(page, 'long names');
     await page.locator('.overview a').first().click();
-    await says(page, /Workers/);
+    await says(page, /Lanes/);
     await unfold(page);
-    assert.equal(await words(page, 'h2'), `refunds${markup}`);
+    assert.equal(await words(page, 'h1'), `invoices${markup}`);
     assert.equal(await page.locator('img').count(), 0);
     await assertFits(page, 'long texts');
   });
@@ -236,14 +258,14 @@ describe('the page', () => {
     await says(page, /Waiting for data/);
     await show(STATES['waiting-only']);
     server.fail();
-    await says(page, /Not live Connection lost.* as of 2026-01-15 09:30:00 UTC .* Due 0/);
-    assert.doesNotMatch(await words(page), /No pipeline needs attention/);
+    await says(page, /Not live .* Connection lost.* from 2026-01-15 09:30:00 UTC.* 0 due/);
+    assert.doesNotMatch(await words(page), /No problems/);
     await inEveryLook(page, 'connection-lost');
     await pass(2);
     await page.waitForFunction(() => window.failures === 2);
     server.send(STATES.stalled);
     await pass(2);
-    await says(page, /● Live .* STALLED/);
+    await says(page, /● Live .* Stalled/);
     assert.equal(await words(page, '#notice'), '');
   });
 
@@ -257,7 +279,7 @@ describe('the page', () => {
     assert.match(await words(page, '#notice'), /^Stale data/);
     await pass(50);
     await pass(2);
-    await says(page, /● Live .* STALLED/);
+    await says(page, /● Live .* Stalled/);
   });
 
   test('tells a pipeline that is not refreshed from a clock that is behind', async () => {
@@ -275,8 +297,8 @@ describe('the page', () => {
 
   test('says so where it cannot read an event', async () => {
     await show(STATES.busy);
-    await show(lag({ pipeline: 'payments' }));
-    assert.match(await words(page), /Not live Unreadable data.* BEHIND/);
+    await show({ app: 'shop', pipelines: [{ pipeline: 'payments' }] });
+    assert.match(await words(page), /Not live .* Unreadable data.* 51,026 due/);
   });
 
   test('renders no more elements for 1,000 partitions than for 100', async () => {
@@ -284,7 +306,7 @@ describe('the page', () => {
       await show(lag(stalled({ size })));
       await says(page, /Lag from/);
       await unfold(page);
-      assert.match(await words(page, 'tbody tr'), /^source \/ 7 9,100 /);
+      assert.match(await words(page, 'tbody tr'), /^source \/ 7 ≤ 9,100 /);
       return page.locator('body *').count();
     };
     assert.equal(await elements(1000), await elements(100));
@@ -299,7 +321,7 @@ describe('the page', () => {
       await unfold(page);
       updates.push(await show(lag(stalled({ size: 1000 }))));
     }
-    assert.match(await words(page, 'tbody tr'), /^source \/ 7 9,100 /);
+    assert.match(await words(page, 'tbody tr'), /^source \/ 7 ≤ 9,100 /);
     for (const [what, times] of Object.entries({ 'from nothing': first, 'an update': updates })) {
       const [, , median, , slowest] = times.map(Math.round).sort((a, b) => a - b);
       t.diagnostic(`1,000 partitions × 6 lanes, ${what}: median ${median} ms, slowest ${slowest} ms; the goal is ${RENDER_GOAL_MS} ms`);

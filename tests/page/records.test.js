@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
 import { assertFits, assertWhole, inTwoLooks, launch, look, says, tab, words } from './browser.js';
-import { NOW, busy, failing, lag } from './fixtures.js';
+import { NOW, busy, lag } from './fixtures.js';
 import { serve } from './server.js';
 
 const ORIGIN = 'payments/3/17';
@@ -16,7 +16,6 @@ const coverage = { since: NOW - 86_400_000, until: NOW, topics: [{ topic: 'payme
 const person = role => [200, { name: 'ada', role, tokens: true, pipelines: ['payments'] }];
 const full = () => ({
   'GET session': person('admin'),
-  'GET failure': [200, { failure: { ...failing().failure, detail: 'no such customer', url: 'http://shop/pay' } }],
   'POST search': [200, { records: [traced('succeeded', 'succeeded'), traced('waiting', 'waiting until noon')], has_older: true, coverage }],
   'POST due/list': [200, { records: [{ origin: ORIGIN, at: NOW, key: 'c-17' }] }],
   'POST waiting/list': [200, {
@@ -72,7 +71,7 @@ describe('the views of records', () => {
       const answer = answers[what] ?? [404, { error: `there is no ${what}` }];
       return Array.isArray(answer) ? answer : answer(response);
     });
-    server.send(lag(busy({ at: Date.now() + 3_600_000, failure: failing().failure })));
+    server.send(lag(busy({ at: Date.now() + 3_600_000 })));
     try {
       await look(page, 1280, 'light');
       await body();
@@ -94,7 +93,7 @@ describe('the views of records', () => {
 
   test('shows every view, full and empty, and opening one changes nothing', async () => {
     await page.goto(server.url);
-    await says(page, /no such customer from http:\/\/shop\/pay .* Pause Retry all now Resend .* Replay from/);
+    await says(page, /Pause Retry all now Resend .* Replay from/);
     await inTwoLooks(page, 'signed-in', { auditsBoth: true });
     for (const [view, [pattern]] of Object.entries(LISTS)) await shows(view, pattern);
     for (const [view, pattern] of Object.entries(PREVIEWS)) await shows(view, pattern);
@@ -131,7 +130,7 @@ describe('the views of records', () => {
     answers['GET tenants'] = [200, { tenants: tenants([name, '', null]) }];
     server.send(lag(busy({ at: Date.now() + 3_600_000, tenants: tenants([null, null, null]) })));
     await page.goto(server.url);
-    await says(page, /<img src=x> & co breaker-open 1,200 7 .* no tenant .* #3/);
+    await says(page, /<img src=x> & co Breaker open 1,200 7 .* no tenant .* #3/);
     await assertWhole(page);
     await inTwoLooks(page, 'tenants');
     await page.getByRole('row', { name: /& co/ }).getByRole('link', { name: 'Pause' }).click();
@@ -145,8 +144,8 @@ describe('the views of records', () => {
   test('offers a viewer no action', async () => {
     answers['GET session'] = person('viewer');
     await page.goto(server.url);
-    await says(page, /no such customer/);
-    assert.equal(await page.locator('.actions').count(), 0);
+    await says(page, /1208 open dead letters/);
+    assert.equal(await page.locator('.controls').count(), 0);
     for (const view of Object.keys(PREVIEWS)) {
       await open(view);
       await says(page, /requires the (operator|admin) role/);

@@ -14,7 +14,7 @@ const BASE = '/behind/a/proxy/';
 /** With `operate` it is the listener for operations: that gives `[status, answer]` for a method with its path, and a body. */
 export async function serve(operate, adminAddress = null) {
   const page = read('assets/index.html').replace('{admin}', operate ? 'this' : adminAddress ?? 'off');
-  let hasHistory = true;
+  let historyMinutes = Infinity;
   const streams = new Set();
   let latest = ':\n\n';
   const http = createServer(async (request, response) => {
@@ -24,7 +24,7 @@ export async function serve(operate, adminAddress = null) {
       const name = request.url.replace(BASE, '');
       response.writeHead(200, { 'content-type': FILES[name] }).end(read(`assets/${name}`));
     } else if (request.url.endsWith('/history')) {
-      response.writeHead(200, { 'content-type': 'application/json' }).end(JSON.stringify(history(!hasHistory)));
+      response.writeHead(200, { 'content-type': 'application/json' }).end(JSON.stringify(history(historyMinutes)));
     } else if (request.url === `${BASE}events` && latest) {
       response.writeHead(200, { 'content-type': 'text/event-stream' }).write(latest);
       streams.add(response.on('close', () => streams.delete(response)));
@@ -50,7 +50,7 @@ export async function serve(operate, adminAddress = null) {
     },
     /** The streams that are open stay so, and get nothing more. */
     forget: () => streams.clear(),
-    clearHistory: () => { hasHistory = false; },
+    limitHistory: minutes => { historyMinutes = minutes; },
     close: () => http.close().closeAllConnections(),
   };
 }

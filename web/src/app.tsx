@@ -2,18 +2,22 @@
 
 import type { ComponentChildren, VNode } from 'preact';
 import { useErrorBoundary, useLayoutEffect } from 'preact/hooks';
-import type { PipelineLag } from './api';
+import type { Lag, PipelineLag } from './api';
 import { moment, most, plural } from './format';
 import { LettersSection } from './letters/section';
 import { type Live, useLive } from './live';
-import { SearchBox } from './records/search';
+import { Audit } from './pages/audit';
+import { SearchAll, SearchBox } from './pages/search';
+import { Workers } from './pages/workers';
 import { RecordsSection } from './records/section';
-import { type Route, lettersAddress, recordsAddress, statusAddress, useRoute } from './route';
+import { type Route, WORKERS_ADDRESS, auditAddress, lettersAddress, recordsAddress, statusAddress, useRoute } from './route';
 import { ADMIN_PORT, SessionContext, SignIn, adminPort, signOut, useLogin } from './session';
-import { shownState } from './status/conditions';
+import { PipelineBadge } from './status/badge';
 import { Overview } from './status/overview';
-import { Pipeline } from './status/pipeline';
+import { Actions, Pipeline } from './status/pipeline';
 import { Message, Prose, Tab } from './ui';
+
+const TITLES = { workers: 'Workers', audit: 'Audit log', search: 'Search' };
 
 export function App(): VNode {
   const [route, login] = [useRoute(), useLogin()];
@@ -22,34 +26,54 @@ export function App(): VNode {
   const live = useLive(!isLocked);
   const { lag, failure, stale } = live;
   const names = session?.pipelines ?? lag?.pipelines.map(p => p.pipeline) ?? [];
-  const pipeline = names.find(name => name === route.pipeline) ?? (names.length === 1 ? names[0] : undefined);
+  const page = session || route.page === 'workers' ? route.page : undefined;
+  // The overview of a single pipeline is that pipeline's page.
+  const pipeline = page ? undefined : names.find(name => name === route.pipeline) ?? (names.length === 1 ? names[0] : undefined);
+  const p = lag?.pipelines.find(of => of.pipeline === pipeline);
   const notice = failure ?? (stale.length ? ['Stale data', `The server has sent no updates for ${stale.join(', ')}.`] : null);
-  const title = [notice?.[0] ?? lag?.pipelines.map(shownState)[0], lag?.app, 'redrive'].filter(Boolean).join(' · ');
+  const urgent = lag?.problems.filter(problem => problem.needs_attention).length;
+  const title = [notice?.[0] ?? (urgent && plural(urgent, 'problem')), lag?.app, 'redrive'].filter(Boolean).join(' · ');
   useLayoutEffect(() => { document.title = title; }, [title]);
   const adminUrl = adminPort()?.url;
 
   return <SessionContext.Provider value={session}>
-    <header class="row">
-      <h1><span class="soft">{lag ? 'redrive / ' : 'redrive'}</span>{lag?.app}</h1>
-      <div class="row tabs">
-        {(session || names.length > 1) && <Tab label="Pipelines" href="#" isHere={!pipeline} />}
-        {session && <span class="soft">{session.name}, {session.role}</span>}
-        {session?.tokens && <button onClick={signOut}>Sign out</button>}
-        {adminUrl && <a href={adminUrl + (pipeline ? statusAddress(pipeline) : '')}>Search and actions</a>}
+    <header>
+      <div class="top row">
+        <p class="brand"><b>redrive</b> {lag?.app}</p>
+        {!isLocked && <nav class="row" aria-label="Main">
+          <Tab label="Overview" href="#" isHere={!page} />
+          <Tab label={TITLES.workers} href={WORKERS_ADDRESS} isHere={page === 'workers'} />
+          {session && <Tab label={TITLES.audit} href={auditAddress()} isHere={page === 'audit'} />}
+          {adminUrl && <a href={adminUrl + (pipeline ? statusAddress(pipeline) : '')}>Search and actions</a>}
+        </nav>}
+        {session && <SearchBox key={route.visit} pipelines={names} text={page === 'search' || route.view === 'search' ? route.query.text : undefined} />}
+        <div class="row account">
+          {!isLocked && <small id="connection" title={lag && `Updated at ${moment(most(lag.pipelines, of => of.at))}`}>
+            {notice ? '○ Not live' : lag ? <span class="good toned">● Live</span> : '○ Connecting'}
+          </small>}
+          {session && <small>{session.name}, {session.role}</small>}
+          {session?.tokens && <button class="quiet" onClick={signOut}>Sign out</button>}
+        </div>
       </div>
-      <Headline pipelines={lag?.pipelines} isLive={!notice} />
-      <small id="connection">{notice ? '○ Not live' : !lag ? '○ Connecting'
-        : <><span class="good toned">● Live</span> {moment(most(lag.pipelines, p => p.at)).slice(11)}</>}</small>
+      <div class="title row">
+        <h1 class={isLocked ? 'unseen' : ''}>{isLocked ? 'redrive' : page ? TITLES[page] : pipeline ?? 'Overview'}</h1>
+        {lag && p && <span class={notice ? 'outdated' : ''}><PipelineBadge p={p} problems={lag.problems} /></span>}
+        <Headline lag={isLocked ? undefined : lag} isLive={!notice} isElsewhere={!!page || !!pipeline && names.length > 1} />
+        {p && route.section === 'status' && <Actions p={p} />}
+      </div>
+      {session && pipeline && <Sections pipeline={pipeline} route={route} />}
     </header>
-    {session && pipeline && <Sections pipeline={pipeline} route={route} />}
     <main>
       <div id="notice" role="alert">{notice && <p>
-        <b>{notice[0]}. </b>{notice[1]} {lag && 'The data shown may be out of date. '}<Prose text="`redrive lag` asks the brokers directly." />
+        <b>{notice[0]}. </b>{notice[1]} {lag && `The data shown is from ${moment(Math.min(...lag.pipelines.map(of => of.at)))}. `}
+        <Prose text="`redrive lag` asks the brokers directly." />
       </p>}</div>
       <Boundary key={route.visit}>{isLocked ? <SignIn login={login} />
-        : session && pipeline && route.section === 'letters' ? <LettersSection pipeline={pipeline} route={route} />
-          : session && pipeline && route.section === 'records' ? <RecordsSection pipeline={pipeline} route={route} />
-            : <Status live={live} pipeline={pipeline} />}</Boundary>
+        : page === 'audit' ? <Audit pipelines={names} query={route.query} />
+          : page === 'search' ? <SearchAll pipelines={names} query={route.query} />
+            : session && pipeline && route.section === 'letters' ? <LettersSection pipeline={pipeline} route={route} />
+              : session && pipeline && route.section === 'records' ? <RecordsSection pipeline={pipeline} route={route} />
+                : <Status live={live} p={p} showsWorkers={page === 'workers'} />}</Boundary>
     </main>
     <footer><small>
       <Prose text="≤ marks a count of offsets, which can include transaction markers. Commands take `-f` with your topology file. " />
@@ -58,30 +82,32 @@ export function App(): VNode {
   </SessionContext.Provider>;
 }
 
-function Headline({ pipelines, isLive }: { pipelines?: PipelineLag[]; isLive: boolean }): VNode {
-  const needy = pipelines?.filter(p => p.needs_attention).length;
-  const warned = pipelines?.filter(p => p.warnings.length).length;
-  const text = needy ? `${plural(needy, 'pipeline')} need${needy === 1 ? 's' : ''} attention`
-    : pipelines && isLive && (warned ? `${plural(warned, 'pipeline')} with a warning` : 'No pipeline needs attention');
-  return <p id="headline" role="status" class={needy ? 'bad toned' : warned ? 'warn toned' : 'soft'}>{text}</p>;
+/** It covers all pipelines. On other pages than the overview, it is a link that appears only with a problem. */
+function Headline({ lag, isLive, isElsewhere }: { lag?: Lag; isLive: boolean; isElsewhere: boolean }): VNode {
+  const urgent = lag?.problems.filter(problem => problem.needs_attention).length;
+  const warnings = lag?.problems.length;
+  const text = urgent ? `${plural(urgent, 'problem')} need${urgent === 1 ? 's' : ''} attention`
+    : lag && isLive && (warnings ? plural(warnings, 'warning') : 'No problems');
+  return <p id="headline" role="status" class={urgent ? 'bad toned' : 'soft'}>
+    {isElsewhere ? !!urgent && <a class="count" href="#">{text} in {lag?.app}</a> : text}
+  </p>;
 }
 
-function Sections({ pipeline, route: { visit, section, view, query } }: { pipeline: string; route: Route }): VNode {
+function Sections({ pipeline, route: { section, view } }: { pipeline: string; route: Route }): VNode {
   const records = (label: string, name: string): VNode =>
     <Tab label={label} href={recordsAddress(pipeline, name)} isHere={section === 'records' && view === name} />;
   return <nav class="sections row tabs" aria-label={`Sections of ${pipeline}`}>
     <Tab label="Status" href={statusAddress(pipeline)} isHere={section === 'status'} />
     {records('Due', 'due')}{records('Waiting', 'waiting')}{records('Held keys', 'keys')}
     <Tab label="Dead letters" href={lettersAddress(pipeline, 'list')} isHere={section === 'letters'} />
-    <SearchBox key={visit} pipeline={pipeline} query={view === 'search' ? query : {}} />
   </nav>;
 }
 
-function Status({ live: { lag, failure, stale }, pipeline }: { live: Live; pipeline?: string }): VNode | null {
-  if (!lag) return failure ? null : <p class="card part">Waiting for data from the brokers.</p>;
-  const isOutdated = (p: PipelineLag): boolean => failure != null || stale.includes(p.pipeline);
-  const shown = lag.pipelines.find(p => p.pipeline === pipeline);
-  return shown ? <Pipeline key={pipeline} p={shown} isOutdated={isOutdated(shown)} /> : <Overview pipelines={lag.pipelines} isOutdated={isOutdated} />;
+function Status({ live: { lag, failure, stale }, p, showsWorkers }: { live: Live; p?: PipelineLag; showsWorkers: boolean }): VNode | null {
+  if (!lag) return failure ? null : <p class="card empty">Waiting for data from the brokers.</p>;
+  if (showsWorkers) return <div class={failure || stale.length ? 'outdated' : ''}><Workers pipelines={lag.pipelines} /></div>;
+  const isOutdated = (of: PipelineLag): boolean => failure != null || stale.includes(of.pipeline);
+  return p ? <Pipeline key={p.pipeline} p={p} problems={lag.problems} isOutdated={isOutdated(p)} /> : <Overview lag={lag} isOutdated={isOutdated} />;
 }
 
 /** Shows a message instead of a view that cannot be rendered. */

@@ -5,6 +5,8 @@ export const compact = new Intl.NumberFormat('en', { notation: 'compact', maximu
 const small = new Intl.NumberFormat('en', { maximumSignificantDigits: 2 }).format;
 
 export const rate = (n: number): string => `${n < 10 ? small(n) : count(n)}/s`;
+export const percent = (share: number): string => `${share < 0.1 ? small(share * 100) : count(share * 100)}%`;
+export const sentence = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1);
 export const plural = (n: number, noun: string): string => `${count(n)} ${noun}${n === 1 ? '' : 's'}`;
 
 /** The time of a record may be any number. */
@@ -24,6 +26,8 @@ export function span(seconds: number | null | undefined): string {
 }
 
 export const when = (seconds: number | null | undefined): string => seconds == null ? '–' : seconds > 0 ? `in ${span(seconds)}` : 'now';
+
+export const ago = (at: number, now: number): string => now - at < 1000 ? 'just now' : `${span((now - at) / 1000)} ago`;
 
 export const taskList = (tasks: number[]): string => tasks.slice(0, 8).join(', ') + (tasks.length > 8 ? ` and ${count(tasks.length - 8)} more` : '');
 

@@ -1,8 +1,7 @@
 /** Receives the lag reports, and notices when they stop. */
 
 import { useLayoutEffect, useState } from 'preact/hooks';
-import type { PipelineLag, Schemas } from './api';
-import { worstFirst } from './status/conditions';
+import type { Lag, PipelineLag } from './api';
 
 const RECONNECT_MS = 2000;
 /** A silent stream may be dead without an error, so it is reopened after four of the longest refresh intervals. */
@@ -10,7 +9,7 @@ const SILENT_MS = 60000;
 
 export interface Live {
   /** Its pipelines are sorted, the worst first. */
-  lag?: Schemas['Lag'];
+  lag?: Lag;
   /** Why no report arrives: a title and the next step. */
   failure?: [string, string];
   /** The pipelines whose report is too old. */
@@ -28,8 +27,15 @@ function receive(pipelines: PipelineLag[], before: Received): Received {
   }));
 }
 
+/** In the order of their first problems, and then by name. */
+function worstFirst({ pipelines, problems }: Lag): PipelineLag[] {
+  const ranked = [...new Set(problems.map(problem => problem.pipeline))];
+  const rank = (p: PipelineLag): number => ranked.includes(p.pipeline) ? ranked.indexOf(p.pipeline) : ranked.length;
+  return [...pipelines].sort((a, b) => rank(a) - rank(b) || a.pipeline.localeCompare(b.pipeline));
+}
+
 /** Three refreshes were missed, and at least the ten seconds after which a worker counts as dead. */
-function staleNames(lag: Schemas['Lag'] | undefined, received: Received): string[] {
+function staleNames(lag: Lag | undefined, received: Received): string[] {
   const isStale = (p: PipelineLag): boolean =>
     Date.now() - (received.get(p.pipeline)?.here ?? 0) > 1000 * Math.max(10, 3 * ((lag?.refresh_seconds ?? 0) + p.took_seconds));
   return lag?.pipelines.filter(isStale).map(p => p.pipeline) ?? [];
@@ -57,8 +63,8 @@ export function useLive(isEnabled: boolean): Live {
       events.onmessage = ({ data }) => {
         schedule(reconnect, SILENT_MS);
         try {
-          const report: Schemas['Lag'] = JSON.parse(data);
-          const lag = { ...report, pipelines: worstFirst(report.pipelines) };
+          const report: Lag = JSON.parse(data);
+          const lag = { ...report, pipelines: worstFirst(report) };
           received = receive(lag.pipelines, received);
           setLive({ lag, stale: staleNames(lag, received) });
         } catch {

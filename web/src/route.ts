@@ -8,6 +8,8 @@ export interface Route {
   /** Changes on every navigation, also to the same address. */
   visit: number;
   section: 'status' | 'letters' | 'records';
+  /** A page that covers all pipelines. */
+  page?: 'workers' | 'audit' | 'search';
   /** Absent on the overview. */
   pipeline?: string;
   view: string;
@@ -32,6 +34,12 @@ export const lettersAddress = address('letters');
 export const recordsAddress = address('records');
 export const statusAddress = (pipeline: string): string => `#pipeline-${encodeURIComponent(pipeline)}`;
 
+const pageAddress = (page: Route['page']) => (query: Query = {}): string => `#${page}?${new URLSearchParams(query)}`.replace(/\?$/, '');
+
+export const auditAddress = pageAddress('audit');
+export const searchAddress = pageAddress('search');
+export const WORKERS_ADDRESS = '#workers';
+
 /** Loads the view again if it is already shown. */
 export function navigate(hash: string): void {
   if (hash === location.hash) dispatchEvent(new Event('hashchange'));
@@ -50,6 +58,10 @@ function parse(visit: number): Route {
   const [, section, pipeline = '', view = '', query] = /^#(letters|records)\/([^/]*)\/(\w+)\??(.*)$/.exec(location.hash) ?? [];
   if (section === 'letters' || section === 'records') {
     return { visit, section, pipeline: decoded(pipeline), view, query: filled(new URLSearchParams(query)) };
+  }
+  const [, page, parameters] = /^#(\w+)(?:\?(.*))?$/.exec(location.hash) ?? [];
+  if (page === 'workers' || page === 'audit' || page === 'search') {
+    return { visit, section: 'status', page, view: '', query: filled(new URLSearchParams(parameters)) };
   }
   const [, name] = /^#pipeline-(.+)$/.exec(location.hash) ?? [];
   return { visit, section: 'status', pipeline: name && decoded(name), view: '', query: {} };

@@ -2,7 +2,7 @@
 
 import type { ComponentChildren, VNode } from 'preact';
 import type { Schemas } from './api';
-import { count, moment } from './format';
+import { ago, count, moment } from './format';
 
 export type Tone = 'good' | 'calm' | 'warn' | 'bad';
 
@@ -17,6 +17,11 @@ export const Prose = ({ text }: { text: string }): VNode => <>{text.split('`').m
 
 export const Message = ({ tone, text, hint }: { tone: Tone; text: string; hint?: string | false | null }): VNode =>
   <p class={`told ${tone}`}><b class="toned"><Prose text={text} /></b>{hint && <small><Prose text={hint} /></small>}</p>;
+
+/** How long ago something happened. The exact time is its tooltip. */
+export const Age = ({ at, now = Date.now() }: { at: number; now?: number }): VNode => <span title={moment(at)}>{ago(at, now)}</span>;
+
+export const isWebAddress = (text: string): boolean => /^https?:\/\//.test(text);
 
 /** A number that is too high if its offsets hold transaction markers. */
 export const atMost = (n: number): string => n > 1 ? `≤\xa0${count(n)}` : count(n);
@@ -78,6 +83,6 @@ export const Timeline = ({ entries }: { entries: Schemas['TimelineEntry'][] }): 
 export function Ownership({ owner, runbook }: { owner?: string | null; runbook?: string | null }): VNode {
   return <small>
     {owner && `Owned by ${owner}. `}
-    {runbook && (/^https?:\/\//.test(runbook) ? <a href={runbook} rel="noreferrer">Runbook</a> : `Runbook: ${runbook}`)}
+    {runbook && (isWebAddress(runbook) ? <a href={runbook} rel="noreferrer">Runbook</a> : `Runbook: ${runbook}`)}
   </small>;
 }

@@ -51,14 +51,14 @@ fn an_incident_is_worked_without_a_terminal_and_its_history_survives_a_restart()
         value => value.contains(MARKUP).then_some(Class::Transient),
     });
     let mut browser = sign_in(&port, "olga");
-    drive(&mut browser, "see ● Live .* OK .* History");
+    drive(&mut browser, "see ● Live .* Healthy .* History");
 
     incident.send(20);
     send(&incident, &[MARKUP]);
     drive(
         &mut browser,
         &format!(
-            "see recent failure: no-stock .* cannot ship {MARKUP} .* Waiting 1 not late; .* Failures from
+            "see Retry tiers .*1 waiting .* Failures from
             fill Find a record={MARKUP}
             click Search
             see Searched .* 1 record found .* written to the source .* Verdict: waiting until
@@ -80,9 +80,9 @@ fn an_incident_is_worked_without_a_terminal_and_its_history_survives_a_restart()
     drive(
         &mut browser,
         r"click Back to the status
-        see Due ≤ 2 .* Paused · task 0 · by olga .* Lag from \d\d:\d\d:\d\d until now .* Paused from
+        see ≤ 2 due .* Paused · task 0 · by olga .* Lag from \d\d:\d\d:\d\d until now .* Paused from
         screenshot live-pipeline
-        click ≤ 2
+        click ≤ 2 due
         see first source records .* broken .* late",
     );
     assert_eq!(incident.calls().len(), calls, "a pause stops the calls");
@@ -111,7 +111,7 @@ fn an_incident_is_worked_without_a_terminal_and_its_history_survives_a_restart()
         click Replay 1
         see done 1 of 1 sent .* 1 recovered
         click Status
-        see No pipeline needs attention .* Due 0 .* Waiting 0",
+        see Healthy No problems .* 0 due .* 0 waiting",
     );
     assert_eq!(incident.fixture.outputs().len(), 23);
     let audit = incident.audit();
@@ -202,7 +202,7 @@ fn held_keys_retries_time_ranges_and_losses_are_handled_in_the_browser() {
         click Acknowledge
         see Acknowledged the loss of 1 task
         click Status
-        see At risk Nothing",
+        see ^(?!.*(Records lost|Lost · task)).* Retry tiers",
     );
     browser.close();
 }

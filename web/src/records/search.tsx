@@ -19,13 +19,6 @@ const TONES: Record<Schemas['Verdict'], Tone> = {
 export const OriginLink = ({ pipeline, origin }: { pipeline: string; origin: string }): VNode =>
   <a href={recordsAddress(pipeline, 'search', { origin })}>{origin}</a>;
 
-export function SearchBox({ pipeline, query: { text, origin, since } }: Place): VNode {
-  return <Form class="search" onSubmit={fields => fields.text && navigate(recordsAddress(pipeline, 'search', { ...fields, ...since && { since } }))}>
-    <input type="search" name="text" aria-label="Find a record" placeholder="Key, event id, operation id or origin" defaultValue={text ?? origin} spellcheck={false} />
-    <Button label="Search" />
-  </Form>;
-}
-
 export function Search({ pipeline, query }: Place): VNode {
   const { text, origin, source_topic, since = DEFAULT_SINCE } = query;
   const rows = Number(query.rows ?? ROWS);
@@ -66,7 +59,7 @@ function Coverage({ coverage: { since, until, topics } }: { coverage: Schemas['C
   </>;
 }
 
-function TracedRecord({ pipeline, record: { origin, timeline, verdict, detail } }: { pipeline: string; record: Schemas['TracedRecord'] }): VNode {
+export function TracedRecord({ pipeline, record: { origin, timeline, verdict, detail } }: { pipeline: string; record: Schemas['TracedRecord'] }): VNode {
   const next = !origin ? null
     : verdict === 'dead' ? <a href={lettersAddress(pipeline, 'list', { origin, state: 'any' })}>Open the dead letter</a>
       : verdict === 'waiting' ? <a href={recordsAddress(pipeline, 'waiting', { origin })}>Open the waiting record</a>

@@ -12,9 +12,11 @@ import { useLinks } from './links';
 /** The alert fires this long before retention deletes a dead letter. */
 const EVIDENCE_SECONDS = 48 * 3600;
 
+const WORDS: Record<string, string> = { 'wont-fix': 'will not be fixed', 'evidence-lost': 'deleted by retention' };
+
 export function Cases({ p }: { p: PipelineLag }): VNode {
   return <div class="part">
-    <h3>Dead letter cases</h3>
+    <h2>Dead letter cases</h2>
     {p.cases ? <States pipeline={p.pipeline} cases={p.cases} /> : <p class="soft">Not known until every task has reported a heartbeat.</p>}
     {ADMIN_PORT !== 'this' && <small><AdminPortHint pipeline={p.pipeline} /></small>}
   </div>;
@@ -27,7 +29,7 @@ function States({ pipeline, cases }: { pipeline: string; cases: Schemas['Cases']
   const expiry = `Retention may delete the dead letter of a case ${when(left)}.`;
   return <>
     <ul class="row cases">{shown.map(state => <li key={state} class={state === 'evidence-lost' ? 'bad toned' : ''}>
-      <Figure n={states[state] ?? 0} word={state} href={letters('list', { state })} />
+      <Figure n={states[state] ?? 0} word={WORDS[state] ?? state} href={letters('list', { state })} />
       {oldest[state] != null && <span class="soft">, the oldest {span(oldest[state])}</span>}
     </li>)}</ul>
     {left != null && (left < EVIDENCE_SECONDS ? <p class="bad toned">▲ {expiry}</p> : <small>{expiry}</small>)}

@@ -1,4 +1,4 @@
-/** One time chart, drawn by uPlot, with a legend that follows the cursor. */
+/** One time chart, drawn by uPlot, with a legend that follows the cursor. Without one it has the peaks: the latest step would disagree with the live counts. */
 
 import type { VNode } from 'preact';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
@@ -7,6 +7,8 @@ import { moment, most } from '../format';
 import type { Tone } from '../ui';
 
 const HEIGHT = 140;
+/** The labels have no seconds. */
+const TICKS_MS = [1, 2, 5, 10, 15, 30, 60, 120, 240, 360, 720].map(minutes => minutes * 60000);
 
 export interface Line {
   label: string;
@@ -25,6 +27,8 @@ export interface Band {
   from: number;
   to: number;
   tone: Tone;
+  /** An event is a line at its start. */
+  isEvent?: boolean;
 }
 
 const cssColor = (name: string): string => getComputedStyle(document.documentElement).getPropertyValue(`--${name}`);
@@ -57,15 +61,14 @@ export function Chart({ title, times, lines, bands }: { title: string; times: nu
   }, []);
   useLayoutEffect(() => plot.current?.setData([times, ...lines.map(line => line.values)]), [times]);
 
-  const shown = cursor ?? times.length - 1;
   const text = ({ format }: Line, value?: number | null): string => value == null ? '–' : format(value);
   const peak = (line: Line): number | null => line.values.some(value => value != null) ? most(line.values, value => value) : null;
   return <figure>
-    <figcaption class="row apart"><h4>{title}</h4><small>{cursor == null ? 'latest step' : moment(times[shown] ?? 0).slice(11)}</small></figcaption>
+    <figcaption class="row apart"><h3>{title}</h3><small>{cursor == null ? 'peaks' : moment(times[cursor] ?? 0).slice(11)}</small></figcaption>
     <div class="chart" ref={container} role="img" aria-label={`Peaks: ${lines.map(line => `${line.label} ${text(line, peak(line))}`).join(', ')}`} />
     <ul class="row legend">{lines.map(line => <li>
       <svg viewBox="0 0 20 8" aria-hidden><path d="M0 4H20" stroke={`var(--${line.color})`} stroke-width="2" stroke-dasharray={line.dash?.join(' ')} /></svg>
-      {line.label} <b>{text(line, line.values[shown])}</b>
+      {line.label} <b>{text(line, cursor == null ? peak(line) : line.values[cursor])}</b>
     </li>)}</ul>
   </figure>;
 }
@@ -88,7 +91,7 @@ function chartOptions(lines: Line[]): Omit<uPlot.Options, 'width'> {
     legend: { show: false },
     cursor: { y: false, points: { show: false }, drag: { x: false }, sync: { key: 'history' } },
     scales: { left: scale, right: scale },
-    axes: [{ ...style, size: 24, space: 70, values: (_, ticks) => ticks.map(time => moment(time).slice(11, 16)) }, ...axes],
+    axes: [{ ...style, size: 24, space: 70, incrs: TICKS_MS, values: (_, ticks) => ticks.map(time => moment(time).slice(11, 16)) }, ...axes],
     series: [{}, ...lines.map((line): uPlot.Series => ({
       scale: scaleOf(line), stroke: () => cssColor(line.color), width: 1.5, dash: line.dash,
       points: { show: false, size: 4, fill: () => cssColor(line.color), filter: isolated },
@@ -100,12 +103,12 @@ function drawBands(chart: uPlot, bands: Band[]): void {
   const { ctx, bbox: { left, top, width, height } } = chart;
   const position = (time: number): number => Math.min(chart.valToPos(time, 'x', true), left + width);
   ctx.save();
-  for (const { from, to, tone } of bands) {
+  for (const { from, to, tone, isEvent } of bands) {
     const [x, length] = [position(from), Math.max(position(to) - position(from), 2)];
     ctx.fillStyle = cssColor(`${tone}-wash`);
-    ctx.fillRect(x, top, length, height);
+    if (!isEvent) ctx.fillRect(x, top, length, height);
     ctx.fillStyle = cssColor(tone);
-    ctx.fillRect(x, top, length, 3);
+    ctx.fillRect(x, top, isEvent ? 2 * devicePixelRatio : length, isEvent ? height : 3);
   }
   ctx.restore();
 }

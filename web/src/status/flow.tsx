@@ -1,88 +1,111 @@
-/** Where the records of a pipeline are, from the source to their outcomes. */
+/** The topology of a pipeline, from its source to its outcomes, with the records at each stage. */
 
 import type { ComponentChildren, VNode } from 'preact';
 import type { PipelineLag, Schemas } from '../api';
-import { count, most, plural, rate, span, sum } from '../format';
-import { Apart, Bar, CountLink, Figure, atMost } from '../ui';
-import { heldIn, holds, openBreakers, waitingIn, warns } from './conditions';
+import { count, most, percent, plural, rate, span, sum, when } from '../format';
+import { WORKERS_ADDRESS } from '../route';
+import { Bar, CountLink, Figure, atMost } from '../ui';
 import { useLinks } from './links';
+import { callRate, heldIn, holds, openBreakers, waitingIn } from './numbers';
 
-export const callRate = (calls: Schemas['Calls']): number => sum(Object.values(calls.shares), used => used.per_second);
+const SOURCE_TOPICS = 3;
 
 export function Flow({ p }: { p: PipelineLag }): VNode {
   const links = useLinks(p.pipeline);
   const isBlocked = (cause: string): boolean => p.blocked.some(({ by }) => by === cause);
-  const longest = most(p.lanes, lane => lane.due + lane.waiting);
-  const row = (name: string, lane: Schemas['LaneLag']): VNode => {
-    const isTier = lane.delay_seconds != null;
-    const href = isTier ? links.records('waiting', { lane: lane.lane })
-      : lane.lane === 'replay' ? links.letters('jobs') : lane.lane === 'source' && links.records('due');
-    return <li key={lane.lane}>
-      <Apart left={name} right={<>
-        <Figure n={lane.due} text={atMost(lane.due)} word="due" href={href} />
-        {isTier && <> · <Figure {...waitingIn([lane])} word="waiting" href={href} /></>}
-      </>} />
-      <Bar whole={longest} solid={lane.due} hatched={lane.waiting} />
-      {lane.uncommitted > 0 && holds(p, 'LSO_STUCK') && <small>{count(lane.uncommitted)} behind an open transaction</small>}
-    </li>;
-  };
-  const source = p.lanes.find(lane => lane.lane === 'source');
   const tiers = p.lanes.filter(lane => lane.delay_seconds != null);
-  const others = p.lanes.filter(lane => lane !== source && lane.delay_seconds == null && (lane.due > 0 || lane.lane === 'replay'));
-  const flowing = (n?: number, href?: string | false): VNode =>
-    n == null ? <p class="soft">rate not known</p> : <p class="large"><b><CountLink href={n > 0 && href}>{rate(n)}</CountLink></b></p>;
   const oldest = most(p.held, held => held.oldest_seconds);
   const keys = sum(p.held, held => held.version_keys ?? 0);
-  const tone = !p.workers.length || openBreakers(p).length || p.incident?.kind === 'FAILING' ? 'bad' : warns(p, 'CALLS_HUNG') ? 'warn' : '';
-  return <div class="part">
-    <h3 class="unseen">Record flow</h3>
+  const { forecast, return_to: returnTo } = p;
+  const next = p.total?.next_due_seconds;
+  const waiting = waitingIn(p.lanes);
+  return <section class="card part" aria-label="Topology">
+    <h2 class="unseen">Topology</h2>
     <div class="flow">
-      <Stage kind="source" title="Source">
-        {p.sources && <p><Figure n={p.sources.uncopied.due} text={atMost(p.sources.uncopied.due)} word={`uncopied in ${plural(p.sources.matched, 'topic')}`} href={false} /></p>}
-        {source && <small>{p.sources ? 'input topic' : 'topic'} {source.topic}</small>}
-        <ul>{source && row(plural(p.tasks, 'partition'), source)}{others.map(lane => row(lane.lane, lane))}</ul>
-      </Stage>
-      <Stage kind={`handler ${tone}`} title="Handler"><Handler p={p} /></Stage>
-      <Stage kind="done" title="Done" isBlocked={isBlocked('output')}>
-        {flowing(p.forecast?.completions_per_second)}<small>handled successfully</small>
+      <Stage kind="source" title={returnTo ? 'Failure topic' : p.sources ? 'Sources' : 'Source'}><Source p={p} /></Stage>
+      <Stage kind={`handler ${!p.workers.length || openBreakers(p).length ? 'bad' : ''}`} title={returnTo ? 'Return to your consumer' : 'Handler'}><Handler p={p} /></Stage>
+      <Stage kind="done" title={returnTo ? 'Returned' : 'Output'} isBlocked={isBlocked('output')}>
+        {forecast ? <p class="large"><b>{rate(forecast.completions_per_second)}</b></p> : <p class="soft">rate not known</p>}
+        <small>{returnTo ? `to ${returnTo}` : 'handled successfully'}</small>
       </Stage>
       <Stage kind="held" title="Held" isBlocked={isBlocked('held')}>
         <small class="way">order per key</small>
         <p class="large"><Figure n={heldIn(p)} word="behind their keys" href={links.records('keys')} /></p>
-        {oldest > 0 && <small>the oldest is {span(oldest)} old</small>}
+        {oldest > 0 && <small>the oldest for {span(oldest)}</small>}
         {keys > 0 && <small>{plural(keys, 'key')} with a version</small>}
       </Stage>
       <Stage kind="tiers" title="Retry tiers" isBlocked={isBlocked('tier')}>
-        <small class="way">failed; retried when due</small>
-        {tiers.length ? <ul>{tiers.map(lane => row(lane.lane, lane))}</ul> : <p class="soft">none</p>}
+        <small class="way">{returnTo ? 'returned when due' : 'failed; retried when due'}</small>
+        <p class="large">
+          <Figure {...waiting} word="waiting" href={links.records('waiting')} />
+          {waiting.n > 0 && next != null && <span class="soft"> · the next is due {when(next)}</span>}
+        </p>
+        {tiers.length ? <ol class="chain">{tiers.map(lane => <Tier key={lane.lane} lane={lane} href={links.records('waiting', { lane: lane.lane })} />)}</ol>
+          : <small>This pipeline has no tiers.</small>}
       </Stage>
       <Stage kind="dead" title="Dead letters" isBlocked={isBlocked('dlq')}>
-        {flowing(p.forecast?.dead_letters_per_second, links.letters('list'))}<small>retries exhausted, or not retryable</small>
+        {p.cases ? <p class="large"><Figure n={p.cases.states.open ?? 0} word="open" href={links.letters('list', { state: 'open' })} /></p> : <p class="soft">number not known</p>}
+        <small>{forecast?.dead_letters_per_second ? `${rate(forecast.dead_letters_per_second)} new` : 'retries exhausted, or not retryable'}</small>
       </Stage>
     </div>
-  </div>;
+  </section>;
 }
 
 function Stage({ kind, title, isBlocked, children }: { kind: string; title: string; isBlocked?: boolean; children: ComponentChildren }): VNode {
   return <div class={`node ${kind} ${isBlocked ? 'bad' : ''}`}>
-    <i class="arrow" /><h4>{title}{isBlocked && <span class="toned"> · blocked</span>}</h4>{children}
+    <i class="arrow" /><h3>{title}{isBlocked && <span class="toned"> · blocked</span>}</h3>{children}
   </div>;
 }
 
+const Due = ({ n, word = 'due', href }: { n: number; word?: string; href?: string | false }): VNode => <Figure n={n} text={atMost(n)} word={word} href={href} />;
+
+function Source({ p }: { p: PipelineLag }): VNode {
+  const { records, letters } = useLinks(p.pipeline);
+  const source = p.lanes.find(lane => lane.lane === 'source');
+  const others = p.lanes.filter(lane => lane !== source && lane.delay_seconds == null && lane.due > 0);
+  const uncommitted = sum(p.lanes, lane => lane.uncommitted);
+  return <>
+    {source && <>
+      <p class="large"><Due n={source.due} href={records('due')} /></p>
+      {source.due > 0 && source.due_lag_seconds != null && <small>the oldest for {span(source.due_lag_seconds)}</small>}
+      {source.deferred > 0 && <small>{count(source.deferred)} of them deferred</small>}
+      <small>{p.sources && 'input topic '}<code>{source.topic}</code> · {plural(p.tasks, 'partition')}</small>
+    </>}
+    {uncommitted > 0 && holds(p, 'LSO_STUCK') && <p class="bad toned">{count(uncommitted)} behind an open transaction</p>}
+    {p.sources && <>
+      <p><Due n={p.sources.uncopied.due} word={`uncopied in ${plural(p.sources.matched, 'topic')}`} /></p>
+      {p.sources.topics.slice(0, SOURCE_TOPICS).map(({ topic, uncopied }) => <small key={topic}><code>{topic}</code> {atMost(uncopied.due)}</small>)}
+    </>}
+    {others.map(({ lane, due }) => <p key={lane}><Due n={due} word={`due in ${lane}`} href={lane === 'replay' && letters('jobs')} /></p>)}
+  </>;
+}
+
+function Tier({ lane, href }: { lane: Schemas['LaneLag']; href: string | false }): VNode {
+  return <li>
+    <small>{lane.lane}</small>
+    <p><Figure {...waitingIn([lane])} word="waiting" href={href} /></p>
+    {lane.due > 0 && <p><Due n={lane.due} href={href} /></p>}
+  </li>;
+}
+
 function Handler({ p }: { p: PipelineLag }): VNode {
-  const { workers, together } = p;
-  if (!workers.length) return <b class="toned">{holds(p, 'STOPPED') ? 'No worker is alive' : 'No worker heartbeats'}</b>;
+  const { workers, together, jobs } = p;
+  const { records } = useLinks(p.pipeline);
   const open = openBreakers(p);
   const state = workers.every(worker => worker.breaker_off) ? 'off' : workers.some(worker => worker.breaker === 'closing') ? 'closing' : 'closed';
-  const breaker = open.length
-    ? <b class="toned">Breaker open on {open.length} of {plural(workers.length, 'worker')}: {[...new Set(open.map(worker => worker.breaker))].join(', ')}</b>
-    : `${plural(workers.length, 'worker')} · breaker ${state}`;
-  if (!together) return <p>{breaker}</p>;
   const hung = sum(workers, worker => worker.hung?.calls ?? 0);
   return <>
-    <Apart left={breaker} right={<><b>{rate(callRate(together))}</b>{together.rate == null ? ', no rate limit' : `, limit ${rate(together.rate)}`}</>} />
-    {hung > 0 && <p><b class="toned">{plural(hung, 'hung call')}</b>, {hung > 1 && 'the oldest '}for {span(most(workers, worker => worker.hung?.oldest_seconds))}</p>}
-    {together.rate != null && <Bar whole={together.rate} solid={callRate(together)} />}
-    <small>{Object.entries(together.shares).map(([share, used]) => `${share} ${rate(used.per_second)}`).join(' · ')}</small>
+    {p.rate_per_second != null && <p class="large">
+      <b>{rate(p.rate_per_second)}</b>{p.error_share != null && <span class="soft"> · {percent(p.error_share)} errors</span>}
+    </p>}
+    {jobs && <p><Figure n={jobs.in_progress} word="in progress" href={records('waiting')} />{jobs.awaiting_slot > 0 && ` · ${count(jobs.awaiting_slot)} waiting for max-open`}</p>}
+    {!workers.length && <p><b class="toned">{holds(p, 'STOPPED') ? 'No worker is alive' : 'No worker heartbeats'}</b></p>}
+    {open.length > 0 && <p><b class="toned">Breaker open on {open.length} of {plural(workers.length, 'worker')}</b></p>}
+    {hung > 0 && <p class="warn"><b class="toned">{plural(hung, 'hung call')}</b>, {hung > 1 && 'the oldest '}for {span(most(workers, worker => worker.hung?.oldest_seconds))}</p>}
+    {workers.length > 0 && <small>
+      <CountLink href={WORKERS_ADDRESS}>{plural(workers.length, 'worker')}</CountLink>
+      {!open.length && ` · breaker ${state}`}{together?.rate != null && ` · limit ${rate(together.rate)}`}
+    </small>}
+    {together?.rate != null && <Bar whole={together.rate} solid={callRate(together)} />}
   </>;
 }

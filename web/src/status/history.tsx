@@ -12,9 +12,10 @@ const POLL_MS = 5000;
 /** A shorter due lag is routine. */
 const LAG_SECONDS = 5;
 
-const RANGES = { '15 minutes': ['hour', 900], '1 hour': ['hour', 3600], '24 hours': ['day', 86400] } as const;
+const RANGES = { '5 minutes': ['hour', 300], '15 minutes': ['hour', 900], '1 hour': ['hour', 3600], '24 hours': ['day', 86400] } as const;
 
-type Series = Schemas['Series'];
+type Range = keyof typeof RANGES;
+type Series = Schemas['Series'] & { workers_lost?: Values };
 type Column = Exclude<keyof Series, 'start' | 'step_seconds'>;
 type Values = (number | null)[];
 
@@ -47,30 +48,39 @@ const CHARTS: Record<string, (Omit<Line, 'values'> & { column: Column })[]> = {
 const RETURNED = { label: 'returned', color: 'calm' } as const;
 
 /** Those with a tone are also marked in the charts. */
-const PERIODS: { label: string; columns: Column[]; above?: number; tone?: Tone }[] = [
+const PERIODS: { label: string; columns: Column[]; above?: number; tone?: Tone; isEvent?: boolean }[] = [
   { label: 'Lag', columns: ['due_lag_seconds'], above: LAG_SECONDS },
   { label: 'Failures', columns: ['retried', 'dead'] },
   { label: 'Paused', columns: ['paused'], tone: 'warn' },
   { label: 'Breaker open', columns: ['breaker_open'], tone: 'bad' },
   { label: 'Replay', columns: ['replaying'], tone: 'calm' },
+  { label: 'Worker lost', columns: ['workers_lost'], tone: 'bad', isEvent: true },
 ];
+
+/** The shortest range that has all measurements of the last hour. */
+function fittingRange({ due, step_seconds: step }: Series): Range {
+  const first = due.findIndex(value => value != null);
+  const measured = first < 0 ? 0 : (due.length - first) * step;
+  return (['5 minutes', '15 minutes'] as const).find(range => RANGES[range][1] >= measured) ?? '1 hour';
+}
 
 export function History({ pipeline, returns }: { pipeline: string; returns: boolean }): VNode {
   const [history, setHistory] = useState<Schemas['History']>();
   const [error, setError] = useState<Error | null>(null);
-  const [range, setRange] = useState<keyof typeof RANGES>('1 hour');
+  const [chosen, setRange] = useState<Range>();
+  const range = chosen ?? (history ? fittingRange(history.hour) : '1 hour');
   usePolling(POLL_MS, () => get(pipeline, 'history').then(setHistory).then(() => setError(null), setError), true);
   const [name, duration] = RANGES[range];
   const charts = useMemo(() => history && <Charts series={history[name]} hour={history.hour} duration={duration} returns={returns} />, [history, range, returns]);
-  return <div class="part spaced history">
+  return <section class="card part spaced history">
     <div class="row apart">
-      <h3>History</h3>
-      <div class="row" role="group" aria-label="Time range">{(Object.keys(RANGES) as (keyof typeof RANGES)[]).map(label =>
+      <h2>History</h2>
+      <div class="segments" role="group" aria-label="Time range">{(Object.keys(RANGES) as Range[]).map(label =>
         <button aria-pressed={label === range} onClick={() => setRange(label)}>{label}</button>)}</div>
     </div>
     {error && <p class="soft">{history ? 'The charts are not live' : 'No history yet'}: {error.message}</p>}
     {charts}
-  </div>;
+  </section>;
 }
 
 function Charts({ series, hour, duration, returns }: { series: Series; hour: Series; duration: number; returns: boolean }): VNode {
@@ -78,20 +88,21 @@ function Charts({ series, hour, duration, returns }: { series: Series; hour: Ser
   const steps = Math.min(duration / series.step_seconds, series.due.length);
   const start = series.start + (series.due.length - steps) * step;
   const times = Array.from({ length: steps }, (_, index) => start + index * step);
-  const values = (column: Column): Values => series[column].slice(-steps);
+  const values = (column: Column): Values => series[column]?.slice(-steps) ?? [];
   const periods = PERIODS.map(({ columns, above = 0, ...period }) => {
     const all = columns.map(values);
-    const isOngoing = columns.some(column => (hour[column].at(-1) ?? 0) > above);
+    const isOngoing = columns.some(column => (hour[column]?.at(-1) ?? 0) > above);
     return { ...period, isOngoing, spans: spansOf(times.filter((_, index) => all.some(column => (column[index] ?? 0) > above)), step) };
   });
-  const bands = periods.flatMap(({ tone, spans }): Band[] => tone ? spans.map(([from, to]) => ({ from, to, tone })) : []);
+  const bands = periods.flatMap(({ tone, isEvent, spans }): Band[] => tone ? spans.map(([from, to]) => ({ from, to, tone, isEvent })) : []);
   const latest = hour.start + (hour.due.length - 1) * hour.step_seconds * 1000;
   const clock = (at: number): string => moment(at).slice(11, 19);
   return <>
-    <ul class="row periods">{periods.map(({ label, tone, isOngoing, spans }) => {
+    <ul class="row periods">{periods.map(({ label, tone, isEvent, isOngoing, spans }) => {
       const [from, to] = spans.at(-1) ?? [];
       return from != null && to != null && <li key={label} class={tone}>
-        {tone && <i class="swatch" />}<b>{label}</b> {from === start ? 'before' : 'from'} {clock(from)} until {isOngoing ? 'now' : clock(Math.min(to, latest))}
+        {tone && <i class={isEvent ? 'swatch event' : 'swatch'} />}<b>{label}</b>
+        {isEvent ? ` at ${clock(from)}` : ` ${from === start ? 'before' : 'from'} ${clock(from)} until ${isOngoing ? 'now' : clock(Math.min(to, latest))}`}
         {spans.length > 1 && <span class="soft">, and {count(spans.length - 1)} earlier</span>}
       </li>;
     })}</ul>

@@ -4,13 +4,13 @@ import type { VNode } from 'preact';
 import type { PipelineLag, Schemas } from '../api';
 import { compact, count, most, rate, span, sum, when } from '../format';
 import { Apart, Bar, atMost } from '../ui';
-import { holds, waitingIn } from './conditions';
+import { holds, waitingIn } from './numbers';
 
 export function Panels({ p, total }: { p: PipelineLag; total: Schemas['LagNumbers'] }): VNode {
   return <div class="panels">
-    <div><h3>Due in the next hour</h3><Upcoming p={p} /></div>
-    <div class="forecast"><h3>Forecast</h3><Forecast p={p} /></div>
-    <div class="retention"><h3>Retention used</h3><Retention p={p} total={total} /></div>
+    <div><h2>Due in the next hour</h2><Upcoming p={p} /></div>
+    <div class="forecast"><h2>Forecast</h2><Forecast p={p} /></div>
+    <div class="retention"><h2>Retention used</h2><Retention p={p} total={total} /></div>
   </div>;
 }
 
@@ -40,11 +40,11 @@ function Forecast({ p: { forecast, workers, nothing_succeeds, return_to } }: { p
   const { arrivals_per_second: arrivals, completions_per_second: completions, keeps_up, drain_seconds: drain } = forecast;
   const [verdict, why, tone] = nothing_succeeds ? ['Nothing succeeds', 'every recent call failed', 'warn']
     : keeps_up ? ['Keeps up', 'no backlog to drain']
-      : drain != null ? [`Drained ${when(drain)}`, 'estimate: due ÷ (μ − λ), slowest partition']
-        : ['Does not drain', completions > arrivals ? 'μ ≤ λ on at least one partition' : 'μ ≤ λ', 'warn'];
+      : drain != null ? [`Drained ${when(drain)}`, 'an estimate for the slowest partition']
+        : ['Does not drain', completions > arrivals ? 'at least one partition falls behind' : 'records arrive at least as fast as they finish', 'warn'];
   return <ul>
     <li class={tone}><b class="toned">{verdict}</b><small>{why}</small></li>
-    {Object.entries({ 'λ arrivals': arrivals, [return_to ? 'μ returns' : 'μ completions']: completions }).map(([name, n]) =>
+    {Object.entries({ 'Arriving': arrivals, [return_to ? 'Returning' : 'Finishing']: completions }).map(([name, n]) =>
       <li><Apart left={name} right={rate(n)} /><Bar whole={Math.max(arrivals, completions)} solid={n} /></li>)}
   </ul>;
 }

@@ -1,11 +1,10 @@
-/** The tables of partitions, lanes and workers, which are collapsed at first. */
+/** The tables of source topics, partitions and lanes, which are collapsed at first. */
 
 import type { VNode } from 'preact';
 import type { PipelineLag, Schemas } from '../api';
-import { count, moment, plural, rate, span, taskList, when } from '../format';
+import { count, plural, span, when } from '../format';
 import { type Columns, Prose, ROWS, atMost } from '../ui';
-import { waitingIn } from './conditions';
-import { callRate } from './flow';
+import { waitingIn } from './numbers';
 
 interface TableProps<Row> {
   title: string;
@@ -33,7 +32,7 @@ function Table<Row>({ title, pipeline, summary, rows, columns, note }: TableProp
 }
 
 const NUMBERS: Columns<Schemas['LagNumbers']> = {
-  'Due': of => count(of.due), 'Due for': of => span(of.due ? of.due_lag_seconds : null), 'Waiting': of => count(of.waiting),
+  'Due': of => atMost(of.due), 'Due for': of => span(of.due ? of.due_lag_seconds : null), 'Waiting': of => atMost(of.waiting),
   'Uncommitted': of => count(of.uncommitted), 'Lost': of => count(of.lost), 'Expires': of => when(of.expires_in_seconds),
 };
 
@@ -63,7 +62,7 @@ export function PartitionsTable({ p }: { p: PipelineLag }): VNode {
     .flatMap(({ lane, partitions }) => partitions.filter(of => of.lost + of.due + of.waiting + of.uncommitted > 0).map(of => ({ ...of, name: `${lane} / ${of.partition}` })))
     .sort((a, b) => b.lost - a.lost || delay(b) - delay(a) || b.due - a.due || b.uncommitted - a.uncommitted || b.waiting - a.waiting);
   const [worst] = rows;
-  const field = (['lost', 'due', 'uncommitted', 'waiting'] as const).find(field => worst?.[field]);
+  const field = (['lost', 'due', 'uncommitted'] as const).find(field => worst?.[field]);
   return <Table title="Worst partitions" pipeline={p.pipeline} rows={rows.slice(0, ROWS)}
     summary={worst && field ? `${worst.name} has ${atMost(worst[field])} ${field}` : 'all are caught up'}
     note={`The counts are offsets. To see all: \`redrive lag ${p.pipeline} --partitions\``}
@@ -77,16 +76,4 @@ export function LanesTable({ p, total }: { p: PipelineLag; total: Schemas['LagNu
   return <Table title="Lanes" pipeline={p.pipeline} summary={`classic lag ${count(total.classic)}`} rows={p.lanes}
     note={`The counts are offsets, except for an exact waiting count. Classic lag is what other tools show for the group \`${p.group}\`: it includes retries that are not due yet.`}
     columns={{ 'Lane': of => of.lane, ...NUMBERS, 'Waiting': of => waitingIn([of]).text, 'Lateness': of => span(of.lateness_seconds), 'Classic lag': of => count(of.classic), 'Topic': of => of.topic }} />;
-}
-
-export function WorkersTable({ p }: { p: PipelineLag }): VNode {
-  return <Table title="Workers" pipeline={p.pipeline} summary={`${count(p.workers.length)} alive`}
-    rows={[...p.workers].sort((a, b) => Number(b.open) - Number(a.open))}
-    columns={{
-      'Worker': of => of.name, 'Breaker': of => of.open ? <b class="bad toned">open: {of.breaker}</b> : of.breaker_off ? 'off' : of.breaker,
-      'Since': of => of.since == null ? '–' : moment(of.since), 'Calls': of => rate(callRate(of)),
-      'Concurrency limit': of => of.concurrency_limit == null ? 'none' : count(of.concurrency_limit), 'Hung calls': of => of.hung ? count(of.hung.calls) : '–',
-      'Rate limit': of => of.rate == null ? 'none' : rate(of.rate), 'Tokens': of => of.tokens == null ? '–' : count(of.tokens),
-      'Tasks': of => taskList(of.tasks) || 'none',
-    }} />;
 }

@@ -7,9 +7,14 @@ import { count } from '../format';
 import { lettersAddress, recordsAddress } from '../route';
 import { useRole } from '../session';
 import { usePolling } from '../task';
-import { Grid } from '../ui';
+import { Grid, type Tone } from '../ui';
+import { Badge } from './badge';
 
 const POLL_MS = 2000;
+
+const STATES: Record<string, [Tone, string]> = {
+  'running': ['good', 'Running'], 'retry-after': ['warn', 'Rate limited'], 'breaker-open': ['bad', 'Breaker open'], 'paused': ['warn', 'Paused'],
+};
 
 type Tenant = Schemas['TenantReport'];
 
@@ -20,17 +25,22 @@ export function Tenants({ pipeline, tenants }: { pipeline: string; tenants: Sche
   usePolling(POLL_MS, () => may('viewer') && get(pipeline, 'tenants').then(reply => setNamed(reply.tenants), () => setNamed(null)), true);
   const { top } = (may('viewer') && named) || tenants;
   // An address cannot hold an empty name, and without one a pause would stop the whole pipeline.
-  const actions = ({ name: tenant, state }: Tenant): VNode | string => !tenant ? '–' : <span class="row">
-    <a href={recordsAddress(pipeline, 'waiting', { tenant })}>Retries</a>
-    <a href={lettersAddress(pipeline, 'list', { tenant })}>Dead letters</a>
-    {may('operator') && <a href={recordsAddress(pipeline, 'pause', { tenant })}>Pause</a>}
-    {may('operator') && state !== 'running' && <a href={recordsAddress(pipeline, 'resume', { tenant })}>Resume</a>}
+  const actions = ({ name: tenant, state }: Tenant): VNode | string => !tenant ? '–' : <span class="row controls">
+    <a class="button" href={recordsAddress(pipeline, 'waiting', { tenant })}>Retries</a>
+    <a class="button" href={lettersAddress(pipeline, 'list', { tenant })}>Dead letters</a>
+    {may('operator') && state !== 'paused' && <a class="button" href={recordsAddress(pipeline, 'pause', { tenant })}>Pause</a>}
+    {may('operator') && state !== 'running' && <a class="button" href={recordsAddress(pipeline, 'resume', { tenant })}>Resume</a>}
   </span>;
-  return <div class="part">
-    <Grid title="Tenants with a backlog or failures" rows={top} columns={{
+  return <section class="card part">
+    <h2>Tenants with a backlog or failures</h2>
+    <Grid title="Tenants" rows={top} columns={{
       'Tenant': of => of.name == null ? `#${top.indexOf(of) + 1}` : of.name ? <bdi>{of.name}</bdi> : <i>no tenant</i>,
-      'State': of => of.state, 'Deferred': of => count(of.deferred), 'Recent failures': of => count(of.failures),
+      'State': ({ state }) => {
+        const [tone, text] = STATES[state] ?? ['warn', state];
+        return <Badge tone={tone} text={text} />;
+      },
+      'Deferred': of => count(of.deferred), 'Recent failures': of => count(of.failures),
       ...may('viewer') && { 'Actions': actions },
     }} />
-  </div>;
+  </section>;
 }

@@ -1,0 +1,42 @@
+/** Finds a record in all pipelines. */
+
+import type { VNode } from 'preact';
+import { scan } from '../api';
+import { Button, Form } from '../form';
+import { plural, sum } from '../format';
+import { TracedRecord } from '../records/search';
+import { type Query, navigate, recordsAddress, searchAddress } from '../route';
+import { Message } from '../ui';
+import { useEachPipeline } from './each';
+
+const ROWS = 5;
+
+export function SearchBox({ pipelines: [first, second], text }: { pipelines: string[]; text?: string }): VNode {
+  const address = (query: Query): string => first && !second ? recordsAddress(first, 'search', query) : searchAddress(query);
+  return <Form class="search" onSubmit={fields => fields.text && navigate(address(fields))}>
+    <input type="search" name="text" aria-label="Find a record" placeholder="Find a record by key, id or origin" defaultValue={text} spellcheck={false} />
+    <Button label="Search" />
+  </Form>;
+}
+
+export function SearchAll({ pipelines, query: { text = '', all } }: { pipelines: string[]; query: Query }): VNode {
+  const { replies, isComplete, status } = useEachPipeline(pipelines, (pipeline, control) => scan(pipeline, 'search', { text, rows: ROWS, since: all ? null : '24h' }, control));
+  const found = sum(replies, ({ reply }) => reply.records.length);
+  return <>
+    <div class="card part spaced">
+      <p>
+        <b>{found ? plural(found, 'record') : 'No record'}</b> found for <code>{text}</code> in {!isComplete && `${replies.length} of `}{plural(pipelines.length, 'pipeline')}
+        {all ? '.' : <>, in the last 24 hours. <a href={searchAddress({ text, all: 'yes' })}>Search all retained records</a></>}
+      </p>
+      {status}
+      {replies.flatMap(({ reply }) => reply.coverage.topics).map(({ topic, error }) => error && <Message tone="warn" text={`Cannot read \`${topic}\` to its end: ${error}`} />)}
+    </div>
+    {replies.map(({ pipeline, reply: { records, has_older } }) => records.length > 0 && <section key={pipeline} class="card part spaced">
+      <div class="row apart">
+        <h2>{pipeline}</h2>
+        <a href={recordsAddress(pipeline, 'search', { text, ...all && { since: 'all retained' } })}>{has_older ? 'Show older records too' : 'Refine the search'}</a>
+      </div>
+      {[...records].reverse().map(record => <TracedRecord pipeline={pipeline} record={record} />)}
+    </section>)}
+  </>;
+}

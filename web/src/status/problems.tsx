@@ -1,0 +1,90 @@
+/** The server's ranked problems: what is wrong, who is affected, and the actions that help. */
+
+import type { VNode } from 'preact';
+import { useRef, useState } from 'preact/hooks';
+import type { Problem, ProblemAction } from '../api';
+import { count, plural, sentence } from '../format';
+import { WORKERS_ADDRESS, filled, lettersAddress, recordsAddress, statusAddress } from '../route';
+import { useRole } from '../session';
+import { Age, Prose, isWebAddress } from '../ui';
+
+const COPIED_MS = 2000;
+/** More would push the pipelines off the screen. */
+const SHOWN = 5;
+
+interface Props {
+  problems: Problem[];
+  /** The time of the report, by the server's clock. */
+  now: number;
+  namesPipeline?: boolean;
+}
+
+export function Problems({ problems, now, namesPipeline }: Props): VNode | null {
+  const [showsAll, setShowsAll] = useState(false);
+  if (!problems.length) return null;
+  return <section class="card problems" aria-label="Problems, the most urgent first">
+    {problems.slice(0, showsAll ? undefined : SHOWN).map(problem => <Item key={problem.id} problem={problem} now={now} namesPipeline={namesPipeline} />)}
+    {problems.length > SHOWN && <div class="part">
+      <button onClick={() => setShowsAll(!showsAll)}>{showsAll ? 'Show fewer' : `Show ${count(problems.length - SHOWN)} more`}</button>
+    </div>}
+  </section>;
+}
+
+function Item({ problem, now, namesPipeline }: Omit<Props, 'problems'> & { problem: Problem }): VNode {
+  const { needs_attention: isUrgent, title, pipeline, since, records, explanation, example, actions } = problem;
+  const may = useRole();
+  const links = actions.flatMap(action => {
+    const href = addressOf(problem, action, may);
+    return href ? [{ href, label: action.label }] : [];
+  });
+  const commands = [...new Set(actions.flatMap(action => action.command ?? []))];
+  return <article class={`problem ${isUrgent ? 'bad' : 'warn'}`}>
+    <div>
+      <h2><Prose text={sentence(title)} /></h2>
+      <p class="row soft">
+        <b class="toned">{isUrgent ? 'Needs attention' : 'Warning'}</b>
+        {namesPipeline && <a href={statusAddress(pipeline)}>{pipeline}</a>}
+        {since != null && <span>started <Age at={since} now={now} /></span>}
+        {records != null && records > 0 && <span>{plural(records, 'record')}</span>}
+      </p>
+      {explanation && <p><Prose text={sentence(explanation)} /></p>}
+      {example && <p class="example">
+        <span class="soft">Example, <Age at={example.at} now={now} />: </span><b>{example.reason}</b> <span class="soft">({example.class})</span>
+        {example.detail && <> <code>{example.detail}</code></>}
+      </p>}
+      {commands.length > 0 && <details><summary class="flush soft">Command line</summary>{commands.map(command => <Command key={command} command={command} />)}</details>}
+    </div>
+    <div class="row">{links.map(({ href, label }, place) =>
+      <a key={href} class={isUrgent && !place ? 'button main' : 'button'} href={href} rel="noreferrer">{label}</a>)}</div>
+  </article>;
+}
+
+/** A change opens its preview. There is no address if the user may not take the action. */
+function addressOf({ pipeline, party }: Problem, { kind, tenant, source_topic, reason, url }: ProblemAction, may: ReturnType<typeof useRole>): string | false {
+  const filter = filled(Object.entries({ tenant, source_topic, reason }).filter(([, value]) => value != null));
+  switch (kind) {
+    case 'runbook': return url != null && isWebAddress(url) && url;
+    case 'workers': return WORKERS_ADDRESS;
+    case 'dead-letters': return may('viewer') && lettersAddress(pipeline, 'list', filter);
+    case 'waiting': case 'due': return may('viewer') && recordsAddress(pipeline, kind, filter);
+    case 'held-keys': return may('viewer') && recordsAddress(pipeline, 'keys', filter);
+    case 'acknowledge-loss': return may('operator') && recordsAddress(pipeline, 'acknowledge');
+    // Without the tenant's name, the change would apply to the whole pipeline.
+    case 'pause': case 'resume': return may('operator') && (party.kind !== 'tenant' || !!tenant) && recordsAddress(pipeline, kind, tenant ? { tenant } : {});
+  }
+}
+
+function Command({ command }: { command: string }): VNode {
+  const [isCopied, setCopied] = useState(false);
+  const code = useRef<HTMLElement>(null);
+  const copy = (): void => {
+    if (code.current) getSelection()?.selectAllChildren(code.current);
+    // `navigator.clipboard` is not available over plain HTTP, which is how a worker is reached.
+    setCopied(document.execCommand('copy'));
+    setTimeout(() => setCopied(false), COPIED_MS);
+  };
+  return <p class="next">
+    <code ref={code}>{command}</code>
+    <button onClick={copy} aria-live="polite">{isCopied ? 'Copied' : 'Copy'}<span class="unseen"> {command}</span></button>
+  </p>;
+}
