@@ -18,7 +18,7 @@ const TOLD = {
     /source \/ 7 has ≤ 6,200 due/, /Dead letters 1,204 open/,
     /1,204 open, the oldest 2h 3 claimed, the oldest 10m 40 replaying 1 deleted by retention 880 recovered 2 will not be fixed/,
     /▲ Retention may delete the dead letter of a case in 1d 1h.* Owned by team-payments. Runbook/],
-  'waiting-only': [/Healthy No problems Source 0 due/, /waiting · the next is due in 2s retry.5s .* retry.1m .* retry.1h/, /5.3K until 20m/, /Keeps up/],
+  'waiting-only': [/Healthy No problems .* Source 0 due/, /waiting the next is due in 2s retry.5s .* retry.1m .* retry.1h/, /5.3K until 20m/, /Keeps up/],
   'stalled': [/payments Stalled/, /nothing was committed for 4m/, /Does not drain/],
   'breaker-open': [/payments Needs attention/, /Breaker open on 3 of 3 workers/],
   'retention-risk': [/payments Retention risk/, /source ▲ 25m left of 6h/, /Drained in 2h/],
@@ -197,7 +197,7 @@ describe('the page', () => {
     await show(lag(busy({ name: 'refunds' }), waitingOnly()));
     await page.getByRole('table').getByRole('link', { name: 'payments' }).focus();
     for (const payments of [stalled(), waitingOnly()]) {
-      await show(lag(busy({ name: 'refunds' }), payments));
+      await show(lag(payments, busy({ name: 'refunds' })));
       assert.equal(await words(page, '.overview a'), payments.exit_code ? 'payments' : 'refunds');
       assert.equal(await focused(), 'payments');
     }
@@ -205,14 +205,14 @@ describe('the page', () => {
     await page.getByText('Worst partitions').press('Enter');
     await page.$eval('h1', ({ firstChild: name }) => getSelection().setBaseAndExtent(name, 0, name, name.length));
     for (const payments of [stalled(), busy(), waitingOnly()]) {
-      await show(lag(busy({ name: 'refunds' }), payments));
+      await show(lag(payments, busy({ name: 'refunds' })));
       assert.deepEqual([await focused(), await selection(), await page.locator('details[open]').count()], ['Worst partitions', 'payments', 1]);
     }
   });
 
   test('lists 50 pipelines, the worst first', async () => {
     const healthy = Array.from({ length: 48 }, (_, number) => waitingOnly({ name: `orders-${number}`, size: 2 }));
-    await show(lag(...healthy, busy({ name: 'refunds' }), stalled()));
+    await show(lag(...healthy, stalled(), busy({ name: 'refunds' })));
     const names = await page.locator('.overview a').allTextContents();
     assert.deepEqual([names.length, ...names.slice(0, 3)], [50, 'payments', 'refunds', 'orders-0']);
     await inTwoLooks(page, 'overview');

@@ -95,7 +95,7 @@ describe('the pages of all pipelines', () => {
     await inTwoLooks(page, 'shell-audit');
     await page.getByLabel('Pipeline', { exact: true }).selectOption('emails');
     await page.getByRole('button', { name: 'Show' }).click();
-    await says(page, /No operator has changed anything/);
+    await says(page, /There are no entries/);
     await inTwoLooks(page, 'shell-audit-empty');
   });
 });

@@ -91,7 +91,7 @@ export const post = async <R extends Route>(pipeline: string, route: R, body: Bo
   read(await send('POST', pathOf(pipeline, route, id), body));
 
 interface AuditLog {
-  entries: { at: number; by: string | null; action: string; subject: string | null; ticket: string | null; result: string }[];
+  entries: { at: number; by: string | null; action: string; subject: string; ticket: string | null; result: string }[];
   warnings?: Warning[];
 }
 

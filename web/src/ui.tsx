@@ -31,7 +31,7 @@ export const CountLink = ({ href, children }: { href?: string | false | null; ch
   href ? <a class="count" href={href}>{children}</a> : <>{children}</>;
 
 export function Figure({ n, word, href, text = count(n) }: { n: number; word: string; href?: string | false | null; text?: string }): VNode {
-  return n ? <span><CountLink href={href}><b>{text}</b> {word}</CountLink></span> : <span class="soft">0 {word}</span>;
+  return n ? <span><CountLink href={href}><b>{text}</b> {word}</CountLink></span> : <span class="soft"><b class="soft">0</b> {word}</span>;
 }
 
 export const Apart = ({ left, right }: { left: ComponentChildren; right: ComponentChildren }): VNode =>

@@ -36,9 +36,9 @@ export function Flow({ p }: { p: PipelineLag }): VNode {
       </Stage>
       <Stage kind="tiers" title="Retry tiers" isBlocked={isBlocked('tier')}>
         <small class="way">{returnTo ? 'returned when due' : 'failed; retried when due'}</small>
-        <p class="large">
+        <p class="large row apart">
           <Figure {...waiting} word="waiting" href={links.records('waiting')} />
-          {waiting.n > 0 && next != null && <span class="soft"> · the next is due {when(next)}</span>}
+          {waiting.n > 0 && next != null && <small>the next is due {when(next)}</small>}
         </p>
         {tiers.length ? <ol class="chain">{tiers.map(lane => <Tier key={lane.lane} lane={lane} href={links.records('waiting', { lane: lane.lane })} />)}</ol>
           : <small>This pipeline has no tiers.</small>}

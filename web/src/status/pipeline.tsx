@@ -24,7 +24,7 @@ export function Pipeline({ p, problems, isOutdated }: { p: PipelineLag; problems
     <History pipeline={p.pipeline} returns={!!p.return_to} />
     {p.total && <>
       <div class="card"><Cases p={p} /><Panels p={p} total={p.total} /></div>
-      <div class="card">{p.sources && <SourcesTable p={p} sources={p.sources} />}<PartitionsTable p={p} /><LanesTable p={p} total={p.total} /></div>
+      <div class="card">{p.sources && <SourcesTable p={p} sources={p.sources} />}<PartitionsTable p={p} /><LanesTable p={p} /></div>
     </>}
   </div>;
 }

@@ -72,8 +72,8 @@ export function PartitionsTable({ p }: { p: PipelineLag }): VNode {
     }} />;
 }
 
-export function LanesTable({ p, total }: { p: PipelineLag; total: Schemas['LagNumbers'] }): VNode {
-  return <Table title="Lanes" pipeline={p.pipeline} summary={`classic lag ${count(total.classic)}`} rows={p.lanes}
+export function LanesTable({ p }: { p: PipelineLag }): VNode {
+  return <Table title="Lanes" pipeline={p.pipeline} summary={plural(p.lanes.length, 'topic')} rows={p.lanes}
     note={`The counts are offsets, except for an exact waiting count. Classic lag is what other tools show for the group \`${p.group}\`: it includes retries that are not due yet.`}
     columns={{ 'Lane': of => of.lane, ...NUMBERS, 'Waiting': of => waitingIn([of]).text, 'Lateness': of => span(of.lateness_seconds), 'Classic lag': of => count(of.classic), 'Topic': of => of.topic }} />;
 }
