@@ -17,7 +17,7 @@ const COLUMNS = {
   retried: between(42, 38, minute => wave(700, minute)),
   dead: between(42, 38, minute => wave(60, minute)),
   dropped: () => 0,
-  workers_lost: minute => Number(minute === 45),
+  worker_lost: minute => Number(minute === 45),
   p50_seconds: minute => minute > 42 || minute <= 14 ? wave(0.018, minute) : minute > 38 ? wave(0.2, minute) : null,
   p99_seconds: minute => minute > 42 || minute <= 14 ? wave(0.07, minute) : minute > 38 ? wave(0.45, minute) : null,
 };

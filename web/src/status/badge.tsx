@@ -13,7 +13,7 @@ export const Badge = ({ tone, text }: { tone: Tone; text: string }): VNode => <s
 export function PipelineBadge({ p, problems }: { p: PipelineLag; problems: Problem[] }): VNode {
   const own = problems.filter(problem => problem.pipeline === p.pipeline);
   const isRunning = p.state === 'OK' || p.state === 'WAITING';
-  if (p.needs_attention || own.some(problem => problem.needs_attention)) {
+  if (own.some(problem => problem.needs_attention)) {
     // An open circuit breaker has the state PAUSED too.
     return <Badge tone="bad" text={isRunning || p.state === 'BEHIND' || p.state === 'PAUSED' ? 'Needs attention' : STATES[p.state]} />;
   }

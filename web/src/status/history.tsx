@@ -15,7 +15,7 @@ const LAG_SECONDS = 5;
 const RANGES = { '5 minutes': ['hour', 300], '15 minutes': ['hour', 900], '1 hour': ['hour', 3600], '24 hours': ['day', 86400] } as const;
 
 type Range = keyof typeof RANGES;
-type Series = Schemas['Series'] & { workers_lost?: Values };
+type Series = Schemas['Series'] & { worker_lost?: Values };
 type Column = Exclude<keyof Series, 'start' | 'step_seconds'>;
 type Values = (number | null)[];
 
@@ -54,7 +54,7 @@ const PERIODS: { label: string; columns: Column[]; above?: number; tone?: Tone; 
   { label: 'Paused', columns: ['paused'], tone: 'warn' },
   { label: 'Breaker open', columns: ['breaker_open'], tone: 'bad' },
   { label: 'Replay', columns: ['replaying'], tone: 'calm' },
-  { label: 'Worker lost', columns: ['workers_lost'], tone: 'bad', isEvent: true },
+  { label: 'Worker lost', columns: ['worker_lost'], tone: 'bad', isEvent: true },
 ];
 
 /** The shortest range that has all measurements of the last hour. */

@@ -32,6 +32,8 @@ export function Problems({ problems, now, namesPipeline }: Props): VNode | null 
 
 function Item({ problem, now, namesPipeline }: Omit<Props, 'problems'> & { problem: Problem }): VNode {
   const { needs_attention: isUrgent, title, pipeline, since, records, explanation, example, actions } = problem;
+  // A whole pipeline's backlog is a range of offsets, as in its topology.
+  const isOffsets = problem.party.kind === 'pipeline' && problem.kind !== 'dead-letters';
   const may = useRole();
   const links = actions.flatMap(action => {
     const href = addressOf(problem, action, may);
@@ -45,7 +47,7 @@ function Item({ problem, now, namesPipeline }: Omit<Props, 'problems'> & { probl
         <b class="toned">{isUrgent ? 'Needs attention' : 'Warning'}</b>
         {namesPipeline && <a href={statusAddress(pipeline)}>{pipeline}</a>}
         {since != null && <span>started <Age at={since} now={now} /></span>}
-        {records != null && records > 0 && <span>{plural(records, 'record')}</span>}
+        {records != null && records > 0 && <span>{isOffsets && records > 1 && '≤\xa0'}{plural(records, 'record')}</span>}
       </p>
       {explanation && <p><Prose text={sentence(explanation)} /></p>}
       {example && <p class="example">
