@@ -91,7 +91,7 @@ describe('the section of dead letters', () => {
     await says(page, /the token is not known/);
     answers['POST session'] = [200, person('operator')];
     await click('Sign in');
-    await click('1,204 dead');
+    await click('1,204');
     await shows('list', /1–2 of 1,200 .* payments\/3\/17#1 open .* c-17 no such customer .* claimed bob .* absent/);
     assert.deepEqual(last('POST list'), { filter: { state: 'open' }, rows: 50 });
 
