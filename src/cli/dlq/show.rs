@@ -65,6 +65,7 @@ pub(super) fn run(args: &ShowArgs, context: &DlqContext, out: &mut dyn Write) ->
         case,
         state,
         claim_version,
+        allows_edit: _,
         letter,
         applied_version,
         attempted_version,

@@ -35,6 +35,8 @@ pub struct CaseDetails {
     /// `dead-letter.owner`.
     pub team: Option<String>,
     pub runbook: Option<String>,
+    /// `dead-letter.allow-edit`.
+    pub allows_edit: bool,
     /// Oldest first. Includes the other cases of the same origin.
     pub timeline: Vec<TimelineEntry>,
 }
@@ -134,6 +136,7 @@ impl CaseReader<'_> {
             letter: line,
             team: policy.owner.clone(),
             runbook: policy.runbook.clone(),
+            allows_edit: policy.allow_edit,
             timeline,
         })
     }
