@@ -490,7 +490,8 @@ fn a_replay_started_in_the_web_ui_survives_its_process_and_recovers_the_cases() 
         ("lack", SECRET),
         ("lack", &token("olga")),
         ("click", "Claim"),
-        ("see", "claimed by olga until"),
+        ("click", "Claim 1"),
+        ("see", "Claimed by olga, expires in"),
         ("click", "Groups"),
         ("see", "4 dead letters .* made-up"),
     ]);
@@ -506,22 +507,23 @@ fn a_replay_started_in_the_web_ui_survives_its_process_and_recovers_the_cases() 
         ("see", "All 4 in this group"),
         ("click", "Replay"),
         ("fill", "Ticket=OPS-1"),
+        ("unfold", "More options"),
         ("fill", "Canary=1"),
         ("click", "Preview"),
         ("see", "4 of 4 would be sent"),
         ("click", "Replay 4"),
-        ("see", "running 1 of 4 sent"),
+        ("see", "Running 1 of 4 sent"),
         ("click", "Pause"),
         ("see", "olga has paused it"),
         ("click", "Resume"),
-        ("see", "running 1 of 4 sent"),
+        ("see", "Running 1 of 4 sent"),
     ]);
     assert_eq!(page.end().code(), Some(0));
 
     let _worker = shop.run(&shop.texts[1]);
     drive(&[
         ("click", "Resume here"),
-        ("see", "done 4 of 4 sent .* 4 recovered"),
+        ("see", "Done 4 of 4 sent .* 4 recovered"),
         ("click", "Overview"),
         ("see", "0 open 4 recovered"),
     ]);

@@ -28,6 +28,7 @@ const PREVIEW = {
   matched: 1200, to_send: 1197, groups: { 'permanent http-422': 1197 }, foreseen: { stale: 4 }, replayed_before: 0, left_out: { claimed: 3 },
   left_out_first: [], destination: 'shop.payments.replay', rate: 20, seconds: 60, refusal: null,
 };
+const ONE_CHANGE = [200, { matched: 1, refused: 0, digest: 'd-3', cases: [{ subject: ID, obstacle: null }] }];
 const PINNED = { cases: [], reason: 'http-422', until: '2026-12-26T14:03:26.000Z' };
 const person = role => ({ name: 'ada', role, tokens: true, pipelines: ['payments', 'refunds'] });
 const usual = () => ({
@@ -92,7 +93,7 @@ describe('the section of dead letters', () => {
     answers['POST session'] = [200, person('operator')];
     await click('Sign in');
     await click('1,204');
-    await shows('list', /1–2 of 1,200 .* payments\/3\/17#1 open .* c-17 no such customer .* claimed bob .* absent/);
+    await shows('list', /1–2 of 1,200 .* payments\/3\/17#1 Open c-17 http-422 .* no such customer .* ago .* Claimed by bob absent/);
     assert.deepEqual(last('POST list'), { filter: { state: 'open' }, rows: 50 });
 
     await click('Groups');
@@ -106,7 +107,7 @@ describe('the section of dead letters', () => {
     await click('Find');
     await page.waitForURL(/since=/);
     await page.locator('.actions a[href*="since="]', { hasText: 'Replay' }).click();
-    await shows('replay', /Replay: 1,200 dead letters selected .* written before 2026-12-26 14:03:26 UTC/);
+    await shows('replay', /Replay: 1,200 dead letters selected .* as of /);
     assert.deepEqual(last('POST select').filter, { state: 'open', since: '2026-12-26 14:03:26 UTC', group: ['detail-00000000000000ab'] });
     const examples = await page.$$eval('main [placeholder]', all => all.map(input => input.placeholder).filter(Boolean));
     assert(examples.length > 0 && examples.every(text => text.startsWith('e.g. ')), String(examples));
@@ -138,7 +139,7 @@ describe('the section of dead letters', () => {
     await says(page, /1 of 2 would be closed .* it is claimed by bob/);
     answers['POST close'] = [409, { error: 'case is claimed by `bob`', counts: { obeyed: 1, refused: 1 } }];
     await click('Close 1');
-    await says(page, /Results: 1 obeyed · 1 refused/);
+    await says(page, /Results: 1 done · 1 refused/);
     assert.deepEqual(last('POST close'), { filter, as: 'wont-fix', note: 'refunded', digest: 'd-2', yes: true });
   });
 
@@ -146,6 +147,7 @@ describe('the section of dead letters', () => {
     await open('replay?reason=http-422');
     await click('Preview');
     await says(page, /would be sent/);
+    await fill('Ticket', 'OPS-1');
     answers['POST replay'] = [409, { code: 'selection-changed', error: 'the selection has changed since the preview', hint: 'preview it again' }];
     await click('Replay 1,197');
     await says(page, /selection has changed/);
@@ -177,8 +179,8 @@ describe('the section of dead letters', () => {
     answers['POST list'][1].letters = [letter({ reason: 'exhausted', last_failure: 'http-500', detail })];
     await look(page, 400, 'light');
     await open('list');
-    await says(page, /exhausted \(http-500\)/);
-    for (const text of ['exhausted (http-500)', detail]) {
+    await says(page, /out of retries \(http-500\)/);
+    for (const text of ['out of retries (http-500)', detail]) {
       const { x, width } = await page.getByText(text).boundingBox();
       assert(x >= 0 && x + width <= 400, text);
     }
@@ -199,28 +201,90 @@ describe('the section of dead letters', () => {
 
   test('shows a case with its time line, values only when asked, and changes it by the claim-version that it has shown', async () => {
     await open(`case?id=${encodeURIComponent(ID)}`);
-    await shows('case', /Value <412 bytes json> .* trace base64:AP8B blank empty gone absent token \*\*\* Timeline .* written to the source .* dead → open/);
+    await shows('case', /Open Permanent failure: http-422 after 3 attempts, .* ago no such customer .* <412 bytes json> .* trace base64:AP8B blank empty gone absent token \*\*\* .* Timeline .* written to the source .* dead → open/);
     assert.deepEqual(last('POST show'), { case: ID });
-    answers['POST show'] = [200, deadLetterDetails({ claim_version: 4 }, { value: '{"sum":12}' })];
+    const value = String.raw`{"sum":9007199254740993,"rate":1.10,"to":["a, \"b\": {c}",{ }]}`;
+    answers['POST show'] = [200, deadLetterDetails({ claim_version: 4 }, { value })];
     await click('Show values');
-    await says(page, /Value {"sum":12}/);
+    await says(page, /"sum": 9007199254740993/);
+    assert.equal(await page.locator('.payload').innerText(), '{\n  "sum": 9007199254740993,\n  "rate": 1.10,\n  "to": [\n    "a, \\"b\\": {c}",\n    {}\n  ]\n}');
 
-    answers['POST close'] = [409, { error: 'case is claimed by `bob`' }];
-    answers['POST show'] = [200, deadLetterDetails({ state: 'claimed by `bob` until noon', claim_version: 5 }, { state: 'claimed' })];
+    answers['POST close'] = answers['POST release'] = ONE_CHANGE;
+    await click('Close');
     await fill('Note', 'refunded by hand');
     await page.keyboard.press('Enter');
-    await click('Close');
-    await says(page, /case is claimed by bob .* claimed by bob until noon/);
-    assert.deepEqual(last('POST close'), { 'filter': { cases: [ID] }, 'claim-version': 4, 'as': 'wont-fix', 'note': 'refunded by hand', 'yes': true });
-    assert.equal(last('POST claim'), undefined);
+    await shows('case-close', /1 of 1 would be closed/);
+    answers['POST close'] = [409, { error: 'case is claimed by `bob`' }];
+    answers['POST show'] = [200, deadLetterDetails({ claim_version: 5 }, { state: 'claimed', owner: 'bob', lease_until: Date.now() + 3_600_000 })];
+    await click('Close 1');
+    await says(page, /Claimed by bob, expires in .* case is claimed by bob/);
+    assert.deepEqual(last('POST close'), { 'filter': { cases: [ID] }, 'claim-version': 4, 'as': 'wont-fix', 'note': 'refunded by hand', 'digest': 'd-3', 'yes': true });
 
-    answers['POST release'] = [202, { error: null, counts: { queued: 1 }, responses: [{ result: 'queued', words: 'no worker is running', request: 'r-1' }] }];
     await click('Release');
+    await says(page, /would be released/);
+    answers['POST release'] = [202, { error: null, counts: { queued: 1 }, responses: [{ result: 'queued', words: 'no worker is running', request: 'r-1' }] }];
+    await click('Release 1');
     await says(page, /Not done yet, queued: no worker is running. redrive answer r-1/);
+  });
+
+  test('previews a claim and a reopening before it changes anything', async () => {
+    for (const [state, label, verb] of [['open', 'Claim', 'claim'], ['wont-fix', 'Reopen', 'reopen']]) {
+      answers['POST show'] = [200, deadLetterDetails({}, { state })];
+      answers[`POST ${verb}`] = ONE_CHANGE;
+      await open(`case?id=${verb}`);
+      await click(label);
+      await says(page, new RegExp(`1 of 1 would be ${verb}ed`));
+      assert.equal(last(`POST ${verb}`).yes, undefined);
+      answers[`POST ${verb}`] = [200, { counts: { obeyed: 1 }, responses: [] }];
+      await click(`${label} 1`);
+      await says(page, new RegExp(`${label}ed 1 case`));
+      assert.equal(last(`POST ${verb}`).digest, 'd-3');
+    }
+  });
+
+  test('offers Edit only to an admin of a pipeline that allows it, and replays the previewed value', async () => {
+    for (const [role, allows_edit] of [['operator', true], ['admin', false], ['admin', true]]) {
+      answers['GET session'] = [200, person(role)];
+      answers['POST show'] = [200, deadLetterDetails({ allows_edit }, { value: { masked: '{"card":"***","sum":9007199254740993}' } })];
+      await page.goto('about:blank');
+      await open('case?id=x');
+      await says(page, /Timeline/);
+      assert.equal((await buttons()).includes('Edit'), role === 'admin' && allows_edit);
+    }
+    answers['POST edit'] = [200, { ...answers['POST replay'][1], preview: { ...PREVIEW, matched: 1, to_send: 1, kept_masked: ['/card'] } }];
+    await click('Edit');
+    assert.equal(await page.getByLabel('Corrected value').inputValue(), '{\n  "card": "***",\n  "sum": 9007199254740993\n}');
+    const value = '{"card":"***","sum":9007199254740995}';
+    await fill('Corrected value', value);
+    await fill('Ticket', 'OPS-1');
+    await click('Preview');
+    await shows('edit', /1 of 1 would be sent .* Masked fields kept \/card/);
+    answers['POST edit'] = [202, job()];
+    await click('Replay with this value');
+    await says(page, /in flight/);
+    assert.deepEqual(last('POST edit'), { case: ID, value, options: { verified: false }, digest: 'd-1', ticket: 'OPS-1', yes: true });
+  });
+
+  test('has tenants and source topics as columns, filters and groups, only where there are any', async () => {
+    await open('list');
+    await says(page, /Case State Key Failure/);
+    assert.doesNotMatch(await words(page, 'main'), /Tenant|Source topic/);
+    answers['POST list'][1].letters = ['acme', 'globex', null].map((tenant, n) => letter({ case: `payments/3/${n}#1`, tenant, source_topic: `db.t${n}` }));
+    await open('list?source_topic=db.*&reason=http-422');
+    await shows('tenants', /Case State Tenant Source topic .* acme db.t0 .* none db.t2/);
+    await click('globex');
+    await page.waitForURL(/tenant=globex/);
+    answers['POST groups'][1].by.tenant = group('globex');
+    await page.locator('a[href*="groups?"][href*="tenant="]').click();
+    await shows('groups', /Tenant Count .* globex 1,200/);
+    assert.deepEqual(last('POST groups').filter, { 'tenant': 'globex', 'source-topic': 'db.*', 'reason': 'http-422' });
   });
 
   test('replays exactly what was previewed, follows the job, and steers it', async () => {
     await open('replay?reason=http-422');
+    await says(page, /Ticket \(required\)/);
+    assert.equal(await page.locator('main input:visible:not([type=search])').count(), 1);
+    await unfold(page);
     await fill('Canary', '5');
     await click('Preview');
     await says(page, /1,197 of 1,200 would be sent .* 20\/s, for about 1m .* 4 stale .* 3 as another operator has claimed them/);
@@ -231,7 +295,7 @@ describe('the section of dead letters', () => {
     await fill('Ticket', 'OPS-1');
     answers['POST replay'] = [202, job()];
     await click('Replay 1,197');
-    await shows('job', /replay-1 running 300 of 1,197 sent · 280 ended · 20 in flight/);
+    await shows('job', /replay-1 Running 300 of 1,197 sent · 280 ended · 20 in flight/);
     assert.deepEqual(last('POST replay'),
       { filter: PINNED, options: { canary: 50, verified: false }, digest: 'd-1', ticket: 'OPS-1', yes: true });
 
@@ -239,7 +303,7 @@ describe('the section of dead letters', () => {
     for (const [label, verb, state] of [['Pause', 'pause', 'paused'], ['Resume', 'resume', 'interrupted'], ['Resume here', 'take-over', 'running']]) {
       answers[`POST jobs/replay-1/${verb}`] = () => answers['GET jobs/replay-1'] = [200, job({ state })];
       await click(label);
-      await says(page, new RegExp(`replay-1 ${state}`));
+      await says(page, new RegExp(`replay-1 ${state}`, 'i'));
     }
     answers['POST jobs/replay-1/rate'] = [200, job({ rate: 5 })];
     await click('Set the rate');
@@ -247,7 +311,7 @@ describe('the section of dead letters', () => {
     await says(page, /Not live. the brokers are away/);
     assert.deepEqual(last('POST jobs/replay-1/rate'), { rate: '5/s' });
     answers['GET jobs/replay-1'] = [200, job({ state: 'stopped', why: 'the canary has failed', under_way: 0 })];
-    await says(page, /stopped the canary has failed .* Not sent 897/);
+    await says(page, /Stopped the canary has failed .* Not sent 897/);
     assert.deepEqual(await buttons(), []);
   });
 
@@ -267,7 +331,7 @@ describe('the section of dead letters', () => {
 
   test('offers a viewer nothing that it may not do', async () => {
     answers['GET session'] = [200, person('viewer')];
-    for (const [view, told] of [['case?id=x', /Values require the operator role/], ['job?id=replay-1', /running/], ['replay', /Replay requires the operator role/], ['close', /Close requires the operator role/]]) {
+    for (const [view, told] of [['case?id=x', /Values require the operator role/], ['job?id=replay-1', /Running/], ['replay', /Replay requires the operator role/], ['close', /Close requires the operator role/]]) {
       await open(view);
       await says(page, told);
       assert.deepEqual(await buttons(), []);

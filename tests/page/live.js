@@ -28,6 +28,7 @@ try {
   const verbs = {
     open: url => page.goto(url),
     click: name => page.getByRole('button', { name, exact: true }).or(page.getByRole('link', { name, exact: true })).first().click(),
+    unfold: text => page.locator('summary', { hasText: text }).click(),
     reload: () => page.reload(),
     screenshot: name => inTwoLooks(page, name),
     check: label => page.getByLabel(label, { exact: true }).check(),

@@ -10,7 +10,7 @@ import { serve } from './server.js';
 const ORIGIN = 'payments/3/17';
 const traced = (verdict, detail) => ({
   origin: ORIGIN, verdict, detail,
-  timeline: [{ at: NOW - 60_000, place: ORIGIN, what: 'written to the source' }, { at: NOW, place: 'shop.payments.retry.1m/3/4', what: 'waits after attempt 1: transient http-503' }],
+  timeline: [{ at: NOW - 60_000, place: ORIGIN, what: 'written to the source' }, { at: NOW, place: 'shop.payments.retry.1m/3/4', what: 'waits until 2026-01-15T09:31:00.000Z after attempt 1: transient http-503', detail: 'try later' }],
 });
 const coverage = { since: NOW - 86_400_000, until: NOW, topics: [{ topic: 'payments', read: 120_000, error: null }, { topic: 'payments.done', read: 0, error: 'not authorized' }] };
 const person = role => [200, { name: 'ada', role, tokens: true, pipelines: ['payments'] }];
@@ -41,10 +41,10 @@ const EMPTY = {
   'POST keys/list': [200, { keys: [], more: 0, masked: false }],
 };
 const LISTS = {
-  'search?text=c-17': [/Cannot read payments.done .* Searched 120,000 offsets .* 2 records found .* Verdict: waiting .* Verdict: succeeded/, /No record found .* Search all/],
+  'search?text=c-17': [/Cannot read payments.done .* Searched 120,000 offsets .* 2 records found .* Waiting until noon .* waits, due .* ago after attempt 1: .* try later .* Succeeded/, /No record found .* Search all/],
   'due': [/first source records .* c-17/, /No source record is due/],
-  'waiting': [/All 120 that match .* try later 119 more/, /No record waits/],
-  'keys': [/21 held .* Skip to version 6 .* are missing .* 20 more are held. 3 more keys/, /No record is held/],
+  'waiting': [/All 120 that match .* try later .* ago 119 more/, /No record waits/],
+  'keys': [/c-17 task 3, at version 4 21 records .* are missing .* Skip to version 6 3 more keys/, /No record is held/],
 };
 const PREVIEWS = {
   'cancel': /120 would be cancelled .* stay blocked/,
@@ -107,8 +107,39 @@ describe('the views of records', () => {
     await says(page, /would be cancelled/);
     answers['POST waiting/cancel'] = [409, { code: 'refused', error: 'it is too late', counts: { obeyed: 119, refused: 1 } }];
     await click('Cancel 120');
-    await says(page, /too late Results: 119 obeyed · 1 refused Back to the status Preview again/);
+    await says(page, /too late Results: 119 done · 1 refused Back to the status Preview again/);
     assert.deepEqual(asked.at(-1)[1], { lane: 'retry.1m', all: true, filter: { until: '2026-01-15T09:30:00Z' }, yes: true });
+  });
+
+  test('groups and filters waiting records by tenant, and selects them by identity', async () => {
+    const [row] = answers['POST waiting/list'][1].records;
+    answers['POST waiting/list'][1].records = ['acme', 'acme', 'globex'].map((tenant, n) =>
+      ({ ...row, id: `id-${n}`, origin: `payments/3/${n}`, tenant, source_topic: `db.t${n % 2}` }));
+    await shows('waiting?reason=http-503', /By tenant, of the 3 listed acme 2 globex 1 By source topic.* Record Tenant Source topic/, '-tenants');
+    await page.getByRole('link', { name: 'globex' }).first().click();
+    await page.locator('input[name=tenant][value=globex]').waitFor();
+    await page.getByLabel('Select payments/3/2').check();
+    assert.deepEqual(asked.at(-1)[1], { filter: { reason: 'http-503', tenant: 'globex' } });
+    Object.assign(answers['POST waiting/cancel'][1], { matched: 0, not_waiting: 1 });
+    await page.getByRole('link', { name: 'Cancel' }).click();
+    await says(page, /0 would be cancelled This leaves out 1 selected record that is being handled/);
+    assert.deepEqual(asked.at(-1)[1].filter, { records: ['id-2'] });
+  });
+
+  test('shows a held key as one row, from which its blocker is retried', async () => {
+    const blocker = { record: 'id-1', origin: ORIGIN, class: 'transient', reason: 'http-503', detail: 'stock is locked', attempt: 4, next_attempt_at: Date.now() + 600_000, case: null };
+    const [gap] = answers['POST keys/list'][1].keys;
+    const key = { ...gap, skip_to: null, dead: null, tenant: 'acme', source_topic: 'db.orders', held: [{ ...gap.held[0], gap_left_ms: null }] };
+    answers['POST keys/list'][1].keys = [
+      { ...key, blocker }, { ...key, key: 'c-18', tenant: 'globex', source_topic: 'db.users', waiting: ['shop.input/3/9'] },
+      { ...key, key: 'c-19', blocker: { ...blocker, next_attempt_at: null, case: `${ORIGIN}#1` } },
+    ];
+    answers['POST waiting/expedite'] = answers['POST waiting/cancel'];
+    await shows('keys', /c-17 .* acme db.orders 21 records .* http-503 transient, 4 attempts stock is locked .* in \d+m.* Retry now Cancel c-18 .* input position shop.input\/3\/9 .* Open the case/, '-blocked');
+    assert.equal(await page.locator('tbody tr').count(), 3);
+    await page.getByRole('link', { name: 'Retry now' }).click();
+    await says(page, /would be retried now/);
+    assert.deepEqual(asked.at(-1), ['POST waiting/expedite', { all: true, filter: { records: ['id-1'] } }]);
   });
 
   test('shows the progress of a search, and closes the connection to cancel it', async () => {

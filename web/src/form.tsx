@@ -1,6 +1,7 @@
 /** Forms and their fields. */
 
 import type { ComponentChildren, VNode } from 'preact';
+import { capital, plain } from './records/words';
 import { type Query, filled } from './route';
 import type { Task } from './task';
 import { Prose } from './ui';
@@ -26,22 +27,43 @@ export function Form({ onSubmit, onEdit, class: name = 'spaced', children }: For
 /** A label, and an example or the choices. */
 export type FieldKind = readonly [string, string | readonly string[]];
 
-export function Field({ name, kind: [label, choices], value = '', isSecret }: { name: string; kind: FieldKind; value?: string; isSecret?: boolean }): VNode {
+interface FieldProps {
+  name: string;
+  kind: FieldKind;
+  value?: string;
+  isSecret?: boolean;
+  isRequired?: boolean;
+}
+
+export function Field({ name, kind: [label, choices], value = '', isSecret, isRequired }: FieldProps): VNode {
   const id = `field-${name}`;
-  const type = isSecret ? { type: 'password', required: true } as const : {};
+  const type = isSecret ? { type: 'password', required: true } as const : { required: isRequired };
   return <div>
-    <label for={id}><small>{label}</small></label>
+    <div class="named"><label for={id}><small>{label}</small></label>{isRequired && <small aria-hidden="true">(required)</small>}</div>
     {typeof choices === 'string'
       ? <input id={id} name={name} defaultValue={value} placeholder={choices && `e.g. ${choices}`} spellcheck={false} {...type} />
       : <select id={id} name={name}>{[...new Set([...choices, value || choices[0]])].map(choice =>
-        <option value={choice} selected={choice === value}>{choice || 'any'}</option>)}</select>}
+        <option value={choice} selected={choice === value}>{capital(plain(choice || 'any'))}</option>)}</select>}
   </div>;
 }
 
-export const TicketField = (): VNode => <Field name="ticket" kind={['Ticket', 'OPS-1234']} />;
+export const TicketField = ({ isRequired }: { isRequired?: boolean }): VNode => <Field name="ticket" kind={['Ticket', 'OPS-1234']} isRequired={isRequired} />;
+
+/** What is rarely needed. */
+export const Fold = ({ label, children }: { label: string; children: ComponentChildren }): VNode =>
+  <details class="fold"><summary>{label}</summary><div>{children}</div></details>;
 
 export const Checkbox = ({ name, text }: { name: string; text: string }): VNode =>
   <label class="row"><input type="checkbox" name={name} /><span class="fill"><Prose text={text} /></span></label>;
 
-export const Button = ({ label, value, task, isMain }: { label: string; value?: string; task?: Task; isMain?: boolean }): VNode =>
-  <button class={isMain ? 'main' : ''} value={value} aria-disabled={task?.isBusy}>{label}</button>;
+interface ButtonProps {
+  label: string;
+  value?: string;
+  task?: Task;
+  isMain?: boolean;
+  /** Works although a required field is empty. */
+  skipsChecks?: boolean;
+}
+
+export const Button = ({ label, value, task, isMain, skipsChecks }: ButtonProps): VNode =>
+  <button class={isMain ? 'main' : ''} value={value} aria-disabled={task?.isBusy} formnovalidate={skipsChecks}>{label}</button>;

@@ -4,6 +4,7 @@ import type { VNode } from 'preact';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { ApiError, type ScanControl, type Schemas, type Warning } from './api';
 import { count, counts } from './format';
+import { plain } from './records/words';
 import { Message, type Tone } from './ui';
 
 export interface Result {
@@ -70,14 +71,14 @@ export function usePolling(milliseconds: number, poll: () => Promise<unknown> | 
 /** Describes the responses of the task owners. `done` is the text if all requests were applied. */
 export function describeOutcomes({ responses: [first], counts: all }: Schemas['Outcomes'], done: string): Result {
   if (!first || first.result === 'obeyed') return { tone: 'good', text: done };
-  const text = `Not done yet, ${first.result}: ${first.words}.${first.request && ` \`redrive answer ${first.request}\` shows the result.`}`;
-  return { tone: 'warn', text, hint: `Results: ${counts(all)}` };
+  const text = `Not done yet, ${plain(first.result)}: ${first.words}.${first.request && ` \`redrive answer ${first.request}\` shows the result.`}`;
+  return { tone: 'warn', text, hint: `Results: ${counts(all, plain)}` };
 }
 
 export function TaskStatus({ task, replies = [], pollError }: { task: Task; replies?: ({ warnings?: Warning[] } | undefined)[]; pollError?: Error }): VNode {
   const warnings = new Map(replies.flatMap(reply => reply?.warnings ?? []).map(({ message, hint }) => [message, hint]));
   const { error, result, progress } = task;
-  const hint = error instanceof ApiError ? error.counts ? `Results: ${counts(error.counts)}` : error.hint : null;
+  const hint = error instanceof ApiError ? error.counts ? `Results: ${counts(error.counts, plain)}` : error.hint : null;
   return <>
     <div class="spaced" role="status">
       {[...warnings].map(([message, hint]) => <Message tone="warn" text={`Warning: ${message}`} hint={hint} />)}

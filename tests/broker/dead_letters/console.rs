@@ -61,12 +61,12 @@ fn an_incident_is_worked_without_a_terminal_and_its_history_survives_a_restart()
             "see Retry tiers .*1 waiting .* Failures from
             fill Find a record={MARKUP}
             click Search
-            see Searched .* 1 record found .* written to the source .* Verdict: waiting until
+            see Searched .* 1 record found .* Waiting, due in .* written to the source
             click Open the waiting record
-            see All 1 that match .* {MARKUP} cannot ship {MARKUP}
+            see All 1 that match .* {MARKUP} .* cannot ship {MARKUP}
             fill Find a record=order-7
             click Search
-            see Verdict: succeeded
+            see 1 record found .* Succeeded
             click Status
             click Pause
             see Paused now: 0 of 1 task
@@ -109,7 +109,7 @@ fn an_incident_is_worked_without_a_terminal_and_its_history_survives_a_restart()
         fill Ticket=OPS-1
         click Preview
         click Replay 1
-        see done 1 of 1 sent .* 1 recovered
+        see Done 1 of 1 sent .* 1 recovered
         click Status
         see Healthy No problems .* 0 due .* 0 waiting",
     );
@@ -158,7 +158,7 @@ fn held_keys_retries_time_ranges_and_losses_are_handled_in_the_browser() {
         &mut browser,
         &format!(
             "click 1 behind their keys
-            see {MARKUP} in task 0, 1 held .* version 2 is missing
+            see {MARKUP} task 0.* 1 record .* version 2 is missing
             click Skip to version 2
             see versions of {MARKUP} up to 2
             click Skip to 2
@@ -187,7 +187,7 @@ fn held_keys_retries_time_ranges_and_losses_are_handled_in_the_browser() {
         fill Ticket=OPS-2
         click Preview
         click Resend 1
-        see done 1 of 1 sent",
+        see Done 1 of 1 sent",
     );
     assert_eq!(incident.fixture.outputs().len(), 3);
 

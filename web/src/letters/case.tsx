@@ -1,82 +1,117 @@
-/** One case: its dead letter, its timeline and the changes that it allows. */
+/** One case: its failure, its dead letter, its timeline and the changes that it allows. */
 
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import { type Schemas, hasCode, post } from '../api';
-import { Button, Form, TicketField } from '../form';
+import { type Schemas, type Warning, post } from '../api';
+import { Fold } from '../form';
 import { plural } from '../format';
+import { usePreview } from '../preview';
+import { PARTY_TERMS, type Party, PartyName, useParties } from '../records/party';
+import { Age, type Entry, Timeline } from '../records/time';
+import { capital } from '../records/words';
 import { type Place, type Query, lettersAddress } from '../route';
 import { useRole } from '../session';
-import { TaskStatus, describeOutcomes, useLoad } from '../task';
-import { Bytes, Facts, Ownership, Prose, Timeline } from '../ui';
-import { CloseFields, LeaseField, changeCases } from './change';
+import { TaskStatus, useLoad } from '../task';
+import { Bytes, Facts, Ownership } from '../ui';
+import { type Change, ChangeForm, type ChangePreview } from './change';
+import { Edit } from './edit';
+import { indented } from './json';
 import { StateBadge, reasonOf } from './table';
 
 type Visibility = Pick<Schemas['ShowRequest'], 'values' | 'unmask'>;
+type Details = Schemas['CaseDetails'] & { allows_edit?: boolean; warnings?: Warning[] };
+type Letter = Schemas['DeadLetter'] & Party;
+
+/** The changes that a state allows. A state that is not here is closed. */
+const CHANGES = new Map<string, Change[]>([
+  ['open', ['claim', 'close']], ['claimed', ['claim', 'release', 'close']], ['evidence-lost', ['claim', 'close']],
+  ['replaying', ['reopen']], ['recovered', []], ['returned', []],
+]);
 
 export function Case({ pipeline, query }: Place): VNode {
   const [visibility, setVisibility] = useState<Visibility>({});
-  const [asksLater, setAsksLater] = useState(false);
-  const load = (wanted: Visibility) => post(pipeline, 'dead-letters/show', { case: query.id ?? '', ...wanted });
+  const [action, setAction] = useState<Change | 'edit'>();
+  const load = (wanted: Visibility): Promise<Details> => post(pipeline, 'dead-letters/show', { case: query.id ?? '', ...wanted });
   const [found, task, setFound] = useLoad(() => load({}));
-  const may = useRole();
-  const status = <TaskStatus task={task} replies={[found]} />;
+  const [preview, may] = [usePreview<ChangePreview>(), useRole()];
+  const status = <TaskStatus task={task} replies={[found, preview.value]} />;
   if (!found) return <>{status}</>;
 
   const { case: id, letter } = found;
   const state = letter?.state ?? /^[a-z-]*/.exec(found.state)?.[0] ?? '';
-  const change = (fields: Query, verb: string): void => task.run(async () => {
-    const request = { 'filter': { cases: [id] }, 'claim-version': found.claim_version, 'ticket': fields.ticket, 'yes': true };
-    const reply = await changeCases(pipeline, verb, fields, request).catch(error => {
-      if (hasCode(error, 'later-versions-wait')) setAsksLater(true);
-      throw error;
-    // The case may have changed even if this request was refused.
-    }).finally(() => load(visibility).then(setFound));
-    if ('responses' in reply) return describeOutcomes(reply, `Done: ${reply.responses[0]?.words || verb}`);
-  });
   const reveal = (label: string, wanted: Visibility): VNode => <button onClick={() => task.run(async () => {
     setFound(await load(wanted));
     setVisibility(wanted);
   })}>{label}</button>;
-  const button = (label: string): VNode => <Button label={label} value={label.toLowerCase()} task={task} />;
-  const isUnfinished = ['open', 'claimed', 'evidence-lost'].includes(state);
+  const toggle = (name: Change | 'edit'): VNode => <button aria-pressed={action === name} aria-disabled={task.isBusy} onClick={() => {
+    if (task.isBusy) return;
+    preview.discard();
+    setAction(action === name ? undefined : name);
+  }}>{capital(name)}</button>;
+  const isOpen = ['open', 'claimed'].includes(state);
+  const changes = CHANGES.get(state) ?? ['reopen'];
+  const mayEdit = letter && found.allows_edit && may('admin') && (isOpen || state === 'evidence-lost');
   const headers = (isOwn: boolean) => letter?.headers.filter(([name]) => name.startsWith('redrive-') === isOwn) ?? [];
   return <>
+    <div class="row">
+      <h3>{id}</h3><StateBadge state={state} />
+      {letter?.owner ? <span>by <b>{letter.owner}</b>{letter.lease_until != null && <>, expires <Age at={letter.lease_until} /></>}</span>
+        : !letter && found.state !== state && <span>{found.state}</span>}
+    </div>
+    {letter ? <div class="failed">
+      <p><b>{capital(letter.class)} failure: {reasonOf(letter)}</b> <span class="soft">after {plural(letter.attempts, 'attempt')}, <Age at={letter.at} /></span></p>
+      {letter.detail && <code tabIndex={letter.detail.length > 400 ? 0 : undefined}>{indented(letter.detail)}</code>}
+    </div> : <p class="soft">Retention has deleted its dead letter.</p>}
+    {may('operator') && changes.length > 0 && <div class="row">
+      {isOpen && <a class="button main" href={lettersAddress(pipeline, 'replay', { cases: id })}>Replay</a>}
+      {mayEdit && toggle('edit')}{changes.map(toggle)}
+    </div>}
+    {action && <div class="asking spaced">{action === 'edit' ? <Edit pipeline={pipeline} id={id} />
+      : <ChangeForm key={action} pipeline={pipeline} verb={action} total={1} task={task} preview={preview} isEager
+        request={{ 'filter': { cases: [id] }, 'claim-version': found.claim_version }}
+        reload={() => load(visibility).then(setFound).finally(() => setAction(undefined))} />}</div>}
     {status}
-    <div class="row"><h3>{id}</h3><StateBadge state={state} />{found.state !== state && <span><Prose text={found.state} /></span>}</div>
-    <Ownership owner={found.team} runbook={found.runbook} />
-    {may('operator') && state !== 'recovered' && state !== 'returned' && <Form onSubmit={change}>
-      <div class="fields"><TicketField />{isUnfinished && <><LeaseField /><CloseFields asksLater={asksLater} /></>}</div>
-      <div class="row">
-        {/* Enter in a field presses the first button, unless that is disabled. Here it must do nothing. */}
-        <button disabled hidden />
-        {isUnfinished ? <>{button('Claim')}{state === 'claimed' && button('Release')}{button('Close')}</> : button('Reopen')}
-        {['open', 'claimed'].includes(state) && <a href={lettersAddress(pipeline, 'replay', { cases: id })}>Replay it</a>}
+    {letter && <div class="halves">
+      <div class="spaced">
+        <div class="row apart">
+          <h3>Value</h3>
+          <div class="row">{!may('operator') ? <small>Values require the operator role.</small> : <>
+            {visibility.values || visibility.unmask ? reveal('Hide values', {}) : reveal('Show values', { values: true })}
+            {may('admin') && visibility.values && <>{reveal('Unmask', { unmask: true })}<small>Unmasking is recorded in the audit log.</small></>}
+          </>}</div>
+        </div>
+        <div class="payload">{letter.payload_ref ? `Only in the source, at ${letter.payload_ref}` : <Bytes view={readable(letter.decoded_value ?? letter.value)} />}</div>
+        {headers(false).length > 0 && <><h3>Headers</h3><Headers headers={headers(false)} /></>}
       </div>
-    </Form>}
-    {!letter ? <p class="soft">Retention has deleted its dead letter.</p> : <>
-      <LetterFacts pipeline={pipeline} details={found} letter={letter} />
-      <div class="row">{!may('operator') ? <small>Values require the operator role.</small> : <>
-        {visibility.values || visibility.unmask ? reveal('Hide values', {}) : reveal('Show values', { values: true })}
-        {may('admin') && visibility.values && <>{reveal('Unmask', { unmask: true })}<small>Unmasking is recorded in the audit log.</small></>}
-      </>}</div>
-      {headers(false).length > 0 && <><h3>Headers</h3><Headers headers={headers(false)} /></>}
-    </>}
+      <div class="spaced"><h3>Record</h3><LetterFacts pipeline={pipeline} details={found} letter={letter} /></div>
+    </div>}
     <h3>Timeline</h3>
-    <Timeline entries={found.timeline} />
-    {headers(true).length > 0 && <details><summary class="flush">redrive headers</summary><Headers headers={headers(true)} /></details>}
+    <Timeline entries={withDetail(found.timeline, letter?.detail)} />
+    <Ownership owner={found.team} runbook={found.runbook} />
+    {headers(true).length > 0 && <Fold label="redrive headers"><Headers headers={headers(true)} /></Fold>}
   </>;
 }
 
-const Headers = ({ headers }: Pick<Schemas['DeadLetter'], 'headers'>): VNode =>
+function readable(view?: Schemas['BytesView'] | null): typeof view {
+  return typeof view === 'string' ? indented(view) : view && 'masked' in view ? { masked: indented(view.masked) } : view;
+}
+
+/** A dead letter keeps only the error text of its last failure. */
+function withDetail(timeline: Entry[], detail?: string): Entry[] {
+  const last = timeline.filter(entry => entry.what.startsWith('failed') && !entry.place.startsWith('case #')).at(-1);
+  return timeline.map(entry => entry === last ? { ...entry, detail: entry.detail ?? detail } : entry);
+}
+
+const Headers = ({ headers }: Pick<Letter, 'headers'>): VNode =>
   <Facts rows={headers.map(([name, value]) => [name || '""', <Bytes view={value} />])} />;
 
-function LetterFacts({ pipeline, details, letter }: { pipeline: string; details: Schemas['CaseDetails']; letter: Schemas['DeadLetter'] }): VNode {
+function LetterFacts({ pipeline, details, letter }: { pipeline: string; details: Details; letter: Letter }): VNode {
   const { applied_version: applied, attempted_version: attempted } = details;
   const superseded = attempted != null && letter.version != null && attempted > letter.version ? `; ${attempted} was attempted, so older versions are stale` : '';
+  const scope = { address: (query: Query) => lettersAddress(pipeline, 'list', query), query: {} };
   return <Facts rows={[
-    ['Failure', `${letter.class} ${reasonOf(letter)}, after ${plural(letter.attempts, 'attempt')}`],
-    ['Detail', letter.detail && <code>{letter.detail}</code>],
+    ...useParties([letter]).map((term): [string, VNode] => [PARTY_TERMS[term][0], <PartyName term={term} name={letter[term]} scope={scope} />]),
+    ['Key', <Bytes view={letter.decoded_key ?? letter.key} />],
     ['Event id', letter.event_id],
     ['Operation id', letter.operation_id],
     ['Version', letter.version != null && `${letter.version}; applied version: ${applied ?? 'none'}${superseded}`],
@@ -84,8 +119,6 @@ function LetterFacts({ pipeline, details, letter }: { pipeline: string; details:
     ['Replayed', letter.replays > 0 && plural(letter.replays, 'time')],
     ['Replay', letter.replay_id && <a href={lettersAddress(pipeline, 'job', { id: letter.replay_id })}>{letter.replay_id}</a>],
     ['Location', letter.place],
-    ['Key', <Bytes view={letter.decoded_key ?? letter.key} />],
-    ['Value', letter.payload_ref ? `only in the source, at ${letter.payload_ref}` : <Bytes view={letter.decoded_value ?? letter.value} />],
     ['Not decoded', letter.not_decoded],
   ]} />;
 }

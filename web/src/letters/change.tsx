@@ -1,27 +1,89 @@
-/** The fields and the request of a claim or a close, for one case or for many. */
+/** Previews and applies a change of one case or of many. */
 
 import type { VNode } from 'preact';
-import { type Schemas, type Warning, post } from '../api';
-import { Field } from '../form';
+import { useLayoutEffect, useState } from 'preact/hooks';
+import { type Schemas, type Warning, hasCode, post } from '../api';
+import { Button, Field, Form, TicketField } from '../form';
+import { count, plural } from '../format';
+import type { Preview } from '../preview';
+import { capital } from '../records/words';
 import type { Query } from '../route';
 import { useRole } from '../session';
+import { type Task, describeOutcomes } from '../task';
+import { Figure, Grid, Prose, Wraps } from '../ui';
 import { CLOSED } from './filter';
+import { CaseLink } from './table';
 
-export const LeaseField = (): VNode => <Field name="lease" kind={['Claim for', '30m']} value="1h" />;
+/** By verb: its participle, and what follows from it. */
+const CHANGES = {
+  claim: ['claimed', 'Other operators cannot replay or close a claimed case until the claim expires.'],
+  release: ['released', 'Any operator can then claim, replay or close it.'],
+  close: ['closed', 'A closed case is not replayed unless it is reopened.'],
+  reopen: ['reopened', 'It then needs an operator again.'],
+} as const;
+const LEASE = '1h';
 
-/** `asksLater` adds the choice of what happens to the later versions that wait for the cases. */
-export function CloseFields({ asksLater }: { asksLater: boolean }): VNode {
-  const may = useRole();
-  return <>
-    <Field name="as" kind={['Close as', CLOSED]} />
-    <Field name="note" kind={['Note', 'refunded by hand']} />
-    {asksLater && <Field name="later" kind={['Later versions', ['keep-blocked', ...may('admin') ? ['skip-version'] : []]]} />}
-  </>;
-}
+export type Change = keyof typeof CHANGES;
+export type ChangePreview = Schemas['ChangePreview'] & { warnings?: Warning[] };
 
-export function changeCases(pipeline: string, verb: string, fields: Query, request: Schemas['ChangeRequest']): Promise<Schemas['ChangeReply'] & { warnings?: Warning[] }> {
+function changeCases(pipeline: string, verb: Change, fields: Query, request: Schemas['ChangeRequest']): Promise<Schemas['ChangeReply'] & { warnings?: Warning[] }> {
   const { lease, as = '', note = '', later } = fields;
   if (verb === 'claim') return post(pipeline, 'dead-letters/claim', { ...request, lease });
   if (verb === 'close') return post(pipeline, 'dead-letters/close', { ...request, as, note, ...later && { [later]: true } });
-  return post(pipeline, verb === 'release' ? 'dead-letters/release' : 'dead-letters/reopen', request);
+  return post(pipeline, `dead-letters/${verb}`, request);
+}
+
+interface Props {
+  pipeline: string;
+  verb: Change;
+  /** Selects the cases. */
+  request: Schemas['ChangeRequest'];
+  total: number;
+  task: Task;
+  preview: Preview<ChangePreview>;
+  /** Called after the change was sent. The cases may have changed even if it was refused. */
+  reload: () => Promise<void>;
+  /** Previews at once, unless a field must be filled first. */
+  isEager?: boolean;
+}
+
+export function ChangeForm({ pipeline, verb, request, total, task, preview, reload, isEager }: Props): VNode {
+  const [asksLater, setAsksLater] = useState(false);
+  const may = useRole();
+  const { matched = 0, refused = 0, cases = [], digest } = preview.value ?? {};
+  const [done, effect] = CHANGES[verb];
+  const submit = (fields: Query, step: string): void => task.run(async () => {
+    if (step !== 'start') {
+      return preview.load(changeCases(pipeline, verb, fields, request).then(reply => 'digest' in reply ? reply : undefined, error => {
+        if (hasCode(error, 'later-versions-wait')) setAsksLater(true);
+        throw error;
+      }));
+    }
+    const reply = await changeCases(pipeline, verb, fields, { ...request, digest, ticket: fields.ticket, yes: true }).finally(() => {
+      preview.discard();
+      return reload();
+    });
+    if ('responses' in reply) return describeOutcomes(reply, `${capital(done)} ${plural(matched - refused, 'case')}.`);
+  });
+  useLayoutEffect(() => {
+    if (isEager && verb !== 'close') submit({ lease: LEASE }, '');
+  }, []);
+  return <Form onSubmit={submit} onEdit={preview.discard}>
+    <div class="fields">
+      {verb === 'claim' && <Field name="lease" kind={['Claim for', '30m']} value={LEASE} />}
+      {verb === 'close' && <><Field name="as" kind={['Close as', CLOSED]} /><Field name="note" kind={['Note', 'refunded by hand']} isRequired /></>}
+      {asksLater && <Field name="later" kind={['Later versions', ['keep-blocked', ...may('admin') ? ['skip-version'] : []]]} />}
+      <TicketField />
+      <div><Button label="Preview" task={task} isMain={!preview.value} /></div>
+    </div>
+    {preview.value && <div class="spaced plan">
+      <h3>Preview: nothing is changed yet</h3>
+      <p class="large"><Figure n={matched - refused} word={`of ${count(total)} would be ${done}`} /></p>
+      {matched < total && <p>Left out because of their state: {count(total - matched)}.</p>}
+      {refused > 0 && <Grid title="Cases that would be refused" rows={cases.filter(of => of.obstacle)} columns={{
+        Case: of => <CaseLink pipeline={pipeline} id={of.subject} />, Refused: of => <Wraps><Prose text={`it ${of.obstacle}`} /></Wraps>,
+      }} />}
+      {matched > refused && <><p>{effect}</p><div><Button label={`${capital(verb)} ${count(matched - refused)}`} value="start" task={task} isMain /></div></>}
+    </div>}
+  </Form>;
 }

@@ -2,24 +2,24 @@
 
 import type { VNode } from 'preact';
 import type { Schemas } from '../api';
-import { Button, Field, type FieldKind, Form } from '../form';
-import { type Place, type Query, lettersAddress, navigate, without } from '../route';
+import type { FieldKind } from '../form';
+import { plural } from '../format';
+import { Filters, PARTY_TERMS } from '../records/party';
+import { type Place, type Query, lettersAddress } from '../route';
 
 /** A case has not ended in these states. */
 export const UNFINISHED = ['open', 'claimed', 'replaying', 'evidence-lost'];
 export const CLOSED = ['wont-fix', 'compensated', 'duplicate', 'stale', 'cancelled', 'failed'];
 
-export const TERMS: Record<string, FieldKind> = {
+const FIELDS: Record<string, FieldKind> = {
   'state': ['State', ['awaiting', ...UNFINISHED, 'recovered', 'returned', 'closed', ...CLOSED, 'any']],
   'class': ['Class', ['', 'permanent', 'transient', 'throttled', 'unknown', 'poison']],
-  'reason': ['Reason', 'http-422'], 'since': ['Since', '2h'], 'key': ['Key', ''], 'detail-matches': ['Detail matches', 'timeout'],
-  'source-topic': ['Source topic', 'db.public.*'],
-  'tenant': ['Tenant', ''], 'until': ['Until', '30m'], 'origin': ['Origin', 'topic/3/10-20'], 'event-id': ['Event id', ''], 'operation-id': ['Operation id', ''],
+  'reason': ['Reason', 'http-422'], 'since': ['Since', '2h'], 'key': ['Key', ''], 'detail-matches': ['Error text matches', 'timeout'],
+  'until': ['Until', '30m'], 'origin': ['Origin', 'topic/3/10-20'], 'event-id': ['Event id', ''], 'operation-id': ['Operation id', ''],
   'header': ['Header', 'name=value'], 'attempts': ['Attempts', '3-'], 'version': ['Version', ''], 'schema-id': ['Schema id', ''],
-  'owner': ['Claimed by', ''], 'replayed-by': ['Replay id', ''], 'cases': ['Cases', 'topic/3/17#1'], 'group': ['Group', ''],
+  'owner': ['Claimed by', ''], 'replayed-by': ['Replay id', ''], 'cases': ['Cases', 'topic/3/17#1'],
 };
-/** The number of terms that are shown before "More filters". */
-const COMMON_TERMS = 6;
+const TERMS: Record<string, FieldKind> = { ...PARTY_TERMS, ...FIELDS, 'group': ['Group', ''] };
 
 /** These hold several ids, separated by spaces. */
 const LISTS = ['cases', 'group'];
@@ -32,22 +32,18 @@ export function typed(fields: Query, known: object): Record<string, unknown> {
       : NUMERIC.includes(name) && /^-?\d{1,15}$/.test(text) ? Number(text) : text]));
 }
 
-export const filterOf = (query: Query): Schemas['Filter'] => typed(query, TERMS);
+export function filterOf(query: Query): Schemas['Filter'] {
+  // An address spells this term as the rows do.
+  const { source_topic, ...terms } = typed(query, TERMS);
+  return { ...terms, ...source_topic != null && { 'source-topic': query.source_topic } };
+}
+
+/** The terms of a filter as text. `noun` is what its ids name. */
+export const describe = (query: Query, noun: string): string => Object.entries(query).flatMap(([name, text]) =>
+  name === 'cases' || name === 'records' ? plural(text.split(' ').length, `named ${noun}`)
+    : name === 'lane' ? `tier = ${text}` : Object.hasOwn(TERMS, name) ? `${TERMS[name]?.[0].toLowerCase()} = ${text}` : []).join(', ');
 
 export function FilterForm({ pipeline, view, query }: Place & { view: string }): VNode {
-  const terms = Object.entries(TERMS).filter(([name]) => name !== 'group');
-  const defaultState = query.cases || query['replayed-by'] ? 'any' : '';
-  const fields = terms.map(([name, kind]) => <Field name={name} kind={kind} value={query[name] ?? (name === 'state' ? defaultState : '')} />);
-  return <Form class="" onSubmit={fields => navigate(lettersAddress(pipeline, view, fields))}>
-    <div class="part">
-      <div class="fields">{fields.slice(0, COMMON_TERMS)}<div><Button label="Find" isMain /></div></div>
-      {query.group && <p>
-        <input type="hidden" name="group" value={query.group} />
-        Only the group <code>{query.group}</code>. <a href={lettersAddress(pipeline, view, without(query, 'group'))}>Show all groups</a>
-      </p>}
-    </div>
-    <details open={terms.slice(COMMON_TERMS).some(([name]) => name in query)}>
-      <summary>More filters</summary><div class="fields">{fields.slice(COMMON_TERMS)}</div>
-    </details>
-  </Form>;
+  return <Filters address={fields => lettersAddress(pipeline, view, fields)} query={query} terms={FIELDS} common={['state', 'reason', 'since', 'key']}
+    defaults={query.cases || query['replayed-by'] ? { state: 'any' } : {}} kept={{ group: 'Only one group is shown.' }} />;
 }

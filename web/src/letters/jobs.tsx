@@ -4,7 +4,9 @@ import type { VNode } from 'preact';
 import { useRef, useState } from 'preact/hooks';
 import { type Schemas, get, post } from '../api';
 import { Button, Field, Form } from '../form';
-import { count, counts, moment, rate } from '../format';
+import { count, counts, rate } from '../format';
+import { Age } from '../records/time';
+import { plain } from '../records/words';
 import { type Place, type Query, lettersAddress } from '../route';
 import { useRole } from '../session';
 import { type Task, TaskStatus, useLoad, usePolling } from '../task';
@@ -40,10 +42,10 @@ export function Jobs({ pipeline }: Place): VNode {
   const [found, task, , error] = useFollowed(() => get(pipeline, 'jobs'), () => true);
   return <>
     <TaskStatus task={task} replies={[found]} pollError={error} />
-    {found && (!found.jobs.length ? <p>No replays yet.</p> : <Grid title="Replays" rows={found.jobs} columns={{
+    {found && (!found.jobs.length ? <p class="nothing">No replays yet.</p> : <Grid title="Replays" rows={found.jobs} columns={{
       Replay: of => <a href={lettersAddress(pipeline, 'job', { id: of.id })}>{of.id}</a>, State: of => <JobBadge job={of} />,
-      Sent: of => `${count(of.sent)} of ${count(of.planned)}`, Results: of => <Wraps>{counts(of.results) || '–'}</Wraps>,
-      Started: of => moment(of.started), By: of => of.by, Ticket: of => of.ticket ?? '–',
+      Sent: of => `${count(of.sent)} of ${count(of.planned)}`, Results: of => <Wraps>{counts(of.results, plain) || '–'}</Wraps>,
+      Started: of => <Age at={of.started} />, By: of => of.by, Ticket: of => of.ticket ?? '–',
     }} />)}
   </>;
 }
@@ -69,14 +71,14 @@ export function Job({ pipeline, query: { id = '' } }: Place): VNode {
       <Bar whole={job.planned} solid={ended} hatched={job.under_way} />
     </div>
     <Facts rows={[
-      ['Results', counts(job.results) || 'none yet'],
+      ['Results', counts(job.results, plain) || 'none yet'],
       ['Not as expected', lines(job.differences)],
       ['Problems', lines(job.troubles)],
       ['Not sent', !main && job.planned > job.sent && count(job.planned - job.sent)],
-      ['Left out', counts(job.left_out)],
+      ['Left out', counts(job.left_out, plain)],
       ['Rate', job.rate == null ? 'as fast as they are handled' : rate(job.rate)],
       ['Filter', <code>{job.filter.join(' ') || 'all'}</code>],
-      ['Started', `${moment(job.started)} by ${job.by}${job.ticket ? `, ticket ${job.ticket}` : ''}`],
+      ['Started', <><Age at={job.started} /> by {job.by}{job.ticket && `, ticket ${job.ticket}`}</>],
     ]} />
     {may('operator') && main && <Form onSubmit={control}>
       <div class="fields"><Field name="rate" kind={['New rate', '20/s']} /><div><Button label="Set the rate" task={task} /></div></div>

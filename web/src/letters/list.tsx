@@ -3,7 +3,9 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import { post } from '../api';
-import { count, moment, sum } from '../format';
+import { count, sum } from '../format';
+import { useParties } from '../records/party';
+import { Age } from '../records/time';
 import { type Place, lettersAddress } from '../route';
 import { useSelection } from '../selection';
 import { useRole } from '../session';
@@ -16,9 +18,12 @@ import { CaseLink, LettersTable, StateBadge } from './table';
 const PAGE_ROWS = 50;
 
 const GROUP_KINDS = {
-  'detail': 'Reason and detail', 'reason': 'Reason', 'last-failure': 'Last failure', 'class': 'Class',
-  'source-topic': 'Source topic', 'origin': 'Origin', 'schema-id': 'Schema id',
+  'tenant': 'Tenant', 'source-topic': 'Source topic', 'detail': 'Reason and error text', 'reason': 'Reason', 'last-failure': 'Last failure',
+  'class': 'Class', 'origin': 'Origin', 'schema-id': 'Schema id',
 };
+
+const Nothing = ({ query }: Pick<Place, 'query'>): VNode =>
+  <p class="nothing">{Object.keys(query).length ? 'Nothing matches.' : 'No dead letter needs an operator.'}</p>;
 
 export function List({ pipeline, query }: Place): VNode {
   const load = (after?: string) => post(pipeline, 'dead-letters/list', { filter: filterOf(query), rows: PAGE_ROWS, after });
@@ -30,7 +35,7 @@ export function List({ pipeline, query }: Place): VNode {
 
   const { letters, without_evidence: lost, more, unread, next } = page;
   const ids = [...letters.map(letter => letter.case), ...lost];
-  if (!ids.length && !cursors.length) return <>{status}<p>Nothing matches.</p></>;
+  if (!ids.length && !cursors.length) return <>{status}<Nothing query={query} /></>;
   const name = (id: string): VNode => <>{selection.box(`Select ${id}`, [id])}<CaseLink pipeline={pipeline} id={id} /></>;
   const turn = (label: string, wanted: string[]): VNode => <button onClick={() => task.run(async () => {
     setPage(await load(wanted.at(-1)));
@@ -54,29 +59,30 @@ export function List({ pipeline, query }: Place): VNode {
         {cursors.length > 0 && turn('Newer', cursors.slice(0, -1))}{next && turn('Older', [...cursors, next])}
       </div>
     </div>
-    <LettersTable title="Dead letters, the newest first" letters={letters} name={name} />
+    <LettersTable title="Dead letters, the newest first" letters={letters} name={name} scope={{ address: wanted => lettersAddress(pipeline, 'list', wanted), query }} />
     {lost.length > 0 && <Grid title="Cases whose dead letter was deleted" rows={lost} columns={{ Case: name, State: () => <StateBadge state="evidence-lost" /> }} />}
   </>;
 }
 
 export function Groups({ pipeline, query }: Place): VNode {
   const [found, task] = useLoad(() => post(pipeline, 'dead-letters/groups', { filter: filterOf(query) }));
+  const hasSources = useParties().includes('source_topic');
   const members = (id: string): string => lettersAddress(pipeline, 'list', { ...query, group: `${query.group ?? ''} ${id}`.trim() });
   return <>
     <TaskStatus task={task} replies={[found]} />
-    {found && (!found.total ? <p>Nothing matches.</p> : <>
+    {found && (!found.total ? <Nothing query={query} /> : <>
       <p class="large"><Figure n={found.total} word={found.total === 1 ? 'dead letter' : 'dead letters'} href={lettersAddress(pipeline, 'list', query)} /></p>
       <small>Choose a group to list, replay, claim, close or export its dead letters.</small>
       {Object.entries(GROUP_KINDS).map(([kind, title]) => {
         const groups = found.by[kind] ?? [];
-        return groups.length > (kind === 'source-topic' ? 1 : 0) && <>
+        return groups.length > (kind === 'source-topic' && !hasSources ? 1 : 0) && <div class="grouped">
           <Grid title={`By ${title.toLowerCase()}`} rows={groups.slice(0, ROWS)} columns={{
             [title]: of => <Wraps>{of.id ? <a href={members(of.id)}>{of.name}</a> : of.name}</Wraps>,
             Count: of => <>{count(of.count)}<Bar whole={found.total} solid={of.count} /></>,
-            First: of => moment(of.first), Last: of => moment(of.last), Example: of => <CaseLink pipeline={pipeline} id={of.example} />,
+            First: of => <Age at={of.first} />, Last: of => <Age at={of.last} />, Example: of => <CaseLink pipeline={pipeline} id={of.example} />,
           }} />
           {groups.length > ROWS && <small>{count(found.total - sum(groups.slice(0, ROWS), of => of.count))} are not in these {ROWS} groups.</small>}
-        </>;
+        </div>;
       })}
     </>)}
   </>;

@@ -2,9 +2,10 @@
 
 import type { ComponentChildren, VNode } from 'preact';
 import { type Schemas, type Warning, hasCode, post } from '../api';
-import { Button, Checkbox, Field, type FieldKind, Form, TicketField } from '../form';
+import { Button, Checkbox, Field, type FieldKind, Fold, Form, TicketField } from '../form';
 import { count, counts, rate, span } from '../format';
 import type { Preview } from '../preview';
+import { plain } from '../records/words';
 import { type Query, lettersAddress, navigate } from '../route';
 import type { Task } from '../task';
 import { Facts, Figure, Message } from '../ui';
@@ -21,25 +22,29 @@ export type JobPreview = Schemas['ReplayPreview'] & { warnings?: Warning[]; filt
 
 interface JobFormProps {
   pipeline: string;
-  kind: 'Replay' | 'Resend';
+  kind: 'Replay' | 'Resend' | 'Edit';
   task: Task;
   preview: Preview<JobPreview>;
   /** Called for each preview. Its times must be absolute. */
   filter: (fields: Query) => Schemas['Filter'];
+  /** The corrected value of an edit. */
+  value?: (fields: Query) => Schemas['BytesView'];
   hasLostHistory?: boolean;
   children?: ComponentChildren;
 }
 
-export function JobForm({ pipeline, kind, task, preview, filter: filterOf, hasLostHistory, children }: JobFormProps): VNode {
-  const route = kind === 'Replay' ? 'dead-letters/replay' : 'resend';
+export function JobForm({ pipeline, kind, task, preview, filter: filterOf, value, hasLostHistory, children }: JobFormProps): VNode {
+  const send = (fields: Query, { filter, ...request }: Schemas['ReplayRequest']) => value
+    ? post(pipeline, 'dead-letters/edit', { ...request, case: filter?.cases?.[0] ?? '', value: value(fields) })
+    : post(pipeline, kind === 'Replay' ? 'dead-letters/replay' : 'resend', { filter, ...request });
   const submit = (fields: Query, step: string): void => task.run(async () => {
     const options = { ...typed(fields, OPTIONS), verified: 'verified' in fields, ...'lost' in fields && { 'ignore-lost-history': true } };
     if (step !== 'start' || !preview.value) {
       const filter = filterOf(fields);
-      return preview.load(post(pipeline, route, { filter, options }).then(reply => 'preview' in reply ? { ...reply, filter } : undefined));
+      return preview.load(send(fields, { filter, options }).then(reply => 'preview' in reply ? { ...reply, filter } : undefined));
     }
     const { filter, digest } = preview.value;
-    const job = await post(pipeline, route, { filter, options, digest, ticket: fields.ticket, yes: true }).catch(error => {
+    const job = await send(fields, { filter, options, digest, ticket: fields.ticket, yes: true }).catch(error => {
       if (hasCode(error, 'selection-changed')) preview.discard();
       throw error;
     });
@@ -47,26 +52,30 @@ export function JobForm({ pipeline, kind, task, preview, filter: filterOf, hasLo
   });
   return <Form onSubmit={submit} onEdit={preview.discard}>
     {children}
-    <div class="fields"><TicketField />{Object.entries(OPTIONS).map(([name, kind]) => <Field name={name} kind={kind} />)}</div>
-    <small>A ticket is required. The other fields in this row are optional.</small>
-    {kind === 'Replay' && <Checkbox name="verified" text="I have verified that the records of class `unknown` were not applied" />}
+    <div class="fields"><TicketField isRequired /><div><Button label="Preview" task={task} isMain={!preview.value} skipsChecks /></div></div>
     {hasLostHistory && <Checkbox name="lost" text="Also replay cases whose history is lost, although they may already be replayed or closed" />}
-    <div><Button label="Preview" task={task} isMain={!preview.value} /></div>
-    {preview.value && <Plan reply={preview.value}><Button label={`${kind} ${count(preview.value.preview.to_send)}`} value="start" task={task} isMain /></Plan>}
+    <Fold label="More options">
+      {kind !== 'Edit' && <div class="fields">{Object.entries(OPTIONS).map(([name, kind]) => <Field name={name} kind={kind} />)}</div>}
+      {kind !== 'Resend' && <Checkbox name="verified" text="I have verified that the records of class `unknown` were not applied" />}
+    </Fold>
+    {preview.value && <Plan reply={preview.value}>
+      <Button label={kind === 'Edit' ? 'Replay with this value' : `${kind} ${count(preview.value.preview.to_send)}`} value="start" task={task} isMain />
+    </Plan>}
   </Form>;
 }
 
 /** `children` is the button that starts the job. */
 function Plan({ reply: { preview: plan, why }, children }: { reply: JobPreview; children: ComponentChildren }): VNode {
   const [refusal, hint] = plan.refusal?.split('\nhint: ') ?? [];
-  return <div class="spaced">
+  return <div class="spaced plan">
     <h3>Preview: nothing is sent yet</h3>
     <p class="large"><Figure n={plan.to_send} word={`of ${count(plan.matched)} would be sent`} /></p>
     <Facts rows={[
       ['Groups', counts(plan.groups)],
       ['To', plan.destination],
       ['Rate', plan.rate == null ? 'as fast as they are handled' : `${rate(plan.rate)}, for about ${span(plan.seconds)}`],
-      ['Predicted', counts(plan.foreseen)],
+      ['Predicted', counts(plan.foreseen, plain)],
+      ['Masked fields kept', plan.kept_masked?.join(', ')],
       ['Replayed before', plan.replayed_before > 0 && count(plan.replayed_before)],
       ['Left out', counts(plan.left_out, word => `as ${why[word]}`)],
     ]} />

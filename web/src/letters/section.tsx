@@ -1,6 +1,8 @@
 /** The views of a pipeline's dead letters. */
 
 import type { VNode } from 'preact';
+import type { PipelineLag } from '../api';
+import { PipelineContext } from '../records/party';
 import { type Route, lettersAddress } from '../route';
 import { Tab } from '../ui';
 import { ACTIONS, type Action, ActionView } from './actions';
@@ -14,7 +16,7 @@ const TABS = { list: 'List', groups: 'Groups', jobs: 'Replays' };
 
 const isAction = (view: string): view is Action => Object.hasOwn(ACTIONS, view);
 
-export function LettersSection({ pipeline, route: { view, query } }: { pipeline: string; route: Route }): VNode {
+export function LettersSection({ pipeline, route: { view, query }, report }: { pipeline: string; route: Route; report?: PipelineLag }): VNode {
   const View = VIEWS.get(view) ?? List;
   const hasFilterForm = ['list', 'groups'].includes(view);
   const kept = hasFilterForm || isAction(view) && !query.cases ? query : {};
@@ -24,7 +26,9 @@ export function LettersSection({ pipeline, route: { view, query } }: { pipeline:
       <div class="row tabs">{Object.entries(TABS).map(([name, label]) =>
         <Tab label={label} href={lettersAddress(pipeline, name, name === 'jobs' ? {} : kept)} isHere={name === view} />)}</div>
     </div>
-    {hasFilterForm && <FilterForm pipeline={pipeline} view={view} query={query} />}
-    <div class="part spaced">{isAction(view) ? <ActionView pipeline={pipeline} query={query} action={view} /> : <View pipeline={pipeline} query={query} />}</div>
+    <div class="part spaced"><PipelineContext.Provider value={report}>
+      {hasFilterForm && <FilterForm pipeline={pipeline} view={view} query={query} />}
+      {isAction(view) ? <ActionView pipeline={pipeline} query={query} action={view} /> : <View pipeline={pipeline} query={query} />}
+    </PipelineContext.Provider></div>
   </section>;
 }

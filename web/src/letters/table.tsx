@@ -2,11 +2,14 @@
 
 import type { ComponentChildren, VNode } from 'preact';
 import type { Schemas } from '../api';
-import { moment, plural } from '../format';
+import { plural } from '../format';
+import { type Party, type Scope, usePartyColumns } from '../records/party';
+import { Age } from '../records/time';
+import { capital, plain } from '../records/words';
 import { lettersAddress } from '../route';
 import { Bytes, Grid, LONGEST_KEY, type Tone, Wraps } from '../ui';
 
-type Letter = Schemas['DeadLetter'];
+type Letter = Schemas['DeadLetter'] & Party;
 
 /** The states of cases and of jobs. */
 const TONES: Record<string, Tone> = {
@@ -15,19 +18,34 @@ const TONES: Record<string, Tone> = {
 };
 
 export const StateBadge = ({ state, tone = TONES[state] }: { state: string; tone?: Tone }): VNode =>
-  tone ? <span class={`badge ${tone}`}>{state}</span> : <b>{state}</b>;
+  tone ? <span class={`badge ${tone}`}>{capital(plain(state))}</span> : <b>{capital(plain(state))}</b>;
 
 export const CaseLink = ({ pipeline, id }: { pipeline: string; id: string }): VNode => <a href={lettersAddress(pipeline, 'case', { id })}>{id}</a>;
 
-export const reasonOf = (letter: Letter): string => letter.last_failure ? `${letter.reason} (${letter.last_failure})` : letter.reason;
+export const reasonOf = ({ reason, last_failure: last }: { reason: string; last_failure?: string | null }): string =>
+  `${reason === 'exhausted' ? 'out of retries' : reason}${last ? ` (${last})` : ''}`;
 
-export function LettersTable({ title, letters, name }: { title: string; letters: Letter[]; name: (id: string) => ComponentChildren }): VNode | null {
-  return letters.length === 0 ? null : <Grid title={title} rows={letters} columns={{
+export const Key = ({ view }: { view?: Schemas['BytesView'] | null }): VNode => <span class="party"><Bytes view={view} longest={LONGEST_KEY} /></span>;
+
+/** The reason and the error text of a failure, in a table. */
+export const Failure = ({ reason, note, detail }: { reason: string; note: string; detail?: string | null }): VNode =>
+  <Wraps><b>{reason}</b> <span class="soft">{note}</span>{detail && <div>{detail}</div>}</Wraps>;
+
+interface Props {
+  title: string;
+  letters: Letter[];
+  name: (id: string) => ComponentChildren;
+  scope?: Scope;
+}
+
+export function LettersTable({ title, letters, name, scope }: Props): VNode | null {
+  const parties = usePartyColumns(letters, scope);
+  return letters.length === 0 ? null : <Grid<Letter> title={title} rows={letters} columns={{
     Case: of => name(of.case),
-    State: of => <><StateBadge state={of.state} />{of.owner && ` ${of.owner}`}{of.history_lost && <small>history lost</small>}</>,
-    Written: of => moment(of.at),
-    Reason: of => <>{reasonOf(of)}<small>{of.class}, {plural(of.attempts, 'attempt')}</small></>,
-    Key: of => <Wraps><Bytes view={of.decoded_key ?? of.key} longest={LONGEST_KEY} /></Wraps>,
-    Detail: of => <Wraps>{of.detail}</Wraps>,
+    State: of => <><StateBadge state={of.state} />{of.owner && <small>by {of.owner}</small>}{of.history_lost && <small>history lost</small>}</>,
+    ...parties,
+    Key: of => <Key view={of.decoded_key ?? of.key} />,
+    Failure: of => <Failure reason={reasonOf(of)} note={`${of.class}, ${plural(of.attempts, 'attempt')}`} detail={of.detail} />,
+    Failed: of => <Age at={of.at} />,
   }} />;
 }

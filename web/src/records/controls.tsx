@@ -3,7 +3,7 @@
 import type { VNode } from 'preact';
 import { type Schemas, post } from '../api';
 import { Field } from '../form';
-import { count, moment, plural } from '../format';
+import { count, plural } from '../format';
 import { JobForm, type JobPreview } from '../letters/replay';
 import { usePreview } from '../preview';
 import type { Place } from '../route';
@@ -11,6 +11,7 @@ import { useRole } from '../session';
 import { TaskStatus, useTask } from '../task';
 import { Grid, Message, atMost } from '../ui';
 import { Confirmation } from './confirmation';
+import { Age } from './time';
 
 const TENANT_EFFECTS = {
   pause: 'Its running calls finish, and other tenants continue. Its new records are deferred in the source, where retention still applies.',
@@ -44,9 +45,9 @@ export function Acknowledge({ pipeline }: Place): VNode {
     label={({ losses }) => losses.length > 0 && 'Acknowledge'}
     done={applied => `Acknowledged the loss of ${plural(applied, 'task')}.`}>
     {({ losses }) => !losses.length ? <p>There is no loss to acknowledge.</p> : <>
-      <p>This clears the state LOST. It recovers no record, and a later loss is reported again.</p>
+      <p>The loss is then no longer reported. It recovers no record, and a later loss is reported again.</p>
       <Grid title="Losses" rows={losses} columns={{
-        'Task': of => of.partition, 'Lost': of => of.records ? atMost(of.records) : 'not known', 'Latest loss': of => moment(of.at),
+        'Task': of => of.partition, 'Lost': of => of.records ? atMost(of.records) : 'not known', 'Latest loss': of => <Age at={of.at} />,
       }} />
     </>}
   </Confirmation>;
@@ -69,7 +70,7 @@ export function Resend({ pipeline }: Place): VNode {
       filter={({ since, until = '0s', key }) => ({ since: absolute(since), until: absolute(until), key })}>
       <p>Source records of this time range are handled again. Without a version guard, that includes those that have already succeeded.</p>
       <div class="fields">
-        <Field name="since" kind={['Since', '2h']} /><Field name="until" kind={['Until', '2026-05-01 03:00']} /><Field name="key" kind={['Only this key', '']} />
+        <Field name="since" kind={['Since', '2h']} isRequired /><Field name="until" kind={['Until', '2026-05-01 03:00']} /><Field name="key" kind={['Only this key', '']} />
       </div>
       <small>An age, or a time in UTC. Without an end, the range ends now.</small>
     </JobForm>

@@ -2,61 +2,105 @@
 
 import type { VNode } from 'preact';
 import { type Schemas, post, scan } from '../api';
-import { Button, Field, Form } from '../form';
-import { count, moment, plural, span } from '../format';
-import { type Place, navigate, recordsAddress } from '../route';
+import { count, plural, span } from '../format';
+import { Failure, Key, reasonOf } from '../letters/table';
+import { type Place, type Query, lettersAddress, recordsAddress } from '../route';
 import { useRole } from '../session';
 import { TaskStatus, useLoad } from '../task';
-import { Bytes, Facts, Grid, LONGEST_KEY, Message, Wraps } from '../ui';
+import { Facts, Grid, Message, Wraps } from '../ui';
 import { Confirmation } from './confirmation';
+import { Filters, type Party, PartyGroups, useParties, usePartyColumns } from './party';
 import { OriginLink } from './search';
+import { Age } from './time';
 
-export function Keys({ pipeline, query: { key, source_topic } }: Place): VNode {
-  const [found, task, setFound] = useLoad(control => scan(pipeline, 'keys/list', { source_topic, key }, control));
-  const may = useRole();
-  const unmask = (): void => task.run(async control => setFound(await scan(pipeline, 'keys/list', { source_topic, key, unmask: true }, control)));
+interface Blocker {
+  record: string;
+  origin: string;
+  class: string;
+  reason: string;
+  detail: string;
+  attempt: number;
+  next_attempt_at?: number | null;
+  case?: string | null;
+}
+
+type KeyState = Schemas['KeyState'] & Party & { blocker?: Blocker | null };
+
+interface RowProps {
+  pipeline: string;
+  state: KeyState;
+}
+
+export function Keys({ pipeline, query }: Place): VNode {
+  const request = { key: query.key, tenant: query.tenant, source_topic: query.source_topic };
+  const [found, task, setFound] = useLoad(control => scan(pipeline, 'keys/list', request, control));
+  const rows: KeyState[] = found?.keys ?? [];
+  const blockersError = (found as { blockers_error?: string | null } | undefined)?.blockers_error;
+  const scope = { address: (wanted: Query) => recordsAddress(pipeline, 'keys', wanted), query };
+  const [may, parties] = [useRole(), usePartyColumns(rows, scope)];
+  const hasSources = useParties(rows).includes('source_topic');
+  const unmask = (): void => task.run(async control => setFound(await scan(pipeline, 'keys/list', { ...request, unmask: true }, control)));
   return <>
-    <Form onSubmit={fields => navigate(recordsAddress(pipeline, 'keys', fields))}>
-      <div class="fields">
-        <Field name="key" kind={['Order key', '']} value={key} />
-        <Field name="source_topic" kind={['Source topic', 'db.public.*']} value={source_topic} />
-        <div><Button label="Find" isMain /></div>
-      </div>
-    </Form>
+    <Filters {...scope} terms={{ key: ['Order key', ''] }} common={['key']} />
     <TaskStatus task={task} replies={[found]} />
-    {found && !found.keys.length && <p>{key ? 'This key has no state.' : 'No record is held, and no key is blocked by a record in a tier.'}</p>}
-    {found?.masked && found.keys.length > 0 && <div class="row">
+    {found && !rows.length && <p class="nothing">
+      {query.key ? 'This key has no state.' : Object.keys(query).length ? 'Nothing matches.' : 'No record is held, and no key is blocked by a record in a tier.'}
+    </p>}
+    {blockersError && <Message tone="warn" text="Some blockers could not be read" hint={blockersError} />}
+    {found?.masked && rows.length > 0 && <div class="row">
       <small>Keys and versions are hidden. With a mask, only an admin can unmask them, which is audited. A key from the value requires the operator role.</small>
       {may('admin') && <button onClick={unmask}>Unmask</button>}
     </div>}
-    {found?.keys.map(state => <KeyState pipeline={pipeline} state={state} />)}
+    <PartyGroups rows={rows} scope={scope} isPartial={Boolean(found?.more)} />
+    {rows.length > 0 && <Grid<KeyState> title="Held keys, the oldest first" rows={rows} columns={{
+      'Key': of => <>
+        {of.key == null ? <i class="soft">hidden</i> : <Key view={of.key} />}
+        <small>task {of.partition}{of.applied_version && `, at version ${of.applied_version}`}</small>
+      </>,
+      ...parties,
+      'Held': of => <Held pipeline={pipeline} state={of} />,
+      'Blocked by': of => <Cause pipeline={pipeline} state={of} hasSources={hasSources} />,
+      'Next attempt': ({ blocker }) => blocker?.next_attempt_at == null ? <span class="soft">none</span> : <Age at={blocker.next_attempt_at} />,
+      'Actions': of => <Actions pipeline={pipeline} state={of} />,
+    }} />}
     {found && found.more > 0 && <small>{count(found.more)} more keys are not shown.</small>}
   </>;
 }
 
-function KeyState({ pipeline, state }: { pipeline: string; state: Schemas['KeyState'] }): VNode {
-  const { source_topic, key, key_base64, partition, skip_to: to, held, held_count } = state;
-  const link = (origin: string): VNode => <OriginLink pipeline={pipeline} origin={origin} />;
+function Held({ pipeline, state: { held, held_count } }: RowProps): VNode {
+  return !held.length ? <>{plural(held_count, 'record')}</> : <details class="fold">
+    <summary>{plural(held_count, 'record')}<small>the first <Age at={Math.min(...held.map(of => of.since))} /></small></summary>
+    <ul class="behind">
+      {held.map(({ origin, version, since }) =>
+        <li>{origin && <OriginLink pipeline={pipeline} origin={origin} />}<small>{version && `version ${version}, `}<Age at={since} /></small></li>)}
+      {held_count > held.length && <li class="soft">and {count(held_count - held.length)} more</li>}
+    </ul>
+  </details>;
+}
+
+function Cause({ pipeline, state: { blocker, waiting, dead, held: [first] }, hasSources }: RowProps & { hasSources: boolean }): VNode {
+  // With `sources`, the state names a record by its position in the input topic, which is no origin.
+  const position = waiting[0] ?? dead;
+  const origin = blocker?.origin ?? (hasSources ? null : position);
+  return <>
+    {blocker ? <Failure reason={reasonOf(blocker)} note={`${blocker.class}, ${plural(blocker.attempt, 'attempt')}`} detail={blocker.detail} /> : <Wraps>{first?.why}</Wraps>}
+    <Wraps>
+      {origin ? <small>record <OriginLink pipeline={pipeline} origin={origin} /></small> : position && <small>input position {position}</small>}
+      {first?.gap_left_ms != null && <small>the gap times out after at most {span(first.gap_left_ms / 1000)}</small>}
+    </Wraps>
+  </>;
+}
+
+function Actions({ pipeline, state: { blocker, skip_to: to, key_base64, partition, source_topic } }: RowProps): VNode {
   const may = useRole();
-  const skip = to && (may('admin')
-    ? <a href={recordsAddress(pipeline, 'skip', { key: `base64:${key_base64}`, partition: `${partition}`, to, ...source_topic && { source_topic } })}>Skip to version {to}</a>
-    : `An admin can skip to version ${to}.`);
-  return <article class="spaced">
-    <h3>{key == null ? 'A key' : <Bytes view={key} longest={LONGEST_KEY} />} <span class="soft">in task {partition}, {count(held_count)} held</span></h3>
-    <Facts rows={[
-      ['Source topic', source_topic],
-      ['Applied version', state.applied_version],
-      ['Waiting in a tier', state.waiting.length > 0 && <span class="row">{state.waiting.map(link)}</span>],
-      ['Dead letter', state.dead && link(state.dead)],
-      ['Missing versions', skip],
-    ]} />
-    {held.length > 0 && <Grid title={`Held records from ${held[0]?.origin}`} rows={held} columns={{
-      Record: of => <>{of.origin && link(of.origin)}{of.version && <small>version {of.version}</small>}</>,
-      Since: of => moment(of.since),
-      Why: of => <Wraps>{of.why}{of.gap_left_ms != null && <small>the gap times out after at most {span(of.gap_left_ms / 1000)}</small>}</Wraps>,
-    }} />}
-    {held_count > held.length && <small>{count(held_count - held.length)} more are held.</small>}
-  </article>;
+  const records = blocker?.next_attempt_at != null && may('operator') && blocker.record;
+  const act = (label: string, view: string, query: Query): VNode => <a class="button" href={recordsAddress(pipeline, view, query)}>{label}</a>;
+  return <div class="acts">
+    {records && <>{act('Retry now', 'expedite', { records })}{act('Cancel', 'cancel', { records })}</>}
+    {blocker?.case && <a class="button" href={lettersAddress(pipeline, 'case', { id: blocker.case })}>Open the case</a>}
+    {to && (may('admin') ? act(`Skip to version ${to}`, 'skip', { key: `base64:${key_base64}`, partition: `${partition}`, to, ...source_topic && { source_topic } })
+      : <small>An admin can skip to version {to}.</small>)}
+  </div>;
 }
 
 /** The text of a key that is given as `base64:…`, if it has one. */

@@ -2,15 +2,22 @@
 
 import type { VNode } from 'preact';
 import { type Schemas, scan } from '../api';
-import { Button, Field, Form } from '../form';
-import { count, moment, plural, sum } from '../format';
-import { type Place, lettersAddress, navigate, recordsAddress, without } from '../route';
+import { Button, Form } from '../form';
+import { count, plural, sum } from '../format';
+import { type Place, type Query, lettersAddress, navigate, recordsAddress } from '../route';
 import { TaskStatus, useLoad } from '../task';
-import { Message, Prose, Timeline, type Tone } from '../ui';
+import { Message, type Tone } from '../ui';
+import { Filters, PARTY_TERMS, type Party, PartyGroups, PartyName, type Scope, useParties } from './party';
+import { Age, Timed, Timeline } from './time';
+import { capital, plain } from './words';
+
+type Traced = Schemas['TracedRecord'] & Party;
 
 const ALL = 'all retained';
 const DEFAULT_SINCE = '24h';
 const ROWS = 20;
+
+const TERMS = { since: ['Written in the last', ['1h', DEFAULT_SINCE, '7d', ALL]], rows: ['Show the newest', [`${ROWS}`, '100', '500']] } as const;
 
 const TONES: Record<Schemas['Verdict'], Tone> = {
   'not-yet-handled': 'calm', 'waiting': 'calm', 'held': 'warn', 'succeeded': 'good', 'returned': 'calm', 'dropped': 'calm', 'dead': 'bad', 'unknown': 'warn',
@@ -20,19 +27,14 @@ export const OriginLink = ({ pipeline, origin }: { pipeline: string; origin: str
   <a href={recordsAddress(pipeline, 'search', { origin })}>{origin}</a>;
 
 export function Search({ pipeline, query }: Place): VNode {
-  const { text, origin, source_topic, since = DEFAULT_SINCE } = query;
+  const { text, origin, tenant, source_topic, since = DEFAULT_SINCE } = query;
   const rows = Number(query.rows ?? ROWS);
-  const [trace, task] = useLoad(control => scan(pipeline, 'search', { text, origin, source_topic, rows, since: since === ALL ? null : since }, control));
+  const request = { text, origin, tenant, source_topic, rows, since: since === ALL ? null : since };
+  const [trace, task] = useLoad(control => scan(pipeline, 'search', request, control));
+  const scope = { address: (wanted: Query) => recordsAddress(pipeline, 'search', wanted), query };
   const wider = recordsAddress(pipeline, 'search', { ...query, since: ALL });
   return <>
-    <Form onSubmit={fields => navigate(recordsAddress(pipeline, 'search', { ...without(query, 'source_topic'), ...fields }))}>
-      <div class="fields">
-        <Field name="since" kind={['Written in the last', ['1h', DEFAULT_SINCE, '7d', ALL]]} value={since} />
-        <Field name="rows" kind={['Show the newest', [`${ROWS}`, '100', '500']]} value={`${rows}`} />
-        <Field name="source_topic" kind={['Source topic', 'db.public.*']} value={source_topic} />
-        <div><Button label="Search again" /></div>
-      </div>
-    </Form>
+    <Filters {...scope} terms={TERMS} common={Object.keys(TERMS)} defaults={{ since, rows: `${rows}` }} kept={{ text: '', origin: '' }} />
     <TaskStatus task={task} replies={[trace]} />
     {trace && <>
       <Coverage coverage={trace.coverage} />
@@ -41,32 +43,39 @@ export function Search({ pipeline, query }: Place): VNode {
         {trace.records.length > 1 && ', the newest first'}. {trace.has_older && 'Older records also match.'}
         {!trace.records.length && since !== ALL && <a href={wider}>Search all retained records</a>}
       </p>
-      {[...trace.records].reverse().map(record => <TracedRecord pipeline={pipeline} record={record} />)}
+      <PartyGroups rows={trace.records as Traced[]} scope={scope} isPartial={trace.has_older} />
+      {[...trace.records].reverse().map(record => <TracedRecord pipeline={pipeline} record={record} scope={scope} />)}
     </>}
   </>;
 }
 
-function Coverage({ coverage: { since, until, topics } }: { coverage: Schemas['Coverage'] }): VNode {
+export function Coverage({ coverage: { since, until, topics } }: { coverage: Schemas['Coverage'] }): VNode {
   return <>
     {topics.map(({ topic, error }) => error && <Message tone="warn" text={`Cannot read \`${topic}\` to its end: ${error}`} />)}
     <details>
       <summary class="flush soft">
         Searched {count(sum(topics, topic => topic.read))} offsets of {plural(topics.length, 'topic')},
-        from {since == null ? 'the oldest retained record' : moment(since)} to {moment(until)}
+        from {since == null ? 'the oldest retained record' : <Age at={since} />} to <Age at={until} />
       </summary>
       <ul>{topics.map(({ topic, read }) => <li><code>{topic}</code>: {plural(read, 'offset')}</li>)}</ul>
     </details>
   </>;
 }
 
-export function TracedRecord({ pipeline, record: { origin, timeline, verdict, detail } }: { pipeline: string; record: Schemas['TracedRecord'] }): VNode {
+export function TracedRecord({ pipeline, record, scope }: { pipeline: string; record: Traced; scope?: Scope }): VNode {
+  const { origin, timeline, verdict, detail } = record;
+  const parties = useParties([record]);
   const next = !origin ? null
-    : verdict === 'dead' ? <a href={lettersAddress(pipeline, 'list', { origin, state: 'any' })}>Open the dead letter</a>
-      : verdict === 'waiting' ? <a href={recordsAddress(pipeline, 'waiting', { origin })}>Open the waiting record</a>
-        : verdict === 'held' && <a href={recordsAddress(pipeline, 'keys')}>Open the held keys</a>;
-  return <article class="spaced">
-    <h3>{origin ?? 'A record of which only the output is left'}</h3>
+    : verdict === 'dead' ? <a class="button" href={lettersAddress(pipeline, 'list', { origin, state: 'any' })}>Open the dead letter</a>
+      : verdict === 'waiting' ? <a class="button" href={recordsAddress(pipeline, 'waiting', { origin })}>Open the waiting record</a>
+        : verdict === 'held' && <a class="button" href={recordsAddress(pipeline, 'keys')}>Open the held keys</a>;
+  return <article class="spaced traced">
+    <div class="row">
+      <h3>{origin ?? 'A record of which only the output is left'}</h3>
+      <span class={`badge ${TONES[verdict]}`}>{verdict === 'dead' ? 'Dead letter' : capital(plain(verdict))}</span>
+      {parties.map(term => <span><span class="soft">{PARTY_TERMS[term][0]} </span><PartyName term={term} name={record[term]} scope={scope} /></span>)}
+    </div>
+    {(detail !== verdict || next) && <p class="row"><b><Timed text={capital(detail)} /></b>{next}</p>}
     <Timeline entries={timeline} />
-    <p class={`told ${TONES[verdict]}`}><b class="toned">Verdict: <Prose text={detail} /></b> {next}</p>
   </article>;
 }

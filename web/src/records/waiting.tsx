@@ -2,23 +2,29 @@
 
 import type { VNode } from 'preact';
 import { type Schemas, post, scan } from '../api';
-import { Button, Field, type FieldKind, Form } from '../form';
-import { count, counts, moment, plural } from '../format';
-import { filterOf } from '../letters/filter';
-import { type Place, type Query, navigate, recordsAddress } from '../route';
+import type { FieldKind } from '../form';
+import { count, counts, plural } from '../format';
+import { describe, filterOf } from '../letters/filter';
+import { Failure, Key } from '../letters/table';
+import { type Place, type Query, recordsAddress, without } from '../route';
 import { useSelection } from '../selection';
 import { useRole } from '../session';
 import { TaskStatus, useLoad } from '../task';
-import { Bytes, Facts, Figure, Grid, LONGEST_KEY, Message, Wraps } from '../ui';
+import { Facts, Figure, Grid, Message, Tab } from '../ui';
 import { Confirmation } from './confirmation';
+import { Filters, type Party, PartyGroups, useParties, usePartyColumns } from './party';
 import { OriginLink } from './search';
+import { Age } from './time';
+
+type DueRecord = Schemas['DueRecord'] & Party;
+type WaitingRecord = Schemas['WaitingRecord'] & Party & { id?: string };
 
 const TERMS: Record<string, FieldKind> = {
-  'lane': ['Tier', 'retry.10m or deferred'], 'reason': ['Reason', 'http-503'], 'key': ['Key', ''], 'tenant': ['Tenant', ''], 'origin': ['Origin', 'topic/3/17'], 'detail-matches': ['Detail matches', 'timeout'],
-  'source-topic': ['Source topic', 'db.public.*'],
+  'reason': ['Reason', 'http-503'], 'key': ['Key', ''], 'lane': ['Tier', 'retry.10m'], 'origin': ['Origin', 'topic/3/17'], 'detail-matches': ['Error text matches', 'timeout'],
 };
 
-const Key = ({ view }: { view?: Schemas['BytesView'] | null }): VNode => <Wraps><Bytes view={view} longest={LONGEST_KEY} /></Wraps>;
+/** `records` are identities, which a record keeps when it enters a tier again. */
+const waitingFilter = (query: Query): Schemas['Filter'] => ({ ...filterOf(query), ...query.records && { records: query.records.split(' ') } });
 
 /** Deferred source records are cancelled only if their lane is selected. */
 const Unselected = ({ pipeline, query, n }: Place & { n: number }): VNode | null => n > 0 ? <p>
@@ -26,65 +32,78 @@ const Unselected = ({ pipeline, query, n }: Place & { n: number }): VNode | null
   <a href={recordsAddress(pipeline, 'waiting', { ...query, lane: 'deferred' })}>Select the deferred records</a>
 </p> : null;
 
-export function Due({ pipeline }: Place): VNode {
-  const [found, task] = useLoad(control => scan(pipeline, 'due/list', {}, control));
+export function Due({ pipeline, query }: Place): VNode {
+  const request = { rows: null, tenant: query.tenant, source_topic: query.source_topic };
+  const [found, task] = useLoad(control => scan(pipeline, 'due/list', request, control));
+  const rows: DueRecord[] = found?.records ?? [];
+  const scope = { address: (wanted: Query) => recordsAddress(pipeline, 'due', wanted), query };
+  const [parties, hasTenants] = [usePartyColumns(rows, scope), useParties(rows).includes('tenant')];
   return <>
+    <Filters {...scope} terms={{}} common={[]} />
     <TaskStatus task={task} replies={[found]} />
-    {found && <p>
-      {found.records.length ? 'These are the first source records without an outcome.' : 'No source record is due.'}
-      {' '}Retries that are due are at the top of the <a href={recordsAddress(pipeline, 'waiting')}>waiting records</a>.
+    {found && <p class={rows.length ? 'soft' : 'nothing'}>
+      {rows.length ? 'These are the first source records without an outcome.' : 'No source record is due.'}
+      {' '}Retries that are due are at the top of the <a href={recordsAddress(pipeline, 'waiting', query)}>waiting records</a>.
+      {hasTenants && <> A paused or failing tenant has <a href={recordsAddress(pipeline, 'waiting', { ...query, lane: 'deferred' })}>deferred records</a>.</>}
     </p>}
-    {found && found.records.length > 0 && <Grid title="Due source records, the oldest first" rows={found.records} columns={{
-      Record: of => <OriginLink pipeline={pipeline} origin={of.origin} />, Written: of => moment(of.at), Key: of => <Key view={of.key} />,
+    <PartyGroups rows={rows} scope={scope} isPartial />
+    {rows.length > 0 && <Grid<DueRecord> title="Due source records, the oldest first" rows={rows} columns={{
+      Record: of => <OriginLink pipeline={pipeline} origin={of.origin} />, ...parties, Key: of => <Key view={of.key} />, Written: of => <Age at={of.at} />,
     }} />}
   </>;
 }
 
 export function Waiting({ pipeline, query }: Place): VNode {
-  const [found, task] = useLoad(control => scan(pipeline, 'waiting/list', { filter: filterOf(query), lane: query.lane }, control));
-  const [selection, may] = [useSelection(), useRole()];
-  const selected = selection.ids.length;
+  const [found, task] = useLoad(control => scan(pipeline, 'waiting/list', { filter: waitingFilter(query), lane: query.lane }, control));
+  const rows: WaitingRecord[] = found?.records ?? [];
+  const scope = { address: (wanted: Query) => recordsAddress(pipeline, 'waiting', wanted), query };
+  const [selection, may, parties] = [useSelection(), useRole(), usePartyColumns(rows, scope)];
+  const [selected, isDeferred] = [selection.ids.length, query.lane === 'deferred'];
   const action = (label: string, view: string): VNode =>
-    <a href={recordsAddress(pipeline, view, selected ? { cases: selection.ids.join(' ') } : query)}>{label}</a>;
+    <a href={recordsAddress(pipeline, view, selected ? { records: selection.ids.join(' '), ...isDeferred && { lane: 'deferred' } } : query)}>{label}</a>;
+  const hasTenants = useParties(rows).includes('tenant');
   return <>
-    <Form onSubmit={fields => navigate(recordsAddress(pipeline, 'waiting', fields))}>
-      <div class="fields">{Object.entries(TERMS).map(([name, kind]) => <Field name={name} kind={kind} value={query[name]} />)}<div><Button label="Find" isMain /></div></div>
-    </Form>
+    {(hasTenants || isDeferred) && <div class="row tabs">
+      <Tab label="All waiting" href={scope.address(without(query, 'lane'))} isHere={!isDeferred} />
+      <Tab label="Deferred" href={scope.address({ ...query, lane: 'deferred' })} isHere={isDeferred} />
+    </div>}
+    <Filters {...scope} terms={TERMS} common={['reason', 'key']} kept={{ records: 'Only the selected records are shown.' }} />
     <TaskStatus task={task} replies={[found]} />
     {found && <Unselected pipeline={pipeline} query={query} n={found.unselected_source} />}
-    {found && (!found.total ? <p>{Object.keys(query).length ? 'Nothing matches.' : 'No record waits for a retry.'}</p> : <>
+    {found && (!found.total ? <p class="nothing">{Object.keys(query).length ? 'Nothing matches.' : 'No record waits for a retry.'}</p> : <>
+      <PartyGroups rows={rows} scope={scope} isPartial={found.total > rows.length} />
       <div class="row actions">
         <b>{selected ? `${count(selected)} selected` : `All ${count(found.total)} that match`}</b>
         {may('operator') && <>{action('Retry now', 'expedite')}{action('Cancel', 'cancel')}</>}
+        {selected > 0 && <button onClick={selection.clear}>Clear the selection</button>}
       </div>
-      <Grid title="Waiting records, the earliest due time first" rows={found.records} columns={{
-        Record: of => <>{selection.box(`Select ${of.origin}`, [of.record])}<OriginLink pipeline={pipeline} origin={of.origin} /></>,
-        Due: of => <>{moment(of.due)}<small>{of.record}</small></>,
-        Reason: of => <>{of.reason}<small>{of.reason === 'in progress' ? 'an open job, due for a poll' : `${of.class}, ${plural(of.attempts, 'attempt')}`}</small></>,
-        Key: of => <Key view={of.key} />,
-        Detail: of => <Wraps>{of.detail}</Wraps>,
+      <Grid<WaitingRecord> title="Waiting records, the earliest due time first" rows={rows} columns={{
+        'Record': of => <>{selection.box(`Select ${of.origin}`, [of.id ?? of.record])}<OriginLink pipeline={pipeline} origin={of.origin} /></>,
+        ...parties,
+        'Key': of => <Key view={of.key} />,
+        'Failure': of => !of.reason ? <span class="soft">not attempted yet</span> : <Failure reason={of.reason} detail={of.detail}
+          note={of.reason === 'in progress' ? 'an open job, due for a poll' : `${of.class}, ${plural(of.attempts, 'attempt')}`} />,
+        'Due': of => <Age at={of.due} />,
       }} />
-      {found.total > found.records.length && <small>{count(found.total - found.records.length)} more are due later.</small>}
+      {found.total > rows.length && <small>{count(found.total - rows.length)} more are due later.</small>}
     </>)}
   </>;
 }
 
-const describe = (query: Query): string => Object.entries(query)
-  .map(([name, text]) => name === 'cases' ? plural(text.split(' ').length, 'named record') : `${name} = ${text}`).join(', ');
-
 function Withdraw({ pipeline, query, action }: Place & { action: 'expedite' | 'cancel' }): VNode {
   const [route, selection] = [`waiting/${action}` as const, { lane: query.lane, all: true }];
   const [verb, effect, done] = action === 'expedite' ? ['Retry', 'retried now', 'Sent for a retry'] : ['Cancel', 'cancelled', 'Cancelled'];
-  return <Confirmation<Schemas['WithdrawPreview']> pipeline={pipeline} role="operator"
-    preview={() => post(pipeline, route, { ...selection, filter: filterOf(query) })}
+  return <Confirmation<Schemas['WithdrawPreview'] & { not_waiting?: number }> pipeline={pipeline} role="operator"
+    preview={() => post(pipeline, route, { ...selection, filter: waitingFilter(query) })}
     apply={({ filter }, ticket) => post(pipeline, route, { ...selection, filter, ticket, yes: true })}
     label={({ matched, limit }) => matched > 0 && `${verb} ${matched > limit ? `the first ${count(limit)}` : count(matched)}`}
     done={(applied, remaining) => `${done}: ${plural(applied, 'record')}.${remaining ? ` Repeat the action for the other ${count(remaining)}.` : ''}`}>
-    {({ matched, tiers, filter, leaves_keys_blocked, unselected_source }) => <>
+    {({ matched, tiers, filter, leaves_keys_blocked, unselected_source, not_waiting: gone = 0 }) => <>
       <p class="large"><Figure n={matched} word={`would be ${effect}`} href={recordsAddress(pipeline, 'waiting', query)} /></p>
+      {gone > 0 && <p>This leaves out {plural(gone, 'selected record')} that {gone === 1 ? 'is' : 'are'} being handled, or already {gone === 1 ? 'has' : 'have'} an outcome.</p>}
       <Facts rows={[
-        ['Selection', describe(query) || 'all waiting records'],
-        ['Waiting since before', filter.until && moment(Date.parse(filter.until))],
+        ['Selection', describe(query, 'record') || 'all waiting records'],
+        ['As of', filter.until && <Age at={Date.parse(filter.until)} />],
         ['Tiers', counts(tiers, tier => `in ${tier}`)],
       ]} />
       <Unselected pipeline={pipeline} query={query} n={unselected_source} />
