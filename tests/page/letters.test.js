@@ -16,7 +16,8 @@ const letter = more => ({
 });
 const deadLetterDetails = (more, ofLetter) => ({
   case: ID, state: 'open', claim_version: 1, letter: letter(ofLetter), applied_version: 6, team: 'team-payments', runbook: 'https://wiki.example/payments',
-  timeline: [{ at: NOW - 60_000, place: 'payments/3/17', what: 'written to the source' }, { at: NOW, place: 'case #1', what: 'dead → open' }], ...more,
+  timeline: [{ at: NOW - 60_000, place: 'payments/3/17', what: 'written to the source' },
+    { at: NOW, place: 'retry.1m', what: 'failed 2 times, until 2026-01-15T09:30:00.000Z: permanent http-422' }, { at: NOW, place: 'case #1', what: 'dead → open' }], ...more,
 });
 const group = name => [{ id: 'detail-00000000000000ab', name, count: 1200, first: NOW - 60_000, last: NOW, example: ID }];
 const job = more => ({
@@ -192,7 +193,7 @@ describe('the section of dead letters', () => {
     answers['POST list'][1].letters = [letter(fields)];
     answers['POST show'] = [200, deadLetterDetails({}, fields)];
     answers['POST groups'][1].by.detail = group(raw);
-    for (const [view, told, times] of [['list', /Select this page/, 2], ['groups', /1,200 dead/, 1], ['case?id=x', /Timeline/, 4]]) {
+    for (const [view, told, times] of [['list', /Select this page/, 2], ['groups', /1,200 dead/, 1], ['case?id=x', /Timeline/, 5]]) {
       await open(view);
       await says(page, told);
       assert.equal((await page.locator('main').textContent()).split(escaped).length - 1, times, view);
@@ -201,7 +202,7 @@ describe('the section of dead letters', () => {
 
   test('shows a case with its time line, values only when asked, and changes it by the claim-version that it has shown', async () => {
     await open(`case?id=${encodeURIComponent(ID)}`);
-    await shows('case', /Open Permanent failure: http-422 after 3 attempts, .* ago no such customer .* <412 bytes json> .* trace base64:AP8B blank empty gone absent token \*\*\* .* Timeline .* written to the source .* dead → open/);
+    await shows('case', /Open Permanent failure: http-422 after 3 attempts, .* ago no such customer .* <412 bytes json> .* trace base64:AP8B blank empty gone absent token \*\*\* .* Timeline .* written to the source .* failed 2 times, last .* ago: permanent .* no such customer .* dead → open/);
     assert.deepEqual(last('POST show'), { case: ID });
     const value = String.raw`{"sum":9007199254740993,"rate":1.10,"to":["a, \"b\": {c}",{ }]}`;
     answers['POST show'] = [200, deadLetterDetails({ claim_version: 4 }, { value })];

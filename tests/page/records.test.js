@@ -10,7 +10,7 @@ import { serve } from './server.js';
 const ORIGIN = 'payments/3/17';
 const traced = (verdict, detail) => ({
   origin: ORIGIN, verdict, detail,
-  timeline: [{ at: NOW - 60_000, place: ORIGIN, what: 'written to the source' }, { at: NOW, place: 'shop.payments.retry.1m/3/4', what: 'waits until 2026-01-15T09:31:00.000Z after attempt 1: transient http-503', detail: 'try later' }],
+  timeline: [{ at: NOW - 60_000, place: ORIGIN, what: 'written to the source' }, { at: NOW, place: 'shop.payments.retry.1m/3/4', what: 'waits until 2026-01-15T09:31:00.000Z after attempt 1: transient http-503' }],
 });
 const coverage = { since: NOW - 86_400_000, until: NOW, topics: [{ topic: 'payments', read: 120_000, error: null }, { topic: 'payments.done', read: 0, error: 'not authorized' }] };
 const person = role => [200, { name: 'ada', role, tokens: true, pipelines: ['payments'] }];
@@ -41,7 +41,7 @@ const EMPTY = {
   'POST keys/list': [200, { keys: [], more: 0, masked: false }],
 };
 const LISTS = {
-  'search?text=c-17': [/Cannot read payments.done .* Searched 120,000 offsets .* 2 records found .* Waiting until noon .* waits, due .* ago after attempt 1: .* try later .* Succeeded/, /No record found .* Search all/],
+  'search?text=c-17': [/Cannot read payments.done .* Searched 120,000 offsets .* 2 records found .* Waiting until noon .* waits, due .* ago after attempt 1: .* Succeeded/, /No record found .* Search all/],
   'due': [/first source records .* c-17/, /No source record is due/],
   'waiting': [/All 120 that match .* try later .* ago 119 more/, /No record waits/],
   'keys': [/c-17 task 3, at version 4 21 records .* are missing .* Skip to version 6 3 more keys/, /No record is held/],
@@ -124,6 +124,18 @@ describe('the views of records', () => {
     await page.getByRole('link', { name: 'Cancel' }).click();
     await says(page, /0 would be cancelled This leaves out 1 selected record that is being handled/);
     assert.deepEqual(asked.at(-1)[1].filter, { records: ['id-2'] });
+  });
+
+  test('offers the filter by tenant where the pipeline has tenants, also for an empty list', async () => {
+    Object.assign(answers, EMPTY);
+    server.send(lag(busy({ at: Date.now() + 3_600_000, tenants: { is_full: false, top: [] } })));
+    for (const view of ['due', 'keys']) {
+      await open(view);
+      await says(page, LISTS[view][1]);
+      await page.getByLabel('Tenant', { exact: true }).fill('acme');
+      const [request] = await Promise.all([page.waitForRequest(/list$/), click('Find')]);
+      assert.equal(request.postDataJSON().tenant, 'acme');
+    }
   });
 
   test('shows a held key as one row, from which its blocker is retried', async () => {

@@ -81,7 +81,7 @@ describe('the pages of all pipelines', () => {
     };
     await page.getByLabel('Find a record').fill('4711');
     await page.keyboard.press('Enter');
-    await says(page, /1 record found for 4711 in 3 of 4 pipelines.* Cannot read emails: the brokers are unreachable refunds .* written to the source/);
+    await says(page, /1 record found for 4711 in 3 of 4 pipelines.* Cannot read emails: the brokers are unreachable refunds .* Succeeded/);
     assert(peak <= 2, `${peak} searches ran at once`);
     await inTwoLooks(page, 'shell-search');
   });

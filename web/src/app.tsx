@@ -71,8 +71,8 @@ export function App(): VNode {
       <Boundary key={route.visit}>{isLocked ? <SignIn login={login} />
         : page === 'audit' ? <Audit pipelines={names} query={route.query} />
           : page === 'search' ? <SearchAll pipelines={names} query={route.query} />
-            : session && pipeline && route.section === 'letters' ? <LettersSection pipeline={pipeline} route={route} />
-              : session && pipeline && route.section === 'records' ? <RecordsSection pipeline={pipeline} route={route} />
+            : session && pipeline && route.section === 'letters' ? <LettersSection pipeline={pipeline} route={route} report={p} />
+              : session && pipeline && route.section === 'records' ? <RecordsSection pipeline={pipeline} route={route} report={p} />
                 : <Status live={live} p={p} showsWorkers={page === 'workers'} />}</Boundary>
     </main>
     <footer><small>

@@ -1,7 +1,8 @@
 /** Forms and their fields. */
 
 import type { ComponentChildren, VNode } from 'preact';
-import { capital, plain } from './records/words';
+import { sentence } from './format';
+import { plain } from './records/words';
 import { type Query, filled } from './route';
 import type { Task } from './task';
 import { Prose } from './ui';
@@ -43,7 +44,7 @@ export function Field({ name, kind: [label, choices], value = '', isSecret, isRe
     {typeof choices === 'string'
       ? <input id={id} name={name} defaultValue={value} placeholder={choices && `e.g. ${choices}`} spellcheck={false} {...type} />
       : <select id={id} name={name}>{[...new Set([...choices, value || choices[0]])].map(choice =>
-        <option value={choice} selected={choice === value}>{capital(plain(choice || 'any'))}</option>)}</select>}
+        <option value={choice} selected={choice === value}>{sentence(plain(choice || 'any'))}</option>)}</select>}
   </div>;
 }
 

@@ -76,9 +76,6 @@ export function Bytes({ view, longest = LONGEST_TEXT }: { view?: Schemas['BytesV
   </>;
 }
 
-export const Timeline = ({ entries }: { entries: Schemas['TimelineEntry'][] }): VNode =>
-  <ol class="story">{entries.map(({ at, place, what }) => <li><small>{moment(at)} · {place}</small>{what}</li>)}</ol>;
-
 /** The owner of a pipeline's dead letters. Only a web address becomes a link. */
 export function Ownership({ owner, runbook }: { owner?: string | null; runbook?: string | null }): VNode {
   return <small>

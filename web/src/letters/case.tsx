@@ -4,11 +4,10 @@ import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import { type Schemas, type Warning, post } from '../api';
 import { Fold } from '../form';
-import { plural } from '../format';
+import { plural, sentence } from '../format';
 import { usePreview } from '../preview';
 import { PARTY_TERMS, type Party, PartyName, useParties } from '../records/party';
 import { Age, type Entry, Timeline } from '../records/time';
-import { capital } from '../records/words';
 import { type Place, type Query, lettersAddress } from '../route';
 import { useRole } from '../session';
 import { TaskStatus, useLoad } from '../task';
@@ -47,7 +46,7 @@ export function Case({ pipeline, query }: Place): VNode {
     if (task.isBusy) return;
     preview.discard();
     setAction(action === name ? undefined : name);
-  }}>{capital(name)}</button>;
+  }}>{sentence(name)}</button>;
   const isOpen = ['open', 'claimed'].includes(state);
   const changes = CHANGES.get(state) ?? ['reopen'];
   const mayEdit = letter && found.allows_edit && may('admin') && (isOpen || state === 'evidence-lost');
@@ -59,7 +58,7 @@ export function Case({ pipeline, query }: Place): VNode {
         : !letter && found.state !== state && <span>{found.state}</span>}
     </div>
     {letter ? <div class="failed">
-      <p><b>{capital(letter.class)} failure: {reasonOf(letter)}</b> <span class="soft">after {plural(letter.attempts, 'attempt')}, <Age at={letter.at} /></span></p>
+      <p><b>{sentence(letter.class)} failure: {reasonOf(letter)}</b> <span class="soft">after {plural(letter.attempts, 'attempt')}, <Age at={letter.at} /></span></p>
       {letter.detail && <code tabIndex={letter.detail.length > 400 ? 0 : undefined}>{indented(letter.detail)}</code>}
     </div> : <p class="soft">Retention has deleted its dead letter.</p>}
     {may('operator') && changes.length > 0 && <div class="row">

@@ -4,9 +4,8 @@ import type { VNode } from 'preact';
 import { useLayoutEffect, useState } from 'preact/hooks';
 import { type Schemas, type Warning, hasCode, post } from '../api';
 import { Button, Field, Form, TicketField } from '../form';
-import { count, plural } from '../format';
+import { count, plural, sentence } from '../format';
 import type { Preview } from '../preview';
-import { capital } from '../records/words';
 import type { Query } from '../route';
 import { useRole } from '../session';
 import { type Task, describeOutcomes } from '../task';
@@ -63,7 +62,7 @@ export function ChangeForm({ pipeline, verb, request, total, task, preview, relo
       preview.discard();
       return reload();
     });
-    if ('responses' in reply) return describeOutcomes(reply, `${capital(done)} ${plural(matched - refused, 'case')}.`);
+    if ('responses' in reply) return describeOutcomes(reply, `${sentence(done)} ${plural(matched - refused, 'case')}.`);
   });
   useLayoutEffect(() => {
     if (isEager && verb !== 'close') submit({ lease: LEASE }, '');
@@ -83,7 +82,7 @@ export function ChangeForm({ pipeline, verb, request, total, task, preview, relo
       {refused > 0 && <Grid title="Cases that would be refused" rows={cases.filter(of => of.obstacle)} columns={{
         Case: of => <CaseLink pipeline={pipeline} id={of.subject} />, Refused: of => <Wraps><Prose text={`it ${of.obstacle}`} /></Wraps>,
       }} />}
-      {matched > refused && <><p>{effect}</p><div><Button label={`${capital(verb)} ${count(matched - refused)}`} value="start" task={task} isMain /></div></>}
+      {matched > refused && <><p>{effect}</p><div><Button label={`${sentence(verb)} ${count(matched - refused)}`} value="start" task={task} isMain /></div></>}
     </div>}
   </Form>;
 }

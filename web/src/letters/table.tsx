@@ -2,10 +2,10 @@
 
 import type { ComponentChildren, VNode } from 'preact';
 import type { Schemas } from '../api';
-import { plural } from '../format';
+import { plural, sentence } from '../format';
 import { type Party, type Scope, usePartyColumns } from '../records/party';
 import { Age } from '../records/time';
-import { capital, plain } from '../records/words';
+import { plain } from '../records/words';
 import { lettersAddress } from '../route';
 import { Bytes, Grid, LONGEST_KEY, type Tone, Wraps } from '../ui';
 
@@ -18,7 +18,7 @@ const TONES: Record<string, Tone> = {
 };
 
 export const StateBadge = ({ state, tone = TONES[state] }: { state: string; tone?: Tone }): VNode =>
-  tone ? <span class={`badge ${tone}`}>{capital(plain(state))}</span> : <b>{capital(plain(state))}</b>;
+  tone ? <span class={`badge ${tone}`}>{sentence(plain(state))}</span> : <b>{sentence(plain(state))}</b>;
 
 export const CaseLink = ({ pipeline, id }: { pipeline: string; id: string }): VNode => <a href={lettersAddress(pipeline, 'case', { id })}>{id}</a>;
 

@@ -60,7 +60,7 @@ export function Keys({ pipeline, query }: Place): VNode {
       ...parties,
       'Held': of => <Held pipeline={pipeline} state={of} />,
       'Blocked by': of => <Cause pipeline={pipeline} state={of} hasSources={hasSources} />,
-      'Next attempt': ({ blocker }) => blocker?.next_attempt_at == null ? <span class="soft">none</span> : <Age at={blocker.next_attempt_at} />,
+      'Next attempt': ({ blocker }) => blocker?.next_attempt_at == null ? '–' : <Age at={blocker.next_attempt_at} />,
       'Actions': of => <Actions pipeline={pipeline} state={of} />,
     }} />}
     {found && found.more > 0 && <small>{count(found.more)} more keys are not shown.</small>}

@@ -2,14 +2,13 @@
 
 import type { VNode } from 'preact';
 import { type Schemas, scan } from '../api';
-import { Button, Form } from '../form';
-import { count, plural, sum } from '../format';
-import { type Place, type Query, lettersAddress, navigate, recordsAddress } from '../route';
+import { count, plural, sentence, sum } from '../format';
+import { type Place, type Query, lettersAddress, recordsAddress } from '../route';
 import { TaskStatus, useLoad } from '../task';
 import { Message, type Tone } from '../ui';
 import { Filters, PARTY_TERMS, type Party, PartyGroups, PartyName, type Scope, useParties } from './party';
 import { Age, Timed, Timeline } from './time';
-import { capital, plain } from './words';
+import { plain } from './words';
 
 type Traced = Schemas['TracedRecord'] & Party;
 
@@ -49,7 +48,7 @@ export function Search({ pipeline, query }: Place): VNode {
   </>;
 }
 
-export function Coverage({ coverage: { since, until, topics } }: { coverage: Schemas['Coverage'] }): VNode {
+function Coverage({ coverage: { since, until, topics } }: { coverage: Schemas['Coverage'] }): VNode {
   return <>
     {topics.map(({ topic, error }) => error && <Message tone="warn" text={`Cannot read \`${topic}\` to its end: ${error}`} />)}
     <details>
@@ -72,10 +71,10 @@ export function TracedRecord({ pipeline, record, scope }: { pipeline: string; re
   return <article class="spaced traced">
     <div class="row">
       <h3>{origin ?? 'A record of which only the output is left'}</h3>
-      <span class={`badge ${TONES[verdict]}`}>{verdict === 'dead' ? 'Dead letter' : capital(plain(verdict))}</span>
+      <span class={`badge ${TONES[verdict]}`}>{verdict === 'dead' ? 'Dead letter' : sentence(plain(verdict))}</span>
       {parties.map(term => <span><span class="soft">{PARTY_TERMS[term][0]} </span><PartyName term={term} name={record[term]} scope={scope} /></span>)}
     </div>
-    {(detail !== verdict || next) && <p class="row"><b><Timed text={capital(detail)} /></b>{next}</p>}
+    {(detail !== verdict || next) && <p class="row"><b><Timed text={sentence(detail)} /></b>{next}</p>}
     <Timeline entries={timeline} />
   </article>;
 }

@@ -1,11 +1,9 @@
 /** Plain words for the names that the API uses. */
 
 const WORDS = new Map([
-  ['awaiting', 'needs an operator'], ['wont-fix', 'won’t fix'], ['obeyed', 'done'], ['take-over', 'resume here'],
+  ['awaiting', 'needs action'], ['wont-fix', 'won’t fix'], ['obeyed', 'done'],
   ['keep-blocked', 'keep them blocked'], ['skip-version', 'skip this version'],
 ]);
 
 /** Only for redrive's own names, never for a text from a record or a handler. */
 export const plain = (name: string): string => WORDS.get(name) ?? name.replaceAll('-', ' ');
-
-export const capital = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1);
