@@ -172,6 +172,16 @@ groups:
           description: "For 5 minutes, a source topic has been missing, deleted, forbidden or unavailable, or has lost records, or no topic has matched."
           runbook_url: docs/runbooks/source-trouble.md
 
+      - alert: RedrivePartyFailing
+        expr: max by (namespace, app, pipeline, party_kind, party) (redrive_problem{kind=~".+-failing|key-blocked"}) == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.app }}/{{ $labels.pipeline }}: {{ $labels.party_kind }} {{ $labels.party }} is failing"
+          description: "For 2 minutes, the calls of one tenant, server or source topic have failed or hung while others succeed, or a key has been blocked."
+          runbook_url: docs/runbooks/party-failing.md
+
       - alert: RedriveLatenessHigh
         expr: |
           histogram_quantile(0.99, sum by (namespace, app, pipeline, lane, le) (

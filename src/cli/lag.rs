@@ -15,7 +15,7 @@ use crate::cli::tenants;
 use crate::cli::{BadInput, pipeline_of};
 use redrive_core::time::Timestamp;
 use redrive_ops::control;
-use redrive_ops::lag::report::LossReport;
+use redrive_ops::lag::report::{LossReport, PipelineLag};
 use redrive_ops::lag::tenants::Tenants;
 use redrive_topology::model::{Pipeline, Topology};
 
@@ -66,12 +66,15 @@ pub(crate) fn run(
     } else {
         Rows::Lanes
     };
+    let lines = |lag: &PipelineLag| {
+        let paused = lag.tenants.iter().flat_map(Tenants::paused);
+        let mut lines = table::lines(lag, rows);
+        lines.extend(paused.map(|it| report::labelled("tenant", &tenants::summary(it))));
+        lines
+    };
     match &args.command {
-        None => report::show(&args.survey, topology, file, out, |lag| {
-            let paused = lag.tenants.iter().flat_map(Tenants::paused);
-            let mut lines = table::lines(lag, rows);
-            lines.extend(paused.map(|it| report::labelled("tenant", &tenants::summary(it))));
-            lines
+        None => report::show(&args.survey, topology, file, out, |lag, next| {
+            report::in_full(lag, lines, next)
         }),
         Some(LagCommand::Ack(ack)) => acknowledge(
             ack,

@@ -94,9 +94,9 @@ enum CliCommand {
     Doctor(doctor::DoctorArgs),
     Canary(canary::CanaryArgs),
     Lag(lag::LagArgs),
-    /// Show each pipeline's state, workers, pauses, circuit breakers and rates. Exits with 1 if a
+    /// Show what is wrong and who is affected, and each pipeline's state. Exits with 1 if a
     /// pipeline needs attention
-    Status(lag::report::ReportArgs),
+    Status(status::StatusArgs),
     Page(page::PageArgs),
     /// Pause handler calls until the pipeline is resumed, even across restarts. Dry run without
     /// --yes

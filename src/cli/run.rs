@@ -37,7 +37,7 @@ fn work(args: &RunArgs, topology: &Topology, reload: Reload) -> anyhow::Result<E
     let reload = reload.on_load(args.log.start(topology)?);
     let instance = args
         .instance
-        .unwrap_or_else(|| trailing_number(&host_name()));
+        .unwrap_or_else(|| trailing_number(&runtime::host::host_name()));
     let topology = &if args.instance.is_some() {
         topology.clone()
     } else {
@@ -53,18 +53,6 @@ fn work(args: &RunArgs, topology: &Topology, reload: Reload) -> anyhow::Result<E
         None,
     )?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// The host name from the kernel or else the environment. Empty if neither has one.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "part of the command line: it stands in for --instance"
-)]
-fn host_name() -> String {
-    let kernel = std::fs::read_to_string("/proc/sys/kernel/hostname");
-    kernel
-        .or_else(|_| std::env::var("HOSTNAME"))
-        .unwrap_or_default()
 }
 
 /// The number at the end of a host name, such as a pod's ordinal. 0 if it is missing or too large.

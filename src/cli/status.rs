@@ -1,4 +1,4 @@
-//! `redrive status`: each pipeline's lag and the state of its tasks and workers.
+//! `redrive status`: the problems and each pipeline's state, and on request its lag, tasks and workers.
 
 use std::fmt;
 use std::io::Write;
@@ -19,14 +19,37 @@ use redrive_ops::lag::state::span;
 use redrive_ops::lag::task_list::named;
 use redrive_topology::model::Topology;
 
+mod summary;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct StatusArgs {
+    #[command(flatten)]
+    report: ReportArgs,
+    /// Also show the lanes, tenants, pauses and workers of each pipeline
+    #[arg(long)]
+    verbose: bool,
+}
+
 /// The exit code is 1 if a pipeline needs attention.
 pub(crate) fn run(
-    args: &ReportArgs,
+    args: &StatusArgs,
     topology: &Topology,
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    report::show(args, topology, file, out, lines)
+    report::show(&args.report, topology, file, out, |lag, next| {
+        let mut all = Vec::from_iter(
+            lag.problems
+                .iter()
+                .flat_map(|it| summary::problem(it, file)),
+        );
+        if args.verbose {
+            all.extend(report::in_full(lag, lines, next));
+        } else {
+            all.extend(summary::pipelines(&lag.pipelines));
+        }
+        all
+    })
 }
 
 fn lines(lag: &PipelineLag) -> Vec<String> {

@@ -30,6 +30,7 @@ use redrive_topology::model::{HttpOptions, Topology};
 pub(crate) mod canary;
 pub(crate) mod clock;
 mod error;
+pub(crate) mod host;
 pub(crate) mod http;
 pub(crate) mod jobs;
 mod limits;

@@ -225,6 +225,14 @@ impl WorkerLoop {
             policy.concurrency,
             policy.handler_timeout,
         );
+        // Finding the parties visits every open record, so it waits until a call hangs.
+        let slow = hung.map(|_| self.engine.slow_calls(now.mono));
+        self.reporter.parties().observe(
+            slow.unwrap_or_default(),
+            policy.handler_timeout,
+            |key| self.engine.held_behind(key),
+            now.mono,
+        );
         self.heartbeat_publisher
             .publish(stats, &self.reporter, hung, now);
         self.reporter.advance(now.mono);

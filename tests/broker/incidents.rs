@@ -132,7 +132,7 @@ fn is_visible(
 
     let (strict, (code, status, _)) = thread::scope(|scope| {
         let strict = scope.spawn(|| report_with_worker(&topology, &["lag", "--strict"]));
-        let status = report_with_worker(&topology, &["status"]);
+        let status = report_with_worker(&topology, &["status", "--verbose"]);
         (strict.join().unwrap(), status)
     });
     assert_eq!((code, strict.0), (Some(exit_code), Some(1)), "{status}");

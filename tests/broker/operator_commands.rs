@@ -87,7 +87,7 @@ fn resume_until(it: &TestPipeline, outputs: usize, status: &str, process: Binary
     eventually("the remaining records are handled", || {
         it.outputs().len() >= outputs
     });
-    run_until(it, &["status"], 0, &format!("  {status}: "));
+    run_until(it, &["status", "--verbose"], 0, &format!("  {status}: "));
     assert_eq!(
         (process.end().code(), it.outputs().len()),
         (Some(0), outputs)
@@ -126,7 +126,10 @@ fn check_pause_survives(draft: &TopologyBuilder) {
     let process = Binary::run(&fixture.text, 0);
     assert_paused(&fixture, 15);
     assert_eq!(process.end().code(), Some(0));
-    assert!(run_until(&fixture, &["status"], 1, "STOPPED").contains("paused     tasks 0-1\n"));
+    assert!(
+        run_until(&fixture, &["status", "--verbose"], 1, "STOPPED")
+            .contains("paused     tasks 0-1\n")
+    );
 
     delete_group(Kafka::shared(), &fixture.pipeline);
     let process = Binary::run(&fixture.text, 0);
@@ -170,7 +173,7 @@ fn status_writes_nothing_to_a_stopped_pipeline_and_lists_it_after_an_unknown_one
     fixture.text = fixture.text.replace("[http]", unmade);
     let report = run_until(
         &fixture,
-        &["status"],
+        &["status", "--verbose"],
         1,
         &format!("{}  STOPPED", fixture.pipeline.name),
     );
@@ -252,7 +255,7 @@ fn a_worker_without_a_new_partition_gets_less_of_the_rate_when_the_source_grows(
     wait_for_rates(&fixture, &[20.0, 40.0]);
     run_until(
         &fixture,
-        &["status"],
+        &["status", "--verbose"],
         1,
         "PAUSED: only partly, 2 of 3 tasks",
     );
@@ -290,12 +293,17 @@ fn a_dead_letter_flood_opens_the_breaker_until_an_operator_resumes() {
     );
     let (process, words) = Binary::run_captured(&fixture.text, 0);
     // The worker's share of the flood limit depends on its running tasks.
-    run_until(&fixture, &["status"], 0, "  OK: nothing is due\n");
+    run_until(
+        &fixture,
+        &["status", "--verbose"],
+        0,
+        "  OK: nothing is due\n",
+    );
     send(&fixture, 0..200);
 
     let report = run_until(
         &fixture,
-        &["status"],
+        &["status", "--verbose"],
         1,
         "BREAKER_OPEN: the circuit breaker of 1 of 1 workers is open: dead-letter-flood",
     );

@@ -117,7 +117,7 @@ fn a_data_warning_is_logged_once_and_shown_by_status() {
     let text = draft.text(kafka);
     let (process, log) = Binary::run_captured(&text, 0);
     eventually("status has the warning", || {
-        let status = redrive(&text, &["status"]).1;
+        let status = redrive(&text, &["status", "--verbose"]).1;
         server.seen().len() == 2 && status.contains(&format!("DATA_AT_RISK: {WARNING}"))
     });
     assert_eq!(process.end().code(), Some(0));

@@ -178,7 +178,7 @@ fn a_paused_tenant_waits_in_kafka_across_a_kill_and_keeps_the_order_of_its_keys(
             admin.call("vic", &format!("GET {api}/tenants"), &none).1["tenants"]["top"][0].take();
         top == json!({ "name": ACME, "state": "paused", "deferred": 2, "failures": 0 })
     });
-    let (_, status, _) = report_with_worker(&payments.text, &["status"]);
+    let (_, status, _) = report_with_worker(&payments.text, &["status", "--verbose"]);
     assert!(
         status.contains(r#"`acme \"<b>\\`  paused  deferred 2"#),
         "{status}"

@@ -322,7 +322,7 @@ fn stale_records_of_a_recreated_row_are_logged_and_shown_by_status() {
         let report = &serde_json::from_str::<Value>(&json).unwrap()["pipelines"][0];
         report["stale"]["source"]["count"] == 2 && report["state"] == "OK" && code == Some(0)
     });
-    let (_, status, _) = redrive(&text, &["status"]);
+    let (_, status, _) = redrive(&text, &["status", "--verbose"]);
     assert!(
         status.contains("stale      2 source records dropped, last "),
         "{status}"

@@ -10,5 +10,6 @@ pub mod forecast;
 pub mod gauge;
 pub mod invariant;
 pub mod isolation;
+pub mod party;
 pub mod read;
 pub mod status;

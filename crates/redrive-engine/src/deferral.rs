@@ -19,6 +19,7 @@ use redrive_core::config::policy::OrderPolicy;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::position::Offset;
+use redrive_core::state::Pause;
 use redrive_core::state::deferred::{
     DeferredLoad, DeferredRecords, KeyDigest, LoadFrom, RestoredDeferrals, Section,
 };
@@ -86,6 +87,8 @@ pub(crate) struct Deferral {
     /// Source records before this offset need the marker: 0.3.0 would give them other versions.
     pub(crate) earlier_bases_end: Option<Offset>,
     paused: BTreeSet<Tenant>,
+    /// Who paused them. The state entry has only the names, so a later owner does not know.
+    pub(crate) pause_requests: BTreeMap<Tenant, Pause>,
     unwritten: Unwritten,
 }
 
@@ -200,6 +203,7 @@ impl Deferral {
     }
 
     pub(crate) fn resume(&mut self, tenant: &Tenant) {
+        self.pause_requests.remove(tenant);
         if self.paused.remove(tenant) {
             self.unwritten.change_pauses();
             self.mark_all_for_check();

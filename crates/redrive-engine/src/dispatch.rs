@@ -19,6 +19,7 @@ use redrive_core::time::Monotonic;
 use redrive_core::worker::calls::CallCounts;
 use redrive_core::worker::event::Restored;
 use redrive_core::worker::isolation::{IsolationGrant, IsolationRequest};
+use redrive_core::worker::party::Party;
 use redrive_core::worker::status::WorkerStatus;
 
 use self::attempt::FailingKeys;
@@ -56,6 +57,7 @@ pub(crate) mod job_slots;
 mod limits;
 mod lookahead;
 mod outcome;
+mod party;
 mod postponement;
 mod queue;
 mod random;
@@ -389,6 +391,15 @@ impl Dispatcher {
 
     pub(crate) fn pop_batch(&mut self) -> Option<Batch> {
         self.batches.as_mut()?.pop_unsent()
+    }
+
+    /// The tenant, server and source topic that a call counts for.
+    pub(crate) fn parties_of(
+        &self,
+        delivery: &ActiveDelivery,
+        policy: &Policy,
+    ) -> impl Iterator<Item = Party> + use<> {
+        party::parties_of(delivery, &self.destinations, policy)
     }
 
     pub(crate) fn take_call_counts(&mut self) -> CallCounts {

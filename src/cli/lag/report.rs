@@ -20,6 +20,7 @@ use redrive_core::record::redact::Redacted;
 use redrive_core::time::Timestamp;
 use redrive_ops::lag::cache::HeartbeatCache;
 use redrive_ops::lag::collector::{Collector, Detail};
+use redrive_ops::lag::problems;
 use redrive_ops::lag::report::{Incident, Lag, PipelineLag, RecentFailure};
 use redrive_ops::lag::state::{PipelineState, span};
 use redrive_ops::lag::tenants::Tenants;
@@ -64,17 +65,17 @@ pub(crate) fn reports(
         Arc::new(move || clock.now()),
     )?;
     Ok(iter::from_fn(move || {
-        collector.next(&crossbeam_channel::never(), || Detail::Numbers)
+        collector.next(&crossbeam_channel::never(), || Detail::Counts)
     }))
 }
 
-/// Prints the state of each pipeline, and its `lines` below.
+/// Prints the report. `lines` makes its text from the report and the next step.
 pub(crate) fn show(
     args: &ReportArgs,
     topology: &Topology,
     file: FileFlag<'_>,
     out: &mut dyn Write,
-    lines: impl Fn(&PipelineLag) -> Vec<String>,
+    lines: impl Fn(&Lag, &str) -> Vec<String>,
 ) -> Result<ExitCode> {
     let pipelines = match args.pipeline.as_deref() {
         None => topology.pipelines.as_slice(),
@@ -93,6 +94,7 @@ pub(crate) fn show(
                 tenants.show_names(*redaction);
             }
         }
+        lag.problems = problems::rank(&lag.pipelines);
         let Some(worst) = lag.pipelines.iter().min_by_key(|it| urgency(it)) else {
             break;
         };
@@ -105,7 +107,7 @@ pub(crate) fn show(
             (OutputFormat::Json, false) => {
                 serde_json::to_string_pretty(&LagJson { lag: &lag, next })?
             }
-            (OutputFormat::Text, false) => to_text(&lag, &lines, step),
+            (OutputFormat::Text, false) => to_text(&lines(&lag, step)),
             (OutputFormat::Text, true) => {
                 let clear = if io::stdout().is_terminal() {
                     "\x1b[H\x1b[2J"
@@ -115,7 +117,7 @@ pub(crate) fn show(
                 format!(
                     "{clear}{}\n{}\n",
                     Timestamp::from_millis(worst.at).to_rfc3339(),
-                    to_text(&lag, &lines, step)
+                    to_text(&lines(&lag, step))
                 )
             }
         };
@@ -136,7 +138,12 @@ pub(crate) fn labelled(label: &str, text: &str) -> String {
     format!("{label:<10} {text}")
 }
 
-fn to_text(lag: &Lag, lines: impl Fn(&PipelineLag) -> Vec<String>, next: &str) -> String {
+/// The state of each pipeline with its `lines` below, and the next step.
+pub(crate) fn in_full(
+    lag: &Lag,
+    lines: impl Fn(&PipelineLag) -> Vec<String>,
+    next: &str,
+) -> Vec<String> {
     let mut all = Vec::new();
     for it in &lag.pipelines {
         for (index, (label, reason)) in conditions(it).into_iter().enumerate() {
@@ -150,6 +157,10 @@ fn to_text(lag: &Lag, lines: impl Fn(&PipelineLag) -> Vec<String>, next: &str) -
         all.push(String::new());
     }
     all.push(format!("next: {next}"));
+    all
+}
+
+fn to_text(all: &[String]) -> String {
     // Heartbeats are untrusted input: replace terminal control characters.
     all.iter()
         .map(|line| line.replace(char::is_control, " "))
@@ -200,7 +211,7 @@ fn url_to_check(lag: &PipelineLag) -> Option<&str> {
 
 /// The label and reason of each state, the incident and each warning, most urgent first. An incident
 /// or a warning replaces `OK` and `WAITING`.
-fn conditions(lag: &PipelineLag) -> Vec<(&str, &str)> {
+pub(crate) fn conditions(lag: &PipelineLag) -> Vec<(&str, &str)> {
     let is_healthy = lag.incident.is_none() && lag.warnings.is_empty();
     let states = lag
         .findings
@@ -241,7 +252,7 @@ fn failure_lines(failure: &RecentFailure) -> Vec<String> {
     );
     [
         ("failure", Some(first.as_str())),
-        ("detail", detail.as_deref()),
+        ("example", detail.as_deref()),
         ("url", url.as_deref()),
         ("hint", *hint),
     ]

@@ -40,6 +40,7 @@ pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
         rows.push(row(
             lane.lane.clone(),
             &lane.numbers,
+            lane.waiting_records,
             is_new.then(|| "no offset committed".to_owned()),
         ));
         for it in lane
@@ -50,7 +51,7 @@ pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
             let place = it
                 .committed
                 .map(|committed| format!("at offset {committed}"));
-            rows.push(row(format!("  {}", it.partition), &it.numbers, place));
+            rows.push(row(format!("  {}", it.partition), &it.numbers, None, place));
         }
     }
     let mut widths = HEAD.map(|_| 0);
@@ -58,7 +59,7 @@ pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
         widths
             .iter_mut()
             .zip(row)
-            .for_each(|(width, cell)| *width = cell.len().max(*width));
+            .for_each(|(width, cell)| *width = cell.chars().count().max(*width));
     }
     let [first, widths @ .., _] = widths;
     let aligned = |[name, cells @ .., note]: [String; HEAD.len()]| {
@@ -151,7 +152,12 @@ fn source_rows(sources: &SourcesLag, shown: Rows) -> Vec<[String; HEAD.len()]> {
         String::new()
     };
     let note = format!("{} source {topics}{folded}", sources.matched);
-    let mut rows = vec![row("uncopied".to_owned(), &sources.uncopied, Some(note))];
+    let mut rows = vec![row(
+        "uncopied".to_owned(),
+        &sources.uncopied,
+        None,
+        Some(note),
+    )];
     rows.extend(sources.topics.iter().take(limit).map(|it| {
         let notes = [
             it.trouble.map(|trouble| trouble.text()),
@@ -161,13 +167,20 @@ fn source_rows(sources: &SourcesLag, shown: Rows) -> Vec<[String; HEAD.len()]> {
         row(
             format!("  {}", it.topic),
             &it.uncopied,
+            None,
             Some(note).filter(|note| !note.is_empty()),
         )
     }));
     rows
 }
 
-fn row(name: String, it: &LagNumbers, note: Option<String>) -> [String; HEAD.len()] {
+/// `counted` is the exact number of waiting records. Offsets are only an upper bound.
+fn row(
+    name: String,
+    it: &LagNumbers,
+    counted: Option<u64>,
+    note: Option<String>,
+) -> [String; HEAD.len()] {
     // Shorter stalls are normal.
     let lasts = |what: &str, seconds: f64| {
         (seconds >= 10.0).then(|| format!("{what} for {}", span(seconds)))
@@ -184,7 +197,10 @@ fn row(name: String, it: &LagNumbers, note: Option<String>) -> [String; HEAD.len
         name,
         it.due.to_string(),
         it.due_lag_seconds.map_or_else(|| "?".to_owned(), time),
-        it.waiting.to_string(),
+        match counted {
+            None if it.waiting > 0 => format!("≤ {}", it.waiting),
+            Some(_) | None => counted.unwrap_or_default().to_string(),
+        },
         it.next_due_seconds.map_or_else(|| "-".to_owned(), time),
         it.uncommitted.to_string(),
         it.lost.to_string(),
@@ -224,6 +240,17 @@ fn format_forecast(forecast: Forecast, lag: &PipelineLag) -> String {
 mod tests {
     use super::*;
     use redrive_ops::lag::report::{LaneLag, PartitionLag};
+
+    #[test]
+    fn waiting_records_are_exact_or_marked_as_an_upper_bound() {
+        let numbers = LagNumbers {
+            waiting: 72,
+            ..LagNumbers::default()
+        };
+        let cells =
+            [Some(35), None].map(|counted| row(String::new(), &numbers, counted, None)[3].clone());
+        assert_eq!(cells, ["35", "≤ 72"]);
+    }
 
     #[test]
     fn finished_records_are_shown_and_format_2_marks_only_with_the_partitions() {

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::runtime::host::host_name;
 use crate::runtime::worker::reporter::Reporter;
 use redrive_core::operator::case::Tally;
 use redrive_core::record::position::{Lane, Partition, WriterId};
-use redrive_core::state::Pause;
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_core::worker::forecast::approximate;
 use redrive_core::worker::status::{Head, KeyStatus, Stats, TaskStatus};
@@ -25,6 +25,7 @@ use redrive_telemetry::event::HeartbeatEvent;
 #[derive(Debug)]
 pub(crate) struct HeartbeatPublisher {
     key: String,
+    host: Option<String>,
     writer: WriterId,
     cache: HeartbeatCache,
     producer: Arc<HeartbeatProducer>,
@@ -38,7 +39,7 @@ pub(crate) struct HeartbeatPublisher {
 }
 
 impl HeartbeatPublisher {
-    pub(crate) const fn new(
+    pub(crate) fn new(
         key: String,
         writer: WriterId,
         cache: HeartbeatCache,
@@ -47,6 +48,7 @@ impl HeartbeatPublisher {
     ) -> Self {
         Self {
             key,
+            host: Some(host_name().trim().to_owned()).filter(|name| !name.is_empty()),
             writer,
             cache,
             producer,
@@ -74,6 +76,7 @@ impl HeartbeatPublisher {
             totals: telemetry.totals().map(|it| Totals::new(started, it)),
             at: now.wall.as_millis(),
             writer: self.writer.0,
+            host: self.host.clone(),
             hung,
             tenants: TenantSummary::of(&stats, self.tenant_names),
             saw_growth: self.cache.saw_growth(&self.key),
@@ -179,11 +182,7 @@ fn task_heartbeat(
         },
         restoring: status.restoring,
         on_trial: status.is_isolated,
-        pause: status.pause.map(|Pause { by, at, ticket }| PauseSummary {
-            at: at.map(Timestamp::as_millis),
-            by,
-            ticket,
-        }),
+        pause: status.pause.map(PauseSummary::from),
         heads: status.heads.into_iter().map(head).collect(),
         keys: status.keys.map(
             |KeyStatus {

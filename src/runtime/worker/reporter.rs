@@ -18,6 +18,7 @@ use redrive_kafka::restore::restorer::{Loss, RestoreProgress};
 use redrive_ops::http::health::{WorkerHealth, set_required_action};
 use redrive_ops::lag::calls::CallHistory;
 use redrive_ops::lag::heartbeat::Heartbeat;
+use redrive_ops::lag::parties::history::PartyHistory;
 use redrive_ops::lag::{heartbeat, stale};
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::blocked::BlockedBy;
@@ -55,6 +56,7 @@ pub(crate) struct Reporter {
     /// Whether another group member uses this worker's member name.
     is_name_taken: bool,
     calls: CallHistory,
+    parties: PartyHistory,
     failure_log: FailureLog,
     stale_log: StaleLog,
     tenant_check: TenantCheck,
@@ -84,6 +86,7 @@ impl Reporter {
             sampled_at: clock.mono(),
             is_name_taken: false,
             calls: CallHistory::default(),
+            parties: PartyHistory::default(),
             failure_log: FailureLog::default(),
             stale_log: StaleLog::default(),
             tenant_check: TenantCheck::default(),
@@ -122,6 +125,10 @@ impl Reporter {
         &self.health
     }
 
+    pub(crate) const fn parties(&mut self) -> &mut PartyHistory {
+        &mut self.parties
+    }
+
     /// The worker is still waiting for brokers at startup.
     pub(crate) fn starting(&mut self) {
         let now = self.clock.mono();
@@ -145,13 +152,14 @@ impl Reporter {
     }
 
     /// Records the calls since the previous sample, and logs their failures and data warnings.
-    pub(crate) fn record_calls(&mut self, counts: CallCounts) {
+    pub(crate) fn record_calls(&mut self, mut counts: CallCounts) {
         let now = self.clock.mono();
         self.emit(&counts);
         for entry in self.failure_log.record(&counts, now) {
             self.emit(entry);
         }
         counts.equal_ids.warn(&self.data_warnings);
+        (self.parties).record(std::mem::take(&mut counts.parties), now);
         self.calls.record(counts, now);
         for warning in self.data_warnings.take() {
             self.emit(&warning);
@@ -179,6 +187,7 @@ impl Reporter {
             self.calls
                 .summary(self.telemetry.handler_url(), self.clock.mono()),
         );
+        heartbeat.parties = (self.parties).summary(self.telemetry.handler_url(), self.clock.mono());
         heartbeat.stale = stale::summary(&self.stale_log, self.clock.mono());
         heartbeat
             .data_warnings

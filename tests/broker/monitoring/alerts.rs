@@ -42,6 +42,7 @@ const FIRING: &[(&str, u32, Changes)] = &[
     ("DueLagHigh", 5, &["due_lag_seconds{lane=source} 121x20", "pipeline_condition{state=BEHIND} 1x20"]),
     ("SourceTrouble", 5, &["source_topics_in_trouble 1x20"]),
     ("SourceTrouble", 5, &["source_topics 0x20"]),
+    ("PartyFailing", 2, &["problem{kind=tenant-failing} 1x20"]),
     ("LatenessHigh", 11, &[
         "delivery_lateness_seconds_bucket{lane=retry.30m,le=30} 0+98x20",
         "delivery_lateness_seconds_bucket{lane=retry.30m,le=300|3600|36000|+Inf} 0+100x20",
@@ -190,7 +191,16 @@ fn healthy_scrape() -> String {
         "breaker_state",
         "consecutive_failures",
         "ready",
+        "problem{kind=dead-letters}",
     ]);
+    // A healthy worker has no series for a failing party, so this one gets the labels of another problem.
+    let is_problem =
+        |line: &&str| line.starts_with("redrive_problem{") && line.contains("dead-letters");
+    let problem = scrape.lines().find(is_problem).unwrap();
+    let problem = problem
+        .replace("dead-letters", "tenant-failing")
+        .replace("} 1", "} 0\n");
+    scrape.push_str(&problem);
     // Only a pipeline with `sources` has these series.
     let (.., of_sources) = page_with_sources(&[]);
     let lines = of_sources.split_inclusive('\n');

@@ -63,7 +63,9 @@ fn records_with_uncached_schemas_survive_a_registry_outage_and_a_restart() {
     let _process = Binary::run(&text, 0);
     waits();
     eventually("status reports the wait for schemas", || {
-        redrive(&text, &["status"]).1.contains("wait for schemas")
+        redrive(&text, &["status", "--verbose"])
+            .1
+            .contains("wait for schemas")
     });
     for fault in Fault::OUTAGES {
         registry.fails(fault);

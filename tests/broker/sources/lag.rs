@@ -37,7 +37,12 @@ fn uncopied_records_are_lag_by_topic_until_a_worker_has_handled_them() {
     assert_eq!(a["uncopied"]["due"], 2, "{lag}");
     assert!(a["uncopied"]["expires_in_seconds"].is_number(), "{lag}");
     assert_eq!(b["trouble"], "no-offsets", "{lag}");
-    assert!(scene.command("status").1.contains(&scene.topic("b")));
+    assert!(
+        scene
+            .command("status --verbose")
+            .1
+            .contains(&scene.topic("b"))
+    );
 
     let process = scene.test.run(0);
     scene.test.await_outputs(3);

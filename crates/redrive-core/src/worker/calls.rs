@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::failure::class::{Class, Reason, ReasonName};
 use crate::record::position::Origin;
 use crate::worker::data_warning::{DataWarningKind, DataWarnings};
+use crate::worker::party::PartyCounts;
 
 /// Handlers choose reasons freely, so the number of kinds needs a bound.
 const MAX_KINDS: usize = 64;
@@ -44,6 +45,8 @@ pub struct CallCounts {
     pub running_polls: u64,
     /// The polls among `failed`.
     pub failed_polls: u64,
+    /// Without polls, and without records that fail before they are dispatched.
+    pub parties: PartyCounts,
 }
 
 /// The source records that had the content id of another one.

@@ -28,6 +28,8 @@ pub struct Stats {
     pub tenants: Vec<(Tenant, TenantStatus)>,
     /// Whether the list of deferred records has used up its memory.
     pub is_deferral_full: bool,
+    /// Who paused a tenant, if this worker has applied the request.
+    pub tenant_pauses: BTreeMap<Tenant, Pause>,
 }
 
 /// The status of a task.

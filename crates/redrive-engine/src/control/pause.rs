@@ -76,6 +76,7 @@ pub(super) fn set(task: &mut Task, pause: Option<Pause>, cx: &mut Context<'_>) {
 pub(super) fn pause_tenant(
     task: &mut Task,
     tenant: &Tenant,
+    request: Pause,
     dispatcher: &mut Dispatcher,
     cx: &Context<'_>,
 ) -> Result<String, String> {
@@ -86,6 +87,7 @@ pub(super) fn pause_tenant(
             "task `{partition}` has reached its limit of paused tenants: resume one, or pause the pipeline"
         ));
     }
+    (task.deferral.pause_requests).insert(tenant.clone(), request);
     dispatcher
         .turns_mut()
         .pause_tenant(task, tenant, cx.now.mono);

@@ -171,11 +171,7 @@ fn apply(
             (message, Trace::Withdrawn(withdrawal))
         }
         Command::Pause => {
-            let pause = Some(Pause {
-                by: head.by.clone(),
-                at: head.at,
-                ticket: head.ticket.clone(),
-            });
+            let pause = Some(pause_of(head));
             pause::set(task, pause.clone(), cx);
             (format!("task `{partition}` is paused"), Trace::Pause(pause))
         }
@@ -185,7 +181,7 @@ fn apply(
             (format!("task `{partition}` is resumed"), Trace::Pause(None))
         }
         Command::PauseTenant(tenant) => (
-            pause::pause_tenant(task, tenant, dispatcher, cx)?,
+            pause::pause_tenant(task, tenant, pause_of(head), dispatcher, cx)?,
             Trace::Audit,
         ),
         Command::ResumeTenant(tenant) => {
@@ -212,4 +208,12 @@ fn apply(
         }
     };
     Ok((Applied::Done(message), trace, skip))
+}
+
+fn pause_of(head: &Head) -> Pause {
+    Pause {
+        by: head.by.clone(),
+        at: head.at,
+        ticket: head.ticket.clone(),
+    }
 }

@@ -23,6 +23,7 @@ use super::breaker::{Breaker, Signal};
 use super::destination::Destinations;
 use super::handler_crash::{self, HandlerCrashTracker};
 use super::limits::WorkerLimits;
+use super::party;
 use super::random::Random;
 use super::turns::Turns;
 use crate::context::Context;
@@ -106,7 +107,7 @@ impl<'a> OutcomeHandler<'a> {
                 Outcome::Done(outputs) => {
                     self.record_signal(pending, Signal::Success, cx.now.mono);
                     self.failing_keys.record_success(pending.key);
-                    self.succeeded(outputs)
+                    self.succeeded(pending, outputs, cx)
                 }
                 Outcome::Failed(failure) => self.failed(lane, pending, failure, cx),
             },
@@ -173,8 +174,26 @@ impl<'a> OutcomeHandler<'a> {
             || breaker.is_failing() && destination.scheduler.has_new_records()
     }
 
-    fn succeeded(&mut self, outputs: Vec<Output>) -> AfterCall {
+    fn count_success(&mut self, pending: &ActiveDelivery, cx: &Context<'_>) {
         self.counts.succeeded += 1;
+        for party in party::parties_of(pending, self.destinations, cx.policy) {
+            self.counts.parties.add_success(party);
+        }
+    }
+
+    fn count_failure(&mut self, pending: &ActiveDelivery, status: Option<u16>, cx: &Context<'_>) {
+        count_failure(self.counts, &pending.envelope, status);
+        let counts = &mut self.counts.parties;
+        party::count_failure(counts, pending, status, self.destinations, cx.policy);
+    }
+
+    fn succeeded(
+        &mut self,
+        pending: &ActiveDelivery,
+        outputs: Vec<Output>,
+        cx: &Context<'_>,
+    ) -> AfterCall {
+        self.count_success(pending, cx);
         self.handler_crashes.record_success();
         AfterCall::Settle(Disposition::Emit(outputs))
     }
@@ -275,7 +294,7 @@ impl<'a> OutcomeHandler<'a> {
         }
         let verdict = classify_undecodable(&cx.policy.failure.rules, reason).verdict;
         failure::record_masked(&mut pending.envelope, lane, &verdict, failure.detail, cx);
-        count_failure(self.counts, &pending.envelope, None);
+        self.count_failure(pending, None, cx);
         AfterCall::Settle(Disposition::DeadLetter(verdict))
     }
 
@@ -292,7 +311,7 @@ impl<'a> OutcomeHandler<'a> {
             self.record_signal(pending, Signal::Success, cx.now.mono);
         }
         match check_outputs(outcome, cx.policy) {
-            Outcome::Done(outputs) => self.succeeded(outputs),
+            Outcome::Done(outputs) => self.succeeded(pending, outputs, cx),
             Outcome::Failed(failure) => {
                 let classified = classify(&cx.policy.failure.rules, &failure);
                 self.record_failed_call(lane, pending, &classified.verdict, failure, cx);
@@ -408,7 +427,7 @@ impl<'a> OutcomeHandler<'a> {
         } else {
             None
         };
-        count_failure(self.counts, &pending.envelope, status);
+        self.count_failure(pending, status, cx);
     }
 
     fn retry_or_end_attempt(

@@ -1,11 +1,15 @@
 //! The statistics of a worker and of its tasks.
 
+use std::time::Duration;
+
 use redrive_core::config::policy::Policy;
 use redrive_core::record::headers::input::Copied;
 use redrive_core::record::position::{Lane, Partition};
-use redrive_core::time::{Now, Timestamp};
+use redrive_core::state::guard::KeyHash;
+use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_core::worker::gauge::Gauges;
 use redrive_core::worker::isolation::IsolationRequest;
+use redrive_core::worker::party::{HUNG_AFTER, Party};
 use redrive_core::worker::status::{Head, MemoryUse, Stats, TaskStatus, WorkerStatus};
 
 use super::Engine;
@@ -41,7 +45,36 @@ impl Engine {
                 .turns()
                 .top_tenants(self.assignment.tasks(), now.mono),
             is_deferral_full: !self.shared.memory.has_room_for_deferred(),
+            tenant_pauses: (self.assignment.tasks().iter())
+                .flat_map(|task| task.deferral.pause_requests.clone())
+                .collect(),
         }
+    }
+
+    /// The parties of each call that has run for [`HUNG_AFTER`] or more, with its age. It visits
+    /// every open record.
+    pub fn slow_calls(&self, now: Monotonic) -> Vec<(Party, Duration)> {
+        let lanes = self.assignment.tasks().iter().flat_map(|task| &task.lanes);
+        let mut calls = Vec::new();
+        for entry in lanes.flat_map(|lane| lane.window.open()) {
+            if let DeliveryStage::Running(it) = &entry.stage
+                && let Some(first) = it.started_at
+            {
+                // The permit and the turn are those of the latest call, if it has them.
+                let age = now.since(first.max(it.permit.started).max(it.turn.called_at));
+                if age >= HUNG_AFTER {
+                    let parties = self.dispatcher.parties_of(it, &self.config.policy);
+                    calls.extend(parties.map(|party| (party, age)));
+                }
+            }
+        }
+        calls
+    }
+
+    /// The number of records that are held behind a key.
+    pub fn held_behind(&self, key: KeyHash) -> usize {
+        let tasks = self.assignment.tasks().iter();
+        tasks.map(|task| task.order.held_behind(key)).sum()
     }
 
     pub(crate) fn worker_status(&self, now: Now) -> WorkerStatus {

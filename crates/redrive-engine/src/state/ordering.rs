@@ -198,6 +198,11 @@ impl KeyOrder {
         store.map_or(0, |store| store.held.cache.bytes())
     }
 
+    pub(crate) fn held_behind(&self, key: KeyHash) -> usize {
+        let state = self.store.as_deref().and_then(|store| store.held.get(key));
+        state.map_or(0, |state| state.records.len())
+    }
+
     pub(crate) fn status(&self) -> Option<KeyStatus> {
         self.store.as_deref().map(|store| KeyStatus {
             versions: match store.offsets {

@@ -186,7 +186,7 @@ fn oidc_login(topology: &Topology) -> Result<Option<OidcLogin>, OpenError> {
 fn router(shared: &Arc<OperationsInner>) -> Router {
     static DOCUMENT: LazyLock<Value> = LazyLock::new(openapi::document);
     let document = || async { ApiResponse::ok(&*DOCUMENT) };
-    let mut router = report::routes(shared.executor.lag.clone())
+    let mut router = report::routes(shared.executor.lag.for_viewers())
         .route(&format!("{PREFIX}failure"), get(failure))
         .route(&format!("{PREFIX}tenants"), get(tenants))
         .route_layer(middleware::from_fn_with_state(

@@ -1,5 +1,5 @@
 //! The routes that both listeners have: the lag report as JSON or server-sent events, and its
-//! history. They hold no record data.
+//! history. Only the problems in the admin listener's feed hold names and error texts.
 
 use std::sync::Arc;
 

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::lag::heartbeat::Heartbeat;
+use crate::lag::report::DepartedWorker;
 use crate::lag::tenants::TenantSummary;
 use redrive_core::record::position::Partition;
 use redrive_core::time::Monotonic;
@@ -13,12 +14,20 @@ use redrive_core::time::Monotonic;
 /// A worker that is silent for this long counts as dead. By then its `/live` fails too.
 pub(super) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// A worker that has stopped is listed for this long.
+const DEPARTURE_SHOWN: Duration = Duration::from_secs(3_600);
+
+/// Any client that may write heartbeats chooses the names.
+const MAX_DEPARTED: usize = 1_000;
+
 /// Heartbeats by record key. Clones share the cache.
 #[derive(Clone, Debug, Default)]
 pub struct HeartbeatCache {
     posted: Arc<Mutex<BTreeMap<String, CachedHeartbeat>>>,
     /// The value of [`Heartbeat::saw_growth`] for this process's workers, by pipeline.
     growth: Arc<Mutex<BTreeMap<String, bool>>>,
+    /// By record key. Never locked before `posted`.
+    departed: Arc<Mutex<BTreeMap<String, (Monotonic, DepartedWorker)>>>,
 }
 
 #[derive(Clone, Debug)]
@@ -77,7 +86,15 @@ impl HeartbeatCache {
             return;
         }
         match value.map(serde_json::from_slice) {
-            None => drop(self.lock().remove(key)),
+            None => {
+                let last = self.lock().remove(key);
+                match last {
+                    Some(last) => self.depart(key, &last, true),
+                    // A slow shutdown can outlast the timeout.
+                    None => (self.departures().get_mut(key).into_iter())
+                        .for_each(|(_, it)| it.graceful = true),
+                }
+            }
             Some(Ok(heartbeat)) => drop(self.lock().insert(
                 key.to_owned(),
                 CachedHeartbeat {
@@ -93,12 +110,46 @@ impl HeartbeatCache {
     /// The live workers of a pipeline with their names, the most recent heartbeat last.
     pub(super) fn live(&self, pipeline: &str, now: Monotonic) -> Vec<(String, Arc<Heartbeat>)> {
         let mut board = self.lock();
-        board.retain(|_, posted| now.since(posted.heard) <= HEARTBEAT_TIMEOUT);
+        board.retain(|key, posted| {
+            let is_live = now.since(posted.heard) <= HEARTBEAT_TIMEOUT;
+            if !is_live {
+                self.depart(key, posted, false);
+            }
+            is_live
+        });
         let mut live: Vec<_> = of(&board, pipeline).collect();
         live.sort_by_key(|(_, posted)| (posted.heard, posted.heartbeat.at));
         live.into_iter()
             .map(|(name, posted)| (name.to_owned(), Arc::clone(&posted.heartbeat)))
             .collect()
+    }
+
+    /// The workers of a pipeline that [`Self::live`] no longer returns.
+    pub(super) fn departed(&self, pipeline: &str, now: Monotonic) -> Vec<DepartedWorker> {
+        let (board, mut departed) = (self.lock(), self.departures());
+        departed.retain(|key, (heard, _)| {
+            now.since(*heard) < DEPARTURE_SHOWN && !board.contains_key(key)
+        });
+        of(&departed, pipeline)
+            .map(|(_, (_, it))| it.clone())
+            .collect()
+    }
+
+    fn depart(&self, key: &str, last: &CachedHeartbeat, graceful: bool) {
+        let worker = DepartedWorker {
+            name: key.split_once('/').map_or(key, |(_, name)| name).to_owned(),
+            host: last.heartbeat.host.clone(),
+            last_seen: last.heartbeat.at,
+            graceful,
+        };
+        let mut departed = self.departures();
+        if departed.len() < MAX_DEPARTED {
+            departed.insert(key.to_owned(), (last.heard, worker));
+        }
+    }
+
+    fn departures(&self) -> MutexGuard<'_, BTreeMap<String, (Monotonic, DepartedWorker)>> {
+        self.departed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The tasks of a pipeline that this process owns.
@@ -114,10 +165,10 @@ impl HeartbeatCache {
     }
 }
 
-fn of<'a>(
-    board: &'a BTreeMap<String, CachedHeartbeat>,
+fn of<'a, T>(
+    board: &'a BTreeMap<String, T>,
     pipeline: &str,
-) -> impl Iterator<Item = (&'a str, &'a CachedHeartbeat)> {
+) -> impl Iterator<Item = (&'a str, &'a T)> {
     board.iter().filter_map(move |(key, posted)| {
         Some((key.strip_prefix(pipeline)?.strip_prefix('/')?, posted))
     })

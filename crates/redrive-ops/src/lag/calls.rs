@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use crate::lag::heartbeat::{CallSummary, FailureSummary};
 use crate::lag::report::{RecentCalls, RecentFailure};
+use redrive_core::failure::class::Class;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::calls::{CallCounts, FailureKind, Failures};
 use redrive_telemetry::cause;
 
 /// Calls within this time are recent.
-const WINDOW: Duration = Duration::from_secs(30);
+pub(super) const WINDOW: Duration = Duration::from_secs(30);
 
 /// A heartbeat is written every second, so it has only the most frequent kinds, and their details
 /// are truncated.
@@ -33,6 +34,9 @@ pub struct CallHistory {
     consecutive_failures: u64,
     /// Whether a call other than a poll has failed since the last success.
     has_failed_request: bool,
+    succeeded_at: Option<Monotonic>,
+    /// The latest failure that is not retried. It explains dead letters long after other failures.
+    rejection: Option<(Monotonic, FailureKind, Failures)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +59,12 @@ impl CallHistory {
         } else {
             counts.succeeded.saturating_add(counts.running_polls)
         };
+        self.succeeded_at = (succeeded > 0).then_some(now).or(self.succeeded_at);
+        let rejections = (counts.failed.iter())
+            .filter(|(kind, _)| matches!(kind.class, Class::Permanent | Class::Poison));
+        if let Some((kind, failures)) = rejections.max_by_key(|(_, it)| it.count) {
+            self.rejection = Some((now, kind.clone(), failures.clone()));
+        }
         if succeeded > 0 || failed > 0 {
             self.samples.push_back(CallSample {
                 at: now,
@@ -81,7 +91,7 @@ impl CallHistory {
 
     /// The part of a heartbeat that reports calls. `url` must be redacted.
     pub fn summary(&self, url: Option<&str>, now: Monotonic) -> CallSummary {
-        let age = |at| u64::try_from(now.since(at).as_millis()).unwrap_or(u64::MAX);
+        let age = |at| millis(now.since(at));
         let mut kinds = BTreeMap::new();
         for (at, failed) in self.failures.iter().rev() {
             for (kind, failures) in failed {
@@ -94,23 +104,41 @@ impl CallHistory {
         let failures = kinds
             .into_iter()
             .take(MAX_KINDS)
-            .map(|(kind, (count, at, detail))| FailureSummary {
-                class: kind.class.as_str().to_owned(),
-                reason: kind.reason.to_string(),
-                status: kind.status,
-                count,
-                age: age(at),
-                detail: detail.chars().take(MAX_DETAIL_CHARS).collect(),
-                url: cause::called_url(url, &kind.reason, detail).map(str::to_owned),
-            });
+            .map(|(kind, (count, at, detail))| summarise(kind, detail, count, age(at), url));
         CallSummary {
             succeeded: sum(self.samples.iter().map(|sample| sample.succeeded)),
             failed: sum(self.samples.iter().map(|sample| sample.failed)),
             consecutive_failures: self.consecutive_failures,
             age: self.samples.back().map(|last| age(last.at)),
             failures: failures.collect(),
+            success_age: self.succeeded_at.map(age),
+            rejection: (self.rejection.as_ref())
+                .map(|(at, kind, it)| summarise(kind, &it.detail, it.count, age(*at), url)),
         }
     }
+}
+
+/// `age` is in milliseconds, and `url` is the handler's.
+pub(super) fn summarise(
+    kind: &FailureKind,
+    detail: &str,
+    count: u64,
+    age: u64,
+    url: Option<&str>,
+) -> FailureSummary {
+    FailureSummary {
+        class: kind.class.as_str().to_owned(),
+        reason: kind.reason.to_string(),
+        status: kind.status,
+        count,
+        age,
+        detail: detail.chars().take(MAX_DETAIL_CHARS).collect(),
+        url: cause::called_url(url, &kind.reason, detail).map(str::to_owned),
+    }
+}
+
+pub(super) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// The calls of all workers; `None` if no worker reports any, as with workers of an older version.
@@ -175,6 +203,6 @@ fn latest<T>(mut items: Vec<(u64, T)>) -> Vec<(u64, T)> {
     items
 }
 
-fn sum(counts: impl Iterator<Item = u64>) -> u64 {
+pub(super) fn sum(counts: impl Iterator<Item = u64>) -> u64 {
     counts.fold(0, u64::saturating_add)
 }

@@ -43,6 +43,8 @@ pub(crate) type Clocks = Arc<dyn Fn() -> Now + Send + Sync>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detail {
     Numbers,
+    /// Reads the waiting records if there are few.
+    Counts,
     /// Costs one more request for each bucket in which records may be due, and reads the waiting
     /// records if there are few.
     Timeline,
@@ -151,7 +153,7 @@ impl Collector {
         });
         match detail {
             Detail::Numbers => self.waiting = WaitingCounter::default(),
-            Detail::Timeline => self.count_waiting(&mut pipelines),
+            Detail::Counts | Detail::Timeline => self.count_waiting(&mut pipelines),
         }
         let times = |each: Duration, count: usize| {
             each.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX))
@@ -172,11 +174,7 @@ impl Collector {
             .max(times(PAUSE_PER_WORKER, workers))
             .clamp(LEAST_PAUSE, LONGEST_PAUSE);
         self.pause = Some(pause);
-        Lag {
-            app: self.app.clone(),
-            refresh_seconds: pause.as_secs_f64(),
-            pipelines,
-        }
+        Lag::new(self.app.clone(), pause.as_secs_f64(), pipelines)
     }
 
     fn count_waiting(&mut self, reports: &mut [PipelineLag]) {
@@ -215,6 +213,7 @@ impl Refresh<'_> {
         // Read heartbeats before offsets. A later head could be past records that the offsets still
         // count.
         let live = self.board.live(&gauge.pipeline().name, began.mono);
+        let departed = self.board.departed(&gauge.pipeline().name, began.mono);
         let mut now = began;
         let read = gauge.read(|| {
             now = (self.clocks)();
@@ -234,7 +233,7 @@ impl Refresh<'_> {
             pipeline: gauge.pipeline(),
             now,
             reading: &read.unwrap_or_default(),
-            live_workers: LiveWorkers::of(&live),
+            live_workers: LiveWorkers::of(&live).with_departed(departed),
             trouble,
         };
         (tracker.sources).follow(&sample, |wanted| gauge.source_details(wanted));

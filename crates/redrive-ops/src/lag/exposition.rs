@@ -1,10 +1,11 @@
 //! Renders the report in the Prometheus text format.
 //!
 //! It is rendered for every scrape, so no series outlives its partition. It uses no registry, which
-//! would keep label sets for tens of thousands of series. Only the names of tenants need
+//! would keep label sets for tens of thousands of series. Only the names of tenants and workers need
 //! escaping: other label values are numbers, constants or valid topic names.
 
 use std::borrow::{Borrow, Cow};
+use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::lag::cache::HeartbeatCache;
@@ -17,6 +18,9 @@ use redrive_core::worker::forecast::approximate;
 
 /// Only this many source topics of a pipeline get series, the worst first.
 const MAX_TOPICS: usize = 10;
+
+/// Only this many problems of a pipeline get series, the most urgent first.
+const MAX_PROBLEMS: usize = 10;
 
 /// A gauge: its name, help text and value function.
 type Family<T> = (&'static str, &'static str, fn(&T) -> Option<f64>);
@@ -196,6 +200,12 @@ const OF_INCIDENT: [Family<bool>; 1] = [(
     |has| Some(f64::from(*has)),
 )];
 
+const OF_PROBLEM: [Family<bool>; 1] = [(
+    "redrive_problem",
+    "For the most urgent problems of a pipeline, 1 if it needs attention, else 0.",
+    |needs_attention| Some(f64::from(*needs_attention)),
+)];
+
 /// Computed from the number of cases in a state and the age of the oldest.
 const OF_CASES: [Family<(u64, Option<f64>)>; 2] = [
     (
@@ -274,6 +284,7 @@ impl fmt::Display for Exposition<'_> {
             (Vec::new(), Vec::new(), Vec::new(), Vec::new(), Vec::new());
         let (mut cases, mut incidents, mut tenants) = (Vec::new(), Vec::new(), Vec::new());
         let (mut sources, mut topics, mut troubles) = (Vec::new(), Vec::new(), Vec::new());
+        let mut problems = BTreeMap::new();
         for it in &self.lag.pipelines {
             let of = format!(r#"app="{}",pipeline="{}""#, self.lag.app, it.pipeline);
             let own = self.own.map(|board| board.own_tasks(&it.pipeline));
@@ -357,6 +368,15 @@ impl fmt::Display for Exposition<'_> {
                     .map_or_else(|| format!("#{rank}"), |name| escaped(name.as_str()));
                 tenants.push((format!(r#"{of},tenant="{name}""#), tenant));
             }
+            let found = (self.lag.problems.iter()).filter(|one| one.pipeline == it.pipeline);
+            for one in found.take(MAX_PROBLEMS) {
+                let (kind, party_kind) = (one.kind.as_str(), one.party.kind.as_str());
+                let party = escaped(one.party.name.as_deref().unwrap_or("(hidden)"));
+                let labels =
+                    format!(r#"{of},kind="{kind}",party_kind="{party_kind}",party="{party}""#);
+                // Parties with hidden names share a series.
+                *problems.entry(labels).or_insert(false) |= one.needs_attention;
+            }
             pipelines.push((of, it));
         }
         write(f, &OF_PARTITION, &partitions)?;
@@ -369,6 +389,7 @@ impl fmt::Display for Exposition<'_> {
         write(f, &OF_SOURCE_TROUBLE, &troubles)?;
         write(f, &OF_CASES, &cases)?;
         write(f, &OF_INCIDENT, &incidents)?;
+        write(f, &OF_PROBLEM, &Vec::from_iter(problems))?;
         write(f, &OF_STATE, &states)
     }
 }

@@ -10,8 +10,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize, Serializer};
 use utoipa::ToSchema;
 
+use crate::lag::parties::PartySummary;
 use crate::lag::tenants::TenantSummary;
 use redrive_core::config::limits::Share;
+use redrive_core::state::Pause;
 use redrive_core::time::Timestamp;
 use redrive_core::worker::breaker::BreakerState;
 use redrive_core::worker::gauge::{self, Gauges};
@@ -62,6 +64,12 @@ pub struct Heartbeat {
     /// As text, so that a reader also shows the kinds of a later release. Older workers do not report it.
     #[serde(skip_serializing_if = "is_default")]
     pub data_warnings: Vec<String>,
+    /// Older workers do not report it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub parties: Vec<PartySummary>,
+    /// Older workers do not report it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub host: Option<String>,
 }
 
 /// See [`redrive_telemetry::Totals`].
@@ -205,6 +213,12 @@ pub struct CallSummary {
     /// The most frequent kinds among the latest failures.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) failures: Vec<FailureSummary>,
+    /// Milliseconds since the last success. Older workers do not report it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) success_age: Option<u64>,
+    /// The latest failure that is not retried. Older workers do not report it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) rejection: Option<FailureSummary>,
 }
 
 /// One kind of failure.
@@ -284,6 +298,13 @@ pub struct PauseSummary {
     pub at: Option<i64>,
     pub by: Option<String>,
     pub ticket: Option<String>,
+}
+
+impl From<Pause> for PauseSummary {
+    fn from(Pause { by, at, ticket }: Pause) -> Self {
+        let at = at.map(Timestamp::as_millis);
+        Self { at, by, ticket }
+    }
 }
 
 /// See [`redrive_core::worker::status::Head`].

@@ -10,6 +10,7 @@ use crate::lag::report::{Incident, PipelineLag, RecentCalls};
 use crate::lag::state::{PipelineState, span};
 use redrive_core::failure::class::Class;
 use redrive_core::operator::case;
+use redrive_core::worker::forecast::approximate;
 
 /// This many failures in a row mean that nothing succeeds, however many calls succeeded before. The
 /// alert `RedriveNothingSucceeds` has the same threshold.
@@ -45,6 +46,10 @@ impl IncidentKind {
 pub(super) fn assess(lag: &mut PipelineLag) {
     // A consumer reports only its failures, so they show nothing about the share of calls that fail.
     let reported = lag.recent_calls.take_if(|_| lag.return_to.is_some());
+    lag.error_share = lag.recent_calls.and_then(|it| {
+        let all = it.failed.saturating_add(it.succeeded);
+        (all > 0).then(|| approximate(it.failed) / approximate(all))
+    });
     let dead_letters = open_dead_letters(lag);
     let failing = lag
         .recent_calls
@@ -152,7 +157,7 @@ fn rates_show_no_success(lag: &PipelineLag) -> bool {
 }
 
 /// Cases that an operator has neither closed nor replayed.
-fn open_dead_letters(lag: &PipelineLag) -> u64 {
+pub(super) fn open_dead_letters(lag: &PipelineLag) -> u64 {
     let states = [
         case::State::Open,
         case::State::Claimed,
@@ -188,6 +193,6 @@ fn failed_calls(calls: RecentCalls, noun: &str) -> String {
     }
 }
 
-fn plural(count: u64, noun: &str) -> String {
+pub(super) fn plural(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

@@ -5,6 +5,7 @@
 //! `report` that every interface shows. `spans` computes the counts, `trend` the forecast, `state`
 //! the state, `calls` and `incident` the failures, and `warning` hung calls and blocked keys.
 //! `sources` adds the records that are not copied to the input topic yet, and `jobs` the open jobs.
+//! `parties` finds who fails, and `problems` ranks all of it for an operator.
 //! `monitor` keeps the latest report and the `history` in a [`Feed`].
 //! Nothing here affects the fate of a record.
 
@@ -19,7 +20,9 @@ pub(crate) mod history;
 pub(crate) mod incident;
 pub mod jobs;
 pub mod monitor;
+pub mod parties;
 mod place;
+pub mod problems;
 pub mod report;
 mod returns;
 pub mod sources;

@@ -29,6 +29,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default)]
 pub struct Feed {
     latest: watch::Sender<Option<Arc<Lag>>>,
+    /// The same with the problems that a signed-in user may see.
+    for_viewers: watch::Sender<Option<Arc<Lag>>>,
     /// By pipeline, the latest report's failure with the handler's text and URL.
     failures: watch::Sender<BTreeMap<String, RecentFailure>>,
     histories: Histories,
@@ -43,6 +45,14 @@ impl Feed {
             own,
             compat: http.compat,
             ..Self::default()
+        }
+    }
+
+    /// A feed whose problems have names and the handler's text. It must not be served without a login.
+    pub(crate) fn for_viewers(&self) -> Self {
+        Self {
+            latest: self.for_viewers.clone(),
+            ..self.clone()
         }
     }
 
@@ -63,7 +73,14 @@ impl Feed {
         self.histories.record(&lag, now);
         let failure = |it: &PipelineLag| Some((it.pipeline.clone(), it.failure.clone()?));
         (self.failures).send_replace(lag.pipelines.iter().filter_map(failure).collect());
-        self.latest.send_replace(Some(Arc::new(lag.redacted())));
+        let problems = lag.problems.clone();
+        let public = lag.redacted();
+        let private = Lag {
+            problems,
+            ..public.clone()
+        };
+        self.for_viewers.send_replace(Some(Arc::new(private)));
+        self.latest.send_replace(Some(Arc::new(public)));
     }
 
     /// Subscribes the web UI. Reports include the timeline while there is a subscriber.
@@ -120,7 +137,7 @@ impl Monitor {
         let shared = Arc::clone(&exchange);
         let mut refresh = move || {
             let lag = collector.next(&stopped, || {
-                if feed.latest.is_closed() {
+                if feed.latest.is_closed() && feed.for_viewers.is_closed() {
                     Detail::Numbers
                 } else {
                     Detail::Timeline

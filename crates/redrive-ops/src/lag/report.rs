@@ -12,6 +12,8 @@ use utoipa::ToSchema;
 pub use crate::lag::heartbeat::{Calls, HungCalls, ShareUsage, WorkerReport};
 use crate::lag::incident::IncidentKind;
 use crate::lag::jobs::OpenJobs;
+use crate::lag::parties::Evidence;
+use crate::lag::problems::{self, Problem};
 use crate::lag::sources::SourcesLag;
 use crate::lag::state::PipelineState;
 use crate::lag::tenants::Tenants;
@@ -23,14 +25,26 @@ pub struct Lag {
     pub(crate) app: String,
     /// The approximate time until the next report.
     pub(crate) refresh_seconds: f64,
+    /// What is wrong and who is affected, over all pipelines, the most urgent first.
+    pub problems: Vec<Problem>,
     pub pipelines: Vec<PipelineLag>,
 }
 
 impl Lag {
+    pub(super) fn new(app: String, refresh_seconds: f64, pipelines: Vec<PipelineLag>) -> Self {
+        Self {
+            app,
+            refresh_seconds,
+            problems: problems::rank(&pipelines),
+            pipelines,
+        }
+    }
+
     /// Removes what must not be served without a login: the handler's text and URL, and the names of
     /// tenants.
     pub(super) fn redacted(mut self) -> Self {
         for pipeline in &mut self.pipelines {
+            pipeline.evidence.is_public = true;
             pipeline.tenants.iter_mut().for_each(Tenants::redact);
             pipeline
                 .failure
@@ -41,6 +55,7 @@ impl Lag {
                 .iter_mut()
                 .for_each(|incident| incident.check_url = None);
         }
+        self.problems = problems::rank(&self.pipelines);
         self
     }
 
@@ -124,6 +139,25 @@ pub struct PipelineLag {
     pub workers: Vec<WorkerReport>,
     /// The calls of all workers.
     pub together: Option<Calls>,
+    /// The workers that this process has seen stop in the last hour, and that have not returned.
+    pub departed_workers: Vec<DepartedWorker>,
+    /// Handler calls per second. `None` without a worker.
+    pub rate_per_second: Option<f64>,
+    /// The share of `recent_calls` that failed, from 0 to 1. `None` if there are none.
+    pub error_share: Option<f64>,
+    #[serde(skip)]
+    pub evidence: Evidence,
+}
+
+/// A worker that no longer sends heartbeats.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct DepartedWorker {
+    pub(crate) name: String,
+    pub(crate) host: Option<String>,
+    /// The time of its last heartbeat.
+    pub(crate) last_seen: i64,
+    /// Whether it announced its shutdown.
+    pub(crate) graceful: bool,
 }
 
 impl PipelineLag {
@@ -291,7 +325,7 @@ pub struct LaneLag {
     pub retention_seconds: Option<f64>,
     /// Handler start − due time: the mean over the last second, for the worst worker.
     pub lateness_seconds: Option<f64>,
-    /// `waiting` in records instead of offsets. Counted only while the web UI is open, and only if
+    /// `waiting` in records instead of offsets. Counted only for the web UI and the command line, and only if
     /// few records of the pipeline wait.
     pub waiting_records: Option<u64>,
     #[serde(flatten)]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::lag::heartbeat::PauseSummary;
 use redrive_core::config::tenant::{Tenant, TenantState, TenantStatus, top_tenants};
 use redrive_core::record::redact::{Redacted, Redaction, Redactor};
 use redrive_core::worker::status::Stats;
@@ -46,6 +47,9 @@ pub struct TenantSummary {
     /// Each name, with its state, its deferred records and its failures.
     top: Vec<(String, TenantState, u64, u64)>,
     is_full: bool,
+    /// Who paused the tenants in `top`. Older workers do not report it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pauses: BTreeMap<String, PauseSummary>,
 }
 
 impl TenantSummary {
@@ -58,6 +62,14 @@ impl TenantSummary {
             names: names.unwrap_or_default(),
             top: stats.tenants.iter().map(row).collect(),
             is_full: stats.is_deferral_full,
+            pauses: (stats.tenants.iter())
+                .filter_map(|(name, _)| {
+                    Some((
+                        name.to_string(),
+                        stats.tenant_pauses.get(name)?.clone().into(),
+                    ))
+                })
+                .collect(),
         })
     }
 
@@ -76,6 +88,9 @@ pub struct Tenants {
     pub is_full: bool,
     #[serde(skip)]
     names: NameVisibility,
+    /// The level at which names are shown, or `None` if they are redacted.
+    #[serde(skip)]
+    shown: Option<Redaction>,
 }
 
 #[derive(Clone, Debug, Serialize, ToSchema)]
@@ -90,7 +105,9 @@ pub struct TenantReport {
     /// Its failed calls since it last had a minute without any.
     pub failures: u64,
     #[serde(skip)]
-    tenant: Tenant,
+    pub(super) tenant: Tenant,
+    #[serde(skip)]
+    pub(super) pause: Option<PauseSummary>,
 }
 
 impl Tenants {
@@ -111,12 +128,14 @@ impl Tenants {
             state: status.state.as_str(),
             deferred: status.deferred,
             failures: status.failures,
+            pause: (workers.clone()).find_map(|it| it.pauses.get(name.as_str()).cloned()),
             tenant: name,
         };
         let mut tenants = Self {
             top: top_tenants(all).into_iter().map(report).collect(),
-            is_full: workers.into_iter().any(|worker| worker.is_full),
+            is_full: workers.clone().any(|worker| worker.is_full),
             names,
+            shown: None,
         };
         tenants.show_names(Redaction::Masked);
         Some(tenants)
@@ -124,10 +143,17 @@ impl Tenants {
 
     /// Sets the names that an operator sees at this level.
     pub fn show_names(&mut self, redaction: Redaction) {
-        let redactor = Redactor::for_names(self.names == NameVisibility::Masked, redaction);
-        for it in &mut self.top {
-            it.name = (!redactor.hides_names()).then(|| redactor.name(it.tenant.as_str()));
+        self.shown = Some(redaction);
+        let names = Vec::from_iter(self.top.iter().map(|it| self.name_of(it.tenant.as_str())));
+        for (it, name) in self.top.iter_mut().zip(names) {
+            it.name = name;
         }
+    }
+
+    /// The name of any tenant as this report may show it.
+    pub(super) fn name_of(&self, tenant: &str) -> Option<Redacted> {
+        let redactor = Redactor::for_names(self.names == NameVisibility::Masked, self.shown?);
+        (!redactor.hides_names()).then(|| redactor.name(tenant))
     }
 
     /// The deferred records of the listed tenants that can take no calls.
@@ -147,6 +173,7 @@ impl Tenants {
     /// Removes the names that must not be served without a login.
     pub(super) fn redact(&mut self) {
         if self.names != NameVisibility::Public {
+            self.shown = None;
             self.top.iter_mut().for_each(|tenant| tenant.name = None);
         }
     }

@@ -17,8 +17,10 @@ mod deferred;
 mod finished;
 mod incidents;
 mod jobs;
+mod problems;
 mod source_topics;
 mod sources;
+mod traffic;
 mod warnings;
 mod world;
 
@@ -201,11 +203,11 @@ fn retention_risk_matches_the_test_vectors() {
 
 #[test]
 fn a_revoked_task_loses_its_series_before_the_next_refresh() {
-    let lag = Lag {
-        app: "shop".to_owned(),
-        refresh_seconds: 2.0,
-        pipelines: vec![after("stop, write source 7 0, wait 2").lag],
-    };
+    let lag = Lag::new(
+        "shop".to_owned(),
+        2.0,
+        vec![after("stop, write source 7 0, wait 2").lag],
+    );
     let (board, tasks) = (
         HeartbeatCache::default(),
         [(0, TaskHeartbeat::default())].into(),

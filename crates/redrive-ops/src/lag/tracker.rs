@@ -64,6 +64,8 @@ pub(super) struct Tracker {
     pub(super) saw_growth: bool,
     /// When reading offsets or heartbeats last failed.
     last_error_at: Option<Monotonic>,
+    /// When each state and incident of the last report was first seen.
+    since: Option<BTreeMap<&'static str, Option<i64>>>,
 }
 
 /// One partition of a lane.
@@ -215,7 +217,24 @@ impl Tracker {
         }
         lag.losses.clone_from(&self.losses);
         state::judge(&mut lag, &inputs);
+        self.date_conditions(&mut lag);
         lag
+    }
+
+    fn date_conditions(&mut self, lag: &mut PipelineLag) {
+        let states = lag.findings.iter().map(|it| it.label);
+        let incident = lag.incident.iter().map(|it| it.kind.as_str());
+        let warnings = lag.warnings.iter().map(|it| it.kind.as_str());
+        let since = |label: &'static str| {
+            let before = self.since.as_ref();
+            (
+                label,
+                before.and_then(|it| it.get(label).copied().unwrap_or(Some(lag.at))),
+            )
+        };
+        let all: BTreeMap<_, _> = states.chain(incident).chain(warnings).map(since).collect();
+        lag.evidence.since.clone_from(&all);
+        self.since = Some(all);
     }
 
     /// The partitions with waiting records in the last report, and when their first record is due.

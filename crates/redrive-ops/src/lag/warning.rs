@@ -13,10 +13,7 @@ use crate::lag::heartbeat::Heartbeat;
 use crate::lag::report::{HungCalls, PipelineLag, Warning};
 use crate::lag::state::{PipelineState, StateInputs, span};
 use crate::lag::task_list::named;
-
-/// A call counts as hung after a third of edition 2's default timeout, so that it is reported for
-/// most of its duration.
-const HUNG_AFTER: Duration = Duration::from_secs(10);
+use redrive_core::worker::party::HUNG_AFTER;
 
 /// The largest default timeout. A longer one declares that calls are slow.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);

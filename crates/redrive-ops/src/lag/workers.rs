@@ -6,7 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::lag::heartbeat::{Heartbeat, PauseSummary, TaskHeartbeat};
-use crate::lag::report::{Blocked, Calls, KeyStateReport, Paused, PipelineLag, WorkerReport};
+use crate::lag::parties::Evidence;
+use crate::lag::report::{
+    Blocked, Calls, DepartedWorker, KeyStateReport, Paused, PipelineLag, WorkerReport,
+};
 use crate::lag::task_list::grouped;
 use crate::lag::tenants::Tenants;
 use crate::lag::{calls, cases, stale, warning};
@@ -25,6 +28,7 @@ pub(super) const NO_WORKER: &str = "no-worker";
 pub(super) struct LiveWorkers<'a> {
     workers: BTreeMap<&'a str, &'a Heartbeat>,
     owners: BTreeMap<i32, &'a str>,
+    departed: Vec<DepartedWorker>,
 }
 
 impl<'a> LiveWorkers<'a> {
@@ -39,7 +43,12 @@ impl<'a> LiveWorkers<'a> {
         Self {
             owners: owners.collect(),
             workers: named.collect(),
+            departed: Vec::new(),
         }
+    }
+
+    pub(super) fn with_departed(self, departed: Vec<DepartedWorker>) -> Self {
+        Self { departed, ..self }
     }
 
     pub(super) fn owner(&self, task: Partition) -> Option<(&'a Heartbeat, &'a TaskHeartbeat)> {
@@ -130,6 +139,16 @@ impl<'a> LiveWorkers<'a> {
             .filter_map(|worker| worker.recent.as_ref())
             .collect();
         PipelineLag {
+            evidence: Evidence::of(self.workers.values().copied()),
+            departed_workers: self.departed.clone(),
+            rate_per_second: (self.workers.values())
+                .map(|it| {
+                    it.calls
+                        .shares
+                        .values()
+                        .fold(0.0, |sum, used| sum + used.per_second)
+                })
+                .reduce(|one, other| one + other),
             recent_calls: calls::total(&recent),
             failure: calls::most_frequent(&recent),
             stale: stale::total(self.workers.values().map(|worker| worker.stale), pipeline),

@@ -175,7 +175,7 @@ impl Replica {
     pub(super) fn await_warning(&self, text: &str) {
         eventually(&format!("the log has `{text}`"), || self.has_logged(text));
         eventually(&format!("`status` has `{text}`"), || {
-            let (_, stdout, _) = redrive(&self.topology, &["status"]);
+            let (_, stdout, _) = redrive(&self.topology, &["status", "--verbose"]);
             // A line may be wrapped within the text.
             let words: Vec<_> = stdout.split_whitespace().collect();
             words.join(" ").contains(text)

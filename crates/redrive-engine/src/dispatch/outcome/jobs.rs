@@ -15,7 +15,7 @@ use redrive_core::record::position::Lane;
 use redrive_core::record::redact::Redactor;
 use redrive_core::worker::calls::FailureKind;
 
-use super::{AfterCall, OutcomeHandler, check_outputs, count_failure, failure_fate};
+use super::{AfterCall, OutcomeHandler, check_outputs, failure_fate};
 use crate::context::Context;
 use crate::delivery::{ActiveDelivery, Disposition, EffectStatus, WaitsFor};
 use crate::dispatch::breaker::Signal;
@@ -34,7 +34,7 @@ impl OutcomeHandler<'_> {
         self.record_signal(pending, Signal::Success, cx.now.mono);
         self.failing_keys.record_success(pending.key);
         self.handler_crashes.record_success();
-        self.counts.succeeded += 1;
+        self.count_success(pending, cx);
         job::open(&mut pending.envelope, location);
         match wait_for_poll(pending, retry_after, cx) {
             Some(fate) => AfterCall::Settle(fate),
@@ -122,7 +122,7 @@ impl OutcomeHandler<'_> {
         let failure = match check_outputs(outcome, cx.policy) {
             Outcome::Done(outputs) => {
                 self.record_signal(pending, Signal::Success, cx.now.mono);
-                return self.succeeded(outputs);
+                return self.succeeded(pending, outputs, cx);
             }
             Outcome::Failed(failure) => failure,
         };
@@ -150,7 +150,7 @@ impl OutcomeHandler<'_> {
         let (class, step) = (Class::Unknown, Step::DeadLetter(reason.clone()));
         let verdict = Verdict { class, reason };
         failure::record_masked(&mut pending.envelope, lane, &verdict, detail, cx);
-        count_failure(self.counts, &pending.envelope, None);
+        self.count_failure(pending, None, cx);
         pending.effect_status = EffectStatus::MayBeApplied;
         let life = &mut Arc::make_mut(&mut pending.envelope).life;
         life.attempt = life.attempt.saturating_add(1);

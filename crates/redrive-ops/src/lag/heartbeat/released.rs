@@ -65,11 +65,7 @@ fn a_released_history_fills_that_of_a_new_process() {
         at: stored["hour"]["start"].as_i64().unwrap() + 359 * 10_000,
         ..PipelineLag::default()
     };
-    let lag = Lag {
-        app: "shop".to_owned(),
-        refresh_seconds: 2.0,
-        pipelines: vec![report],
-    };
+    let lag = Lag::new("shop".to_owned(), 2.0, vec![report]);
     let (histories, now) = (Histories::default(), Monotonic::default());
     histories.record(&lag, now);
     assert!(histories.ingest(key.as_bytes(), Some(value.as_bytes()), now));

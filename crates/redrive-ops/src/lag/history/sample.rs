@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::lag::heartbeat::Totals;
+use crate::lag::problems::lost_workers;
 use crate::lag::report::PipelineLag;
 use redrive_core::config::limits::Share;
 use redrive_core::operator::case::State;
@@ -14,7 +15,7 @@ use redrive_telemetry::metrics::CALL_SECONDS;
 const MAX_DISTANCE: i64 = 30_000;
 
 /// The number of values for which a step keeps the peak.
-pub(super) const GAUGES: usize = 7;
+pub(super) const GAUGES: usize = 8;
 
 /// The number of outcomes that have a rate.
 pub(super) const RATES: usize = 4;
@@ -97,5 +98,6 @@ fn gauges(lag: &PipelineLag) -> [Option<f64>; GAUGES] {
         flag(!lag.paused.is_empty()),
         flag(lag.workers.iter().any(|it| it.open && !it.tasks.is_empty())),
         flag(replay_calls.is_some_and(|it| it.per_second > 0.0) || replayed_cases > Some(&0)),
+        flag(lost_workers(lag).any(|it| lag.at.saturating_sub(it.last_seen) <= MAX_DISTANCE)),
     ]
 }

@@ -7,7 +7,7 @@ use super::sample::{Durations, GAUGES, RATES, Sample};
 use redrive_core::worker::forecast::approximate;
 use redrive_telemetry::metrics::CALL_SECONDS;
 
-const COLUMNS: usize = 13;
+const COLUMNS: usize = 14;
 
 /// Columns of equal length, with one value for each step. Null means that nothing was measured.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -29,6 +29,10 @@ pub(super) struct Series {
     breaker_open: Vec<Option<f32>>,
     /// 1 if records were replayed, else 0.
     replaying: Vec<Option<f32>>,
+    /// 1 if a worker had just stopped without a shutdown, else 0.
+    #[serde(default)]
+    #[schema(required)]
+    worker_lost: Vec<Option<f32>>,
     /// Records per second.
     succeeded: Vec<Option<f32>>,
     /// Records per second that failed and went to a retry tier.
@@ -146,6 +150,7 @@ impl Series {
             &self.paused,
             &self.breaker_open,
             &self.replaying,
+            &self.worker_lost,
             &self.succeeded,
             &self.retried,
             &self.dead,
@@ -165,6 +170,7 @@ impl Series {
             &mut self.paused,
             &mut self.breaker_open,
             &mut self.replaying,
+            &mut self.worker_lost,
             &mut self.succeeded,
             &mut self.retried,
             &mut self.dead,

@@ -41,11 +41,7 @@ fn worker(name: &str, since: i64, seconds: i64, succeeded: u64) -> WorkerReport 
 fn recorded(reports: impl IntoIterator<Item = PipelineLag>) -> Histories {
     let histories = Histories::default();
     for report in reports {
-        let lag = Lag {
-            app: String::new(),
-            refresh_seconds: 2.0,
-            pipelines: vec![report],
-        };
+        let lag = Lag::new(String::new(), 2.0, vec![report]);
         histories.record(&lag, mono(0));
     }
     histories
@@ -181,13 +177,6 @@ fn a_restart_keeps_the_earlier_throughput_of_its_five_minutes() {
     let (key, value) = before.take_due(None).remove(0);
     after.ingest(key.as_bytes(), Some(&value), mono(15));
     let pipelines = vec![with_workers(25, vec![worker("a/0", 12, 25, 0)])];
-    after.record(
-        &Lag {
-            app: String::new(),
-            refresh_seconds: 2.0,
-            pipelines,
-        },
-        mono(25),
-    );
+    after.record(&Lag::new(String::new(), 2.0, pipelines), mono(25));
     assert_eq!(last(&after, "day", "succeeded", 1), json!([30.0]));
 }

@@ -85,11 +85,7 @@ fn cases(first: &Value, second: &Value, source: Option<Retention>) -> Cases {
 /// The samples of cases, without `redrive_`, app and pipeline.
 fn scraped(workers: &[Value]) -> Vec<String> {
     let pipelines = vec![report(workers, &two_tasks(None))];
-    let lag = Lag {
-        app: "shop".to_owned(),
-        refresh_seconds: 2.0,
-        pipelines,
-    };
+    let lag = Lag::new("shop".to_owned(), 2.0, pipelines);
     let text = Exposition {
         lag: &lag,
         own: None,

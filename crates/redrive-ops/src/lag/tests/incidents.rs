@@ -84,11 +84,7 @@ fn kind(lag: &PipelineLag) -> Option<IncidentKind> {
 }
 
 fn scrape(lag: PipelineLag) -> String {
-    let lag = Lag {
-        app: "shop".to_owned(),
-        refresh_seconds: 2.0,
-        pipelines: vec![lag],
-    };
+    let lag = Lag::new("shop".to_owned(), 2.0, vec![lag]);
     Exposition {
         lag: &lag,
         own: None,
@@ -250,11 +246,7 @@ fn the_most_frequent_failure_is_that_of_all_workers_together() {
 #[test]
 fn a_redacted_report_has_neither_the_text_nor_the_url_of_the_handler() {
     let pipelines = vec![report("wait 2", &[worker(&[(1, 0, 20, DOWN)])], 0)];
-    let lag = Lag {
-        app: "shop".to_owned(),
-        refresh_seconds: 2.0,
-        pipelines,
-    };
+    let lag = Lag::new("shop".to_owned(), 2.0, pipelines);
     let has = |lag: &Lag| {
         ["no tax rate", URL, "connect"].map(|text| json!(lag).to_string().contains(text))
     };

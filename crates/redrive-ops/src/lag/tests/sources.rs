@@ -7,11 +7,7 @@ use crate::lag::report::Lag;
 use crate::lag::sources::SourceTrouble;
 
 fn metrics(world: &World) -> String {
-    let lag = Lag {
-        app: "shop".to_owned(),
-        refresh_seconds: 2.0,
-        pipelines: vec![world.lag.clone()],
-    };
+    let lag = Lag::new("shop".to_owned(), 2.0, vec![world.lag.clone()]);
     let exposition = Exposition {
         lag: &lag,
         own: None,

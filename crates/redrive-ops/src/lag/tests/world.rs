@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::source_topics::SourceTopics;
+use super::traffic::Traffic;
 use crate::lag::cache::HeartbeatCache;
 use crate::lag::heartbeat::{
-    EVERY, HeadSummary, Heartbeat, KeySummary, PauseSummary, TaskHeartbeat,
+    CaseSummary, EVERY, HeadSummary, Heartbeat, KeySummary, PauseSummary, TaskHeartbeat,
 };
 use crate::lag::report::PipelineLag;
 use crate::lag::tracker::{PipelineSample, Tracker};
@@ -87,6 +88,7 @@ pub(super) struct World {
     sent_keys: Option<KeySummary>,
     board: HeartbeatCache,
     tracker: Tracker,
+    traffic: Option<Traffic>,
     pub(super) peeks: usize,
     pub(super) topics: SourceTopics,
     pub(super) lag: PipelineLag,
@@ -120,6 +122,7 @@ impl World {
             sent_keys: None,
             board: HeartbeatCache::default(),
             tracker: Tracker::default(),
+            traffic: None,
             peeks: 0,
             topics: SourceTopics::default(),
             lag: PipelineLag::default(),
@@ -154,6 +157,10 @@ impl World {
 
     fn task(&mut self, number: &str) -> &mut TaskHeartbeat {
         self.worker.tasks.get_mut(&number.parse().unwrap()).unwrap()
+    }
+
+    fn traffic(&mut self) -> &mut Traffic {
+        self.traffic.as_mut().unwrap()
     }
 
     /// Runs timeline steps, which `tests/cases/lag-timelines.txt` documents.
@@ -234,6 +241,43 @@ impl World {
                     let mark = format!("1 seq=1 by=1 of=2 {}", step.trim());
                     self.mark.jobs = mark.parse::<CommitMark>().unwrap().jobs;
                 }
+                ["traffic"] => self.traffic = Some(Traffic::default()),
+                ["fail", who, share, status] => {
+                    let fault = (who.to_owned(), share.parse().unwrap(), status.parse().ok());
+                    self.traffic().faults.push(fault);
+                }
+                ["stall", who] => self.traffic().faults.push((who.to_owned(), 100, None)),
+                ["heal"] => self.traffic().faults.clear(),
+                ["blocker", attempt] => self.traffic().blocker = attempt.parse().ok(),
+                ["names", names] => {
+                    let summary = serde_json::json!({ "names": names });
+                    self.worker.tenants = serde_json::from_value(summary).unwrap();
+                }
+                ["paused-tenant", name, deferred] => {
+                    let top = [(name, "paused", count(deferred), 0)];
+                    let pauses =
+                        serde_json::json!({ name: { "by": "ada", "at": 5, "ticket": "OPS-1" } });
+                    let summary =
+                        serde_json::json!({ "names": "private", "top": top, "pauses": pauses });
+                    self.worker.tenants = serde_json::from_value(summary).unwrap();
+                }
+                ["cases", open] => {
+                    let mut cases = CaseSummary::default();
+                    self.task("1").cases = Some(cases.clone());
+                    let open = (open.parse().unwrap(), now.wall.as_millis());
+                    cases.states.insert("open".to_owned(), open);
+                    self.task("0").cases = Some(cases);
+                }
+                ["peer"] => {
+                    let heartbeat =
+                        serde_json::json!({ "at": now.wall.as_millis(), "host": "shop-1" });
+                    (self.board).ingest(
+                        b"pay/1/0",
+                        Some(heartbeat.to_string().as_bytes()),
+                        now.mono,
+                    );
+                }
+                ["peer-stops"] => self.board.ingest(b"pay/1/0", None, now.mono),
                 ["ack"] => self.mark.lost = None,
                 ["pause", task] => {
                     self.task(task).pause = Some(PauseSummary {
@@ -288,6 +332,13 @@ impl World {
                 now.wall
                     .plus(Duration::from_secs(if self.is("ahead") { 600 } else { 0 })),
             );
+            if let Some(traffic) = &mut self.traffic {
+                traffic.second(
+                    &mut self.worker,
+                    self.pipeline.policy.handler_timeout,
+                    now.mono,
+                );
+            }
             self.worker.follow(&before, EVERY);
             self.sent_keys = self.task("0").keys;
             if !self.is("mute") && !self.is("deaf") {
@@ -444,7 +495,8 @@ impl World {
             pipeline: &self.pipeline,
             now,
             reading,
-            live_workers: LiveWorkers::of(&live),
+            live_workers: LiveWorkers::of(&live)
+                .with_departed(self.board.departed("pay", now.mono)),
             trouble,
         };
         (self.tracker.sources).follow(&sample, |wanted| {

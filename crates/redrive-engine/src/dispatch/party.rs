@@ -1,0 +1,50 @@
+//! Attributes calls to their tenant, server and source topic.
+
+use redrive_core::config::policy::Policy;
+use redrive_core::worker::calls::FailureKind;
+use redrive_core::worker::party::{ExampleFailure, Party, PartyCounts};
+
+use super::destination::Destinations;
+use crate::delivery::ActiveDelivery;
+
+/// Leaves out a party that is the whole pipeline, such as its only server.
+pub(super) fn parties_of(
+    delivery: &ActiveDelivery,
+    destinations: &Destinations,
+    policy: &Policy,
+) -> impl Iterator<Item = Party> + use<> {
+    let server = (destinations.len() > 1).then_some(Party::Server(delivery.destination.0));
+    let topic =
+        (policy.sources.as_ref()).map(|_| Party::Topic(delivery.envelope.origin.topic.clone()));
+    let tenant = (policy.tenants.as_ref()).map(|_| Party::Tenant(delivery.tenant.clone()));
+    [server, topic, tenant].into_iter().flatten()
+}
+
+/// Counts the last failure of a record for its parties and its key.
+pub(super) fn count_failure(
+    counts: &mut PartyCounts,
+    delivery: &ActiveDelivery,
+    status: Option<u16>,
+    destinations: &Destinations,
+    policy: &Policy,
+) {
+    let life = &delivery.envelope.life;
+    let Some(last) = &life.last_failure else {
+        return;
+    };
+    let failure = ExampleFailure {
+        kind: FailureKind {
+            class: last.class,
+            reason: last.reason.clone(),
+            status,
+        },
+        detail: String::from(&*last.detail),
+        attempt: life.attempt.saturating_add(1),
+    };
+    for party in parties_of(delivery, destinations, policy) {
+        counts.add_failure(party, &failure);
+    }
+    if let Some(key) = delivery.key.filter(|_| policy.order.keeps_state()) {
+        counts.add_key_failure(key, failure);
+    }
+}

@@ -1,0 +1,193 @@
+//! Decides from the heartbeats of all workers whether a tenant, a server or a source topic fails
+//! while the rest of its pipeline works.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::mem::discriminant;
+
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::lag::calls::sum;
+use crate::lag::heartbeat::{FailureSummary, Heartbeat};
+use crate::lag::report::{PipelineLag, RecentCalls};
+use redrive_core::worker::party::Party;
+
+pub mod history;
+
+/// As for a tenant's circuit breaker. At an error rate of 2%, it happens once in 300 million calls.
+const MIN_FAILURES: u64 = 5;
+
+/// A party has had no success for this many milliseconds before it is named. An outage of the whole
+/// handler reaches the other parties in that time.
+const MIN_FAILING_MILLIS: u64 = 5_000;
+
+/// The heartbeats of two workers can be this many milliseconds apart.
+const MAX_SKEW_MILLIS: u64 = 2_000;
+
+/// The rest of a pipeline works if it has this many successes for each failure.
+const SUCCESSES_PER_FAILURE: u64 = 4;
+
+/// The party that a summary is about.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Subject {
+    Server(usize),
+    Topic(String),
+    Tenant(String),
+    /// A key is record data, so a heartbeat does not say which.
+    Key,
+    /// A kind of a later release.
+    #[default]
+    Unknown,
+}
+
+/// An unknown kind must not make the whole heartbeat unreadable.
+fn subject_or_unknown<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Subject, D::Error> {
+    let value = serde_json::Value::deserialize(deserializer)?;
+    Ok(serde_json::from_value(value).unwrap_or_default())
+}
+
+impl From<&Party> for Subject {
+    fn from(party: &Party) -> Self {
+        match party {
+            Party::Server(index) => Self::Server(*index),
+            Party::Topic(topic) => Self::Topic(topic.to_string()),
+            Party::Tenant(tenant) => Self::Tenant(tenant.to_string()),
+        }
+    }
+}
+
+/// The calls of one party in the last 30 seconds: in one worker, or in all.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PartySummary {
+    #[serde(deserialize_with = "subject_or_unknown")]
+    pub(crate) subject: Subject,
+    pub(crate) succeeded: u64,
+    pub(crate) failed: u64,
+    /// For a key, the attempts of the record that blocks it.
+    pub(crate) consecutive_failures: u64,
+    /// Milliseconds since the first failure or hung call after its last success.
+    pub(crate) failing_for: Option<u64>,
+    pub(crate) hung: usize,
+    /// The age of the oldest hung call, in milliseconds.
+    pub(crate) hung_for: u64,
+    /// The records behind a key.
+    pub(crate) held: usize,
+    pub(crate) example: Option<FailureSummary>,
+}
+
+impl PartySummary {
+    pub(super) const fn mostly_fails(&self) -> bool {
+        self.failed >= MIN_FAILURES && self.failed > self.succeeded
+    }
+
+    fn is_down(&self) -> bool {
+        self.failing_for.is_some() && (self.consecutive_failures >= MIN_FAILURES || self.hung > 0)
+    }
+
+    fn is_suspect(&self) -> bool {
+        self.mostly_fails() || self.is_down()
+    }
+
+    fn add(&mut self, other: &Self) {
+        if other.failed > self.failed || self.example.is_none() {
+            self.example.clone_from(&other.example);
+        }
+        self.succeeded = self.succeeded.saturating_add(other.succeeded);
+        self.failed = self.failed.saturating_add(other.failed);
+        self.consecutive_failures =
+            (self.consecutive_failures).saturating_add(other.consecutive_failures);
+        // A success in any worker shows that the party is not down.
+        self.failing_for =
+            (self.failing_for.zip(other.failing_for)).map(|(one, other)| one.max(other));
+        self.hung = self.hung.saturating_add(other.hung);
+        self.hung_for = self.hung_for.max(other.hung_for);
+    }
+}
+
+/// What the workers know about the causes of failures. It has names and the handler's texts, so only
+/// [`problems`](crate::lag::problems) shows it.
+#[derive(Clone, Debug, Default)]
+pub struct Evidence {
+    parties: Vec<PartySummary>,
+    /// The key whose blocker has failed most often.
+    pub(super) key: Option<PartySummary>,
+    /// Milliseconds since the last success of any worker.
+    pub(super) success_age: Option<u64>,
+    /// The latest failure that is not retried.
+    pub(super) rejection: Option<FailureSummary>,
+    /// When each state and incident was first seen, by its label. `None` if it was there at first.
+    pub(super) since: BTreeMap<&'static str, Option<i64>>,
+    /// Whether the problems may be served without a login.
+    pub(super) is_public: bool,
+}
+
+impl Evidence {
+    pub(super) fn of<'a>(workers: impl Iterator<Item = &'a Heartbeat> + Clone) -> Self {
+        let reported = workers.clone().flat_map(|it| &it.parties);
+        let calls = workers.filter_map(|it| it.recent.as_ref());
+        let mut parties: BTreeMap<&Subject, PartySummary> = BTreeMap::new();
+        for it in reported.clone() {
+            if !matches!(it.subject, Subject::Key | Subject::Unknown) {
+                let entry = parties.entry(&it.subject);
+                entry
+                    .and_modify(|all| all.add(it))
+                    .or_insert_with(|| it.clone());
+            }
+        }
+        let keys = reported.filter(|it| it.subject == Subject::Key);
+        let rejections = calls.clone().filter_map(|it| it.rejection.as_ref());
+        Self {
+            parties: parties.into_values().collect(),
+            key: keys.max_by_key(|it| it.consecutive_failures).cloned(),
+            success_age: calls.filter_map(|it| it.success_age).min(),
+            rejection: rejections.min_by_key(|it| it.age).cloned(),
+            ..Self::default()
+        }
+    }
+
+    /// Whether the parties of this kind that look healthy are healthy together.
+    fn rest_works(&self, subject: &Subject, all: RecentCalls) -> bool {
+        let suspects = || {
+            let parties = self.parties.iter();
+            parties
+                .filter(|it| it.is_suspect() && discriminant(&it.subject) == discriminant(subject))
+        };
+        let succeeded = (all.succeeded).saturating_sub(sum(suspects().map(|it| it.succeeded)));
+        let failed = (all.failed).saturating_sub(sum(suspects().map(|it| it.failed)));
+        succeeded > failed.saturating_mul(SUCCESSES_PER_FAILURE)
+    }
+}
+
+/// The parties that fail while others succeed. The one that explains the most calls comes first.
+pub(super) fn failing(lag: &PipelineLag) -> Vec<&PartySummary> {
+    let evidence = &lag.evidence;
+    let Some(all) = lag.recent_calls.filter(|_| !lag.nothing_succeeds) else {
+        return Vec::new();
+    };
+    let fails_alone = |it: &&PartySummary| {
+        let others_succeed =
+            (it.failing_for.zip(evidence.success_age)).is_some_and(|(failing, success)| {
+                failing >= MIN_FAILING_MILLIS && success.saturating_add(MAX_SKEW_MILLIS) < failing
+            });
+        let has_backlog = deferred(lag, &it.subject) > Some(0);
+        // One hung call can be one bad record, and old failures can be all that the party ever sent.
+        let is_current =
+            it.hung > 1 || it.failed > 0 && it.consecutive_failures >= MIN_FAILURES || has_backlog;
+        (it.mostly_fails() || it.is_down() && is_current && others_succeed)
+            && evidence.rest_works(&it.subject, all)
+    };
+    let mut failing = Vec::from_iter(evidence.parties.iter().filter(fails_alone));
+    failing.sort_by_key(|it| Reverse((it.hung, it.failed)));
+    failing
+}
+
+/// The backlog of a tenant, if it is among the largest.
+pub(super) fn deferred(lag: &PipelineLag, subject: &Subject) -> Option<u64> {
+    let Subject::Tenant(name) = subject else {
+        return None;
+    };
+    let mut top = lag.tenants.iter().flat_map(|it| &it.top);
+    Some(top.find(|it| it.tenant.as_str() == name)?.deferred)
+}

@@ -1,0 +1,172 @@
+//! The recent calls of one worker by party, from which its heartbeat names those that fail.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use super::{PartySummary, Subject};
+use crate::lag::calls::{WINDOW, millis, sum, summarise};
+use crate::lag::warning::long_call;
+use redrive_core::state::guard::KeyHash;
+use redrive_core::time::Monotonic;
+use redrive_core::worker::party::{ExampleFailure, Party, PartyCalls, PartyCounts};
+
+/// The most parties, and the most keys, that are followed.
+const MAX_FOLLOWED: usize = 256;
+
+/// A heartbeat is written every second, so it has only the worst parties and the worst key.
+const MAX_REPORTED: usize = 8;
+
+/// Covers the time between the probes of a circuit breaker, and until a record is held behind a key.
+const REMEMBERED: Duration = Duration::from_secs(600);
+
+#[derive(Debug, Default)]
+pub struct PartyHistory {
+    /// The last [`WINDOW`], oldest first.
+    samples: VecDeque<(Monotonic, BTreeMap<Party, PartyCalls>)>,
+    troubled: BTreeMap<Party, Trouble>,
+    keys: BTreeMap<KeyHash, FailedKey>,
+}
+
+/// A party with recent failures or hung calls.
+#[derive(Debug)]
+struct Trouble {
+    seen_at: Monotonic,
+    /// Its first failure or hung call since its last success.
+    failing_since: Option<Monotonic>,
+    consecutive_failures: u64,
+    last_failure: Option<(Monotonic, ExampleFailure)>,
+    hung: Vec<Duration>,
+}
+
+#[derive(Debug)]
+struct FailedKey {
+    at: Monotonic,
+    failure: ExampleFailure,
+    held: usize,
+}
+
+impl PartyHistory {
+    /// Takes the calls since the previous sample.
+    pub fn record(&mut self, counts: PartyCounts, now: Monotonic) {
+        self.troubled.retain(|_, it| {
+            now.since(it.seen_at) < it.failing_since.map_or(WINDOW, |_| REMEMBERED)
+        });
+        for (party, calls) in &counts.calls {
+            if let Some(example) = &calls.example {
+                let trouble = self.follow(party, now);
+                trouble.consecutive_failures += calls.failed;
+                trouble.last_failure = Some((now, example.clone()));
+            }
+            if let Some(trouble) = self.troubled.get_mut(party).filter(|_| calls.succeeded > 0) {
+                (trouble.failing_since, trouble.consecutive_failures) = (None, 0);
+            }
+        }
+        keep_highest(&mut self.troubled, |it| {
+            (it.consecutive_failures, it.hung.len(), it.seen_at)
+        });
+        self.samples.retain(|(at, _)| now.since(*at) < WINDOW);
+        self.samples.push_back((now, counts.calls));
+        for (key, failure) in counts.keys {
+            self.keys.insert(
+                key,
+                FailedKey {
+                    at: now,
+                    failure,
+                    held: 0,
+                },
+            );
+        }
+    }
+
+    /// Takes the ages of the slow calls, and counts the records behind the keys that have failed.
+    pub fn observe(
+        &mut self,
+        slow_calls: Vec<(Party, Duration)>,
+        timeout: Duration,
+        held_behind: impl Fn(KeyHash) -> usize,
+        now: Monotonic,
+    ) {
+        self.troubled.values_mut().for_each(|it| it.hung.clear());
+        for (party, age) in slow_calls {
+            if age >= long_call(timeout) {
+                self.follow(&party, now).hung.push(age);
+            }
+        }
+        self.keys.retain(|key, it| {
+            it.held = held_behind(*key);
+            it.held > 0 || now.since(it.at) < REMEMBERED
+        });
+        keep_highest(&mut self.keys, |it| {
+            (it.held > 0, it.failure.attempt, it.at)
+        });
+    }
+
+    /// The part of a heartbeat that names parties. `url` must be redacted.
+    pub fn summary(&self, url: Option<&str>, now: Monotonic) -> Vec<PartySummary> {
+        let example = |at: Monotonic, it: &ExampleFailure| {
+            summarise(&it.kind, &it.detail, 1, millis(now.since(at)), url)
+        };
+        let of_party = |(party, trouble): (&Party, &Trouble)| {
+            let calls =
+                || (self.samples.iter()).filter_map(|(at, all)| Some((*at, all.get(party)?)));
+            // An unrelated failure may be the latest one.
+            let mut kinds = BTreeMap::new();
+            for (at, it) in calls().rev() {
+                if let Some(failure) = &it.example {
+                    kinds.entry(&failure.kind).or_insert((0, at, failure)).0 += it.failed;
+                }
+            }
+            let usual = kinds
+                .into_values()
+                .max_by_key(|(count, at, _)| (*count, *at));
+            let last = trouble.last_failure.as_ref().map(|(at, it)| (*at, it));
+            PartySummary {
+                subject: party.into(),
+                succeeded: sum(calls().map(|(_, it)| it.succeeded)),
+                failed: sum(calls().map(|(_, it)| it.failed)),
+                consecutive_failures: trouble.consecutive_failures,
+                failing_for: trouble.failing_since.map(|at| millis(now.since(at))),
+                hung: trouble.hung.len(),
+                hung_for: trouble.hung.iter().copied().max().map_or(0, millis),
+                held: 0,
+                example: (usual.map(|(_, at, it)| (at, it)).or(last))
+                    .map(|(at, it)| example(at, it)),
+            }
+        };
+        let mut all = Vec::from_iter(self.troubled.iter().map(of_party));
+        all.sort_by_key(|it| Reverse((it.is_suspect(), it.hung, it.failed)));
+        all.truncate(MAX_REPORTED);
+        let blocked = self.keys.values().filter(|it| it.held > 0);
+        let worst = blocked.max_by_key(|it| (it.failure.attempt, Reverse(it.at)));
+        all.extend(worst.map(|it| PartySummary {
+            subject: Subject::Key,
+            consecutive_failures: it.failure.attempt.into(),
+            held: it.held,
+            example: Some(example(it.at, &it.failure)),
+            ..PartySummary::default()
+        }));
+        all
+    }
+
+    fn follow(&mut self, party: &Party, now: Monotonic) -> &mut Trouble {
+        let trouble = self.troubled.entry(party.clone()).or_insert(Trouble {
+            seen_at: now,
+            failing_since: None,
+            consecutive_failures: 0,
+            last_failure: None,
+            hung: Vec::new(),
+        });
+        trouble.seen_at = now;
+        trouble.failing_since.get_or_insert(now);
+        trouble
+    }
+}
+
+fn keep_highest<K: Ord, V, R: Ord>(map: &mut BTreeMap<K, V>, rank: impl Fn(&V) -> R) {
+    if map.len() > MAX_FOLLOWED {
+        let mut all = Vec::from_iter(std::mem::take(map));
+        all.sort_by_key(|(_, it)| Reverse(rank(it)));
+        map.extend(all.into_iter().take(MAX_FOLLOWED));
+    }
+}

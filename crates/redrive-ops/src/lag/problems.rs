@@ -1,0 +1,164 @@
+//! Turns the reports of all pipelines into one ranked list of what is wrong and who is affected.
+//!
+//! It changes no state and no exit code. It shows only the names and texts that its reports may show,
+//! so the list of a redacted report may be served without a login.
+
+use std::cmp::Reverse;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
+
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::lag::heartbeat::FailureSummary;
+use crate::lag::report::PipelineLag;
+use redrive_telemetry::cause;
+
+mod action;
+mod kind;
+mod of_party;
+mod of_pipeline;
+
+pub use action::Action;
+pub use kind::{ActionKind, PartyKind, ProblemKind};
+pub(super) use of_party::lost_workers;
+
+/// Something that is wrong with a pipeline or a part of it.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct Problem {
+    /// Stable while the problem lasts. With a hidden name, it differs between processes.
+    pub id: String,
+    pub kind: ProblemKind,
+    pub needs_attention: bool,
+    /// What is wrong and who is affected, in one sentence.
+    pub title: String,
+    /// `None` if it began before the reporting process did, and nothing records when.
+    pub since: Option<i64>,
+    pub pipeline: String,
+    pub party: Party,
+    /// Its backlog or its dead letters.
+    pub records: Option<u64>,
+    pub explanation: Option<String>,
+    /// A failure of this party.
+    pub example: Option<Example>,
+    /// The most useful first.
+    pub actions: Vec<Action>,
+}
+
+/// Who is affected.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+#[schema(as = ProblemParty)]
+pub struct Party {
+    pub kind: PartyKind,
+    /// `None` if it is hidden or not known.
+    pub name: Option<String>,
+}
+
+/// One failure.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+#[schema(as = ProblemExample)]
+pub struct Example {
+    pub class: String,
+    pub reason: String,
+    pub status: Option<u16>,
+    /// The handler's or the client's text, masked. `None` without a login.
+    pub detail: Option<String>,
+    pub at: i64,
+}
+
+/// The problems that need attention come first, and causes before their symptoms.
+pub fn rank(pipelines: &[PipelineLag]) -> Vec<Problem> {
+    let mut all = Vec::new();
+    for lag in pipelines {
+        let of_parties = of_party::find(lag);
+        all.extend(of_pipeline::find(lag, &of_parties));
+        all.extend(of_parties);
+    }
+    // Failing parties are in the order of their evidence, whatever their kinds.
+    let rank_of = |kind: ProblemKind| {
+        if kind.is_failing_party() {
+            ProblemKind::ServerFailing
+        } else {
+            kind
+        }
+    };
+    all.sort_by_key(|it| (Reverse(it.needs_attention), rank_of(it.kind)));
+    all
+}
+
+impl ProblemKind {
+    const fn is_failing_party(self) -> bool {
+        matches!(
+            self,
+            Self::ServerFailing | Self::TopicFailing | Self::TenantFailing
+        )
+    }
+}
+
+impl Problem {
+    /// A problem of the whole pipeline that needs attention.
+    fn new(lag: &PipelineLag, kind: ProblemKind, title: String) -> Self {
+        Self {
+            id: format!("{}/{}", lag.pipeline, kind.as_str()),
+            kind,
+            needs_attention: true,
+            title,
+            since: None,
+            pipeline: lag.pipeline.clone(),
+            party: Party {
+                kind: PartyKind::Pipeline,
+                name: Some(lag.pipeline.clone()),
+            },
+            records: None,
+            explanation: None,
+            example: None,
+            actions: Vec::new(),
+        }
+    }
+
+    /// `identity` tells the party from others of its kind, and may be secret.
+    fn about(self, party: Party, identity: &str) -> Self {
+        // A hash without a secret key would confirm a guessed name.
+        static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+        let id = if party.name.as_deref() == Some(identity) {
+            format!("{}/{identity}", self.id)
+        } else {
+            format!("{}/{:016x}", self.id, HASHER.hash_one(identity))
+        };
+        Self { id, party, ..self }
+    }
+}
+
+impl Example {
+    fn of(lag: &PipelineLag, failure: &FailureSummary) -> Self {
+        Self {
+            class: failure.class.clone(),
+            reason: failure.reason.clone(),
+            status: failure.status,
+            detail: Some(failure.detail.clone())
+                .filter(|it| !it.is_empty() && !lag.evidence.is_public),
+            at: lag.at.saturating_sub_unsigned(failure.age),
+        }
+    }
+
+    /// Class, reason and status as text.
+    pub fn summary(&self) -> String {
+        cause::describe(&self.class, &self.reason, self.status)
+    }
+
+    fn hint(&self) -> Option<&'static str> {
+        cause::hint(&self.reason.parse().ok()?, self.status)
+    }
+
+    fn is_retried(&self) -> bool {
+        use redrive_core::failure::class::Class;
+        !matches!(self.class.parse(), Ok(Class::Permanent | Class::Poison))
+    }
+}
+
+/// The time that was `seconds` before the report.
+fn before(lag: &PipelineLag, seconds: f64) -> i64 {
+    let age = std::time::Duration::try_from_secs_f64(seconds).unwrap_or_default();
+    lag.at
+        .saturating_sub_unsigned(crate::lag::calls::millis(age))
+}

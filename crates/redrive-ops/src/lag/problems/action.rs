@@ -1,0 +1,89 @@
+//! The actions that help with a problem.
+
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::{ActionKind, Party, PartyKind};
+use crate::lag::report::PipelineLag;
+
+/// A step that the web UI offers as a button or a link.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+#[schema(as = ProblemAction)]
+pub struct Action {
+    pub kind: ActionKind,
+    pub label: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source_topic: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub url: Option<String>,
+    /// The same step on the command line, without `-f`. `NAME` stands for a name that cannot be pasted.
+    pub command: Option<String>,
+}
+
+impl Action {
+    /// The action for a whole pipeline.
+    pub(super) fn new(lag: &PipelineLag, kind: ActionKind) -> Self {
+        let (label, words) = match kind {
+            ActionKind::Pause => ("Pause", Some("pause")),
+            ActionKind::Resume => ("Resume", Some("resume")),
+            ActionKind::DeadLetters => ("Show dead letters", Some("dlq groups --pipeline")),
+            ActionKind::Waiting => ("Show waiting records", Some("pending ls --pipeline")),
+            ActionKind::Due => ("Show due records", Some("lag --partitions")),
+            ActionKind::HeldKeys => ("Show held keys", Some("versions ls --held --pipeline")),
+            ActionKind::Workers => ("Show workers", Some("status --verbose")),
+            ActionKind::AcknowledgeLoss => ("Acknowledge the loss", Some("lag ack")),
+            ActionKind::Runbook => ("Open the runbook", None),
+        };
+        Self {
+            kind,
+            label: label.to_owned(),
+            tenant: None,
+            source_topic: None,
+            reason: None,
+            url: None,
+            command: words.map(|words| format!("redrive {words} {}", lag.pipeline)),
+        }
+    }
+
+    /// `None` if it would change the whole pipeline instead of the party.
+    pub(super) fn for_party(lag: &PipelineLag, kind: ActionKind, party: &Party) -> Option<Self> {
+        let mut action = Self::new(lag, kind);
+        let name_of = |kind| party.name.clone().filter(|_| party.kind == kind);
+        (action.tenant, action.source_topic) =
+            (name_of(PartyKind::Tenant), name_of(PartyKind::Topic));
+        let is_change = matches!(kind, ActionKind::Pause | ActionKind::Resume);
+        if is_change {
+            action.label.push_str(" tenant");
+        }
+        if let Some(name) = action
+            .tenant
+            .as_deref()
+            .filter(|_| is_change || kind == ActionKind::Waiting)
+        {
+            // The name comes from a producer, and the command gets pasted into a shell.
+            let is_plain = name.starts_with(|it: char| it.is_ascii_alphanumeric())
+                && name
+                    .chars()
+                    .all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it));
+            let word = if is_plain { name } else { "NAME" };
+            action.command = action
+                .command
+                .take()
+                .map(|it| format!("{it} --tenant {word}"));
+        }
+        (!is_change || action.tenant.is_some()).then_some(action)
+    }
+
+    /// The pipeline's own runbook, which is only for users who are signed in.
+    pub(super) fn runbook(lag: &PipelineLag) -> Option<Self> {
+        let url = lag.cases.as_ref()?.runbook.clone()?;
+        (!lag.evidence.is_public).then(|| Self {
+            url: Some(url),
+            ..Self::new(lag, ActionKind::Runbook)
+        })
+    }
+}

@@ -1,0 +1,255 @@
+//! The problems of one tenant, server, source topic, key or worker.
+
+use std::time::Duration;
+
+use super::{Action, ActionKind, Example, Party, PartyKind, Problem, ProblemKind, before};
+use crate::lag::incident::plural;
+use crate::lag::parties::{self, PartySummary, Subject};
+use crate::lag::report::{DepartedWorker, PipelineLag};
+use crate::lag::state::{PipelineState, span};
+use crate::lag::tenants::TenantReport;
+use crate::lag::warning::WarningKind;
+use redrive_core::config::tenant::TenantState;
+use redrive_core::failure::class::{Class, Reason};
+
+/// A record that fails this often is unlikely to have met unrelated errors.
+const MANY_ATTEMPTS: u64 = 3;
+
+/// A key whose blocker has failed less often is listed after this many seconds.
+const LISTED_HOLD_SECONDS: f64 = 15.0;
+
+/// A lost worker needs attention for this many milliseconds. After that, the others have its tasks.
+const RECENT_LOSS_MILLIS: i64 = 600_000;
+
+pub(super) fn find(lag: &PipelineLag) -> Vec<Problem> {
+    let tenants = lag.tenants.iter().flat_map(|it| &it.top);
+    let paused = tenants.filter(|it| it.state == TenantState::Paused.as_str());
+    let mut all = Vec::from_iter(
+        parties::failing(lag)
+            .into_iter()
+            .filter_map(|it| failing(lag, it)),
+    );
+    all.extend(paused.map(|it| paused_tenant(lag, it)));
+    all.extend(blocked_key(lag));
+    all.extend(lost_workers(lag).map(|it| lost_worker(lag, it)));
+    for (topic, trouble) in lag.sources.iter().flat_map(|it| it.in_trouble()) {
+        let title = format!("Source topic `{topic}` {}", trouble.text());
+        let problem = Problem {
+            since: lag
+                .evidence
+                .since
+                .get(WarningKind::SourceTrouble.as_str())
+                .copied()
+                .flatten(),
+            actions: vec![Action::new(lag, ActionKind::Due)],
+            ..Problem::new(lag, ProblemKind::SourceTrouble, title)
+        };
+        all.push(problem.about(named(PartyKind::Topic, topic), topic));
+    }
+    all
+}
+
+/// The workers that stopped without a shutdown. None while heartbeats cannot be read.
+pub(in crate::lag) fn lost_workers(lag: &PipelineLag) -> impl Iterator<Item = &DepartedWorker> {
+    let is_known = lag.total.is_some()
+        && lag
+            .findings
+            .iter()
+            .all(|it| it.state != PipelineState::Unknown);
+    (lag.departed_workers.iter()).filter(move |it| is_known && !it.graceful)
+}
+
+fn failing(lag: &PipelineLag, it: &PartySummary) -> Option<Problem> {
+    let (kind, party, identity) = match &it.subject {
+        Subject::Tenant(name) => (ProblemKind::TenantFailing, tenant(lag, name), name.clone()),
+        Subject::Topic(name) => (
+            ProblemKind::TopicFailing,
+            named(PartyKind::Topic, name),
+            name.clone(),
+        ),
+        Subject::Server(index) => {
+            let url = it.example.as_ref().and_then(|it| it.url.clone());
+            let name = url.filter(|_| !lag.evidence.is_public);
+            (
+                ProblemKind::ServerFailing,
+                Party {
+                    kind: PartyKind::Server,
+                    name,
+                },
+                index.to_string(),
+            )
+        }
+        Subject::Key | Subject::Unknown => return None,
+    };
+    let (who, example) = (
+        described(&party),
+        it.example.as_ref().map(|it| Example::of(lag, it)),
+    );
+    let (title, explanation, example) = if it.hung > 0 && !it.mostly_fails() {
+        let age = span(Duration::from_millis(it.hung_for).as_secs_f64());
+        let calls = plural(u64::try_from(it.hung).unwrap_or(u64::MAX), "call");
+        // Until the first timeout, any failure of the party has another cause.
+        let timeout = example.filter(|it| it.reason == Reason::Timeout.to_string());
+        let example = timeout.unwrap_or_else(|| Example {
+            class: Class::Unknown.as_str().to_owned(),
+            reason: "no-response".to_owned(),
+            status: None,
+            detail: None,
+            at: lag.at,
+        });
+        (
+            format!("The calls of {who} hang"),
+            format!("{calls} without a response, the oldest for {age}"),
+            Some(example),
+        )
+    } else {
+        let counts = match it.failing_for.filter(|_| !it.mostly_fails()) {
+            Some(_) => format!("its last {} calls failed", it.consecutive_failures),
+            None => format!(
+                "{} of its {} recent calls failed",
+                it.failed,
+                it.failed.saturating_add(it.succeeded)
+            ),
+        };
+        let hint = example
+            .as_ref()
+            .and_then(Example::hint)
+            .map(|hint| format!(": {hint}"));
+        (
+            format!("The calls of {who} fail"),
+            counts + &hint.unwrap_or_default(),
+            example,
+        )
+    };
+    let kinds = if example.as_ref().is_none_or(Example::is_retried) {
+        [ActionKind::Waiting, ActionKind::Pause]
+    } else {
+        [ActionKind::DeadLetters, ActionKind::Pause]
+    };
+    let problem = Problem {
+        since: (it.failing_for).map(|age| lag.at.saturating_sub_unsigned(age.max(it.hung_for))),
+        records: parties::deferred(lag, &it.subject),
+        explanation: Some(explanation),
+        example,
+        actions: actions(lag, &kinds, &party),
+        ..Problem::new(lag, kind, title)
+    };
+    Some(problem.about(party, &identity))
+}
+
+fn paused_tenant(lag: &PipelineLag, it: &TenantReport) -> Problem {
+    let party = tenant(lag, it.tenant.as_str());
+    // A ticket can name the customer.
+    let request = it
+        .pause
+        .as_ref()
+        .filter(|_| party.name.is_some() || !lag.evidence.is_public);
+    let explanation = match request {
+        Some(pause) => paused_by(pause.by.as_deref(), pause.ticket.as_deref()),
+        None => "the audit log says who paused it".to_owned(),
+    };
+    let problem = Problem {
+        needs_attention: false,
+        since: it.pause.as_ref().and_then(|pause| pause.at),
+        records: Some(it.deferred),
+        explanation: Some(explanation),
+        actions: actions(lag, &[ActionKind::Resume, ActionKind::Waiting], &party),
+        ..Problem::new(
+            lag,
+            ProblemKind::TenantPaused,
+            format!("An operator has paused {}", described(&party)),
+        )
+    };
+    problem.about(party, it.tenant.as_str())
+}
+
+pub(super) fn paused_by(by: Option<&str>, ticket: Option<&str>) -> String {
+    let ticket = ticket
+        .map(|it| format!(", ticket {it}"))
+        .unwrap_or_default();
+    format!("paused by {}{ticket}", by.unwrap_or("an operator"))
+}
+
+fn blocked_key(lag: &PipelineLag) -> Option<Problem> {
+    let warning = lag
+        .warnings
+        .iter()
+        .find(|it| it.kind == WarningKind::KeyBlocked);
+    let key = lag.evidence.key.as_ref();
+    let seconds = (lag.held.iter().filter_map(|it| it.blocked_seconds)).reduce(f64::max);
+    let needs_attention =
+        warning.is_some() || key.is_some_and(|it| it.consecutive_failures >= MANY_ATTEMPTS);
+    if !needs_attention && (key.is_none() || seconds < Some(LISTED_HOLD_SECONDS)) {
+        return None;
+    }
+    let attempts = key.map(|it| {
+        format!(
+            "the record before them has failed in attempt {}",
+            it.consecutive_failures
+        )
+    });
+    Some(Problem {
+        needs_attention,
+        since: seconds.map(|it| before(lag, it)),
+        party: Party {
+            kind: PartyKind::Key,
+            name: None,
+        },
+        records: u64::try_from(key.map_or_else(|| lag.held_records(), |it| it.held)).ok(),
+        explanation: attempts.or_else(|| Some(warning?.reason.clone())),
+        example: key.and_then(|it| Some(Example::of(lag, it.example.as_ref()?))),
+        actions: vec![Action::new(lag, ActionKind::HeldKeys)],
+        ..Problem::new(
+            lag,
+            ProblemKind::KeyBlocked,
+            "Records are held behind a blocked key".to_owned(),
+        )
+    })
+}
+
+fn lost_worker(lag: &PipelineLag, it: &DepartedWorker) -> Problem {
+    let host = it
+        .host
+        .as_ref()
+        .map(|host| format!(" on {host}"))
+        .unwrap_or_default();
+    let title = format!("Worker {}{host} stopped without a shutdown", it.name);
+    let problem = Problem {
+        needs_attention: lag.at.saturating_sub(it.last_seen) < RECENT_LOSS_MILLIS,
+        since: Some(it.last_seen),
+        explanation: Some(
+            "it was killed, has crashed or hangs, or cannot reach the brokers".to_owned(),
+        ),
+        actions: vec![Action::new(lag, ActionKind::Workers)],
+        ..Problem::new(lag, ProblemKind::WorkerLost, title)
+    };
+    problem.about(named(PartyKind::Worker, &it.name), &it.name)
+}
+
+fn actions(lag: &PipelineLag, kinds: &[ActionKind], party: &Party) -> Vec<Action> {
+    let kinds = kinds.iter();
+    kinds
+        .filter_map(|kind| Action::for_party(lag, *kind, party))
+        .collect()
+}
+
+fn named(kind: PartyKind, name: &str) -> Party {
+    let name = Some(name.to_owned());
+    Party { kind, name }
+}
+
+fn tenant(lag: &PipelineLag, name: &str) -> Party {
+    let shown = lag.tenants.as_ref().and_then(|it| it.name_of(name));
+    Party {
+        kind: PartyKind::Tenant,
+        name: shown.map(|it| it.as_str().to_owned()),
+    }
+}
+
+fn described(party: &Party) -> String {
+    match (party.kind.as_str(), party.name.as_deref()) {
+        (kind, None) => format!("a {kind}"),
+        (kind, Some("")) => format!("the records without a {kind}"),
+        (kind, Some(name)) => format!("{kind} `{name}`"),
+    }
+}

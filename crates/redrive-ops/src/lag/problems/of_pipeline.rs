@@ -1,0 +1,256 @@
+//! The problems of a whole pipeline: its states, incidents and warnings that no party explains.
+
+use super::of_party::paused_by;
+use super::{Action, ActionKind, Example, Problem, ProblemKind, before};
+use crate::lag::incident::{IncidentKind, open_dead_letters, plural};
+use crate::lag::report::{Finding, PipelineLag, Warning};
+use crate::lag::state::PipelineState;
+use crate::lag::warning::WarningKind;
+use crate::lag::workers::NO_WORKER;
+use redrive_core::worker::party::HUNG_AFTER;
+
+/// Tasks may have no worker for this many milliseconds in a restart: Kafka's default
+/// `session.timeout.ms`.
+const RESTART_MILLIS: i64 = 45_000;
+
+/// A case opens within this many milliseconds of its failure: the default `transaction.timeout.ms`.
+const CASE_DELAY_MILLIS: i64 = 60_000;
+
+pub(super) fn find(lag: &PipelineLag, of_parties: &[Problem]) -> Vec<Problem> {
+    let has_failing_party = of_parties.iter().any(|it| it.kind.is_failing_party());
+    let backlogs = of_parties
+        .iter()
+        .filter(|it| it.kind != ProblemKind::KeyBlocked);
+    let explained = backlogs
+        .filter_map(|it| it.records)
+        .fold(0, u64::saturating_add);
+    let is_explained = |it: &Problem| {
+        let is_symptom = matches!(it.kind, ProblemKind::Failing | ProblemKind::CallsHung);
+        is_symptom && has_failing_party
+            || it.kind == ProblemKind::Behind && it.records.is_some_and(|due| explained > due / 2)
+    };
+    let states = lag.findings.iter().filter_map(|it| of_state(lag, it));
+    let warnings = lag.warnings.iter().filter_map(|it| of_warning(lag, it));
+    let others = [failing(lag), calls_hung(lag), dead_letters(lag)]
+        .into_iter()
+        .flatten();
+    let mut all = Vec::from_iter(
+        states
+            .chain(warnings)
+            .chain(others)
+            .filter(|it| !is_explained(it)),
+    );
+    // The failures that opened a circuit breaker are its example.
+    if all.iter().any(|it| it.kind == ProblemKind::BreakerOpen) {
+        all.retain(|it| it.kind != ProblemKind::Failing);
+    }
+    all
+}
+
+fn of_state(lag: &PipelineLag, finding: &Finding) -> Option<Problem> {
+    use {ActionKind as A, ProblemKind as P};
+    let (kind, what, action) = match finding.state {
+        PipelineState::Lost if lag.losses.is_empty() => {
+            (P::RecordsLost, "has lost records", A::Workers)
+        }
+        PipelineState::Lost => (P::RecordsLost, "has lost records", A::AcknowledgeLoss),
+        PipelineState::Unknown => (P::Unknown, "cannot be measured", A::Workers),
+        PipelineState::Stopped => (P::Stopped, "has no running worker", A::Workers),
+        PipelineState::Blocked => (P::Blocked, "has blocked tasks", A::Workers),
+        PipelineState::LsoStuck => (P::LsoStuck, "cannot read past an open transaction", A::Due),
+        PipelineState::Paused if finding.label == finding.state.as_str() => {
+            (P::Paused, "is paused", A::Resume)
+        }
+        PipelineState::Paused => (P::BreakerOpen, "has an open circuit breaker", A::Waiting),
+        PipelineState::Stalled => (P::Stalled, "has due records but is not committing", A::Due),
+        PipelineState::RetentionRisk => (P::RetentionRisk, "may lose records to retention", A::Due),
+        PipelineState::Behind => (P::Behind, "is behind", A::Due),
+        PipelineState::Waiting | PipelineState::Ok => return None,
+    };
+    let mut problem = Problem {
+        needs_attention: finding.needs_person,
+        records: lag.total.map(|it| it.due).filter(|due| *due > 0),
+        ..problem(lag, kind, what, finding.label, &finding.reason, action)
+    };
+    // The state knows the command that unblocks a task or fails over.
+    if let Some(action) = problem.actions.first_mut()
+        && kind != P::Behind
+        && !finding.next.starts_with("redrive status")
+    {
+        action.command = Some(finding.next.clone());
+    }
+    let has_no_worker =
+        kind == P::Stopped || kind == P::Blocked && lag.blocked.iter().all(|it| it.by == NO_WORKER);
+    if has_no_worker && lag.departed_workers.iter().all(|it| it.graceful) {
+        let lasted = problem.since.map(|since| lag.at.saturating_sub(since));
+        problem.needs_attention = lasted.is_none_or(|it| it >= RESTART_MILLIS);
+    }
+    if kind == P::RecordsLost {
+        problem.records = Some(lag.lost());
+        problem.since = lag.losses.iter().map(|it| it.at).min().or(problem.since);
+    } else if kind == P::BreakerOpen {
+        let open = lag.workers.iter().filter(|it| it.open);
+        problem.since = open.filter_map(|it| it.since).min().or(problem.since);
+        problem.example = most_frequent(lag);
+    } else if let Some(pause) = lag.paused.last().filter(|_| kind == P::Paused) {
+        problem.since = pause.at.or(problem.since);
+        if !finding.needs_person {
+            problem.explanation = Some(paused_by(pause.by.as_deref(), pause.ticket.as_deref()));
+        }
+    }
+    Some(problem)
+}
+
+fn of_warning(lag: &PipelineLag, warning: &Warning) -> Option<Problem> {
+    use {ActionKind as A, ProblemKind as P};
+    let (kind, what, action) = match warning.kind {
+        WarningKind::DeferralFull => (P::DeferralFull, "cannot defer more records", A::Waiting),
+        WarningKind::DataAtRisk => (P::DataAtRisk, "may leave wrong data behind", A::Workers),
+        WarningKind::ReturnsUnread => (
+            P::ReturnsUnread,
+            "returns records that nobody reads",
+            A::Workers,
+        ),
+        WarningKind::SourceTrouble if lag.sources.as_ref()?.matched == 0 => {
+            (P::SourceTrouble, "has no source topic", A::Due)
+        }
+        WarningKind::SourceTrouble | WarningKind::CallsHung | WarningKind::KeyBlocked => {
+            return None;
+        }
+    };
+    let problem = problem(
+        lag,
+        kind,
+        what,
+        warning.kind.as_str(),
+        &warning.reason,
+        action,
+    );
+    // A pipeline can have many data warnings.
+    let party = problem.party.clone();
+    Some(problem.about(party, &warning.reason))
+}
+
+fn failing(lag: &PipelineLag) -> Option<Problem> {
+    let incident = lag
+        .incident
+        .as_ref()
+        .filter(|it| it.kind == IncidentKind::Failing)?;
+    let example = most_frequent(lag);
+    let action = if example.as_ref().is_none_or(Example::is_retried) {
+        ActionKind::Waiting
+    } else {
+        ActionKind::DeadLetters
+    };
+    let mut reason = incident.reason.clone();
+    reason.extend(
+        example
+            .as_ref()
+            .and_then(Example::hint)
+            .map(|hint| format!("; {hint}")),
+    );
+    reason.extend(
+        incident
+            .check_url
+            .as_ref()
+            .map(|url| format!("; the handler is at {url}")),
+    );
+    let mut problem = problem(
+        lag,
+        ProblemKind::Failing,
+        "has failing calls",
+        incident.kind.as_str(),
+        &reason,
+        action,
+    );
+    problem.actions.push(Action::new(lag, ActionKind::Pause));
+    Some(Problem { example, ..problem })
+}
+
+/// Hung calls are a problem if they take all slots of a worker, or if no other call succeeds.
+fn calls_hung(lag: &PipelineLag) -> Option<Problem> {
+    let hung = || lag.workers.iter().filter_map(|it| it.hung);
+    let oldest = hung().map(|it| it.oldest_seconds).reduce(f64::max)?;
+    let warning = lag
+        .warnings
+        .iter()
+        .find(|it| it.kind == WarningKind::CallsHung);
+    let is_silent =
+        (lag.evidence.success_age).is_some_and(|age| u128::from(age) >= HUNG_AFTER.as_millis());
+    let reason = match warning {
+        Some(warning) => warning.reason.as_str(),
+        None if is_silent && hung().map(|it| it.calls).fold(0, usize::saturating_add) > 1 => {
+            "the handler does not respond, and no call succeeds"
+        }
+        None => return None,
+    };
+    Some(Problem {
+        since: Some(before(lag, oldest)),
+        ..problem(
+            lag,
+            ProblemKind::CallsHung,
+            "has hung calls",
+            WarningKind::CallsHung.as_str(),
+            reason,
+            ActionKind::Workers,
+        )
+    })
+}
+
+fn dead_letters(lag: &PipelineLag) -> Option<Problem> {
+    let open = Some(open_dead_letters(lag)).filter(|open| *open > 0)?;
+    let oldest = lag
+        .cases
+        .as_ref()?
+        .oldest_seconds
+        .values()
+        .copied()
+        .reduce(f64::max);
+    let title = format!(
+        "Pipeline `{}` has {}",
+        lag.pipeline,
+        plural(open, "open dead letter")
+    );
+    let since = oldest.map(|it| before(lag, it));
+    let example = lag
+        .evidence
+        .rejection
+        .as_ref()
+        .map(|it| Example::of(lag, it));
+    let show = Action::new(lag, ActionKind::DeadLetters);
+    Some(Problem {
+        since,
+        records: Some(open),
+        // An earlier failure belongs to a case that is closed.
+        example: example.filter(|it| Some(it.at.saturating_add(CASE_DELAY_MILLIS)) >= since),
+        actions: [show].into_iter().chain(Action::runbook(lag)).collect(),
+        ..Problem::new(lag, ProblemKind::DeadLetters, title)
+    })
+}
+
+/// `label` is that of the state, the incident or the warning.
+fn problem(
+    lag: &PipelineLag,
+    kind: ProblemKind,
+    what: &str,
+    label: &str,
+    reason: &str,
+    action: ActionKind,
+) -> Problem {
+    Problem {
+        since: lag.evidence.since.get(label).copied().flatten(),
+        explanation: Some(reason.to_owned()),
+        actions: vec![Action::new(lag, action)],
+        ..Problem::new(lag, kind, format!("Pipeline `{}` {what}", lag.pipeline))
+    }
+}
+
+fn most_frequent(lag: &PipelineLag) -> Option<Example> {
+    lag.failure.as_ref().map(|it| Example {
+        class: it.class.clone(),
+        reason: it.reason.clone(),
+        status: it.status,
+        detail: it.detail.clone(),
+        at: before(lag, it.age_seconds),
+    })
+}

@@ -1,0 +1,168 @@
+//! The ranked problems of incidents and of healthy runs, all with unrelated failures.
+
+use serde_json::json;
+
+use super::after;
+use super::world::World;
+use crate::lag::exposition::Exposition;
+use crate::lag::heartbeat::Heartbeat;
+use crate::lag::problems::{Problem, rank};
+use crate::lag::report::Lag;
+
+/// The steps, and the kind, the party and the example of the first problem.
+#[rustfmt::skip]
+const INCIDENTS: &[(&str, &str)] = &[
+    ("stall tenant-1, wait 24", "tenant-failing tenant tenant-1 no-response"),
+    ("stall tenant-1, wait 90", "tenant-failing tenant tenant-1 timeout"),
+    ("fail tenant-2 100 503, wait 20", "tenant-failing tenant tenant-2 http-503"),
+    ("fail tenant-3 100 422, cases 30, wait 20", "tenant-failing tenant tenant-3 http-422"),
+    ("fail tenant-4 80 429, wait 30", "tenant-failing tenant tenant-4 http-429"),
+    ("fail topic-1 100 422, wait 20", "topic-failing topic topic-1 http-422"),
+    ("fail server-2 100 502, wait 20", "server-failing server server-2 http-502"),
+    ("fail all 100 503, wait 10", "failing pipeline pay http-503"),
+    ("fail all 70 503, wait 40", "failing pipeline pay http-503"),
+    ("fail all 100 503, wait 4, trip failing, wait 4", "breaker-open pipeline pay http-503"),
+    ("stall all, wait 20", "calls-hung pipeline pay -"),
+    ("fail all 100 422, wait 2, heal, cases 20, wait 90", "dead-letters pipeline pay http-422"),
+    ("oldest-held 0, blocker 3, wait 20", "key-blocked key - http-423"),
+    ("paused-tenant tenant-5 457, wait 4", "tenant-paused tenant tenant-5 -"),
+    ("pause 0, pause 1, wait 4", "paused pipeline pay -"),
+    ("peer, revoke, wait 14", "worker-lost worker 1/0 -"),
+    ("killed, wait 14", "stopped pipeline pay -"),
+    ("block output, wait 4", "blocked pipeline pay -"),
+    ("open source, wait 70", "lso-stuck pipeline pay -"),
+    ("handle 0, wait 100", "stalled pipeline pay -"),
+    ("write source 100 0, delete source 650, wait 4", "records-lost pipeline pay -"),
+];
+
+/// Each part is followed by the number of seconds for which it is watched.
+#[rustfmt::skip]
+const HEALTHY: &[&[(&str, usize)]] = &[
+    &[("wait 2", 3_600)],
+    &[("jobs=100 jobs-full, write retry.2d 100 0, handle 0, oldest-held 0", 600)],
+    &[("timeout 600, stall tenant-1", 300)],
+    &[("consumer, failing, fail all 100 500", 120)],
+    &[("oldest-held 0, blocker 1", 60)],
+    &[("peer", 2), ("peer-stops, revoke", 20), ("go-on", 30), ("stop", 20), ("go-on", 60)],
+];
+
+fn noisy(steps: &str) -> World {
+    after(&format!("timeout 30, arrive 10, traffic, wait 60, {steps}"))
+}
+
+fn problems(world: &World) -> Vec<Problem> {
+    rank(std::slice::from_ref(&world.lag))
+}
+
+#[test]
+fn the_first_problem_of_each_incident_names_its_cause_its_party_and_its_own_failure() {
+    let first = |steps| {
+        problems(&noisy(steps))
+            .first()
+            .map_or_else(String::new, |it| {
+                let name = it.party.name.as_deref().unwrap_or("-");
+                let example = it.example.as_ref().map_or("-", |it| it.reason.as_str());
+                assert!(!it.actions.is_empty(), "{steps}");
+                assert_eq!(
+                    it.needs_attention,
+                    !it.kind.as_str().ends_with("paused"),
+                    "{steps}"
+                );
+                format!(
+                    "{} {} {name} {example}",
+                    it.kind.as_str(),
+                    it.party.kind.as_str()
+                )
+            })
+    };
+    let found = INCIDENTS
+        .iter()
+        .map(|(steps, expected)| (*steps, first(*steps), *expected));
+    let wrong = Vec::from_iter(found.filter(|(_, found, expected)| found != expected));
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn no_problem_of_a_healthy_run_ever_needs_attention() {
+    for parts in HEALTHY {
+        let mut world = noisy("wait 2");
+        for (steps, seconds) in *parts {
+            world.play(steps);
+            for _ in 0..seconds / 2 {
+                world.play("wait 2");
+                let all = problems(&world);
+                assert!(
+                    all.iter().all(|it| !it.needs_attention),
+                    "{steps}: {all:#?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_problem_keeps_its_id_and_ends_with_its_cause() {
+    let mut world = noisy("stall tenant-1, wait 24");
+    let id = problems(&world).remove(0).id;
+    world.play("wait 60");
+    assert_eq!(problems(&world)[0].id, id);
+    world.play("heal, wait 70");
+    assert!(problems(&world).is_empty());
+}
+
+#[test]
+fn a_paused_tenant_has_its_backlog_its_operator_and_no_pause_action() {
+    let problem = json!(problems(&noisy("paused-tenant acme 457, wait 4"))[0]);
+    assert_eq!(problem["explanation"], "paused by ada, ticket OPS-1");
+    assert_eq!([&problem["records"], &problem["since"]], [457, 5]);
+    assert_eq!(
+        problem["actions"][0]["command"],
+        "redrive resume pay --tenant acme"
+    );
+    assert!(!problem["actions"].to_string().contains("pause"));
+}
+
+#[test]
+fn without_a_login_a_problem_has_no_error_text_and_only_an_exposed_name() {
+    for (names, is_shown) in [
+        ("masked", [false, false]),
+        ("private", [true, false]),
+        ("public", [true, true]),
+    ] {
+        let world = noisy(&format!("names {names}, fail tenant-2 100 503, wait 20"));
+        let lag = Lag::new("shop".to_owned(), 2.0, vec![world.lag]);
+        let public = lag.clone().redacted();
+        let texts = [json!(lag).to_string(), json!(public).to_string()];
+        assert_eq!(texts.each_ref().map(|it| it.contains("tenant-2")), is_shown);
+        assert_eq!(
+            texts.each_ref().map(|it| it.contains("secret")),
+            [true, false]
+        );
+        let party = if is_shown[1] { "tenant-2" } else { "(hidden)" };
+        let metrics = Exposition {
+            lag: &public,
+            own: None,
+            compat: false,
+        }
+        .to_string();
+        assert!(metrics.contains(&format!("party_kind=\"tenant\",party=\"{party}\"}} 1\n")));
+    }
+}
+
+#[test]
+fn a_lost_worker_is_listed_with_its_host_until_it_returns() {
+    let mut world = noisy("peer, wait 120");
+    let departed = json!(world.lag.departed_workers);
+    assert_eq!(
+        (&departed[0]["host"], &departed[0]["graceful"]),
+        (&json!("shop-1"), &json!(false))
+    );
+    world.play("peer, wait 2");
+    assert!(world.lag.departed_workers.is_empty() && problems(&world).is_empty());
+}
+
+#[test]
+fn a_heartbeat_with_a_party_of_a_later_release_is_read() {
+    let stored = json!({ "at": 7, "parties": [{ "subject": { "region": "eu" }, "failed": 9 }] });
+    assert_eq!(serde_json::from_value::<Heartbeat>(stored).unwrap().at, 7);
+}

@@ -1,0 +1,129 @@
+//! Simulates the handler calls of a worker: 10 a second for 6 tenants, 4 topics and 4 servers. 2% of
+//! them fail with a 500, whatever else happens.
+
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::lag::calls::CallHistory;
+use crate::lag::heartbeat::Heartbeat;
+use crate::lag::parties::history::PartyHistory;
+use crate::lag::warning::hung_calls;
+use redrive_core::failure::class::{Class, Reason};
+use redrive_core::record::position::TopicName;
+use redrive_core::state::guard::KeyHash;
+use redrive_core::time::Monotonic;
+use redrive_core::worker::calls::{CallCounts, FailureKind};
+use redrive_core::worker::party::{ExampleFailure, HUNG_AFTER, Party};
+
+#[derive(Default)]
+pub(super) struct Traffic {
+    random: u64,
+    /// `all` or a name, the percentage of its calls, and their status. Without one, they hang.
+    pub(super) faults: Vec<(String, u64, Option<u16>)>,
+    /// The attempt of a record that fails next, with 4 records behind its key.
+    pub(super) blocker: Option<u32>,
+    running: Vec<(Monotonic, [Party; 3])>,
+    calls: CallHistory,
+    parties: PartyHistory,
+}
+
+impl Traffic {
+    pub(super) fn second(&mut self, worker: &mut Heartbeat, timeout: Duration, now: Monotonic) {
+        let mut counts = CallCounts::default();
+        for _ in 0..10 {
+            self.call(&mut counts, now);
+        }
+        for (_, parties) in self
+            .running
+            .extract_if(.., |(at, _)| now.since(*at) >= timeout)
+        {
+            fail(&mut counts, parties, &failure(None, "timed out"));
+        }
+        if let Some(attempt) = self.blocker.take() {
+            let failure = ExampleFailure {
+                attempt,
+                ..failure(Some(423), "locked")
+            };
+            counts.parties.add_key_failure(KeyHash::MIN, failure);
+        }
+        self.parties
+            .record(std::mem::take(&mut counts.parties), now);
+        self.calls.record(counts, now);
+        let running = || {
+            self.running
+                .iter()
+                .map(|(at, parties)| (now.since(*at), parties))
+        };
+        let slow = running().filter(|(age, _)| *age >= HUNG_AFTER);
+        let slow = slow
+            .flat_map(|(age, parties)| parties.clone().map(|it| (it, age)))
+            .collect();
+        worker.hung = hung_calls(running().map(|(age, _)| age), Some(1_000), timeout);
+        self.parties.observe(slow, timeout, |_| 4, now);
+        let url = Some("http://billing/pay");
+        worker.recent = Some(self.calls.summary(url, now));
+        worker.parties = self.parties.summary(url, now);
+        let private = || serde_json::from_value(json!({ "names": "private" })).unwrap();
+        worker.tenants.get_or_insert_with(private);
+    }
+
+    fn call(&mut self, counts: &mut CallCounts, now: Monotonic) {
+        let [tenant, topic, server, luck, noise] = [6, 4, 4, 100, 100].map(|end| self.below(end));
+        let names = [
+            format!("tenant-{tenant}"),
+            format!("topic-{topic}"),
+            format!("server-{server}"),
+        ];
+        let parties = [
+            Party::Tenant(names[0].as_str().into()),
+            Party::Topic(TopicName::new(&names[1])),
+            Party::Server(server.try_into().unwrap()),
+        ];
+        let mut faults = self.faults.iter();
+        let fault =
+            faults.find(|(who, share, _)| (who == "all" || names.contains(who)) && luck < *share);
+        let detail = format!("route to {}: secret", names[2]);
+        match fault.map(|(.., status)| *status) {
+            Some(None) => self.running.push((now, parties)),
+            Some(status) => fail(counts, parties, &failure(status, &detail)),
+            None if noise < 2 => fail(counts, parties, &failure(Some(500), &detail)),
+            None => {
+                counts.succeeded += 1;
+                for party in parties {
+                    counts.parties.add_success(party);
+                }
+            }
+        }
+    }
+
+    /// Knuth's linear congruential generator.
+    fn below(&mut self, end: u64) -> u64 {
+        self.random = (self.random.wrapping_mul(6_364_136_223_846_793_005))
+            .wrapping_add(1_442_695_040_888_963_407);
+        (self.random >> 33) % end
+    }
+}
+
+fn failure(status: Option<u16>, detail: &str) -> ExampleFailure {
+    ExampleFailure {
+        kind: FailureKind {
+            class: if status == Some(422) {
+                Class::Permanent
+            } else {
+                Class::Transient
+            },
+            reason: status.map_or(Reason::Timeout, Reason::Http),
+            status,
+        },
+        detail: detail.to_owned(),
+        attempt: 1,
+    }
+}
+
+fn fail(counts: &mut CallCounts, parties: [Party; 3], failure: &ExampleFailure) {
+    counts.add_failure(failure.kind.clone(), &failure.detail);
+    for party in parties {
+        counts.parties.add_failure(party, failure);
+    }
+}

@@ -1,0 +1,71 @@
+//! The short form of `redrive status`: the problems, and one line for each pipeline.
+
+use crate::cli::file_flag::FileFlag;
+use crate::cli::lag::report::{conditions, labelled};
+use redrive_core::time::Timestamp;
+use redrive_ops::lag::problems::Problem;
+use redrive_ops::lag::report::PipelineLag;
+
+/// Ends with an empty line.
+pub(super) fn problem(it: &Problem, file: FileFlag<'_>) -> Vec<String> {
+    let level = if it.needs_attention {
+        "PROBLEM"
+    } else {
+        "NOTE"
+    };
+    let example = it.example.as_ref().map(|example| match &example.detail {
+        Some(detail) => format!("{}: {detail}", example.summary()),
+        None => example.summary(),
+    });
+    let command = it.actions.iter().find_map(|action| action.command.as_ref());
+    let details = [
+        ("why", it.explanation.clone()),
+        (
+            "since",
+            it.since.map(|at| Timestamp::from_millis(at).to_rfc3339()),
+        ),
+        ("records", it.records.map(|records| records.to_string())),
+        ("example", example),
+        ("next", command.map(|command| format!("{command}{file}"))),
+    ];
+    let mut lines = vec![format!("{level}  {}: {}", it.pipeline, it.title)];
+    lines.extend(
+        (details.into_iter())
+            .filter_map(|(label, text)| Some(format!("  {}", labelled(label, &text?)))),
+    );
+    lines.push(String::new());
+    lines
+}
+
+pub(super) fn pipelines(all: &[PipelineLag]) -> Vec<String> {
+    let width = all.iter().map(|it| it.pipeline.len()).max().unwrap_or(0);
+    let line = |it: &PipelineLag| {
+        let (label, reason) = conditions(it).first().copied().unwrap_or_default();
+        let rate = it.rate_per_second.filter(|rate| *rate > 0.0);
+        let errors = it.error_share.filter(|share| *share > 0.0);
+        let mut line = format!("{:<width$}  {label}: {reason}", it.pipeline);
+        line.extend(rate.map(|rate| format!("; {rate:.1} calls/s")));
+        line.extend(errors.map(|share| format!("; {:.1}% fail", share * 100.0)));
+        line
+    };
+    all.iter().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_pipeline_has_one_line_with_its_rate_and_errors() {
+        let lag = PipelineLag {
+            pipeline: "orders".to_owned(),
+            rate_per_second: Some(10.0),
+            error_share: Some(0.02),
+            ..PipelineLag::default()
+        };
+        let [line] = &pipelines(&[lag])[..] else {
+            panic!()
+        };
+        assert!(line.starts_with("orders  ") && line.ends_with("; 10.0 calls/s; 2.0% fail"));
+    }
+}
