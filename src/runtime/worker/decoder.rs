@@ -175,9 +175,10 @@ mod tests {
     use std::time::Duration;
 
     use redrive_core::config::policy::Policy;
+    use redrive_core::record::Header;
     use redrive_core::record::completeness::Completeness;
     use redrive_core::record::headers::{self, Packer};
-    use redrive_core::record::position::{Epoch, Origin};
+    use redrive_core::record::position::{Epoch, Origin, TierIndex};
     use redrive_core::state::Held;
     use redrive_core::time::Timestamp;
     use redrive_topology::config::PipelineConfig;
@@ -249,6 +250,20 @@ mod tests {
             let load = decoder.decode_loads().next().unwrap();
             assert_eq!(load.filtered, [Offset(7)]);
             assert_eq!(load.records[0].decoded.is_some(), is_decoded, "{from:?}");
+        }
+    }
+
+    #[test]
+    fn the_filter_does_not_exclude_an_open_job() {
+        let mut codec = decoder("filter.exact.header.type = 'paid'").codec;
+        let mut records = [record("{}")];
+        records[0].headers.push(Header {
+            name: headers::job::JOB,
+            value: Some("/jobs/1".into()),
+        });
+        for (lane, excluded) in [(Lane::Source, 1), (Lane::Tier(TierIndex(0)), 0)] {
+            codec.decode_lane(lane, &mut records, &mut Awaited::default());
+            assert_eq!(codec.take_filtered().len(), excluded, "{lane:?}");
         }
     }
 }

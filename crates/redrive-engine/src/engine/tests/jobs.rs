@@ -8,6 +8,7 @@ use redrive_core::config::jobs::JobLimits;
 use redrive_core::config::limits::{BreakerPolicy, Fraction};
 use redrive_core::config::options::CommitOrder;
 use redrive_core::config::policy::{OnExhausted, UnknownOutcome};
+use redrive_core::config::tenant::Tenant;
 use redrive_core::failure::job::{JOB_VANISHED, JobStatus};
 use redrive_core::operator::control::Command;
 use redrive_core::record::headers::job::JobLocation;
@@ -329,4 +330,38 @@ fn the_records_of_a_server_that_is_down_leave_the_slots_to_those_of_another() {
     deployment.send(80);
     deployment.run(300_000);
     assert_eq!(deployment.to(Target::Output).len(), 40);
+}
+
+#[test]
+fn the_open_job_of_a_paused_tenant_is_polled_and_frees_its_slot() {
+    let policy = Policy {
+        tenants: Some(Arc::default()),
+        ..policy(&[5])
+    };
+    let mut deployment = scripted(policy, vec![running(), done().into()]);
+    deployment.run(1_000);
+    deployment.ask(Command::PauseTenant(Tenant::default()));
+    deployment.run(10_000);
+    assert_eq!(
+        (trace(&deployment).as_str(), slots(&deployment)),
+        ("x1 ?1", 0)
+    );
+}
+
+/// The first record fails. The second has the slot at the crash, and the retry then takes the key.
+#[test]
+fn a_retry_leaves_its_key_to_a_source_record_that_has_the_only_slot() {
+    let mut deployment = scripted(policy(&[5]), vec![status(500).into()]);
+    deployment.run(1_000);
+    deployment.takes = 60_000;
+    deployment.append(P, Lane::Source, record(0, "0"));
+    assert_eq!(deployment.run(10_000).len(), 1);
+    deployment.takes = 1;
+    deployment.jobs = Box::new(|_, _| done().into());
+    deployment.restart();
+    deployment.run(60_000);
+    assert_eq!(
+        (deployment.to(Target::Output).len(), slots(&deployment)),
+        (2, 0)
+    );
 }
