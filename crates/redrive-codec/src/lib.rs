@@ -20,6 +20,7 @@ use redrive_core::record::completeness::Completeness;
 use redrive_core::record::decoded::Decoded;
 use redrive_core::record::filter::{Filter, RecordPart, TopicRecord};
 use redrive_core::record::headers::input::Copied;
+use redrive_core::record::headers::job::JOB;
 use redrive_core::record::mask::Mask;
 use redrive_core::record::position::{Lane, Offset, TopicName};
 use redrive_core::state::guard::Precision;
@@ -392,7 +393,10 @@ impl Codec {
                     .set(&mut record.headers);
             }
             record.decoded = decoding.map(Box::new);
-            filtered.extend(is_excluded.then_some(record.offset));
+            // The handler already has the record of an open job, so its result is still awaited.
+            let is_open_job =
+                || matches!(lane, Lane::Tier(_)) && record.headers.iter().any(|it| it.name == JOB);
+            filtered.extend((is_excluded && !is_open_job()).then_some(record.offset));
             false
         });
         let Some(first) = waits else {
