@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use hashbrown::hash_map::Entry as KeyEntry;
 use redrive_core::config::options::CommitOrder;
 use redrive_core::record::envelope::DeliveryId;
-use redrive_core::record::headers::input;
+use redrive_core::record::headers::{input, job};
 use redrive_core::record::position::{Lane, Offset};
 use redrive_core::state::deferred::Section;
 use redrive_core::state::guard::KeyHash;
@@ -218,6 +218,7 @@ fn dequeue(
         (None, Lane::Source) => before(id.offset).map(|_| Disposition::Defer),
         (None, Lane::Tier(_) | Lane::Replay)
             if waiting.decided.is_none()
+                && !job::is_open(&waiting.envelope)
                 && !task.order.is_set_aside(&waiting.envelope, &cx.policy.order) =>
         {
             before(Section::Source.start()).map(|_| Disposition::Store {

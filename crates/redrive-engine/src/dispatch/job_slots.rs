@@ -186,7 +186,7 @@ impl SlotChanges {
                 let expires_at = last_poll(deadline, cx.policy).plus(EXPIRY_INTERVAL);
                 writes = slots.pending_writes(expires_at);
             }
-            taken.for_each(|settled| add_write(slots, settled, cx.policy, &mut writes));
+            taken.for_each(|settled| add_write(slots, settled, &mut writes, cx));
         }
         let open = slots.count_after(&writes);
         let is_full = (1..=open).contains(&slots.limit);
@@ -220,7 +220,7 @@ impl SlotChanges {
 }
 
 /// Deletes or renews the slot of a settled record.
-fn add_write(slots: &JobSlots, settled: &Settled, policy: &Policy, writes: &mut SlotWrites) {
+fn add_write(slots: &JobSlots, settled: &Settled, writes: &mut SlotWrites, cx: &Context<'_>) {
     let is_final = match settled.fate {
         // Another copy of a withdrawn record has its slot.
         Disposition::Answered(_) | Disposition::Drop(Dropped::Withdrawn) => return,
@@ -239,7 +239,9 @@ fn add_write(slots: &JobSlots, settled: &Settled, policy: &Policy, writes: &mut 
     let slot = slots.get(id);
     if is_final || !job::is_open(envelope) && slot.is_none_or(|it| !it.is_in_use) {
         writes.extend(slot.map(|_| (id, None)));
-    } else if let Some(needed) = envelope.life.deadline_at.map(|at| last_poll(at, policy))
+    } else if let Some(needed) = envelope.life.deadline_at.map(|at| last_poll(at, cx.policy))
+        // A slot that has expired would be written and deleted again and again.
+        && cx.now.wall <= needed.plus(EXPIRY_INTERVAL)
         && slot.is_none_or(|it| it.expires_at < needed)
     {
         writes.insert(id, Some(needed.plus(EXPIRY_INTERVAL)));

@@ -10,6 +10,7 @@ use redrive_core::config::limits::{Share, Shares};
 use redrive_core::config::policy::Policy;
 use redrive_core::config::tenant::{Tenant, TenantLimits, TenantState, TenantStatus, top_tenants};
 use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::headers::job;
 use redrive_core::time::Monotonic;
 
 use super::breaker::Signal;
@@ -448,12 +449,13 @@ impl Turns {
     }
 }
 
-/// Whether the tenant of a waiting record is paused.
+/// Whether the pause of its tenant stops a waiting record. An open job is still polled, because
+/// other tenants need its slot.
 pub(super) fn is_paused_at(task: &Task, id: DeliveryId) -> bool {
     !task.deferral.paused().is_empty()
         && task
             .waiting(id)
-            .is_some_and(|it| is_paused(task, &it.tenant))
+            .is_some_and(|it| is_paused(task, &it.tenant) && !job::is_open(&it.envelope))
 }
 
 /// Whether a record's tenant is paused, and the record cannot leave memory.
