@@ -1,7 +1,7 @@
 //! Lets a record that has a job slot get its key from an owner that waits for a slot.
 //!
-//! A request with an unknown outcome keeps its slot while it waits in a tier. Another record of its
-//! key may take the key meanwhile. Each of the two would then wait for what the other has.
+//! A record keeps its slot while it waits in a tier after an unknown outcome, and across a crash.
+//! Another record of its key may take the key meanwhile. Each would then wait for what the other has.
 
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::Lane;
@@ -47,7 +47,7 @@ fn find_blocked(task: &Task, cx: &Context<'_>) -> Option<(DeliveryId, KeyHash, u
         let key = task.waiting(*owner)?.key.filter(|_| can_yield)?;
         let mut queue = task.order.active_keys.get(&key)?.iter();
         let holder = queue.position(|&(lane, offset)| {
-            is_redelivery(lane)
+            (is_redelivery(lane) || is_redelivery(owner.lane))
                 && (task.waiting(task.delivery_id(lane, offset)))
                     .is_some_and(|it| task.dispatch.has_job_slot(&it.envelope))
         })?;
