@@ -30,6 +30,8 @@ pub(super) struct Cases {
     /// before that offset may have seen the case in that state.
     taken_until: BTreeMap<CaseId, i64>,
     reopened: BTreeSet<CaseId>,
+    /// The cases of the first phase. The second lacks them, but a stored return can name one.
+    earlier: BTreeSet<CaseId>,
     /// The records that have a dead letter, by origin.
     roots: BTreeMap<String, BTreeSet<RecordOrigin>>,
     /// The replay for which an owner has called the handler.
@@ -66,6 +68,10 @@ impl Checker {
     /// The committed state of a case.
     pub(crate) fn case(&self, id: &CaseId) -> Option<&Case> {
         self.cases.known.get(id)
+    }
+
+    pub(crate) fn note_earlier_cases(&mut self, old: &Self) {
+        self.cases.earlier = old.cases.known.keys().cloned().collect();
     }
 
     /// Whether the receipt shows that an operator's copy was accepted. Its record then starts a new
@@ -348,7 +354,10 @@ impl Checker {
         let roots = self.cases.roots.get(&id.origin.to_string());
         let is_shared = roots.is_some_and(|it| it.len() > 1);
         let before = before.filter(|_| !(is_shared && what == "dead-letter"));
-        let follows = before.as_ref().map_or(case.version == 1, |before| {
+        let is_continued =
+            what == "replay" && self.policy.consumer.is_some() && self.cases.earlier.contains(id);
+        let can_begin = case.version == 1 || is_continued;
+        let follows = before.as_ref().map_or(can_begin, |before| {
             // Workers store these times in whole seconds.
             let has_ended = before
                 .lease_end()

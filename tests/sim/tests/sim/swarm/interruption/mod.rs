@@ -99,6 +99,7 @@ fn start(old: &World, new: &mut World, state: State, offsets: Offsets) -> Result
         (TopicPartition { topic, partition }, record)
     });
     let serial = new.cluster.commit_as_operator(writes.collect(), offsets);
+    new.checker.note_earlier_cases(&old.checker);
     new.checker.inherit_handler_data(&old.checker, &new.plan);
     as_end(new.checker.inherit(&new.cluster, serial, &new.plan))
 }
