@@ -155,6 +155,8 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_000_033,
     // A retry with the only job slot waited for its key, whose owner waited for that slot.
     2_000_000_154,
+    // A tombstone with a forged token continued its history with the token at its origin.
+    2_000_000_648,
 ];
 
 /// These seeds take long, so the full tier runs them.

@@ -192,7 +192,8 @@ impl World {
             after,
             at: self.now,
             retry_after: Duration::ZERO,
-            is_invalid: is_changed && quirk == Some(Quirk::Forged),
+            // A null value is read again at its origin, which has the real token.
+            is_invalid: is_changed && quirk == Some(Quirk::Forged) && failure.value.is_some(),
             duplicates: is_twice.into(),
             is_continued: false,
         };
