@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::{FileFlag, quoted};
 use crate::cli::table::escape_control;
-use crate::cli::{pipeline_of, print_stderr};
+use crate::cli::{each_pipeline, pipeline_of, print_stderr};
 use crate::runtime::clock::Clock;
 use redrive_core::time::{Timestamp, lasting};
 use redrive_ops::client::PipelineClient;
@@ -25,7 +25,7 @@ use redrive_topology::model::Topology;
 /// Flags that all these commands share.
 #[derive(Debug, clap::Args)]
 pub(super) struct DlqCommonArgs {
-    /// Pipeline name. Optional if the topology has only one pipeline
+    /// Pipeline name. Without it, commands that list or show cover all pipelines
     #[arg(long, global = true, value_name = "PIPELINE", help_heading = "Options")]
     pub(super) pipeline: Option<String>,
     /// Output format; `json` prints one object per line
@@ -42,9 +42,32 @@ pub(super) struct DlqContext {
     flags: String,
     /// The `-f` flag alone, for commands without `--pipeline`.
     pub(super) file_flag: String,
+    /// Whether the command also covers other pipelines.
+    is_one_of_many: bool,
 }
 
 impl DlqCommonArgs {
+    /// Runs a read-only command for the named pipeline, or else for each.
+    pub(super) fn for_each(
+        &self,
+        topology: &Topology,
+        positional: &[String],
+        file: FileFlag<'_>,
+        out: &mut dyn Write,
+        command: impl Fn(&DlqContext, &mut dyn Write) -> Result<ExitCode>,
+    ) -> Result<ExitCode> {
+        let is_named = self.pipeline.is_some() || positional.iter().any(|it| is_pipeline_name(it));
+        if is_named || topology.pipelines.len() < 2 {
+            return command(&self.open(topology, positional, file)?, out);
+        }
+        let names = topology.pipelines.iter().map(|it| it.name.as_str());
+        each_pipeline::run(names, self.output, out, |name, out| {
+            let mut context = DlqContext::open(topology, Some(name), self.output, file)?;
+            context.is_one_of_many = true;
+            command(&context, out)
+        })
+    }
+
     /// Opens the pipeline that `--pipeline` or a positional argument names.
     pub(super) fn open<'a>(
         &'a self,
@@ -84,6 +107,7 @@ impl DlqContext {
             output,
             flags: format!("{}{file}", named.unwrap_or_default()),
             file_flag: file.to_string(),
+            is_one_of_many: false,
         })
     }
 
@@ -110,7 +134,20 @@ impl DlqContext {
     ) -> io::Result<()> {
         let mut result = serde_json::to_value(result)?;
         attach(&self.client.warnings(), &mut result);
-        json_line(out, &result)
+        self.json_row(out, &result)
+    }
+
+    /// Writes one line of NDJSON, which names its pipeline if the command covers several.
+    pub(super) fn json_row(&self, out: &mut dyn Write, row: &impl Serialize) -> io::Result<()> {
+        if !self.is_one_of_many {
+            return json_line(out, row);
+        }
+        let mut row = serde_json::to_value(row)?;
+        if let Some(members) = row.as_object_mut() {
+            let name = self.client.pipeline().name.as_str();
+            members.insert("pipeline".to_owned(), name.into());
+        }
+        json_line(out, &row)
     }
 
     /// Prints the warnings that are not printed yet.

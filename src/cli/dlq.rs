@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::Subcommand;
 
-use crate::cli::context::DlqCommonArgs;
+use crate::cli::context::{DlqCommonArgs, DlqContext};
 use crate::cli::file_flag::FileFlag;
 use redrive_ops::dlq::change::CaseChange;
 use redrive_topology::model::Topology;
@@ -32,8 +32,8 @@ enum DlqCommand {
     /// List dead letters, newest first. Default: open cases, from the last 24 hours if no filter is
     /// given
     Ls(list::ListArgs),
-    /// Count unresolved dead letters by state, class, reason, last failure, detail, origin and
-    /// schema ID
+    /// Count unresolved dead letters by state, class, reason, last failure, detail, tenant, source
+    /// topic, origin and schema ID
     Groups(list::GroupsArgs),
     /// Show a case with its record and history
     Show(show::ShowArgs),
@@ -61,6 +61,24 @@ enum DlqCommand {
 }
 
 impl DlqCommand {
+    /// Whether it covers all pipelines if none is named. An export does not, because `import` puts
+    /// all its lines into one pipeline. Another system's topic belongs to no pipeline.
+    fn covers_all_pipelines(&self) -> bool {
+        if let Self::Ls(list::ListArgs {
+            find: list::FindArgs { dlq_source, .. },
+            ..
+        })
+        | Self::Groups(list::GroupsArgs { dlq_source, .. })
+        | Self::Show(show::ShowArgs { dlq_source, .. }) = self
+        {
+            return dlq_source.foreign().is_none();
+        }
+        matches!(
+            self,
+            Self::Jobs(jobs::JobsCommand::Ls { .. } | jobs::JobsCommand::Show { .. })
+        )
+    }
+
     /// The positional arguments that may name the pipeline.
     fn positional(&self) -> &[String] {
         match self {
@@ -85,9 +103,17 @@ pub(crate) fn run(
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let context = &args
-        .common
-        .open(topology, args.command.positional(), file)?;
+    let positional = args.command.positional();
+    if args.command.covers_all_pipelines() {
+        (args.common).for_each(topology, positional, file, out, |it, out| {
+            run_in(args, it, out)
+        })
+    } else {
+        run_in(args, &args.common.open(topology, positional, file)?, out)
+    }
+}
+
+fn run_in(args: &DlqArgs, context: &DlqContext, out: &mut dyn Write) -> Result<ExitCode> {
     let done = match &*args.command {
         DlqCommand::Ls(args) => list::list(args, context, out),
         DlqCommand::Groups(args) => list::groups(args, context, out),

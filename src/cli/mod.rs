@@ -33,6 +33,7 @@ mod context;
 mod dev;
 mod dlq;
 mod doctor;
+mod each_pipeline;
 mod escaped;
 #[cfg(feature = "fail-points")]
 mod fail_points;

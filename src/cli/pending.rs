@@ -8,7 +8,7 @@ use clap::Subcommand;
 use serde_json::{Value, json};
 
 use crate::cli::args::RequestArgs;
-use crate::cli::context::{DlqCommonArgs, DlqContext, json_line, pipeline_name, without_pipeline};
+use crate::cli::context::{DlqCommonArgs, DlqContext, pipeline_name, without_pipeline};
 use crate::cli::dlq::change::{Batches, ask, not_prepared};
 use crate::cli::dlq::list::{RedactionArgs, record_cells, record_head};
 use crate::cli::dlq::show::{print_fields, record_fields};
@@ -109,7 +109,19 @@ pub(crate) fn run(
         }
         PendingCommand::Show { pipeline_name, .. } => pipeline_name.as_slice(),
     };
-    let context = &args.common.open(topology, positional, file)?;
+    match &*args.command {
+        PendingCommand::Ls { .. } | PendingCommand::Show { .. } => {
+            (args.common).for_each(topology, positional, file, out, |it, out| {
+                run_in(args, it, out)
+            })
+        }
+        PendingCommand::Expedite(_) | PendingCommand::Cancel(_) => {
+            run_in(args, &args.common.open(topology, positional, file)?, out)
+        }
+    }
+}
+
+fn run_in(args: &PendingArgs, context: &DlqContext, out: &mut dyn Write) -> Result<ExitCode> {
     let done = match &*args.command {
         PendingCommand::Ls {
             limit,
@@ -166,32 +178,23 @@ fn list(
     if all == 0 && (!selection.terms.is_empty() || selection.lane.is_some()) {
         return Err(context.nothing("waiting record", "pending ls"));
     }
-    let has_topics = context.client.pipeline().policy.sources.is_some();
     let listed = |pending: &PendingRetry| {
         let line = records.view(pending, redaction);
-        let topic = has_topics.then(|| pending.letter.id.origin.topic.to_string());
         let waiting = vec![
             pending.to_string(),
             due(pending, context),
             line.attempts.to_string(),
         ];
-        [
-            waiting,
-            Vec::from_iter(topic),
-            record_cells(&line, redaction),
-        ]
-        .concat()
+        [waiting, record_cells(&line, redaction, context)].concat()
     };
     if context.is_json() {
         first
             .iter()
-            .try_for_each(|pending| json_line(out, &to_json(pending, redaction, context)))?;
+            .try_for_each(|pending| context.json_row(out, &to_json(pending, redaction, context)))?;
     } else if let Some(soonest) = first.first() {
-        let topic = Vec::from_iter(has_topics.then(|| "SOURCE-TOPIC".to_owned()));
         let head = [
             row(&["RECORD", "DUE", "ATTEMPTS"]),
-            topic,
-            record_head(redaction),
+            record_head(redaction, context),
         ]
         .concat();
         table::print(out, [head].into_iter().chain(first.iter().map(listed)))?;
@@ -226,7 +229,7 @@ fn show(
         .pop())
     .ok_or_else(|| context.nothing(&format!("record waits at `{name}`"), "pending ls"))?;
     if context.is_json() {
-        json_line(out, &to_json(&pending, redaction, context))?;
+        context.json_row(out, &to_json(&pending, redaction, context))?;
     } else {
         let head = [
             ("record", Some(pending.to_string())),

@@ -10,14 +10,16 @@ use anyhow::Result;
 use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 use serde::Serialize;
 
-use crate::cli::context::{DlqCommonArgs, json_line, pipeline_name, time};
+use crate::cli::context::{DlqCommonArgs, DlqContext, pipeline_name, time};
 use crate::cli::dlq::show::print_timeline;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::print_stderr;
 use crate::cli::table::escape_control;
 use crate::cli::try_record::topic::reads;
+use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::position::Origin;
+use redrive_core::record::redact::Redacted;
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::details::TimelineEntry;
 use redrive_ops::dlq::filter::{parse_source_topic, time_of};
@@ -45,6 +47,9 @@ pub(crate) struct TraceArgs {
     /// Only records of this source topic: a name, or a glob like 'db.public.*'
     #[arg(long, value_name = "TOPIC")]
     source_topic: Option<String>,
+    /// Only records of this tenant; '' for records without one
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<String>,
     /// Start reading at this age (2h) or time ('2026-05-01 03:00', UTC unless it has an offset)
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
@@ -61,6 +66,8 @@ struct Line<'a> {
     #[serde(flatten)]
     entry: &'a TimelineEntry,
     origin: Option<&'a str>,
+    source_topic: &'a str,
+    tenant: Option<&'a Redacted>,
     verdict: Option<Verdict>,
     verdict_detail: Option<&'a str>,
 }
@@ -73,12 +80,24 @@ pub(crate) fn run(
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let (pipeline, subject) = args.pipeline_and_subject()?;
-    let context = args.common.open(topology, pipeline, file)?;
+    let named = pipeline.cloned();
+    (args.common).for_each(topology, named.as_slice(), file, out, |context, out| {
+        run_in(args, subject.clone(), context, out)
+    })
+}
+
+fn run_in(
+    args: &TraceArgs,
+    subject: TraceSubject,
+    context: &DlqContext,
+    out: &mut dyn Write,
+) -> Result<ExitCode> {
     let since = args.since.as_deref();
     let since = since.map(|text| time_of("since", text, context.client.now()));
     let request = TraceRequest {
         subject,
         source_topic: parse_source_topic(args.source_topic.as_deref())?,
+        tenant: args.tenant.as_deref().map(Tenant::from),
         since: since.transpose()?,
         limit: args.limit.get(),
     };
@@ -137,9 +156,12 @@ pub(crate) fn run(
     }
     for (index, record) in trace.records.iter().enumerate() {
         if context.is_json() {
-            print_json(out, record)?;
+            print_json(out, record, context)?;
         } else {
             out.write_all(if index > 0 { b"\n" } else { b"" })?;
+            if let Some(tenant) = &record.tenant {
+                writeln!(out, "tenant: {}", escape_control(tenant.as_str()))?;
+            }
             print_timeline(out, &record.timeline)?;
             writeln!(out, "verdict: {}", escape_control(&record.detail))?;
         }
@@ -227,16 +249,18 @@ fn print_coverage(coverage: &Coverage) {
     }
 }
 
-fn print_json(out: &mut dyn Write, record: &TracedRecord) -> io::Result<()> {
+fn print_json(out: &mut dyn Write, record: &TracedRecord, context: &DlqContext) -> io::Result<()> {
     for (number, entry) in (1..).zip(&record.timeline) {
         let is_last = number == record.timeline.len();
         let line = Line {
             entry,
             origin: record.origin.as_deref(),
+            source_topic: &record.source_topic,
+            tenant: record.tenant.as_ref(),
             verdict: is_last.then_some(record.verdict),
             verdict_detail: is_last.then_some(&record.detail),
         };
-        json_line(out, &line)?;
+        context.json_row(out, &line)?;
     }
     Ok(())
 }

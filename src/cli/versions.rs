@@ -12,7 +12,7 @@ use crate::cli::args::UnmaskArgs;
 use crate::cli::check::OutputFormat;
 use crate::cli::context::print_warnings;
 use crate::cli::file_flag::FileFlag;
-use crate::cli::{BadInput, pipeline_of};
+use crate::cli::{BadInput, each_pipeline, pipeline_of};
 use redrive_ops::keys::key_format::KeyEncoding;
 use redrive_ops::warning::open_transactions;
 use redrive_topology::model::{Pipeline, Topology};
@@ -54,7 +54,7 @@ struct VersionsCommonArgs {
     /// Only keys of this source topic: a name, or a glob like 'db.public.*'
     #[arg(long, global = true, value_name = "TOPIC")]
     source_topic: Option<String>,
-    /// Pipeline name. Optional if the topology has only one pipeline
+    /// Pipeline name. Without it, all commands except `skip` cover the pipelines with per-key state
     #[arg(long, global = true, value_name = "PIPELINE")]
     pipeline: Option<String>,
     /// Output format
@@ -90,18 +90,47 @@ pub(crate) fn run(
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let VersionsArgs {
-        keys,
-        common,
-        unmask,
-        command,
+        common, command, ..
     } = args;
     let positional = match command {
         Some(VersionsCommand::Ls(args)) => args.pipeline_name.clone(),
         Some(VersionsCommand::Verify(args)) => args.pipeline_name.clone(),
         Some(VersionsCommand::Skip(_)) | None => None,
     };
+    let named = common.pipeline.clone().or(positional);
+    // An earlier `order` setting may have held records, so a list covers every pipeline.
+    let is_list = matches!(command, Some(VersionsCommand::Ls(_)));
+    let covered = (topology.pipelines.iter()).filter(|it| is_list || it.policy.order.keeps_state());
+    let names: Vec<&str> = covered.map(|it| it.name.as_str()).collect();
+    let is_skip = matches!(command, Some(VersionsCommand::Skip(_)));
+    if named.is_some() || is_skip || topology.pipelines.len() < 2 || names.is_empty() {
+        return run_in(args, named, topology, file, out);
+    }
+    // A key needs to be known in only one pipeline.
+    let mut has_key = false;
+    let code = each_pipeline::run(names, common.output, out, |name, out| {
+        let code = run_in(args, Some(name.to_owned()), topology, file, out)?;
+        has_key |= command.is_none() && code == ExitCode::SUCCESS;
+        Ok(code)
+    })?;
+    Ok(if has_key { ExitCode::SUCCESS } else { code })
+}
+
+fn run_in(
+    args: &VersionsArgs,
+    pipeline: Option<String>,
+    topology: &Topology,
+    file: FileFlag<'_>,
+    out: &mut dyn Write,
+) -> Result<ExitCode> {
+    let VersionsArgs {
+        keys,
+        common,
+        unmask,
+        command,
+    } = args;
     let common = &VersionsCommonArgs {
-        pipeline: common.pipeline.clone().or(positional),
+        pipeline,
         ..common.clone()
     };
     match command {

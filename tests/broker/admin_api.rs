@@ -176,6 +176,7 @@ impl Shop {
                 json!({ "origin": format!("{}/0/1", self.source) }),
                 &[200],
             ),
+            ("POST audit/list", 0, none.clone(), &[200]),
             ("POST due/list", 0, none.clone(), &[200]),
             ("POST waiting/list", 0, none.clone(), &[200]),
             ("POST waiting/expedite", 1, json!({ "all": true }), &[200]),

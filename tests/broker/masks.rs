@@ -25,6 +25,7 @@ use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
 mod commands;
+mod listings;
 mod routes;
 mod shop;
 

@@ -15,6 +15,7 @@ use redrive_kafka::operator::scan::Scan;
 use redrive_kafka::operator::state_log::StateLog;
 use redrive_topology::model::{Pipeline, Topology};
 
+pub(crate) mod blocker;
 pub mod collect;
 mod decoder;
 #[cfg(any(test, feature = "test-util"))]

@@ -42,6 +42,11 @@ pub struct PendingRetry {
 }
 
 impl PendingRetry {
+    /// Unlike its name, it stays the same when the record enters a tier again.
+    pub fn id(&self) -> String {
+        self.letter.record_id()
+    }
+
     /// Whether expediting it changes anything. A deferred record is due already.
     pub fn can_be_expedited(&self) -> bool {
         self.kind == PendingKind::InTier
@@ -87,11 +92,12 @@ impl PendingSelection {
             Origin::read(name).is_some_and(|name| name.topic.as_str() == SOURCE_LANE)
         };
         let has_name = self.terms.cases.iter().any(is_named);
+        let has_ids = !self.terms.records.is_empty() && action != Some(PendingAction::Expedite);
         let is_asked_for = match self.lane.as_deref() {
             // They are due already.
             Some(DEFERRED_LANE) => has_name || action != Some(PendingAction::Expedite),
             Some(lane) => lane == SOURCE_LANE,
-            None => has_name || action.is_none() && self.terms.tenant.is_some(),
+            None => has_name || has_ids || action.is_none() && self.terms.tenant.is_some(),
         };
         is_asked_for && (has_name || self.terms.cases.is_empty())
     }
@@ -162,6 +168,7 @@ impl<'a> PendingRecords<'a> {
         let PendingSelection { terms, lane } = selection;
         if lane.is_some()
             || !terms.cases.is_empty()
+            || !terms.records.is_empty()
             || action == Some(PendingAction::Expedite)
             || selection.takes_source(action)
         {
@@ -196,7 +203,7 @@ impl<'a> PendingRecords<'a> {
             )
     }
 
-    fn scan(
+    pub(crate) fn scan(
         &self,
         selection: &PendingSelection,
         action: Option<PendingAction>,

@@ -27,10 +27,12 @@ use crate::dlq::versions::Versions;
 use crate::keys::record_ref::RecordRef;
 use redrive_core::config::options::DefaultId;
 use redrive_core::config::sources::TopicPattern;
+use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::headers::report::Returned;
 use redrive_core::record::headers::{input, name};
 use redrive_core::record::position::{Origin, Partition, TopicName};
+use redrive_core::record::redact::{Redacted, Redaction};
 use redrive_core::record::unique_id;
 use redrive_core::record::{HeaderName, Record};
 use redrive_core::state::deferred::{DeferredEntry, read_body};
@@ -86,6 +88,8 @@ pub struct TraceRequest {
     pub subject: TraceSubject,
     /// Only records of these source topics.
     pub source_topic: Option<TopicPattern>,
+    /// Only records of this tenant.
+    pub tenant: Option<Tenant>,
     /// Each topic is read from this time on.
     pub since: Option<Timestamp>,
     /// How many of the newest records to return.
@@ -105,6 +109,10 @@ pub struct Trace {
 pub struct TracedRecord {
     /// `None` if only its output is left.
     pub origin: Option<String>,
+    /// Empty if only its output is left.
+    pub source_topic: String,
+    #[schema(value_type = Option<String>)]
+    pub tenant: Option<Redacted>,
     /// Oldest first.
     pub timeline: Vec<TimelineEntry>,
     pub verdict: Verdict,
@@ -280,10 +288,10 @@ impl Search<'_> {
                 return;
             }
             let letter = DeadLetter::new(topic, partition, record);
-            if is_wanted {
+            if is_wanted && self.has_tenant(&letter) {
                 let is_finished = progress.is_none_or(|it| it.is_committed(&letter.place));
                 let id = self.record_of(&letter);
-                self.add(id, |it| it.add_copy(place, &letter, is_finished));
+                self.add_record(id, &letter, |it| it.add_copy(place, &letter, is_finished));
             }
             if let Some(mirrored) = self
                 .mirrored
@@ -318,7 +326,10 @@ impl Search<'_> {
                     let Some(entry) = entry else { return };
                     let key = entry.record_key.map(Bytes::copy_from_slice);
                     let letter = DeadLetter::new(topic, partition, Record { key, ..record });
-                    if self.is_wanted(&letter.record) {
+                    // The entry is not the record's value, so only its header has the tenant.
+                    let tenant = Tenant::in_headers(&letter.record.headers);
+                    let has_tenant = self.request.tenant.iter().all(|it| *it == tenant);
+                    if has_tenant && self.is_wanted(&letter.record) {
                         let id = self.record_of(&letter);
                         self.add(id.clone(), |it| it.add_copy(Place::Held, &letter, true));
                         held.insert(slot, id);
@@ -329,8 +340,13 @@ impl Search<'_> {
                     let offset = record.offset;
                     if let Some(record) = read_body(record).filter(|it| self.is_wanted(it)) {
                         let letter = DeadLetter::new(topic, partition, Record { offset, ..record });
+                        if !self.has_tenant(&letter) {
+                            return;
+                        }
                         let id = self.record_of(&letter);
-                        self.add(id.clone(), |it| it.add_copy(Place::Stored, &letter, true));
+                        self.add_record(id.clone(), &letter, |it| {
+                            it.add_copy(Place::Stored, &letter, true)
+                        });
                         stored.insert((partition, position), id);
                     }
                 }
@@ -440,7 +456,8 @@ impl Search<'_> {
         let (client, identity) = (self.client, &self.client.pipeline.policy.identity);
         // A producer can repeat its own id, in a record that this search has not kept. Records
         // with the same content id have the same timestamp, so `since` does not separate them.
-        let is_unfiltered = self.since.is_none() && self.request.source_topic.is_none();
+        let is_narrowed = self.request.source_topic.is_some() || self.request.tenant.is_some();
+        let is_unfiltered = self.since.is_none() && !is_narrowed;
         let has_all = (is_unfiltered || identity.event_id.is_none())
             && !self.has_older
             && self.origin.is_none()
@@ -452,8 +469,8 @@ impl Search<'_> {
         each_record(client, topic, self.since, |partition, record| {
             let event = text(&record, &name::EVENT_ID).unwrap_or_default();
             let is_known = by_event.contains_key(event.as_bytes());
-            // An output does not show its source topic.
-            if !is_known && (self.request.source_topic.is_some() || !self.has_id(&record)) {
+            // An output does not show its source topic or its tenant.
+            if !is_known && (is_narrowed || !self.has_id(&record)) {
                 return;
             }
             let output = DeadLetter::new(topic, partition, record);
@@ -500,6 +517,26 @@ impl Search<'_> {
 
     fn has_topic(&self, topic: &str) -> bool {
         (self.request.source_topic.iter()).all(|pattern| pattern.matches(topic))
+    }
+
+    fn has_tenant(&self, letter: &DeadLetter) -> bool {
+        (self.request.tenant.iter()).all(|it| RecordReader::new(self.client).has_tenant(letter, it))
+    }
+
+    /// Like [`Self::add`], for the source record or a copy with its value.
+    fn add_record(
+        &mut self,
+        id: RecordId,
+        letter: &DeadLetter,
+        change: impl FnOnce(&mut Evidence),
+    ) {
+        let reader = RecordReader::new(self.client);
+        self.add(id, |evidence| {
+            if evidence.tenant.is_none() {
+                evidence.tenant = reader.shown_tenant(letter, Redaction::Hidden);
+            }
+            change(evidence);
+        });
     }
 
     fn record_of(&mut self, copy: &DeadLetter) -> RecordId {

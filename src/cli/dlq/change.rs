@@ -11,6 +11,7 @@ use serde_json::json;
 use crate::cli::args::RequestArgs;
 use crate::cli::context::{DlqContext, counts, json_line};
 use crate::cli::{print_stderr, table};
+use redrive_core::operator::control::RequestStatus;
 use redrive_ops::audit::AuditAction;
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::change::{
@@ -186,7 +187,7 @@ pub(in crate::cli) fn ask(
         progress_bar(action, total),
         RequestSender::new(&context.client),
     );
-    let (mut results, mut listed) = (BTreeMap::new(), Vec::new());
+    let (mut results, mut listed) = (BTreeMap::<&str, u64>::new(), Vec::new());
     let (mut queued, mut sequence) = (Vec::new(), BatchSequence::default());
     // The sender refuses an empty batch, and audits that.
     let first = batches.next().unwrap_or_default();
@@ -214,11 +215,18 @@ pub(in crate::cli) fn ask(
         let to_row = |response: &RequestOutcome| {
             vec![
                 response.subject.clone(),
-                format!("{}: {}", response.result, response.words),
+                format!(
+                    "{}: {}",
+                    in_words(&response.result.to_string()),
+                    response.words
+                ),
             ]
         };
         table::print(out, listed.iter().map(to_row))?;
-        writeln!(out, "{}: {}", action.what, counts(&results))?;
+        let results = results
+            .iter()
+            .map(|(result, count)| (in_words(result), count));
+        writeln!(out, "{}: {}", action.what, counts(results))?;
     }
     if let Some(first) = sequence.first_unsent() {
         print_stderr(format_args!("some requests were not sent: {}", first.words));
@@ -230,6 +238,15 @@ pub(in crate::cli) fn ask(
     }
     let is_applied = listed.iter().all(RequestOutcome::is_applied);
     Ok(ExitCode::from(u8::from(!is_applied)))
+}
+
+/// JSON keeps the released name of the result.
+fn in_words(result: &str) -> &str {
+    if result == RequestStatus::Obeyed.as_str() {
+        "applied"
+    } else {
+        result
+    }
 }
 
 /// A bar that counts responses. It is drawn on stderr, and only if that is a terminal.

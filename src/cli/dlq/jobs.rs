@@ -7,7 +7,7 @@ use anyhow::Result;
 use clap::Subcommand;
 
 use crate::cli::args::ActorArgs;
-use crate::cli::context::{DlqContext, counts, json_line, pipeline_name, time};
+use crate::cli::context::{DlqContext, counts, pipeline_name, time};
 use crate::cli::dlq::show::print_fields;
 use crate::cli::table::{self, row};
 use redrive_core::operator::replay::ReplayId;
@@ -117,7 +117,7 @@ fn list(limit: usize, context: &DlqContext, out: &mut dyn Write) -> Result<ExitC
     if context.is_json() {
         jobs.iter()
             .take(limit)
-            .try_for_each(|job| json_line(out, &job.to_json(&context.client.redactor())))?;
+            .try_for_each(|job| context.json_row(out, &job.to_json(&context.client.redactor())))?;
     } else if let Some(newest) = jobs.first() {
         let head = row(&["JOB", "STATE", "AGE", "BY", "TICKET", "SENT", "RESULTS"]);
         table::print(
@@ -140,7 +140,7 @@ fn list(limit: usize, context: &DlqContext, out: &mut dyn Write) -> Result<ExitC
 /// Prints a job's progress and results.
 pub(super) fn report(job: &Job, context: &DlqContext, out: &mut dyn Write) -> io::Result<()> {
     if context.is_json() {
-        return json_line(out, &job.to_json(&context.client.redactor()));
+        return context.json_row(out, &job.to_json(&context.client.redactor()));
     }
     let Job {
         id,

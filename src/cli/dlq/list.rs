@@ -50,7 +50,7 @@ pub(super) struct FindArgs {
     #[command(flatten)]
     pub(super) terms: FilterArgs,
     #[command(flatten)]
-    dlq_source: DlqSourceArgs,
+    pub(super) dlq_source: DlqSourceArgs,
     #[command(flatten)]
     redaction: RedactionArgs,
 }
@@ -72,7 +72,7 @@ pub(super) struct GroupsArgs {
     #[command(flatten)]
     pub(super) terms: FilterArgs,
     #[command(flatten)]
-    dlq_source: DlqSourceArgs,
+    pub(super) dlq_source: DlqSourceArgs,
 }
 
 impl DlqSourceArgs {
@@ -167,11 +167,17 @@ pub(super) fn list(args: &ListArgs, context: &DlqContext, out: &mut dyn Write) -
         return Err(context.no_case(terms, "is open"));
     }
     if context.is_json() {
-        lines.iter().try_for_each(|line| json_line(out, line))?;
+        lines
+            .iter()
+            .try_for_each(|line| context.json_row(out, line))?;
     } else if lines.is_empty() {
         writeln!(out, "no open cases in the last 24 hours")?;
     } else {
-        let head = [row(&["CASE", "AGE", "STATE"]), record_head(redaction)].concat();
+        let head = [
+            row(&["CASE", "AGE", "STATE"]),
+            record_head(redaction, context),
+        ]
+        .concat();
         table::print(
             out,
             [head]
@@ -216,23 +222,38 @@ fn listed(line: &DeadLetterView, redaction: Redaction, context: &DlqContext) -> 
         context.age(line.at),
         format!("{}{owner}{lost}", line.state),
     ];
-    [case, record_cells(line, redaction)].concat()
+    [case, record_cells(line, redaction, context)].concat()
 }
 
 /// The headings of [`record_cells`].
-pub(in crate::cli) fn record_head(redaction: Redaction) -> Vec<String> {
+pub(in crate::cli) fn record_head(redaction: Redaction, context: &DlqContext) -> Vec<String> {
     let value: &[&str] = if redaction == Redaction::Hidden {
         &[]
     } else {
         &["VALUE"]
     };
-    row(&[&["CLASS", "REASON", "KEY"], value, &["DETAIL"]].concat())
+    let rest = row(&[&["CLASS", "REASON", "KEY"], value, &["DETAIL"]].concat());
+    [topic_and_tenant("SOURCE-TOPIC", "TENANT", context), rest].concat()
+}
+
+/// Those of the two columns that the pipeline has.
+fn topic_and_tenant(topic: &str, tenant: &str, context: &DlqContext) -> Vec<String> {
+    let policy = &context.client.pipeline().policy;
+    let topic = policy.sources.as_ref().map(|_| topic.to_owned());
+    let tenant = policy.tenants.as_ref().map(|_| cut(tenant, 36));
+    topic.into_iter().chain(tenant).collect()
 }
 
 /// The columns that lists of dead letters and of waiting records share.
-pub(in crate::cli) fn record_cells(line: &DeadLetterView, redaction: Redaction) -> Vec<String> {
+pub(in crate::cli) fn record_cells(
+    line: &DeadLetterView,
+    redaction: Redaction,
+    context: &DlqContext,
+) -> Vec<String> {
     let key = BytesView::display(line.decoded_key.as_ref().or(line.key.as_ref()));
-    let mut cells = vec![line.class.clone(), line.full_reason(), cut(&key, 36)];
+    let tenant = line.tenant.as_ref().map_or("-", Redacted::as_str);
+    let mut cells = topic_and_tenant(&line.source_topic, tenant, context);
+    cells.extend([line.class.clone(), line.full_reason(), cut(&key, 36)]);
     if redaction != Redaction::Hidden {
         cells.push(cut(
             &BytesView::display(line.decoded_value.as_ref().or(line.value.as_ref())),
@@ -266,12 +287,13 @@ pub(super) fn groups(
         context.json_result(out, &groups)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let which = if terms.is_empty() {
-        "are unresolved"
-    } else {
-        "match"
+    let which = match (groups.total, terms.is_empty()) {
+        (1, true) => "dead letter is unresolved",
+        (1, false) => "dead letter matches",
+        (_, true) => "dead letters are unresolved",
+        (_, false) => "dead letters match",
     };
-    writeln!(out, "{} dead letters {which}", groups.total)?;
+    writeln!(out, "{} {which}", groups.total)?;
     let listed = |Group {
                       id,
                       name,
@@ -363,7 +385,8 @@ pub(super) fn export(
     if all == 0 {
         return Err(context.no_case(&terms, "is unresolved"));
     }
-    print_stderr(format_args!("{all} dead letters"));
+    let ending = if all == 1 { "" } else { "s" };
+    print_stderr(format_args!("{all} dead letter{ending}"));
     if partial > 0 {
         let flag = if client.pipeline().policy.dead_letters.mask == Mask::default() {
             "--show-values"

@@ -34,7 +34,7 @@ pub(super) struct ShowArgs {
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
     #[command(flatten)]
-    dlq_source: DlqSourceArgs,
+    pub(super) dlq_source: DlqSourceArgs,
     #[command(flatten)]
     redaction: RedactionArgs,
 }
@@ -79,11 +79,18 @@ pub(super) fn run(args: &ShowArgs, context: &DlqContext, out: &mut dyn Write) ->
         .filter(|version| Some(*version) > own_version)
         .map(|version| format!("; {version} was attempted, so older versions are stale"));
     let key_versions: String = applied.into_iter().chain(attempted).collect();
+    // JSON keeps the released form, `closed(wont-fix)`.
+    let closed = state
+        .strip_prefix("closed(")
+        .and_then(|it| it.split_once(')'));
+    let in_words = closed.map_or(state.clone(), |(end, rest)| {
+        format!("closed as {end}{rest}")
+    });
     let mut all = vec![
         ("case", Some(case.clone())),
         (
             "state",
-            Some(format!("{state}; claim-version {claim_version}")),
+            Some(format!("{in_words}; claim-version {claim_version}")),
         ),
         ("owner", team),
         ("runbook", runbook),
@@ -143,6 +150,7 @@ pub(super) fn run(args: &ShowArgs, context: &DlqContext, out: &mut dyn Write) ->
 pub(in crate::cli) fn record_fields(line: &DeadLetterView, key_versions: &str) -> Vec<Fact> {
     let text = |text: Option<&Redacted>| text.map(Redacted::to_string);
     let mut facts = vec![
+        ("tenant", text(line.tenant.as_ref())),
         ("class", Some(line.class.clone())),
         ("reason", Some(line.full_reason())),
         (

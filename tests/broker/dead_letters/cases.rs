@@ -164,7 +164,7 @@ fn a_case_has_one_owner_and_every_action_is_audited_once() {
         &incident.run(0, &format!("dlq show {one}")),
         &[
             "claim by ada → claimed",
-            "close by ada → closed(compensated): refunded",
+            "close by ada → closed as compensated: refunded",
         ],
     );
     assert_contains(&incident.run(1, "dlq replay --all --yes"), &["no ticket"]);

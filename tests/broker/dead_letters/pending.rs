@@ -124,7 +124,7 @@ fn a_bulk_request_leaves_no_record_waiting_even_in_a_pause() {
             && lag["classic"] == lag["waiting"].as_u64().unwrap() + lag["due"].as_u64().unwrap() + 1
     });
     let printed = incident.run(0, "pending expedite --all --yes");
-    assert_contains(&printed, &["399 obeyed"]);
+    assert_contains(&printed, &["399 applied"]);
 
     eventually("nothing is waiting", || {
         total_lag(&incident)["waiting"] == 0

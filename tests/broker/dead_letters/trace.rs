@@ -214,6 +214,7 @@ fn a_search_that_is_cancelled_or_out_of_time_gives_no_wrong_verdict() {
         search::trace(
             &client,
             &TraceRequest {
+                tenant: None,
                 source_topic: None,
                 subject: TraceSubject::Any("order-0".to_owned()),
                 since: None,

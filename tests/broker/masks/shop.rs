@@ -32,13 +32,20 @@ pub(super) struct Shop {
 impl Shop {
     /// Creates the topics. `order` has the keys of that table.
     pub(super) fn new(order: &str) -> Self {
+        Self::with(order, "email", &["30m"])
+    }
+
+    pub(super) fn with(order: &str, masked: &str, tiers: &[&str]) -> Self {
         let (handler, admin, open_port) =
             (serve(respond), AdminPort::new(), Probes::on_free_port());
         let draft = TopologyBuilder::new(Kafka::shared(), 1)
             .http(&handler.url)
-            .tiers(&["30m"])
+            .tiers(tiers)
             .key("decode", "'json'")
-            .key("dead-letter", "{ mask = ['email'], allow-edit = true }")
+            .key(
+                "dead-letter",
+                &format!("{{ mask = ['{masked}'], allow-edit = true }}"),
+            )
             .key("identity.event-id.header", "'request'")
             .key("tenants.key.header", "'customer'")
             .order(order)

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::de::IgnoredAny;
 
 use crate::config::policy::{Policy, Source};
+use crate::config::tenant::Tenant;
 use crate::operator::case::CaseId;
 use crate::record::envelope::Envelope;
 use crate::record::filter::RecordPart;
@@ -34,7 +35,7 @@ const FROM_THE_RECORD: [HeaderName; 4] = [
 ];
 
 /// The conditions of a filter that hold no record data. Every other condition is masked.
-const HARMLESS_CONDITIONS: [&str; 13] = [
+const HARMLESS_CONDITIONS: [&str; 14] = [
     "attempts",
     "class",
     "group",
@@ -42,6 +43,7 @@ const HARMLESS_CONDITIONS: [&str; 13] = [
     "origin",
     "owner",
     "reason",
+    "records",
     "replayed-by",
     "schema-id",
     "since",
@@ -202,6 +204,21 @@ impl Redactor {
             Redacted::masked()
         } else {
             self.scrubbed_text(text)
+        }
+    }
+
+    /// The tenant of the record. A name that overlaps a masked field is hidden as a whole.
+    pub fn tenant(&self, tenant: &Tenant, policy: &Policy) -> Redacted {
+        let name = tenant.as_str();
+        // Masked fields cannot be found in a name that is hexadecimal or shortened.
+        let is_rewritten = name.starts_with("0x") || name.contains('~');
+        let may_reveal = self.hides_key || is_rewritten || self.is_revealed_by(name.as_bytes());
+        if !self.redaction.is_plain() && masks_tenants(policy)
+            || !self.mask.is_empty() && may_reveal
+        {
+            Redacted::masked()
+        } else {
+            self.name(name)
         }
     }
 

@@ -137,6 +137,12 @@ impl DeadLetter {
         )
     }
 
+    /// Like `orders/3/17@1700000000000`, the same in every tier. The timestamp tells the source record
+    /// from one at the same offset of a recreated topic.
+    pub(crate) fn record_id(&self) -> String {
+        format!("{}@{}", self.id.origin, self.case.born.as_millis())
+    }
+
     /// The case state that operators see.
     pub(crate) fn state_at(&self, now: Timestamp) -> State {
         if self.is_lost {

@@ -154,6 +154,7 @@ impl CaseReader<'_> {
             state: State::EvidenceLost.as_str().to_owned(),
             claim_version: case.version,
             at: case.opened.as_millis(),
+            source_topic: id.origin.topic.to_string(),
             ..DeadLetterView::default()
         };
         let mut lines: Vec<DeadLetterView> = lost.into_iter().map(line).collect();
@@ -195,9 +196,13 @@ impl CaseReader<'_> {
                 .unwrap_or_default();
             let replay = case.replay().map(|id| format!(" {id}")).unwrap_or_default();
             let note = note.map(|note| format!(": {note}")).unwrap_or_default();
-            let stored = case.state.to_string();
-            let state = self.client.wording().shown(&stored);
-            let what = format!("{what}{replay}{by}{ticket} → {state}{note}");
+            let state = self.client.wording().shown(case.state.as_str());
+            let closed = if case.state.is_closed() {
+                "closed as "
+            } else {
+                ""
+            };
+            let what = format!("{what}{replay}{by}{ticket} → {closed}{state}{note}");
             TimelineEntry {
                 at: case.changed.as_millis(),
                 place: format!("case #{}", step.id.number),

@@ -38,6 +38,10 @@ pub struct FilterArgs {
     /// A pipeline name selects the pipeline
     #[arg(value_name = "CASE")]
     pub cases: Vec<String>,
+    /// These records wherever they are now, by the `id` of a waiting record
+    #[arg(skip)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub records: Vec<String>,
     /// The id of a group, as `dlq groups` prints it. Repeat the filter that `dlq groups` was given
     #[arg(long, value_name = "ID")]
     // The last release rejects a stored job with an unknown field.
@@ -69,7 +73,7 @@ pub struct FilterArgs {
     pub origin: Option<String>,
     /// The topic of the source record: a name, or a glob like 'db.public.*'
     #[arg(long, value_name = "TOPIC")]
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", alias = "source_topic")]
     pub source_topic: Option<String>,
     /// Written at or after this time: an age like 2h, or a time like '2026-05-01 03:00' (UTC unless
     /// it has an offset)
@@ -117,6 +121,7 @@ pub const AWAITING: &[State] = &[
 #[derive(Clone, Debug)]
 pub struct Filter {
     pub(super) cases: BTreeSet<CaseId>,
+    records: BTreeSet<String>,
     pub(super) states: Vec<State>,
     pub(super) since: Option<Timestamp>,
     pub(super) until: Option<Timestamp>,
@@ -249,6 +254,7 @@ impl FilterArgs {
                 .map(|id| id.parse())
                 .collect::<Result<_, _>>()
                 .map_err(|error| DlqError::Input(format!("{error}")))?,
+            records: (self.records.iter().map(|id| record_id(id))).collect::<Result<_, _>>()?,
             states,
             exact_reason: false,
             groups,
@@ -266,6 +272,17 @@ impl FilterArgs {
             now,
         })
     }
+}
+
+fn record_id(text: &str) -> Result<String, DlqError> {
+    let parts = text.split_once('@');
+    let is_id = parts
+        .is_some_and(|(origin, at)| Origin::read(origin).is_some() && at.parse::<i64>().is_ok());
+    is_id.then(|| text.to_owned()).ok_or_else(|| {
+        DlqError::Input(format!(
+            "`records`: `{text}` is not the id of a record\nhint: pass the `id` of a waiting record, like `orders/3/17@1700000000000`"
+        ))
+    })
 }
 
 fn value_text(value: &Value) -> String {
@@ -347,6 +364,7 @@ impl Filter {
                     .is_some_and(|last| last.eq_ignore_ascii_case(wanted))
         };
         self.matches_id_and_time(&letter.id, record.timestamp)
+            && (self.records.is_empty() || self.records.contains(&letter.record_id()))
             && self
                 .classes
                 .as_ref()
@@ -378,8 +396,17 @@ impl Filter {
                 .as_ref()
                 .is_none_or(|detail| detail.is_match(letter.detail(mask).as_str()))
             && self.is_in_groups(|group| {
-                group.kind == GroupKind::State || group.contains(letter, mask, self.now)
+                matches!(group.kind, GroupKind::State | GroupKind::Tenant)
+                    || group.contains(letter, mask, self.now)
             })
+    }
+
+    /// `shown` returns the record's tenant with the masks applied, so a group id reveals no name.
+    pub(super) fn matches_tenant_groups(&self, shown: impl Fn() -> Option<Redacted>) -> bool {
+        self.is_in_groups(|group| {
+            group.kind != GroupKind::Tenant
+                || shown().is_some_and(|name| GroupId::of(group.kind, name.as_str()) == group)
+        })
     }
 
     /// Groups of one kind are alternatives, because they never overlap. Groups of different kinds
@@ -483,7 +510,8 @@ impl Filter {
     /// Terms that match no dead letter written after this filter was read, and whose times are not
     /// relative.
     pub(crate) fn pinned(&self) -> FilterArgs {
-        if !self.cases.is_empty() && self.since.or(self.until).is_none() {
+        let has_names = !self.cases.is_empty() || !self.records.is_empty();
+        if has_names && self.since.or(self.until).is_none() {
             return self.terms.clone();
         }
         let text = |time: Timestamp| time.clamp(Timestamp::from_millis(0), self.now).to_rfc3339();

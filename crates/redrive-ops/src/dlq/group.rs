@@ -16,9 +16,11 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::dlq::DlqError;
 use crate::dlq::dead_letter::{DeadLetter, http_status};
 use crate::dlq::filter::Filter;
+use crate::dlq::record_reader::RecordReader;
 use crate::dlq::select::{CaseReader, DlqSource};
 use redrive_core::operator::case::{CaseId, State};
 use redrive_core::record::mask::Mask;
+use redrive_core::record::redact::Redaction;
 use redrive_core::time::Timestamp;
 
 /// Further groups of a kind are counted as [`OTHERS`], because all details may differ.
@@ -37,6 +39,8 @@ pub enum GroupKind {
     /// Only for dead letters that ran out of retries.
     LastFailure,
     Detail,
+    /// Only for dead letters with a tenant. Masked names form one group.
+    Tenant,
     SourceTopic,
     Origin,
     SchemaId,
@@ -88,6 +92,11 @@ impl CaseReader<'_> {
                 &self.client.pipeline.policy.dead_letters.mask,
                 filter.now,
             );
+            let tenant = RecordReader::new(self.client).shown_tenant(&letter, Redaction::Hidden);
+            if let Some(name) = tenant {
+                let at = letter.record.timestamp;
+                counts.add_to(GroupKind::Tenant, name.as_str(), &letter.id, at);
+            }
             ControlFlow::Continue(())
         })?;
         if matches!(dlq_source, DlqSource::Own) && filter.states.contains(&State::EvidenceLost) {
@@ -112,12 +121,13 @@ impl CaseReader<'_> {
 
 impl GroupKind {
     /// In the order in which they are printed.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::State,
         Self::Class,
         Self::Reason,
         Self::LastFailure,
         Self::Detail,
+        Self::Tenant,
         Self::SourceTopic,
         Self::Origin,
         Self::SchemaId,
@@ -130,6 +140,7 @@ impl GroupKind {
             Self::Reason => "reason",
             Self::LastFailure => "last-failure",
             Self::Detail => "detail",
+            Self::Tenant => "tenant",
             Self::SourceTopic => "source-topic",
             Self::Origin => "origin",
             Self::SchemaId => "schema-id",
@@ -160,6 +171,8 @@ impl GroupKind {
                 )
                 .into()
             }
+            // It takes the codec, so `RecordReader::shown_tenant` names it.
+            Self::Tenant => return None,
             Self::SourceTopic => letter.id.origin.topic.as_str().into(),
             Self::Origin => {
                 format!("{}/{}", letter.id.origin.topic, letter.id.origin.partition).into()

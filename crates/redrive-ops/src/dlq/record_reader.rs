@@ -4,9 +4,11 @@
 use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::Filter;
+use redrive_codec::Rendered;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::Record;
 use redrive_core::record::headers::name;
+use redrive_core::record::redact::{Redacted, Redaction, Redactor};
 
 /// Decodes, matches and renders a record with the pipeline's schemas and mask, and fetches a
 /// payload that it only refers to.
@@ -24,6 +26,32 @@ impl<'a> RecordReader<'a> {
     pub(crate) fn matches_record(&self, filter: &Filter, letter: &DeadLetter) -> bool {
         self.matches_apart_from_tenant(filter, letter)
             && (filter.tenant.as_ref()).is_none_or(|tenant| self.has_tenant(letter, tenant))
+            && filter.matches_tenant_groups(|| self.shown_tenant(letter, Redaction::Hidden))
+    }
+
+    /// `None` if the record has no tenant, or does not show it. A referenced payload is not fetched,
+    /// because that takes a request for each row.
+    pub(crate) fn tenant(&self, letter: &DeadLetter) -> Option<Tenant> {
+        self.client.pipeline.policy.tenants.as_ref()?;
+        let found = self.client.codec().tenant_of(&letter.record).ok();
+        found.filter(|tenant| *tenant != Tenant::default())
+    }
+
+    /// [`Self::tenant`] with the masks applied.
+    pub(crate) fn shown_tenant(
+        &self,
+        letter: &DeadLetter,
+        redaction: Redaction,
+    ) -> Option<Redacted> {
+        let (tenant, policy) = (self.tenant(letter)?, &self.client.pipeline.policy);
+        let mask = &policy.dead_letters.mask;
+        let rendered = &if mask.is_empty() {
+            Rendered::default()
+        } else {
+            self.client.codec().render(&letter.record)
+        };
+        let redactor = Redactor::new(&letter.record, rendered.into(), mask, redaction);
+        Some(redactor.tenant(&tenant, policy))
     }
 
     pub(crate) fn matches_apart_from_tenant(&self, filter: &Filter, letter: &DeadLetter) -> bool {
@@ -34,7 +62,7 @@ impl<'a> RecordReader<'a> {
     }
 
     /// A record whose tenant cannot be determined does not match, and the result gets a warning.
-    fn has_tenant(&self, letter: &DeadLetter, wanted: &Tenant) -> bool {
+    pub(crate) fn has_tenant(&self, letter: &DeadLetter, wanted: &Tenant) -> bool {
         let found = match letter
             .text(&name::PAYLOAD_REF)
             .map(|_| self.with_payload(letter.clone()))

@@ -57,6 +57,11 @@ pub struct DeadLetterView {
     #[schema(required)]
     pub place: String,
     #[schema(required)]
+    pub source_topic: String,
+    /// Null if the record has none, or cannot be decoded.
+    #[schema(value_type = Option<String>)]
+    pub tenant: Option<Redacted>,
+    #[schema(required)]
     pub class: String,
     #[schema(required)]
     pub(crate) reason: String,
@@ -113,6 +118,7 @@ impl RecordReader<'_> {
         };
         let mut view = DeadLetterView::of(letter, &rendered, mask, redaction, self.client.now());
         view.state = self.client.wording().shown(&view.state).to_owned();
+        view.tenant = self.shown_tenant(letter, redaction);
         view
     }
 }
@@ -151,6 +157,8 @@ impl DeadLetterView {
             replay_id: case.replay().map(str::to_owned),
             at: record.timestamp.as_millis(),
             place: place.to_string(),
+            source_topic: id.origin.topic.to_string(),
+            tenant: None,
             class: letter.class().to_owned(),
             reason: letter.reason().to_owned(),
             last_failure: letter.last_failure(),

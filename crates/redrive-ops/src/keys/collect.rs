@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::key_format::{self, KeyTopics};
 use super::record_ref::RecordRef;
+use redrive_core::config::tenant::Tenant;
 use redrive_core::record::position::{Origin, Partition, TopicName};
 use redrive_core::record::redact::{Redacted, Redactor};
 use redrive_core::state::guard::Version;
@@ -49,6 +50,8 @@ pub(super) struct CollectedKey {
     pub(super) unresolved: Vec<Version>,
     /// By position in the key's queue.
     pub(super) held: BTreeMap<i64, HeldRecordInfo>,
+    /// That of its last held record. It is read only with the full state.
+    pub(super) tenant: Tenant,
     pub(super) blockers: Blockers,
     /// When the blockers last changed.
     pub(super) blocked_since: Option<Timestamp>,
@@ -200,7 +203,12 @@ impl StateCollector {
                 held: Some(held),
                 ..
             }) => match held_at(&held, logged, whole) {
-                Ok(held) => drop(of_key.held.insert(place, held)),
+                Ok(held) => {
+                    of_key.held.insert(place, held);
+                    if whole {
+                        of_key.tenant = Tenant::in_headers(&(logged.headers)());
+                    }
+                }
                 Err(problem) => {
                     of_key.held.remove(&place);
                     of_key.unreadable.insert(entry_key.to_vec(), problem);

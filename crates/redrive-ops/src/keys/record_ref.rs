@@ -24,7 +24,7 @@ impl RecordRef {
     }
 
     /// `topic/partition/offset`, which a search accepts in both cases.
-    pub(crate) fn into_address(self) -> String {
+    pub(crate) fn address(&self) -> &str {
         let (Self::Origin(address) | Self::InputPosition(address)) = self;
         address
     }

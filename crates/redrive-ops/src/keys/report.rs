@@ -9,6 +9,7 @@ use super::collect::{AppliedVersion, CollectedKey, HeldRecordInfo, StateCollecto
 use super::hold_reason;
 use super::record_ref::RecordRef;
 use redrive_core::config::policy::{Guard, OrderPolicy};
+use redrive_core::config::tenant::Tenant;
 use redrive_core::record::position::Partition;
 use redrive_core::record::redact::{Redacted, Redactor};
 use redrive_core::state::guard::Version;
@@ -61,6 +62,9 @@ pub struct KeyReport {
     pub held: Vec<HeldReport>,
     #[serde(skip)]
     pub held_count: usize,
+    /// That of its held records, without masks.
+    #[serde(skip)]
+    pub(crate) tenant: Tenant,
     pub unreadable: Vec<Redacted>,
     /// The version to skip to, if missing versions block the key and none waits in a tier.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -205,6 +209,7 @@ impl KeyReport {
                 .map(|(place, held)| HeldReport::of(order, of_key, (*place, held), clock))
                 .collect(),
             held_count: of_key.held.len(),
+            tenant: of_key.tenant.clone(),
             unreadable: (of_key.unreadable.values())
                 .map(|problem| redactor.quoting_key(problem, key))
                 .collect(),

@@ -5,14 +5,20 @@ use std::ops::ControlFlow;
 
 use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
+use crate::dlq::filter::Filter;
+use crate::dlq::record_reader::RecordReader;
 use crate::pending::PendingRecords;
 use redrive_core::record::position::Lane;
 use redrive_kafka::operator::range_reader::Stop;
 use redrive_topology::model::Start;
 
 impl PendingRecords<'_> {
-    /// The `limit` oldest among the first unfinished records of each partition.
-    pub(crate) fn first_due(&self, limit: usize) -> Result<Vec<DeadLetter>, DlqError> {
+    /// The `limit` oldest among the first unfinished records of each partition that match.
+    pub(crate) fn first_due(
+        &self,
+        filter: &Filter,
+        limit: usize,
+    ) -> Result<Vec<DeadLetter>, DlqError> {
         let (source, policy) = (&self.client.pipeline.source, &self.client.pipeline.policy);
         let mut ranges = self.client.logs.ranges(source)?;
         let partitions: Vec<_> = ranges.iter().map(|range| range.partition).collect();
@@ -31,6 +37,9 @@ impl PendingRecords<'_> {
         self.client.logs.read_until(&ranges, |task, record| {
             if (progress.get(&task)).is_none_or(|it| !it.is_committed(record.offset)) {
                 let letter = DeadLetter::of_source(policy, task, record);
+                if !RecordReader::new(self.client).matches_record(filter, &letter) {
+                    return ControlFlow::Continue(());
+                }
                 first.insert((letter.case.born, task, letter.place.offset), letter);
                 if first.len() > limit {
                     first.pop_last();

@@ -13,6 +13,7 @@ use redrive_core::record::headers::name;
 use redrive_core::record::position::{Lane, Offset, Origin, Partition, TopicName};
 use redrive_core::record::{Header, Record};
 use redrive_core::state::deferred::SOURCE_LANE;
+use redrive_core::time::Timestamp;
 use redrive_kafka::operator::progress::LaneProgress;
 use redrive_topology::config::PipelineConfig;
 
@@ -86,6 +87,9 @@ impl<'a> DeferredSource<'a> {
                     name,
                     value: Some(id),
                 }));
+            } else {
+                // Its timestamp is unknown, and its id must be the same in every list.
+                letter.case.born = Timestamp::from_millis(0);
             }
             each(PendingRetry {
                 name: Origin {

@@ -16,6 +16,7 @@ use redrive_core::operator::wording::Wording;
 use redrive_core::record::filter::FILTERED_NOTE;
 use redrive_core::record::headers::{job, name};
 use redrive_core::record::position::{Origin, Partition};
+use redrive_core::record::redact::Redacted;
 use redrive_core::time::Timestamp;
 
 /// The timeline entry of an open job.
@@ -61,6 +62,7 @@ pub(super) enum Place {
 pub(super) struct Evidence {
     /// `None` if the source record is deleted or outside the searched range.
     pub(super) source: Option<SourceState>,
+    pub(super) tenant: Option<Redacted>,
     /// The task of its copies.
     pub(super) task: Option<Partition>,
     /// Whether it, or a retry or replay of it, waits for its tenant or route.
@@ -258,6 +260,8 @@ impl Evidence {
             what: "written to the source".to_owned(),
         });
         TracedRecord {
+            source_topic: (id.origin.as_ref().map(|it| it.topic.to_string())).unwrap_or_default(),
+            tenant: self.tenant,
             origin: id.origin.map(|origin| origin.to_string()),
             timeline: written.into_iter().chain(self.timeline).collect(),
             verdict,

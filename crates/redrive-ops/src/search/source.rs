@@ -257,12 +257,12 @@ impl Search<'_> {
             || subject.operation_id().is_some_and(is_operation)
             || self.origin.as_ref() == Some(&letter.id.origin)
             || self.has_key(&letter.record);
-        is_wanted.then_some(event_ids)
+        (is_wanted && self.has_tenant(letter)).then_some(event_ids)
     }
 
     fn add_source(&mut self, letter: &DeadLetter, state: SourceState, event_ids: [Bytes; 3]) {
         let fingerprints = (self.failover).map(|it| it.of_source(letter, &mut self.versions));
-        self.add(RecordId::of(letter), |evidence| {
+        self.add_record(RecordId::of(letter), letter, |evidence| {
             if let Some(fingerprints) = fingerprints {
                 evidence.key = letter.record.key.as_deref().map(Bytes::copy_from_slice);
                 evidence.fingerprints = fingerprints.into();

@@ -21,6 +21,7 @@ use redrive_core::record::mask::Mask;
 use redrive_core::record::redact::Redaction;
 use redrive_kafka::operator::scan::Scan;
 
+pub(super) mod audit;
 pub(super) mod cases;
 pub(super) mod dead_letters;
 pub(super) mod keys;

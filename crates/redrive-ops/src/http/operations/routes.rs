@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 
 use crate::dlq::filter::FilterArgs;
 use crate::http::operations::api::{
-    Context, Request, cases, dead_letters, keys, pipeline, records, replays,
+    Context, Request, audit, cases, dead_letters, keys, pipeline, records, replays,
 };
 use crate::http::operations::openapi::{self, Describe};
 use crate::http::operations::response::{ApiError, ApiResponse, Reply};
@@ -72,6 +72,7 @@ pub(super) fn all() -> Vec<Route> {
         post("pause", "pause", control(), pipeline::pause).queued(Queue::Urgent).about("Pause every task"),
         post("resume", "resume", control(), pipeline::resume).queued(Queue::Urgent).about("Resume every task, and close open circuit breakers"),
         post("losses/acknowledge", "acknowledge-loss", control(), pipeline::acknowledge).about("Acknowledge lost records"),
+        post("audit/list", "audit ls", view(), audit::list).queued(Queue::Scan).about("List the audit log, newest first"),
 
         post("search", "trace", view(), records::search).queued(Queue::Scan).about("Find records by key or id, each with a timeline and a verdict"),
         post("due/list", "due ls", view(), records::due).queued(Queue::Scan).about("List the first source records that have no outcome"),

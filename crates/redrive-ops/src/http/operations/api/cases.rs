@@ -119,7 +119,9 @@ pub(in crate::http::operations) fn close(
     let state = ClosedState::parse(&request.state)?;
     // The command line accepts a note of spaces.
     if request.note.trim().is_empty() {
-        return Err(ApiError::input("`close` needs `note`"));
+        return Err(ApiError::input(
+            "closing a case requires a note\nhint: say why in `note`",
+        ));
     }
     let change = CaseChange::close(
         state,

@@ -4,16 +4,18 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::outcomes::{Outcomes, by_task, preview_or_outcomes};
-use super::{Context, Request, rows};
+use super::{Context, MAX_ROWS, Request, rows};
 use crate::control::RequestResult;
 use crate::dlq::filter::{FilterArgs, parse_key};
 use crate::http::operations::response::{ApiError, Reply};
 use crate::http::operations::roles::{self, Permission};
 use crate::http::operations::tokens::Role;
 use crate::keys::KeyReader;
+use crate::keys::blocker::{KeyBlocker, KeyBlockers};
 use crate::keys::key_format::KeyEncoding;
 use crate::keys::report::KeyReport;
 use redrive_core::config::policy::OrderKey;
+use redrive_core::config::tenant::Tenant;
 use redrive_core::record::position::Partition;
 use redrive_core::record::redact::{Redacted, Redaction};
 use redrive_core::state::guard::Version;
@@ -29,6 +31,8 @@ pub(in crate::http::operations) struct KeysRequest {
     key: Option<String>,
     /// With `sources`, the topic of the key: a name, or a glob like `db.public.*`.
     source_topic: Option<String>,
+    /// Only the keys of this tenant, among the 500 that have been held for longest.
+    tenant: Option<String>,
     #[schema(minimum = 1, maximum = 500)]
     rows: Option<usize>,
     /// Shows keys and versions although the pipeline has a mask, and is audited.
@@ -61,14 +65,19 @@ pub(in crate::http::operations) struct Keys {
     /// Whether keys and versions are left out. The state topic does not show which of them repeat a
     /// masked field. An order key from the value also requires the operator role.
     masked: bool,
+    /// Why blockers are missing, if their topics could not be read to the end.
+    blockers_error: Option<String>,
 }
 
 /// One key in one task. Versions are text, like `to` of a skip.
 #[derive(Debug, Serialize, ToSchema)]
 struct KeyState {
-    /// Only with `sources`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    source_topic: Option<String>,
+    source_topic: String,
+    /// That of its held records, or else of its blocker.
+    #[schema(value_type = Option<String>)]
+    tenant: Option<Redacted>,
+    /// Null if the key waits for a missing version, or for a record that is being handled.
+    blocker: Option<KeyBlocker>,
     #[schema(value_type = Option<String>)]
     key: Option<Redacted>,
     #[schema(value_type = Option<String>)]
@@ -112,29 +121,56 @@ pub(in crate::http::operations) fn list(
     request: KeysRequest,
     context: &Context<'_>,
 ) -> Result<Keys, ApiError> {
-    let is_from_value = matches!(
-        context.client.pipeline().policy.order.key,
-        OrderKey::Value(_)
-    );
-    let to_see_keys = (if is_from_value {
-        Role::Operator
-    } else {
-        Role::Viewer
-    })
-    .to("looking up an order key that is part of the value");
+    let to_see_keys =
+        role_to_see_keys(context).to("looking up an order key that is part of the value");
     if request.key.is_some() {
         context.allow(&to_see_keys)?;
     }
     context.read_records(false, request.unmask, |redaction| {
         let mut reader = open(context, request.source_topic.as_deref(), redaction)?;
-        let (reports, more) = read_keys(&request, &mut reader)?;
+        let (reports, mut more) = read_keys(&request, &mut reader)?;
+        // The keys are worth showing without their blockers.
+        let mut blockers = KeyBlockers::default();
+        let blockers_error = blockers.read(context.client, &reports).err();
         let masked = context.role < to_see_keys.role || reader.redactor().hides_names();
-        let (count, keys) = (reports.len(), reports.into_iter().map(KeyState::of));
-        let keys = keys
-            .map(|key| if masked { key.masked() } else { key })
-            .collect();
-        Ok((Keys { keys, more, masked }, count))
+        let (wanted, mut keys) = (request.tenant.as_deref().map(Tenant::from), Vec::new());
+        for report in reports {
+            let blocker = blockers.of(&report).cloned();
+            let of_held = Some(&report.tenant).filter(|it| **it != Tenant::default());
+            let tenant = of_held.or(blocker.as_ref().and_then(|it| it.tenant.as_ref()));
+            if wanted
+                .iter()
+                .all(|it| *it == tenant.cloned().unwrap_or_default())
+            {
+                let tenant = tenant.map(|it| reader.redactor().name(it.as_str()));
+                let key = KeyState::of(report, tenant, blocker, context);
+                keys.push(if masked { key.masked() } else { key });
+            }
+        }
+        if request.key.is_none() {
+            more += keys.drain(rows(request.rows)?.min(keys.len())..).count();
+        }
+        let (count, blockers_error) = (keys.len(), blockers_error.map(|it| it.to_string()));
+        Ok((
+            Keys {
+                keys,
+                more,
+                masked,
+                blockers_error,
+            },
+            count,
+        ))
     })
+}
+
+/// An order key that is part of the value needs the role that may see values.
+pub(super) fn role_to_see_keys(context: &Context<'_>) -> Role {
+    let key = &context.client.pipeline().policy.order.key;
+    if matches!(key, OrderKey::Value(_)) {
+        Role::Operator
+    } else {
+        Role::Viewer
+    }
 }
 
 /// The requested keys, oldest first, and the number of further ones.
@@ -149,7 +185,7 @@ fn read_keys(
             (reader.resolve(&[text.to_owned()], encoding)?, 0)
         }
         None => {
-            let list = reader.held(rows)?;
+            let list = reader.held(request.tenant.as_ref().map_or(rows, |_| MAX_ROWS))?;
             let keys = list.keys.into_iter().map(|it| it.key_bytes);
             (keys.collect(), list.left_off)
         }
@@ -223,7 +259,13 @@ fn typed(key: &str) -> Result<(&str, KeyEncoding), ApiError> {
 }
 
 impl KeyState {
-    fn of(report: KeyReport) -> Self {
+    fn of(
+        report: KeyReport,
+        tenant: Option<Redacted>,
+        blocker: Option<KeyBlocker>,
+        context: &Context<'_>,
+    ) -> Self {
+        let source = &context.client.pipeline().source;
         let text = |version: Option<i64>| version.map(|it| it.to_string());
         let held = report.held.into_iter().map(|it| HeldRecord {
             origin: it.origin,
@@ -234,14 +276,16 @@ impl KeyState {
         });
         let waiting = report.waiting.into_iter().take(MAX_RECORDS);
         Self {
-            source_topic: report.source_topic,
+            source_topic: report.source_topic.unwrap_or_else(|| source.to_string()),
+            tenant,
+            blocker,
             key: Some(report.key),
             key_base64: Some(report.key_base64),
             partition: report.partition,
             applied_version: text(report.applied.and_then(|applied| applied.version)),
             skip_to: text(report.skip_to),
-            waiting: waiting.map(|it| it.origin.into_address()).collect(),
-            dead: report.dead.map(|it| it.origin.into_address()),
+            waiting: waiting.map(|it| it.origin.address().to_owned()).collect(),
+            dead: report.dead.map(|it| it.origin.address().to_owned()),
             held_count: report.held_count,
             held: held.collect(),
         }
@@ -268,6 +312,7 @@ impl Request for KeysRequest {
     fn filter(&self) -> FilterArgs {
         FilterArgs {
             key: self.key.clone(),
+            tenant: self.tenant.clone(),
             source_topic: self.source_topic.clone(),
             ..FilterArgs::default()
         }

@@ -15,6 +15,7 @@ use crate::http::operations::response::{ApiError, Reply};
 use crate::pending::{PendingAction, PendingRecords, PendingRetry, PendingSelection};
 use crate::request::RequestSender;
 use crate::search::{self, Trace, TraceRequest, TraceSubject};
+use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::position::Origin;
 use redrive_core::record::redact::{BytesView, Redacted, Redaction};
@@ -31,6 +32,8 @@ pub(in crate::http::operations) struct SearchRequest {
     origin: Option<String>,
     /// Only records of this source topic: a name, or a glob like `db.public.*`.
     source_topic: Option<String>,
+    /// Only records of this tenant.
+    tenant: Option<String>,
     /// An age like `2h`, or a time. The default is all retained records.
     since: Option<String>,
     /// How many of the newest matches to return; 50 by default.
@@ -41,6 +44,10 @@ pub(in crate::http::operations) struct SearchRequest {
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(in crate::http::operations) struct DueRequest {
+    /// Only records of this source topic: a name, or a glob like `db.public.*`.
+    source_topic: Option<String>,
+    /// Only records of this tenant.
+    tenant: Option<String>,
     #[schema(minimum = 1, maximum = 500)]
     rows: Option<usize>,
 }
@@ -80,6 +87,9 @@ pub(in crate::http::operations) struct DueRecords {
 #[derive(Debug, Serialize, ToSchema)]
 struct DueRecord {
     origin: String,
+    source_topic: String,
+    #[schema(value_type = Option<String>)]
+    tenant: Option<Redacted>,
     at: i64,
     #[schema(value_type = Option<BytesInput>)]
     key: Option<BytesView>,
@@ -98,7 +108,12 @@ pub(in crate::http::operations) struct WaitingRecords {
 struct WaitingRecord {
     /// Like `retry.10m/3/17`.
     record: String,
+    /// Stays the same when the record enters a tier again. For `records` in a filter.
+    id: String,
     origin: String,
+    source_topic: String,
+    #[schema(value_type = Option<String>)]
+    tenant: Option<Redacted>,
     due: i64,
     attempts: u32,
     class: String,
@@ -112,6 +127,8 @@ struct WaitingRecord {
 #[derive(Debug, Serialize, ToSchema)]
 pub(in crate::http::operations) struct WithdrawPreview {
     matched: usize,
+    /// How many of the filter's `records` do not match, because they are being handled or have an outcome.
+    not_waiting: usize,
     /// The most records that one request changes.
     limit: usize,
     /// The number of records by tier, with `deferred` for stored retries and replays, and `source` for
@@ -152,6 +169,7 @@ pub(in crate::http::operations) fn search(
         &TraceRequest {
             subject,
             source_topic: parse_source_topic(request.source_topic.as_deref())?,
+            tenant: request.tenant.as_deref().map(Tenant::from),
             since: since.transpose()?,
             limit: rows(request.rows)?,
         },
@@ -162,11 +180,14 @@ pub(in crate::http::operations) fn due(
     request: DueRequest,
     context: &Context<'_>,
 ) -> Result<DueRecords, ApiError> {
-    let first = PendingRecords::new(context.client).first_due(rows(request.rows)?)?;
+    let filter = request.filter().read(&[], context.client.now())?;
+    let first = PendingRecords::new(context.client).first_due(&filter, rows(request.rows)?)?;
     let records = first.iter().map(|letter| {
         let line = RecordReader::new(context.client).view(letter, Redaction::Hidden);
         DueRecord {
             origin: letter.id.origin.to_string(),
+            source_topic: line.source_topic,
+            tenant: line.tenant,
             at: line.at,
             key: line.decoded_key.or(line.key),
         }
@@ -191,6 +212,9 @@ pub(in crate::http::operations) fn waiting(
         WaitingRecord {
             record: pending.to_string(),
             origin: pending.letter.id.origin.to_string(),
+            id: pending.id(),
+            source_topic: line.source_topic,
+            tenant: line.tenant,
             due: pending.due.as_millis(),
             attempts: line.attempts,
             class: line.class,
@@ -250,8 +274,10 @@ impl WithdrawRequest {
         for name in records.names(&selection, action)? {
             *tiers.entry(name.topic.to_string()).or_default() += 1;
         }
+        let matched = tiers.values().sum();
         Ok(WithdrawReply::Preview(WithdrawPreview {
-            matched: tiers.values().sum(),
+            matched,
+            not_waiting: selection.terms.records.len().saturating_sub(matched),
             limit: MAX_WITHDRAWN,
             tiers,
             unselected_source: records.unselected_source(&selection, Some(action))?,
@@ -266,12 +292,21 @@ impl Request for SearchRequest {
     fn filter(&self) -> FilterArgs {
         FilterArgs {
             key: self.text.clone(),
+            tenant: self.tenant.clone(),
             ..FilterArgs::default()
         }
     }
 }
 
-impl Request for DueRequest {}
+impl Request for DueRequest {
+    fn filter(&self) -> FilterArgs {
+        FilterArgs {
+            source_topic: self.source_topic.clone(),
+            tenant: self.tenant.clone(),
+            ..FilterArgs::default()
+        }
+    }
+}
 
 impl Request for WaitingRequest {
     fn filter(&self) -> FilterArgs {

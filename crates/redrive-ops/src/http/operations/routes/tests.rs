@@ -99,6 +99,14 @@ fn each_request_requires_the_highest_role_that_any_part_needs() {
             r#"{"filter":{"header":["token=guess"]}}"#,
             Role::Admin,
         ),
+        ("audit/list", "", Role::Viewer),
+        ("due/list", r#"{"tenant":"a"}"#, Role::Operator),
+        ("keys/list", r#"{"tenant":"a"}"#, Role::Operator),
+        (
+            "search",
+            r#"{"origin":"a/0/1","tenant":"a"}"#,
+            Role::Operator,
+        ),
         ("keys/list", "", Role::Viewer),
         ("keys/list", r#"{"key":"a"}"#, Role::Operator),
         ("keys/list", r#"{"unmask":true}"#, Role::Admin),
@@ -185,7 +193,17 @@ async fn invalid_requests_are_rejected_with_a_reason() {
             r#"{"as":"recovered","note":"n"}"#,
             "not a closed state",
         ),
-        ("close", r#"{"as":"wont-fix","note":" "}"#, "needs `note`"),
+        (
+            "close",
+            r#"{"as":"wont-fix","note":" "}"#,
+            "requires a note",
+        ),
+        ("audit/list", r#"{"limit":0}"#, "`limit`"),
+        (
+            "waiting/cancel",
+            r#"{"filter":{"records":["retry.5s/0/1"]}}"#,
+            "not the id of a record",
+        ),
         (
             "edit",
             r#"{"case":"a/0/1#1","value":{"hidden":"<2 bytes json>"}}"#,

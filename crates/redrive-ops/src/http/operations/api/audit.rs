@@ -1,0 +1,46 @@
+//! Lists the audit log.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{Context, DEFAULT_ROWS, MAX_ROWS, Request, keys};
+use crate::audit::entries::{self, AuditEntry};
+use crate::dlq::filter::time_of;
+use crate::http::operations::response::{ApiError, Reply};
+use redrive_core::record::redact::{Redaction, Redactor};
+
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(in crate::http::operations) struct AuditRequest {
+    /// An age like `2h`, or a time. The default is all retained entries.
+    since: Option<String>,
+    /// 50 by default.
+    #[schema(minimum = 1, maximum = 500)]
+    limit: Option<usize>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(in crate::http::operations) struct AuditEntries {
+    /// Newest first.
+    entries: Vec<AuditEntry>,
+}
+
+pub(in crate::http::operations) fn list(
+    request: AuditRequest,
+    context: &Context<'_>,
+) -> Result<AuditEntries, ApiError> {
+    let (client, limit) = (context.client, request.limit.unwrap_or(DEFAULT_ROWS));
+    if !(1..=MAX_ROWS).contains(&limit) {
+        let why = format!("`limit`: `{limit}` is not from 1 to {MAX_ROWS}");
+        return Err(ApiError::input(why));
+    }
+    let since = (request.since.as_deref()).map(|text| time_of("since", text, client.now()));
+    let is_masked = !context.mask().is_empty() || context.role < keys::role_to_see_keys(context);
+    let redactor = Redactor::for_names(is_masked, Redaction::Masked);
+    Ok(AuditEntries {
+        entries: entries::newest(client, since.transpose()?, limit, &redactor)?,
+    })
+}
+
+impl Request for AuditRequest {}
+impl Reply for AuditEntries {}

@@ -1,0 +1,123 @@
+//! Finds the retries and dead letters that held keys wait for.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::report::KeyReport;
+use crate::client::PipelineClient;
+use crate::dlq::DlqError;
+use crate::dlq::dead_letter::DeadLetter;
+use crate::dlq::filter::FilterArgs;
+use crate::dlq::record_reader::RecordReader;
+use crate::dlq::select::{CaseReader, DlqSource};
+use crate::dlq::view::DeadLetterView;
+use crate::pending::{PendingRecords, PendingSelection};
+use redrive_core::config::tenant::Tenant;
+use redrive_core::operator::case::State;
+use redrive_core::record::redact::{Redacted, Redaction};
+
+/// The record that a key waits for, with its last failure.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub(crate) struct KeyBlocker {
+    /// Its id, for `records` in a filter.
+    record: String,
+    origin: String,
+    class: String,
+    reason: String,
+    #[schema(value_type = String)]
+    detail: Redacted,
+    /// The number of attempts so far.
+    attempt: u32,
+    /// Null for a dead letter.
+    next_attempt_at: Option<i64>,
+    /// Only for a dead letter.
+    case: Option<String>,
+    /// Without masks.
+    #[serde(skip)]
+    pub(crate) tenant: Option<Tenant>,
+}
+
+/// A task, and the origin or the input position by which its state names a record.
+type Address = (i32, String);
+
+/// The blockers that were found. One that is being handled or replayed is not among them.
+#[derive(Debug, Default)]
+pub(crate) struct KeyBlockers(BTreeMap<Address, KeyBlocker>);
+
+impl KeyBlockers {
+    /// Reads the tiers if a key waits for a retry, and the dead letters if one waits for a case.
+    /// After an error, it keeps what it has found.
+    pub(crate) fn read(
+        &mut self,
+        client: &PipelineClient,
+        keys: &[KeyReport],
+    ) -> Result<(), DlqError> {
+        let wanted = |is_dead: bool| -> BTreeSet<Address> {
+            let keys = keys.iter().filter(|key| key.waiting.is_empty() == is_dead);
+            keys.filter_map(address).collect()
+        };
+        let (waiting, dead) = (wanted(false), wanted(true));
+        let (records, reader) = (PendingRecords::new(client), RecordReader::new(client));
+        if !waiting.is_empty() {
+            records.scan(&PendingSelection::default(), None, |pending| {
+                if let Some(address) = address_in(&waiting, &pending.letter) {
+                    let view = records.view(&pending, Redaction::Hidden);
+                    let blocker = KeyBlocker {
+                        next_attempt_at: Some(pending.due.as_millis()),
+                        ..KeyBlocker::of(reader, &pending.letter, view)
+                    };
+                    self.0.insert(address, blocker);
+                }
+            })?;
+        }
+        if dead.is_empty() {
+            return Ok(());
+        }
+        // A closed case can still block its key. The last case of a record replaces earlier ones.
+        let filter = FilterArgs::default().read(&State::ALL, client.now())?;
+        CaseReader::new(client).scan(&DlqSource::Own, &filter, |letter| {
+            if let Some(address) = address_in(&dead, &letter) {
+                let blocker = KeyBlocker {
+                    case: Some(letter.id.to_string()),
+                    ..KeyBlocker::of(reader, &letter, reader.view(&letter, Redaction::Hidden))
+                };
+                self.0.insert(address, blocker);
+            }
+            ControlFlow::Continue(())
+        })
+    }
+
+    pub(crate) fn of(&self, key: &KeyReport) -> Option<&KeyBlocker> {
+        self.0.get(&address(key)?)
+    }
+}
+
+impl KeyBlocker {
+    fn of(reader: RecordReader<'_>, letter: &DeadLetter, view: DeadLetterView) -> Self {
+        Self {
+            record: letter.record_id(),
+            origin: letter.id.origin.to_string(),
+            class: view.class,
+            reason: view.reason,
+            detail: view.detail,
+            attempt: view.attempts,
+            next_attempt_at: None,
+            case: None,
+            tenant: reader.tenant(letter),
+        }
+    }
+}
+
+fn address(key: &KeyReport) -> Option<Address> {
+    let first = key.waiting.first().or(key.dead.as_ref())?;
+    Some((key.partition, first.origin.address().to_owned()))
+}
+
+fn address_in(wanted: &BTreeSet<Address>, letter: &DeadLetter) -> Option<Address> {
+    let names = [letter.position(), letter.id.origin.clone()];
+    let mut addresses = names.iter().map(|name| (letter.task.0, name.to_string()));
+    addresses.find(|address| wanted.contains(address))
+}
