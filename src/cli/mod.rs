@@ -42,6 +42,7 @@ mod file_flag;
 #[cfg(feature = "broker-tests")]
 #[doc(hidden)]
 pub mod fuzz;
+mod help;
 mod init;
 mod lag;
 mod log;
@@ -67,7 +68,7 @@ mod write_header;
 
 /// Exactly-once retries, delays and dead letters for Kafka
 #[derive(Debug, Parser)]
-#[command(name = "redrive", version, arg_required_else_help = true)]
+#[command(name = "redrive", version, arg_required_else_help = true, help_template = help::template())]
 struct Cli {
     /// Path to the topology file
     #[arg(

@@ -22,7 +22,7 @@ pub(crate) fn command_line(binary: &Path) -> Facts {
         let (mut facts, mut positionals) = (BTreeSet::new(), 0);
         for (section, entry) in entries(&String::from_utf8(output.stdout).unwrap()) {
             let (head, description) = entry.split_once("  ").unwrap_or((&entry, ""));
-            if section == "Commands:" {
+            if section.to_lowercase().ends_with("commands:") {
                 commands.extend((head != "help").then(|| format!("{command} {head}")));
             } else if head.starts_with('-') {
                 facts.extend(flag(head, description));

@@ -6,6 +6,7 @@ use std::path::Path;
 use clap::{Arg, Command, CommandFactory};
 
 use crate::cli::Cli;
+use crate::cli::help::GROUPS;
 
 const INTRODUCTION: &str = "\
 # CLI reference
@@ -70,7 +71,10 @@ fn reference(mut root: Command) -> String {
     root = root.disable_help_subcommand(true);
     root.build();
     let mut page = format!("{INTRODUCTION}\n## Commands\n");
-    page += &subcommand_table(&root);
+    for (heading, entries) in GROUPS {
+        let commands = (entries.iter()).filter_map(|(name, _)| root.find_subcommand(name));
+        page += &command_table(heading, commands);
+    }
     page += "\nEvery command also takes `-h`, `--help` and these options:\n";
     let global = argument_rows(root.get_arguments().filter(|arg| arg.is_global_set()));
     page += &table("argument", global.into_iter());
@@ -101,7 +105,7 @@ fn section(command: &Command, root: &Command, heading: &str, printed: &mut Print
     };
     let rows = argument_rows(command.get_arguments().filter(|arg| !is_inherited(arg)));
     text += &printed.arguments(command.get_bin_name().unwrap(), rows);
-    text += &subcommand_table(command);
+    text += &command_table("command", subcommands(command));
     if let Some(notes) = command.get_after_long_help().or(command.get_after_help()) {
         text += &format!("\n```text\n{}\n```\n", notes.to_string().trim_end());
     }
@@ -117,13 +121,13 @@ fn subcommands(command: &Command) -> impl Iterator<Item = &Command> {
         .filter(|inner| !inner.is_hide_set())
 }
 
-fn subcommand_table(command: &Command) -> String {
+fn command_table<'a>(heading: &str, commands: impl Iterator<Item = &'a Command>) -> String {
     let row = |inner: &Command| {
         let anchor = inner.get_bin_name().unwrap().replace(' ', "-");
         let about = escaped(&inner.get_about().unwrap_or_default().to_string());
         [format!("[`{}`](#{anchor})", inner.get_name()), about]
     };
-    table("command", subcommands(command).map(row))
+    table(heading, commands.map(row))
 }
 
 fn argument_rows<'a>(arguments: impl Iterator<Item = &'a Arg>) -> Vec<Row> {

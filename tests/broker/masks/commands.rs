@@ -237,7 +237,7 @@ fn definitions(name: &str) -> Vec<Definition> {
         // Clap indents the further lines of a description by more than any entry.
         match (line.len() - line.trim_start().len(), section, long) {
             (0, ..) => section = line,
-            (2, "Commands:", _) if head != "help" => {
+            (2, ..) if section.to_lowercase().ends_with("commands:") && head != "help" => {
                 all.extend(definitions(format!("{name} {head}").trim()));
             }
             (2, ..) if head.starts_with(['<', '[']) => {
