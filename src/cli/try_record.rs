@@ -94,6 +94,10 @@ pub(crate) fn run(args: &TryArgs, topology: &Topology, out: &mut dyn Write) -> R
                     always filtered";
         report.notes.push(note.to_owned());
     }
+    if config.tenants.is_some() && !matches!(report.next, report::Next::Filter) {
+        let names = Redactor::for_tenants(&pipeline.policy, redaction);
+        report.tenant = Some(names.name(caller.tenant().as_str()));
+    }
     report.warnings = config.data_warnings.take();
     match args.output {
         OutputFormat::Json => json_line(out, &report)?,

@@ -442,3 +442,17 @@ fn a_short_job_is_polled_to_its_end_and_a_long_one_stays_open() {
     assert_eq!((code, &report["next"]["action"]), (0, &json!("poll")));
     assert_eq!(fixture.server.seen().len(), 3);
 }
+
+#[test]
+fn the_tenant_of_the_record_is_shown() {
+    let keys = format!("{TIERS}decode = 'json'\ntenants.key.json = '/customer'\n");
+    let (fixture, of_acme) = (Fixture::new(&keys, accepts), r#"{"customer":"acme"}"#);
+    assert_eq!(fixture.json(&["--value", of_acme]).1["tenant"], "acme");
+    for (value, shown) in [(of_acme, "`acme`"), ("{}", "(none)")] {
+        let stdout = fixture.run(&["--value", value]).stdout;
+        let is_tenant = |line: &str| line.split_whitespace().eq(["tenant", shown]);
+        assert!(stdout.lines().any(is_tenant), "{stdout}");
+    }
+    let (_, report) = Fixture::new(TIERS, accepts).json(&["--value", of_acme]);
+    assert_eq!(report.get("tenant"), None);
+}

@@ -96,7 +96,12 @@ pub(super) fn lines(config: &PipelineConfig) -> Vec<(String, String)> {
             Some(crashes.unwrap_or_else(|| "off".to_owned())),
         ),
         ("rate", rate),
-        ("tenants", policy.tenants.as_deref().map(tenant_limits)),
+        (
+            "tenants",
+            (config.tenants.as_ref().zip(policy.tenants.as_deref())).map(|(tenants, limits)| {
+                format!("named by {}; {}", tenants.key, tenant_limits(limits))
+            }),
+        ),
         (
             "shares",
             divides.then(|| format!("new {new}, retry {retry}, replay {replay}")),

@@ -71,7 +71,7 @@ fn the_limits_of_tenants_are_summarized() {
                 start = 'latest'\nhandler.passthrough = {}\nretry.tiers = []\n\
                 tenants = { key = 'record-key', concurrency = 3, overrides.acme.concurrency = 9 }";
     let (_, stdout, stderr) = checked(text, OutputFormat::Text);
-    let limits = "each has rate off and concurrency 3, divided among the workers; overrides: 1";
+    let limits = "named by the key; each has rate off and concurrency 3, divided among the workers; overrides: 1";
     assert!(stdout.contains(limits), "{stdout}{stderr}");
 }
 

@@ -13,6 +13,7 @@ use crate::cli::print_stderr;
 use crate::runtime::clock::Clock;
 use crate::runtime::{RunError, jobs};
 use redrive_codec::{Awaited, Codec, NoCall, OutputEncoder, Rendered};
+use redrive_core::config::tenant::Tenant;
 use redrive_core::failure::job::JobStatus;
 use redrive_core::failure::outcome::{Outcome, VerifyResult};
 use redrive_core::record::headers::job::JobLocation;
@@ -48,6 +49,8 @@ pub(super) struct Caller {
     calls: Vec<Call>,
     /// Replaces the topic of the origin for the codec and the handler.
     real_topic: Option<TopicName>,
+    /// The tenant of the decoded record.
+    tenant: Tenant,
 }
 
 /// A call that was really made.
@@ -87,11 +90,16 @@ impl Caller {
             runtime: runtime.context("cannot start the async runtime")?,
             calls: Vec::new(),
             real_topic,
+            tenant: Tenant::default(),
         })
     }
 
     pub(super) fn calls(&self) -> &[Call] {
         &self.calls
+    }
+
+    pub(super) const fn tenant(&self) -> &Tenant {
+        &self.tenant
     }
 
     pub(super) fn render(&mut self, record: &Record) -> Rendered {
@@ -135,6 +143,7 @@ impl Caller {
         {
             record.headers.remove(added);
         }
+        self.tenant = Tenant::in_headers(&record.headers);
         Ok(self.codec.take_filtered())
     }
 

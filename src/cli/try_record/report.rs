@@ -28,6 +28,9 @@ pub(super) struct Report {
     pipeline: String,
     /// The origin or the case id of a record from Kafka.
     record: Option<String>,
+    /// Absent without `tenants`, and for a filtered record. Empty if the record has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) tenant: Option<Redacted>,
     attempt: u32,
     pub(super) calls: Vec<CallView>,
     /// The failure of a team's own consumer, if it is retried.
@@ -150,6 +153,7 @@ impl Report {
                 Provenance::Source(origin) => Some(origin.to_string()),
                 Provenance::DeadLetter(case) => Some(case.to_string()),
             },
+            tenant: None,
             attempt: fate.attempt,
             failure: reported.map(|it| FailureView {
                 class: it.class.as_str(),

@@ -8,6 +8,7 @@ use hyper::StatusCode;
 use super::report::{CallView, ExchangeView, FailureView, Headers, Next, Report, TierWait};
 use crate::cli::dlq::show::{Fact, print_fields};
 use crate::cli::table::escape_control;
+use crate::cli::tenants::shown_name;
 use redrive_core::record::redact::BytesView;
 use redrive_core::time::{format_duration, lasting};
 
@@ -169,10 +170,14 @@ fn next_fields(report: &Report) -> Vec<Fact> {
         1 => Some("retry in place once".to_owned()),
         count => Some(format!("retry in place {count} times")),
     };
-    let mut fields = vec![(
-        "handler",
-        report.calls.is_empty().then(|| "not called".to_owned()),
-    )];
+    let tenant = report.tenant.as_ref();
+    let mut fields = vec![
+        ("tenant", tenant.map(|it| shown_name(Some(it.as_str())))),
+        (
+            "handler",
+            report.calls.is_empty().then(|| "not called".to_owned()),
+        ),
+    ];
     fields.extend(failure_fields(report.failure.as_ref()));
     fields.extend(match in_place {
         Some(in_place) => [
