@@ -2,22 +2,26 @@
 
 use std::io::{self, Write};
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use anyhow::Result;
 use serde_json::json;
 
 use crate::cli::args::RequestArgs;
 use crate::cli::check::OutputFormat;
+use crate::cli::context::print_warnings;
 use crate::cli::file_flag::{FileFlag, quoted};
 use crate::cli::pipeline_of;
 use crate::runtime::clock::Clock;
 use redrive_core::operator::control::Decision;
 use redrive_core::record::redact::{Redaction, Redactor};
+use redrive_ops::client::PipelineClient;
 use redrive_ops::control::{
     ControlResult, PauseChange, PauseOperation, RequestResult, TOO_FEW_PARTITIONS, TaskResults,
 };
 use redrive_ops::lag::task_list::{grouped, named};
-use redrive_topology::model::Topology;
+use redrive_ops::warning::{Warning, attach};
+use redrive_topology::model::{Pipeline, Topology};
 
 /// The target pipeline and the operator of a request.
 #[derive(Debug, clap::Args)]
@@ -76,6 +80,7 @@ pub(super) fn send_to_all_tasks(
     };
     let subcommand = change.word();
     if !args.request_args.yes() {
+        let warnings = check_tenant(&operation, topology, pipeline);
         match args.output {
             OutputFormat::Text => {
                 writeln!(
@@ -92,13 +97,13 @@ pub(super) fn send_to_all_tasks(
             OutputFormat::Json => {
                 let asked =
                     [json!({ "partition": null, "command": subcommand, "tenant": tenant_name })];
-                writeln!(
-                    out,
-                    "{:#}",
-                    json!({ "pipeline": name, "by": requester.by(), "would_ask": asked })
-                )?;
+                let mut result =
+                    json!({ "pipeline": name, "by": requester.by(), "would_ask": asked });
+                attach(&warnings, &mut result);
+                writeln!(out, "{result:#}")?;
             }
         }
+        print_warnings(&warnings);
         return Ok(ExitCode::SUCCESS);
     }
     let now = Clock::start().now().wall;
@@ -107,6 +112,7 @@ pub(super) fn send_to_all_tasks(
         unreachable,
         tasks,
     } = operation.send(&requester.0, now)?;
+    let warnings = check_tenant(&operation, topology, pipeline);
     let not_asked: Vec<i32> = unreachable.iter().map(|task| task.0).collect();
     let applied = lines.iter().filter(|line| line.is_applied()).count();
     match args.output {
@@ -134,13 +140,29 @@ pub(super) fn send_to_all_tasks(
                 writeln!(out, "next: redrive topics plan{file}")?;
             }
         }
-        OutputFormat::Json => writeln!(
-            out,
-            "{:#}",
-            json!({ "pipeline": name, "answers": lines, "not_asked": not_asked })
-        )?,
+        OutputFormat::Json => {
+            let mut result = json!({ "pipeline": name, "answers": lines, "not_asked": not_asked });
+            attach(&warnings, &mut result);
+            writeln!(out, "{result:#}")?;
+        }
     }
+    print_warnings(&warnings);
     Ok(ExitCode::from(u8::from(applied < tasks)))
+}
+
+/// A check that cannot be made gives no warning, and does not fail the pause.
+fn check_tenant(
+    operation: &PauseOperation<'_>,
+    topology: &Topology,
+    pipeline: &Pipeline,
+) -> Vec<Warning> {
+    let clock = Clock::start();
+    let open = |_| PipelineClient::open(topology, pipeline, Arc::new(move || clock.now())).ok();
+    let Some(client) = operation.tenant().and_then(open) else {
+        return Vec::new();
+    };
+    operation.check_tenant(&client);
+    client.warnings()
 }
 
 /// Prints the tasks that did not apply the request, grouped by reason.

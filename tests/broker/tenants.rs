@@ -140,6 +140,22 @@ fn a_paused_tenant_waits_in_kafka_across_a_kill_and_keeps_the_order_of_its_keys(
     await_deferred(&payments, 3);
     assert_eq!((outputs(&payments.pipeline), handler.calls()), (vec![1], 2));
 
+    let typo = "no recent record has this tenant; did you mean `beta`?";
+    for (tenant, is_warned) in [("betta", true), ("beta", false)] {
+        let (_, _, stderr) = redrive(&payments.text, &["pause", "--tenant", tenant]);
+        assert_eq!(stderr.contains(typo), is_warned, "{stderr}");
+        let (_, preview) = admin.call(
+            "olga",
+            &format!("POST {api}/pause"),
+            &json!({ "tenant": tenant }),
+        );
+        assert_eq!(
+            preview["warnings"][0]["message"] == typo,
+            is_warned,
+            "{preview}"
+        );
+    }
+
     // A committed offset does not make a deferred record look finished.
     let traced = run(&payments, &["trace", &format!("{source}/0/0")]);
     assert!(traced.contains("not yet handled: deferred"), "{traced}");
@@ -408,6 +424,11 @@ fn retention_of_a_deferred_record_is_a_loss_and_a_mask_hides_its_tenant() {
     );
 
     Kafka::shared().delete_before(payments.pipeline.source.as_str(), 0, 2);
+    let (_, _, stderr) = redrive(&payments.text, &["pause", "--tenant", "betta"]);
+    assert!(
+        stderr.contains("no recent record has this tenant") && !stderr.contains("beta"),
+        "{stderr}"
+    );
     let mistyped = run(&payments, &["resume", "--tenant", "acne", "--yes"]);
     assert!(
         mistyped.contains("warning: this tenant was not paused"),

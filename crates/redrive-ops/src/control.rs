@@ -7,6 +7,7 @@ use serde::{Serialize, Serializer};
 use utoipa::ToSchema;
 
 use crate::audit::Actor;
+use crate::client::PipelineClient;
 use crate::dlq::DlqError;
 use crate::lag::report::{LossReport, PipelineLag};
 use redrive_core::config::tenant::Tenant;
@@ -16,6 +17,8 @@ use redrive_core::time::Timestamp;
 use redrive_kafka::operator::control_client::{ControlClient, OpsError, RequestState};
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{Pipeline, Topology};
+
+mod recent_tenants;
 
 /// Why no request can be sent to a task.
 pub const TOO_FEW_PARTITIONS: &str = "the source has more partitions than redrive's own topics";
@@ -197,6 +200,15 @@ impl<'a> PauseOperation<'a> {
             Some(tenant)
         } else {
             None
+        }
+    }
+
+    /// Adds a warning to the client if this pauses a tenant that no recent record has. It reads
+    /// the source, so call it after [`Self::send`].
+    pub fn check_tenant(&self, client: &PipelineClient) {
+        if let Command::PauseTenant(tenant) = &self.command {
+            let warning = recent_tenants::warning(client, tenant);
+            client.read_warnings.unknown_tenant.replace(warning);
         }
     }
 

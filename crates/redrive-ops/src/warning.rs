@@ -39,6 +39,9 @@ pub enum Warning {
     },
     /// Some keys could not be compared with the filter, because the schema registry is unavailable.
     KeysNotDecoded { error: String },
+    /// No recent source record has the tenant of a pause. `nearest` is a similar name that one has,
+    /// unless names are masked.
+    UnknownTenant { nearest: Option<String> },
 }
 
 /// The open transactions that hide the end of a topic, for callers that read it without a
@@ -65,6 +68,7 @@ pub(crate) struct ReadWarnings {
     history_lost: RefCell<BTreeMap<Partition, Timestamp>>,
     /// The registry's error, if a key could not be decoded for a filter.
     key_error: RefCell<Option<String>>,
+    pub(crate) unknown_tenant: RefCell<Option<Warning>>,
 }
 
 impl ReadWarnings {
@@ -95,12 +99,14 @@ impl ReadWarnings {
         let not_decoded = self
             .key_error()
             .map(|error| Warning::KeysNotDecoded { error });
-        lost.chain(not_decoded).collect()
+        let unknown_tenant = self.unknown_tenant.borrow().clone();
+        lost.chain(not_decoded).chain(unknown_tenant).collect()
     }
 
     pub(crate) fn clear(&self) {
         self.history_lost.take();
         self.key_error.take();
+        self.unknown_tenant.take();
     }
 }
 
@@ -115,6 +121,9 @@ impl Warning {
                 "the audit topic lists earlier replays and closed cases; a replay skips these cases unless you pass --ignore-lost-history"
             }
             Self::KeysNotDecoded { .. } => "try again later, or pass the key's bytes as base64:…",
+            Self::UnknownTenant { .. } => {
+                "check the name; a pause accepts any name, and lasts until you resume that name"
+            }
         }
     }
 }
@@ -166,6 +175,11 @@ impl fmt::Display for Warning {
                     "the topic was recreated or truncated"
                 }
             ),
+            Self::UnknownTenant { nearest } => {
+                f.write_str("no recent record has this tenant")?;
+                (nearest.iter())
+                    .try_for_each(|name| write!(f, "; did you mean `{}`?", name.escape_debug()))
+            }
             Self::KeysNotDecoded { error } => {
                 write!(
                     f,

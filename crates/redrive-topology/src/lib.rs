@@ -46,7 +46,7 @@ mod setting;
 mod shape;
 pub mod size;
 mod sources;
-mod suggest;
+pub mod suggest;
 mod telemetry;
 pub mod tenants;
 pub mod text_file;

@@ -1,7 +1,7 @@
 //! Suggests corrections for typos.
 
 /// Returns the closest of `known`, if it is close enough to be a likely typo.
-pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     // A third of the letters may differ: `tier` finds `tiers`, `rate` does not find `base`.
     let length = word.chars().count();
     let near = (length / 3).clamp(1, 4);

@@ -101,11 +101,13 @@ impl PauseRequest {
         let operation =
             PauseOperation::prepare(topology, pipeline, change, self.tenant.as_deref())?;
         if !self.yes {
+            operation.check_tenant(client);
             return Ok(PauseReply::Preview(PausePreview::of(&latest_report(
                 context,
             )?)));
         }
         let sent = operation.send(actor, client.now())?;
+        operation.check_tenant(client);
         let unsent = sent.unreachable.iter().map(|task| RequestOutcome {
             subject: format!("task {task}"),
             result: ControlResult::NotSent,
