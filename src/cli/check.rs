@@ -17,6 +17,7 @@ use redrive_core::failure::outcome::Verdict;
 use redrive_core::failure::retry::{self, Step};
 use redrive_core::record::position::TopicName;
 use redrive_core::state::guard::Precision;
+use redrive_core::text::count::counted;
 use redrive_core::time::{Timestamp, format_duration};
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::diagnostic::Diagnostics;
@@ -310,9 +311,9 @@ fn describe_pipeline(config: &PipelineConfig) -> String {
     line(
         "at most",
         format!(
-            "{} attempts, {} executions; {} of waiting, deadline {deadline}",
-            timeline.attempts,
-            timeline.executions,
+            "{}, {}; {} of waiting, deadline {deadline}",
+            counted(timeline.attempts, "attempt"),
+            counted(timeline.executions, "execution"),
             format_all_units(timeline.longest_wait)
         ),
     );

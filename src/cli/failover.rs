@@ -8,6 +8,7 @@ use crate::cli::args::RequestArgs;
 use crate::cli::check::OutputFormat;
 use crate::cli::{BadInput, pipeline_of};
 use crate::runtime::clock::Clock;
+use redrive_core::text::count::{agreeing, counted};
 use redrive_ops::client::PipelineClient;
 use redrive_ops::failover::{
     self, FailoverCounts, FailoverOutcome, FailoverReport, FailoverRequest,
@@ -126,7 +127,11 @@ fn print(report: &FailoverReport, unused: &[Option<&str>], out: &mut dyn Write) 
         write!(out, "  task {partition:<8} resumes at offset {at} of {end}")?;
         if let Some(oldest) = &task.oldest_repeat {
             let count = task.repeats_at_most;
-            write!(out, ", and reads {count} records, the oldest from {oldest}")?;
+            write!(
+                out,
+                ", and reads {}, the oldest from {oldest}",
+                counted(count, "record")
+            )?;
         }
         writeln!(out)?;
     }
@@ -175,57 +180,93 @@ fn lines(counts: &FailoverCounts) -> [(&'static str, String); 10] {
         (
             "repeats",
             format!(
-                "at most {repeats_at_most} records are handled again, at most {new_keys_at_most} under a new idempotency key"
+                "at most {} handled again, at most {new_keys_at_most} under a new idempotency key",
+                agreeing(repeats_at_most, "record is", "records are")
             ),
         ),
         (
             "sources",
-            format!("{copied} of those are missing in the input topic, and are copied"),
+            format!(
+                "{} copied",
+                agreeing(
+                    copied,
+                    "of those is missing in the input topic, and is",
+                    "of those are missing in the input topic, and are"
+                )
+            ),
         ),
         (
             "--since",
             format!(
-                "at least {assumed_finished_at_least} records are taken as finished without a result"
+                "at least {} taken as finished without a result",
+                agreeing(assumed_finished_at_least, "record is", "records are")
             ),
         ),
         (
             "waiting",
             format!(
-                "{waiting_restarted} retries and held records start again from the source, {waiting_dead_lettered} become dead letters"
+                "{} again from the source, {}",
+                agreeing(
+                    waiting_restarted,
+                    "retry or held record starts",
+                    "retries and held records start"
+                ),
+                agreeing(
+                    waiting_dead_lettered,
+                    "becomes a dead letter",
+                    "become dead letters"
+                )
             ),
         ),
         (
             "deferred",
-            format!("at most {deferred_at_most} records are looked for in the whole source"),
+            format!(
+                "at most {} looked for in the whole source",
+                agreeing(deferred_at_most, "record is", "records are")
+            ),
         ),
         (
             "versions",
             format!(
-                "{versions} keys have one; {versions_lowered} mirrored ones are lowered or deleted"
+                "{} one; {} lowered or deleted",
+                agreeing(versions, "key has", "keys have"),
+                agreeing(versions_lowered, "mirrored one is", "mirrored ones are")
             ),
         ),
         (
             "dead letters",
             format!(
-                "{dead_letters} are mirrored; {dead_letters_without_case} lack their case, and {payload_references} may lack their payload"
+                "{} mirrored; {} case, and {} payload",
+                agreeing(dead_letters, "is", "are"),
+                agreeing(dead_letters_without_case, "lacks its", "lack their"),
+                agreeing(payload_references, "may lack its", "may lack their")
             ),
         ),
         (
             "cases",
             format!(
-                "{cases} are mirrored; {without_letter} unresolved ones lack their dead letter"
+                "{} mirrored; {} dead letter",
+                agreeing(cases, "is", "are"),
+                agreeing(
+                    without_letter,
+                    "unresolved one lacks its",
+                    "unresolved ones lack their"
+                )
             ),
         ),
         (
             "pauses",
             format!(
-                "{paused_tasks} tasks stay paused, and {tasks_with_paused_tenants} keep paused tenants"
+                "{} paused, and {} paused tenants",
+                agreeing(paused_tasks, "task stays", "tasks stay"),
+                agreeing(tasks_with_paused_tenants, "keeps", "keep")
             ),
         ),
         (
             "requests",
             format!(
-                "at most {requests_dropped_at_most} are dropped, unless a worker had already carried them out"
+                "at most {} dropped, unless already applied",
+                agreeing(requests_dropped_at_most, "is", "are")
             ),
         ),
     ]

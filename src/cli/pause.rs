@@ -15,6 +15,7 @@ use crate::cli::pipeline_of;
 use crate::runtime::clock::Clock;
 use redrive_core::operator::control::Decision;
 use redrive_core::record::redact::{Redaction, Redactor};
+use redrive_core::text::count::counted;
 use redrive_ops::client::PipelineClient;
 use redrive_ops::control::{
     ControlResult, PauseChange, PauseOperation, RequestResult, TOO_FEW_PARTITIONS, TaskResults,
@@ -119,7 +120,8 @@ pub(super) fn send_to_all_tasks(
         OutputFormat::Text => {
             writeln!(
                 out,
-                "{subcommand}{flag} `{name}`: applied by {applied} of {tasks} tasks"
+                "{subcommand}{flag} `{name}`: applied by {applied} of {}",
+                counted(tasks, "task")
             )?;
             print_unapplied(&lines, out)?;
             let not_paused = ControlResult::Answered(Decision::TenantNotPaused);

@@ -100,6 +100,12 @@ fn print_text(
         let task = partition
             .map(|partition| format!("task {partition}  "))
             .unwrap_or_default();
+        // JSON keeps the stored name.
+        let result = if result.is_applied() {
+            "applied"
+        } else {
+            result.as_str()
+        };
         writeln!(out, "{task}{result}: {words}  ({request})")?;
     }
     let queued: Vec<&str> = lines

@@ -8,6 +8,7 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use crate::cli::print_stderr;
 use crate::runtime::{RunError, preflight};
+use redrive_core::text::count::counted;
 use redrive_ops::topics::{self, MatchedSource, Plan, PlanVerdict, Readiness, Step, Totals};
 use redrive_topology::model::Topology;
 
@@ -199,7 +200,11 @@ fn text(plan: &Plan<'_>, out: &mut dyn Write) -> io::Result<()> {
                 topic, partitions, ..
             } in sources.by_ref().take(LISTED_SOURCES)
             {
-                writeln!(out, "  read    {topic:width$}  {partitions} partitions")?;
+                writeln!(
+                    out,
+                    "  read    {topic:width$}  {}",
+                    counted(partitions, "partition")
+                )?;
             }
             if let more @ 1.. = sources.count() {
                 writeln!(out, "  read    {more} more; --output json lists all")?;

@@ -11,6 +11,7 @@ use std::{io, thread};
 use crossbeam_channel::Sender;
 
 use redrive_core::record::position::WriterId;
+use redrive_core::text::count::counted;
 use redrive_core::worker::event::StopReason;
 use redrive_handler::{Handlers, build_with};
 use redrive_kafka::admin::{AdminError, Verified};
@@ -271,15 +272,15 @@ fn spawn(
             Ok(StopReason::CutOff { records }) => Err(RunError {
                 ended: Ended::NeedsPerson,
                 detail: format!(
-                    "worker `{id}` could not commit {records} settled records during shutdown: nothing is lost, \
-                     the next owner of its tasks processes them again\nhint: check for unreachable brokers or an unwritable topic"
+                    "worker `{id}` could not commit {} during shutdown: nothing is lost, \
+                     the next owner of its tasks processes them again\nhint: check for unreachable brokers or an unwritable topic", counted(records, "finished record")
                 ),
             }),
             Ok(StopReason::DuplicateInstance { times }) => Err(RunError {
                 ended: Ended::Fatal,
                 detail: format!(
-                    "another process uses the transactional id `{id}`: fenced {times} times\nhint: give each process an \
-                     instance of its own"
+                    "another process uses the transactional id `{id}`: fenced {}\nhint: give each process an \
+                     instance of its own", counted(times, "time")
                 ),
             }),
             // Shutdown came while the worker was still waiting for brokers.

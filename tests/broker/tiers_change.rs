@@ -116,7 +116,10 @@ fn a_removed_tier_is_drained_when_due_and_gets_no_new_records() {
     let after = compile(&draft, kafka);
     let planned = plan(&draft, kafka);
     assert!(planned.contains(&format!("drain   {tier}")), "{planned}");
-    assert!(planned.contains("records wait"), "{planned}");
+    assert!(
+        planned.contains("records wait") || planned.contains("1 record waits"),
+        "{planned}"
+    );
     let (listed, _) = ends(&draft.text(kafka), 0, "pending ls");
     assert!(listed.contains("retry.20m/"), "{listed}");
     let (process, skew) = run_shortly_before(&draft.text(kafka), &due);

@@ -147,7 +147,7 @@ fn an_interrupted_repartition_blocks_all_tasks_and_finishing_it_releases_held_re
     scene.grow_source(5);
     scene.assert_grow(&[], 1, "still more partitions");
     scene.assert_grow(&[], 0, "5 partitions");
-    scene.assert_grow(&["--dry-run"], 0, ": 0 of 2500 keys move");
+    scene.assert_grow(&["--dry-run"], 0, ": moving 0 of 2500 keys");
     scene.send(&["1", "2"]);
     scene.run_until_version("3");
     assert_eq!([scene.outputs("1"), scene.outputs("2")], [2_500; 2]);

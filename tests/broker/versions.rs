@@ -240,7 +240,7 @@ fn a_skip_releases_held_records_and_a_late_skipped_version_is_stale() {
     let (code, stdout, stderr) = skip(&[KEY, "--to", "11", "--ticket", "OPS-7", "--yes"]);
     assert_eq!((code, unexpected(&stderr)), (Some(0), None), "{stdout}");
     assert!(
-        stdout.contains("obeyed: versions `11` to `11` are skipped, the next is `12`"),
+        stdout.contains("applied: versions `11` to `11` are skipped, the next is `12`"),
         "{stdout}"
     );
     eventually("the following versions are applied", || {

@@ -1,5 +1,6 @@
-//! Record data in URLs, terminals and pages.
+//! Record data and numbers in URLs, terminals and pages.
 
+pub mod count;
 pub mod invisible;
 pub mod topic_name;
 pub mod url;

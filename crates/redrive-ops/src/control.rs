@@ -52,12 +52,12 @@ impl ControlResult {
         }
     }
 
-    pub(crate) fn is_applied(self) -> bool {
+    pub fn is_applied(self) -> bool {
         matches!(self, Self::Answered(decision) if decision.status() == RequestStatus::Obeyed)
     }
 
-    /// The name in JSON and text output.
-    pub(crate) const fn as_str(self) -> &'static str {
+    /// The name in JSON.
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Answered(decision) => decision.status().as_str(),
             Self::Unreadable => "unreadable",

@@ -18,6 +18,7 @@ use crate::doctor::ByText;
 use redrive_core::operator::case::State;
 use redrive_core::operator::control::RequestStatus;
 use redrive_core::state::provenance::Provenance;
+use redrive_core::text::count::counted;
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin;
 use redrive_kafka::admin::failover::FailoverClient;
@@ -273,8 +274,8 @@ fn advise(request: &FailoverRequest, report: &mut FailoverReport) {
     let new_keys = report.counts.new_keys_at_most;
     if new_keys > 0 && !request.accept_new_keys {
         report.refusals.push(format!(
-            "up to {new_keys} records would be handled again under a new idempotency key\n\
-             hint: pass --accept-new-keys if the handler can bear that, or --offsets-preserved if the mirror keeps offsets"
+            "up to {} would be handled again under a new idempotency key\n\
+             hint: pass --accept-new-keys if the handler tolerates that, or --offsets-preserved if the mirror keeps offsets", counted(new_keys, "record")
         ));
     }
     report.warnings.extend(request.keep_origin_ids.then(|| {
@@ -284,7 +285,8 @@ fn advise(request: &FailoverRequest, report: &mut FailoverReport) {
     }));
     if let Some(count) = report.counts.cases.get(State::Replaying.as_str()) {
         report.warnings.push(format!(
-            "the replays of {count} cases do not continue: reopen and replay them"
+            "the replays of {} do not continue: reopen and replay them",
+            counted(count, "case")
         ));
     }
 }

@@ -26,6 +26,7 @@ use redrive_core::state::repartition::{
     KEYS_MOVED, KEYS_MOVED_KEY, Layout, Move, Partitioner, Put, STAGE_KEY, Stage, StateSnapshot,
     bases_above_all_tasks, return_copies,
 };
+use redrive_core::text::count::{agreeing, counted};
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::group_info::{GroupInfo, retry_request};
 use redrive_kafka::admin::offsets::Isolation;
@@ -385,20 +386,20 @@ impl Repartitioning<'_> {
             "cannot repartition to {partitions} partitions\nhint: `--partitions` must be from {least} to {source}"
         )));
         refusals.extend(conflicts.first().map(|key| format!(
-            "{} keys, such as `{}`, have state in two tasks and held records that cannot be merged\n\
+            "cannot merge the held records of {} with state in two tasks, such as `{}`\n\
              hint: run the workers until those are released or their gaps time out: `redrive versions ls --held`",
-            conflicts.len(), shown(key)
+            counted(conflicts.len(), "key"), shown(key)
         )));
         refusals.extend((unexplained > 0 && !self.request.accept_misplaced).then(|| {
             if self.pipeline.policy.sources.is_some() {
                 return format!(
-                    "{unexplained} keys are placed by their source partition, which their state does not record\n\
-                     hint: restore `topics.partitions`, or drain the pipeline and recreate its state topic"
+                    "{} by source partition, which the state does not record\n\
+                     hint: restore `topics.partitions`, or drain the pipeline and recreate its state topic", agreeing(unexplained, "key is placed", "keys are placed")
                 );
             }
             format!(
-                "{unexplained} keys are on partitions that this partitioner would not have chosen\n\
-             hint: pass the partitioner that the producers use; if this is correct, pass `--accept-misplaced`"
+                "{} that this partitioner would not have chosen\n\
+             hint: pass the partitioner that the producers use; if this is correct, pass `--accept-misplaced`", agreeing(unexplained, "key is on a partition", "keys are on partitions")
             )
         }));
         for step in self

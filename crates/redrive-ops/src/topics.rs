@@ -2,6 +2,7 @@
 
 use serde::{Serialize, Serializer};
 
+use redrive_core::text::count::counted;
 use redrive_kafka::admin::footprint::Footprint;
 use redrive_kafka::admin::offline::SourceSize;
 use redrive_kafka::admin::plan::{
@@ -157,7 +158,7 @@ fn steps<'a>(planned: &'a PlannedChange, raise: Option<&Raise>) -> Vec<Step<'a>>
     }
     match &planned.change {
         TopicAction::Keep { .. } if raise.is_some() => {}
-        TopicAction::Keep { partitions } => add("keep", format!("{partitions} partitions"), None),
+        TopicAction::Keep { partitions } => add("keep", counted(partitions, "partition"), None),
         TopicAction::Drain {
             partitions,
             waiting,

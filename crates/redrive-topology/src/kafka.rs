@@ -60,23 +60,23 @@ const FORBIDDEN: [(&str, &str); 41] = [
     ),
     (
         "enable.auto.commit",
-        "an offset is committed only in the transaction with its record's fate (atomic hop)",
+        "an offset is committed only in the transaction with its record's result",
     ),
     (
         "auto.commit.interval.ms",
-        "an offset is committed only in the transaction with its record's fate (atomic hop)",
+        "an offset is committed only in the transaction with its record's result",
     ),
     (
         "enable.auto.offset.store",
-        "an offset is committed only in the transaction with its record's fate (atomic hop)",
+        "an offset is committed only in the transaction with its record's result",
     ),
     (
         "offset.store.method",
-        "an offset is committed only in the transaction with its record's fate (atomic hop)",
+        "an offset is committed only in the transaction with its record's result",
     ),
     (
         "auto.commit.enable",
-        "an offset is committed only in the transaction with its record's fate (atomic hop)",
+        "an offset is committed only in the transaction with its record's result",
     ),
     (
         "message.max.bytes",

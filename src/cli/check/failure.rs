@@ -13,6 +13,7 @@ use redrive_core::failure::class::{Class, ReasonName};
 use redrive_core::failure::classify::classify;
 use redrive_core::failure::outcome::{Cause, Failure};
 use redrive_core::failure::rule::{Rule, Stage};
+use redrive_core::text::count::counted;
 use redrive_core::time::format_duration;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{HandlerSpec, IdBasis, Pipeline, Verify};
@@ -111,8 +112,8 @@ pub(super) fn lines(config: &PipelineConfig) -> Vec<(String, String)> {
             "flood",
             flood.map(|flood| {
                 format!(
-                    "stops at more than {} dead letters in {}",
-                    flood.count,
+                    "stops at more than {} in {}",
+                    counted(flood.count, "dead letter"),
                     format_duration(flood.per)
                 )
             }),

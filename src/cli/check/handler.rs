@@ -8,6 +8,7 @@ use super::redact_query;
 use redrive_core::config::batch::BatchLimits;
 use redrive_core::config::policy::Policy;
 use redrive_core::record::filter::Filter;
+use redrive_core::text::count::counted;
 use redrive_core::time::format_duration;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{HttpOptions, Route};
@@ -138,8 +139,8 @@ fn describe_route(route: &Route) -> String {
 
 fn describe_batch(batch: BatchLimits) -> String {
     format!(
-        "up to {} records and {} per call; waits up to {} to fill",
-        batch.max_records,
+        "up to {} and {} per call; waits up to {} to fill",
+        counted(batch.max_records, "record"),
         format_size(u64::try_from(batch.max_bytes).unwrap_or(u64::MAX)),
         format_duration(batch.max_wait)
     )

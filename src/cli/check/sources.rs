@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::cli::check::own_topic;
 use redrive_core::config::sources::{Placement, TopicPattern};
+use redrive_core::text::count::counted;
 use redrive_core::time::format_duration;
 use redrive_topology::model::Pipeline;
 
@@ -28,7 +29,10 @@ pub(super) fn describe(pipeline: &Pipeline) -> Vec<(&'static str, String)> {
         ),
         (
             "input",
-            format!("{input}, {partitions} partitions, placed by {placement}"),
+            format!(
+                "{input}, {}, placed by {placement}",
+                counted(partitions, "partition")
+            ),
         ),
     ]
 }

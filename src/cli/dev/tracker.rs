@@ -8,6 +8,7 @@ use crate::runtime::observer::Observation;
 use redrive_core::record::Record;
 use redrive_core::record::headers::{self, input::Copied};
 use redrive_core::record::position::{Lane, Offset, Origin, Partition};
+use redrive_core::text::count::counted;
 use redrive_core::worker::event::{HandlerCall, Report, Transaction};
 use redrive_engine::{Committed, Output};
 use redrive_kafka::consumer::reader::LaneId;
@@ -105,8 +106,7 @@ impl<'a> Tracker<'a> {
         match (others, parts.is_empty()) {
             (0, true) => return None,
             (0, false) => {}
-            (1, true) => parts.push("1 record".to_owned()),
-            (_, true) => parts.push(format!("{others} records")),
+            (_, true) => parts.push(counted(others, "record")),
             (_, false) => parts.push(format!("{others} more")),
         }
         let paused = if self.paused.is_empty() {

@@ -11,6 +11,7 @@ use super::{OutputArgs, PlanFormat, print_outcome};
 use crate::cli::{BadInput, pipeline_of};
 use crate::runtime::clock::Clock;
 use redrive_core::state::repartition::Partitioner;
+use redrive_core::text::count::counted;
 use redrive_ops::repartition::{self, RepartitionOutcome, RepartitionReport, RepartitionRequest};
 use redrive_topology::model::Topology;
 
@@ -121,7 +122,10 @@ fn print(report: &RepartitionReport, output: PlanFormat, out: &mut dyn Write) ->
     } = report;
     writeln!(
         out,
-        "{partitions} partitions: {moved} of {keys} keys move, with {held} held records"
+        "{}: moving {moved} of {}, with {}",
+        counted(partitions, "partition"),
+        counted(keys, "key"),
+        counted(held, "held record")
     )?;
     writeln!(
         out,

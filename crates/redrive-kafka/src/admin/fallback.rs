@@ -191,7 +191,7 @@ mod tests {
         };
         assert_eq!(
             topic.format_summary(),
-            "1 partitions, cleanup.policy=compact,delete, delete.retention.ms=2, \
+            "1 partition, cleanup.policy=compact,delete, delete.retention.ms=2, \
              max.message.bytes=1000, retention.ms=86400000, segment.ms=1"
         );
         let names = ["max.message.bytes", "retention.ms", "segment.bytes"];

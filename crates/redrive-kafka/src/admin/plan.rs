@@ -12,6 +12,7 @@ use crate::admin::own_topic::{OwnSpec, RETENTION_MS, TIMESTAMP_TYPE};
 use crate::admin::topic_spec;
 use crate::admin::topic_spec::{ROOM_FOR_HEADERS, TopicKind, TopicSpec};
 use redrive_core::record::position::TopicName;
+use redrive_core::text::count::{agreeing, counted};
 use redrive_topology::model::{IdBasis, Pipeline, Topology};
 
 pub use input::MatchedSource;
@@ -483,12 +484,14 @@ impl PlannedChange {
     pub fn format_held(&self, from: usize, to: usize) -> (String, &'static str) {
         if self.has_sources {
             let text = format!(
-                "has {from} partitions, but `topics.partitions` or the input topic needs {to}: keys would move to other partitions, away from their earlier records and their state"
+                "has {}, but `topics.partitions` or the input topic needs {to}: keys would move to other partitions, away from their earlier records and their state",
+                counted(from, "partition")
             );
             return (text, "stop the workers, then run `redrive topics grow`");
         }
         let text = format!(
-            "has {from} partitions, but its source has {to}: keys may have moved to other partitions, where the guard does not know their versions"
+            "has {}, but its source has {to}: keys may have moved to other partitions, where the guard does not know their versions",
+            counted(from, "partition")
         );
         (text, HOLD_HINT)
     }
@@ -503,7 +506,10 @@ impl PlannedChange {
         } = self;
         match change {
             TopicAction::Keep { partitions } => {
-                format!("keep {topic} ({role}): {partitions} partitions")
+                format!(
+                    "keep {topic} ({role}): {}",
+                    counted(partitions, "partition")
+                )
             }
             TopicAction::Drain {
                 partitions,
@@ -538,9 +544,9 @@ impl PlannedChange {
 impl NewTopicSpec {
     /// Formats the partition count and settings.
     pub fn format_summary(&self) -> String {
-        let mut text = format!("{} partitions", self.partitions);
+        let mut text = counted(self.partitions, "partition");
         if let Some(replication) = self.replication {
-            text.push_str(&format!(", {replication} replicas"));
+            text.push_str(&format!(", {}", counted(replication, "replica")));
         }
         for (name, value) in &self.config {
             text.push_str(&format!(", {name}={value}"));
@@ -558,9 +564,12 @@ pub fn format_drained(partitions: usize, waiting: Option<u64>) -> String {
     let waits = match waiting {
         None => String::new(),
         Some(0) => ", no pending records: it can be deleted".to_owned(),
-        Some(waiting) => format!(", up to {waiting} records wait"),
+        Some(waiting) => format!(
+            ", up to {}",
+            agreeing(waiting, "record waits", "records wait")
+        ),
     };
-    format!("{partitions} partitions{waits}")
+    counted(partitions, "partition") + &waits
 }
 
 /// The warning for a source or output whose settings the brokers do not return.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Check, Finding};
+use redrive_core::text::count::counted;
 use redrive_kafka::admin::plan::{MAX_MESSAGE_BYTES, Raise, TopicAction, TopicPlan};
 use redrive_topology::model::Topology;
 
@@ -17,9 +18,10 @@ pub(super) fn findings(topology: &Topology, plan: &TopicPlan) -> Vec<Finding> {
         match &step.change {
             TopicAction::Keep { .. } | TopicAction::Drain { .. } => {}
             TopicAction::Create(_) => add("does not exist", APPLY),
-            TopicAction::Grow { from, to } => {
-                add(&format!("has {from} partitions, but needs {to}"), APPLY)
-            }
+            TopicAction::Grow { from, to } => add(
+                &format!("has {}, but needs {to}", counted(from, "partition")),
+                APPLY,
+            ),
             TopicAction::Hold { from, to } => {
                 let (text, hint) = step.format_held(*from, *to);
                 add(&text, hint);

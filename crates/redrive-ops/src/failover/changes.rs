@@ -26,6 +26,7 @@ use redrive_core::state::returns::ReturnEntry;
 use redrive_core::state::{
     GuardKey, LanePosition, PositionAccuracy, StateEntry, applied_key, base_on_mirror, position_key,
 };
+use redrive_core::text::count::agreeing;
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::failover::{FailoverClient, TopicOffsets};
 use redrive_kafka::admin::plan::TopicPlan;
@@ -79,7 +80,10 @@ impl Changes {
         let claims = tasks.values().flat_map(SourcePartition::claims);
         let ambiguous = results.discard_ambiguous(claims.collect());
         report.warnings.extend((ambiguous > 0).then(|| {
-            format!("{ambiguous} records share their id with another record, so its result proves nothing")
+            format!(
+                "{} id with another record, so its result proves nothing",
+                agreeing(ambiguous, "record shares its", "records share their")
+            )
         }));
         let mut matches = Matches::default();
         for task in tasks.values_mut() {
@@ -87,8 +91,12 @@ impl Changes {
         }
         if request.offsets_preserved && matches.moved > 0 {
             report.refusals.push(format!(
-                "{} records have other offsets than on the old cluster\nhint: remove --offsets-preserved",
-                matches.moved
+                "{} than on the old cluster\nhint: remove --offsets-preserved",
+                agreeing(
+                    matches.moved,
+                    "record has another offset",
+                    "records have other offsets"
+                )
             ));
         }
         let is_uncut =

@@ -24,6 +24,7 @@ use redrive_core::record::headers::report::FailureReport;
 use redrive_core::record::position::{Offset, OffsetRange, Origin, Partition, TopicName};
 use redrive_core::record::{Record, source_key};
 use redrive_core::state::failover::CLOCK_SKEW;
+use redrive_core::text::count::agreeing;
 use redrive_core::time::Timestamp;
 use redrive_core::worker::copier::{CopyMark, LIST_PARTITION, complete_list_mark};
 use redrive_kafka::admin::failover::{FailoverClient, TopicOffsets};
@@ -180,9 +181,18 @@ impl<'a> Copier<'a> {
             "`{partition}` has old records without a copy in the input topic: their copies may have expired \
              or not been mirrored, or `start` may have skipped them\n{SINCE_HINT}"
         )));
-        report.refusals.extend((request.offsets_preserved && moved > 0).then(|| format!(
-            "{moved} source records have other offsets than on the old cluster\nhint: remove --offsets-preserved"
-        )));
+        report
+            .refusals
+            .extend((request.offsets_preserved && moved > 0).then(|| {
+                format!(
+                    "{} than on the old cluster\nhint: remove --offsets-preserved",
+                    agreeing(
+                        moved,
+                        "source record has another offset",
+                        "source records have other offsets"
+                    )
+                )
+            }));
         Ok(Some(copier))
     }
 

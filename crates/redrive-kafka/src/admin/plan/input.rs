@@ -11,6 +11,7 @@ use crate::admin::plan::{
 use crate::admin::topic_spec::{DEFAULT_MAX_MESSAGE_BYTES, TopicKind, TopicSpec};
 use redrive_core::config::sources::Sources;
 use redrive_core::record::position::TopicName;
+use redrive_core::text::count::counted;
 use redrive_topology::model::Pipeline;
 
 /// An existing topic that a pipeline's `sources` matches.
@@ -143,7 +144,7 @@ fn partition_warning(
     let (input, state) = (count(&pipeline.source), count(&pipeline.state.name));
     if input == 0 {
         (state != 0 && state != configured).then(|| format!(
-            "`topics.partitions` is {configured}, but the pipeline's existing topics have {state} partitions; set it to {state}"
+            "`topics.partitions` is {configured}, but the pipeline's existing topics have {}; set it to {state}", counted(state, "partition")
         ))
     } else {
         (input > configured).then(|| format!(

@@ -23,6 +23,7 @@ use redrive_core::state::returns::StoredReturns;
 use redrive_core::state::{
     BadStateEntry, Keys, LanePosition, Pause, Setting, StateEntry, Withdrawn, quoted_key,
 };
+use redrive_core::text::count::agreeing;
 
 /// The latest position of each lane, keyed by the lane's stored name.
 pub(super) type Positions = BTreeMap<String, LanePosition>;
@@ -126,7 +127,7 @@ impl Entries {
         }
         let misfits = self.keys.misfits();
         (misfits > 0).then(|| format!(
-            "{misfits} records were held under a different `order`; run with the previous one until `redrive versions ls --held` lists nothing"
+            "{} held under a different `order`; run with the previous one until `redrive versions ls --held` lists nothing", agreeing(misfits, "record was", "records were")
         ))
     }
 
