@@ -5,6 +5,7 @@ import { readFileSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { assertWhole, inTwoLooks, launch, says, tab } from './browser.js';
 import { STATES } from './fixtures.js';
+import { incidentVerbs } from './incidents.js';
 
 /** The path and type of each value in it. */
 function shape(value, path = '') {
@@ -26,6 +27,7 @@ try {
   await network.send('Network.enable');
 
   const verbs = {
+    ...incidentVerbs(page),
     open: url => page.goto(url),
     click: name => page.getByRole('button', { name, exact: true }).or(page.getByRole('link', { name, exact: true })).first().click(),
     unfold: text => page.locator('summary', { hasText: text }).click(),

@@ -1,5 +1,7 @@
 //! An operator works through incidents in the web console, in a real browser.
 
+mod overview;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use redrive_core::failure::class::Class;
