@@ -183,6 +183,8 @@ fn pinned_terms_match_the_same_times_later() {
         [Some(120), Some(60)]
     );
     assert_eq!(pinned(json!({ "cases": ["a/0/1#1"] })), [None, None]);
+    // The same record can become a dead letter again.
+    assert_eq!(pinned(json!({ "records": ["a/0/1@5"] })), [None, Some(0)]);
 }
 
 fn takes(filter: &Value, letter: &DeadLetter) -> bool {

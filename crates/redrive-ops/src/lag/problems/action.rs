@@ -87,3 +87,21 @@ impl Action {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_has_the_name_of_a_tenant_only_if_it_can_be_pasted() {
+        for (name, word) in [("acme", "acme"), ("", "''"), ("a;b", "NAME")] {
+            let party = Party {
+                kind: PartyKind::Tenant,
+                name: Some(name.to_owned()),
+            };
+            let action = Action::for_party(&PipelineLag::default(), ActionKind::Resume, &party);
+            let command = action.unwrap().command.unwrap();
+            assert!(command.ends_with(&format!(" --tenant {word}")), "{command}");
+        }
+    }
+}

@@ -123,6 +123,15 @@ fn a_paused_tenant_has_its_backlog_its_operator_and_no_pause_action() {
 }
 
 #[test]
+fn a_circuit_breaker_that_no_probe_closes_offers_to_resume() {
+    for (trip, kind) in [("failing", "waiting"), ("dead-letter-flood", "resume")] {
+        let problem = json!(problems(&noisy(&format!("trip {trip}, wait 4")))[0]);
+        assert_eq!(problem["kind"], "breaker-open");
+        assert_eq!(problem["actions"][0]["kind"], kind);
+    }
+}
+
+#[test]
 fn without_a_login_a_problem_has_no_error_text_and_only_an_exposed_name() {
     for (names, is_shown) in [
         ("masked", [false, false]),
