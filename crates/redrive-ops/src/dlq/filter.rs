@@ -510,8 +510,7 @@ impl Filter {
     /// Terms that match no dead letter written after this filter was read, and whose times are not
     /// relative.
     pub(crate) fn pinned(&self) -> FilterArgs {
-        let has_names = !self.cases.is_empty() || !self.records.is_empty();
-        if has_names && self.since.or(self.until).is_none() {
+        if !self.cases.is_empty() && self.since.or(self.until).is_none() {
             return self.terms.clone();
         }
         let text = |time: Timestamp| time.clamp(Timestamp::from_millis(0), self.now).to_rfc3339();

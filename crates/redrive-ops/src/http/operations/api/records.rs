@@ -267,7 +267,8 @@ impl WithdrawRequest {
                 Outcomes::of(responses).leaving(remaining),
             ));
         }
-        if selection.terms.cases.is_empty() {
+        // A record that is selected by its id stays selected when it enters a tier again.
+        if selection.terms.cases.is_empty() && selection.terms.records.is_empty() {
             selection.terms = selection.terms.read(&[], client.now())?.pinned();
         }
         let mut tiers = BTreeMap::new();
