@@ -69,7 +69,11 @@ impl Action {
                 && name
                     .chars()
                     .all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it));
-            let word = if is_plain { name } else { "NAME" };
+            let word = match name {
+                "" => "''",
+                _ if is_plain => name,
+                _ => "NAME",
+            };
             action.command = action
                 .command
                 .take()

@@ -61,7 +61,12 @@ fn of_state(lag: &PipelineLag, finding: &Finding) -> Option<Problem> {
         PipelineState::Paused if finding.label == finding.state.as_str() => {
             (P::Paused, "is paused", A::Resume)
         }
-        PipelineState::Paused => (P::BreakerOpen, "has an open circuit breaker", A::Waiting),
+        PipelineState::Paused => {
+            // No probe closes it after a flood of dead letters, or while every task is paused.
+            let needs_resume = finding.next.starts_with("redrive resume");
+            let action = if needs_resume { A::Resume } else { A::Waiting };
+            (P::BreakerOpen, "has an open circuit breaker", action)
+        }
         PipelineState::Stalled => (P::Stalled, "has due records but is not committing", A::Due),
         PipelineState::RetentionRisk => (P::RetentionRisk, "may lose records to retention", A::Due),
         PipelineState::Behind => (P::Behind, "is behind", A::Due),
