@@ -24,6 +24,9 @@ const INCIDENTS: &[(&str, &str)] = &[
     ("fail all 100 503, wait 4, trip failing, wait 4", "breaker-open pipeline pay http-503"),
     ("stall all, wait 20", "calls-hung pipeline pay -"),
     ("fail all 100 422, wait 2, heal, cases 20, wait 90", "dead-letters pipeline pay http-422"),
+    ("fail tenant-3 100 422, cases 30, wait 20, heal, wait 900", "dead-letters tenant tenant-3 http-422"),
+    ("fail topic-1 100 422, cases 30, wait 20, heal, wait 900", "dead-letters topic topic-1 http-422"),
+    ("fail tenant-3 100 422, wait 20, heal, wait 40, cases 30, wait 4", "dead-letters pipeline pay http-422"),
     ("oldest-held 0, blocker 3, wait 20", "key-blocked key - http-423"),
     ("paused-tenant tenant-5 457, wait 4", "tenant-paused tenant tenant-5 -"),
     ("pause 0, pause 1, wait 4", "paused pipeline pay -"),
@@ -174,4 +177,40 @@ fn a_lost_worker_is_listed_with_its_host_until_it_returns() {
 fn a_heartbeat_with_a_party_of_a_later_release_is_read() {
     let stored = json!({ "at": 7, "parties": [{ "subject": { "region": "eu" }, "failed": 9 }] });
     assert_eq!(serde_json::from_value::<Heartbeat>(stored).unwrap().at, 7);
+}
+
+#[test]
+fn a_burst_of_dead_letters_leads_to_those_of_its_party_until_they_are_closed() {
+    for (name, field, flag) in [
+        ("tenant-3", "tenant", "--tenant"),
+        ("topic-1", "source_topic", "--source-topic"),
+    ] {
+        let steps = format!("fail {name} 100 422, cases 20, wait 20, heal, wait 90");
+        let mut world = noisy(&steps);
+        let action = json!(problems(&world)[0].actions[0]);
+        assert_eq!(action[field], name);
+        let command = format!("redrive dlq groups --pipeline pay {flag} {name}");
+        assert_eq!(action["command"], command);
+        let public = Lag::new("shop".to_owned(), 2.0, vec![world.lag.clone()]).redacted();
+        let public = json!(public).to_string();
+        assert!(!public.contains("tenant-3") && !public.contains("secret"));
+        world.play("cases 0, wait 4");
+        assert!(problems(&world).is_empty());
+    }
+}
+
+#[test]
+fn a_recent_burst_is_listed_before_older_dead_letters() {
+    let world = noisy("cases 500, wait 60, fail tenant-3 100 422, wait 20, heal, wait 90");
+    let names = Vec::from_iter(problems(&world).into_iter().filter_map(|it| it.party.name));
+    assert_eq!(names, ["tenant-3", "pay"]);
+}
+
+#[test]
+fn a_blocked_key_has_the_command_that_shows_it() {
+    let problem = json!(problems(&noisy("oldest-held 0, blocker 3, wait 20"))[0]);
+    assert_eq!(
+        problem["actions"][0]["command"],
+        "redrive versions ls --held --pipeline pay"
+    );
 }

@@ -47,8 +47,7 @@ impl Traffic {
             };
             counts.parties.add_key_failure(KeyHash::MIN, failure);
         }
-        self.parties
-            .record(std::mem::take(&mut counts.parties), now);
+        self.parties.record(counts.parties.clone(), now);
         self.calls.record(counts, now);
         let running = || {
             self.running
