@@ -152,14 +152,14 @@ impl Reporter {
     }
 
     /// Records the calls since the previous sample, and logs their failures and data warnings.
-    pub(crate) fn record_calls(&mut self, mut counts: CallCounts) {
+    pub(crate) fn record_calls(&mut self, counts: CallCounts) {
         let now = self.clock.mono();
         self.emit(&counts);
         for entry in self.failure_log.record(&counts, now) {
             self.emit(entry);
         }
         counts.equal_ids.warn(&self.data_warnings);
-        (self.parties).record(std::mem::take(&mut counts.parties), now);
+        (self.parties).record(counts.parties.clone(), now);
         self.calls.record(counts, now);
         for warning in self.data_warnings.take() {
             self.emit(&warning);

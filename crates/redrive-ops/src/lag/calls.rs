@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::lag::heartbeat::{CallSummary, FailureSummary};
+use crate::lag::parties::burst::BurstHistory;
 use crate::lag::report::{RecentCalls, RecentFailure};
 use redrive_core::failure::class::Class;
 use redrive_core::time::Monotonic;
@@ -37,6 +38,7 @@ pub struct CallHistory {
     succeeded_at: Option<Monotonic>,
     /// The latest failure that is not retried. It explains dead letters long after other failures.
     rejection: Option<(Monotonic, FailureKind, Failures)>,
+    bursts: BurstHistory,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -60,8 +62,8 @@ impl CallHistory {
             counts.succeeded.saturating_add(counts.running_polls)
         };
         self.succeeded_at = (succeeded > 0).then_some(now).or(self.succeeded_at);
-        let rejections = (counts.failed.iter())
-            .filter(|(kind, _)| matches!(kind.class, Class::Permanent | Class::Poison));
+        self.bursts.record(&counts, now);
+        let rejections = counts.failed.iter().filter(|(kind, _)| is_rejection(kind));
         if let Some((kind, failures)) = rejections.max_by_key(|(_, it)| it.count) {
             self.rejection = Some((now, kind.clone(), failures.clone()));
         }
@@ -111,11 +113,17 @@ impl CallHistory {
             consecutive_failures: self.consecutive_failures,
             age: self.samples.back().map(|last| age(last.at)),
             failures: failures.collect(),
+            bursts: self.bursts.summary(url, now),
             success_age: self.succeeded_at.map(age),
             rejection: (self.rejection.as_ref())
                 .map(|(at, kind, it)| summarise(kind, &it.detail, it.count, age(*at), url)),
         }
     }
+}
+
+/// Whether the failure is not retried.
+pub(super) const fn is_rejection(kind: &FailureKind) -> bool {
+    matches!(kind.class, Class::Permanent | Class::Poison)
 }
 
 /// `age` is in milliseconds, and `url` is the handler's.

@@ -219,6 +219,9 @@ pub struct CallSummary {
     /// The latest failure that is not retried. Older workers do not report it.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) rejection: Option<FailureSummary>,
+    /// The latest bursts of such failures. Older workers do not report them.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) bursts: Vec<super::parties::burst::Burst>,
 }
 
 /// One kind of failure.

@@ -12,6 +12,7 @@ use crate::lag::heartbeat::{FailureSummary, Heartbeat};
 use crate::lag::report::{PipelineLag, RecentCalls};
 use redrive_core::worker::party::Party;
 
+pub(super) mod burst;
 pub mod history;
 
 /// As for a tenant's circuit breaker. At an error rate of 2%, it happens once in 300 million calls.
@@ -117,6 +118,8 @@ pub struct Evidence {
     pub(super) success_age: Option<u64>,
     /// The latest failure that is not retried.
     pub(super) rejection: Option<FailureSummary>,
+    /// Those of each worker.
+    pub(super) bursts: Vec<burst::Burst>,
     /// When each state and incident was first seen, by its label. `None` if it was there at first.
     pub(super) since: BTreeMap<&'static str, Option<i64>>,
     /// Whether the problems may be served without a login.
@@ -141,6 +144,7 @@ impl Evidence {
         Self {
             parties: parties.into_values().collect(),
             key: keys.max_by_key(|it| it.consecutive_failures).cloned(),
+            bursts: calls.clone().flat_map(|it| it.bursts.clone()).collect(),
             success_age: calls.filter_map(|it| it.success_age).min(),
             rejection: rejections.min_by_key(|it| it.age).cloned(),
             ..Self::default()

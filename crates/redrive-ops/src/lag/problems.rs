@@ -16,6 +16,7 @@ use redrive_telemetry::cause;
 
 mod action;
 mod kind;
+mod of_burst;
 mod of_party;
 mod of_pipeline;
 

@@ -59,11 +59,13 @@ impl Action {
         if is_change {
             action.label.push_str(" tenant");
         }
-        if let Some(name) = action
-            .tenant
+        let tenant = action.tenant.as_deref().map(|it| ("tenant", it));
+        let topic = action
+            .source_topic
             .as_deref()
-            .filter(|_| is_change || kind == ActionKind::Waiting)
-        {
+            .map(|it| ("source-topic", it));
+        let is_list = matches!(kind, ActionKind::Waiting | ActionKind::DeadLetters);
+        if let Some((flag, name)) = tenant.or(topic).filter(|_| is_change || is_list) {
             // The name comes from a producer, and the command gets pasted into a shell.
             let is_plain = name.starts_with(|it: char| it.is_ascii_alphanumeric())
                 && name
@@ -77,7 +79,7 @@ impl Action {
             action.command = action
                 .command
                 .take()
-                .map(|it| format!("{it} --tenant {word}"));
+                .map(|it| format!("{it} --{flag} {word}"));
         }
         (!is_change || action.tenant.is_some()).then_some(action)
     }

@@ -226,19 +226,19 @@ fn lost_worker(lag: &PipelineLag, it: &DepartedWorker) -> Problem {
     problem.about(named(PartyKind::Worker, &it.name), &it.name)
 }
 
-fn actions(lag: &PipelineLag, kinds: &[ActionKind], party: &Party) -> Vec<Action> {
+pub(super) fn actions(lag: &PipelineLag, kinds: &[ActionKind], party: &Party) -> Vec<Action> {
     let kinds = kinds.iter();
     kinds
         .filter_map(|kind| Action::for_party(lag, *kind, party))
         .collect()
 }
 
-fn named(kind: PartyKind, name: &str) -> Party {
+pub(super) fn named(kind: PartyKind, name: &str) -> Party {
     let name = Some(name.to_owned());
     Party { kind, name }
 }
 
-fn tenant(lag: &PipelineLag, name: &str) -> Party {
+pub(super) fn tenant(lag: &PipelineLag, name: &str) -> Party {
     let shown = lag.tenants.as_ref().and_then(|it| it.name_of(name));
     Party {
         kind: PartyKind::Tenant,
@@ -246,7 +246,7 @@ fn tenant(lag: &PipelineLag, name: &str) -> Party {
     }
 }
 
-fn described(party: &Party) -> String {
+pub(super) fn described(party: &Party) -> String {
     match (party.kind.as_str(), party.name.as_deref()) {
         (kind, None) => format!("a {kind}"),
         (kind, Some("")) => format!("the records without a {kind}"),

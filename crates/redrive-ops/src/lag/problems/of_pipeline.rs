@@ -1,7 +1,8 @@
 //! The problems of a whole pipeline: its states, incidents and warnings that no party explains.
 
 use super::of_party::paused_by;
-use super::{Action, ActionKind, Example, Problem, ProblemKind, before};
+use super::{Action, ActionKind, Example, Problem, ProblemKind, before, of_burst};
+use crate::lag::calls::sum;
 use crate::lag::incident::{IncidentKind, open_dead_letters, plural};
 use crate::lag::report::{Finding, PipelineLag, Warning};
 use crate::lag::state::PipelineState;
@@ -31,13 +32,12 @@ pub(super) fn find(lag: &PipelineLag, of_parties: &[Problem]) -> Vec<Problem> {
     };
     let states = lag.findings.iter().filter_map(|it| of_state(lag, it));
     let warnings = lag.warnings.iter().filter_map(|it| of_warning(lag, it));
-    let others = [failing(lag), calls_hung(lag), dead_letters(lag)]
-        .into_iter()
-        .flatten();
+    let others = [failing(lag), calls_hung(lag)].into_iter().flatten();
     let mut all = Vec::from_iter(
         states
             .chain(warnings)
             .chain(others)
+            .chain(dead_letters(lag).into_iter().flatten())
             .filter(|it| !is_explained(it)),
     );
     // The failures that opened a circuit breaker are its example.
@@ -202,7 +202,8 @@ fn calls_hung(lag: &PipelineLag) -> Option<Problem> {
     })
 }
 
-fn dead_letters(lag: &PipelineLag) -> Option<Problem> {
+/// The bursts of parties, and then the whole pipeline if they leave cases unexplained.
+fn dead_letters(lag: &PipelineLag) -> Option<Vec<Problem>> {
     let open = Some(open_dead_letters(lag)).filter(|open| *open > 0)?;
     let oldest = lag
         .cases
@@ -223,14 +224,17 @@ fn dead_letters(lag: &PipelineLag) -> Option<Problem> {
         .as_ref()
         .map(|it| Example::of(lag, it));
     let show = Action::new(lag, ActionKind::DeadLetters);
-    Some(Problem {
+    let mut all = since.map_or_else(Vec::new, |since| of_burst::find(lag, open, since));
+    let explained = sum(all.iter().filter_map(|it| it.records));
+    all.extend((explained < open).then(|| Problem {
         since,
         records: Some(open),
         // An earlier failure belongs to a case that is closed.
         example: example.filter(|it| Some(it.at.saturating_add(CASE_DELAY_MILLIS)) >= since),
         actions: [show].into_iter().chain(Action::runbook(lag)).collect(),
         ..Problem::new(lag, ProblemKind::DeadLetters, title)
-    })
+    }));
+    Some(all)
 }
 
 /// `label` is that of the state, the incident or the warning.
