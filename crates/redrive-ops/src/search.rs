@@ -30,7 +30,7 @@ use redrive_core::config::sources::TopicPattern;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::headers::report::Returned;
-use redrive_core::record::headers::{input, name};
+use redrive_core::record::headers::{input, job, name};
 use redrive_core::record::position::{Origin, Partition, TopicName};
 use redrive_core::record::redact::{Redacted, Redaction};
 use redrive_core::record::unique_id;
@@ -291,7 +291,10 @@ impl Search<'_> {
             if is_wanted && self.has_tenant(&letter) {
                 let is_finished = progress.is_none_or(|it| it.is_committed(&letter.place));
                 let id = self.record_of(&letter);
-                self.add_record(id, &letter, |it| it.add_copy(place, &letter, is_finished));
+                let detail = error_text(client, place, &letter);
+                self.add_record(id, &letter, |it| {
+                    it.add_copy(place, &letter, is_finished, detail)
+                });
             }
             if let Some(mirrored) = self
                 .mirrored
@@ -331,7 +334,9 @@ impl Search<'_> {
                     let has_tenant = self.request.tenant.iter().all(|it| *it == tenant);
                     if has_tenant && self.is_wanted(&letter.record) {
                         let id = self.record_of(&letter);
-                        self.add(id.clone(), |it| it.add_copy(Place::Held, &letter, true));
+                        self.add(id.clone(), |it| {
+                            it.add_copy(Place::Held, &letter, true, None)
+                        });
                         held.insert(slot, id);
                     }
                 }
@@ -345,7 +350,12 @@ impl Search<'_> {
                         }
                         let id = self.record_of(&letter);
                         self.add_record(id.clone(), &letter, |it| {
-                            it.add_copy(Place::Stored, &letter, true)
+                            it.add_copy(
+                                Place::Stored,
+                                &letter,
+                                true,
+                                error_text(client, Place::Stored, &letter),
+                            )
                         });
                         stored.insert((partition, position), id);
                     }
@@ -590,6 +600,21 @@ impl Search<'_> {
             coverage: self.coverage,
         })
     }
+}
+
+/// The text of the failure that put a copy in this place, as a list of dead letters shows it.
+fn error_text(client: &PipelineClient, place: Place, copy: &DeadLetter) -> Option<Redacted> {
+    let has_failed = match place {
+        Place::Tier(_) | Place::Stored => copy.text(&job::JOB).is_none(),
+        Place::DeadLetter => true,
+        Place::Held | Place::Replay | Place::Stale => false,
+    };
+    (copy.text(&name::DETAIL)).filter(|it| has_failed && !it.is_empty())?;
+    Some(
+        RecordReader::new(client)
+            .view(copy, Redaction::Hidden)
+            .detail,
+    )
 }
 
 /// Whether it is the topic that the tasks read, or one of `sources`.

@@ -226,8 +226,13 @@ pub(in crate::cli) fn print_timeline(
 ) -> io::Result<()> {
     table::print(
         out,
-        entries
-            .iter()
-            .map(|TimelineEntry { at, place, what }| vec![time(*at), place.clone(), what.clone()]),
+        entries.iter().map(|it| {
+            let detail = it
+                .detail
+                .as_ref()
+                .map(|text| format!(": {}", text.as_str()));
+            let what = format!("{}{}", it.what, detail.unwrap_or_default());
+            vec![time(it.at), it.place.clone(), what]
+        }),
     )
 }

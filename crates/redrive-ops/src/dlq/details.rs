@@ -17,7 +17,7 @@ use redrive_core::failure::class::Reason;
 use redrive_core::failure::history::{Entry, History};
 use redrive_core::operator::case::{Case, CaseChangeInfo, CaseId, State, Step};
 use redrive_core::record::headers::name;
-use redrive_core::record::redact::Redaction;
+use redrive_core::record::redact::{Redacted, Redaction};
 
 #[derive(Debug, Serialize, ToSchema)]
 pub struct CaseDetails {
@@ -49,6 +49,10 @@ pub struct TimelineEntry {
     /// A lane, a topic, or a case.
     pub place: String,
     pub what: String,
+    /// The error text, masked. Only a search has it, for a retry or a dead letter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub detail: Option<Redacted>,
 }
 
 impl CaseReader<'_> {
@@ -97,6 +101,7 @@ impl CaseReader<'_> {
             at: case.born.as_millis(),
             place: id.origin.to_string(),
             what: "written to the source".to_owned(),
+            detail: None,
         }];
         timeline.extend(letter.iter().flat_map(failures));
         timeline.extend(self.timeline(steps.iter().map(|(_, step)| step))?);
@@ -207,6 +212,7 @@ impl CaseReader<'_> {
                 at: case.changed.as_millis(),
                 place: format!("case #{}", step.id.number),
                 what,
+                detail: None,
             }
         };
         Ok(steps.map(entry).collect())
@@ -231,6 +237,7 @@ fn failures(letter: &DeadLetter) -> Vec<TimelineEntry> {
         TimelineEntry {
             at: first.as_millis(),
             place: lane.clone(),
+            detail: None,
             what: if verdict.reason == Reason::Cancelled {
                 "cancelled while it waited".to_owned()
             } else {

@@ -129,10 +129,17 @@ impl Evidence {
             at: at.as_millis(),
             place: position.to_string(),
             what: "copied to the input topic".to_owned(),
+            detail: None,
         });
     }
 
-    pub(super) fn add_copy(&mut self, place: Place, copy: &DeadLetter, is_finished: bool) {
+    pub(super) fn add_copy(
+        &mut self,
+        place: Place,
+        copy: &DeadLetter,
+        is_finished: bool,
+        detail: Option<Redacted>,
+    ) {
         self.task.get_or_insert(copy.task);
         let at = copy.record.timestamp;
         let attempt = copy.parsed::<u32>(&name::ATTEMPT).filter(|it| *it > 0);
@@ -147,7 +154,7 @@ impl Evidence {
                 let due = due.unwrap_or(at).max(at.plus(delay));
                 self.retries.extend((!is_finished).then_some((at, due)));
                 if copy.text(&job::JOB).is_some() {
-                    // The rest of the detail is the handler's text, which a trace never shows.
+                    // The rest of the detail is the handler's text, which needs the masks.
                     let failed = (copy.text(&name::DETAIL))
                         .filter(|it| it.starts_with(POLL_FAILED))
                         .and_then(|it| Some(format!("; {}", it.split_once(':')?.0)));
@@ -196,6 +203,9 @@ impl Evidence {
         let event_id = copy.text(&name::EVENT_ID).map(str::as_bytes);
         self.event_ids.extend(event_id.map(Bytes::copy_from_slice));
         self.add_entry(copy, &what);
+        if let Some(entry) = self.timeline.last_mut() {
+            entry.detail = detail;
+        }
     }
 
     /// An output proves nothing if another record may have the same event id.
@@ -258,6 +268,7 @@ impl Evidence {
             at: id.written.as_millis(),
             place: origin.to_string(),
             what: "written to the source".to_owned(),
+            detail: None,
         });
         TracedRecord {
             source_topic: (id.origin.as_ref().map(|it| it.topic.to_string())).unwrap_or_default(),
@@ -362,6 +373,7 @@ impl Evidence {
             at: record.record.timestamp.as_millis(),
             place: record.place.to_string(),
             what: format!("{what}{}", replay.unwrap_or_default()),
+            detail: None,
         });
     }
 }
