@@ -114,6 +114,28 @@ describe('the section of dead letters', () => {
     assert(examples.length > 0 && examples.every(text => text.startsWith('e.g. ')), String(examples));
   });
 
+  test('offers no canary and no stop for the replay of a consumer pipeline', async () => {
+    server.send(lag(busy({ at: Date.now() + 3_600_000, return_to: 'payments.return' })));
+    await open('replay');
+    await says(page, /Live .* Replay: 1,200 dead letters selected/);
+    const fields = await page.$$eval('main [name]', all => all.map(field => field.name));
+    assert(fields.includes('rate') && !fields.some(name => /^(canary|stop-)/.test(name)), String(fields));
+  });
+
+  test('names a blocked key in its problem, and asks for it once', async () => {
+    const held = (key, attempt) => ({ key, held_count: 5, blocker: { attempt } });
+    const report = title => ({ ...lag(busy({ at: Date.now() + 3_600_000 })), problems: [{
+      id: 'payments/key-blocked', kind: 'key-blocked', needs_attention: true, title, pipeline: 'payments', party: { kind: 'key', name: null }, actions: [],
+    }] });
+    answers['POST keys/list'] = [200, { keys: [held('order-1', 1), held('order-4711', 3)], more: 0, masked: false }];
+    server.send(report('First'));
+    await open();
+    await says(page, /Key order-4711 ?, and 1 other held key/);
+    server.send(report('Second'));
+    await says(page, /Second/);
+    assert.equal(asked.filter(([what]) => what === 'POST keys/list').length, 1);
+  });
+
   test('keeps selected rows across pages, and closes exactly those that were previewed', async () => {
     const [first, older] = [answers['POST list'], 'payments/0/1#1'];
     const box = id => page.getByLabel(`Select ${id}`, { exact: true });

@@ -1,10 +1,12 @@
 /** Previews and starts a job: a replay of dead letters, or a resend of source records. */
 
 import type { ComponentChildren, VNode } from 'preact';
+import { useContext } from 'preact/hooks';
 import { type Schemas, type Warning, hasCode, post } from '../api';
 import { Button, Checkbox, Field, type FieldKind, Fold, Form, TicketField } from '../form';
 import { count, counts, rate, span } from '../format';
 import type { Preview } from '../preview';
+import { PipelineContext } from '../records/party';
 import { plain } from '../records/words';
 import { type Query, lettersAddress, navigate } from '../route';
 import type { Task } from '../task';
@@ -16,6 +18,9 @@ const OPTIONS: Record<string, FieldKind> = {
   'stop-at-failure-rate': ['Stop at failure rate', '2%'], 'limit': ['Limit (oldest first)', '1000'], 'expect': ['Expect', 'recovered=90'],
   'to': ['Wait in tier', 'retry.5s'],
 };
+
+/** The server refuses these for a consumer pipeline, because it does not learn the results. */
+const STOPS = ['canary', 'stop-after-failures', 'stop-at-failure-rate'];
 
 /** With the filter that it was made for. */
 export type JobPreview = Schemas['ReplayPreview'] & { warnings?: Warning[]; filter: Schemas['Filter'] };
@@ -34,6 +39,8 @@ interface JobFormProps {
 }
 
 export function JobForm({ pipeline, kind, task, preview, filter: filterOf, value, hasLostHistory, children }: JobFormProps): VNode {
+  const isConsumer = Boolean(useContext(PipelineContext)?.return_to);
+  const offered = Object.entries(OPTIONS).filter(([name]) => !isConsumer || !STOPS.includes(name));
   const send = (fields: Query, { filter, ...request }: Schemas['ReplayRequest']) => value
     ? post(pipeline, 'dead-letters/edit', { ...request, case: filter?.cases?.[0] ?? '', value: value(fields) })
     : post(pipeline, kind === 'Replay' ? 'dead-letters/replay' : 'resend', { filter, ...request });
@@ -55,7 +62,7 @@ export function JobForm({ pipeline, kind, task, preview, filter: filterOf, value
     <div class="fields"><TicketField isRequired /><div><Button label="Preview" task={task} isMain={!preview.value} skipsChecks /></div></div>
     {hasLostHistory && <Checkbox name="lost" text="Also replay cases whose history is lost, although they may already be replayed or closed" />}
     <Fold label="More options">
-      {kind !== 'Edit' && <div class="fields">{Object.entries(OPTIONS).map(([name, kind]) => <Field name={name} kind={kind} />)}</div>}
+      {kind !== 'Edit' && <div class="fields">{offered.map(([name, kind]) => <Field key={name} name={name} kind={kind} />)}</div>}
       {kind !== 'Resend' && <Checkbox name="verified" text="I have verified that the records of class `unknown` were not applied" />}
     </Fold>
     {preview.value && <Plan reply={preview.value}>

@@ -7,6 +7,7 @@ import { count, plural, sentence } from '../format';
 import { WORKERS_ADDRESS, filled, lettersAddress, recordsAddress, statusAddress } from '../route';
 import { useRole } from '../session';
 import { Age, Prose, isWebAddress } from '../ui';
+import { BlockedKey } from './key';
 
 const COPIED_MS = 2000;
 /** More would push the pipelines off the screen. */
@@ -49,6 +50,7 @@ function Item({ problem, now, namesPipeline }: Omit<Props, 'problems'> & { probl
         {since != null && <span>started <Age at={since} now={now} /></span>}
         {records != null && records > 0 && <span>{isOffsets && records > 1 && '≤\xa0'}{plural(records, 'record')}</span>}
       </p>
+      {problem.party.kind === 'key' && may('viewer') && <BlockedKey pipeline={pipeline} />}
       {explanation && <p><Prose text={sentence(explanation)} /></p>}
       {example && <p class="example">
         <span class="soft">Example, <Age at={example.at} now={now} />: </span><b>{example.reason}</b> <span class="soft">({example.class})</span>

@@ -200,9 +200,13 @@ fn a_tenant_that_is_down_is_named_and_paused() {
 fn a_blocked_key_is_shown_with_its_error_and_retried() {
     let mut shop = Shop::open();
     shop.start_traffic();
-    // Heartbeats carry no keys, so the overview names the pipeline, and the next page the key.
     let pipeline = shop.orders.pipeline.name.clone();
-    let patterns = [pipeline.as_str(), "blocked key", "the order is locked"];
+    let patterns = [
+        pipeline.as_str(),
+        "blocked key",
+        "order-4711",
+        "the order is locked",
+    ];
     shop.expect_problem("a blocked key", &patterns, |orders| {
         orders.produce([order(4711, "hooli", "locked")]);
         orders.produce(vec![order(4711, "hooli", "behind"); 5]);
