@@ -88,7 +88,7 @@ const problem = (pipeline, kind, title, more) => ({
 
 /** Stands in for the server's ranking: a problem for each incident, unhealthy state and warning. */
 const problemsOf = p => [p.incident, ...p.findings.filter(of => !['OK', 'WAITING'].includes(of.state)), ...p.warnings].filter(Boolean).map(of =>
-  problem(p.pipeline, (of.kind ?? of.state).toLowerCase(), of.reason, {
+  problem(p.pipeline, of.state === 'LOST' ? 'records-lost' : (of.kind ?? of.label).toLowerCase().replaceAll('_', '-'), of.reason, {
     needs_attention: of.needs_person ?? of === p.incident, actions: [action('due', 'Show due records', { command: of.next })],
   }));
 
@@ -150,11 +150,14 @@ export const incidents = (tenant, more) => ({
       ...ofTenant(tenant, action('waiting', 'Show its records'), action('pause', 'Pause the tenant', { command: 'redrive pause payments --tenant acme' })),
     }),
     problem('refunds', 'dead-letters', '1,204 records of `db.refunds` became dead letters', {
+      party: { kind: 'topic', name: 'db.refunds' }, example: { class: 'permanent', reason: 'http-422', status: 422, detail: null, at: NOW - 8000 },
       actions: [action('dead-letters', 'Show the dead letters', { source_topic: 'db.refunds', reason: 'http-422' }), action('runbook', 'Runbook', { url: 'https://wiki.example/refunds' })],
     }),
-    problem('payments', 'key-blocked', 'A key has been blocked for 12m', { needs_attention: false, records: 38, actions: [action('held-keys', 'Show held keys')] }),
+    problem('payments', 'key-blocked', 'A key has been blocked for 12m', {
+      party: { kind: 'key', name: null }, needs_attention: false, records: 38, actions: [action('held-keys', 'Show held keys')],
+    }),
     problem('invoices', 'worker-lost', 'Worker 3/0 was lost', {
-      needs_attention: false, explanation: 'Other workers have its tasks.', actions: [action('workers', 'Show workers')],
+      party: { kind: 'worker', name: '3/0' }, needs_attention: false, explanation: 'Other workers have its tasks.', actions: [action('workers', 'Show workers')],
     }),
   ],
 });

@@ -9,14 +9,17 @@ import { incidentVerbs } from './incidents.js';
 
 /** The path and type of each value in it. */
 function shape(value, path = '') {
-  // Their fields depend on the incident, and the Rust tests cover them.
-  if (/\.(problems|departed_workers)$/.test(path)) return [path];
   if (Array.isArray(value)) return [path, `${path}: list`, ...value.flatMap(item => shape(item, `${path}[]`))];
   // The ages of cases are a map, with a field for each state that has any.
   if (value === null || path.endsWith('.cases.oldest_seconds')) return [path];
   if (typeof value === 'object') return [path, ...Object.entries(value).flatMap(([field, inner]) => shape(inner, `${path}.${field}`))];
   return [path, `${path}: ${typeof value}`];
 }
+
+/** The server omits these where they do not apply, and the test's pipeline has no tenants, sources or runbook. */
+const OPTIONAL = /^\.problems\[\]\.actions\[\]\.(tenant|source_topic|reason|url)$/;
+/** Whether the test sees one of these depends on its timing. If it does, it must have all of its fields. */
+const TRANSIENT = ['.problems[].example.', '.pipelines[].departed_workers[].'];
 
 const browser = await launch();
 try {
@@ -56,8 +59,10 @@ try {
     /** Every field of the fixtures was sent, and all that was sent is in them with its type. */
     compare() {
       const fixed = new Set(Object.values(STATES).flatMap(lag => shape(lag)));
+      const unseen = TRANSIENT.filter(prefix => ![...real].some(entry => entry.startsWith(prefix)));
+      const isExcused = entry => OPTIONAL.test(entry) || unseen.some(prefix => entry.startsWith(prefix));
       // A field that was `null` or an empty list throughout has shown its name only.
-      const invented = [...fixed].filter(entry => !real.has(entry) && !/:|\[\]$/.test(entry));
+      const invented = [...fixed].filter(entry => !real.has(entry) && !/:|\[\]$/.test(entry) && !isExcused(entry));
       const lacking = [...real].filter(entry => !fixed.has(entry));
       assert(!invented.length && !lacking.length, `tests/page/fixtures.js lacks [${lacking}] and invents [${invented}]; mend it, and the page`);
     },
