@@ -17,12 +17,15 @@ const person = role => [200, { name: 'ada', role, tokens: true, pipelines: ['pay
 const full = () => ({
   'GET session': person('admin'),
   'POST search': [200, { records: [traced('succeeded', 'succeeded'), traced('waiting', 'waiting until noon')], has_older: true, coverage }],
-  'POST due/list': [200, { records: [{ origin: ORIGIN, at: NOW, key: 'c-17' }] }],
+  'POST due/list': [200, { records: [{ origin: ORIGIN, at: NOW, key: 'c-17', tenant: null, source_topic: 'payments' }] }],
   'POST waiting/list': [200, {
     unselected_source: 0,
-    total: 120, records: [{ record: 'retry.1m/3/4', origin: ORIGIN, due: NOW, attempts: 1, class: 'transient', reason: 'http-503', detail: 'try later', key: 'c-17' }],
+    total: 120, records: [{
+      id: 'id-0', record: 'retry.1m/3/4', origin: ORIGIN, tenant: null, source_topic: 'payments',
+      due: NOW, attempts: 1, class: 'transient', reason: 'http-503', detail: 'try later', key: 'c-17',
+    }],
   }],
-  'POST waiting/cancel': [200, { matched: 120, limit: 50000, tiers: { 'retry.1m': 120 }, filter: { until: '2026-01-15T09:30:00Z' }, leaves_keys_blocked: true, unselected_source: 0 }],
+  'POST waiting/cancel': [200, { matched: 120, limit: 50000, tiers: { 'retry.1m': 120 }, filter: { until: '2026-01-15T09:30:00Z' }, leaves_keys_blocked: true, unselected_source: 0, not_waiting: 0 }],
   'POST keys/list': [200, {
     more: 3, masked: false,
     keys: [{
@@ -182,6 +185,15 @@ describe('the views of records', () => {
     await click('Pause this tenant');
     await says(page, /Paused the tenant in 12 tasks/);
     assert.deepEqual(asked.at(-1), ['POST pause', { tenant: name, yes: true }]);
+
+    answers['POST pause'] = full()['POST pause'];
+    await page.goto(server.url);
+    await page.getByRole('row', { name: /no tenant/ }).getByRole('link', { name: 'Pause' }).click();
+    await says(page, /Tenant: records without a tenant/);
+    answers['POST pause'] = [200, { counts: { obeyed: 12 }, responses: [] }];
+    await click('Pause this tenant');
+    await says(page, /Paused the tenant in 12 tasks/);
+    assert.deepEqual(asked.at(-1), ['POST pause', { tenant: '', yes: true }]);
   });
 
   test('offers a viewer no action', async () => {

@@ -3,37 +3,9 @@
 import type { components, paths } from './schema';
 
 export type Schemas = components['schemas'];
-export type PipelineLag = Schemas['PipelineLag'] & {
-  rate_per_second: number | null;
-  error_share: number | null;
-  departed_workers: { name: string; host: string | null; last_seen: number; graceful: boolean }[];
-};
-export type Lag = Omit<Schemas['Lag'], 'pipelines' | 'problems'> & { pipelines: PipelineLag[]; problems: Problem[] };
-
-export interface Problem {
-  id: string;
-  kind: string;
-  needs_attention: boolean;
-  title: string;
-  since: number | null;
-  pipeline: string;
-  party: { kind: 'pipeline' | 'topic' | 'tenant' | 'server' | 'key' | 'worker'; name: string | null };
-  records: number | null;
-  explanation: string | null;
-  example: { class: string; reason: string; status: number | null; detail: string | null; at: number } | null;
-  actions: ProblemAction[];
-}
-
-export interface ProblemAction {
-  kind: 'pause' | 'resume' | 'dead-letters' | 'waiting' | 'due' | 'held-keys' | 'workers' | 'acknowledge-loss' | 'runbook';
-  label: string;
-  tenant?: string | null;
-  source_topic?: string | null;
-  reason?: string | null;
-  url?: string | null;
-  command: string | null;
-}
-
+export type Lag = Schemas['Lag'];
+export type PipelineLag = Schemas['PipelineLag'];
+export type Problem = Schemas['Problem'];
 export type Warning = Schemas['Warning'];
 
 type Prefix = '/api/v1/pipelines/{pipeline}/';
@@ -89,14 +61,6 @@ export const get = async <R extends Route>(pipeline: string, route: R, id?: stri
 
 export const post = async <R extends Route>(pipeline: string, route: R, body: Body<R> & object, id?: string): Promise<Reply<R, 'post'>> =>
   read(await send('POST', pathOf(pipeline, route, id), body));
-
-interface AuditLog {
-  entries: { at: number; by: string | null; action: string; subject: string; ticket: string | null; result: string }[];
-  warnings?: Warning[];
-}
-
-export const listAudit = async (pipeline: string, body: { since: string; limit: number }): Promise<AuditLog> =>
-  read(await send('POST', pathOf(pipeline, 'audit/list' as Route), body));
 
 /** Follows and cancels a scan. */
 export interface ScanControl {

@@ -27,8 +27,6 @@ export function span(seconds: number | null | undefined): string {
 
 export const when = (seconds: number | null | undefined): string => seconds == null ? '–' : seconds > 0 ? `in ${span(seconds)}` : 'now';
 
-export const ago = (at: number, now: number): string => now - at < 1000 ? 'just now' : `${span((now - at) / 1000)} ago`;
-
 export const taskList = (tasks: number[]): string => tasks.slice(0, 8).join(', ') + (tasks.length > 8 ? ` and ${count(tasks.length - 8)} more` : '');
 
 export const counts = (all: Record<string, number>, name = (word: string): string => word): string =>

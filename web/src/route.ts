@@ -32,6 +32,9 @@ const address = (section: string) => (pipeline: string, view: string, query: Que
 
 export const lettersAddress = address('letters');
 export const recordsAddress = address('records');
+/** An address drops empty values, so the empty tenant has a parameter of its own. Without a tenant, it is for the whole pipeline. */
+export const pauseAddress = (pipeline: string, view: 'pause' | 'resume', tenant?: string | null): string =>
+  recordsAddress(pipeline, view, tenant == null ? {} : tenant ? { tenant } : { no_tenant: 'yes' });
 export const statusAddress = (pipeline: string): string => `#pipeline-${encodeURIComponent(pipeline)}`;
 
 const pageAddress = (page: Route['page']) => (query: Query = {}): string => `#${page}?${new URLSearchParams(query)}`.replace(/\?$/, '');

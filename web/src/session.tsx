@@ -21,7 +21,7 @@ export function useRole(): (role: Schemas['Role']) => boolean {
   return role => session != null && ROLES.indexOf(session.role) >= ROLES.indexOf(role);
 }
 
-export interface Login {
+interface Login {
   session: Schemas['Session'] | null;
   needsToken: boolean;
   /** The server wants an OIDC token, which only the proxy can add. */

@@ -2,7 +2,7 @@
 
 import type { ComponentChildren, VNode } from 'preact';
 import type { Schemas } from './api';
-import { ago, count, moment } from './format';
+import { count, moment, span } from './format';
 
 export type Tone = 'good' | 'calm' | 'warn' | 'bad';
 
@@ -18,8 +18,12 @@ export const Prose = ({ text }: { text: string }): VNode => <>{text.split('`').m
 export const Message = ({ tone, text, hint }: { tone: Tone; text: string; hint?: string | false | null }): VNode =>
   <p class={`told ${tone}`}><b class="toned"><Prose text={text} /></b>{hint && <small><Prose text={hint} /></small>}</p>;
 
-/** How long ago something happened. The exact time is its tooltip. */
-export const Age = ({ at, now = Date.now() }: { at: number; now?: number }): VNode => <span title={moment(at)}>{ago(at, now)}</span>;
+/** A time relative to now, with the exact time as its tooltip. The UI renders again with each lag report, which keeps it current. */
+export function Age({ at, now = Date.now() }: { at: number; now?: number }): VNode {
+  const seconds = Math.round((now - at) / 1000);
+  const text = Math.abs(at) >= 2.5e14 ? moment(at) : seconds > 0 ? `${span(seconds)} ago` : seconds < 0 ? `in ${span(-seconds)}` : 'just now';
+  return <span class="age" title={moment(at)}>{text}</span>;
+}
 
 export const isWebAddress = (text: string): boolean => /^https?:\/\//.test(text);
 

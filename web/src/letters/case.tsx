@@ -6,20 +6,21 @@ import { type Schemas, type Warning, post } from '../api';
 import { Fold } from '../form';
 import { plural, sentence } from '../format';
 import { usePreview } from '../preview';
-import { PARTY_TERMS, type Party, PartyName, useParties } from '../records/party';
-import { Age, type Entry, Timeline } from '../records/time';
+import { PARTY_TERMS, PartyName, useParties } from '../records/party';
+import { Timeline } from '../records/time';
 import { type Place, type Query, lettersAddress } from '../route';
 import { useRole } from '../session';
 import { TaskStatus, useLoad } from '../task';
-import { Bytes, Facts, Ownership } from '../ui';
+import { Age, Bytes, Facts, Ownership } from '../ui';
 import { type Change, ChangeForm, type ChangePreview } from './change';
 import { Edit } from './edit';
 import { indented } from './json';
 import { StateBadge, reasonOf } from './table';
 
 type Visibility = Pick<Schemas['ShowRequest'], 'values' | 'unmask'>;
-type Details = Schemas['CaseDetails'] & { allows_edit?: boolean; warnings?: Warning[] };
-type Letter = Schemas['DeadLetter'] & Party;
+type Details = Schemas['CaseDetails'] & { warnings?: Warning[] };
+type Entry = Schemas['TimelineEntry'];
+type Letter = Schemas['DeadLetter'];
 
 /** The changes that a state allows. A state that is not here is closed. */
 const CHANGES = new Map<string, Change[]>([

@@ -5,12 +5,11 @@ import { useRef, useState } from 'preact/hooks';
 import { type Schemas, get, post } from '../api';
 import { Button, Field, Form } from '../form';
 import { count, counts, rate } from '../format';
-import { Age } from '../records/time';
 import { plain } from '../records/words';
 import { type Place, type Query, lettersAddress } from '../route';
 import { useRole } from '../session';
 import { type Task, TaskStatus, useLoad, usePolling } from '../task';
-import { Bar, Facts, Figure, Grid, Prose, Wraps } from '../ui';
+import { Age, Bar, Facts, Figure, Grid, Prose, Wraps } from '../ui';
 import { StateBadge } from './table';
 
 const POLL_MS = 1000;

@@ -3,13 +3,12 @@
 import type { ComponentChildren, VNode } from 'preact';
 import type { Schemas } from '../api';
 import { plural, sentence } from '../format';
-import { type Party, type Scope, usePartyColumns } from '../records/party';
-import { Age } from '../records/time';
+import { type Scope, usePartyColumns } from '../records/party';
 import { plain } from '../records/words';
 import { lettersAddress } from '../route';
-import { Bytes, Grid, LONGEST_KEY, type Tone, Wraps } from '../ui';
+import { Age, Bytes, Grid, LONGEST_KEY, type Tone, Wraps } from '../ui';
 
-type Letter = Schemas['DeadLetter'] & Party;
+type Letter = Schemas['DeadLetter'];
 
 /** The states of cases and of jobs. */
 const TONES: Record<string, Tone> = {

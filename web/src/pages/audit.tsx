@@ -1,7 +1,7 @@
 /** Who changed what, in all pipelines. */
 
 import type { VNode } from 'preact';
-import { listAudit } from '../api';
+import { post } from '../api';
 import { Button, Field, Form } from '../form';
 import { sentence } from '../format';
 import { type Query, auditAddress, navigate, statusAddress } from '../route';
@@ -16,7 +16,7 @@ const ACTIONS: Record<string, string> = { ls: 'List', expedite: 'Retry now' };
 const RESULTS: Record<string, [Tone, string]> = { obeyed: ['good', 'Applied'], refused: ['bad', 'Refused'] };
 
 export function Audit({ pipelines, query: { pipeline: chosen, since = '7d' } }: { pipelines: string[]; query: Query }): VNode {
-  const { replies, isComplete, status } = useEachPipeline(chosen ? [chosen] : pipelines, pipeline => listAudit(pipeline, { since, limit: LIMIT }));
+  const { replies, isComplete, status } = useEachPipeline(chosen ? [chosen] : pipelines, pipeline => post(pipeline, 'audit/list', { since, limit: LIMIT }));
   const entries = replies.flatMap(({ pipeline, reply }) => reply.entries.map(entry => ({ ...entry, pipeline }))).sort((a, b) => b.at - a.at);
   return <section class="card part spaced" aria-label="Audit log">
     <Form onSubmit={fields => navigate(auditAddress(fields))}>

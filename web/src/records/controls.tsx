@@ -9,25 +9,26 @@ import { usePreview } from '../preview';
 import type { Place } from '../route';
 import { useRole } from '../session';
 import { TaskStatus, useTask } from '../task';
-import { Grid, Message, atMost } from '../ui';
+import { Age, Grid, Message, atMost } from '../ui';
 import { Confirmation } from './confirmation';
-import { Age } from './time';
 
 const TENANT_EFFECTS = {
   pause: 'Its running calls finish, and other tenants continue. Its new records are deferred in the source, where retention still applies.',
   resume: 'Its records would reach the handler again, and its circuit breaker would close.',
 };
 
-function PauseOrResume({ pipeline, query: { tenant }, action }: Place & { action: 'pause' | 'resume' }): VNode {
+function PauseOrResume({ pipeline, query, action }: Place & { action: 'pause' | 'resume' }): VNode {
+  const tenant = query.no_tenant ? '' : query.tenant;
+  const isTenant = tenant != null;
   const [verb, done] = action === 'pause' ? ['Pause', 'Paused'] : ['Resume', 'Resumed'];
   return <Confirmation<Schemas['PausePreview']> pipeline={pipeline} role="operator"
     preview={() => post(pipeline, action, { tenant })}
     apply={(_, ticket) => post(pipeline, action, { tenant, ticket, yes: true })}
-    label={() => `${verb} ${tenant ? 'this tenant' : 'all tasks'}`}
-    done={applied => `${done} ${tenant ? 'the tenant in ' : ''}${plural(applied, 'task')}.`}>
+    label={() => `${verb} ${isTenant ? 'this tenant' : 'all tasks'}`}
+    done={applied => `${done} ${isTenant ? 'the tenant in ' : ''}${plural(applied, 'task')}.`}>
     {({ tasks, paused, open_breakers: breakers, workers }) => <>
-      {tenant ? <p>Tenant: <b><bdi>{tenant}</bdi></b></p> : <p>Paused now: {count(paused)} of {plural(tasks, 'task')}.</p>}
-      <p>{tenant ? TENANT_EFFECTS[action] : action === 'pause'
+      {isTenant ? <p>Tenant: <b>{tenant ? <bdi>{tenant}</bdi> : <i>records without a tenant</i>}</b></p> : <p>Paused now: {count(paused)} of {plural(tasks, 'task')}.</p>}
+      <p>{isTenant ? TENANT_EFFECTS[action] : action === 'pause'
         ? 'A paused task finishes its running calls and starts no others. Its records stay in Kafka, where retention still applies.'
         : `All tasks would call the handler again${breakers ? `, and the circuit breaker of ${plural(breakers, 'worker')} would close` : ''}.`}</p>
       {workers === 0 && <Message tone="warn" text="No worker is running" hint="The next one applies the request before its first record." />}

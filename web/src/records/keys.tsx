@@ -7,24 +7,12 @@ import { Failure, Key, reasonOf } from '../letters/table';
 import { type Place, type Query, lettersAddress, recordsAddress } from '../route';
 import { useRole } from '../session';
 import { TaskStatus, useLoad } from '../task';
-import { Facts, Grid, Message, Wraps } from '../ui';
+import { Age, Facts, Grid, Message, Wraps } from '../ui';
 import { Confirmation } from './confirmation';
-import { Filters, type Party, PartyGroups, useParties, usePartyColumns } from './party';
+import { Filters, PartyGroups, useParties, usePartyColumns } from './party';
 import { OriginLink } from './search';
-import { Age } from './time';
 
-interface Blocker {
-  record: string;
-  origin: string;
-  class: string;
-  reason: string;
-  detail: string;
-  attempt: number;
-  next_attempt_at?: number | null;
-  case?: string | null;
-}
-
-type KeyState = Schemas['KeyState'] & Party & { blocker?: Blocker | null };
+type KeyState = Schemas['KeyState'];
 
 interface RowProps {
   pipeline: string;
@@ -34,8 +22,7 @@ interface RowProps {
 export function Keys({ pipeline, query }: Place): VNode {
   const request = { key: query.key, tenant: query.tenant, source_topic: query.source_topic };
   const [found, task, setFound] = useLoad(control => scan(pipeline, 'keys/list', request, control));
-  const rows: KeyState[] = found?.keys ?? [];
-  const blockersError = (found as { blockers_error?: string | null } | undefined)?.blockers_error;
+  const rows = found?.keys ?? [];
   const scope = { address: (wanted: Query) => recordsAddress(pipeline, 'keys', wanted), query };
   const [may, parties] = [useRole(), usePartyColumns(rows, scope)];
   const hasSources = useParties(rows).includes('source_topic');
@@ -46,7 +33,7 @@ export function Keys({ pipeline, query }: Place): VNode {
     {found && !rows.length && <p class="nothing">
       {query.key ? 'This key has no state.' : Object.keys(query).length ? 'Nothing matches.' : 'No record is held, and no key is blocked by a record in a tier.'}
     </p>}
-    {blockersError && <Message tone="warn" text="Some blockers could not be read" hint={blockersError} />}
+    {found?.blockers_error && <Message tone="warn" text="Some blockers could not be read" hint={found.blockers_error} />}
     {found?.masked && rows.length > 0 && <div class="row">
       <small>Keys and versions are hidden. With a mask, only an admin can unmask them, which is audited. A key from the value requires the operator role.</small>
       {may('admin') && <button onClick={unmask}>Unmask</button>}

@@ -2,20 +2,16 @@
 
 import { type VNode, createContext } from 'preact';
 import { useContext } from 'preact/hooks';
-import type { PipelineLag } from '../api';
+import type { PipelineLag, Schemas } from '../api';
 import { Button, Field, type FieldKind, Fold, Form } from '../form';
 import { count } from '../format';
 import { type Query, navigate, without } from '../route';
 import { type Columns, ROWS } from '../ui';
 
-export interface Party {
-  tenant?: string | null;
-  source_topic?: string | null;
-}
-
+type Party = Pick<Schemas['DeadLetter'], 'tenant' | 'source_topic'>;
 type Term = keyof Party;
 /** The address of a list with a filter. */
-export type Address = (query: Query) => string;
+type Address = (query: Query) => string;
 
 export const PARTY_TERMS = { tenant: ['Tenant', ''], source_topic: ['Source topic', 'db.public.*'] } as const;
 

@@ -5,12 +5,10 @@ import { type Schemas, scan } from '../api';
 import { count, plural, sentence, sum } from '../format';
 import { type Place, type Query, lettersAddress, recordsAddress } from '../route';
 import { TaskStatus, useLoad } from '../task';
-import { Message, type Tone } from '../ui';
-import { Filters, PARTY_TERMS, type Party, PartyGroups, PartyName, type Scope, useParties } from './party';
-import { Age, Timed, Timeline } from './time';
+import { Age, Message, type Tone } from '../ui';
+import { Filters, PARTY_TERMS, PartyGroups, PartyName, type Scope, useParties } from './party';
+import { Timed, Timeline } from './time';
 import { plain } from './words';
-
-type Traced = Schemas['TracedRecord'] & Party;
 
 const ALL = 'all retained';
 const DEFAULT_SINCE = '24h';
@@ -42,7 +40,7 @@ export function Search({ pipeline, query }: Place): VNode {
         {trace.records.length > 1 && ', the newest first'}. {trace.has_older && 'Older records also match.'}
         {!trace.records.length && since !== ALL && <a href={wider}>Search all retained records</a>}
       </p>
-      <PartyGroups rows={trace.records as Traced[]} scope={scope} isPartial={trace.has_older} />
+      <PartyGroups rows={trace.records} scope={scope} isPartial={trace.has_older} />
       {[...trace.records].reverse().map(record => <TracedRecord pipeline={pipeline} record={record} scope={scope} />)}
     </>}
   </>;
@@ -61,7 +59,7 @@ function Coverage({ coverage: { since, until, topics } }: { coverage: Schemas['C
   </>;
 }
 
-export function TracedRecord({ pipeline, record, scope }: { pipeline: string; record: Traced; scope?: Scope }): VNode {
+export function TracedRecord({ pipeline, record, scope }: { pipeline: string; record: Schemas['TracedRecord']; scope?: Scope }): VNode {
   const { origin, timeline, verdict, detail } = record;
   const parties = useParties([record]);
   const next = !origin ? null

@@ -1,16 +1,8 @@
-/** Times as ages, with the exact time as their title. */
+/** The server's phrases and timelines, with their times as ages. */
 
 import type { VNode } from 'preact';
 import type { Schemas } from '../api';
-import { moment, span } from '../format';
-import { Prose } from '../ui';
-
-/** The console renders again with each lag report, which keeps an age current. */
-export function Age({ at }: { at: number }): VNode {
-  const seconds = Math.round((Date.now() - at) / 1000);
-  const text = Math.abs(at) >= 2.5e14 ? moment(at) : seconds > 0 ? `${span(seconds)} ago` : seconds < 0 ? `in ${span(-seconds)}` : 'now';
-  return <span class="age" title={moment(at)}>{text}</span>;
-}
+import { Age, Prose } from '../ui';
 
 const TIME = /,? (until|since|at) (\d{4}-\d\d-\d\dT[\d:.]+Z)/;
 
@@ -25,9 +17,7 @@ export function Timed({ text }: { text: string }): VNode {
   </>;
 }
 
-export type Entry = Schemas['TimelineEntry'] & { detail?: string | null };
-
-export const Timeline = ({ entries }: { entries: Entry[] }): VNode =>
+export const Timeline = ({ entries }: { entries: Schemas['TimelineEntry'][] }): VNode =>
   <ol class="events">{entries.map(({ at, place, what, detail }) => <li>
     <Age at={at} />
     <div><Timed text={what} /> <span class="soft">· {place}</span>{detail && <code>{detail}</code>}</div>

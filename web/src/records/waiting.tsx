@@ -10,14 +10,10 @@ import { type Place, type Query, recordsAddress, without } from '../route';
 import { useSelection } from '../selection';
 import { useRole } from '../session';
 import { TaskStatus, useLoad } from '../task';
-import { Facts, Figure, Grid, Message, Tab } from '../ui';
+import { Age, Facts, Figure, Grid, Message, Tab } from '../ui';
 import { Confirmation } from './confirmation';
-import { Filters, type Party, PartyGroups, useParties, usePartyColumns } from './party';
+import { Filters, PartyGroups, useParties, usePartyColumns } from './party';
 import { OriginLink } from './search';
-import { Age } from './time';
-
-type DueRecord = Schemas['DueRecord'] & Party;
-type WaitingRecord = Schemas['WaitingRecord'] & Party & { id?: string };
 
 const TERMS: Record<string, FieldKind> = {
   'reason': ['Reason', 'http-503'], 'key': ['Key', ''], 'lane': ['Tier', 'retry.10m'], 'origin': ['Origin', 'topic/3/17'], 'detail-matches': ['Error text matches', 'timeout'],
@@ -35,7 +31,7 @@ const Unselected = ({ pipeline, query, n }: Place & { n: number }): VNode | null
 export function Due({ pipeline, query }: Place): VNode {
   const request = { rows: null, tenant: query.tenant, source_topic: query.source_topic };
   const [found, task] = useLoad(control => scan(pipeline, 'due/list', request, control));
-  const rows: DueRecord[] = found?.records ?? [];
+  const rows = found?.records ?? [];
   const scope = { address: (wanted: Query) => recordsAddress(pipeline, 'due', wanted), query };
   const [parties, hasTenants] = [usePartyColumns(rows, scope), useParties(rows).includes('tenant')];
   return <>
@@ -47,7 +43,7 @@ export function Due({ pipeline, query }: Place): VNode {
       {hasTenants && <> A paused or failing tenant has <a href={recordsAddress(pipeline, 'waiting', { ...query, lane: 'deferred' })}>deferred records</a>.</>}
     </p>}
     <PartyGroups rows={rows} scope={scope} isPartial />
-    {rows.length > 0 && <Grid<DueRecord> title="Due source records, the oldest first" rows={rows} columns={{
+    {rows.length > 0 && <Grid<Schemas['DueRecord']> title="Due source records, the oldest first" rows={rows} columns={{
       Record: of => <OriginLink pipeline={pipeline} origin={of.origin} />, ...parties, Key: of => <Key view={of.key} />, Written: of => <Age at={of.at} />,
     }} />}
   </>;
@@ -55,7 +51,7 @@ export function Due({ pipeline, query }: Place): VNode {
 
 export function Waiting({ pipeline, query }: Place): VNode {
   const [found, task] = useLoad(control => scan(pipeline, 'waiting/list', { filter: waitingFilter(query), lane: query.lane }, control));
-  const rows: WaitingRecord[] = found?.records ?? [];
+  const rows = found?.records ?? [];
   const scope = { address: (wanted: Query) => recordsAddress(pipeline, 'waiting', wanted), query };
   const [selection, may, parties] = [useSelection(), useRole(), usePartyColumns(rows, scope)];
   const [selected, isDeferred] = [selection.ids.length, query.lane === 'deferred'];
@@ -77,8 +73,8 @@ export function Waiting({ pipeline, query }: Place): VNode {
         {may('operator') && <>{action('Retry now', 'expedite')}{action('Cancel', 'cancel')}</>}
         {selected > 0 && <button onClick={selection.clear}>Clear the selection</button>}
       </div>
-      <Grid<WaitingRecord> title="Waiting records, the earliest due time first" rows={rows} columns={{
-        'Record': of => <>{selection.box(`Select ${of.origin}`, [of.id ?? of.record])}<OriginLink pipeline={pipeline} origin={of.origin} /></>,
+      <Grid<Schemas['WaitingRecord']> title="Waiting records, the earliest due time first" rows={rows} columns={{
+        'Record': of => <>{selection.box(`Select ${of.origin}`, [of.id])}<OriginLink pipeline={pipeline} origin={of.origin} /></>,
         ...parties,
         'Key': of => <Key view={of.key} />,
         'Failure': of => !of.reason ? <span class="soft">not attempted yet</span> : <Failure reason={of.reason} detail={of.detail}
@@ -93,12 +89,12 @@ export function Waiting({ pipeline, query }: Place): VNode {
 function Withdraw({ pipeline, query, action }: Place & { action: 'expedite' | 'cancel' }): VNode {
   const [route, selection] = [`waiting/${action}` as const, { lane: query.lane, all: true }];
   const [verb, effect, done] = action === 'expedite' ? ['Retry', 'retried now', 'Sent for a retry'] : ['Cancel', 'cancelled', 'Cancelled'];
-  return <Confirmation<Schemas['WithdrawPreview'] & { not_waiting?: number }> pipeline={pipeline} role="operator"
+  return <Confirmation<Schemas['WithdrawPreview']> pipeline={pipeline} role="operator"
     preview={() => post(pipeline, route, { ...selection, filter: waitingFilter(query) })}
     apply={({ filter }, ticket) => post(pipeline, route, { ...selection, filter, ticket, yes: true })}
     label={({ matched, limit }) => matched > 0 && `${verb} ${matched > limit ? `the first ${count(limit)}` : count(matched)}`}
     done={(applied, remaining) => `${done}: ${plural(applied, 'record')}.${remaining ? ` Repeat the action for the other ${count(remaining)}.` : ''}`}>
-    {({ matched, tiers, filter, leaves_keys_blocked, unselected_source, not_waiting: gone = 0 }) => <>
+    {({ matched, tiers, filter, leaves_keys_blocked, unselected_source, not_waiting: gone }) => <>
       <p class="large"><Figure n={matched} word={`would be ${effect}`} href={recordsAddress(pipeline, 'waiting', query)} /></p>
       {gone > 0 && <p>This leaves out {plural(gone, 'selected record')} that {gone === 1 ? 'is' : 'are'} being handled, or already {gone === 1 ? 'has' : 'have'} an outcome.</p>}
       <Facts rows={[

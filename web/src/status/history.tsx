@@ -15,7 +15,7 @@ const LAG_SECONDS = 5;
 const RANGES = { '5 minutes': ['hour', 300], '15 minutes': ['hour', 900], '1 hour': ['hour', 3600], '24 hours': ['day', 86400] } as const;
 
 type Range = keyof typeof RANGES;
-type Series = Schemas['Series'] & { worker_lost?: Values };
+type Series = Schemas['Series'];
 type Column = Exclude<keyof Series, 'start' | 'step_seconds'>;
 type Values = (number | null)[];
 
@@ -88,10 +88,10 @@ function Charts({ series, hour, duration, returns }: { series: Series; hour: Ser
   const steps = Math.min(duration / series.step_seconds, series.due.length);
   const start = series.start + (series.due.length - steps) * step;
   const times = Array.from({ length: steps }, (_, index) => start + index * step);
-  const values = (column: Column): Values => series[column]?.slice(-steps) ?? [];
+  const values = (column: Column): Values => series[column].slice(-steps);
   const periods = PERIODS.map(({ columns, above = 0, ...period }) => {
     const all = columns.map(values);
-    const isOngoing = columns.some(column => (hour[column]?.at(-1) ?? 0) > above);
+    const isOngoing = columns.some(column => (hour[column].at(-1) ?? 0) > above);
     return { ...period, isOngoing, spans: spansOf(times.filter((_, index) => all.some(column => (column[index] ?? 0) > above)), step) };
   });
   const bands = periods.flatMap(({ tone, isEvent, spans }): Band[] => tone ? spans.map(([from, to]) => ({ from, to, tone, isEvent })) : []);

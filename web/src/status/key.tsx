@@ -6,7 +6,7 @@ import { plural } from '../format';
 import { Key } from '../letters/table';
 import { useLoad } from '../task';
 
-const attempts = (state: Schemas['KeyState']): number => (state as { blocker?: { attempt: number } | null }).blocker?.attempt ?? 0;
+const attempts = (state: Schemas['KeyState']): number => state.blocker?.attempt ?? 0;
 
 /** Shows nothing if the keys cannot be read: the page of held keys says why. */
 export function BlockedKey({ pipeline }: { pipeline: string }): VNode | null {

@@ -2,7 +2,7 @@ import { type Query, lettersAddress, recordsAddress } from '../route';
 import { useRole } from '../session';
 
 /** The addresses of a pipeline's records. They are `false` on the port without a login. */
-export type Links = Record<'records' | 'letters', (view: string, query?: Query) => string | false>;
+type Links = Record<'records' | 'letters', (view: string, query?: Query) => string | false>;
 
 export function useLinks(pipeline: string): Links {
   const isSignedIn = useRole()('viewer');

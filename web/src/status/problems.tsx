@@ -2,9 +2,9 @@
 
 import type { VNode } from 'preact';
 import { useRef, useState } from 'preact/hooks';
-import type { Problem, ProblemAction } from '../api';
+import type { Problem, Schemas } from '../api';
 import { count, plural, sentence } from '../format';
-import { WORKERS_ADDRESS, filled, lettersAddress, recordsAddress, statusAddress } from '../route';
+import { WORKERS_ADDRESS, filled, lettersAddress, pauseAddress, recordsAddress, statusAddress } from '../route';
 import { useRole } from '../session';
 import { Age, Prose, isWebAddress } from '../ui';
 import { BlockedKey } from './key';
@@ -64,7 +64,7 @@ function Item({ problem, now, namesPipeline }: Omit<Props, 'problems'> & { probl
 }
 
 /** A change opens its preview. There is no address if the user may not take the action. */
-function addressOf({ pipeline, party }: Problem, { kind, tenant, source_topic, reason, url }: ProblemAction, may: ReturnType<typeof useRole>): string | false {
+function addressOf({ pipeline, party }: Problem, { kind, tenant, source_topic, reason, url }: Schemas['ProblemAction'], may: ReturnType<typeof useRole>): string | false {
   const filter = filled(Object.entries({ tenant, source_topic, reason }).filter(([, value]) => value != null));
   switch (kind) {
     case 'runbook': return url != null && isWebAddress(url) && url;
@@ -74,7 +74,7 @@ function addressOf({ pipeline, party }: Problem, { kind, tenant, source_topic, r
     case 'held-keys': return may('viewer') && recordsAddress(pipeline, 'keys', filter);
     case 'acknowledge-loss': return may('operator') && recordsAddress(pipeline, 'acknowledge');
     // Without the tenant's name, the change would apply to the whole pipeline.
-    case 'pause': case 'resume': return may('operator') && (party.kind !== 'tenant' || !!tenant) && recordsAddress(pipeline, kind, tenant ? { tenant } : {});
+    case 'pause': case 'resume': return may('operator') && (party.kind !== 'tenant' || tenant != null) && pauseAddress(pipeline, kind, tenant);
   }
 }
 

@@ -4,7 +4,7 @@ import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import { type Schemas, get } from '../api';
 import { count } from '../format';
-import { lettersAddress, recordsAddress } from '../route';
+import { lettersAddress, pauseAddress, recordsAddress } from '../route';
 import { useRole } from '../session';
 import { usePolling } from '../task';
 import { Grid, type Tone } from '../ui';
@@ -24,12 +24,13 @@ export function Tenants({ pipeline, tenants }: { pipeline: string; tenants: Sche
   const may = useRole();
   usePolling(POLL_MS, () => may('viewer') && get(pipeline, 'tenants').then(reply => setNamed(reply.tenants), () => setNamed(null)), true);
   const { top } = (may('viewer') && named) || tenants;
-  // An address cannot hold an empty name, and without one a pause would stop the whole pipeline.
-  const actions = ({ name: tenant, state }: Tenant): VNode | string => !tenant ? '–' : <span class="row controls">
-    <a class="button" href={recordsAddress(pipeline, 'waiting', { tenant })}>Retries</a>
-    <a class="button" href={lettersAddress(pipeline, 'list', { tenant })}>Dead letters</a>
-    {may('operator') && state !== 'paused' && <a class="button" href={recordsAddress(pipeline, 'pause', { tenant })}>Pause</a>}
-    {may('operator') && state !== 'running' && <a class="button" href={recordsAddress(pipeline, 'resume', { tenant })}>Resume</a>}
+  const actions = ({ name: tenant, state }: Tenant): VNode | string => tenant == null ? '–' : <span class="row controls">
+    {tenant && <>
+      <a class="button" href={recordsAddress(pipeline, 'waiting', { tenant })}>Retries</a>
+      <a class="button" href={lettersAddress(pipeline, 'list', { tenant })}>Dead letters</a>
+    </>}
+    {may('operator') && state !== 'paused' && <a class="button" href={pauseAddress(pipeline, 'pause', tenant)}>Pause</a>}
+    {may('operator') && state !== 'running' && <a class="button" href={pauseAddress(pipeline, 'resume', tenant)}>Resume</a>}
   </span>;
   return <section class="card part">
     <h2>Tenants with a backlog or failures</h2>
