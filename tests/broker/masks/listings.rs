@@ -26,9 +26,9 @@ fn lists_name_tenants_and_blockers_and_a_selection_follows_its_record() {
     let worker = shop.orders.run(0);
     shop.admin.await_ready();
     let post = |route, body: &Value| post(&shop, route, body);
-    let waiting = || post("waiting/list", &none)["records"][0].take();
-    let key = || post("keys/list", &json!({ "tenant": MARKER, "unmask": true }))["keys"][0].take();
-    let letter = |body: &Value| post("dead-letters/list", body)["letters"][0].take();
+    let waiting = || post("waiting/list", &none)["records"][0].clone();
+    let key = || post("keys/list", &json!({ "tenant": MARKER, "unmask": true }))["keys"][0].clone();
+    let letter = |body: &Value| post("dead-letters/list", body)["letters"][0].clone();
     eventually("one record is dead, one waits and one is held", || {
         key()["held_count"] == 1 && letter(&none).is_object()
     });
@@ -74,7 +74,7 @@ fn lists_name_tenants_and_blockers_and_a_selection_follows_its_record() {
     let cancel = json!({ "filter": preview["filter"], "yes": true, "ticket": "OPS-2" });
     assert_eq!(post("waiting/cancel", &cancel)["counts"]["obeyed"], 1);
     eventually("the audit log has the cancel", || {
-        let entry = post("audit/list", &json!({ "limit": 1 }))["entries"][0].take();
+        let entry = post("audit/list", &json!({ "limit": 1 }))["entries"][0].clone();
         [&entry["by"], &entry["action"], &entry["ticket"]] == ["ada", "cancel", "OPS-2"]
     });
     assert_eq!(worker.end().code(), Some(0));

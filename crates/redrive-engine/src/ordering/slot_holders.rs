@@ -37,21 +37,20 @@ pub(crate) fn unblock(task: &mut Task, dispatcher: &mut Dispatcher, cx: &mut Con
 
 /// An owner that waits for a slot, its key, and the index of a slot's holder in the key's queue.
 fn find_blocked(task: &Task, cx: &Context<'_>) -> Option<(DeliveryId, KeyHash, usize)> {
-    let mut owners = task.dispatch.job_slots.awaiting_slot.iter();
-    owners.find_map(|(owner, _)| {
+    task.dispatch.awaiting_job_slot().find_map(|owner| {
         // Stored state depends on the order of admission.
         let can_yield = match is_redelivery(owner.lane) {
             true => !cx.policy.schedule.delays.is_empty(),
             false => task.order.store.is_none(),
         };
-        let key = task.waiting(*owner)?.key.filter(|_| can_yield)?;
+        let key = task.waiting(owner)?.key.filter(|_| can_yield)?;
         let mut queue = task.order.active_keys.get(&key)?.iter();
         let holder = queue.position(|&(lane, offset)| {
             (is_redelivery(lane) || is_redelivery(owner.lane))
                 && (task.waiting(task.delivery_id(lane, offset)))
                     .is_some_and(|it| task.dispatch.has_job_slot(&it.envelope))
         })?;
-        Some((*owner, key, holder))
+        Some((owner, key, holder))
     })
 }
 

@@ -44,6 +44,10 @@ impl DispatchState {
         !self.job_slots.awaiting_slot.is_empty()
     }
 
+    pub(crate) fn awaiting_job_slot(&self) -> impl Iterator<Item = DeliveryId> {
+        self.job_slots.awaiting_slot.iter().map(|(id, _)| *id)
+    }
+
     /// Whether a lane is read on to find a record that has a slot from an earlier owner.
     pub(crate) fn searches_job_slot(&self, lane: Lane) -> bool {
         self.job_slots.inherited == InheritedSlots::Searched

@@ -52,7 +52,7 @@ const QUERIES: [(i32, &str); 32] = [
     ),
     (1, "dlq show shop-orders/0/999#1 --pipeline orders"),
     (1, "dlq jobs show missing --pipeline orders"),
-    (2, "dlq ls"),
+    (2, "dlq export"),
     (2, "lag missing"),
     (2, "check -f tokens.toml"),
     (2, "check --no-such-flag"),
