@@ -249,7 +249,7 @@ impl Checker {
                 // differ from the writer's.
                 let latest = known.due.max(lane_due);
                 let earliest = latest - self.widest_skew;
-                // The wait for a job slot or a poll starts anew, and the clock may jump before its commit.
+                // The wait for a job slot or a poll starts again, and the clock may jump before its commit.
                 let latest = latest + self.policy.jobs.map_or(0, |_| self.widest_skew);
                 if !(earliest..=latest).contains(&due) {
                     let detail = format!(
