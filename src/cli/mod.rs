@@ -97,7 +97,7 @@ enum CliCommand {
     Canary(canary::CanaryArgs),
     Lag(lag::LagArgs),
     /// Show what is wrong and who is affected, and each pipeline's state. Exits with 1 if a
-    /// pipeline needs attention
+    /// pipeline's state needs attention, which a problem of one tenant or key does not change
     Status(status::StatusArgs),
     Page(page::PageArgs),
     /// Pause handler calls until the pipeline is resumed, even across restarts. Dry run without
