@@ -70,7 +70,7 @@ export function ChangeForm({ pipeline, verb, request, total, task, preview, relo
   return <Form onSubmit={submit} onEdit={preview.discard}>
     <div class="fields">
       {verb === 'claim' && <Field name="lease" kind={['Claim for', '30m']} value={LEASE} />}
-      {verb === 'close' && <><Field name="as" kind={['Close as', CLOSED]} /><Field name="note" kind={['Note', 'refunded by hand']} isRequired /></>}
+      {verb === 'close' && <><Field name="as" kind={['Close as', CLOSED]} /><Field name="note" kind={['Note', 'refunded']} isRequired /></>}
       {asksLater && <Field name="later" kind={['Later versions', ['keep-blocked', ...may('admin') ? ['skip-version'] : []]]} />}
       <TicketField />
       <div><Button label="Preview" task={task} isMain={!preview.value} /></div>

@@ -22,12 +22,14 @@ export function SearchBox({ pipelines: [first, second], text }: { pipelines: str
 export function SearchAll({ pipelines, query: { text = '', all } }: { pipelines: string[]; query: Query }): VNode {
   const { replies, isComplete, status } = useEachPipeline(pipelines, (pipeline, control) => scan(pipeline, 'search', { text, rows: ROWS, since: all ? null : '24h' }, control));
   const found = sum(replies, ({ reply }) => reply.records.length);
+  const hasOlder = replies.some(({ reply }) => reply.has_older);
   return <>
     <div class="card part spaced">
       <p>
-        <b>{found ? plural(found, 'record') : 'No record'}</b> found for <code>{text}</code> in {!isComplete && `${replies.length} of `}{plural(pipelines.length, 'pipeline')}
+        <b>{found ? `${hasOlder ? 'More than ' : ''}${plural(found, 'record')}` : 'No record'}</b> found for <code>{text}</code> in {!isComplete && `${replies.length} of `}{plural(pipelines.length, 'pipeline')}
         {all ? '.' : <>, in the last 24 hours. <a href={searchAddress({ text, all: 'yes' })}>Search all retained records</a></>}
       </p>
+      {hasOlder && <p class="soft">Only the newest {ROWS} of each pipeline are shown.</p>}
       {status}
       {replies.flatMap(({ reply }) => reply.coverage.topics).map(({ topic, error }) => error && <Message tone="warn" text={`Cannot read \`${topic}\` to its end: ${error}`} />)}
     </div>

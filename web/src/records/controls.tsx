@@ -71,9 +71,9 @@ export function Resend({ pipeline }: Place): VNode {
       filter={({ since, until = '0s', key }) => ({ since: absolute(since), until: absolute(until), key })}>
       <p>Source records of this time range are handled again. Without a version guard, that includes those that have already succeeded.</p>
       <div class="fields">
-        <Field name="since" kind={['Since', '2h']} isRequired /><Field name="until" kind={['Until', '2026-05-01 03:00']} /><Field name="key" kind={['Only this key', '']} />
+        <Field name="since" kind={['Since', '2h']} isRequired /><Field name="until" kind={['Until', '30m']} /><Field name="key" kind={['Only this key', '']} />
       </div>
-      <small>An age, or a time in UTC. Without an end, the range ends now.</small>
+      <small>An age, or a time in UTC such as 2026-05-01 03:00. Without an end, the range ends now.</small>
     </JobForm>
   </>;
 }

@@ -37,15 +37,15 @@ function Upcoming({ p: { timeline, lanes } }: { p: PipelineLag }): VNode {
 
 function Forecast({ p: { forecast, workers, nothing_succeeds, return_to } }: { p: PipelineLag }): VNode {
   if (!forecast) return <p class="soft">{workers.length ? 'The rates are being measured.' : 'Needs a worker heartbeat.'}</p>;
-  const { arrivals_per_second: arrivals, completions_per_second: completions, keeps_up, drain_seconds: drain } = forecast;
+  const { arrivals_per_second: arrivals, completions_per_second: completions, dead_letters_per_second: dead, keeps_up, drain_seconds: drain } = forecast;
   const [verdict, why, tone] = nothing_succeeds ? ['Nothing succeeds', 'every recent call failed', 'warn']
     : keeps_up ? ['Keeps up', 'no backlog to drain']
       : drain != null ? [`Drained ${when(drain)}`, 'an estimate for the slowest partition']
         : ['Does not drain', completions > arrivals ? 'at least one partition falls behind' : 'records arrive at least as fast as they finish', 'warn'];
   return <ul>
     <li class={tone}><b class="toned">{verdict}</b><small>{why}</small></li>
-    {Object.entries({ 'Arriving': arrivals, [return_to ? 'Returning' : 'Finishing']: completions }).map(([name, n]) =>
-      <li><Apart left={name} right={rate(n)} /><Bar whole={Math.max(arrivals, completions)} solid={n} /></li>)}
+    {Object.entries({ 'Arriving': arrivals, [return_to ? 'Returning' : 'Finishing']: completions, ...dead > 0 && { 'Becoming dead letters': dead } }).map(([name, n]) =>
+      <li><Apart left={name} right={rate(n)} /><Bar whole={Math.max(arrivals, completions, dead)} solid={n} /></li>)}
   </ul>;
 }
 

@@ -16,11 +16,12 @@ import { LanesTable, PartitionsTable, SourcesTable } from './tables';
 import { Tenants } from './tenants';
 
 export function Pipeline({ p, problems, isOutdated }: { p: PipelineLag; problems: Problem[]; isOutdated: boolean }): VNode {
+  const own = problems.filter(problem => problem.pipeline === p.pipeline);
   return <div class={isOutdated ? 'outdated' : ''}>
-    <Problems problems={problems.filter(problem => problem.pipeline === p.pipeline)} now={p.at} />
+    <Problems problems={own} now={p.at} />
     {p.total && <Flow p={p} />}
     <Tasks p={p} />
-    {p.tenants && p.tenants.top.length > 0 && <Tenants pipeline={p.pipeline} tenants={p.tenants} />}
+    {p.tenants && p.tenants.top.length > 0 && <Tenants pipeline={p.pipeline} tenants={p.tenants} problems={own} />}
     <History pipeline={p.pipeline} returns={!!p.return_to} />
     {p.total && <>
       <div class="card"><Cases p={p} /><Panels p={p} total={p.total} /></div>

@@ -53,7 +53,8 @@ function Item({ problem, now, namesPipeline }: Omit<Props, 'problems'> & { probl
       {problem.party.kind === 'key' && may('viewer') && <BlockedKey pipeline={pipeline} />}
       {explanation && <p><Prose text={sentence(explanation)} /></p>}
       {example && <p class="example">
-        <span class="soft">Example, <Age at={example.at} now={now} />: </span><b>{example.reason}</b> <span class="soft">({example.class})</span>
+        <span class="soft">Example, <Age at={example.at} now={now} />: </span><b>{example.reason}</b>
+        {' '}<span class="soft">({example.class === 'unknown' ? 'outcome unknown' : example.class})</span>
         {example.detail && <> <code>{example.detail}</code></>}
       </p>}
       {commands.length > 0 && <details><summary class="flush soft">Command line</summary>{commands.map(command => <Command key={command} command={command} />)}</details>}

@@ -2,7 +2,7 @@
 
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
-import { type Schemas, get } from '../api';
+import { type Problem, type Schemas, get } from '../api';
 import { count } from '../format';
 import { lettersAddress, pauseAddress, recordsAddress } from '../route';
 import { useRole } from '../session';
@@ -19,11 +19,13 @@ const STATES: Record<string, [Tone, string]> = {
 type Tenant = Schemas['TenantReport'];
 
 /** The lag report usually lacks the names, so a signed-in user fetches them separately. */
-export function Tenants({ pipeline, tenants }: { pipeline: string; tenants: Schemas['Tenants'] }): VNode {
+export function Tenants({ pipeline, tenants, problems }: { pipeline: string; tenants: Schemas['Tenants']; problems: Problem[] }): VNode {
   const [named, setNamed] = useState<Schemas['Tenants'] | null>();
   const may = useRole();
   usePolling(POLL_MS, () => may('viewer') && get(pipeline, 'tenants').then(reply => setNamed(reply.tenants), () => setNamed(null)), true);
   const { top } = (may('viewer') && named) || tenants;
+  const needsAttention = (name: Tenant['name']): boolean =>
+    name != null && problems.some(({ needs_attention, party }) => needs_attention && party.kind === 'tenant' && party.name === name);
   const actions = ({ name: tenant, state }: Tenant): VNode | string => tenant == null ? '–' : <span class="row controls">
     {tenant && <>
       <a class="button" href={recordsAddress(pipeline, 'waiting', { tenant })}>Retries</a>
@@ -36,7 +38,9 @@ export function Tenants({ pipeline, tenants }: { pipeline: string; tenants: Sche
     <h2>Tenants with a backlog or failures</h2>
     <Grid title="Tenants" rows={top} columns={{
       'Tenant': of => of.name == null ? `#${top.indexOf(of) + 1}` : of.name ? <bdi>{of.name}</bdi> : <i>no tenant</i>,
-      'State': ({ state }) => {
+      'State': ({ name, state }) => {
+        // A tenant whose calls hang or are rejected still has the state `running`.
+        if (state === 'running' && needsAttention(name)) return <Badge tone="bad" text="Needs attention" />;
         const [tone, text] = STATES[state] ?? ['warn', state];
         return <Badge tone={tone} text={text} />;
       },

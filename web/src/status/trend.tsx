@@ -6,7 +6,7 @@ import { type Schemas, get } from '../api';
 import { most, rate } from '../format';
 import { usePolling } from '../task';
 
-const POLL_MS = 20000;
+const POLL_MS = 10000;
 const SECONDS = 900;
 const [WIDTH, HEIGHT] = [120, 28];
 
@@ -16,7 +16,7 @@ export function Trend({ pipeline }: { pipeline: string }): VNode {
   const recent = series?.succeeded.map((good, step) => ({ good, bad: good == null ? null : (series.retried[step] ?? 0) + (series.dead[step] ?? 0) }))
     .slice(-SECONDS / series.step_seconds) ?? [];
   const steps = recent.slice(recent.findIndex(step => step.good != null));
-  if (steps.length < 2) return <span class="soft">–</span>;
+  if (steps.length < 2) return <small>no trend yet</small>;
   const [good, bad] = [most(steps, step => step.good), most(steps, step => step.bad)];
   const path = (line: 'good' | 'bad'): string => steps.map(({ [line]: value }, index) => value == null ? ''
     : `${steps[index - 1]?.[line] == null ? 'M' : 'L'}${index * WIDTH / (steps.length - 1)} ${HEIGHT - 1 - value / (Math.max(good, bad) || 1) * (HEIGHT - 2)}`).join('');
