@@ -214,3 +214,29 @@ fn a_blocked_key_has_the_command_that_shows_it() {
         "redrive versions ls --held --pipeline pay"
     );
 }
+
+#[test]
+fn a_tenant_whose_calls_hang_has_a_backlog_and_is_paused_first() {
+    let problem = problems(&noisy("stall tenant-1, wait 24")).remove(0);
+    assert_eq!(problem.title, "Calls for tenant `tenant-1` are hanging");
+    assert_eq!(problem.actions[0].label, "Pause tenant");
+    assert!(problem.records > Some(0));
+}
+
+#[test]
+fn a_killed_process_is_one_problem_for_all_its_pipelines() {
+    let pay = noisy("peer, revoke, wait 14").lag;
+    let mut ship = pay.clone();
+    "ship".clone_into(&mut ship.pipeline);
+    let mut all = rank(&[pay, ship]);
+    all.retain(|it| ["worker-lost", "blocked"].contains(&it.kind.as_str()));
+    assert_eq!(all.len(), 1, "{all:#?}");
+}
+
+#[test]
+fn a_burst_is_part_of_the_problem_of_its_failing_tenant() {
+    let mut all = problems(&noisy("fail tenant-3 100 422, cases 30, wait 20"));
+    all.retain(|it| it.party.name.as_deref() == Some("tenant-3"));
+    assert_eq!(all.len(), 1, "{all:#?}");
+    assert!(all[0].since.is_some());
+}
