@@ -368,7 +368,7 @@ impl fmt::Display for Exposition<'_> {
                     .map_or_else(|| format!("#{rank}"), |name| escaped(name.as_str()));
                 tenants.push((format!(r#"{of},tenant="{name}""#), tenant));
             }
-            let found = (self.lag.problems.iter()).filter(|one| one.pipeline == it.pipeline);
+            let found = (self.lag.problems.iter()).filter(|one| one.affects(&it.pipeline));
             for one in found.take(MAX_PROBLEMS) {
                 let (kind, party_kind) = (one.kind.as_str(), one.party.kind.as_str());
                 let party = escaped(one.party.name.as_deref().unwrap_or("(hidden)"));

@@ -17,12 +17,13 @@ use redrive_telemetry::cause;
 mod action;
 mod kind;
 mod of_burst;
+mod of_instance;
 mod of_party;
 mod of_pipeline;
 
 pub use action::Action;
 pub use kind::{ActionKind, PartyKind, ProblemKind};
-pub(super) use of_party::lost_workers;
+pub(super) use of_instance::lost_workers;
 
 /// Something that is wrong with a pipeline or a part of it.
 #[derive(Clone, Debug, Serialize, ToSchema)]
@@ -36,6 +37,9 @@ pub struct Problem {
     /// `None` if it began before the reporting process did, and nothing records when.
     pub since: Option<i64>,
     pub pipeline: String,
+    /// The other pipelines that it affects.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub other_pipelines: Vec<String>,
     pub party: Party,
     /// Its backlog or its dead letters.
     pub records: Option<u64>,
@@ -69,10 +73,12 @@ pub struct Example {
 
 /// The problems that need attention come first, and causes before their symptoms.
 pub fn rank(pipelines: &[PipelineLag]) -> Vec<Problem> {
-    let mut all = Vec::new();
+    let mut all = of_instance::find(pipelines);
     for lag in pipelines {
-        let of_parties = of_party::find(lag);
-        all.extend(of_pipeline::find(lag, &of_parties));
+        let mut of_parties = of_party::find(lag);
+        let mut others = of_pipeline::find(lag, &of_parties);
+        others.retain(|it| !of_burst::merge(it, &mut of_parties));
+        all.extend(others);
         all.extend(of_parties);
     }
     // Failing parties are in the order of their evidence, whatever their kinds.
@@ -106,6 +112,7 @@ impl Problem {
             title,
             since: None,
             pipeline: lag.pipeline.clone(),
+            other_pipelines: Vec::new(),
             party: Party {
                 kind: PartyKind::Pipeline,
                 name: Some(lag.pipeline.clone()),
@@ -127,6 +134,16 @@ impl Problem {
             format!("{}/{:016x}", self.id, HASHER.hash_one(identity))
         };
         Self { id, party, ..self }
+    }
+
+    /// Compares the ends of the ids, which differ even if the names are hidden.
+    fn has_party_of(&self, other: &Self) -> bool {
+        self.party.kind == other.party.kind
+            && (self.id.split('/').skip(2)).eq(other.id.split('/').skip(2))
+    }
+
+    pub(super) fn affects(&self, pipeline: &str) -> bool {
+        self.pipeline == pipeline || self.other_pipelines.iter().any(|it| it == pipeline)
     }
 }
 

@@ -490,7 +490,17 @@ fn healthy(lag: &PipelineLag, inputs: &StateInputs) -> Finding {
             (PipelineState::Waiting, "nothing is due".to_owned())
         }
         (0, _) => {
-            let next = next_due_seconds.map(|next| format!(", the next is due in {}", span(next)));
+            // The due time of a record is not known until its worker has fetched it.
+            let may_be_earlier = |next: f64| {
+                lag.lanes.iter().any(|it| {
+                    it.numbers.waiting > 0
+                        && it.numbers.next_due_seconds.is_none()
+                        && it.delay_seconds.is_some_and(|delay| delay < next)
+                })
+            };
+            let next = next_due_seconds
+                .filter(|next| !may_be_earlier(*next))
+                .map(|next| format!(", the next is due in {}", span(next)));
             (
                 PipelineState::Waiting,
                 format!(

@@ -217,7 +217,7 @@ impl<'a> LiveWorkers<'a> {
                 return (!self.workers.is_empty()).then(|| {
                     (
                         NO_WORKER,
-                        "no worker has them: a worker is down or starting, or the group is rebalancing"
+                        "not assigned: a worker is down or starting, or the group is rebalancing"
                             .to_owned(),
                     )
                 });

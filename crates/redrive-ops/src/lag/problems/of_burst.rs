@@ -66,3 +66,24 @@ pub(super) fn find(lag: &PipelineLag, open: u64, oldest: i64) -> Vec<Problem> {
     let all = all.into_iter().map(|(_, it)| it);
     all.filter(|it| Some(it.party.kind) == kind).collect()
 }
+
+/// Adds a burst to the problem of its party, if that party's calls are still rejected. Returns
+/// whether it did.
+pub(super) fn merge(burst: &Problem, of_parties: &mut [Problem]) -> bool {
+    let cause = of_parties.iter_mut().find(|it| {
+        let is_rejected = it.example.as_ref().is_some_and(|it| !it.is_retried());
+        it.kind.is_failing_party() && is_rejected && it.has_party_of(burst)
+    });
+    let Some(cause) = cause.filter(|_| burst.kind == ProblemKind::DeadLetters) else {
+        return false;
+    };
+    cause.since = cause.since.into_iter().chain(burst.since).min();
+    cause.records = cause.records.filter(|it| *it > 0).or(burst.records);
+    cause.explanation = (cause.explanation.take()).map(|it| format!("{it}; {}", burst.title));
+    let runbook = burst
+        .actions
+        .iter()
+        .find(|it| it.kind == ActionKind::Runbook);
+    cause.actions.extend(runbook.cloned());
+    true
+}

@@ -1,12 +1,12 @@
-//! The problems of one tenant, server, source topic, key or worker.
+//! The problems of one tenant, server, source topic or key.
 
 use std::time::Duration;
 
 use super::{Action, ActionKind, Example, Party, PartyKind, Problem, ProblemKind, before};
 use crate::lag::incident::plural;
 use crate::lag::parties::{self, PartySummary, Subject};
-use crate::lag::report::{DepartedWorker, PipelineLag};
-use crate::lag::state::{PipelineState, span};
+use crate::lag::report::PipelineLag;
+use crate::lag::state::span;
 use crate::lag::tenants::TenantReport;
 use crate::lag::warning::WarningKind;
 use redrive_core::config::tenant::TenantState;
@@ -18,9 +18,6 @@ const MANY_ATTEMPTS: u64 = 3;
 /// A key whose blocker has failed less often is listed after this many seconds.
 const LISTED_HOLD_SECONDS: f64 = 15.0;
 
-/// A lost worker needs attention for this many milliseconds. After that, the others have its tasks.
-const RECENT_LOSS_MILLIS: i64 = 600_000;
-
 pub(super) fn find(lag: &PipelineLag) -> Vec<Problem> {
     let tenants = lag.tenants.iter().flat_map(|it| &it.top);
     let paused = tenants.filter(|it| it.state == TenantState::Paused.as_str());
@@ -31,7 +28,6 @@ pub(super) fn find(lag: &PipelineLag) -> Vec<Problem> {
     );
     all.extend(paused.map(|it| paused_tenant(lag, it)));
     all.extend(blocked_key(lag));
-    all.extend(lost_workers(lag).map(|it| lost_worker(lag, it)));
     for (topic, trouble) in lag.sources.iter().flat_map(|it| it.in_trouble()) {
         let title = format!("Source topic `{topic}` {}", trouble.text());
         let problem = Problem {
@@ -47,16 +43,6 @@ pub(super) fn find(lag: &PipelineLag) -> Vec<Problem> {
         all.push(problem.about(named(PartyKind::Topic, topic), topic));
     }
     all
-}
-
-/// The workers that stopped without a shutdown. None while heartbeats cannot be read.
-pub(in crate::lag) fn lost_workers(lag: &PipelineLag) -> impl Iterator<Item = &DepartedWorker> {
-    let is_known = lag.total.is_some()
-        && lag
-            .findings
-            .iter()
-            .all(|it| it.state != PipelineState::Unknown);
-    (lag.departed_workers.iter()).filter(move |it| is_known && !it.graceful)
 }
 
 fn failing(lag: &PipelineLag, it: &PartySummary) -> Option<Problem> {
@@ -85,9 +71,11 @@ fn failing(lag: &PipelineLag, it: &PartySummary) -> Option<Problem> {
         described(&party),
         it.example.as_ref().map(|it| Example::of(lag, it)),
     );
-    let (title, explanation, example) = if it.hung > 0 && !it.mostly_fails() {
+    let is_hanging = it.hung > 0 && !it.mostly_fails();
+    let hung = u64::try_from(it.hung).unwrap_or(u64::MAX);
+    let (title, explanation, example) = if is_hanging {
         let age = span(Duration::from_millis(it.hung_for).as_secs_f64());
-        let calls = plural(u64::try_from(it.hung).unwrap_or(u64::MAX), "call");
+        let calls = plural(hung, "call");
         // Until the first timeout, any failure of the party has another cause.
         let timeout = example.filter(|it| it.reason == Reason::Timeout.to_string());
         let example = timeout.unwrap_or_else(|| Example {
@@ -98,7 +86,7 @@ fn failing(lag: &PipelineLag, it: &PartySummary) -> Option<Problem> {
             at: lag.at,
         });
         (
-            format!("The calls of {who} hang"),
+            format!("Calls for {who} are hanging"),
             format!("{calls} without a response, the oldest for {age}"),
             Some(example),
         )
@@ -116,19 +104,27 @@ fn failing(lag: &PipelineLag, it: &PartySummary) -> Option<Problem> {
             .and_then(Example::hint)
             .map(|hint| format!(": {hint}"));
         (
-            format!("The calls of {who} fail"),
+            format!("Calls for {who} are failing"),
             counts + &hint.unwrap_or_default(),
             example,
         )
     };
-    let kinds = if example.as_ref().is_none_or(Example::is_retried) {
+    let kinds = if is_hanging {
+        // Its records are due or in calls. None waits in a tier before a call times out.
+        [ActionKind::Pause, ActionKind::Due]
+    } else if example.as_ref().is_none_or(Example::is_retried) {
         [ActionKind::Waiting, ActionKind::Pause]
     } else {
         [ActionKind::DeadLetters, ActionKind::Pause]
     };
+    // Heartbeats do not count a tenant's queued records, so this is a lower bound.
+    let in_calls = (party.kind == PartyKind::Tenant && hung > 0).then_some(hung);
+    let backlog = parties::deferred(lag, &it.subject)
+        .into_iter()
+        .chain(in_calls);
     let problem = Problem {
         since: (it.failing_for).map(|age| lag.at.saturating_sub_unsigned(age.max(it.hung_for))),
-        records: parties::deferred(lag, &it.subject),
+        records: backlog.reduce(u64::saturating_add),
         explanation: Some(explanation),
         example,
         actions: actions(lag, &kinds, &party),
@@ -184,8 +180,8 @@ fn blocked_key(lag: &PipelineLag) -> Option<Problem> {
     }
     let attempts = key.map(|it| {
         format!(
-            "the record before them has failed in attempt {}",
-            it.consecutive_failures
+            "the record before them has failed {}",
+            plural(it.consecutive_failures, "time")
         )
     });
     Some(Problem {
@@ -205,25 +201,6 @@ fn blocked_key(lag: &PipelineLag) -> Option<Problem> {
             "Records are held behind a blocked key".to_owned(),
         )
     })
-}
-
-fn lost_worker(lag: &PipelineLag, it: &DepartedWorker) -> Problem {
-    let host = it
-        .host
-        .as_ref()
-        .map(|host| format!(" on {host}"))
-        .unwrap_or_default();
-    let title = format!("Worker {}{host} stopped without a shutdown", it.name);
-    let problem = Problem {
-        needs_attention: lag.at.saturating_sub(it.last_seen) < RECENT_LOSS_MILLIS,
-        since: Some(it.last_seen),
-        explanation: Some(
-            "it was killed, has crashed or hangs, or cannot reach the brokers".to_owned(),
-        ),
-        actions: vec![Action::new(lag, ActionKind::Workers)],
-        ..Problem::new(lag, ProblemKind::WorkerLost, title)
-    };
-    problem.about(named(PartyKind::Worker, &it.name), &it.name)
 }
 
 pub(super) fn actions(lag: &PipelineLag, kinds: &[ActionKind], party: &Party) -> Vec<Action> {

@@ -1,7 +1,7 @@
 //! The problems of a whole pipeline: its states, incidents and warnings that no party explains.
 
 use super::of_party::paused_by;
-use super::{Action, ActionKind, Example, Problem, ProblemKind, before, of_burst};
+use super::{Action, ActionKind, Example, Problem, ProblemKind, before, of_burst, of_instance};
 use crate::lag::calls::sum;
 use crate::lag::incident::{IncidentKind, open_dead_letters, plural};
 use crate::lag::report::{Finding, PipelineLag, Warning};
@@ -86,6 +86,11 @@ fn of_state(lag: &PipelineLag, finding: &Finding) -> Option<Problem> {
     }
     let has_no_worker =
         kind == P::Stopped || kind == P::Blocked && lag.blocked.iter().all(|it| it.by == NO_WORKER);
+    // The problem of the lost worker explains its tasks.
+    let is_unowned = kind == P::Blocked && has_no_worker && !lag.blocked.is_empty();
+    if is_unowned && of_instance::has_recent_loss(lag) {
+        return None;
+    }
     if has_no_worker && lag.departed_workers.iter().all(|it| it.graceful) {
         let lasted = problem.since.map(|since| lag.at.saturating_sub(since));
         problem.needs_attention = lasted.is_none_or(|it| it >= RESTART_MILLIS);

@@ -231,6 +231,7 @@ fn a_killed_process_is_one_problem_for_all_its_pipelines() {
     let mut all = rank(&[pay, ship]);
     all.retain(|it| ["worker-lost", "blocked"].contains(&it.kind.as_str()));
     assert_eq!(all.len(), 1, "{all:#?}");
+    assert!(all[0].affects("pay") && all[0].affects("ship"));
 }
 
 #[test]
