@@ -62,9 +62,10 @@ interface ButtonProps {
   value?: string;
   task?: Task;
   isMain?: boolean;
+  isDestructive?: boolean;
   /** Works although a required field is empty. */
   skipsChecks?: boolean;
 }
 
-export const Button = ({ label, value, task, isMain, skipsChecks }: ButtonProps): VNode =>
-  <button class={isMain ? 'main' : ''} value={value} aria-disabled={task?.isBusy} formnovalidate={skipsChecks}>{label}</button>;
+export const Button = ({ label, value, task, isMain, isDestructive, skipsChecks }: ButtonProps): VNode =>
+  <button class={isDestructive ? 'destructive' : isMain ? 'main' : ''} value={value} aria-disabled={task?.isBusy} formnovalidate={skipsChecks}>{label}</button>;

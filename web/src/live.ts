@@ -2,6 +2,7 @@
 
 import { useLayoutEffect, useState } from 'preact/hooks';
 import type { Lag, PipelineLag } from './api';
+import { pipelinesOf } from './status/numbers';
 
 const RECONNECT_MS = 2000;
 /** A silent stream may be dead without an error, so it is reopened after four of the longest refresh intervals. */
@@ -29,7 +30,7 @@ function receive(pipelines: PipelineLag[], before: Received): Received {
 
 /** In the order of their first problems, and then by name. */
 function worstFirst({ pipelines, problems }: Lag): PipelineLag[] {
-  const ranked = [...new Set(problems.map(problem => problem.pipeline))];
+  const ranked = [...new Set(problems.flatMap(pipelinesOf))];
   const rank = (p: PipelineLag): number => ranked.includes(p.pipeline) ? ranked.indexOf(p.pipeline) : ranked.length;
   return [...pipelines].sort((a, b) => rank(a) - rank(b) || a.pipeline.localeCompare(b.pipeline));
 }

@@ -13,6 +13,7 @@ type Reply<P> = (P | Schemas['Outcomes']) & { warnings?: Warning[] };
 interface Props<P> {
   pipeline: string;
   role: Schemas['Role'];
+  isDestructive?: boolean;
   preview: () => Promise<Reply<P>>;
   apply: (preview: P, ticket?: string) => Promise<Reply<P>>;
   /** The label of the button, or `false` if there is nothing to apply. */
@@ -25,7 +26,7 @@ export function Confirmation<P extends object>(props: Props<P>): VNode {
   return useRole()(props.role) ? <Permitted {...props} /> : <p class="soft">This requires the {props.role} role.</p>;
 }
 
-function Permitted<P extends object>({ pipeline, preview: load, apply, label, done, children }: Props<P>): VNode {
+function Permitted<P extends object>({ pipeline, isDestructive, preview: load, apply, label, done, children }: Props<P>): VNode {
   const [reply, task] = useLoad(load);
   const [isSent, setSent] = useState(false);
   const preview = reply && !isOutcomes(reply) && !isSent ? reply as P : undefined;
@@ -38,7 +39,7 @@ function Permitted<P extends object>({ pipeline, preview: load, apply, label, do
     })}>
       <h3>Preview: nothing is changed yet</h3>
       {children(preview)}
-      {button && <div class="fields"><TicketField /><div><Button label={button} task={task} isMain /></div></div>}
+      {button && <div class="fields"><TicketField /><div><Button label={button} task={task} isMain isDestructive={isDestructive} /></div></div>}
     </Form>}
     <p class="row">
       <a href={statusAddress(pipeline)}>Back to the status</a>

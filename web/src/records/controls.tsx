@@ -1,16 +1,18 @@
 /** The actions on a whole pipeline: pause, resume, acknowledging a loss, and resending a time range. */
 
 import type { VNode } from 'preact';
+import { useContext } from 'preact/hooks';
 import { type Schemas, post } from '../api';
 import { Field } from '../form';
 import { count, plural } from '../format';
 import { JobForm, type JobPreview } from '../letters/replay';
 import { usePreview } from '../preview';
-import type { Place } from '../route';
+import { type Place, pauseAddress } from '../route';
 import { useRole } from '../session';
 import { TaskStatus, useTask } from '../task';
 import { Age, Grid, Message, atMost } from '../ui';
 import { Confirmation } from './confirmation';
+import { PipelineContext } from './party';
 
 const TENANT_EFFECTS = {
   pause: 'Its running calls finish, and other tenants continue. Its new records are deferred in the source, where retention still applies.',
@@ -21,19 +23,32 @@ function PauseOrResume({ pipeline, query, action }: Place & { action: 'pause' | 
   const tenant = query.no_tenant ? '' : query.tenant;
   const isTenant = tenant != null;
   const [verb, done] = action === 'pause' ? ['Pause', 'Paused'] : ['Resume', 'Resumed'];
+  const resumesAll = action === 'resume' && !isTenant;
+  // Without a worker, a pause may still be queued.
+  const changesNothing = ({ paused, open_breakers, workers }: Schemas['PausePreview']): boolean => resumesAll && !paused && !open_breakers && workers > 0;
   return <Confirmation<Schemas['PausePreview']> pipeline={pipeline} role="operator"
     preview={() => post(pipeline, action, { tenant })}
     apply={(_, ticket) => post(pipeline, action, { tenant, ticket, yes: true })}
-    label={() => `${verb} ${isTenant ? 'this tenant' : 'all tasks'}`}
+    label={preview => !changesNothing(preview) && `${verb} ${isTenant ? 'this tenant' : 'all tasks'}`}
     done={applied => `${done} ${isTenant ? 'the tenant in ' : ''}${plural(applied, 'task')}.`}>
     {({ tasks, paused, open_breakers: breakers, workers }) => <>
       {isTenant ? <p>Tenant: <b>{tenant ? <bdi>{tenant}</bdi> : <i>records without a tenant</i>}</b></p> : <p>Paused now: {count(paused)} of {plural(tasks, 'task')}.</p>}
       <p>{isTenant ? TENANT_EFFECTS[action] : action === 'pause'
         ? 'A paused task finishes its running calls and starts no others. Its records stay in Kafka, where retention still applies.'
+        : changesNothing({ tasks, paused, open_breakers: breakers, workers }) ? 'No circuit breaker of a worker is open, so there is no task to resume.'
         : `All tasks would call the handler again${breakers ? `, and the circuit breaker of ${plural(breakers, 'worker')} would close` : ''}.`}</p>
+      {resumesAll && <PausedTenants pipeline={pipeline} />}
       {workers === 0 && <Message tone="warn" text="No worker is running" hint="The next one applies the request before its first record." />}
     </>}
   </Confirmation>;
+}
+
+function PausedTenants({ pipeline }: { pipeline: string }): VNode {
+  const paused = useContext(PipelineContext)?.tenants?.top.filter(({ state }) => state === 'paused') ?? [];
+  return <>{paused.map(({ name }, place) => <p key={place}>
+    {name ? <>Tenant <b><bdi>{name}</bdi></b> is paused.</> : name == null ? 'A tenant whose name is masked is paused.' : 'The records without a tenant are paused.'}
+    {name != null && <> <a href={pauseAddress(pipeline, 'resume', name)}>Preview resuming this tenant</a></>}
+  </p>)}</>;
 }
 
 export const Pause = (place: Place): VNode => <PauseOrResume {...place} action="pause" />;

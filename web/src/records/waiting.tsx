@@ -89,7 +89,7 @@ export function Waiting({ pipeline, query }: Place): VNode {
 function Withdraw({ pipeline, query, action }: Place & { action: 'expedite' | 'cancel' }): VNode {
   const [route, selection] = [`waiting/${action}` as const, { lane: query.lane, all: true }];
   const [verb, effect, done] = action === 'expedite' ? ['Retry', 'retried now', 'Sent for a retry'] : ['Cancel', 'cancelled', 'Cancelled'];
-  return <Confirmation<Schemas['WithdrawPreview']> pipeline={pipeline} role="operator"
+  return <Confirmation<Schemas['WithdrawPreview']> pipeline={pipeline} role="operator" isDestructive={action === 'cancel'}
     preview={() => post(pipeline, route, { ...selection, filter: waitingFilter(query) })}
     apply={({ filter }, ticket) => post(pipeline, route, { ...selection, filter, ticket, yes: true })}
     label={({ matched, limit }) => matched > 0 && `${verb} ${matched > limit ? `the first ${count(limit)}` : count(matched)}`}

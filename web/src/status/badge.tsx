@@ -1,6 +1,7 @@
 import type { VNode } from 'preact';
 import type { PipelineLag, Problem, Schemas } from '../api';
 import type { Tone } from '../ui';
+import { pipelinesOf } from './numbers';
 
 const STATES: Record<Schemas['PipelineState'], string> = {
   LOST: 'Records lost', UNKNOWN: 'Unknown', STOPPED: 'Stopped', BLOCKED: 'Blocked', LSO_STUCK: 'Open transaction', PAUSED: 'Paused', STALLED: 'Stalled',
@@ -11,7 +12,7 @@ export const Badge = ({ tone, text }: { tone: Tone; text: string }): VNode => <s
 
 /** A pipeline with a problem is never called healthy, whatever its state. */
 export function PipelineBadge({ p, problems }: { p: PipelineLag; problems: Problem[] }): VNode {
-  const own = problems.filter(problem => problem.pipeline === p.pipeline);
+  const own = problems.filter(problem => pipelinesOf(problem).includes(p.pipeline));
   const isRunning = p.state === 'OK' || p.state === 'WAITING';
   if (own.some(problem => problem.needs_attention)) {
     // An open circuit breaker has the state PAUSED too.

@@ -2,11 +2,11 @@
 
 import type { ComponentChildren, VNode } from 'preact';
 import type { PipelineLag, Schemas } from '../api';
-import { count, most, percent, plural, rate, span, sum, when } from '../format';
+import { count, most, percent, plural, rate, span, sum } from '../format';
 import { WORKERS_ADDRESS } from '../route';
 import { Bar, CountLink, Figure, atMost } from '../ui';
 import { useLinks } from './links';
-import { callRate, heldIn, holds, openBreakers, waitingIn } from './numbers';
+import { callRate, heldIn, holds, nextDue, openBreakers, successRate, waitingIn } from './numbers';
 
 const SOURCE_TOPICS = 3;
 
@@ -17,7 +17,8 @@ export function Flow({ p }: { p: PipelineLag }): VNode {
   const oldest = most(p.held, held => held.oldest_seconds);
   const keys = sum(p.held, held => held.version_keys ?? 0);
   const { forecast, return_to: returnTo } = p;
-  const next = p.total?.next_due_seconds;
+  const next = nextDue(p);
+  const done = returnTo ? forecast?.completions_per_second : successRate(p);
   const waiting = waitingIn(p.lanes);
   return <section class="card part" aria-label="Topology">
     <h2 class="unseen">Topology</h2>
@@ -25,8 +26,8 @@ export function Flow({ p }: { p: PipelineLag }): VNode {
       <Stage kind="source" title={returnTo ? 'Failure topic' : p.sources ? 'Sources' : 'Source'}><Source p={p} /></Stage>
       <Stage kind={`handler ${!p.workers.length || openBreakers(p).length ? 'bad' : ''}`} title={returnTo ? 'Return to your consumer' : 'Handler'}><Handler p={p} /></Stage>
       <Stage kind="done" title={returnTo ? 'Returned' : 'Output'} isBlocked={isBlocked('output')}>
-        {forecast ? <p class="large"><b>{rate(forecast.completions_per_second)}</b></p> : <p class="soft">rate not known</p>}
-        <small>{returnTo ? `to ${returnTo}` : 'handled successfully'}</small>
+        {done != null ? <p class="large"><b>{rate(done)}</b></p> : <p class="soft">rate not known</p>}
+        <small>{returnTo ? `to ${returnTo}` : 'successful calls'}</small>
       </Stage>
       <Stage kind="held" title="Held" isBlocked={isBlocked('held')}>
         <small class="way">order per key</small>
@@ -38,7 +39,7 @@ export function Flow({ p }: { p: PipelineLag }): VNode {
         <small class="way">{returnTo ? 'returned when due' : 'failed; retried when due'}</small>
         <p class="large row apart">
           <Figure {...waiting} word="waiting" href={links.records('waiting')} />
-          {waiting.n > 0 && next != null && <small>the next is due {when(next)}</small>}
+          {waiting.n > 0 && next != null && <small>the next is due {next}</small>}
         </p>
         {tiers.length ? <ol class="chain">{tiers.map(lane => <Tier key={lane.lane} lane={lane} href={links.records('waiting', { lane: lane.lane })} />)}</ol>
           : <small>This pipeline has no tiers.</small>}

@@ -9,14 +9,14 @@ import { Prose, ROWS } from '../ui';
 import { Cases } from './cases';
 import { Flow } from './flow';
 import { History } from './history';
-import { holds, openBreakers } from './numbers';
+import { holds, openBreakers, pipelinesOf } from './numbers';
 import { Panels } from './panels';
 import { Problems } from './problems';
 import { LanesTable, PartitionsTable, SourcesTable } from './tables';
 import { Tenants } from './tenants';
 
 export function Pipeline({ p, problems, isOutdated }: { p: PipelineLag; problems: Problem[]; isOutdated: boolean }): VNode {
-  const own = problems.filter(problem => problem.pipeline === p.pipeline);
+  const own = problems.filter(problem => pipelinesOf(problem).includes(p.pipeline));
   return <div class={isOutdated ? 'outdated' : ''}>
     <Problems problems={own} now={p.at} />
     {p.total && <Flow p={p} />}

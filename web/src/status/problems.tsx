@@ -8,6 +8,7 @@ import { WORKERS_ADDRESS, filled, lettersAddress, pauseAddress, recordsAddress, 
 import { useRole } from '../session';
 import { Age, Prose, isWebAddress } from '../ui';
 import { BlockedKey } from './key';
+import { pipelinesOf } from './numbers';
 
 const COPIED_MS = 2000;
 /** More would push the pipelines off the screen. */
@@ -46,7 +47,7 @@ function Item({ problem, now, namesPipeline }: Omit<Props, 'problems'> & { probl
       <h2><Prose text={sentence(title)} /></h2>
       <p class="row soft">
         <b class="toned">{isUrgent ? 'Needs attention' : 'Warning'}</b>
-        {namesPipeline && <a href={statusAddress(pipeline)}>{pipeline}</a>}
+        {namesPipeline && pipelinesOf(problem).map(name => <a key={name} href={statusAddress(name)}>{name}</a>)}
         {since != null && <span>started <Age at={since} now={now} /></span>}
         {records != null && records > 0 && <span>{isOffsets && records > 1 && '≤\xa0'}{plural(records, 'record')}</span>}
       </p>
