@@ -177,7 +177,11 @@ fn status_writes_nothing_to_a_stopped_pipeline_and_lists_it_after_an_unknown_one
         1,
         &format!("{}  STOPPED", fixture.pipeline.name),
     );
-    assert!(report.starts_with("unmade  UNKNOWN: there is no topic `unmade`"));
+    let (first, _) = report.split_once("  STOPPED").unwrap();
+    assert!(
+        first.contains("\nunmade  UNKNOWN: there is no topic `unmade`"),
+        "{report}"
+    );
     assert!(
         report
             .lines()

@@ -15,7 +15,6 @@ fn status_reports_that_hung_calls_take_all_slots() {
     app.start();
     let pipeline = Quickstart::readme(&app.url())
         .set("handler.http", "concurrency", "2")
-        .set("handler.http", "timeout", "'2m'")
         .create();
     pipeline.send_with(3, &json!({ "simulate": "hang" }));
     let _worker = pipeline.run(0);

@@ -142,7 +142,12 @@ fn time_lag_grows_behind_a_hanging_handler_and_an_open_transaction() {
         }))
         .unwrap();
     handler.hold();
-    let it = TestPipeline::on(kafka, &TopologyBuilder::new(kafka, 2).http(&handler.url));
+    // A longer timeout would raise the thresholds. The record stays in its delivery instead.
+    let draft = TopologyBuilder::new(kafka, 2)
+        .http_with(&handler.url, "30s", &[])
+        .retry("unknown", "'retry'")
+        .retry("in-place", "{ executions = 10, budget = '5m' }");
+    let it = TestPipeline::on(kafka, &draft);
     let (hung, pinned, mut model) = ((it.source(), 0), (it.source(), 1), LogModel::of(&it));
     let began = now();
     model.write(hung, "key", 31..35);
