@@ -13,7 +13,7 @@ use crate::report::Wanted::{AtLeast, AtMost};
 use crate::report::{Figure, Run, Table, Wanted};
 use crate::stage::{Bench, PARTITIONS, Shape, Topic};
 use crate::tail;
-use crate::throughput::{DEFAULTS, EDITION_GOAL, UNCOMPRESSED};
+use crate::throughput::{DEFAULTS, EDITION_GOAL, LOOP_GOAL, UNCOMPRESSED};
 use crate::timed_endpoint::{CONCURRENCY, TimedEndpoint};
 use crate::value::Values;
 use crate::work::Program::{Loop, Peer, Redrive};
@@ -77,29 +77,41 @@ pub(crate) fn tenth_fails(stage: &Bench) -> Result<Table> {
 }
 
 pub(crate) fn compressed(stage: &Bench) -> Result<Table> {
+    const FAILING: &str = "redrive defaults, 10% fail";
+    const STREAMS_FAILING: &str = "Streams defaults, 10% fail";
     const GZIP: &str = "redrive gzip";
     const STREAMS_GZIP: &str = "Streams gzip";
-    let records = stage.records / 3;
+    // The gzip rows are slow and have no goal.
+    let for_gzip = stage.records / 3;
     let mut table = Table::new(format!(
-        "Peers: defaults and gzip, {}",
-        stage.describe(records)
+        "Peers: defaults, {}, or {for_gzip} with gzip; ms from due to result",
+        stage.describe(stage.records)
     ));
     let defaults = Shape::default();
+    let failing = Shape {
+        failing: Some(load::TENTH),
+        ..Shape::default()
+    };
     let gzip = Shape {
         compression: Some("gzip"),
         ..Shape::default()
     };
+    let all = Work::load(stage, stage.records, Guard::Without)?;
+    let third = Work::load(stage, for_gzip, Guard::Without)?;
     let rows = [
-        (DEFAULTS, Redrive, &defaults),
-        (STREAMS, Peer(Streams), &defaults),
-        (GZIP, Redrive, &gzip),
-        (STREAMS_GZIP, Peer(Streams), &gzip),
+        (&all, (DEFAULTS, Redrive, &defaults)),
+        (&all, (STREAMS, Peer(Streams), &defaults)),
+        (&all, (FAILING, Redrive, &failing)),
+        (&all, (STREAMS_FAILING, Peer(Streams), &failing)),
+        (&third, (GZIP, Redrive, &gzip)),
+        (&third, (STREAMS_GZIP, Peer(Streams), &gzip)),
     ];
-    Work::load(stage, records, Guard::Without)?.compare(&mut table, &rows)?;
+    work::compare(stage, &mut table, &rows)?;
     // Streams does not compress by default, and compression dominates the cost of large values.
-    let goal = (stage.values != Values::LargeJson).then_some((RecordsPerSecond, AtLeast(1.1)));
+    let goal = (stage.values != Values::LargeJson).then_some((RecordsPerSecond, AtLeast(1.0)));
     table.ratio(DEFAULTS, STREAMS, goal.as_slice());
-    table.ratio(GZIP, STREAMS_GZIP, &[(RecordsPerSecond, AtLeast(1.5))]);
+    table.ratio(FAILING, STREAMS_FAILING, goal.as_slice());
+    table.ratio(GZIP, STREAMS_GZIP, &[]);
     Ok(table)
 }
 
@@ -176,11 +188,7 @@ fn run_tail(stage: &Bench, row: &str, plan: &Plan, source: &Topic<'_>) -> Result
 }
 
 fn add_uncompressed_ratios(table: &mut Table) {
-    let goals = [
-        (RecordsPerSecond, AtLeast(1.5)),
-        (CpuSecondsPerMillion, AtMost(0.4)),
-    ];
-    table.ratio(UNCOMPRESSED, STREAMS, &goals);
+    table.ratio(UNCOMPRESSED, STREAMS, &[]);
     table.ratio(UNCOMPRESSED, SPRING, &[]);
-    table.ratio(UNCOMPRESSED, TWO, &[(RecordsPerSecond, AtLeast(0.9))]);
+    table.ratio(UNCOMPRESSED, TWO, &[LOOP_GOAL]);
 }

@@ -17,11 +17,14 @@ mod expedite;
 mod guard_keys;
 mod headline;
 mod hot_key;
+mod http_limit;
 mod idle;
+mod instructions;
 mod latency;
 mod lateness;
 mod load;
 mod memory;
+mod nginx;
 mod offset_guard;
 mod peer;
 mod planned;
@@ -35,6 +38,7 @@ mod tail;
 mod tenants;
 mod throughput;
 mod timed_endpoint;
+mod tool;
 mod value;
 mod work;
 mod zipf;
@@ -60,12 +64,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[derive(Parser, Debug)]
 #[command(args_override_self = true)]
 struct Options {
-    /// What is measured; everything where nothing is named.
+    /// What is measured. The default is all but w1, w2, w4 and editions, whose main rows others have too.
     parts: Vec<Part>,
     /// Records of W1. Other loads are parts of it, and timed runs are shorter with fewer.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1_000..=20_000_000))]
     records: u32,
-    /// Durations and record counts of tail, peers-tail, hot-key, zipf, idle, sources and memory, in percent. The targets assume 100.
+    /// Durations and record counts of http-limit's latency, instructions, tail, peers-tail, hot-key, zipf, idle, sources and memory, in percent. The targets assume 100.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100))]
     size: u32,
     /// Runs each benchmark with these kinds of value. The default is json, and all for peers-defaults.
@@ -95,22 +99,29 @@ struct Options {
     /// Be this bare loop.
     #[arg(long, hide = true)]
     bare: Option<String>,
+    /// Run the engine alone on this job.
+    #[arg(long, hide = true)]
+    engine: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Part {
-    /// All five `peers-` benchmarks.
+    /// `http-limit` and all five `peers-` benchmarks.
     Headline,
+    /// A backlog to nginx, beside wrk and with tenants, the offset guard or batches. Also latency at 100 records per second.
+    HttpLimit,
     /// W1 uncompressed, beside Kafka Streams, Spring Kafka, a bare loop and edition 1.
     PeersW1,
     /// W2 uncompressed, beside Kafka Streams, Spring Kafka and a bare loop.
     PeersW2,
-    /// W1 beside Kafka Streams: both with their defaults, and both with gzip.
+    /// Beside Kafka Streams: W1 and W2 with the defaults of both, and W1 with gzip.
     PeersDefaults,
     /// An HTTP echo handler, beside parallel-consumer.
     PeersHttp,
     /// The same with calls of 10 ms and a slow tail.
     PeersTail,
+    /// Instructions and allocations per record, counted by callgrind: the engine alone, passthrough and HTTP.
+    Instructions,
     /// None fails.
     W1,
     /// A tenth fail their first attempt.
@@ -192,7 +203,8 @@ enum Part {
 }
 
 impl Part {
-    const HEADLINE: [Self; 5] = [
+    const HEADLINE: [Self; 6] = [
+        Self::HttpLimit,
         Self::PeersW1,
         Self::PeersW2,
         Self::PeersDefaults,
@@ -200,11 +212,17 @@ impl Part {
         Self::PeersTail,
     ];
 
+    /// Whether it runs if no part is named. `peers-w1` and `peers-w2` have the main rows of W1, W2
+    /// and the editions, and `batches` has that of W4.
+    const fn is_default(self) -> bool {
+        !matches!(self, Self::W1 | Self::W2 | Self::W4 | Self::Editions)
+    }
+
     /// Whether the results depend on the speed of the shared broker.
     const fn needs_warm_broker(self) -> bool {
         !matches!(
             self,
-            Self::Memory | Self::Distant | Self::Idle | Self::Capacity
+            Self::Memory | Self::Distant | Self::Idle | Self::Capacity | Self::Instructions
         )
     }
 
@@ -224,11 +242,12 @@ enum Output {
 
 fn main() -> ExitCode {
     let options = Options::parse();
-    match options
-        .bare
-        .as_deref()
-        .map_or_else(|| run(&options), bare::run)
-    {
+    let result = match (&options.bare, &options.engine) {
+        (Some(order), _) => bare::run(order),
+        (None, Some(job)) => instructions::engine::run(job),
+        (None, None) => run(&options),
+    };
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("bench: {error:#}");
@@ -254,7 +273,11 @@ fn run(options: &Options) -> Result<()> {
     stage.broker = local;
     let mut parts = options.parts.clone();
     if parts.is_empty() {
-        parts.extend(Part::value_variants());
+        parts.extend(
+            Part::value_variants()
+                .iter()
+                .filter(|part| part.is_default()),
+        );
     } else if parts.contains(&Part::Headline) {
         parts.retain(|part| !Part::HEADLINE.contains(part));
         parts.splice(..0, Part::HEADLINE);
@@ -283,6 +306,11 @@ fn run(options: &Options) -> Result<()> {
         match part {
             // Its members are in the list.
             Part::Headline => {}
+            Part::HttpLimit => {
+                tell(http_limit::throughput(&stage)?);
+                tell(http_limit::latency(&stage)?);
+            }
+            Part::Instructions => tell(instructions::per_record(&stage)?),
             Part::PeersW1 => tell(headline::none_fails(&stage)?),
             Part::PeersW2 => tell(headline::tenth_fails(&stage)?),
             Part::PeersDefaults => tell(headline::compressed(&stage)?),

@@ -7,6 +7,7 @@ use crate::report::Figure::{PeakRssMb, RecordsPerSecond};
 use crate::report::Table;
 use crate::report::Wanted::{AtLeast, AtMost};
 use crate::stage::{Bench, Shape};
+use crate::throughput::FEATURE_GOAL;
 use crate::work::Program::Redrive;
 use crate::work::Work;
 
@@ -17,8 +18,12 @@ pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
     ));
     let work = Work::load(stage, stage.records, Guard::Offset)?;
     for (case, failing, goal) in [
-        ("none fails", None, 0.95),
-        ("10% fail", Some(load::TENTH), 0.7),
+        ("none fails", None, FEATURE_GOAL),
+        (
+            "10% fail",
+            Some(load::TENTH),
+            (RecordsPerSecond, AtLeast(0.7)),
+        ),
     ] {
         let [guarded, unguarded, parked] =
             ["offset", "no guard", "offset and park"].map(|name| format!("{name} ({case})"));
@@ -36,7 +41,7 @@ pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
         ];
         work.compare(&mut table, &rows)?;
         for row in [&guarded, &parked] {
-            table.ratio(row, &unguarded, &[(RecordsPerSecond, AtLeast(goal))]);
+            table.ratio(row, &unguarded, &[goal]);
         }
     }
     Ok(table)

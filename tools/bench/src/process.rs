@@ -274,7 +274,7 @@ pub(crate) fn megabytes(id: u32, name: &str) -> Result<f64> {
 }
 
 /// The user and system time of all threads of a process.
-fn cpu_seconds(id: u32) -> Result<f64> {
+pub(crate) fn cpu_seconds(id: u32) -> Result<f64> {
     let stat = read_proc(id, "stat")?;
     // The name is in parentheses and may contain any character. Times are in hundredths of a second.
     let fields = stat

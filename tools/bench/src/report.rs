@@ -14,10 +14,15 @@ pub(crate) enum Figure {
     RecordsPerSecond,
     CpuSecondsPerMillion,
     BrokerCpuSecondsPerMillion,
+    NginxCpuSecondsPerMillion,
+    InstructionsPerRecord,
+    AllocationsPerRecord,
     BytesPerRecord,
     PeakRssMb,
     TransactionsPerSecond,
     RecordsPerTransaction,
+    P50Micros,
+    P99Micros,
     P50Ms,
     P99Ms,
     MaxMs,
@@ -40,10 +45,15 @@ impl Figure {
             Self::RecordsPerSecond => ("records/s", 0),
             Self::CpuSecondsPerMillion => ("CPU s/million", 2),
             Self::BrokerCpuSecondsPerMillion => ("broker CPU s/million", 2),
+            Self::NginxCpuSecondsPerMillion => ("nginx CPU s/million", 2),
+            Self::InstructionsPerRecord => ("instructions/record", 0),
+            Self::AllocationsPerRecord => ("allocations/record", 2),
             Self::BytesPerRecord => ("bytes written/record", 0),
             Self::PeakRssMb => ("peak RSS MB", 0),
             Self::TransactionsPerSecond => ("transactions/s", 1),
             Self::RecordsPerTransaction => ("records each", 0),
+            Self::P50Micros => ("p50 µs", 0),
+            Self::P99Micros => ("p99 µs", 0),
             Self::P50Ms => ("p50 ms", 1),
             Self::P99Ms => ("p99 ms", 1),
             Self::MaxMs => ("max ms", 1),
@@ -64,7 +74,17 @@ impl Figure {
 pub(crate) type Run = BTreeMap<Figure, f64>;
 
 /// The median, 99th percentile and maximum of times in milliseconds.
-pub(crate) fn percentiles(mut times: Vec<f64>) -> Run {
+pub(crate) fn percentiles(times: Vec<f64>) -> Run {
+    let figures = [
+        (Figure::P50Ms, 50),
+        (Figure::P99Ms, 99),
+        (Figure::MaxMs, 100),
+    ];
+    percentiles_as(times, &figures)
+}
+
+/// Gives each figure its percentile of the times.
+pub(crate) fn percentiles_as(mut times: Vec<f64>, figures: &[(Figure, usize)]) -> Run {
     times.sort_unstable_by(f64::total_cmp);
     let at = |(figure, percent): (Figure, usize)| {
         Some((
@@ -72,14 +92,7 @@ pub(crate) fn percentiles(mut times: Vec<f64>) -> Run {
             *times.get((times.len() * percent).div_ceil(100).checked_sub(1)?)?,
         ))
     };
-    [
-        (Figure::P50Ms, 50),
-        (Figure::P99Ms, 99),
-        (Figure::MaxMs, 100),
-    ]
-    .into_iter()
-    .filter_map(at)
-    .collect()
+    figures.iter().copied().filter_map(at).collect()
 }
 
 /// The goal for a figure.
@@ -230,7 +243,12 @@ impl fmt::Display for Table {
         let mut line = |name: &str, cell: &dyn Fn(Figure) -> String| {
             write!(f, "| {name:first$} |")?;
             for figure in &figures {
-                write!(f, " {:>1$} |", cell(**figure), figure.heading().0.len())?;
+                write!(
+                    f,
+                    " {:>1$} |",
+                    cell(**figure),
+                    figure.heading().0.chars().count()
+                )?;
             }
             writeln!(f)
         };

@@ -114,6 +114,8 @@ pub(crate) struct Shape {
     pub(crate) memory_budget_mib: Option<u32>,
     /// Whether `sources` lists the source topic and all topics that are named after it.
     pub(crate) has_sources: bool,
+    /// Without an output, the output topic only gives the app its name.
+    pub(crate) has_output: bool,
     /// Further keys of the pipeline, as TOML.
     pub(crate) keys: String,
 }
@@ -135,6 +137,7 @@ impl Default for Shape {
             compression: None,
             memory_budget_mib: None,
             has_sources: false,
+            has_output: true,
             keys: String::new(),
         }
     }
@@ -296,6 +299,7 @@ impl Bench {
             compression,
             memory_budget_mib,
             has_sources,
+            has_output,
             keys,
         } = shape;
         let handler = match (url, failing) {
@@ -367,6 +371,11 @@ impl Bench {
             .collect();
         let (app, replication, properties) =
             (&output.name, self.replication, properties.join("\n"));
+        let writes = if *has_output {
+            format!("output = {app:?}")
+        } else {
+            String::new()
+        };
         let bootstrap: Vec<_> = bootstrap.split(',').collect();
         let mut text = format!(
             r#"edition = {edition}
@@ -394,7 +403,7 @@ http.admin-listen = {{ env = "ADMIN_LISTEN", default = "off" }}
 [pipeline.work{suffix}]
 {source}
 start = "earliest"
-output = "{app}"
+{writes}
 handler.{handler}
 {timeout}
 retry.tiers = {tiers:?}

@@ -30,20 +30,22 @@ pub(crate) mod outage;
 pub(crate) mod rates;
 pub(crate) mod retries;
 
-const TENANTS: u32 = 50;
+pub(crate) const TENANTS: u32 = 50;
 /// Records per second, where latency is measured.
 const RATE: u32 = 500;
 const DECODE: &str = "decode = 'json'";
+/// The topology keys that turn tenants on.
+pub(crate) const KEYS: &str = "decode = 'json'\ntenants.key.json = '/tenant'";
 
 /// The fields that precede those of an order.
 #[derive(Clone, Copy, Deserialize)]
-struct Order {
-    tenant: u32,
-    number: u32,
+pub(crate) struct Order {
+    pub(crate) tenant: u32,
+    pub(crate) number: u32,
 }
 
 impl Order {
-    fn value(self) -> Vec<u8> {
+    pub(crate) fn value(self) -> Vec<u8> {
         let Self { tenant, number } = self;
         let mut value = format!(r#"{{"tenant":{tenant},"number":{number},"#).into_bytes();
         value.extend(Values::Json.of(number).into_iter().skip(1));
@@ -77,7 +79,11 @@ fn load(
     Ok(())
 }
 
-fn source(stage: &Bench, records: u32, tenant: impl Fn(u32) -> u32) -> Result<Topic<'_>> {
+pub(crate) fn source(
+    stage: &Bench,
+    records: u32,
+    tenant: impl Fn(u32) -> u32,
+) -> Result<Topic<'_>> {
     let source = stage.topic(PARTITIONS)?;
     load((stage, &source), records, None, tenant)?;
     Ok(source)
@@ -127,7 +133,7 @@ fn shape(url: Option<&str>, keys: &str) -> Shape {
     Shape {
         url: url.map(str::to_owned),
         tiers: ["5s", "1m", "10m"].map(str::to_owned).into(),
-        keys: format!("{DECODE}\ntenants.key.json = '/tenant'\n{keys}"),
+        keys: format!("{KEYS}\n{keys}"),
         ..Shape::default()
     }
 }

@@ -20,6 +20,12 @@ pub(crate) const UNCOMPRESSED: &str = "redrive uncompressed";
 /// The goal for edition 2 against edition 1.
 pub(crate) const EDITION_GOAL: (Figure, Wanted) = (CpuSecondsPerMillion, AtMost(1.1));
 
+/// The goal for redrive without compression against loop (b).
+pub(crate) const LOOP_GOAL: (Figure, Wanted) = (RecordsPerSecond, AtLeast(0.95));
+
+/// The goal for the offset guard and for `tenants`, while nothing fails.
+pub(crate) const FEATURE_GOAL: (Figure, Wanted) = (RecordsPerSecond, AtLeast(0.92));
+
 /// Has the broker's JIT compiler see transactions and every codec. Small transactions reach its
 /// thresholds sooner.
 pub(crate) fn warm_broker(stage: &Bench) -> Result<()> {
@@ -50,10 +56,7 @@ pub(crate) fn none_fails(stage: &Bench) -> Result<Table> {
     table.ratio(
         UNCOMPRESSED,
         TWO,
-        &[
-            (RecordsPerSecond, AtLeast(0.9)),
-            (CpuSecondsPerMillion, AtMost(1.25)),
-        ],
+        &[LOOP_GOAL, (CpuSecondsPerMillion, AtMost(1.25))],
     );
     table.ratio(THREE, TWO, &[]);
     table.ratio(DEFAULTS, UNCOMPRESSED, &[]);
@@ -77,7 +80,11 @@ pub(crate) fn retried(stage: &Bench, title: &str, failing: &'static str) -> Resu
     ];
     Work::load(stage, stage.records, Guard::Without)?.compare(&mut table, &rows)?;
     table.ratio(UNCOMPRESSED, ONE, &[]);
-    table.ratio(UNCOMPRESSED, TWO, &[(RecordsPerSecond, AtLeast(0.9))]);
+    let goal = match failing {
+        load::ALL => (RecordsPerSecond, AtLeast(0.9)),
+        _ => LOOP_GOAL,
+    };
+    table.ratio(UNCOMPRESSED, TWO, &[goal]);
     table.ratio(DEFAULTS, UNCOMPRESSED, &[]);
     Ok(table)
 }

@@ -4,10 +4,11 @@ use anyhow::Result;
 
 use super::{DECODE, TENANTS, shape, source};
 use crate::endpoint::Endpoint;
-use crate::report::Figure::{PeakRssMb, RecordsPerSecond};
-use crate::report::Wanted::{AtLeast, AtMost};
+use crate::report::Figure::PeakRssMb;
+use crate::report::Wanted::AtMost;
 use crate::report::{Run, Table};
 use crate::stage::{Bench, PARTITIONS, Shape};
+use crate::throughput::FEATURE_GOAL;
 
 const BUDGET_MIB: u32 = 256;
 const BUDGET: &str = "budget";
@@ -45,7 +46,7 @@ pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
             process.end()?;
             endpoint.had(url.map_or(0, |_| records))?;
         }
-        table.ratio(&with.0, &without.0, &[(RecordsPerSecond, AtLeast(0.9))]);
+        table.ratio(&with.0, &without.0, &[FEATURE_GOAL]);
     }
     Ok(table)
 }
