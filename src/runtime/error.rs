@@ -85,6 +85,7 @@ impl From<WorkerError> for RunError {
         let detail = error.to_string();
         let ended = match error {
             WorkerError::Client(error) => return error.into(),
+            WorkerError::Thread(error) => return thread_error(error),
             WorkerError::Transactor(
                 TransactorError::Settings(_) | TransactorError::Authentication { .. },
             ) => Ended::BadConfiguration,

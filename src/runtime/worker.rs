@@ -86,6 +86,8 @@ pub(crate) enum WorkerError {
     Transactor(#[from] TransactorError),
     #[error("the transactional producer failed: {detail}")]
     TransactorEnded { detail: String },
+    #[error(transparent)]
+    Thread(#[from] std::io::Error),
 }
 
 /// Whether the event loop continues.
@@ -314,6 +316,7 @@ impl WorkerLoop {
                 return Ok(stop);
             }
         }
+        self.calls.flush();
         Ok(LoopControl::Continue)
     }
 

@@ -1,6 +1,7 @@
 //! Runs handler calls and tracks those in flight.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
@@ -23,110 +24,145 @@ use redrive_core::time::Monotonic;
 use redrive_core::worker::event::HandlerCall;
 use redrive_handler::{AnyHandler, Caller, StartedCall};
 use redrive_telemetry::Telemetry;
-use redrive_telemetry::event::{ExecutionEnded, ExecutionStarted};
+use redrive_telemetry::event::ExecutionStarted;
 use redrive_telemetry::span::{CallKind, Span, Tracer};
 
 mod batch;
+mod execution;
+mod http_thread;
 mod job;
+
+use execution::{Execution, Recorder};
+use http_thread::HttpThread;
 
 /// A worker's handler and its calls in flight.
 #[derive(Debug)]
 pub(crate) struct HandlerCalls {
     handler: AnyHandler,
-    caller: Caller,
+    executor: Executor,
     tracer: Option<Arc<Tracer>>,
-    outcomes: UnboundedSender<(DeliveryId, Outcome)>,
+    /// The runtime of the executor.
     runtime: Handle,
     messages: Sender<WorkerMessage>,
-    telemetry: Arc<Telemetry>,
-    clock: Clock,
+    recorder: Recorder,
     mask: Arc<Mask>,
     running: BTreeMap<DeliveryId, RunningCall>,
     batches: BTreeMap<BatchId, batch::RunningBatch>,
 }
 
+/// Where single calls run.
+#[derive(Debug)]
+enum Executor {
+    /// Users' code may compute or block. It is polled once on the worker's thread, and continues in
+    /// a task of its own.
+    Tasks {
+        caller: Caller,
+        outcomes: UnboundedSender<(DeliveryId, Outcome)>,
+    },
+    Http(HttpThread),
+}
+
 /// A single call, a verification or a poll in flight.
 #[derive(Debug)]
 struct RunningCall {
-    task: AbortHandle,
+    /// `None` if [`HttpThread`] cancels it.
+    task: Option<AbortHandle>,
     began: Monotonic,
 }
 
 impl HandlerCalls {
-    /// Calls that do not complete immediately run on `runtime` and report through `messages`.
+    /// Calls that do not complete immediately report through `messages`. They run on `shared`, or
+    /// without it on a thread of their own.
     pub(crate) fn new(
         handler: AnyHandler,
         tracer: Option<Arc<Tracer>>,
-        runtime: Handle,
+        shared: Option<Handle>,
         messages: Sender<WorkerMessage>,
         telemetry: Arc<Telemetry>,
         clock: Clock,
         mask: Mask,
-    ) -> Self {
-        let (outcomes, ended) = unbounded_channel();
-        runtime.spawn(forward_outcomes(ended, messages.clone()));
-        Self {
-            caller: handler.caller(),
-            tracer,
-            outcomes,
+    ) -> io::Result<Self> {
+        let recorder = Recorder { telemetry, clock };
+        let (runtime, executor) = if let Some(runtime) = shared {
+            let (caller, (outcomes, ended)) = (handler.caller(), unbounded_channel());
+            runtime.spawn(forward_outcomes(ended, messages.clone()));
+            (runtime, Executor::Tasks { caller, outcomes })
+        } else {
+            let thread = HttpThread::start(handler.clone(), recorder.clone(), messages.clone())?;
+            (thread.runtime().clone(), Executor::Http(thread))
+        };
+        Ok(Self {
             handler,
+            executor,
+            tracer,
             runtime,
             messages,
-            telemetry,
-            clock,
+            recorder,
             mask: Arc::new(mask),
             running: BTreeMap::new(),
             batches: BTreeMap::new(),
-        }
+        })
     }
 
-    /// Starts a call. Returns the outcome if it is ready at the first poll, without spawning a
-    /// task.
+    /// Starts a call, at the latest with the next [`Self::flush`]. Returns the outcome if it is ready
+    /// at once.
     pub(crate) fn begin(
         &mut self,
-        mut delivery: HandlerCall,
+        delivery: HandlerCall,
         encoder: Option<Box<OutputEncoder>>,
         began: Monotonic,
     ) -> Option<(DeliveryId, Outcome)> {
-        let (id, clock) = (delivery.id, self.clock);
-        let span = self.span(CallKind::Execution, &mut delivery);
-        self.telemetry.emit(ExecutionStarted {
-            delivery: &delivery,
-        });
-        let call = match self.caller.begin(delivery.clone().into()) {
-            StartedCall::Runs(call) => call,
-            StartedCall::Ended(mut outcome) => {
-                encoder
-                    .iter()
-                    .for_each(|encoder| encoder.handled(&mut outcome));
-                let took = clock.mono().since(began);
-                self.telemetry.emit(ExecutionEnded {
-                    delivery: &delivery,
-                    outcome: &outcome,
-                    took,
+        let id = delivery.id;
+        let execution = self.execution(delivery, encoder, began);
+        let task = match &mut self.executor {
+            Executor::Http(thread) => {
+                thread.queue(execution);
+                None
+            }
+            Executor::Tasks { caller, outcomes } => {
+                let call = match caller.begin(execution.delivery.clone().into()) {
+                    StartedCall::Runs(call) => call,
+                    StartedCall::Ended(outcome) => {
+                        return Some(execution.end(outcome, &self.recorder));
+                    }
+                };
+                let (outcomes, recorder) = (outcomes.clone(), self.recorder.clone());
+                let task = self.runtime.spawn(async move {
+                    let _abort = AbortOnPanic;
+                    // If the worker has stopped, the task's next owner delivers the record again.
+                    let _ = outcomes.send(execution.end(call.await, &recorder));
                 });
-                return Some((id, traced(outcome, &delivery, span)));
+                Some(task.abort_handle())
             }
         };
-        let (outcomes, telemetry) = (self.outcomes.clone(), Arc::clone(&self.telemetry));
-        let task = self.runtime.spawn(async move {
-            let _abort = AbortOnPanic;
-            let mut outcome = call.await;
-            encoder
-                .iter()
-                .for_each(|encoder| encoder.handled(&mut outcome));
-            let took = clock.mono().since(began);
-            telemetry.emit(ExecutionEnded {
-                delivery: &delivery,
-                outcome: &outcome,
-                took,
-            });
-            // If the worker has stopped, the task's next owner delivers the record again.
-            let _ = outcomes.send((id, traced(outcome, &delivery, span)));
-        });
-        let task = task.abort_handle();
         self.running.insert(id, RunningCall { task, began });
         None
+    }
+
+    /// Starts the calls that wait to be passed to another thread together.
+    pub(crate) fn flush(&mut self) {
+        if let Executor::Http(thread) = &mut self.executor {
+            thread.flush();
+        }
+    }
+
+    /// Records the start of an execution.
+    fn execution(
+        &self,
+        mut delivery: HandlerCall,
+        encoder: Option<Box<OutputEncoder>>,
+        began: Monotonic,
+    ) -> Execution {
+        let span = self.span(CallKind::Execution, &mut delivery);
+        self.recorder.telemetry.emit(ExecutionStarted {
+            delivery: &delivery,
+        });
+        Execution {
+            delivery,
+            encoder,
+            span,
+            began,
+        }
     }
 
     /// Starts a verification.
@@ -153,7 +189,7 @@ impl HandlerCalls {
             // Fails only if the worker has stopped.
             let _ = messages.send(WorkerMessage::Verified(id, result));
         });
-        let (task, began) = (task.abort_handle(), self.clock.mono());
+        let (task, began) = (Some(task.abort_handle()), self.recorder.clock.mono());
         self.running.insert(id, RunningCall { task, began });
     }
 
@@ -175,10 +211,13 @@ impl HandlerCalls {
         self.running.retain(|id, call| {
             let keep = id.partition != partition;
             if !keep {
-                call.task.abort();
+                call.task.iter().for_each(AbortHandle::abort);
             }
             keep
         });
+        if let Executor::Http(thread) = &mut self.executor {
+            thread.cancel(partition);
+        }
         self.batches
             .retain(|_, batch| !batch.partitions.contains(&partition));
     }
@@ -186,15 +225,6 @@ impl HandlerCalls {
     fn span(&self, call: CallKind, delivery: &mut HandlerCall) -> Option<Box<Span>> {
         self.tracer.as_ref()?.begin(call, delivery)
     }
-}
-
-/// Ends the span of a call and propagates the trace context to the output.
-fn traced(mut outcome: Outcome, delivery: &HandlerCall, span: Option<Box<Span>>) -> Outcome {
-    if let Some(span) = span {
-        span.handled(&outcome);
-    }
-    trace::pass_on(&delivery.envelope.foreign, &mut outcome);
-    outcome
 }
 
 /// Batches outcomes, so that calls which finish together wake the worker once.
@@ -215,7 +245,7 @@ async fn forward_outcomes(
 impl Drop for HandlerCalls {
     fn drop(&mut self) {
         for call in self.running.values() {
-            call.task.abort();
+            call.task.iter().for_each(AbortHandle::abort);
         }
     }
 }

@@ -39,7 +39,7 @@ use redrive_kafka::task_reader::held_reader::HeldReader;
 use redrive_kafka::transaction::{Transactor, TransactorSettings};
 use redrive_telemetry::span::Tracer;
 use redrive_topology::config::PipelineConfig;
-use redrive_topology::model::Start;
+use redrive_topology::model::{HandlerSpec, Start};
 
 /// Everything that a worker is created from.
 #[derive(Debug)]
@@ -58,7 +58,7 @@ pub(crate) struct WorkerSetup {
     pub(crate) codec: Codec,
     /// Present if spans are exported.
     pub(crate) tracer: Option<Arc<Tracer>>,
-    /// Runs handler calls that do not complete immediately.
+    /// Runs the calls of a Rust handler that do not complete immediately.
     pub(crate) runtime: tokio::runtime::Handle,
     pub(crate) clock: Clock,
     pub(crate) reporter: Reporter,
@@ -152,6 +152,7 @@ impl WorkerLoop {
         reporter.watch_data(setup.config.data_warnings.clone());
         reporter.started(&settings.transactional_id);
         let policy = Arc::new(pipeline.policy.clone());
+        let is_http = matches!(pipeline.handler, HandlerSpec::Http(_));
         Ok(Some(Self {
             engine: Engine::new(
                 EngineConfig {
@@ -168,12 +169,12 @@ impl WorkerLoop {
             calls: HandlerCalls::new(
                 setup.handler,
                 setup.tracer,
-                setup.runtime,
+                (!is_http).then_some(setup.runtime),
                 messages,
                 reporter.telemetry(),
                 clock,
                 pipeline.policy.dead_letters.mask.clone(),
-            ),
+            )?,
             isolation: IsolationHandle::new(setup.writer),
             restorer,
             case_loader,

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use super::{HandlerCalls, traced};
+use super::HandlerCalls;
+use super::execution::Execution;
 use crate::runtime::panic::AbortOnPanic;
 use crate::runtime::worker::mailbox::WorkerMessage;
 use redrive_codec::{NoCall, OutputEncoder};
@@ -16,8 +17,7 @@ use redrive_core::record::position::Partition;
 use redrive_core::record::redact::{BatchRedactor, Redactor};
 use redrive_core::time::Monotonic;
 use redrive_core::worker::event::HandlerCall;
-use redrive_telemetry::event::{BatchSent, ExecutionEnded, ExecutionStarted};
-use redrive_telemetry::span::{CallKind, Span};
+use redrive_telemetry::event::BatchSent;
 
 /// A record of a batch, and the result of [`redrive_codec::Codec::prepare_call`] for it.
 pub(crate) type Prepared = (HandlerCall, Result<Option<Box<OutputEncoder>>, NoCall>);
@@ -30,14 +30,7 @@ pub(super) struct RunningBatch {
     _cancel: oneshot::Sender<()>,
 }
 
-/// A record that is sent.
-struct Member {
-    delivery: HandlerCall,
-    encoder: Option<Box<OutputEncoder>>,
-    span: Option<Box<Span>>,
-}
-
-impl Member {
+impl Execution {
     fn redactor(&self, mask: &Mask) -> Redactor {
         let envelope = &self.delivery.envelope;
         let decoded = (self.encoder.as_ref()).and_then(|it| it.redactor(&envelope.foreign));
@@ -54,31 +47,21 @@ impl HandlerCalls {
             .collect();
         let (mut members, mut outcomes) = (Vec::new(), Vec::with_capacity(records.len()));
         let mut excluded = Vec::new();
-        for (mut delivery, prepared) in records {
+        let began = self.recorder.clock.mono();
+        for (delivery, prepared) in records {
             match prepared {
-                Ok(encoder) => {
-                    let span = self.span(CallKind::Execution, &mut delivery);
-                    self.telemetry.emit(ExecutionStarted {
-                        delivery: &delivery,
-                    });
-                    members.push(Member {
-                        delivery,
-                        encoder,
-                        span,
-                    });
-                }
+                Ok(encoder) => members.push(self.execution(delivery, encoder, began)),
                 Err(NoCall::Excluded) => excluded.push(delivery.id),
                 Err(NoCall::Failed(failure)) => {
                     outcomes.push((delivery.id, Outcome::Failed(failure)))
                 }
             }
         }
-        let (handler, messages, clock) = (self.handler.clone(), self.messages.clone(), self.clock);
-        let (telemetry, mask) = (Arc::clone(&self.telemetry), Arc::clone(&self.mask));
+        let (handler, messages) = (self.handler.clone(), self.messages.clone());
+        let (recorder, mask) = (self.recorder.clone(), Arc::clone(&self.mask));
         let (cancel, cancelled) = oneshot::channel();
         self.runtime.spawn(async move {
             let _abort = AbortOnPanic;
-            let began = clock.mono();
             let deliveries: Vec<_> = members
                 .iter()
                 .map(|member| member.delivery.clone().into())
@@ -86,7 +69,7 @@ impl HandlerCalls {
             let result = if deliveries.is_empty() {
                 Some(Ok(Vec::new()))
             } else {
-                telemetry.emit(BatchSent {
+                recorder.telemetry.emit(BatchSent {
                     records: deliveries.len(),
                 });
                 tokio::select! {
@@ -95,7 +78,7 @@ impl HandlerCalls {
                     result = handler.handle_batch(deliveries) => Some(result),
                 }
             };
-            let took = clock.mono().since(began);
+            let now = recorder.clock.mono();
             let (results, scope) = match result {
                 None => (vec![cut(); members.len()], OutcomeScope::Cancelled),
                 Some(Ok(results)) => (
@@ -107,25 +90,10 @@ impl HandlerCalls {
                     OutcomeScope::Call,
                 ),
             };
-            for (
-                Member {
-                    delivery,
-                    encoder,
-                    span,
-                },
-                mut outcome,
-            ) in members.into_iter().zip(results)
-            {
-                if let Some(encoder) = encoder {
-                    encoder.handled(&mut outcome);
-                }
-                telemetry.emit(ExecutionEnded {
-                    delivery: &delivery,
-                    outcome: &outcome,
-                    took,
-                });
-                outcomes.push((delivery.id, traced(outcome, &delivery, span)));
-            }
+            let ended = members.into_iter().zip(results);
+            outcomes.extend(
+                ended.map(|(member, outcome)| member.end_at(now, outcome, &recorder.telemetry)),
+            );
             // If the worker has stopped, the next owners deliver the records again.
             let _ = messages.send(WorkerMessage::BatchEnded(BatchResult {
                 id,
@@ -136,7 +104,7 @@ impl HandlerCalls {
         });
         let batch = RunningBatch {
             partitions,
-            began: clock.mono(),
+            began,
             _cancel: cancel,
         };
         self.batches.insert(id, batch);
@@ -157,7 +125,7 @@ fn cut() -> Outcome {
 }
 
 /// The failure of a whole batch may quote any of its records, and is stored with each of them.
-fn masked(mut failure: Failure, members: &[Member], mask: &Mask) -> Outcome {
+fn masked(mut failure: Failure, members: &[Execution], mask: &Mask) -> Outcome {
     let redactor = BatchRedactor::new(members.iter().map(|member| member.redactor(mask)));
     failure.detail = redactor.detail(&failure.detail).into();
     // This withholds the detail if a value cannot be searched.
@@ -168,7 +136,7 @@ fn masked(mut failure: Failure, members: &[Member], mask: &Mask) -> Outcome {
 }
 
 /// A record's result may quote another record, as the error of a bulk insert does.
-fn masked_results(mut results: Vec<Outcome>, members: &[Member], mask: &Mask) -> Vec<Outcome> {
+fn masked_results(mut results: Vec<Outcome>, members: &[Execution], mask: &Mask) -> Vec<Outcome> {
     if mask.is_empty()
         || results
             .iter()

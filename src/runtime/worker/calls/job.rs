@@ -23,8 +23,8 @@ impl HandlerCalls {
         poll: Option<JobLocation>,
         encoder: Option<Box<OutputEncoder>>,
     ) {
-        let (id, clock, is_poll) = (delivery.id, self.clock, poll.is_some());
-        let (messages, telemetry) = (self.messages.clone(), Arc::clone(&self.telemetry));
+        let (id, clock, is_poll) = (delivery.id, self.recorder.clock, poll.is_some());
+        let (messages, telemetry) = (self.messages.clone(), Arc::clone(&self.recorder.telemetry));
         let span = if is_poll {
             self.span(CallKind::Verification, &mut delivery)
         } else {
@@ -59,7 +59,7 @@ impl HandlerCalls {
             // Fails only if the worker has stopped.
             let _ = messages.send(WorkerMessage::JobAnswered(id, status));
         });
-        let task = task.abort_handle();
+        let task = Some(task.abort_handle());
         self.running.insert(id, RunningCall { task, began });
     }
 }

@@ -43,7 +43,7 @@ impl Fixture {
         let calls = HandlerCalls::new(
             AnyHandler::new(Conflict(Arc::clone(&permits))),
             None,
-            runtime.handle().clone(),
+            Some(runtime.handle().clone()),
             sender,
             Arc::new(telemetry),
             Clock::start(),
@@ -51,7 +51,8 @@ impl Fixture {
                 pointers: Vec::new(),
                 headers: vec![HeaderName::new("email")],
             },
-        );
+        )
+        .unwrap();
         Self {
             calls,
             permits,
@@ -89,7 +90,7 @@ impl Fixture {
 fn a_batch_ages_as_one_call_until_it_ends() {
     let (mut fixture, minute) = (Fixture::new(), Duration::from_secs(60));
     fixture.begin(BatchId(1), [0, 1]);
-    let later = fixture.calls.clock.mono().plus(minute);
+    let later = fixture.calls.recorder.clock.mono().plus(minute);
 
     let ages: Vec<_> = fixture.calls.ages(later).collect();
     assert!(matches!(ages[..], [age] if age >= minute), "{ages:?}");
