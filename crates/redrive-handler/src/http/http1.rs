@@ -82,12 +82,17 @@ impl Http1 {
     ) -> Result<FullResponse, Failure> {
         loop {
             let mut request = request();
-            let connection =
-                timeout_at(bounds.deadline, self.acquire(request.uri(), bounds.timeout)).await;
-            let connection = connection
-                .map_err(|_| not_sent(format!("no connection within {:?}", bounds.timeout)))?;
-            let mut connection =
-                connection.map_err(|error| transport_failure(Cause::NotSent, &*error))?;
+            let mut connection = match self.take_ready() {
+                Some(connection) => connection,
+                // Boxed, so that the future of every call stays small.
+                None => Box::pin(timeout_at(
+                    bounds.deadline,
+                    self.acquire(request.uri(), bounds.timeout),
+                ))
+                .await
+                .map_err(|_| not_sent(format!("no connection within {:?}", bounds.timeout)))?
+                .map_err(|error| transport_failure(Cause::NotSent, &*error))?,
+            };
             self.set_target(&mut request);
             connection.evidence.begin_request();
             let failure =
@@ -195,6 +200,14 @@ impl Http1 {
         }
     }
 
+    /// The newest idle connection, if it can take a request at once.
+    fn take_ready(&self) -> Option<Http1Connection> {
+        let connections = &mut lock(&self.idle).connections;
+        let (since, newest) = connections.back()?;
+        let is_ready = newest.is_current(*since) && newest.sender.is_ready();
+        Some(is_ready.then(|| connections.pop_back())??.1)
+    }
+
     async fn acquire(
         &self,
         uri: &Uri,
@@ -230,10 +243,7 @@ impl Http1 {
         loop {
             let newest = lock(&self.idle).connections.pop_back();
             if let Some((since, mut connection)) = newest {
-                let now = Instant::now();
-                let is_current =
-                    now < since + IDLE && connection.expires.is_none_or(|expires| now < expires);
-                return (is_current && connection.sender.ready().await.is_ok())
+                return (connection.is_current(since) && connection.sender.ready().await.is_ok())
                     .then_some(connection);
             }
             self.released.notified().await;
@@ -276,6 +286,13 @@ impl Http1 {
         }
         drop(idle);
         self.released.notify_one();
+    }
+}
+
+impl Http1Connection {
+    fn is_current(&self, idle_since: Instant) -> bool {
+        let now = Instant::now();
+        now < idle_since + IDLE && self.expires.is_none_or(|expires| now < expires)
     }
 }
 

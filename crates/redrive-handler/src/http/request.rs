@@ -189,9 +189,10 @@ impl RequestTemplate {
         for (name, value) in &self.headers {
             headers.append(name, value.clone());
         }
-        let event_id = envelope.event_id();
-        let operation_id = envelope.identity.operation_id.as_ref().unwrap_or(&event_id);
-        headers.insert(IDEMPOTENCY_KEY, value::text(operation_id));
+        let event_id = value::text(&envelope.event_id());
+        let operation_id = envelope.identity.operation_id.as_ref();
+        let operation_id = operation_id.map_or_else(|| event_id.clone(), value::text);
+        headers.insert(IDEMPOTENCY_KEY, operation_id);
         self.forward(&envelope.foreign, headers);
         let own_event = (self.cloudevents == CloudEvents::Forward)
             .then(|| payload_headers::cloud_event(delivery));
@@ -200,8 +201,8 @@ impl RequestTemplate {
                 headers.insert(name, value);
             }
         } else {
-            headers.insert(CE_SPECVERSION, HeaderValue::from_static("1.0"));
-            headers.insert(CE_ID, value::text(&event_id));
+            headers.insert(CE_SPECVERSION, const { HeaderValue::from_static("1.0") });
+            headers.insert(CE_ID, event_id);
             headers.insert(CE_SOURCE, self.event_source.clone());
             headers.insert(CE_TYPE, self.event_type(delivery));
             if let Some(Ok(time)) =
@@ -210,8 +211,9 @@ impl RequestTemplate {
                 headers.insert(CE_TIME, time);
             }
         }
-        if let Some(key) = &envelope.key {
-            headers.insert(KEY, value::text(&Bytes::from(STANDARD.encode(key))));
+        let base64 = |key| HeaderValue::try_from(STANDARD.encode(key));
+        if let Some(Ok(key)) = envelope.key.as_ref().map(base64) {
+            headers.insert(KEY, key);
         }
         if let Some(key) = delivery.json.as_ref().and_then(|json| json.key.as_ref()) {
             headers.insert(KEY_JSON, value::text(key));
@@ -219,8 +221,8 @@ impl RequestTemplate {
         if let Some(id) = envelope.schema_id {
             headers.insert(SCHEMA_ID, HeaderValue::from(id));
         }
-        headers.insert(ATTEMPT, HeaderValue::from(delivery.attempt));
-        headers.insert(EXECUTION, HeaderValue::from(delivery.execution));
+        headers.insert(ATTEMPT, value::count(delivery.attempt));
+        headers.insert(EXECUTION, value::count(delivery.execution));
         if let Some(due) = delivery.due {
             headers.insert(DUE, HeaderValue::from(due.as_millis()));
         }
@@ -306,11 +308,11 @@ fn type_of(topic: &TopicName) -> HeaderValue {
 fn add_defaults(headers: &mut HeaderMap) {
     headers
         .entry(ACCEPT)
-        .or_insert(HeaderValue::from_static("*/*"));
+        .or_insert(const { HeaderValue::from_static("*/*") });
     // Without it, any content coding is acceptable (RFC 9110, section 12.5.3).
     headers
         .entry(ACCEPT_ENCODING)
-        .or_insert(HeaderValue::from_static("identity"));
+        .or_insert(const { HeaderValue::from_static("identity") });
     headers.entry(USER_AGENT).or_insert(AGENT);
 }
 

@@ -37,14 +37,14 @@ impl FullResponse {
         bounds: CallLimits,
     ) -> Result<Self, Failure> {
         let (head, incoming) = response.into_parts();
-        let body = timeout_at(
-            bounds.deadline,
-            body(incoming, head.version, bounds.max_response_size),
-        )
-        .await;
-        let body = body
-            .map_err(|_| bounds.timed_out())?
-            .map_err(|error| transport_failure(Cause::Cut, &*error))?;
+        let body = if incoming.is_end_stream() {
+            ResponseBody::Whole(Bytes::new())
+        } else {
+            let body = body(incoming, head.version, bounds.max_response_size);
+            (timeout_at(bounds.deadline, body).await)
+                .map_err(|_| bounds.timed_out())?
+                .map_err(|error| transport_failure(Cause::Cut, &*error))?
+        };
         Ok(Self {
             status: head.status,
             headers: head.headers,

@@ -1,7 +1,5 @@
 //! Encodes bytes and timestamps for headers and URLs.
 
-use std::borrow::Cow;
-
 use bytes::Bytes;
 use hyper::header::HeaderValue;
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
@@ -17,14 +15,24 @@ use redrive_core::time::Timestamp;
 )]
 pub(super) fn text(bytes: &Bytes) -> HeaderValue {
     const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
-    let value = match Cow::from(percent_encode(bytes, ESCAPED)) {
-        // A single escaped byte is borrowed too, from a table.
-        Cow::Borrowed(text) if text.len() == bytes.len() => {
-            HeaderValue::from_maybe_shared(bytes.clone())
-        }
-        escaped @ (Cow::Borrowed(_) | Cow::Owned(_)) => HeaderValue::try_from(escaped.into_owned()),
+    // Without an early exit, the compiler checks many bytes at once.
+    let is_plain = bytes.iter().fold(true, |is_plain, byte| {
+        is_plain & byte.is_ascii_graphic() & (*byte != b'"') & (*byte != b'%')
+    });
+    let value = if is_plain {
+        HeaderValue::from_maybe_shared(bytes.clone())
+    } else {
+        HeaderValue::try_from(percent_encode(bytes, ESCAPED).to_string())
     };
     value.expect("printable ASCII")
+}
+
+/// The number of an attempt or an execution. The first needs no allocation.
+pub(super) fn count(number: u32) -> HeaderValue {
+    match number {
+        1 => const { HeaderValue::from_static("1") },
+        _ => number.into(),
+    }
 }
 
 /// Formats a timestamp as RFC 3339 in UTC, with milliseconds. `None` if the record has no timestamp
@@ -50,6 +58,17 @@ mod tests {
             id.as_ptr(),
             "shared, not copied"
         );
+    }
+
+    #[test]
+    fn only_the_bytes_that_the_binding_names_are_escaped() {
+        for byte in 0..=u8::MAX {
+            let expected = match byte {
+                ..=b' ' | b'"' | b'%' | 0x7f.. => format!("a%{byte:02X}"),
+                _ => format!("a{}", char::from(byte)),
+            };
+            assert_eq!(text(&vec![b'a', byte].into()), expected);
+        }
     }
 
     #[test]
