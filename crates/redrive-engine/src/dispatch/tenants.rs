@@ -128,9 +128,8 @@ pub(super) struct Capacity {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Demand {
     pub(crate) to_load: usize,
+    /// What its limits allow before the next sweep, less those that wait for their turn.
     pub(crate) to_admit: usize,
-    /// Whether its limits allow a call before the next sweep.
-    pub(crate) is_soon: bool,
 }
 
 impl Demand {
@@ -140,7 +139,6 @@ impl Demand {
         Self {
             to_load: records,
             to_admit: records,
-            is_soon: records > 0,
         }
     }
 }
@@ -441,7 +439,6 @@ impl Tenants {
                 .calls_until(now, now.plus(Duration::from_secs(2)))
                 .min(capacity.load_size),
             to_admit: calls.min(capacity.per_call).saturating_sub(waiting.count()),
-            is_soon: calls > 0,
         }
     }
 
@@ -586,7 +583,12 @@ impl Tenants {
 
     /// The first tenant of a group.
     fn first(&self, group: Group) -> Option<(&(Group, Rank), &Tenant)> {
-        let first = self.turns.range((group, Rank::default())..).next();
+        // This runs several times for each call, and usually all tenants are in one group.
+        let first = match (self.turns.first_key_value()?, self.turns.last_key_value()?) {
+            (first @ ((of, _), _), _) if *of >= group => Some(first),
+            (_, ((of, _), _)) if *of < group => None,
+            _ => self.turns.range((group, Rank::default())..).next(),
+        };
         first.filter(|((of, _), _)| *of == group)
     }
 

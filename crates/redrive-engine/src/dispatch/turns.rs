@@ -11,6 +11,7 @@ use redrive_core::config::policy::Policy;
 use redrive_core::config::tenant::{Tenant, TenantLimits, TenantState, TenantStatus, top_tenants};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::headers::job;
+use redrive_core::record::position::Lane;
 use redrive_core::time::Monotonic;
 
 use super::breaker::Signal;
@@ -237,6 +238,9 @@ impl Turns {
                 continue;
             };
             cx.outbox.mark_dirty(id.partition);
+            if id.lane == Lane::Held && task.deferral.has_loaded(&tenant) {
+                task.deferral.mark_for_check(tenant.clone());
+            }
             if !recovery::may_call(task, cx) {
                 task.dispatch.suspended.push(id);
             } else if let Some(pending) = task.stage_mut(id).and_then(DeliveryStage::waiting_mut) {

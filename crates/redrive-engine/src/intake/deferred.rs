@@ -155,7 +155,8 @@ pub(super) fn release(
                     .pick_other_keys(&tenant, budget, end, key, &mut offsets);
             }
         }
-        if demand.is_soon && task.deferral.has_loaded(&tenant) {
+        // A tenant that has enough records waiting is marked again at its next turn.
+        if demand.to_admit > 0 && task.deferral.has_loaded(&tenant) {
             task.deferral.mark_for_check(tenant.clone());
             turns.push((tenant, demand.to_admit));
         }
