@@ -272,24 +272,25 @@ fn pop_due(task: &mut Task, lane: Lane, cx: &mut Context<'_>) -> Option<Buffered
 }
 
 fn fetch_more(task: &mut Task, lane: Lane, cx: &mut Context<'_>) {
-    if !task.is_active(lane) && !drops_while_paused(task, lane) {
-        return;
-    }
-    let (partition, epoch, window) = (task.partition, task.epoch, cx.policy.flow.window);
-    let free_window_slots = task.free_window_slots(lane, cx);
-    let most = (window / 2).max(1);
-    let Some(state) = task.lane_mut(lane) else {
-        return;
+    let (partition, epoch) = (task.partition, task.epoch);
+    let most = (cx.policy.flow.window / 2).max(1);
+    let needs_records = |state: &LaneState| {
+        state.presence == LaneTopicState::Present
+            && !state.fetching
+            && state.buffered().len() < most
+            && state.buffered_bytes() < cx.memory.lane_buffer_limit()
+            && state.delayed_until(cx.now.mono).is_none()
     };
-    if state.presence == LaneTopicState::Absent
-        || state.fetching
-        || state.delayed_until(cx.now.mono).is_some()
-        || free_window_slots == 0
-        || state.buffered().len() >= most
-        || state.buffered_bytes() >= cx.memory.lane_buffer_limit()
+    // This runs several times for each call, so the cheap conditions come first.
+    if !task.lane(lane).is_some_and(needs_records)
+        || !task.is_active(lane) && !drops_while_paused(task, lane)
+        || task.free_window_slots(lane, cx) == 0
     {
         return;
     }
+    let Some(state) = task.lane_mut(lane) else {
+        return;
+    };
     state.fetching = true;
     cx.outbox.push(Output::Fetch {
         partition,

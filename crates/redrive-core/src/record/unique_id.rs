@@ -4,8 +4,6 @@
 //! operator command derives the same one, and a record that takes over an offset after log
 //! truncation gets another.
 
-use std::fmt::Write;
-
 use bytes::Bytes;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
@@ -89,8 +87,10 @@ fn unique(envelope: &Envelope, scope: &str) -> Bytes {
         let length: usize = parts.iter().map(|part| part.len()).sum();
         let mut id = String::with_capacity(length + 17);
         id.extend(parts);
-        // Writing to a string cannot fail.
-        let _ = write!(id, "-{hash:016x}");
+        id.push('-');
+        let digit =
+            |place: u32| char::from_digit(u32::try_from((hash >> (4 * place)) & 15).ok()?, 16);
+        id.extend((0..16).rev().filter_map(digit));
         id.into()
     })
 }
@@ -98,8 +98,15 @@ fn unique(envelope: &Envelope, scope: &str) -> Bytes {
 /// The XXH3-64 hash of the concatenated parts.
 fn hash_of(parts: &[&[u8]]) -> u64 {
     // For a small record, a copy costs less than the state of the streaming hasher.
-    if parts.iter().map(|part| part.len()).sum::<usize>() <= 1024 {
-        return xxh3_64(&parts.concat());
+    let mut buffer = [0; 1024];
+    if let Some(joined) = buffer.get_mut(..parts.iter().map(|part| part.len()).sum()) {
+        let mut rest = &mut *joined;
+        for part in parts {
+            let (head, tail) = rest.split_at_mut(part.len());
+            head.copy_from_slice(part);
+            rest = tail;
+        }
+        return xxh3_64(joined);
     }
     let mut hash = Xxh3Default::new();
     parts.iter().for_each(|part| hash.update(part));

@@ -42,6 +42,9 @@ impl Deferral {
 
     /// Lets the displaced records be picked again, if their keys are free.
     pub(crate) fn recall_displaced(&mut self, is_owned: impl Fn(KeyHash) -> bool) {
+        if self.displaced.is_empty() {
+            return;
+        }
         let free = self.displaced.extract_if(.., |_, key| !is_owned(*key));
         for (offset, _) in Vec::from_iter(free) {
             self.revisit(offset);

@@ -158,9 +158,10 @@ pub(super) fn update(task: &mut Task, cx: &mut Context<'_>) {
     }
     let (partition, now) = (task.partition, cx.now.mono);
     if task.dispatch.recovery.crash_suspicion == CrashSuspicion::Unknown
+        && task.dispatch.recovery.progressed_at.is_none()
         && has_committed_past_inherited(task, 1, now)
     {
-        task.dispatch.recovery.progressed_at.get_or_insert(now);
+        task.dispatch.recovery.progressed_at = Some(now);
     }
     let state = &task.dispatch.recovery;
     let is_cleared = match state.crash_suspicion {

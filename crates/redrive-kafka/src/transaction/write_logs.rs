@@ -29,7 +29,7 @@ impl WriteLogs {
         settings: &TransactorSettings,
     ) -> Self {
         let mut last: BTreeMap<Partition, Vec<LastWrite>> = BTreeMap::new();
-        let (mut seen, mut previous) = (BTreeSet::new(), None);
+        let (mut seen, mut targets) = (BTreeSet::new(), BTreeSet::new());
         for (index, write) in transaction.writes.iter().enumerate().rev() {
             let (partition, kind): (_, fn(Destination, Digest) -> LastWrite) = match write.target {
                 Target::Output | Target::Named(_) | Target::StaleOutput => {
@@ -42,10 +42,10 @@ impl WriteLogs {
                 Target::Cases | Target::Audit => continue,
             };
             let key = (write.partition, partition, write.target);
-            if previous == Some(key) || is_checkpoint(write) {
+            if targets.contains(&key) || is_checkpoint(write) {
                 continue;
             }
-            previous = Some(key);
+            targets.insert(key);
             // Two targets can have one topic.
             let topic = settings.topic(write.target);
             if seen.insert((write.partition, partition, topic)) {
