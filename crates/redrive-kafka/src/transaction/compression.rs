@@ -10,6 +10,7 @@ use zlib_rs::DeflateConfig;
 use crate::admin::topic_spec;
 use crate::client::config::TopicProperty;
 use crate::client::stopwatch::MonotonicTimer;
+use redrive_core::record::headers::PREFIX;
 use redrive_core::record::position::TopicName;
 use redrive_core::worker::event::Write;
 use redrive_topology::model::{Kafka, Pipeline};
@@ -165,8 +166,10 @@ impl OutputCompression {
     }
 }
 
+/// Leaves out redrive's own headers. They compress so well that they would decide for every small
+/// record.
 fn append(sample: &mut Vec<u8>, write: &Write) {
-    let headers = write.headers.iter();
+    let headers = (write.headers.iter()).filter(|(name, _)| !name.starts_with(PREFIX));
     let fields = [write.key.as_deref(), write.value.as_deref()]
         .into_iter()
         .chain(headers.flat_map(|(name, value)| [Some(name.as_bytes()), value]));
@@ -177,6 +180,9 @@ fn append(sample: &mut Vec<u8>, write: &Write) {
 
 #[cfg(test)]
 mod tests {
+    use redrive_core::record::position::Partition;
+    use redrive_core::record::{Header, HeaderName};
+    use redrive_core::worker::event::Target;
     use redrive_testkit::random::Random;
 
     use super::*;
@@ -192,5 +198,38 @@ mod tests {
         assert_eq!(level(json), Level::Fast);
         assert_eq!(level(|id| format!("{id:x}").into_bytes()), Level::Normal);
         assert_eq!(level(|id| id.to_be_bytes().to_vec()), Level::Off);
+    }
+
+    #[test]
+    fn only_the_bytes_of_the_user_decide() {
+        let level = |names: [&str; 2]| {
+            let (mut random, mut sample) = (Random::new(1), Vec::new());
+            for offset in 0..1_000 {
+                let id = format!("shop.orders/3/{offset}-{:016x}", random.next());
+                let headers = names.map(|name| Header {
+                    name: HeaderName::new(name),
+                    value: Some(id.clone().into()),
+                });
+                let value = [(); 12].map(|()| random.next().to_be_bytes()).concat();
+                let write = Write {
+                    target: Target::Output,
+                    partition: Partition(3),
+                    timestamp: None,
+                    key: None,
+                    value: Some(value.into()),
+                    headers: headers.to_vec().into(),
+                };
+                append(&mut sample, &write);
+            }
+            Level::of(&sample)
+        };
+        assert_eq!(
+            level(["redrive-event-id", "redrive-operation-id"]),
+            Level::Off
+        );
+        assert_ne!(
+            level(["company-event-id", "company-operation-id"]),
+            Level::Off
+        );
     }
 }
