@@ -32,6 +32,9 @@
 //!
 //! [`run`] blocks. In a service that already has a tokio runtime, use [`run_async`].
 //!
+//! For throughput on Linux, enable the feature `zlib-rs`, which speeds up the compression of outputs,
+//! and make `mimalloc` with its feature `override` the global allocator.
+//!
 //! # Test a handler
 //!
 //! [`Delivery::builder`] creates a delivery without Kafka.
@@ -113,3 +116,8 @@ pub use compat::{core, topology};
 #[cfg(all(doctest, feature = "runtime"))]
 #[doc = include_str!("../docs/rust-handler.md")]
 pub struct RustHandlerGuide;
+
+// The linker must find these functions before those of the zlib that rdkafka-sys builds. It searches
+// the crate that was named last first.
+#[cfg(all(feature = "zlib-rs", target_os = "linux"))]
+use libz_rs_sys as _;
