@@ -22,6 +22,7 @@ fn the_binary_compresses_with_zlib_rs() {
 /// This test program is one.
 #[test]
 fn a_program_that_uses_the_library_compresses_with_zlib_rs() {
-    std::hint::black_box(redrive::run as fn(_, _, _, _) -> _);
+    let run: fn(_, _, _, _) -> _ = redrive::run;
+    std::hint::black_box(run);
     assert_uses_zlib_rs(&std::env::current_exe().unwrap());
 }

@@ -136,10 +136,11 @@ fn a_quoted_header_is_masked_whole_even_if_it_resembles_that_of_another_record()
         pointers: Vec::new(),
         headers: vec![HeaderName::new("email")],
     };
-    let members = ["bob@warehouse.example", "ann.lee@warehouse.example"].map(|email| Member {
+    let members = ["bob@warehouse.example", "ann.lee@warehouse.example"].map(|email| Execution {
         delivery: Delivery::builder().header("email", email).build().into(),
         encoder: None,
         span: None,
+        began: Monotonic::default(),
     });
     let failure = |detail: &str| Failure {
         cause: Cause::status(409),
