@@ -85,6 +85,7 @@ mod skip;
 mod sources;
 mod stale;
 mod status;
+mod tenants;
 mod tombstone;
 mod verify;
 mod withdrawal;

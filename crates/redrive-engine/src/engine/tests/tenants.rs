@@ -1,0 +1,41 @@
+//! The deferred records of tenants.
+
+use super::*;
+use redrive_core::config::tenant::Tenant;
+
+fn task(worker: &mut Worker) -> &mut Task {
+    worker.engine.assignment.tasks_mut().get_mut(P).unwrap()
+}
+
+#[test]
+fn a_backlog_is_checked_at_each_turn_of_its_tenant_and_not_between_turns() {
+    let mut worker = Worker::running(Policy {
+        tenants: Some(Arc::default()),
+        concurrency: Some(1),
+        ..policy(&[5])
+    });
+    assert!(task(&mut worker).deferral.pause(Tenant::default()));
+    worker.fetch(Lane::Source, (0..8).map(|at| record(at, "")).collect());
+    while !worker.transactions.is_empty() {
+        worker.end(TransactionResult::Committed);
+    }
+    assert!(worker.deliveries.is_empty());
+
+    task(&mut worker).deferral.resume(&Tenant::default());
+    while let Some(output) = worker.others.pop() {
+        if let Output::LoadDeferred(mut load) = output {
+            for offset in std::mem::take(&mut load.offsets) {
+                load.add(record(offset.0, ""));
+            }
+            worker.handle(Input::DeferredLoaded(load));
+        }
+    }
+    assert!(task(&mut worker).deferral.has_loaded(&Tenant::default()));
+
+    // No time passes and no transaction ends, because both would check all backlogs.
+    for offset in 0..8 {
+        assert!(task(&mut worker).deferral.is_idle(), "before {offset}");
+        let call = worker.answer(done());
+        assert_eq!(call.envelope.origin.offset, Offset(offset));
+    }
+}
