@@ -1,7 +1,8 @@
 //! Credentials whose files are replaced while the process runs.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::thread;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -9,8 +10,13 @@ use tokio::time::Instant;
 /// A value is loaded again if it is older than this when it is used.
 const MAX_AGE: Duration = Duration::from_secs(1);
 
+/// The longest wait for the files. The caller's thread may serve other calls.
+const MAX_WAIT: Duration = Duration::from_millis(50);
+
 /// A value that follows its files. While they are unusable, the last usable value stays.
-pub struct Reloaded<T> {
+pub struct Reloaded<T>(Arc<Shared<T>>);
+
+struct Shared<T> {
     /// The topology's key, for the log.
     key: &'static str,
     load: Box<dyn Fn() -> Result<T, String> + Send + Sync>,
@@ -19,12 +25,12 @@ pub struct Reloaded<T> {
 
 struct State<T> {
     value: Arc<T>,
-    /// `None` while a caller is loading it.
+    /// `None` while it is being loaded.
     loaded_at: Option<Instant>,
     is_failing: bool,
 }
 
-impl<T> Reloaded<T> {
+impl<T: Send + Sync + 'static> Reloaded<T> {
     /// Fails with the error of the first load.
     pub fn new(
         key: &'static str,
@@ -36,21 +42,32 @@ impl<T> Reloaded<T> {
             is_failing: false,
         });
         let load = Box::new(load);
-        Ok(Self { key, load, state })
+        Ok(Self(Arc::new(Shared { key, load, state })))
     }
 
-    /// At most one caller reads the files, so a stalled volume blocks no other thread.
+    /// Another thread reads the files. If their volume stalls, the previous value is returned.
     pub fn current(&self) -> Arc<T> {
-        let mut state = self.state();
-        if state
-            .loaded_at
-            .take_if(|at| at.elapsed() >= MAX_AGE)
-            .is_none()
-        {
+        let mut state = self.0.state();
+        let is_old = |at: &mut Instant| at.elapsed() >= MAX_AGE;
+        if state.loaded_at.take_if(is_old).is_none() {
             return Arc::clone(&state.value);
         }
         drop(state);
-        let loaded = (self.load)();
+        let (shared, (sender, ended)) = (Arc::clone(&self.0), mpsc::channel::<()>());
+        let reload = move || {
+            shared.replace((shared.load)());
+            drop(sender);
+        };
+        if let Err(error) = thread::Builder::new().spawn(reload) {
+            (self.0).replace(Err(format!("cannot start a thread: {error}")));
+        }
+        let _ = ended.recv_timeout(MAX_WAIT);
+        Arc::clone(&self.0.state().value)
+    }
+}
+
+impl<T> Shared<T> {
+    fn replace(&self, loaded: Result<T, String>) {
         let mut state = self.state();
         let was_failing = std::mem::replace(&mut state.is_failing, loaded.is_err());
         match loaded {
@@ -63,7 +80,6 @@ impl<T> Reloaded<T> {
             ),
         }
         state.loaded_at = Some(Instant::now());
-        Arc::clone(&state.value)
     }
 
     fn state(&self) -> MutexGuard<'_, State<T>> {
@@ -73,19 +89,16 @@ impl<T> Reloaded<T> {
 
 impl<T> fmt::Debug for Reloaded<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Reloaded({})", self.key)
+        write!(f, "Reloaded({})", self.0.key)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc;
-    use std::thread;
-
     use super::*;
 
     #[test]
-    fn a_stalled_reload_blocks_no_other_caller() {
+    fn a_stalled_reload_blocks_no_caller() {
         let ((started, starts), (contents, file)) = (mpsc::channel(), mpsc::channel());
         let file = Mutex::new(file);
         let load = move || {
@@ -96,14 +109,17 @@ mod tests {
         contents.send("old").unwrap();
         let secret = Reloaded::new("secret", load).unwrap();
         starts.recv().unwrap();
-        secret.state().loaded_at = Some(Instant::now() - MAX_AGE);
+        secret.0.state().loaded_at = Some(Instant::now() - MAX_AGE);
 
-        thread::scope(|scope| {
-            let reloading = scope.spawn(|| secret.current());
-            starts.recv().unwrap();
-            assert_eq!(*secret.current(), "old");
-            contents.send("new").unwrap();
-            assert_eq!(*reloading.join().unwrap(), "new");
-        });
+        assert_eq!(*secret.current(), "old");
+        starts.recv().unwrap();
+        assert_eq!(*secret.current(), "old");
+        assert!(secret.0.state().loaded_at.is_none(), "the load has ended");
+
+        contents.send("new").unwrap();
+        while secret.0.state().loaded_at.is_none() {
+            thread::yield_now();
+        }
+        assert_eq!(*secret.0.state().value, "new");
     }
 }

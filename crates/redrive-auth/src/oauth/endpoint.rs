@@ -15,7 +15,7 @@ use reqwest::header::{AUTHORIZATION, HeaderValue};
 use super::response;
 use crate::tls::Trust;
 use crate::{http_client_builder, read_secret, retry_after, root_cause};
-use redrive_topology::model::{ClientAuth, ClientLogin, OAuth2, Shown};
+use redrive_topology::model::{ClientAuth, ClientLogin, OAuth2, Shown, Token};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// A token is a few kilobytes.
@@ -99,7 +99,7 @@ impl TokenEndpoint {
                 ClientAuth::Body => AuthType::RequestBody,
             });
         if let Some(secret) = &spec.client_secret {
-            let secret = read_secret(secret).map_err(TokenError::new)?;
+            let secret = read(secret).await?;
             transport.secrets.push(secret.clone());
             client = client.set_client_secret(ClientSecret::new(secret));
         }
@@ -108,7 +108,7 @@ impl TokenEndpoint {
             .add_scopes(spec.scopes.iter().cloned().map(Scope::new));
         if let Some(assertion) = &spec.client_assertion {
             // Assertions are short-lived, so another program keeps the file current.
-            let assertion = read_secret(assertion).map_err(TokenError::new)?;
+            let assertion = read(assertion).await?;
             if assertion.is_empty() {
                 return Err(TokenError::new("the client assertion is empty"));
             }
@@ -207,4 +207,12 @@ async fn read_body(response: &mut reqwest::Response) -> Result<Vec<u8>, String> 
         body.extend_from_slice(&chunk);
     }
     Ok(body)
+}
+
+/// A file on a network volume may block, and this thread also serves the handler's calls.
+async fn read(secret: &Token) -> Result<String, TokenError> {
+    let secret = secret.clone();
+    let read = tokio::task::spawn_blocking(move || read_secret(&secret)).await;
+    read.unwrap_or_else(|error| Err(error.to_string()))
+        .map_err(TokenError::new)
 }
