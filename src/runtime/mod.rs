@@ -95,7 +95,7 @@ pub(crate) fn run_with(
         .enable_all()
         .build()
         .map_err(thread_error)?;
-    // Handlers must be built inside the Tokio runtime that runs them.
+    // Clients may need a Tokio runtime when they are built.
     let _entered = runtime.enter();
     runtime.spawn(open_files::watch());
     // Report handler configuration errors before contacting any other service.

@@ -35,5 +35,5 @@ mod structure;
 mod topologies;
 #[cfg(feature = "runtime")]
 mod try_record;
-#[cfg(all(feature = "zlib-rs", target_os = "linux"))]
+#[cfg(all(feature = "release", target_os = "linux"))]
 mod zlib;

@@ -50,7 +50,17 @@ pub(crate) struct HandlerCalls {
     batches: BTreeMap<BatchId, batch::RunningBatch>,
 }
 
-/// Where single calls run.
+/// Where the calls of a worker run.
+#[derive(Debug)]
+pub(crate) enum RunsOn {
+    /// One that all workers share.
+    Runtime(Handle),
+    HttpThread {
+        timeout: Duration,
+    },
+}
+
+/// Starts single calls.
 #[derive(Debug)]
 enum Executor {
     /// Users' code may compute or block. It is polled once on the worker's thread, and continues in
@@ -71,25 +81,28 @@ struct RunningCall {
 }
 
 impl HandlerCalls {
-    /// Calls that do not complete immediately report through `messages`. They run on `shared`, or
-    /// without it on a thread of their own.
+    /// Calls that do not complete immediately report through `messages`.
     pub(crate) fn new(
         handler: AnyHandler,
         tracer: Option<Arc<Tracer>>,
-        shared: Option<Handle>,
+        runs_on: RunsOn,
         messages: Sender<WorkerMessage>,
         telemetry: Arc<Telemetry>,
         clock: Clock,
         mask: Mask,
     ) -> io::Result<Self> {
         let recorder = Recorder { telemetry, clock };
-        let (runtime, executor) = if let Some(runtime) = shared {
-            let (caller, (outcomes, ended)) = (handler.caller(), unbounded_channel());
-            runtime.spawn(forward_outcomes(ended, messages.clone()));
-            (runtime, Executor::Tasks { caller, outcomes })
-        } else {
-            let thread = HttpThread::start(handler.clone(), recorder.clone(), messages.clone())?;
-            (thread.runtime().clone(), Executor::Http(thread))
+        let (runtime, executor) = match runs_on {
+            RunsOn::Runtime(runtime) => {
+                let (caller, (outcomes, ended)) = (handler.caller(), unbounded_channel());
+                runtime.spawn(forward_outcomes(ended, messages.clone()));
+                (runtime, Executor::Tasks { caller, outcomes })
+            }
+            RunsOn::HttpThread { timeout } => {
+                let (handler, messages) = (handler.clone(), messages.clone());
+                let thread = HttpThread::start(handler, timeout, recorder.clone(), messages)?;
+                (thread.runtime().clone(), Executor::Http(thread))
+            }
         };
         Ok(Self {
             handler,

@@ -11,7 +11,7 @@ use crate::runtime::memory::WorkerMemory;
 use crate::runtime::observer::Observer;
 use crate::runtime::panic::AbortOnPanic;
 use crate::runtime::startup::{self, CoordinatorWait};
-use crate::runtime::worker::calls::HandlerCalls;
+use crate::runtime::worker::calls::{HandlerCalls, RunsOn};
 use crate::runtime::worker::fetch::Fetcher;
 use crate::runtime::worker::heartbeat::HeartbeatPublisher;
 use crate::runtime::worker::isolation::IsolationHandle;
@@ -152,7 +152,14 @@ impl WorkerLoop {
         reporter.watch_data(setup.config.data_warnings.clone());
         reporter.started(&settings.transactional_id);
         let policy = Arc::new(pipeline.policy.clone());
-        let is_http = matches!(pipeline.handler, HandlerSpec::Http(_));
+        let runs_on = match &pipeline.handler {
+            HandlerSpec::Http(spec) => RunsOn::HttpThread {
+                timeout: spec.timeout,
+            },
+            HandlerSpec::Passthrough(_) | HandlerSpec::Rust { .. } => {
+                RunsOn::Runtime(setup.runtime)
+            }
+        };
         Ok(Some(Self {
             engine: Engine::new(
                 EngineConfig {
@@ -169,7 +176,7 @@ impl WorkerLoop {
             calls: HandlerCalls::new(
                 setup.handler,
                 setup.tracer,
-                (!is_http).then_some(setup.runtime),
+                runs_on,
                 messages,
                 reporter.telemetry(),
                 clock,

@@ -35,7 +35,7 @@ workers.session-timeout = '3m'";
 /// The time for what follows the start of the tasks, such as loading their cases.
 const SETTLE: Duration = Duration::from_secs(2);
 
-/// Runs one round, because more would give the same counts.
+/// Runs one round. Rounds differ by 0.1% for the engine, and by up to 2% for the binary.
 pub(crate) fn per_record(stage: &Bench) -> Result<Table> {
     let records = stage.count(stage.values.scale(RECORDS));
     let mut table = Table::new(format!(

@@ -3,11 +3,15 @@
 //! A request, its connection and its response stay on this thread, and calls and outcomes cross in
 //! groups. On a runtime with several threads, wake-ups and cache misses cost more than the calls.
 
+use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io;
+use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::mpsc::Sender;
 use std::task::{Context, Poll, ready};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
@@ -19,12 +23,12 @@ use tokio::task::coop::unconstrained;
 use super::execution::{Execution, Recorder};
 use crate::runtime::panic::AbortOnPanic;
 use crate::runtime::worker::mailbox::WorkerMessage;
-use redrive_core::failure::outcome::Outcome;
+use redrive_core::failure::outcome::{Cause, Failure, Outcome};
 use redrive_core::record::position::Partition;
 use redrive_handler::AnyHandler;
 
-/// The most responses that are read at a time. With all calls in one group, this thread and the
-/// worker's would wait for each other.
+/// The most calls that start before the sockets are checked again. If all calls went round as one
+/// group, this thread and the worker's would wait for each other.
 const GROUP: usize = 16;
 
 /// Dropping it cancels everything that runs on it.
@@ -45,18 +49,25 @@ enum Command {
 }
 
 impl HttpThread {
+    /// `timeout` is that of the handler's calls.
     pub(super) fn start(
         handler: AnyHandler,
+        timeout: Duration,
         recorder: Recorder,
         messages: Sender<WorkerMessage>,
     ) -> io::Result<Self> {
-        let runtime = Builder::new_current_thread()
-            .max_io_events_per_tick(GROUP)
-            .enable_all()
-            .build()?;
+        let runtime = Builder::new_current_thread().enable_all().build()?;
         let (commands, received) = unbounded_channel();
-        // The budget would end a poll after 128 channel operations, which is fewer than a group has.
-        let calls = runtime.spawn(unconstrained(run(received, handler, recorder, messages)));
+        let calls = Calls {
+            handler,
+            timeout,
+            recorder,
+            messages,
+            waiting: VecDeque::new(),
+            running: FuturesUnordered::new(),
+        };
+        // The budget would end a poll after 128 channel operations, however many calls have ended.
+        let calls = runtime.spawn(unconstrained(calls.run(received)));
         let handle = runtime.handle().clone();
         let thread = thread::Builder::new().name("http-calls".to_owned());
         let thread = thread.spawn(move || {
@@ -119,12 +130,6 @@ struct Call {
     response: BoxFuture<'static, Outcome>,
 }
 
-impl Call {
-    fn belongs_to(&self, partition: Partition) -> bool {
-        (self.execution.as_ref()).is_some_and(|it| it.delivery.id.partition == partition)
-    }
-}
-
 impl Future for Call {
     type Output = (Option<Execution>, Outcome);
 
@@ -134,43 +139,83 @@ impl Future for Call {
     }
 }
 
-/// Polls all calls in one task. It is scheduled after the connections that became readable together,
-/// so it finds their responses together.
-async fn run(
-    mut commands: UnboundedReceiver<Command>,
+/// The task that polls all calls. It is scheduled after the connections that became readable
+/// together, so it finds their responses together.
+struct Calls {
     handler: AnyHandler,
+    timeout: Duration,
     recorder: Recorder,
     messages: Sender<WorkerMessage>,
-) {
-    let _abort = AbortOnPanic;
-    let mut calls = FuturesUnordered::new();
-    std::future::poll_fn(|context| {
+    waiting: VecDeque<Execution>,
+    running: FuturesUnordered<Call>,
+}
+
+impl Calls {
+    async fn run(mut self, mut commands: UnboundedReceiver<Command>) {
+        let _abort = AbortOnPanic;
+        while poll_fn(|context| self.poll_group(&mut commands, context))
+            .await
+            .is_continue()
+        {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Starts a group of calls and reports those that have ended. Ready if more calls wait.
+    fn poll_group(
+        &mut self,
+        commands: &mut UnboundedReceiver<Command>,
+        context: &mut Context<'_>,
+    ) -> Poll<ControlFlow<()>> {
         while let Poll::Ready(command) = commands.poll_recv(context) {
             match command {
-                Some(Command::Start(executions)) => {
-                    calls.extend(executions.into_iter().map(|execution| Call {
-                        response: handler.handle(execution.delivery.clone().into()),
-                        execution: Some(execution),
-                    }));
-                }
-                Some(Command::Cancel(partition)) => {
-                    let all = std::mem::take(&mut calls).into_iter();
-                    calls = all.filter(|call| !call.belongs_to(partition)).collect();
-                }
-                Some(Command::Stop) | None => return Poll::Ready(()),
+                Some(Command::Start(executions)) => self.waiting.extend(executions),
+                Some(Command::Cancel(partition)) => self.cancel(partition),
+                Some(Command::Stop) | None => return Poll::Ready(ControlFlow::Break(())),
             }
         }
-        let mut outcomes = Vec::new();
-        while let Poll::Ready(Some((execution, outcome))) = calls.poll_next_unpin(context) {
-            outcomes.extend(execution.map(|it| it.end(outcome, &recorder)));
+        let (mut outcomes, now) = (Vec::new(), self.recorder.clock.mono());
+        for execution in self.waiting.drain(..self.waiting.len().min(GROUP)) {
+            // The process was frozen since the worker checked that it owns the task.
+            if now.since(execution.began) > self.timeout {
+                outcomes.push(execution.end(not_started(self.timeout), &self.recorder));
+                continue;
+            }
+            self.running.push(Call {
+                response: self.handler.handle(execution.delivery.clone().into()),
+                execution: Some(execution),
+            });
+        }
+        while let Poll::Ready(Some((execution, outcome))) = self.running.poll_next_unpin(context) {
+            outcomes.extend(execution.map(|it| it.end(outcome, &self.recorder)));
         }
         if !outcomes.is_empty() {
             // If the worker has stopped, the tasks' next owners deliver the records again.
-            let _ = messages.send(WorkerMessage::Handled(outcomes));
+            let _ = self.messages.send(WorkerMessage::Handled(outcomes));
         }
-        Poll::Pending
+        if self.waiting.is_empty() {
+            Poll::Pending
+        } else {
+            Poll::Ready(ControlFlow::Continue(()))
+        }
+    }
+
+    fn cancel(&mut self, partition: Partition) {
+        let stays = |it: &Execution| it.delivery.id.partition != partition;
+        self.waiting.retain(stays);
+        let all = std::mem::take(&mut self.running).into_iter();
+        self.running = (all.filter(|call| call.execution.as_ref().is_some_and(stays))).collect();
+    }
+}
+
+fn not_started(timeout: Duration) -> Outcome {
+    Outcome::Failed(Failure {
+        cause: Cause::NotSent,
+        detail: format!(
+            "the call did not start within {timeout:?}; the process may have been paused"
+        ),
+        retry_after: None,
     })
-    .await;
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use tokio::sync::Semaphore;
 
 use super::*;
 use crate::runtime::clock::Clock;
+use crate::runtime::worker::calls::RunsOn;
 use redrive_core::failure::class::{Class, ReasonName};
 use redrive_core::record::HeaderName;
 use redrive_handler::{AnyHandler, Delivery, Handler};
@@ -43,7 +44,7 @@ impl Fixture {
         let calls = HandlerCalls::new(
             AnyHandler::new(Conflict(Arc::clone(&permits))),
             None,
-            Some(runtime.handle().clone()),
+            RunsOn::Runtime(runtime.handle().clone()),
             sender,
             Arc::new(telemetry),
             Clock::start(),

@@ -1,6 +1,5 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
-use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
@@ -34,7 +33,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn new() -> Self {
+    fn new(timeout: Duration) -> Self {
         let text = include_str!("../../../../../topology/minimal.toml");
         let pipelines = Topology::compile(text, "", &Process).unwrap().pipelines;
         let recorder = Recorder {
@@ -45,7 +44,7 @@ impl Fixture {
         let permits = Arc::new(Semaphore::new(0));
         let handler = AnyHandler::new(Waits(starts, Arc::clone(&permits)));
         Self {
-            thread: HttpThread::start(handler, recorder, sender).unwrap(),
+            thread: HttpThread::start(handler, timeout, recorder, sender).unwrap(),
             started,
             permits,
             messages,
@@ -85,15 +84,29 @@ impl Fixture {
 
 #[test]
 fn calls_that_end_together_wake_the_worker_once() {
-    let (mut fixture, partitions) = (Fixture::new(), Vec::from_iter(0..300));
-    fixture.permits.add_permits(1);
+    let (mut fixture, partitions) = (Fixture::new(TIMEOUT), Vec::from_iter(0..300));
     fixture.start(&partitions);
+    let permits = Arc::clone(&fixture.permits);
+    (fixture.thread.runtime()).spawn(async move { permits.add_permits(300) });
     assert_eq!(fixture.next_group(), partitions);
 }
 
 #[test]
+fn a_call_that_has_waited_for_longer_than_its_timeout_is_not_sent() {
+    let mut fixture = Fixture::new(Duration::ZERO);
+    fixture.queue(&[0]);
+    fixture.thread.flush();
+    let message = fixture.messages.recv_timeout(TIMEOUT);
+    let Ok(WorkerMessage::Handled(outcomes)) = message else {
+        panic!("{message:?}");
+    };
+    assert_eq!(outcomes[0].1, not_started(Duration::ZERO));
+    assert!(fixture.started.try_recv().is_err());
+}
+
+#[test]
 fn losing_a_partition_cancels_its_running_and_queued_calls_but_no_later_one() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::new(TIMEOUT);
     fixture.start(&[0, 1]);
     fixture.queue(&[0]);
 
@@ -110,7 +123,7 @@ fn losing_a_partition_cancels_its_running_and_queued_calls_but_no_later_one() {
 
 #[test]
 fn dropping_it_ends_the_calls_in_flight() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::new(TIMEOUT);
     fixture.start(&[0]);
     drop(fixture.thread);
     assert_eq!(Arc::strong_count(&fixture.permits), 1);
