@@ -149,7 +149,9 @@ impl Mirror {
             let repeated = of_key.find(|(at, other)| {
                 is_older(&other.record) && fates(&after, **at).any(|fate| *fate == Fate::Handled)
             });
-            if let Some((older, _)) = repeated.filter(|_| has_output(it) && !is_passed_on) {
+            // A consumer's records have no order: it has handled later ones before any returns.
+            let is_left_out = has_output(it) && !is_passed_on && policy.consumer.is_none();
+            if let Some((older, _)) = repeated.filter(|_| is_left_out) {
                 let detail = format!("{older:?} is handled again, and the newer {root:?} is not");
                 return found("newest version", detail);
             }
