@@ -67,6 +67,34 @@ async fn a_request_that_is_reset_or_times_out_before_its_end_is_transient() {
     assert_eq!(stalled.await, incomplete());
 }
 
+/// The test blocks the runtime's only thread, which therefore has not seen the end of the connection.
+#[tokio::test]
+async fn a_connection_that_the_server_has_just_closed_carries_no_request() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let handler = writing(http(&format!("http://{}/", listener.local_addr().unwrap())));
+    let (sender, answered) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        for stream in listener.incoming().take(3) {
+            let (mut stream, mut request, mut byte) = (stream.unwrap(), Vec::new(), [0]);
+            while !request.ends_with(b"the end") {
+                stream.read_exact(&mut byte).unwrap();
+                request.extend(byte);
+            }
+            stream
+                .write_all(b"HTTP/1.1 204 No Content\r\n\r\n")
+                .unwrap();
+            sender.send(stream).unwrap();
+        }
+    });
+    assert_eq!(deliver(&handler, b"the end").await, Outcome::done());
+    drop(answered.recv().unwrap());
+    assert_eq!(deliver(&handler, b"the end").await, Outcome::done());
+    // Some servers announce it with a response.
+    let mut stream = answered.recv().unwrap();
+    (stream.write_all(b"HTTP/1.1 408 Request Timeout\r\ncontent-length: 0\r\n\r\n")).unwrap();
+    assert_eq!(deliver(&handler, b"the end").await, Outcome::done());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_response_that_arrives_before_the_request_is_sent_counts() {
     const TOO_LARGE: &[u8] = b"HTTP/1.1 413 Too Large\r\ncontent-length: 0\r\n\r\n";

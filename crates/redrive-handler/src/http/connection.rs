@@ -2,6 +2,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, ErrorKind, IoSlice};
+use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,6 +19,7 @@ use hyper_util::client::legacy::connect::dns::{GaiResolver, Name};
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
 use rustls::{AlertDescription, ClientConfig};
+use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tower::{BoxError, Service, ServiceExt};
@@ -139,6 +141,8 @@ struct SocketState {
     /// The transport has not accepted all bytes of the current request.
     has_unsent_bytes: bool,
     has_sent_bytes: bool,
+    /// The current request has not been written, and follows an earlier one.
+    may_be_stale: bool,
     /// TLS may still buffer bytes that it has accepted.
     needs_flush: bool,
     has_early_response: bool,
@@ -154,6 +158,7 @@ impl Evidence {
     /// An HTTP/1.1 request begins.
     pub(super) fn begin_request(&self) {
         let mut state = self.state();
+        state.may_be_stale = state.has_sent_bytes;
         (state.has_unsent_bytes, state.has_sent_bytes) = (true, false);
     }
 
@@ -264,6 +269,12 @@ impl Write for Stream {
         if state.is_closed {
             return Poll::Ready(Ok(length));
         }
+        if std::mem::take(&mut state.may_be_stale) && is_readable(inner) {
+            state.is_closed = true;
+            return Poll::Ready(Err(io::Error::other(
+                "the server has closed the connection",
+            )));
+        }
         let result = Pin::new(inner).poll_write_vectored(context, parts);
         state.has_unsent_bytes = !matches!(result, Poll::Ready(Ok(written)) if written == length);
         state.waiter.take().into_iter().for_each(Waker::wake);
@@ -301,6 +312,17 @@ impl Write for Stream {
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.inner).poll_shutdown(context)
     }
+}
+
+/// Between two requests, a server sends only what ends the connection. The runtime learns of that when it is next idle, and a
+/// request that is written meanwhile would have an unknown outcome.
+fn is_readable(stream: &MaybeHttpsStream<TokioIo<TcpStream>>) -> bool {
+    let tcp = match stream {
+        MaybeHttpsStream::Http(tcp) => tcp.inner(),
+        MaybeHttpsStream::Https(tls) => tls.inner().get_ref().0.inner().inner(),
+    };
+    let peeked = SockRef::from(tcp).peek(&mut [MaybeUninit::uninit()]);
+    !peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }
 
 fn is_closed_by_peer<T>(result: &Poll<io::Result<T>>) -> bool {
