@@ -5,12 +5,13 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use redrive_kafka::fail_point::VARIABLE;
-use redrive_testkit::process::{Process, log_tail, status_kib};
+use redrive_testkit::process::{Process, log_tail, read_proc, status_kib};
 use tempfile::NamedTempFile;
 
 use crate::process::eventually;
 
 const SIGKILL: i32 = 9;
+const SIGTERM: i32 = 15;
 
 /// A running process, usually `redrive run`. It is killed on drop.
 #[derive(Debug)]
@@ -194,8 +195,14 @@ impl Binary {
         self.process.terminate().expect("send SIGTERM");
     }
 
-    /// Sends SIGTERM and waits for the exit.
+    /// Sends SIGTERM and waits for the exit. A process that has only just started would die of it.
     pub(crate) fn end(mut self) -> ExitStatus {
+        eventually("the process handles SIGTERM", || {
+            let status = read_proc(self.process.id(), "status").unwrap_or_default();
+            let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
+            let caught = caught.map(|mask| u64::from_str_radix(mask.trim(), 16).unwrap());
+            caught.is_none_or(|mask| mask & (1 << (SIGTERM - 1)) != 0) || !self.is_running()
+        });
         self.terminate();
         self.wait()
     }
