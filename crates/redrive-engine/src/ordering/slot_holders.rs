@@ -7,26 +7,27 @@ use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::Lane;
 use redrive_core::state::guard::KeyHash;
 
+use super::write_ahead::{self, is_redelivery};
 use super::{complete, start_next_for_key};
 use crate::context::Context;
 use crate::dispatch::{Dispatcher, job_slots};
 use crate::task::Task;
 
 pub(crate) fn unblock(task: &mut Task, dispatcher: &mut Dispatcher, cx: &mut Context<'_>) {
-    while let Some((owner, key, holder)) = find_blocked(task, cx) {
+    while let Some((owner, key, holder, holder_lane)) = find_blocked(task, cx) {
         job_slots::stop_waiting(task, owner);
-        if is_redelivery(owner.lane) {
-            // The holder may be later in the same lane, where it must not pass.
+        if !may_pass(holder_lane, owner.lane) {
             if let Some(completion) = job_slots::leave(task, owner, cx) {
                 complete(task, completion, dispatcher, cx);
             }
             continue;
         }
+        // It stays in memory, because from a tier it would park the holder.
+        write_ahead::on_yielded(task, key, owner, &cx.policy.order);
         let lane = task.lanes.get_mut(owner.lane.index());
         if let Some((queue, lane)) = task.order.active_keys.get_mut(&key).zip(lane) {
-            // The redeliveries up to the holder go first, in their order.
             let (first, later): (Vec<_>, Vec<_>) =
-                queue.drain(..=holder).partition(|it| is_redelivery(it.0));
+                (queue.drain(..=holder)).partition(|it| may_pass(it.0, owner.lane));
             let moved = first.into_iter().chain([(owner.lane, owner.offset)]);
             moved.chain(later).rev().for_each(|it| queue.push_front(it));
             lane.window.enter_key_queue();
@@ -35,25 +36,23 @@ pub(crate) fn unblock(task: &mut Task, dispatcher: &mut Dispatcher, cx: &mut Con
     }
 }
 
-/// An owner that waits for a slot, its key, and the index of a slot's holder in the key's queue.
-fn find_blocked(task: &Task, cx: &Context<'_>) -> Option<(DeliveryId, KeyHash, usize)> {
+/// An owner that waits for a slot, its key, and the index in the key's queue and the lane of a
+/// slot's holder.
+fn find_blocked(task: &Task, cx: &Context<'_>) -> Option<(DeliveryId, KeyHash, usize, Lane)> {
     task.dispatch.awaiting_job_slot().find_map(|owner| {
-        // Stored state depends on the order of admission.
-        let can_yield = match is_redelivery(owner.lane) {
-            true => !cx.policy.schedule.delays.is_empty(),
-            false => task.order.store.is_none(),
-        };
-        let key = task.waiting(owner)?.key.filter(|_| can_yield)?;
-        let mut queue = task.order.active_keys.get(&key)?.iter();
-        let holder = queue.position(|&(lane, offset)| {
-            (is_redelivery(lane) || is_redelivery(owner.lane))
+        let can_leave = is_redelivery(owner.lane) && !cx.policy.schedule.delays.is_empty();
+        let key = task.waiting(owner)?.key?;
+        let mut queue = task.order.active_keys.get(&key)?.iter().enumerate();
+        let (holder, (lane, _)) = queue.find(|&(_, &(lane, offset))| {
+            (can_leave || may_pass(lane, owner.lane))
                 && (task.waiting(task.delivery_id(lane, offset)))
                     .is_some_and(|it| task.dispatch.has_job_slot(&it.envelope))
         })?;
-        Some((owner, key, holder))
+        Some((owner, key, holder, *lane))
     })
 }
 
-const fn is_redelivery(lane: Lane) -> bool {
-    matches!(lane, Lane::Tier(_) | Lane::Replay)
+/// The records of one lane keep their order, and so do source records and held ones.
+fn may_pass(lane: Lane, owner: Lane) -> bool {
+    lane != owner && (is_redelivery(lane) || is_redelivery(owner))
 }

@@ -11,6 +11,8 @@
 //! - any success before it, under `guard = "contiguous"` with `verify`. If that one's output is
 //!   refused, its version is handled again, but a later one that was applied would only be verified.
 
+use std::sync::Arc;
+
 use redrive_core::config::policy::{Guard, OrderPolicy, Policy};
 use redrive_core::failure::class::Reason;
 use redrive_core::failure::retry::BREAKER_OPEN;
@@ -63,6 +65,19 @@ pub(super) fn on_admitted(
         store.attempts.stage_version(record);
     } else if store.attempts.has_outstanding_below(key, supersedes) {
         store.attempts.stage_version(record);
+    }
+}
+
+/// A record that has passed the guard returns to its key's queue without a call.
+pub(super) fn on_yielded(task: &mut Task, key: KeyHash, id: DeliveryId, order: &OrderPolicy) {
+    let waiting = task.waiting(id);
+    let waiting = waiting.map(|it| (it.read_from.acts_as(id.lane), Arc::clone(&it.envelope)));
+    let Some(((lane, envelope), store)) = waiting.zip(task.order.store.as_deref_mut()) else {
+        return;
+    };
+    store.waiting.reordered.push((id.lane, id.offset));
+    if let Some(record) = unapplied(store, key, lane, &envelope, order) {
+        store.attempts.revert_version(record);
     }
 }
 

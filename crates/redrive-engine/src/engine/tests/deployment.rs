@@ -8,7 +8,6 @@ use redrive_core::operator::control::{Command, Request};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::state::Withdrawn;
 use redrive_core::state::finished::{FinishedField, FinishedOffsets};
-use redrive_core::state::job_slots::StoredJobSlots;
 use redrive_core::worker::breaker::BreakerState;
 use redrive_core::worker::isolation::IsolationGrant;
 use redrive_core::worker::read::{FoundRecord, RestoredTask};
@@ -128,12 +127,7 @@ impl Deployment {
                 state
                     .for_each(|write| withdrawn.take(write.key.as_deref(), write.value.as_deref()));
             }
-            let mut job_slots = StoredJobSlots::default();
-            for write in own().filter(|write| write.target == Target::State) {
-                if let Ok(StateEntry::JobSlot(id)) = StateEntry::read(write.key.as_deref(), None) {
-                    job_slots.set(id, write.value.as_deref());
-                }
-            }
+            let job_slots = guard_fixture::job_slots_in(own());
             self.worker.cases = Some(cases);
             self.worker.handle(Input::Assigned(vec![partition]));
             let start = |lane| {

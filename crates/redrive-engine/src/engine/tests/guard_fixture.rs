@@ -11,6 +11,7 @@ use redrive_core::config::policy::{
 use redrive_core::record::HeaderName;
 use redrive_core::record::completeness::Completeness;
 use redrive_core::state::guard::{KeyHasher, VersionTable};
+use redrive_core::state::job_slots::StoredJobSlots;
 use redrive_core::state::{Held, Keys, StateEntry};
 use redrive_core::worker::event::Dropped;
 use redrive_core::worker::fate::Fate;
@@ -181,6 +182,7 @@ impl GuardFixture {
             ends: vec![self.source_end],
             is_mark_missing: self.is_reset,
             case_floor: self.case_floor,
+            job_slots: job_slots_in(&self.state),
             ..Restored::default()
         }
     }
@@ -201,7 +203,10 @@ impl GuardFixture {
             let other = keys.take_record(Offset(offset), key.as_deref(), value.as_deref(), || {
                 headers.to_vec()
             });
-            assert!(matches!(other, Ok(None | Some(StateEntry::Deferred(_)))));
+            assert!(matches!(
+                other,
+                Ok(None | Some(StateEntry::Deferred(_) | StateEntry::JobSlot(_)))
+            ));
             assert_eq!(keys.unreadable(), None);
         }
         keys
@@ -469,6 +474,17 @@ impl GuardFixture {
             }
         }
     }
+}
+
+/// The slots that a new owner reads after these writes.
+pub(super) fn job_slots_in<'a>(writes: impl IntoIterator<Item = &'a Write>) -> StoredJobSlots {
+    let mut slots = StoredJobSlots::default();
+    for write in writes.into_iter().filter(|it| it.target == Target::State) {
+        if let Ok(StateEntry::JobSlot(id)) = StateEntry::read(write.key.as_deref(), None) {
+            slots.set(id, write.value.as_deref());
+        }
+    }
+    slots
 }
 
 /// A handler that outputs the version of its record.

@@ -2,12 +2,13 @@
 
 use super::cases::refusal;
 use super::deployment::{Call, Deployment, TIER, failure, status};
-use super::guard_fixture::{GuardFixture, parking};
+use super::guard_fixture::{GuardFixture, latest, parking, versioned};
+use super::replay::copy_of;
 use super::*;
 use redrive_core::config::jobs::JobLimits;
 use redrive_core::config::limits::{BreakerPolicy, Fraction};
 use redrive_core::config::options::CommitOrder;
-use redrive_core::config::policy::{OnExhausted, UnknownOutcome};
+use redrive_core::config::policy::{Guard, Latest, OnExhausted, UnknownOutcome, VersionSource};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::failure::job::{JOB_VANISHED, JobStatus};
 use redrive_core::operator::control::Command;
@@ -364,4 +365,62 @@ fn a_retry_leaves_its_key_to_a_source_record_that_has_the_only_slot() {
         (deployment.to(Target::Output).len(), slots(&deployment)),
         (2, 0)
     );
+}
+
+/// Commits, and takes the requests that have started.
+fn posted(fixture: &mut GuardFixture) -> Vec<HandlerCall> {
+    fixture.commit_all();
+    let is_job = |output: &mut Output| matches!(output, Output::Job { .. });
+    let jobs = fixture.worker.others.extract_if(.., is_job);
+    jobs.filter_map(|output| match output {
+        Output::Job { call, .. } => Some(call),
+        _ => None,
+    })
+    .collect()
+}
+
+/// Ends every request with this outcome, and returns the source offsets of their records.
+fn end_jobs(fixture: &mut GuardFixture, outcome: &Outcome) -> Vec<i64> {
+    let mut offsets = Vec::new();
+    while let [call] = &posted(fixture)[..] {
+        offsets.push(call.envelope.origin.offset.0);
+        let (delivery, status) = (call.id, outcome.clone().into());
+        (fixture.worker).handle(Input::JobAnswered { delivery, status });
+    }
+    offsets
+}
+
+/// One of them has the slot at the crash, and the next owner reads the other's lane first.
+#[test]
+fn under_park_a_replay_and_a_source_record_leave_their_key_to_the_one_with_the_only_slot() {
+    let by_offset = Latest {
+        version: VersionSource::Offset,
+        ..latest()
+    };
+    let guards = [Guard::Latest(latest()), Guard::Latest(by_offset)];
+    for guard in [Guard::None].into_iter().chain(guards) {
+        for is_replay_first in [true, false] {
+            let mut policy = with_jobs(1, parking(OnExhausted::Continue));
+            policy.order.guard = guard.clone();
+            let mut fixture = GuardFixture::new(policy);
+            fixture.arrives(0, Some("first"));
+            assert_eq!(end_jobs(&mut fixture, &status(422)), [0]);
+            let replay = (Lane::Replay, copy_of(&fixture.letters[0], "r", &[]));
+            let source = (Lane::Source, versioned(1, 1, Some("second")));
+            let (holder, other, expected): (_, _, &[i64]) = match guard {
+                _ if is_replay_first => (replay, source, &[0, 1]),
+                Guard::None => (source, replay, &[1, 0]),
+                // The replay is stale.
+                _ => (source, replay, &[1]),
+            };
+            fixture.fetch(holder.0, holder.1.clone());
+            assert_eq!(posted(&mut fixture).len(), 1);
+
+            fixture.reassign();
+            fixture.fetch(other.0, other.1);
+            assert!(posted(&mut fixture).is_empty());
+            fixture.fetch(holder.0, holder.1);
+            assert_eq!(end_jobs(&mut fixture, &done()), expected, "{guard:?}");
+        }
+    }
 }
