@@ -14,20 +14,20 @@ use crate::dispatch::{Dispatcher, job_slots};
 use crate::task::Task;
 
 pub(crate) fn unblock(task: &mut Task, dispatcher: &mut Dispatcher, cx: &mut Context<'_>) {
+    let parks = cx.policy.order.parks().is_some();
     while let Some((owner, key, holder, holder_lane)) = find_blocked(task, cx) {
         job_slots::stop_waiting(task, owner);
-        if !may_pass(holder_lane, owner.lane) {
+        if !may_pass(holder_lane, owner.lane, parks) {
             if let Some(completion) = job_slots::leave(task, owner, cx) {
                 complete(task, completion, dispatcher, cx);
             }
             continue;
         }
-        // It stays in memory, because from a tier it would park the holder.
         write_ahead::on_yielded(task, key, owner, &cx.policy.order);
         let lane = task.lanes.get_mut(owner.lane.index());
         if let Some((queue, lane)) = task.order.active_keys.get_mut(&key).zip(lane) {
             let (first, later): (Vec<_>, Vec<_>) =
-                (queue.drain(..=holder)).partition(|it| may_pass(it.0, owner.lane));
+                (queue.drain(..=holder)).partition(|it| may_pass(it.0, owner.lane, parks));
             let moved = first.into_iter().chain([(owner.lane, owner.offset)]);
             moved.chain(later).rev().for_each(|it| queue.push_front(it));
             lane.window.enter_key_queue();
@@ -39,12 +39,13 @@ pub(crate) fn unblock(task: &mut Task, dispatcher: &mut Dispatcher, cx: &mut Con
 /// An owner that waits for a slot, its key, and the index in the key's queue and the lane of a
 /// slot's holder.
 fn find_blocked(task: &Task, cx: &Context<'_>) -> Option<(DeliveryId, KeyHash, usize, Lane)> {
+    let parks = cx.policy.order.parks().is_some();
     task.dispatch.awaiting_job_slot().find_map(|owner| {
         let can_leave = is_redelivery(owner.lane) && !cx.policy.schedule.delays.is_empty();
         let key = task.waiting(owner)?.key?;
         let mut queue = task.order.active_keys.get(&key)?.iter().enumerate();
         let (holder, (lane, _)) = queue.find(|&(_, &(lane, offset))| {
-            (can_leave || may_pass(lane, owner.lane))
+            (can_leave || may_pass(lane, owner.lane, parks))
                 && (task.waiting(task.delivery_id(lane, offset)))
                     .is_some_and(|it| task.dispatch.has_job_slot(&it.envelope))
         })?;
@@ -52,7 +53,12 @@ fn find_blocked(task: &Task, cx: &Context<'_>) -> Option<(DeliveryId, KeyHash, u
     })
 }
 
-/// The records of one lane keep their order, and so do source records and held ones.
-fn may_pass(lane: Lane, owner: Lane) -> bool {
-    lane != owner && (is_redelivery(lane) || is_redelivery(owner))
+/// Whether a record may pass the owner while that stays in memory. A redelivery goes to the first
+/// tier instead, unless it would park the holder from there.
+fn may_pass(lane: Lane, owner: Lane, parks: bool) -> bool {
+    if is_redelivery(owner) {
+        parks && lane != owner
+    } else {
+        is_redelivery(lane)
+    }
 }

@@ -70,9 +70,13 @@ pub(super) fn on_admitted(
 
 /// A record that has passed the guard returns to its key's queue without a call.
 pub(super) fn on_yielded(task: &mut Task, key: KeyHash, id: DeliveryId, order: &OrderPolicy) {
-    let waiting = task.waiting(id);
-    let waiting = waiting.map(|it| (it.read_from.acts_as(id.lane), Arc::clone(&it.envelope)));
-    let Some(((lane, envelope), store)) = waiting.zip(task.order.store.as_deref_mut()) else {
+    let Some(pending) = task.stage_mut(id).and_then(DeliveryStage::waiting_mut) else {
+        return;
+    };
+    pending.effect_status = EffectStatus::NotAdmitted;
+    let lane = pending.read_from.acts_as(id.lane);
+    let envelope = Arc::clone(&pending.envelope);
+    let Some(store) = task.order.store.as_deref_mut() else {
         return;
     };
     store.waiting.reordered.push((id.lane, id.offset));

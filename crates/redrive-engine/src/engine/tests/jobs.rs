@@ -424,3 +424,31 @@ fn under_park_a_replay_and_a_source_record_leave_their_key_to_the_one_with_the_o
         }
     }
 }
+
+/// There is no room to park the source record, so it is deferred behind the open job.
+#[test]
+fn a_record_that_has_left_its_key_does_not_make_the_job_before_it_stale() {
+    let mut policy = with_jobs(1, parking(OnExhausted::Continue));
+    policy.order.guard = Guard::Latest(latest());
+    (policy.tenants, policy.order.held.per_key) = (Some(Arc::default()), 1);
+    let mut fixture = GuardFixture::new(policy);
+    fixture.arrives(0, Some("first"));
+    end_jobs(&mut fixture, &status(422));
+    let replay = copy_of(&fixture.letters[0], "r", &[]);
+    fixture.fetch(Lane::Replay, replay.clone());
+    posted(&mut fixture);
+
+    fixture.source_end = Offset(2);
+    fixture.reassign();
+    fixture.arrives(1, Some("second"));
+    fixture.fetch(Lane::Replay, replay);
+    let (delivery, status) = (posted(&mut fixture)[0].id, running());
+    (fixture.worker).handle(Input::JobAnswered { delivery, status });
+    fixture.commit_all();
+    assert!(fixture.fates.contains(&Fate::Defer), "{:?}", fixture.fates);
+
+    fixture.retry_arrives(0);
+    let polled = posted(&mut fixture);
+    let offsets: Vec<_> = polled.iter().map(|it| it.envelope.origin.offset).collect();
+    assert_eq!(offsets, [Offset(0)], "{:?}", fixture.fates);
+}
