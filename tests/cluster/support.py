@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
 PROJECT = Path(__file__).resolve().parents[2]
 PARTITIONS = 6
@@ -27,6 +27,14 @@ def create_topics(bootstrap: str, topics: list[NewTopic]) -> None:
     admin = AdminClient({"bootstrap.servers": bootstrap})
     for created in admin.create_topics(topics).values():
         created.result()
+
+    # A broker learns of a topic a little after its creation, and until then reports that it does not exist.
+    def leaders_answer() -> bool:
+        partitions = [TopicPartition(it.topic, number) for it in topics for number in range(it.num_partitions)]
+        offsets = admin.list_offsets({it: OffsetSpec.latest() for it in partitions})
+        return not any(offset.exception() for offset in offsets.values())
+
+    wait_until("the leaders know the new topics", leaders_answer)
 
 
 def wait_until(description: str, condition: Callable[[], object]) -> None:

@@ -83,7 +83,8 @@ class PacketLoss(unittest.TestCase):
         self.addCleanup(ledger.close)
         healthy = Redrive(self.directory / "healthy", topology(self.bootstrap, GATEWAY), {})
         cut_off = Redrive(self.directory / "cut-off", topology(self.bootstrap, WORKER), {}, self.inside)
-        self.assertEqual(healthy.command("topics apply")[0], 0)
+        code, output = healthy.command("topics apply")
+        self.assertEqual(code, 0, output)
         processes = [healthy.start(0), cut_off.start(1)]
         ledger.drain()
         wait_until("both workers have partitions", lambda: self.workers_with_partitions() == 2)
