@@ -31,14 +31,15 @@ impl Versions {
     }
 
     /// The records that may be dropped because a newer version was sent to the handler. A later
-    /// source record can overtake only a record that waited in a tier.
+    /// source record can overtake only a record that waited in a tier, or one that was called before
+    /// a crash.
     pub(crate) fn superseded(&self, rules: &Rules, lives: &Lives) -> HashSet<Origin> {
         let mut superseded = HashSet::new();
         if !matches!(rules.guard, Guard::Latest(_)) {
             return superseded;
         }
         let mut newest: HashMap<Key, i64> = HashMap::new();
-        let mut retried = Vec::new();
+        let mut overtaken = Vec::new();
         for (&origin, &version) in &self.0 {
             let Some(life) = lives.at(origin) else {
                 continue;
@@ -49,12 +50,12 @@ impl Versions {
             } else if was_delivered(life) {
                 newest.insert(key, version);
             }
-            if !life.copies.is_empty() {
-                retried.push((origin, key, version));
+            if !life.copies.is_empty() || !life.calls.is_empty() {
+                overtaken.push((origin, key, version));
             }
         }
-        retried.retain(|(_, key, version)| newest.get(key) > Some(version));
-        superseded.extend(retried.into_iter().map(|(origin, ..)| origin));
+        overtaken.retain(|(_, key, version)| newest.get(key) > Some(version));
+        superseded.extend(overtaken.into_iter().map(|(origin, ..)| origin));
         superseded
     }
 }

@@ -78,6 +78,18 @@ fn a_drop_is_stale_if_a_newer_version_was_sent_to_the_handler() {
     }
 }
 
+/// The attempt of version 2 was committed, and the fate of version 1 was not.
+#[test]
+fn a_source_record_that_was_called_before_a_crash_can_be_stale() {
+    for (newer, stale, lost) in [(Emitted, 1, 0), (Dead("decode-failed", 0), 0, 1)] {
+        let mut run = guarded(&[(1, Dropped), (2, newer)]);
+        run.history.starts = Some(Vec::new());
+        run.start("orders/0/1", 1, None, 50);
+        let report = audit(&run.rules, &run.history);
+        assert_eq!((report.stale, report.count(Kind::Lost)), (stale, lost));
+    }
+}
+
 #[test]
 fn any_other_drop_is_a_loss() {
     for records in [

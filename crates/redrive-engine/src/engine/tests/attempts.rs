@@ -7,6 +7,7 @@ use super::replay::copy_of;
 use super::*;
 use redrive_core::config::policy::{OnExhausted, UnknownOutcome};
 use redrive_core::state::GuardKey;
+use redrive_core::worker::event::Dropped;
 
 impl GuardFixture {
     /// Answers every call with `outcome` until nothing is left to do. Returns the versions called.
@@ -225,4 +226,34 @@ fn a_dead_letter_that_is_imported_during_the_call_for_a_newer_version_is_stale()
     fixture.reassign();
     fixture.resends(&[]);
     assert_eq!(fixture.calls(done()), NONE);
+}
+
+/// A transaction takes all attempted versions, even if it has no room for all records.
+#[test]
+fn a_source_record_is_stale_after_a_crash_if_only_the_next_attempt_was_committed() {
+    let mut fixture = fixture();
+    *fixture.worker.engine.committer.max_bytes_mut() = 1;
+    let other = |offset, key: &'static str| Record {
+        key: Some(key.into()),
+        ..versioned(offset, 1, Some("other"))
+    };
+    let (one, two) = (versioned(2, 1, Some("one")), versioned(3, 2, Some("two")));
+    let records = vec![other(0, "a"), other(1, "b"), one.clone(), two.clone()];
+    fixture.worker.fetch(Lane::Source, records);
+    for outcome in [done(), done(), fails(Class::Transient)] {
+        fixture.worker.answer(outcome);
+    }
+    while fixture.worker.deliveries.is_empty() {
+        fixture.commit();
+    }
+    let committed = fixture.offsets[&Lane::Source];
+    assert!(committed <= one.offset, "{committed}");
+
+    fixture.reassign();
+    let mut records = vec![other(1, "b"), one, two];
+    records.retain(|it| it.offset >= committed);
+    fixture.worker.fetch(Lane::Source, records);
+    fixture.run(echo);
+    assert!(fixture.fates.contains(&Fate::Drop(Dropped::Stale)));
+    assert_eq!(fixture.applied(), Some(2));
 }
