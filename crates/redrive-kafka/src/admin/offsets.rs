@@ -414,8 +414,8 @@ impl OffsetFetcher {
         let leader = |id: LaneId| *self.leaders.get(&id.lane)?.get(&id.partition)?;
         // librdkafka fails a request in which no partition has a leader.
         let led = at.filter_map(|asked| Some((leader(asked.0)?, asked)));
-        let answers = run_concurrently(batches::of(led), |portion| {
-            let list = client.offsets_for_times(self.listed(portion.into_iter())?, WITHIN)?;
+        let responses = batches::request(led, |batch| {
+            let list = client.offsets_for_times(self.listed(batch.iter().copied())?, WITHIN)?;
             // After an internal retry, librdkafka reports success with the errors of the first
             // attempt.
             let mut errors = list
@@ -428,13 +428,8 @@ impl OffsetFetcher {
                 Some(error) => Err(error),
                 None => Ok(self.found(&list)),
             }
-        });
-        Ok(answers
-            .into_iter()
-            .collect::<KafkaResult<Vec<_>>>()?
-            .into_iter()
-            .flatten()
-            .collect())
+        })?;
+        Ok(responses.into_iter().flatten().collect())
     }
 
     fn listed(

@@ -11,7 +11,7 @@ use rdkafka::types::RDKafkaRespErr;
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use super::log_clients::LogClients;
-use super::{OffsetConsumer, Offsets, WITHIN, batches, run_concurrently};
+use super::{OffsetConsumer, Offsets, WITHIN, batches};
 use crate::client::raw;
 use crate::client::stopwatch::MonotonicTimer;
 use redrive_core::config::sources::Sources;
@@ -139,16 +139,15 @@ fn log_offsets(
     led: &[(i32, (&TopicName, Partition))],
     at: ClientOffset,
 ) -> KafkaResult<BTreeMap<SourcePartition, Offset>> {
-    let responses = run_concurrently(batches::of(led.iter().copied()), |batch| {
-        let list = listed(batch.into_iter().map(|(topic, number)| (topic, number, at)))?;
+    let responses = batches::request(led.iter().copied(), |batch| {
+        let list = listed(batch.iter().map(|&(topic, number)| (topic, number, at)))?;
         let list = client.offsets_for_times(list, WITHIN)?;
         // After an internal retry, librdkafka reports success with the errors of the first attempt.
         let moved = Some(RDKafkaErrorCode::NotLeaderForPartition);
         let mut errors = (list.elements().into_iter()).filter_map(|it| it.error().err());
         let error = errors.find(|error| error.rdkafka_error_code() == moved);
         error.map_or_else(|| Ok(offsets_in(&list)), Err)
-    });
-    let responses = responses.into_iter().collect::<KafkaResult<Vec<_>>>()?;
+    })?;
     Ok(responses.into_iter().flatten().collect())
 }
 
