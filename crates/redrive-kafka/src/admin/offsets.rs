@@ -176,8 +176,8 @@ impl OffsetFetcher {
         self.looks_for_tiers = true;
     }
 
-    /// Fetches the group's offsets, then sends four concurrent `ListOffsets` requests to each
-    /// leader. Calls `now` between the two steps.
+    /// Fetches the group's offsets, then four kinds of log offsets concurrently. Calls `now` between
+    /// the two steps.
     pub fn read(
         &mut self,
         mut now: impl FnMut() -> Timestamp,
