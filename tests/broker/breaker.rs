@@ -2,6 +2,7 @@
 //! Afterwards, processing resumes at the full rate.
 
 use std::collections::BTreeMap;
+use std::iter::successors;
 
 use crate::bank::{Outage, PaymentService, SUCCEEDS};
 use crate::binary::Binary;
@@ -15,7 +16,9 @@ use crate::topology::TopologyBuilder;
 /// The timeout of a call to a silent handler, in milliseconds.
 const TIMEOUT: i64 = 1_000;
 /// The default limit on concurrent calls.
-const CONCURRENCY: i64 = 64;
+const CONCURRENCY: usize = 64;
+/// The time from the opening of the circuit breaker to its first probe, in milliseconds.
+const FIRST_PROBE: i64 = 250;
 
 /// The policy for calls with an unknown outcome. A service that goes down also causes some.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +81,7 @@ fn run_outage(outage: Outage, unknown: Unknown) {
     payments.drain();
     let report = payments.close([process]);
 
-    let mut attempts = BTreeMap::<String, i64>::new();
+    let mut attempts = BTreeMap::<String, usize>::new();
     for copy in payments
         .copies(0)
         .iter()
@@ -87,7 +90,7 @@ fn run_outage(outage: Outage, unknown: Unknown) {
         *attempts.entry(copy.text("redrive-event-id")).or_default() += 1;
     }
     let (used, most) = (
-        attempts.values().sum::<i64>(),
+        attempts.values().sum::<usize>(),
         attempts.values().copied().max().unwrap_or(0),
     );
     // The time until the end of the first second that reaches this percentage of the rate.
@@ -109,11 +112,13 @@ fn run_outage(outage: Outage, unknown: Unknown) {
     );
     assert_eq!(report.output, payments.sent(), "{case}: {report}");
     assert!(most <= 1, "{case}: {attempts:?}");
+    // The probe interval doubles up to `probe_every`. The first probes end before `quiet`.
+    let probes = successors(Some(FIRST_PROBE), |at| Some(at + probe_every.min(*at)))
+        .skip_while(|at| *at < TIMEOUT)
+        .take_while(|at| *at < outage_end - outage_start)
+        .count();
     // On a busy machine, calls that were in flight may end after `quiet`.
-    assert!(
-        used <= (outage_end - opened) / probe_every + 1 + size::either(CONCURRENCY, 0),
-        "{case}"
-    );
+    assert!(used <= probes + size::either(CONCURRENCY, 0), "{case}");
     if size::is_full() {
         assert!(recovery(95).is_some_and(|took| took <= 10_000), "{case}");
     }
