@@ -1,6 +1,6 @@
 //! Gives `jsonwebtoken` the asymmetric signature algorithms of `ring`.
 
-use jsonwebtoken::crypto::{CryptoProvider, JwkUtils, JwtVerifier};
+use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::signature::{Error, Verifier};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind};
@@ -9,7 +9,7 @@ use ring::signature::{self as algorithms, RsaPublicKeyComponents, UnparsedPublic
 static PROVIDER: CryptoProvider = CryptoProvider {
     signer_factory: |_, _| Err(ErrorKind::InvalidAlgorithm.into()),
     verifier_factory: |algorithm, key| Ok(Box::new(PublicKey(*algorithm, key.clone()))),
-    jwk_utils: JwkUtils::new_unimplemented(),
+    key_utils: KeyUtils::new_unimplemented(),
 };
 
 /// A provider that the application has installed stays in place.
@@ -39,9 +39,11 @@ impl Verifier<Vec<u8>> for PublicKey {
         };
         let curve = |family, curve: &'static dyn algorithms::VerificationAlgorithm| {
             key.family() == family
-                && UnparsedPublicKey::new(curve, key.as_bytes())
-                    .verify(message, signature)
-                    .is_ok()
+                && key.try_get_as_bytes().is_ok_and(|bytes| {
+                    UnparsedPublicKey::new(curve, bytes)
+                        .verify(message, signature)
+                        .is_ok()
+                })
         };
         let is_valid = match algorithm {
             Algorithm::RS256 => rsa(&algorithms::RSA_PKCS1_2048_8192_SHA256),
@@ -54,6 +56,8 @@ impl Verifier<Vec<u8>> for PublicKey {
             Algorithm::ES384 => curve(AlgorithmFamily::Ec, &algorithms::ECDSA_P384_SHA384_FIXED),
             Algorithm::EdDSA => curve(AlgorithmFamily::Ed, &algorithms::ED25519),
             Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512 => false,
+            // An algorithm of a later version of the library.
+            _ => false,
         };
         is_valid.then_some(()).ok_or_else(Error::new)
     }
