@@ -21,7 +21,7 @@ extraObjects:
           automountServiceAccountToken: false
           containers:
             - name: oauth2-proxy
-              image: quay.io/oauth2-proxy/oauth2-proxy:v7.12.0
+              image: quay.io/oauth2-proxy/oauth2-proxy:v7.15.3
               args:
                 - --provider=oidc
                 - --oidc-issuer-url=https://login.example.com/realms/shop

@@ -61,7 +61,7 @@ jobs:
           rustup toolchain install "$toolchain" --profile minimal --no-self-update
           rustup default "$toolchain"
       - run: make dist
-      - uses: actions/upload-artifact@v5
+      - uses: actions/upload-artifact@v7
         with:
           name: asset-${{ matrix.runner }}
           path: target/dist/*.tar.gz
@@ -86,7 +86,7 @@ jobs:
           persist-credentials: false
       - run: make image "IMAGE=redrive:$ARCH"
       - run: docker save --output "$ARCH.tar" "redrive:$ARCH"
-      - uses: actions/upload-artifact@v5
+      - uses: actions/upload-artifact@v7
         with:
           name: image-${{ matrix.arch }}
           path: ${{ matrix.arch }}.tar
@@ -103,7 +103,7 @@ jobs:
         with:
           persist-credentials: false
       - run: make chart
-      - uses: actions/upload-artifact@v5
+      - uses: actions/upload-artifact@v7
         with:
           name: asset-chart
           path: target/chart/*.tgz
@@ -117,11 +117,11 @@ jobs:
       REGISTRY: ${{ vars.REGISTRY }}
       VERSION: ${{ needs.version.outputs.version }}
     steps:
-      - uses: actions/download-artifact@v6
+      - uses: actions/download-artifact@v8
         with:
           pattern: image-*
           merge-multiple: true
-      - uses: actions/download-artifact@v6
+      - uses: actions/download-artifact@v8
         with:
           name: asset-chart
       - name: Log in
@@ -150,7 +150,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v6
+      - uses: actions/download-artifact@v8
         with:
           pattern: asset-*
           merge-multiple: true
