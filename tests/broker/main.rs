@@ -8,13 +8,13 @@
 
 use redrive_ledger as ledger;
 use redrive_testkit::{
-    chaos, cluster, found, handler, kafka as support, probe, random, readback, registry, server,
-    size, watching,
+    chaos, cluster, found, handler, kafka as support, leaders, probe, random, readback, registry,
+    server, size, watching,
 };
 
 use harness::{
-    authorizer, bank, binary, fail_point_switch, fixture, group, leaders, port, process, produce,
-    program, proxy, script, small_disk, stopwatch, topology, transaction_log, watermarks,
+    authorizer, bank, binary, fail_point_switch, fixture, group, port, process, produce, program,
+    proxy, script, small_disk, stopwatch, topology, transaction_log, watermarks,
 };
 
 mod harness;

@@ -51,6 +51,10 @@ pub fn client(
     certificate: Option<&ClientCertificate>,
 ) -> Result<ClientConfig, TlsError> {
     // Prefer the provider that the application has installed.
+    #[allow(
+        deprecated,
+        reason = "ring lacks post-quantum key exchange, but aws-lc would be a second large C build"
+    )]
     let provider = CryptoProvider::get_default()
         .cloned()
         .unwrap_or_else(|| Arc::new(ring::default_provider()));

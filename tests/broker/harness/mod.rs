@@ -6,7 +6,6 @@ pub(crate) mod binary;
 pub(crate) mod fail_point_switch;
 pub(crate) mod fixture;
 pub(crate) mod group;
-pub(crate) mod leaders;
 pub(crate) mod port;
 pub(crate) mod process;
 pub(crate) mod produce;

@@ -113,7 +113,7 @@ impl Prometheus {
             at.responds_with("/-/ready", 200, "")
         });
         // reqwest needs a crypto provider even for plain HTTP.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = redrive_testkit::crypto_provider().install_default();
         let client = reqwest::Client::builder().no_proxy().build().unwrap();
         Self {
             at,

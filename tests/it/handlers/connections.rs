@@ -147,7 +147,7 @@ async fn an_error_response_followed_by_a_reset_mid_request_keeps_its_status() {
 
 #[tokio::test]
 async fn a_missing_client_certificate_counts_as_not_sent() {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(redrive_testkit::crypto_provider());
     let mut roots = RootCertStore::empty();
     roots
         .add(CertificateDer::from_pem_file(fixture("ca.pem")).unwrap())

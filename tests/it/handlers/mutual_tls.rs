@@ -27,7 +27,7 @@ fn certificate(name: &str) -> CertificateDer<'static> {
 pub(crate) fn server_config() -> Arc<ServerConfig> {
     let (mut roots, provider) = (
         RootCertStore::empty(),
-        Arc::new(rustls::crypto::ring::default_provider()),
+        Arc::new(redrive_testkit::crypto_provider()),
     );
     roots.add(certificate("client-ca.pem")).unwrap();
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(&provider));

@@ -14,6 +14,7 @@ pub mod ends;
 pub mod found;
 pub mod handler;
 pub mod kafka;
+pub mod leaders;
 pub mod listener;
 pub mod load;
 pub mod port;
@@ -37,4 +38,10 @@ pub fn repository_path(relative: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../..")
         .join(relative)
+}
+
+/// The TLS algorithms that redrive uses.
+#[expect(deprecated, reason = "as in `redrive-auth`")]
+pub fn crypto_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }

@@ -47,7 +47,7 @@ pub(crate) fn run(work: &Work) -> Result<()> {
     signal_hook::flag::register(signal_hook::consts::SIGTERM, Arc::clone(&end))
         .context("listening")?;
     // reqwest needs a crypto provider even for plain HTTP.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = redrive_testkit::crypto_provider().install_default();
     let client = Client::builder()
         .no_proxy()
         .build()

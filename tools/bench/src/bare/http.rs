@@ -66,7 +66,7 @@ impl Calls {
             .map(|number| self.values.of(number).into())
             .collect();
         // reqwest needs a crypto provider even for plain HTTP.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = redrive_testkit::crypto_provider().install_default();
         let client = Client::builder().no_proxy().timeout(TIMEOUT).build()?;
         let mut callers = JoinSet::new();
         for first in 0..CONCURRENCY {

@@ -11,6 +11,11 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use crate::cluster::{Cluster, Node, wait};
 use crate::found::{self, Isolation};
 
+/// The leaders of its partitions coordinate the groups.
+pub const OFFSETS: &str = "__consumer_offsets";
+/// The leaders of its partitions coordinate the transactional ids.
+pub const TRANSACTIONS: &str = "__transaction_state";
+
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The broker-side request timeout, in milliseconds.
 const TAKES: i32 = 30_000;
@@ -21,7 +26,7 @@ const ALTER_REASSIGNMENTS: i16 = 45;
 const ELECTION_NOT_NEEDED: i16 = 84;
 
 /// The partition of an internal topic that a group id or transactional id maps to.
-pub(crate) fn partition_of(cluster: &Cluster, topic: &str, name: &str) -> Result<i32> {
+pub fn partition_of(cluster: &Cluster, topic: &str, name: &str) -> Result<i32> {
     let count = i32::try_from(found::partitions(&client(cluster)?, topic)?.len())?;
     // Java's `String.hashCode`, for ASCII.
     let hash = name.bytes().fold(0_i32, |hash, byte| {
@@ -32,7 +37,7 @@ pub(crate) fn partition_of(cluster: &Cluster, topic: &str, name: &str) -> Result
 }
 
 /// The leader and the followers of a partition.
-pub(crate) fn leader(cluster: &Cluster, topic: &str, partition: i32) -> Result<(Node, Vec<Node>)> {
+pub fn leader(cluster: &Cluster, topic: &str, partition: i32) -> Result<(Node, Vec<Node>)> {
     let metadata = client(cluster)?
         .fetch_metadata(Some(topic), REQUEST_TIMEOUT)
         .context("asking for metadata")?;
@@ -61,7 +66,7 @@ pub(crate) fn leader(cluster: &Cluster, topic: &str, partition: i32) -> Result<(
 }
 
 /// The high watermark of a partition.
-pub(crate) fn end(cluster: &Cluster, topic: &str, partition: i32) -> Result<i64> {
+pub fn end(cluster: &Cluster, topic: &str, partition: i32) -> Result<i64> {
     let reader = found::reader(cluster.bootstrap(), &[], Isolation::Uncommitted)?;
     let mut end = None;
     // A new leader may not know the offset yet.
@@ -76,7 +81,7 @@ pub(crate) fn end(cluster: &Cluster, topic: &str, partition: i32) -> Result<i64>
 }
 
 /// Moves the leadership to another node and waits until the metadata shows it.
-pub(crate) fn move_leader(cluster: &Cluster, topic: &str, partition: i32) -> Result<(Node, Node)> {
+pub fn move_leader(cluster: &Cluster, topic: &str, partition: i32) -> Result<(Node, Node)> {
     let (from, others) = leader(cluster, topic, partition)?;
     let to = *others.first().context("another node")?;
     let mut order = vec![to];
@@ -92,6 +97,16 @@ pub(crate) fn move_leader(cluster: &Cluster, topic: &str, partition: i32) -> Res
     });
     waited.with_context(|| format!("last: {last:?}"))?;
     Ok((from, to))
+}
+
+/// Moves the coordinator of every group and every transactional id to another node.
+pub fn move_coordinators(cluster: &Cluster) -> Result<()> {
+    for topic in [OFFSETS, TRANSACTIONS] {
+        for partition in found::partitions(&client(cluster)?, topic)? {
+            move_leader(cluster, topic, partition)?;
+        }
+    }
+    Ok(())
 }
 
 /// Tries to elect the first node in `order`, and returns the current leader.
