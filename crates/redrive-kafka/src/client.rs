@@ -9,6 +9,7 @@ pub(crate) mod context;
 pub(crate) mod convert;
 pub mod error;
 pub(crate) mod log;
+pub(crate) mod offsets;
 pub(crate) mod raw;
 pub(crate) mod rebootstrap;
 pub(crate) mod retried;

@@ -25,7 +25,7 @@ use crate::transaction::producer::TransactionCallError;
 use redrive_core::config::sources::Sources;
 use redrive_core::record::position::{Epoch, Partition, TopicId, TopicName};
 use redrive_core::time::Monotonic;
-use redrive_core::worker::copier::Refusals;
+use redrive_core::worker::copier::{LIST_BYTES, Refusals};
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::copier_log::CopierLog;
 
@@ -77,6 +77,7 @@ impl CopierThread {
             log: CopierLog::new(telemetry),
             refusals: Refusals::default(),
             needs_strong_codec: false,
+            list_bytes: LIST_BYTES,
             partitions: None,
             adopted: BTreeMap::new(),
             backlogs: BTreeMap::new(),
@@ -131,6 +132,8 @@ struct Context {
     refusals: Refusals,
     /// A copy was too large with the fast codec, so copies now get that of the tiers.
     needs_strong_codec: bool,
+    /// The longest stored list of sources. It falls when the brokers refuse one.
+    list_bytes: usize,
     /// The input topic's partition count at the start of task 0. Another would move keys.
     partitions: Option<NonZeroU32>,
     /// The topics with committed offsets. The next session may not be allowed to see them.
@@ -176,7 +179,8 @@ impl Ownership {
 /// Why a [`Session`] ended.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
-    /// A topic was deleted or recreated, or a record was refused. The next session does better.
+    /// A topic was deleted or recreated, or a record or the list was refused. The next session does
+    /// better.
     #[error("the clients have to be replaced")]
     Outdated,
     #[error(transparent)]

@@ -69,6 +69,15 @@ impl CopierLog {
         }
     }
 
+    pub fn list_refused(&self, bytes: usize) {
+        warn!(
+            pipeline = self.telemetry.pipeline,
+            bytes,
+            "the list of sources exceeds the brokers' `offset.metadata.max.bytes`; storing a shorter \
+             form, with which a topic that a changed list takes in may wait for its offsets"
+        );
+    }
+
     /// Takes the source topics that exist, and reports those that have disappeared.
     pub fn discovered(&mut self, listed: BTreeSet<TopicName>, now: Monotonic) {
         self.logged.retain(|_, at| now.since(*at) < TOPIC_INTERVAL);

@@ -47,3 +47,19 @@ fn forbidden_topics_are_named_and_stop_no_other_and_lose_nothing() {
     assert_eq!(process.end().code(), Some(0));
     assert_eq!(trial.count("-out"), 6);
 }
+
+#[test]
+fn lag_names_the_missing_acl_on_the_group_of_the_copier() {
+    let trial = Trial::with_sources("operator", |_| false);
+    for acl in trial.acls() {
+        if !acl["name"].as_str().unwrap().ends_with(".sources") {
+            grant(locked_broker(), "operator", &acl);
+        }
+    }
+    succeeds(&trial.text("admin"), "topics apply").unwrap();
+    let failure = format!("{:?}", succeeds(&trial.text("operator"), "lag"));
+    assert!(
+        failure.contains("how far its sources are copied"),
+        "{failure}"
+    );
+}

@@ -6,6 +6,7 @@ use rdkafka::message::{Header, OwnedHeaders};
 
 use super::Scene;
 use crate::binary::Binary;
+use crate::fixture::TestPipeline;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::rejected_records::incompressible;
@@ -234,4 +235,29 @@ fn the_backlog_of_a_deleted_topic_is_lost_and_a_copied_topic_loses_nothing() {
         scene.command("lag").1.contains("LOST")
     });
     assert_eq!(losses(), 1);
+}
+
+#[test]
+fn a_list_above_the_limit_of_offset_metadata_is_stored_in_its_short_form() {
+    let kafka = Kafka::start_with(&["offset.metadata.max.bytes=1024"]).leak();
+    let draft = TopologyBuilder::new(kafka, 2);
+    kafka.create(&draft.one_of_sources("a"), 1, &[]);
+    let scene = Scene {
+        test: TestPipeline::on(kafka, &draft.sources()),
+    };
+    let globs: String = (10..70)
+        .map(|number| format!("'shop.tables.t{number}.*', "))
+        .collect();
+    let text = scene
+        .test
+        .text
+        .replace("sources = [", &format!("sources = [{globs}"));
+    fill(&scene, "a", None, 20);
+    let (process, log) = Binary::run_captured(&text, 0);
+    scene.test.await_outputs(20);
+    assert_eq!(process.end().code(), Some(0));
+    assert_eq!(scene.test.outputs().len(), 20);
+    assert!(log.contents().contains("storing a shorter form"));
+    let (_, report) = crate::failover::run_command(&text, "doctor", None);
+    assert!(report.contains("workers can run despite this"), "{report}");
 }

@@ -10,6 +10,10 @@ pub enum CommitOrder {
     Key,
 }
 
+/// An upper bound for a task's offset metadata, without its list of finished offsets and its write
+/// log. Every pipeline needs brokers that accept this much.
+pub const MARK_BYTES: usize = 376;
+
 /// The bounds of [`CommitOrder::Key`]. The simulation lowers them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutOfOrderLimits {
@@ -22,8 +26,8 @@ pub struct OutOfOrderLimits {
 impl Default for OutOfOrderLimits {
     fn default() -> Self {
         Self {
-            // A quarter of the broker's default `offset.metadata.max.bytes`.
-            metadata_bytes: 1_024,
+            // Azure Event Hubs has a fixed limit of 1,024 bytes for the whole metadata.
+            metadata_bytes: 1_024 - MARK_BYTES,
             // Every commit visits these records, and their state entry stays below 200 kB.
             queued: 20_000,
         }

@@ -33,7 +33,7 @@ mod refusals;
 pub use lead::InputProgress;
 use lead::Lead;
 use list_mark::IdleTopics;
-pub use list_mark::{Beginning, LIST_PARTITION, StartProgress, complete_list_mark};
+pub use list_mark::{Beginning, LIST_BYTES, LIST_PARTITION, StartProgress, complete_list_mark};
 pub use mark::CopyMark;
 use plan::Cursor;
 pub use plan::{PartitionFacts, Plan, StoredOffset, Trouble, Unfinished, group_start};
@@ -54,6 +54,8 @@ pub struct CopierSettings {
     pub in_calls: usize,
     /// How often all offsets are committed, so that none expires.
     pub recommit: Duration,
+    /// The longest stored list of sources: [`LIST_BYTES`], or less once the brokers have refused one.
+    pub list_bytes: usize,
 }
 
 /// A source topic in the cluster's metadata.
@@ -456,14 +458,15 @@ impl Copier {
             let names = self.listed.keys();
             names.filter(move |name| self.beginning(name) == beginning)
         };
+        let limit = self.settings.list_bytes;
+        let previous = || Some(list_mark::shortened(self.list_mark.as_deref()?, limit));
         // A new list would make these topics look new after a restart.
         if with(Beginning::Unknown).next().is_some() {
-            return self.list_mark.clone();
+            return previous();
         }
         let exists = |name: &str| self.listed.contains_key(&TopicName::new(name));
         let list = &self.settings.sources.list;
-        let mark = list_mark::write(list, with(Beginning::Start), &self.idle, exists);
-        let previous = || self.list_mark.clone();
+        let mark = list_mark::write(list, with(Beginning::Start), &self.idle, exists, limit);
         Some(mark.or_else(previous).unwrap_or_else(list_mark::empty))
     }
 }

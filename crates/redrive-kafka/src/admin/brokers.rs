@@ -14,6 +14,7 @@ use crate::admin::plan::{MAX_MESSAGE_BYTES, NewTopicSpec, Raise, TopicDescriptio
 use crate::admin::{AdminError, TopicDescriptions};
 use crate::client::config;
 use crate::client::connection::{ErrorContext, ErrorKind};
+use crate::client::offsets::fetch_committed;
 use crate::client::raw::configs::{self, ConfigRequest, ConfigResponse, Resource};
 pub(super) use crate::client::raw::create::ValidateOnly;
 use crate::client::raw::create::{self, CreateRequest, Refusal};
@@ -218,18 +219,10 @@ impl Brokers {
             list.add_partition(topic, partition);
         }
         // Fetch committed offsets first, so that the end offsets cannot be lower.
-        let clock = MonotonicTimer::start();
-        let committed = loop {
-            match group.committed_offsets(list.clone(), REQUEST_TIMEOUT) {
-                Ok(committed) => break committed,
-                // The group coordinator may be moving or loading.
-                Err(_) if clock.remaining_of(REQUEST_TIMEOUT).is_some() => thread::sleep(PAUSE),
-                Err(error) => return Err(offsets_unavailable(&group, topic, &error)),
-            }
-        };
+        let committed = fetch_committed(&group, &list, REQUEST_TIMEOUT)
+            .map_err(|error| offsets_unavailable(&group, topic, &error))?;
         let mut waiting = 0_u64;
         for element in committed.elements() {
-            element.error().map_err(unreachable)?;
             let (start, end) = group
                 .fetch_watermarks(topic, element.partition(), REQUEST_TIMEOUT)
                 .map_err(unreachable)?;

@@ -11,6 +11,7 @@ use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 use crate::admin::group_info::{WITHIN, found, listed, retry_request};
 use crate::admin::offsets::Isolation;
 use crate::admin::{AdminError, ErrorContext, topic_names, unreachable};
+use crate::client::offsets::fetch_committed;
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::{config, raw};
 use crate::operator::control_client::OpsError;
@@ -69,7 +70,7 @@ impl<'a> FailoverClient<'a> {
 
     pub fn offsets(&self, topic: &TopicName, partitions: usize) -> Result<TopicOffsets, OpsError> {
         self.ask(|| {
-            let list = (self.consumer).committed_offsets(listed(topic, partitions), WITHIN)?;
+            let list = fetch_committed(&self.consumer, &listed(topic, partitions), WITHIN)?;
             let with_metadata = |(partition, offset): (Partition, Offset)| {
                 let element = list.find_partition(topic.as_str(), partition.0);
                 let metadata = element.map(|it| it.metadata().to_owned());

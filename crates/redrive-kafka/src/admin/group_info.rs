@@ -10,6 +10,7 @@ use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::admin::{AdminError, ErrorContext, unreachable};
 use crate::client::config;
+use crate::client::offsets::fetch_committed;
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::MonotonicTimer;
 use redrive_core::record::position::{Offset, Partition, TopicName};
@@ -64,11 +65,11 @@ impl<'a> GroupInfo<'a> {
         partitions: usize,
     ) -> Result<BTreeMap<Partition, Offset>, AdminError> {
         self.with_retries(|| {
-            found(
-                &self
-                    .consumer
-                    .committed_offsets(listed(topic, partitions), WITHIN)?,
-            )
+            found(&fetch_committed(
+                &self.consumer,
+                &listed(topic, partitions),
+                WITHIN,
+            )?)
         })
     }
 

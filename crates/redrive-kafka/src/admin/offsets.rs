@@ -15,6 +15,7 @@ use crate::admin::drained::Drained;
 use crate::admin::group_info::PAUSE;
 use crate::admin::{AdminError, ErrorContext, unreachable};
 use crate::client::config::SettingsError;
+use crate::client::offsets::{CHUNK, fetch_committed};
 use crate::client::raw;
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::session::SessionClient;
@@ -41,6 +42,7 @@ use peek::PeekClients;
 pub use peek::{Isolation, Peek, Peeked};
 pub use retention::Retention;
 pub use source_details::{DetailsRequest, SourceDetails};
+use sources::SourcesReader;
 pub use sources::{Absence, SourcePartition, SourcesSnapshot};
 
 /// Timeout of one request. The first request also has to connect.
@@ -48,10 +50,6 @@ pub(crate) const WITHIN: Duration = Duration::from_secs(5);
 
 /// Refresh interval for retention settings, which an operator may raise during an incident.
 const RETENTION_REFRESH: Duration = Duration::from_secs(60);
-
-/// Partitions per `OffsetFetch`. librdkafka scans the whole request for each partition of the
-/// response, so the cost is quadratic.
-const OFFSET_FETCH_BATCH: usize = 1_000;
 
 type OffsetConsumer = WatchedClient<BaseConsumer<ErrorContext>>;
 
@@ -121,7 +119,7 @@ pub struct OffsetFetcher {
     retention: BTreeMap<Lane, Retention>,
     described: Option<MonotonicTimer>,
     looks_for_tiers: bool,
-    matches: Option<sources::Matches>,
+    sources: Option<SourcesReader>,
     /// Whether the last attempt has failed.
     is_failing: bool,
 }
@@ -160,7 +158,7 @@ impl OffsetFetcher {
             retention: BTreeMap::new(),
             described: None,
             looks_for_tiers: true,
-            matches: None,
+            sources: SourcesReader::of(kafka, pipeline)?,
             is_failing: false,
         })
     }
@@ -186,6 +184,9 @@ impl OffsetFetcher {
         loop {
             self.session.serve();
             self.peek_clients.serve();
+            if let Some(sources) = &mut self.sources {
+                sources.serve();
+            }
             serve(&self.logs.stable);
             serve(&self.logs.uncommitted);
             let read = self.attempt(&mut now);
@@ -285,11 +286,11 @@ impl OffsetFetcher {
             ));
         }
         // Before the input topic, so that a record that is copied in between is not missed.
-        if let Some(configured) = &self.pipeline.policy.sources {
-            reading.sources = Some(sources::read(&self.logs, configured, &mut self.matches)?);
+        if let Some(sources) = &mut self.sources {
+            reading.sources = Some(sources.read(&self.logs)?);
         }
         let mut committed = BTreeMap::new();
-        for ids in ids.chunks(OFFSET_FETCH_BATCH) {
+        for ids in ids.chunks(CHUNK) {
             committed.extend(self.committed(ids, &mut reading)?);
         }
         let (this, now) = (&*self, now());
@@ -368,10 +369,9 @@ impl OffsetFetcher {
         reading: &mut OffsetSnapshot,
     ) -> KafkaResult<BTreeMap<LaneId, Offset>> {
         let list = self.listed(ids.iter().map(|id| (*id, ClientOffset::Invalid)))?;
-        let list = self.session.committed_offsets(list, WITHIN)?;
+        let list = fetch_committed(&self.session, &list, WITHIN)?;
         let lanes = self.lanes_by_topic();
         for found in list.elements() {
-            found.error()?;
             let Some(&lane) = lanes.get(found.topic()) else {
                 continue;
             };

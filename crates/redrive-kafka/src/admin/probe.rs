@@ -40,6 +40,10 @@ impl<'a> ClusterProbe<'a> {
     /// Waits for a response from a bootstrap server, as `redrive topics` does.
     pub fn connect(topology: &'a Topology) -> Result<Self, AdminError> {
         Brokers::connect(topology)?.wait_until_reachable(any_source(topology))?;
+        Self::open(topology)
+    }
+
+    fn open(topology: &'a Topology) -> Result<Self, AdminError> {
         let config = config::admin(&topology.kafka, &topology.app);
         let client = config::create(&config, ErrorContext::default(), &topology.kafka)?;
         Ok(Self { topology, client })

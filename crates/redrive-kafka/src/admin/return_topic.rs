@@ -1,14 +1,9 @@
 //! Finds out whether a team's own consumer reads the topic to which records are returned.
 
-use std::time::Duration;
-
-use rdkafka::consumer::Consumer;
-use rdkafka::error::RDKafkaErrorCode;
-
 use crate::admin::offsets::WITHIN;
 use crate::client::config;
-use crate::client::raw::group::{AssignedTopics, GroupDescriber};
-use crate::client::raw::group_offsets;
+use crate::client::offsets::committed_in;
+use crate::client::raw::group::{self, AssignedTopics};
 use crate::restore::restorer::RestoreConsumer;
 use redrive_core::record::position::TopicName;
 use redrive_topology::model::{Kafka, Pipeline};
@@ -22,13 +17,12 @@ pub enum Subscription {
 }
 
 impl Subscription {
-    /// Sends at most two requests, which need DESCRIBE on the group and the topic. `None` for other
-    /// handlers.
+    /// Needs DESCRIBE on the group and the topic. `None` for other handlers.
     pub fn check(kafka: &Kafka, pipeline: &Pipeline) -> Option<Self> {
         let policy = &pipeline.policy;
         let (group, topic) = (&policy.consumer.as_ref()?.group, policy.return_to()?);
         Some(
-            match request(kafka, pipeline, group).and_then(|topics| topics.contain(topic)) {
+            match request(kafka, pipeline, group, topic).and_then(|topics| topics.contain(topic)) {
                 Ok(true) => Self::Found(format!("group `{group}` reads `{topic}`")),
                 Ok(false) => Self::Missing(format!(
                     "group `{group}` does not read `{topic}`, so returned records are not handled; subscribe the consumer to that topic"
@@ -62,29 +56,57 @@ impl GroupTopics {
     }
 }
 
-fn request(kafka: &Kafka, pipeline: &Pipeline, group: &str) -> Result<GroupTopics, String> {
-    let client = RestoreConsumer::new(&config::admin(kafka, &pipeline.group), kafka)
-        .map_err(|error| error.to_string())?;
-    let mut describer = GroupDescriber::new(client, group);
-    match (0..WITHIN.as_secs()).find_map(|_| describer.poll(Duration::from_secs(1))) {
-        Some(Ok(AssignedTopics::Known(topics))) => {
-            Ok(GroupTopics::Assigned(Vec::from_iter(topics)))
+fn request(
+    kafka: &Kafka,
+    pipeline: &Pipeline,
+    group: &str,
+    topic: &TopicName,
+) -> Result<GroupTopics, String> {
+    match group::describe(kafka, pipeline, group, WITHIN)? {
+        AssignedTopics::Known(topics) => Ok(GroupTopics::Assigned(Vec::from_iter(topics))),
+        AssignedTopics::Rebalancing => Err("it is rebalancing".to_owned()),
+        AssignedTopics::NoMembers => {
+            committed_topics(kafka, pipeline, group, topic).map(GroupTopics::Committed)
         }
-        Some(Ok(AssignedTopics::Rebalancing)) => Err("it is rebalancing".to_owned()),
-        Some(Ok(AssignedTopics::NoMembers) | Err(RDKafkaErrorCode::GroupIdNotFound)) => {
-            let offsets = group_offsets::list(describer.client().0.client(), group, WITHIN)
-                .map_err(|error| error.to_string())?;
-            let topics = offsets.iter().map(|((topic, _), _)| topic.to_string());
-            Ok(GroupTopics::Committed(topics.collect()))
-        }
-        Some(Err(code)) => Err(code.to_string()),
-        None => Err("its coordinator did not respond".to_owned()),
     }
+}
+
+/// Searches the whole cluster only if the group has no offset in the `expected` topic.
+fn committed_topics(
+    kafka: &Kafka,
+    pipeline: &Pipeline,
+    group: &str,
+    expected: &TopicName,
+) -> Result<Vec<String>, String> {
+    let mut config = config::uncommitted_consumer(kafka, pipeline);
+    config.set("group.id", group);
+    let client = RestoreConsumer::new(&config, kafka).map_err(|error| error.to_string())?;
+    let search = |topic| committed_in(&client.0, topic, WITHIN).map_err(|error| error.to_string());
+    let mut offsets = search(Some(expected))?;
+    if offsets.is_empty() {
+        offsets = search(None)?;
+    }
+    Ok(offsets.keys().map(|(topic, _)| topic.to_string()).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::offsets::tests::Coordinators;
+
+    #[test]
+    fn the_topics_of_a_stopped_group_are_found_although_its_coordinator_fails() {
+        let test = Coordinators::start();
+        let pipeline = &test.pipeline;
+        test.assert_reads(vec![pipeline.source.to_string()], || {
+            committed_topics(
+                &test.kafka,
+                pipeline,
+                &pipeline.group,
+                &pipeline.replay.name,
+            )
+        });
+    }
 
     #[test]
     fn only_a_group_that_reads_other_topics_is_known_to_ignore_the_returns() {

@@ -33,8 +33,8 @@ pub(crate) mod create;
 pub(crate) mod fetch;
 pub(crate) mod fetch_queue;
 pub(crate) mod group;
-pub(crate) mod group_offsets;
 pub(crate) mod main_queue;
+mod response;
 
 /// A header borrowed from librdkafka.
 #[derive(Clone, Copy, Debug)]
@@ -338,11 +338,7 @@ fn describe<C: ClientContext, T>(
         );
         bindings::rd_kafka_DescribeTopics(client, wanted, options, queue);
         let event = bindings::rd_kafka_queue_poll(queue, millis.saturating_add(500));
-        let found = if event.is_null() {
-            Err(no_answer())
-        } else {
-            described(event, read)
-        };
+        let found = described(event, names.len(), read);
         bindings::rd_kafka_event_destroy(event);
         bindings::rd_kafka_AdminOptions_destroy(options);
         bindings::rd_kafka_TopicCollection_destroy(wanted);
@@ -357,25 +353,22 @@ const fn no_answer() -> KafkaError {
 
 /// # Safety
 ///
-/// The event must be live, and be a `DescribeTopics` result or an error.
+/// The event must be null, or the live result of a `DescribeTopics` request.
 unsafe fn described<T>(
     event: *mut bindings::rd_kafka_event_t,
+    requested: usize,
     read: fn(&Description) -> T,
 ) -> KafkaResult<Vec<Option<T>>> {
     // SAFETY: by the caller; everything that is read belongs to the event.
     unsafe {
-        configs::check_event(event).map_err(KafkaError::MetadataFetch)?;
+        response::check_event(event).map_err(KafkaError::MetadataFetch)?;
         let result = bindings::rd_kafka_event_DescribeTopics_result(event);
         if result.is_null() {
             return Err(no_answer());
         }
         let mut count = 0;
         let list = bindings::rd_kafka_DescribeTopics_result_topics(result, &raw mut count);
-        let list = if list.is_null() {
-            &[]
-        } else {
-            slice::from_raw_parts(list, count)
-        };
+        let list = response::results(list, count, requested).map_err(KafkaError::MetadataFetch)?;
         let one = |topic: &*const _| {
             let error = code::of_error(bindings::rd_kafka_TopicDescription_error(*topic)).known();
             if error == RDKafkaErrorCode::UnknownTopicOrPartition {
@@ -438,3 +431,6 @@ impl Description {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -10,6 +10,7 @@ use rdkafka::metadata::MetadataTopic;
 
 use super::lookup::{self, LogLookup};
 use super::{Context, Failure, TIMEOUT};
+use crate::client::offsets;
 use crate::restore::restorer::BackgroundResult;
 use redrive_core::record::position::{Offset, Partition, TopicId, TopicName};
 use redrive_core::worker::copier::{Copier, Listed};
@@ -33,7 +34,7 @@ pub(super) fn track(context: &mut Context, copier: &Copier, logs: &mut LogLookup
         backlogs.entry(name.clone()).or_default().id = copier.id_of(name);
     }
     for name in backlogs.keys().filter(|it| refresh || new.contains(it)) {
-        places.extend(lookup::places(name, copier.positions(name).count()));
+        places.extend(offsets::places(name, copier.positions(name).count()));
     }
     // If the request fails, the earlier ends remain.
     let found = (!places.is_empty()).then(|| logs.logs(&context.settings, &places).ok());

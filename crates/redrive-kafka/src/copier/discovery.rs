@@ -6,9 +6,9 @@ use rdkafka::TopicPartitionList;
 use rdkafka::consumer::Consumer;
 use rdkafka::error::RDKafkaErrorCode;
 
-use super::lookup::{self, Place};
 use super::session::{RETRY_AFTER, Session};
 use super::{Failure, TIMEOUT, backlog, start};
+use crate::client::offsets::{self, Place};
 use crate::client::raw::{self, DescribedTopic};
 use crate::transaction::producer::TransactionCallError;
 use redrive_core::record::position::{Partition, TopicName};
@@ -101,7 +101,7 @@ impl Session<'_> {
     /// Uses the producer, because the consumer's requests wait behind its fetches.
     pub(super) fn describe(&self, names: &[&TopicName]) -> Result<Vec<DescribedTopic>, Failure> {
         let mut found = Vec::new();
-        for chunk in names.chunks(lookup::CHUNK) {
+        for chunk in names.chunks(offsets::CHUNK) {
             found.extend(raw::topics_of(self.producer.client(), chunk, TIMEOUT)?);
         }
         Ok(found)
@@ -109,9 +109,9 @@ impl Session<'_> {
 
     fn plan(&mut self, due: &[TopicName], survey: &Survey) -> Result<Vec<Plan>, Failure> {
         let count = |name: &TopicName| survey.listed.get(name).map_or(0, |it| it.partitions);
-        let all = due.iter().flat_map(|it| lookup::places(it, count(it)));
+        let all = due.iter().flat_map(|it| offsets::places(it, count(it)));
         let mut places = Vec::from_iter(all);
-        let mut stored = lookup::committed(self.fetches.consumer(), &places)?;
+        let mut stored = offsets::committed(self.fetches.consumer(), &places, TIMEOUT)?;
         places.retain(|place| !survey.leaderless.contains(place));
         let known: BTreeSet<_> = stored.keys().map(|(name, _)| name.clone()).collect();
         for name in &known {
@@ -127,7 +127,7 @@ impl Session<'_> {
         let mut logs = self.lookup.logs(settings, &places).unwrap_or_default();
         let mut plans = Vec::new();
         for name in due {
-            let facts = lookup::places(name, count(name)).map(|place| PartitionFacts {
+            let facts = offsets::places(name, count(name)).map(|place| PartitionFacts {
                 stored: stored.remove(&place),
                 log: logs.remove(&place),
                 start: starts.offsets.get(&place).copied(),
@@ -145,7 +145,7 @@ impl Session<'_> {
     /// found by bisection.
     fn forbidden(&self, plans: &[Plan]) -> Result<BTreeSet<TopicName>, Failure> {
         let mut forbidden = BTreeSet::new();
-        let mut open = Vec::from_iter(plans.chunks(lookup::CHUNK));
+        let mut open = Vec::from_iter(plans.chunks(offsets::CHUNK));
         while let Some(plans) = open.pop() {
             let mut list = TopicPartitionList::with_capacity(plans.len());
             for plan in plans {

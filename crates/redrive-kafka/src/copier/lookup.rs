@@ -1,83 +1,26 @@
-//! Requests for the offsets of many partitions.
+//! The copier's clients for offset requests.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use rdkafka::Offset as ClientOffset;
 use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::error::KafkaResult;
-use rdkafka::topic_partition_list::TopicPartitionListElem;
-use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use super::{Failure, TIMEOUT};
 use crate::client::config::{self, SettingsError};
 use crate::client::context::CallbackContext;
+use crate::client::offsets::{self, Place};
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::transaction::TransactorSettings;
-use redrive_core::record::position::{Offset, Partition, TopicName};
-use redrive_core::worker::copier::{InputProgress, StoredOffset};
+use redrive_core::record::position::Offset;
+use redrive_core::worker::copier::InputProgress;
 
-/// The partitions of one request. librdkafka's cost is quadratic in it, and the offsets of one
-/// commit request must fit into one batch of the offsets topic.
-pub(super) const CHUNK: usize = 1_000;
 /// An unused client is closed after this long, since it has several threads.
 const CLOSE_AFTER: Duration = Duration::from_secs(3);
 
-pub(super) type Place = (TopicName, Partition);
 pub(super) type Client = BaseConsumer<CallbackContext>;
-
-pub(super) fn places(topic: &TopicName, count: usize) -> impl Iterator<Item = Place> {
-    (0..).take(count).map(|it| (topic.clone(), Partition(it)))
-}
-
-/// The offsets of the client's group. Under `read_committed`, it waits for open transactions.
-pub(super) fn committed(
-    client: &Client,
-    places: &[Place],
-) -> KafkaResult<BTreeMap<Place, StoredOffset>> {
-    let request = |list| client.committed_offsets(list, TIMEOUT);
-    each(places, ClientOffset::Invalid, request, |next, element| {
-        let metadata = element.metadata().to_owned();
-        StoredOffset { next, metadata }
-    })
-}
-
-/// The offsets at a time, or at one end of the logs.
-pub(super) fn offsets_at(
-    client: &Client,
-    places: &[Place],
-    at: ClientOffset,
-) -> KafkaResult<BTreeMap<Place, Offset>> {
-    let request = |list| client.offsets_for_times(list, TIMEOUT);
-    each(places, at, request, |offset, _| offset)
-}
-
-/// Omits the partitions for which the response has no offset.
-fn each<T>(
-    places: &[Place],
-    given: ClientOffset,
-    request: impl Fn(TopicPartitionList) -> KafkaResult<TopicPartitionList>,
-    read: impl Fn(Offset, &TopicPartitionListElem<'_>) -> T,
-) -> KafkaResult<BTreeMap<Place, T>> {
-    let mut found = BTreeMap::new();
-    for chunk in places.chunks(CHUNK) {
-        let mut list = TopicPartitionList::with_capacity(chunk.len());
-        for (topic, partition) in chunk {
-            (list.add_partition(topic.as_str(), partition.0)).set_offset(given)?;
-        }
-        let response = request(list)?;
-        for element in response.elements() {
-            element.error()?;
-            if let ClientOffset::Offset(offset) = element.offset() {
-                let topic = TopicName::new(element.topic());
-                let value = read(Offset(offset), &element);
-                found.insert((topic, Partition(element.partition())), value);
-            }
-        }
-    }
-    Ok(found)
-}
 
 /// A client of the pipeline's group that does not wait for transactions. It exists only on demand.
 #[derive(Default)]
@@ -91,8 +34,8 @@ impl LogLookup {
         places: &[Place],
     ) -> Result<BTreeMap<Place, Range<Offset>>, Failure> {
         let client = self.client(settings)?;
-        let starts = offsets_at(client, places, ClientOffset::Beginning)?;
-        let ends = offsets_at(client, places, ClientOffset::End)?;
+        let starts = offsets::in_logs(client, places, ClientOffset::Beginning, TIMEOUT)?;
+        let ends = offsets::in_logs(client, places, ClientOffset::End, TIMEOUT)?;
         let range = |(place, start)| {
             let end = *ends.get(&place)?;
             Some((place, start..end))
@@ -105,7 +48,7 @@ impl LogLookup {
         settings: &TransactorSettings,
         input: &[Place],
     ) -> Result<Vec<InputProgress>, Failure> {
-        let tasks = committed(self.client(settings)?, input)?;
+        let tasks = offsets::committed(self.client(settings)?, input, TIMEOUT)?;
         let logs = self.logs(settings, input)?;
         let progress = |place| Some(InputProgress::new(logs.get(place)?, tasks.get(place)));
         let all: Option<_> = input.iter().map(progress).collect();

@@ -8,9 +8,9 @@ use rdkafka::consumer::Consumer;
 use rdkafka::error::RDKafkaErrorCode;
 
 use super::Failure;
-use super::lookup::Place;
 use crate::client::config;
 use crate::client::convert::Converter;
+use crate::client::offsets::Place;
 use crate::client::raw::{self, DescribedTopic};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::restore::restorer::RestoreConsumer;

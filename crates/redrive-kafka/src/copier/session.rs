@@ -9,10 +9,11 @@ use std::time::Duration;
 use rdkafka::consumer::{Consumer, ConsumerGroupMetadata};
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
-use super::lookup::{self, LogLookup, Place};
+use super::lookup::{self, LogLookup};
 use super::origin_reader::OriginReader;
 use super::{Context, Failure, Ownership, PAUSE, TIMEOUT, backlog};
 use crate::client::config;
+use crate::client::offsets::{self, Place};
 use crate::client::raw::fetch_queue::FetchQueue;
 use crate::client::raw::{self, DescribedTopic};
 use crate::transaction::producer::{InitError, Producer};
@@ -74,12 +75,12 @@ impl<'a> Session<'a> {
         })?;
         let partitions = *context.partitions.get_or_insert(count);
         let count = usize::try_from(partitions.get()).unwrap_or(usize::MAX);
-        let input = Vec::from_iter(lookup::places(topic, count));
+        let input = Vec::from_iter(offsets::places(topic, count));
         let config = config::copier_consumer(&settings.kafka, pipeline, &sources, context.memory);
         let consumer = lookup::create(&config, settings)?;
         let group = (consumer.group_metadata())
             .ok_or_else(|| Failure::Other("the consumer has no group".to_owned()))?;
-        let list = lookup::committed(&consumer, &[(topic.clone(), LIST_PARTITION)])?;
+        let list = offsets::committed(&consumer, &[(topic.clone(), LIST_PARTITION)], TIMEOUT)?;
         let mut lookup = LogLookup::default();
         let mut copier = Copier::new(
             CopierSettings {
@@ -88,6 +89,7 @@ impl<'a> Session<'a> {
                 partitions,
                 in_calls: in_calls(&pipeline.policy),
                 recommit: pipeline.policy.flow.recommit,
+                list_bytes: context.list_bytes,
             },
             list.into_values().next().map(|it| it.metadata),
             &lookup.progress(settings, &input)?,
@@ -132,14 +134,14 @@ impl<'a> Session<'a> {
 
     pub(super) fn apply_fetch_changes(&mut self) -> Result<(), Failure> {
         let (changes, consumer) = (self.copier.fetch_changes(), self.fetches.consumer());
-        for chunk in changes.close.chunks(lookup::CHUNK) {
+        for chunk in changes.close.chunks(offsets::CHUNK) {
             let mut list = TopicPartitionList::with_capacity(chunk.len());
             for (topic, partition) in chunk {
                 list.add_partition(topic.as_str(), partition.0);
             }
             consumer.incremental_unassign(&list)?;
         }
-        for chunk in changes.open.chunks(lookup::CHUNK) {
+        for chunk in changes.open.chunks(offsets::CHUNK) {
             let mut list = TopicPartitionList::with_capacity(chunk.len());
             for next in chunk {
                 self.fetches.attach(&next.topic, next.partition);

@@ -4,20 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rdkafka::consumer::Consumer;
-use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::{Message, Offset as ClientOffset, TopicPartitionList};
 
-use super::lookup::{self, Client, Place};
+use super::lookup::{self, Client};
 use super::{Failure, TIMEOUT};
 use crate::client::config;
-use crate::client::raw::group::{AssignedTopics, GroupDescriber};
-use crate::client::raw::group_offsets;
+use crate::client::offsets::{self, Place};
+use crate::client::raw::group::{self, AssignedTopics};
 use crate::client::stopwatch::MonotonicTimer;
-use crate::restore::restorer::RestoreConsumer;
 use crate::transaction::TransactorSettings;
 use redrive_core::config::sources::TopicList;
 use redrive_core::record::position::{CommitMark, Offset, TopicName};
-use redrive_core::worker::copier::{LIST_PARTITION, StartProgress, Trouble, group_start};
+use redrive_core::worker::copier::{
+    LIST_PARTITION, StartProgress, StoredOffset, Trouble, group_start,
+};
 use redrive_topology::model::Start;
 
 #[derive(Default)]
@@ -33,7 +34,7 @@ pub(crate) fn stored_progress(
     input: &TopicName,
     list: &TopicList,
 ) -> KafkaResult<StartProgress> {
-    let stored = lookup::committed(client, &[(input.clone(), LIST_PARTITION)])?;
+    let stored = offsets::committed(client, &[(input.clone(), LIST_PARTITION)], TIMEOUT)?;
     let mark = stored.values().next().map(|it| it.metadata.as_str());
     Ok(StartProgress::of(mark, list))
 }
@@ -56,7 +57,7 @@ fn try_resolve(
     places: &[Place],
 ) -> Result<Starts, Failure> {
     let mut starts = Starts::default();
-    let at = |offset| lookup::offsets_at(client, places, offset);
+    let at = |offset| offsets::in_logs(client, places, offset, TIMEOUT);
     match &settings.pipeline.start {
         _ if places.is_empty() => {}
         Start::Earliest => {}
@@ -76,11 +77,14 @@ fn of_groups(settings: &TransactorSettings, places: &[Place]) -> Result<Starts, 
     let sources = settings.pipeline.policy.sources.iter();
     for group in sources.flat_map(|it| &it.start_groups).map(String::as_str) {
         // Offsets that are read after the last member has left are final.
-        let members = members(settings, group)?;
+        let members = group::describe(&settings.kafka, &settings.pipeline, group, TIMEOUT)
+            .map_err(|cause| {
+                Failure::Other(format!("cannot describe the group `{group}`: {cause}"))
+            })?;
         let mut config = config::lane_consumer(&settings.kafka, &settings.pipeline);
         config.set("enable.partition.eof", "true");
         let client = lookup::create(config.set("group.id", group), settings)?;
-        let offsets = lookup::committed(&client, places)?;
+        let offsets = offsets::committed(&client, places, TIMEOUT)?;
         let read: BTreeSet<_> = offsets.keys().map(|(topic, _)| topic).collect();
         let is_active = |topic: &&TopicName| match &members {
             AssignedTopics::NoMembers => false,
@@ -119,15 +123,13 @@ fn unread_lane(
     group: &str,
     sources: &BTreeSet<&TopicName>,
 ) -> Result<Option<TopicName>, Failure> {
-    let mut lanes = group_offsets::list(client.client(), group, TIMEOUT)?;
-    lanes.retain(|((topic, _), _)| {
-        !sources.contains(topic) && !topic.as_str().ends_with(".control")
-    });
-    let places = Vec::from_iter(lanes.iter().map(|(place, _)| place.clone()));
-    let starts = lookup::offsets_at(client, &places, ClientOffset::Beginning)?;
-    let ends = lookup::offsets_at(client, &places, ClientOffset::End)?;
+    let mut lanes = offsets::committed_in(client, None, TIMEOUT)?;
+    lanes.retain(|(topic, _), _| !sources.contains(topic) && !topic.as_str().ends_with(".control"));
+    let places = Vec::from_iter(lanes.keys().cloned());
+    let starts = offsets::in_logs(client, &places, ClientOffset::Beginning, TIMEOUT)?;
+    let ends = offsets::in_logs(client, &places, ClientOffset::End, TIMEOUT)?;
     let mut behind = TopicPartitionList::new();
-    for (place, next) in &lanes {
+    for (place, StoredOffset { next, .. }) in &lanes {
         let next = starts.get(place).map_or(next, |start| start.max(next));
         if ends.get(place).is_none_or(|end| next < end) {
             (behind.add_partition(place.0.as_str(), place.1.0))
@@ -149,22 +151,4 @@ fn unread_lane(
         }
     }
     Ok(None)
-}
-
-fn members(settings: &TransactorSettings, group: &str) -> Result<AssignedTopics, Failure> {
-    let config = config::admin(&settings.kafka, &settings.pipeline.group);
-    let client = RestoreConsumer(lookup::create(&config, settings)?);
-    let (mut describer, clock) = (GroupDescriber::new(client, group), MonotonicTimer::start());
-    let code = loop {
-        match describer.poll(Duration::from_millis(100)) {
-            Some(Ok(members)) => return Ok(members),
-            Some(Err(RDKafkaErrorCode::GroupIdNotFound)) => return Ok(AssignedTopics::NoMembers),
-            Some(Err(code)) => break code,
-            None if clock.elapsed() >= TIMEOUT => break RDKafkaErrorCode::OperationTimedOut,
-            None => {}
-        }
-    };
-    Err(Failure::Other(format!(
-        "cannot describe the group `{group}`: {code}"
-    )))
 }

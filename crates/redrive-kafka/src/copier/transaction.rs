@@ -10,12 +10,13 @@ use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use super::origin_reader::Lookup;
 use super::session::Session;
-use super::{Failure, PAUSE, TIMEOUT, lookup};
+use super::{Failure, PAUSE, TIMEOUT};
 use crate::client::config;
 use crate::client::error::is_corrupt;
+use crate::client::offsets;
 use crate::client::raw::DescribedTopic;
 use crate::client::raw::fetch_queue::Fetched;
-use crate::transaction::producer::{RecordContent, SendError, record_defect};
+use crate::transaction::producer::{RecordContent, SendError, TransactionCallError, record_defect};
 use redrive_core::failure::class::Reason;
 use redrive_core::failure::consumer::{FailureCopy, OTHER_GROUP};
 use redrive_core::record::headers::input::Copied;
@@ -280,17 +281,43 @@ impl Session<'_> {
             self.deliver(copies)?;
         }
         self.check_topics(&offsets)?;
-        for chunk in offsets.chunks(lookup::CHUNK) {
+        for chunk in offsets.chunks(offsets::CHUNK) {
             let mut list = TopicPartitionList::with_capacity(chunk.len());
             for (next, metadata) in chunk {
                 let mut element = list.add_partition(next.topic.as_str(), next.partition.0);
                 element.set_offset(ClientOffset::Offset(next.offset.0))?;
                 element.set_metadata(metadata);
             }
-            (self.producer).send_offsets_as_non_member(&list, &self.group, TIMEOUT)?;
+            self.producer
+                .send_offsets_as_non_member(&list, &self.group, TIMEOUT)
+                .map_err(|error| self.on_offsets_error(error, chunk))?;
         }
         self.producer.commit(TIMEOUT)?;
         Ok(())
+    }
+
+    fn on_offsets_error(
+        &mut self,
+        error: TransactionCallError,
+        offsets: &[(Origin, String)],
+    ) -> Failure {
+        let TransactionCallError::Abort {
+            code: RDKafkaErrorCode::OffsetMetadataTooLarge,
+            ..
+        } = error
+        else {
+            return error.into();
+        };
+        let lengths = offsets.iter().map(|(_, metadata)| metadata.len());
+        let refused = lengths.max().unwrap_or_default();
+        if refused <= self.context.list_bytes {
+            self.context.list_bytes = refused.saturating_sub(1);
+            self.context.log.list_refused(refused);
+            return Failure::Outdated;
+        }
+        Failure::Other(format!(
+            "the brokers refuse {refused} bytes of offset metadata\nhint: raise `offset.metadata.max.bytes`"
+        ))
     }
 
     /// Checks that the topics are still those that were discovered. The offset of a deleted topic

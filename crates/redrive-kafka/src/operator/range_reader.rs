@@ -22,6 +22,7 @@ use crate::client::background::CancelFlag;
 use crate::client::config;
 use crate::client::convert::Converter;
 use crate::client::error::read_failure;
+use crate::client::offsets::fetch_committed;
 use crate::client::raw;
 use crate::client::raw::DescribedTopic;
 use crate::client::rebootstrap::WatchedClient;
@@ -251,7 +252,7 @@ impl RangeReader {
         let (client, partitions) = (self.uncommitted()?, Vec::from_iter(partitions));
         self.with_retries(topic, || {
             let at = partitions.iter().map(|it| (*it, ClientOffset::Invalid));
-            let list = client.committed_offsets(listed(topic, at)?, self.timeout)?;
+            let list = fetch_committed(client, &listed(topic, at)?, self.timeout)?;
             let mut metadata: BTreeMap<_, _> = list
                 .elements()
                 .iter()
@@ -694,27 +695,4 @@ fn listed(
             .set_offset(offset)?;
     }
     Ok(list)
-}
-
-#[cfg(test)]
-mod tests {
-    use rdkafka::mocking::MockCluster;
-    use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
-
-    use super::*;
-    use crate::fixture;
-
-    #[test]
-    fn group_offsets_are_fetched_although_the_coordinator_is_moving() {
-        let (cluster, pipeline) = (MockCluster::new(1).unwrap(), fixture::pipeline("p"));
-        cluster
-            .create_topic(pipeline.source.as_str(), 1, 1)
-            .unwrap();
-        let moved = [RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_COORDINATOR; 4];
-        cluster.request_errors(RDKafkaApiKey::OffsetFetch, &moved);
-        let kafka = fixture::kafka(&cluster.bootstrap_servers());
-        let reader = RangeReader::open(&kafka, &pipeline, Isolation::Committed).unwrap();
-        let committed = reader.committed(&pipeline.source, [Partition(0)].into_iter());
-        assert_eq!(committed.unwrap(), BTreeMap::new());
-    }
 }

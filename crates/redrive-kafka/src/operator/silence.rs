@@ -3,16 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::ControlFlow;
-use std::time::Duration;
-
-use rdkafka::error::RDKafkaErrorCode;
 
 use crate::admin::offsets::Isolation;
-use crate::client::config;
-use crate::client::raw::group::{AssignedTopics, GroupDescriber};
+use crate::client::raw::group::{self, AssignedTopics};
 use crate::operator::control_client::{OpsError, RESPONSE_TIMEOUT};
 use crate::operator::range_reader::RangeReader;
-use crate::restore::restorer::RestoreConsumer;
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Pipeline, Topology};
 
@@ -50,17 +45,9 @@ impl fmt::Display for Silence {
     }
 }
 
-fn group_is_empty(Topology { kafka, .. }: &Topology, Pipeline { group, .. }: &Pipeline) -> bool {
-    let Ok(client) = RestoreConsumer::new(&config::admin(kafka, group), kafka) else {
-        return false;
-    };
-    let mut describer = GroupDescriber::new(client, group);
-    let response =
-        (0..RESPONSE_TIMEOUT.as_secs()).find_map(|_| describer.poll(Duration::from_secs(1)));
-    matches!(
-        response,
-        Some(Ok(AssignedTopics::NoMembers) | Err(RDKafkaErrorCode::GroupIdNotFound))
-    )
+fn group_is_empty(Topology { kafka, .. }: &Topology, pipeline: &Pipeline) -> bool {
+    group::describe(kafka, pipeline, &pipeline.group, RESPONSE_TIMEOUT)
+        == Ok(AssignedTopics::NoMembers)
 }
 
 fn has_heartbeat(

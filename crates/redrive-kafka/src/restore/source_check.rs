@@ -14,6 +14,7 @@ use std::time::Duration;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
 use crate::client::error::ClientError;
+use crate::client::offsets::is_coordinator_moving;
 use crate::client::raw::group::{AssignedTopics, GroupDescriber};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::client::{config, retried};
@@ -185,11 +186,7 @@ impl SourceCheck {
                 }
                 Sources::Same
             }
-            Err(
-                Code::NotCoordinator
-                | Code::CoordinatorLoadInProgress
-                | Code::CoordinatorNotAvailable,
-            ) => Sources::Unknown,
+            Err(code) if is_coordinator_moving(*code) => Sources::Unknown,
             Err(code) => {
                 retried::log("describe the group", &KafkaError::AdminOp(*code));
                 Sources::Unknown

@@ -10,6 +10,7 @@ use crate::admin::offsets::Isolation;
 use crate::client::config;
 use crate::client::context::CallbackContext;
 use crate::client::error::ClientError;
+use crate::client::offsets::fetch_committed;
 use crate::operator::control_client::OpsError;
 use crate::operator::range_reader::RangeReader;
 use crate::restore::lazy_consumer::LazyConsumer;
@@ -94,7 +95,7 @@ impl StartResolver<'_> {
         let mut list = TopicPartitionList::with_capacity(1);
         list.add_partition(self.pipeline.source.as_str(), partition.0);
         let other = self.other_group.get(self.kafka, config)?;
-        let offsets = other.0.committed_offsets(list, self.timeout);
+        let offsets = fetch_committed(&other.0, &list, self.timeout);
         let found = offsets.and_then(|offsets| {
             let elements = offsets.elements();
             let mark = elements
@@ -210,10 +211,9 @@ fn group_offsets(
     for partition in (0..).take(partitions) {
         list.add_partition(topic, partition);
     }
-    let committed = consumer.committed_offsets(list, timeout)?;
+    let committed = fetch_committed(consumer, &list, timeout)?;
     let (mut missing, mut founded) = (Vec::new(), None);
     for element in committed.elements() {
-        element.error()?;
         if let ClientOffset::Offset(_) = element.offset() {
             let mark = element.metadata().parse::<CommitMark>().ok();
             founded = founded

@@ -4,11 +4,12 @@
 use std::time::Duration;
 
 use rdkafka::TopicPartitionList;
-use rdkafka::consumer::{BaseConsumer, Consumer, DefaultConsumerContext};
+use rdkafka::consumer::{BaseConsumer, DefaultConsumerContext};
 use rdkafka::topic_partition_list::Offset as ClientOffset;
 
 use crate::client::config;
 use crate::client::config::SettingsError;
+use crate::client::offsets::fetch_committed;
 use crate::client::rebootstrap::WatchedClient;
 use crate::fail_point;
 use crate::transaction::TransactorSettings;
@@ -57,9 +58,7 @@ impl OffsetReader {
             wanted.add_partition(self.source.as_str(), partition.0);
         }
         fail_point!(BeforeMarks);
-        let found = self
-            .consumer
-            .committed_offsets(wanted, FETCH_WITHIN)
+        let found = fetch_committed(&self.consumer, &wanted, FETCH_WITHIN)
             .map_err(|error| OffsetReadError::Again(error.to_string()))?;
         fail_point!(AfterMarks);
         found
@@ -67,7 +66,6 @@ impl OffsetReader {
             .iter()
             .map(|element| {
                 let partition = Partition(element.partition());
-                element.error().map_err(|error| OffsetReadError::Again(error.to_string()))?;
                 match element.offset() {
                     ClientOffset::Offset(_) => {}
                     ClientOffset::Invalid

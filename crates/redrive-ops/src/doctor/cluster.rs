@@ -219,12 +219,12 @@ fn offset_metadata(group: &str, result: OffsetMetadata) -> Finding {
             .warning(format_args!(
                 "group `{group}` accepts fewer than {bytes} bytes of offset metadata, so a failover may need `--since`"
             ))
-            .hint("workers can run despite this; raise `offset.metadata.max.bytes` on the brokers"),
+            .hint("workers can run despite this; raise `offset.metadata.max.bytes` if your brokers allow that"),
         OffsetMetadata::TooLarge { bytes } => Check::Transaction
             .failed(format_args!(
                 "group `{group}` refuses {bytes} bytes of offset metadata"
             ))
-            .hint("raise `offset.metadata.max.bytes` on the brokers"),
+            .hint("raise `offset.metadata.max.bytes` on the brokers; `workers.commit-order = \"partition\"` needs the least"),
         OffsetMetadata::Untested { detail } => Check::Transaction
             .warning(format_args!(
                 "cannot test the offset metadata of group `{group}`: {detail}"

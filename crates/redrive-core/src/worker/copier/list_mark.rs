@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::mark::field;
+use crate::config::options::MARK_BYTES;
 use crate::config::sources::{TopicList, TopicPattern};
 use crate::record::position::{Partition, TopicId, TopicName};
 
@@ -20,8 +21,8 @@ use crate::record::position::{Partition, TopicId, TopicName};
 /// which exists even if no source does. The offset itself means nothing.
 pub const LIST_PARTITION: Partition = Partition(0);
 
-/// Kafka's default limit is 4,096 bytes, and some services allow less.
-const LONGEST: usize = 1_400;
+/// The longest stored list. Kafka's default limit is 4,096 bytes, and some services allow less.
+pub const LIST_BYTES: usize = 1_400;
 
 /// Only the latest idle topics are stored. Deleted topics look the same, and never return.
 const MOST_IDLE: usize = 32;
@@ -95,9 +96,10 @@ pub(super) fn empty() -> String {
     "list1 all= wait= in= ex= names=".to_owned()
 }
 
-/// The stored list once every topic that `exists` has offsets.
+/// The stored list once every topic that `exists` has offsets. It is short enough for any broker,
+/// and the next copier replaces it with the longest form that fits.
 pub fn complete_list_mark(list: &TopicList, exists: impl Fn(&str) -> bool) -> String {
-    write(list, [].iter(), &IdleTopics::default(), exists).unwrap_or_else(empty)
+    write(list, [].iter(), &IdleTopics::default(), exists, MARK_BYTES).unwrap_or_else(empty)
 }
 
 /// Returns `None` if too many topics wait.
@@ -106,6 +108,7 @@ pub(super) fn write<'a>(
     waiting: impl Iterator<Item = &'a TopicName>,
     idle: &IdleTopics,
     exists: impl Fn(&str) -> bool,
+    limit: usize,
 ) -> Option<String> {
     let waiting = joined(waiting.map(|it| hash(it.as_str())));
     let mut short = format!("list1 all={} wait={waiting}", digest(list));
@@ -118,7 +121,15 @@ pub(super) fn write<'a>(
     let all = joined(list.names().map(hash));
     let missing = joined(list.names().filter(|name| !exists(name)).map(hash));
     let forms = [all, missing].map(|names| format!("{patterns} names={names}"));
-    (forms.into_iter().chain([short])).find(|text| text.len() <= LONGEST)
+    (forms.into_iter().chain([short])).find(|text| text.len() <= limit)
+}
+
+/// A stored list, in its short form if it exceeds `limit`.
+pub(super) fn shortened(mark: &str, limit: usize) -> String {
+    match mark.split_once(" in=") {
+        Some((short, _)) if mark.len() > limit => short.to_owned(),
+        Some(_) | None => mark.to_owned(),
+    }
 }
 
 /// Returns the beginning of each topic that `list` matches now.

@@ -9,6 +9,7 @@ type Place = (TopicName, Partition);
 #[derive(Default)]
 struct World {
     list: TopicList,
+    list_bytes: Option<usize>,
     /// The id of each topic and the log ends of its partitions.
     logs: BTreeMap<TopicName, (u8, Vec<i64>)>,
     offline: BTreeSet<TopicName>,
@@ -56,6 +57,7 @@ impl World {
             partitions: NonZeroU32::MIN,
             in_calls: 100,
             recommit: Duration::from_secs(3_600),
+            list_bytes: self.list_bytes.unwrap_or(LIST_BYTES),
         };
         let mark = self.offsets.get(&(name("input"), LIST_PARTITION));
         let mark = mark.map(|it| it.metadata.clone());
@@ -252,6 +254,28 @@ fn a_long_list_fits_the_metadata() {
     world.copier = None;
     world.run();
     assert_eq!(world.copied("topic-7").len(), 1);
+}
+
+#[test]
+fn a_refused_list_is_shortened_and_no_beginning_is_guessed() {
+    let globs = Vec::from_iter((0..60).map(|number| format!("shop.table-{number}.*")));
+    let mut world = World::of(&Vec::from_iter(globs.iter().map(String::as_str)));
+    world.set("older", &[1]);
+    world.run();
+    world.list_bytes = Some(512);
+    world.set("shop.table-7.new", &[1]);
+    world.copier = None;
+    world.run();
+    assert!(
+        world
+            .offsets
+            .values()
+            .all(|stored| stored.metadata.len() <= 512)
+    );
+    assert_eq!(world.copied("shop.table-7.new").len(), 1);
+    world.restart_with(&["*"]);
+    world.run();
+    assert!(!world.offsets.contains_key(&(name("older"), Partition(0))));
 }
 
 #[test]

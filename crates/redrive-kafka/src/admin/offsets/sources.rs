@@ -1,27 +1,33 @@
 //! Fetches how far the source topics of a pipeline with `sources` are copied.
 //!
-//! It uses the clients that the lag report has anyway. An error of one topic omits only that topic.
+//! An error of one topic omits only that topic.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rdkafka::consumer::Consumer;
-use rdkafka::error::{KafkaResult, RDKafkaErrorCode};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::types::RDKafkaRespErr;
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use super::log_clients::LogClients;
-use super::{OffsetConsumer, Offsets, WITHIN, batches};
-use crate::client::raw;
+use super::{OffsetConsumer, Offsets, WITHIN, batches, polls};
+use crate::admin::ErrorContext;
+use crate::client::config::{self, SettingsError};
 use crate::client::stopwatch::MonotonicTimer;
+use crate::client::{offsets, raw};
 use redrive_core::config::sources::Sources;
 use redrive_core::record::position::{Offset, Partition, TopicName};
+use redrive_topology::model::{Kafka, Pipeline};
 
 /// Listing all topics of the cluster is expensive, so most refreshes reuse the matches.
 const MATCHES_MAX_AGE: Duration = Duration::from_secs(10);
 
 /// The cause of an absence takes one request per topic. Further topics are reported as missing.
 const MAX_EXPLAINED: usize = 16;
+
+const DENIED: RDKafkaErrorCode = RDKafkaErrorCode::GroupAuthorizationFailed;
 
 /// A partition of a source topic.
 pub type SourcePartition = (TopicName, Partition);
@@ -44,24 +50,69 @@ pub enum Absence {
     Forbidden,
 }
 
+pub(super) struct SourcesReader {
+    sources: Arc<Sources>,
+    /// Has the id of the copier's group, and does not wait for its transactions.
+    group: OffsetConsumer,
+    /// librdkafka reports a denied coordinator lookup once. After that, requests only time out.
+    is_group_denied: bool,
+    matches: Option<Matches>,
+}
+
+impl SourcesReader {
+    /// Returns `None` for a pipeline without `sources`.
+    pub(super) fn of(kafka: &Kafka, pipeline: &Pipeline) -> Result<Option<Self>, SettingsError> {
+        let Some(sources) = pipeline.policy.sources.clone() else {
+            return Ok(None);
+        };
+        let config = config::session_consumer(kafka, pipeline, WITHIN);
+        let mut config = config::with_role(config, kafka, pipeline, "copier-lag-consumer");
+        config.set("group.id", &sources.group);
+        Ok(Some(Self {
+            sources,
+            group: config::create(&config, ErrorContext::default(), kafka)?,
+            is_group_denied: false,
+            matches: None,
+        }))
+    }
+
+    pub(super) fn read(&mut self, logs: &LogClients) -> KafkaResult<SourcesSnapshot> {
+        let snapshot = self.snapshot(logs);
+        self.serve();
+        match &snapshot {
+            Ok(_) => self.is_group_denied = false,
+            Err(error) if self.is_group_denied || error.rdkafka_error_code() == Some(DENIED) => {
+                return Err(KafkaError::OffsetFetch(DENIED));
+            }
+            Err(_) => {}
+        }
+        snapshot
+    }
+
+    /// Serves the client's log events and errors.
+    pub(super) fn serve(&mut self) {
+        for error in polls().filter_map(|()| self.group.poll(Duration::ZERO)?.err()) {
+            self.is_group_denied |= error.rdkafka_error_code() == Some(DENIED);
+        }
+    }
+
+    /// A failure discards the matches, because a topic may have become forbidden.
+    fn snapshot(&mut self, logs: &LogClients) -> KafkaResult<SourcesSnapshot> {
+        let matches = match self.matches.take() {
+            Some(recent) if recent.age.elapsed() < MATCHES_MAX_AGE => recent,
+            Some(_) | None => Matches::find(logs, &self.sources)?,
+        };
+        let snapshot = matches.snapshot(logs, &self.group)?;
+        self.matches = Some(matches);
+        Ok(snapshot)
+    }
+}
+
 /// The topics that match `sources`.
-pub(super) struct Matches {
+struct Matches {
     topics: Vec<TopicName>,
     absent: BTreeMap<TopicName, Absence>,
     age: MonotonicTimer,
-}
-
-/// Fetches a snapshot. A failure discards `matches`, because a topic may have become forbidden.
-pub(super) fn read(
-    logs: &LogClients,
-    sources: &Sources,
-    matches: &mut Option<Matches>,
-) -> KafkaResult<SourcesSnapshot> {
-    let recent = (matches.take()).filter(|it| it.age.elapsed() < MATCHES_MAX_AGE);
-    let found = recent.map_or_else(|| Matches::find(logs, sources), Ok)?;
-    let snapshot = found.snapshot(logs, &sources.group)?;
-    *matches = Some(found);
-    Ok(snapshot)
 }
 
 impl Matches {
@@ -85,7 +136,7 @@ impl Matches {
         })
     }
 
-    fn snapshot(&self, logs: &LogClients, group: &str) -> KafkaResult<SourcesSnapshot> {
+    fn snapshot(&self, logs: &LogClients, group: &OffsetConsumer) -> KafkaResult<SourcesSnapshot> {
         let mut snapshot = SourcesSnapshot {
             absent: self.absent.clone(),
             ..SourcesSnapshot::default()
@@ -104,15 +155,18 @@ impl Matches {
             let leaders = leaders.into_iter();
             led.extend(leaders.filter_map(|(number, leader)| Some((leader?, (topic, number)))));
         }
-        let committed = raw::group_offsets::list(logs.uncommitted.client(), group, WITHIN)?;
-        let committed = BTreeMap::from_iter(committed);
+        let places: Vec<_> = led
+            .iter()
+            .map(|&(_, (topic, number))| (topic.clone(), number))
+            .collect();
+        let committed = offsets::committed(group, &places, WITHIN)?;
         let starts = log_offsets(&logs.uncommitted, &led, ClientOffset::Beginning)?;
         let stable = log_offsets(&logs.stable, &led, ClientOffset::End)?;
         let high = log_offsets(&logs.uncommitted, &led, ClientOffset::End)?;
         let complete = starts.into_iter().filter_map(|(id, start)| {
             let offsets = Offsets {
                 start,
-                committed: committed.get(&id).copied(),
+                committed: committed.get(&id).map(|stored| stored.next),
                 first_waiting: None,
                 stable: *stable.get(&id)?,
                 high: *high.get(&id)?,

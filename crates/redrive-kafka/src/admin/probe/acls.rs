@@ -49,11 +49,7 @@ impl ClusterProbe<'_> {
                 Resource::Topic(name) => format!("topic `{name}`"),
                 Resource::Group(name) => format!("group `{name}`"),
             };
-            // A new cluster creates its group coordinator at the first request.
-            let authorized = retry_request(|| {
-                authorization::describe(self.client.client(), resource, REQUEST_TIMEOUT)
-            })
-            .map_err(|error| self.unreachable(&error))?;
+            let authorized = self.authorized(resource)?;
             let Authorized::Operations { read, write } = authorized else {
                 report.unchecked.push(name);
                 continue;
@@ -73,6 +69,16 @@ impl ClusterProbe<'_> {
             }
         }
         Ok(report)
+    }
+
+    /// Retries, because a new cluster creates its group coordinator at the first request.
+    fn authorized(&self, resource: Resource<'_>) -> Result<Authorized, AdminError> {
+        let describe = |probe: &Self| {
+            authorization::describe(probe.client.client(), resource, REQUEST_TIMEOUT)
+                .map_err(|error| probe.unreachable(&error))
+        };
+        // Only a new client finds a coordinator that has moved.
+        describe(self).or_else(|_| retry_request(|| describe(&Self::open(self.topology)?)))
     }
 }
 

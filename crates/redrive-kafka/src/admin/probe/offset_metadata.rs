@@ -5,18 +5,15 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Offset, TopicPartitionList};
 
 use crate::admin::ErrorContext;
-use crate::admin::group_info::retry_request;
 use crate::admin::probe::{ClusterProbe, REQUEST_TIMEOUT};
 use crate::client::config;
+use crate::client::offsets::fetch_committed;
 use crate::client::rebootstrap::WatchedClient;
 use crate::transaction::producer::{Producer, TransactionCallError};
-use redrive_core::config::options::{CommitOrder, OutOfOrderLimits};
+use redrive_core::config::options::{CommitOrder, MARK_BYTES, OutOfOrderLimits};
 use redrive_core::state::write_log;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::Pipeline;
-
-/// An upper bound for the metadata without its list of finished offsets and its write log.
-const MARK_BYTES: usize = 376;
 
 /// The result of the test.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,18 +86,7 @@ impl ClusterProbe<'_> {
             offset.set_offset(Offset::Offset(0))?;
             offset.set_metadata("-".repeat(bytes));
             // A new cluster creates its offsets topic first, and only a consumer waits for that.
-            retry_request(|| {
-                match consumer.committed_offsets(offsets.clone(), REQUEST_TIMEOUT) {
-                    Err(
-                        moving @ KafkaError::MetadataFetch(
-                            RDKafkaErrorCode::NotCoordinator
-                            | RDKafkaErrorCode::CoordinatorLoadInProgress
-                            | RDKafkaErrorCode::CoordinatorNotAvailable,
-                        ),
-                    ) => Err(moving),
-                    response => Ok(response),
-                }
-            })??;
+            fetch_committed(&consumer, &offsets, REQUEST_TIMEOUT)?;
             Ok((
                 offsets,
                 consumer.group_metadata().ok_or(KafkaError::Canceled)?,

@@ -15,6 +15,7 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 
 use super::code;
 use super::create::Refusal;
+use super::response::{check_event, results};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Resource<'a> {
@@ -137,7 +138,7 @@ pub(crate) fn request_all<C: ClientContext>(
             c::rd_kafka_DescribeConfigs(client, resources.as_mut_ptr(), count, options, queue);
         }
         let event = c::rd_kafka_queue_poll(queue, millis.saturating_add(500));
-        let responses = responses(event);
+        let responses = responses(event, count);
         c::rd_kafka_event_destroy(event);
         c::rd_kafka_AdminOptions_destroy(options);
         c::rd_kafka_queue_destroy(queue);
@@ -146,29 +147,12 @@ pub(crate) fn request_all<C: ClientContext>(
     }
 }
 
-/// Returns the error of an admin request as a whole.
-///
-/// # Safety
-///
-/// The event must be null or live.
-pub(super) unsafe fn check_event(event: *mut c::rd_kafka_event_t) -> Result<(), RDKafkaErrorCode> {
-    if event.is_null() {
-        return Err(RDKafkaErrorCode::OperationTimedOut);
-    }
-    // SAFETY: by the caller.
-    let error = unsafe { code::of_event(event) }.known();
-    if error == RDKafkaErrorCode::NoError {
-        Ok(())
-    } else {
-        Err(error)
-    }
-}
-
 /// # Safety
 ///
 /// The event must be null, or the live result of a [`ConfigRequest`].
 unsafe fn responses(
     event: *mut c::rd_kafka_event_t,
+    requested: usize,
 ) -> Result<Vec<ConfigResponse>, RDKafkaErrorCode> {
     // SAFETY: by the caller; everything that is read belongs to the event.
     unsafe {
@@ -180,10 +164,7 @@ unsafe fn responses(
         } else {
             c::rd_kafka_DescribeConfigs_result_resources(described, &raw mut count)
         };
-        if count == 0 {
-            return Err(RDKafkaErrorCode::BadMessage);
-        }
-        let resources = slice::from_raw_parts(resources, count).iter();
+        let resources = results(resources, count, requested)?.iter();
         Ok(resources.map(|resource| response(*resource)).collect())
     }
 }

@@ -155,7 +155,7 @@ unsafe fn response(
 ) -> Result<Result<(), Refusal>, RDKafkaErrorCode> {
     // SAFETY: by the caller; everything that is read belongs to the event.
     unsafe {
-        super::configs::check_event(event)?;
+        super::response::check_event(event)?;
         let (created, mut count) = (c::rd_kafka_event_CreateTopics_result(event), 0);
         let topics = if created.is_null() {
             let grown = c::rd_kafka_event_CreatePartitions_result(event);

@@ -1,10 +1,14 @@
 //! Asks the group coordinator which topics a group's members are assigned. The safe API asks every
 //! broker, and covers only the classic protocol.
+//!
+//! librdkafka 2.16 has two faults in admin requests to a coordinator. A request must not time out:
+//! see [`REQUEST_TIMEOUT_MILLIS`]. And NOT_COORDINATOR does not evict the cached coordinator, so only
+//! a new client finds one that has moved.
 
 use std::collections::BTreeSet;
 use std::ffi::{CStr, CString, c_int};
-use std::ptr;
 use std::time::Duration;
+use std::{ptr, thread};
 
 use rdkafka::bindings as c;
 use rdkafka::bindings::rd_kafka_consumer_group_state_t as State;
@@ -12,8 +16,11 @@ use rdkafka::consumer::Consumer;
 use rdkafka::error::RDKafkaErrorCode;
 
 use super::code;
+use crate::client::config;
+use crate::client::offsets::{BACKOFF, is_coordinator_moving};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::restore::restorer::RestoreConsumer;
+use redrive_topology::model::{Kafka, Pipeline};
 
 /// The longest timeout that librdkafka accepts. It must never expire: if the coordinator becomes
 /// reachable after that, librdkafka 2.16 releases the request twice, in
@@ -30,6 +37,37 @@ pub(crate) enum AssignedTopics {
     /// A classic group has no assignments to report during a rebalance.
     Rebalancing,
     NoMembers,
+}
+
+/// Describes a group once, and follows a coordinator that moves. A missing group has no members.
+pub(crate) fn describe(
+    kafka: &Kafka,
+    pipeline: &Pipeline,
+    group: &str,
+    within: Duration,
+) -> Result<AssignedTopics, String> {
+    let connect = || match RestoreConsumer::new(&config::admin(kafka, &pipeline.group), kafka) {
+        Ok(client) => Ok(GroupDescriber::new(client, group)),
+        Err(error) => Err(error.to_string()),
+    };
+    let mut describer = connect()?;
+    let clock = MonotonicTimer::start();
+    while clock.elapsed() < within {
+        match describer.poll(BACKOFF) {
+            Some(Ok(members)) => return Ok(members),
+            Some(Err(RDKafkaErrorCode::GroupIdNotFound)) => return Ok(AssignedTopics::NoMembers),
+            Some(Err(code))
+                if is_coordinator_moving(code)
+                    || code == RDKafkaErrorCode::BrokerTransportFailure =>
+            {
+                thread::sleep(BACKOFF);
+                describer = connect()?;
+            }
+            Some(Err(code)) => return Err(code.to_string()),
+            None => {}
+        }
+    }
+    Err("its coordinator did not respond".to_owned())
 }
 
 /// A client that describes one group. Its owner must drop it once it [`Self::is_expired`].
@@ -65,10 +103,6 @@ impl GroupDescriber {
             group: CString::new(group).unwrap_or_default(),
             created: MonotonicTimer::start(),
         }
-    }
-
-    pub(crate) const fn client(&self) -> &RestoreConsumer {
-        &self.client
     }
 
     pub(crate) fn is_expired(&self) -> bool {

@@ -15,6 +15,7 @@ use rdkafka::error::RDKafkaErrorCode;
 
 use crate::client::background::BackgroundThread;
 use crate::client::error::ClientError;
+use crate::client::offsets::is_coordinator_moving;
 use crate::client::session::{REQUEST_TIMEOUT, SessionClient};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::client::{config, retried};
@@ -103,13 +104,8 @@ pub(super) fn coordinator_responds(
 const fn is_from_coordinator(code: RDKafkaErrorCode) -> bool {
     // librdkafka's own codes are below -1, which is UNKNOWN_SERVER_ERROR.
     code as i32 >= -1
-        && !matches!(
-            code,
-            RDKafkaErrorCode::NotCoordinator
-                | RDKafkaErrorCode::CoordinatorNotAvailable
-                | RDKafkaErrorCode::CoordinatorLoadInProgress
-                | RDKafkaErrorCode::RequestTimedOut
-        )
+        && !is_coordinator_moving(code)
+        && !matches!(code, RDKafkaErrorCode::RequestTimedOut)
 }
 
 /// Use this to wait out an outage. librdkafka reconnects without backoff while an OffsetFetch
@@ -136,4 +132,20 @@ fn lease_duration(protocol: Protocol, session: Duration) -> Duration {
         // least 45 s.
         Protocol::Consumer => session / 3,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::offsets::tests::Coordinators;
+
+    #[test]
+    fn a_coordinator_that_has_moved_or_was_down_is_found_again() {
+        let test = Coordinators::start();
+        let client = SessionClient::of(&test.kafka, &test.pipeline).unwrap();
+        test.assert_reads((), || {
+            let responds = coordinator_responds(&client, &test.pipeline.source);
+            responds.then_some(()).ok_or("no response")
+        });
+    }
 }

@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 
 use rdkafka::TopicPartitionList;
-use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
 use crate::admin::group_info;
+use crate::client::offsets::fetch_committed;
 use crate::client::raw::{self, DescribedTopic};
 use crate::restore::restorer::RestoreLoop;
 use crate::restore::restorer::entries::{NotRead, RestoredState};
@@ -66,7 +66,7 @@ impl RestoreLoop {
             return Ok(false);
         };
         let all = group_info::listed(&self.pipeline.source, partitions);
-        let all = self.session.committed_offsets(all, self.timeout.get())?;
+        let all = fetch_committed(&self.session, &all, self.timeout.get())?;
         let elements = all.elements();
         let mut marked =
             (elements.iter()).filter_map(|it| it.metadata().parse::<CommitMark>().ok()?.topic);
@@ -281,7 +281,7 @@ impl RestoreLoop {
         }
         let mut list = TopicPartitionList::new();
         list.add_partition(topic.as_str(), partition.0);
-        let offsets = group_info::found(&client.0.committed_offsets(list, timeout)?)?;
+        let offsets = group_info::found(&fetch_committed(&client.0, &list, timeout)?)?;
         let next = offsets.get(&partition).unwrap_or(&position.offset);
         let log = self.log(topic, partition)?;
         Ok(log.end.since(log.start.max(*next)))

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use rdkafka::consumer::Consumer;
 use rdkafka::error::KafkaError;
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::admin::plan::HOLD_HINT;
 use crate::client::error::ClientError;
+use crate::client::offsets::fetch_committed;
 use crate::client::raw::DescribedTopic;
 use crate::consumer::reader::LaneId;
 use crate::fail_point;
@@ -355,7 +355,7 @@ impl RestoreLoop {
             list.add_partition(self.pipeline.topic_of(*lane).as_str(), partition.0);
         }
         let client = self.stable()?;
-        let list = client.0.committed_offsets(list, self.timeout.get())?;
+        let list = fetch_committed(&client.0, &list, self.timeout.get())?;
         let mut committed = Committed {
             mark: None,
             write_log: None,
@@ -367,7 +367,6 @@ impl RestoreLoop {
             let Some(found) = found else {
                 return Err(KafkaError::NoMessageReceived);
             };
-            found.error()?;
             let ClientOffset::Offset(offset) = found.offset() else {
                 continue;
             };

@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rdkafka::TopicPartitionList;
-use rdkafka::consumer::Consumer;
 use rdkafka::error::KafkaError;
 
+use crate::client::offsets::fetch_committed;
 use crate::client::raw;
 use crate::client::raw::DescribedTopic;
 use crate::client::retried;
@@ -201,9 +201,7 @@ impl RestoreLoop {
         // The group has no offsets for this topic, so no open transaction delays the response.
         let mut list = TopicPartitionList::new();
         list.add_partition(self.pipeline.state.name.as_str(), 0);
-        self.session
-            .committed_offsets(list, MEASURE_TIMEOUT)
-            .is_ok()
+        fetch_committed(&self.session, &list, MEASURE_TIMEOUT).is_ok()
     }
 
     /// Adapts the request timeout to the duration of a check, which is `None` if the check failed.

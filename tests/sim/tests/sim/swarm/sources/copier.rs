@@ -13,8 +13,8 @@ use redrive_core::record::headers::input::Copied;
 use redrive_core::record::position::{Lane, Offset, Origin, Partition, TopicName};
 use redrive_core::time::{Monotonic, Timestamp};
 use redrive_core::worker::copier::{
-    Copier, CopierSettings, DISCOVERY_INTERVAL, Form, InputProgress, LIST_PARTITION, Listed,
-    PartitionFacts, Refusals, StoredOffset, complete_list_mark,
+    Copier, CopierSettings, DISCOVERY_INTERVAL, Form, InputProgress, LIST_BYTES, LIST_PARTITION,
+    Listed, PartitionFacts, Refusals, StoredOffset, complete_list_mark,
 };
 
 use super::Sources;
@@ -127,6 +127,7 @@ impl Sources {
                 Some(_) | None => 1,
             },
             recommit: policy.flow.recommit,
+            list_bytes: LIST_BYTES,
         };
         let mark = (self.topics.offsets).get(&(policy.source.clone(), LIST_PARTITION));
         let mark = mark.map(|it| match world.bug {

@@ -1,0 +1,141 @@
+//! Requests for the committed offsets and the log offsets of many partitions.
+//!
+//! A group's offsets are read by a consumer that has the group's id and never subscribes. The admin
+//! call `ListConsumerGroupOffsets` is not usable in librdkafka 2.16: on a client without a group,
+//! NOT_COORDINATOR dereferences null in `rd_kafka_handle_OffsetFetch`. It also has the faults of
+//! every admin request to a coordinator, which [`raw::group`](super::raw::group) describes.
+
+use std::collections::BTreeMap;
+use std::thread;
+use std::time::Duration;
+
+use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use rdkafka::topic_partition_list::TopicPartitionListElem;
+use rdkafka::{Offset as ClientOffset, TopicPartitionList};
+
+use crate::client::stopwatch::MonotonicTimer;
+use redrive_core::record::position::{Offset, Partition, TopicName};
+use redrive_core::worker::copier::StoredOffset;
+
+/// The partitions of one request. librdkafka's cost is quadratic in it, and the offsets of one
+/// commit request must fit into one batch of the offsets topic.
+pub(crate) const CHUNK: usize = 1_000;
+/// The pause before a request to a coordinator is repeated, as librdkafka's `retry.backoff.ms`.
+pub(crate) const BACKOFF: Duration = Duration::from_millis(100);
+
+pub(crate) type Place = (TopicName, Partition);
+
+pub(crate) fn places(topic: &TopicName, count: usize) -> impl Iterator<Item = Place> + use<> {
+    let topic = topic.clone();
+    (0..)
+        .take(count)
+        .map(move |number| (topic.clone(), Partition(number)))
+}
+
+/// Fetches the offsets of the client's group, and follows a coordinator that moves. An error of one
+/// partition fails the request. Under `read_committed`, it waits for open transactions.
+pub(crate) fn fetch_committed(
+    client: &BaseConsumer<impl ConsumerContext>,
+    partitions: &TopicPartitionList,
+    within: Duration,
+) -> KafkaResult<TopicPartitionList> {
+    let request = |timeout| {
+        let response = client.committed_offsets(partitions.clone(), timeout)?;
+        for element in response.elements() {
+            element.error()?;
+        }
+        Ok::<_, KafkaError>(response)
+    };
+    let clock = MonotonicTimer::start();
+    loop {
+        match request(within.saturating_sub(clock.elapsed())) {
+            Err(error)
+                if error
+                    .rdkafka_error_code()
+                    .is_some_and(is_coordinator_moving)
+                    && clock.elapsed() + BACKOFF < within =>
+            {
+                thread::sleep(BACKOFF);
+            }
+            response => return response,
+        }
+    }
+}
+
+pub(crate) const fn is_coordinator_moving(code: RDKafkaErrorCode) -> bool {
+    matches!(
+        code,
+        RDKafkaErrorCode::NotCoordinator
+            | RDKafkaErrorCode::CoordinatorLoadInProgress
+            | RDKafkaErrorCode::CoordinatorNotAvailable
+    )
+}
+
+/// Like [`fetch_committed`], for any number of partitions. `within` applies to each request.
+pub(crate) fn committed(
+    client: &BaseConsumer<impl ConsumerContext>,
+    places: &[Place],
+    within: Duration,
+) -> KafkaResult<BTreeMap<Place, StoredOffset>> {
+    let request = |list| fetch_committed(client, &list, within);
+    each(places, ClientOffset::Invalid, request, |next, element| {
+        let metadata = element.metadata().to_owned();
+        StoredOffset { next, metadata }
+    })
+}
+
+/// The group's offsets in one topic, or with `None` in all topics that the client may describe.
+pub(crate) fn committed_in(
+    client: &BaseConsumer<impl ConsumerContext>,
+    topic: Option<&TopicName>,
+    within: Duration,
+) -> KafkaResult<BTreeMap<Place, StoredOffset>> {
+    let metadata = client.fetch_metadata(topic.map(TopicName::as_str), within)?;
+    let all: Vec<_> = metadata
+        .topics()
+        .iter()
+        .flat_map(|topic| places(&TopicName::new(topic.name()), topic.partitions().len()))
+        .collect();
+    committed(client, &all, within)
+}
+
+/// The offsets at a time, or at one end of the logs.
+pub(crate) fn in_logs(
+    client: &BaseConsumer<impl ConsumerContext>,
+    places: &[Place],
+    at: ClientOffset,
+    within: Duration,
+) -> KafkaResult<BTreeMap<Place, Offset>> {
+    let request = |list| client.offsets_for_times(list, within);
+    each(places, at, request, |offset, _| offset)
+}
+
+/// Omits the partitions for which the response has no offset.
+fn each<T>(
+    places: &[Place],
+    given: ClientOffset,
+    request: impl Fn(TopicPartitionList) -> KafkaResult<TopicPartitionList>,
+    read: impl Fn(Offset, &TopicPartitionListElem<'_>) -> T,
+) -> KafkaResult<BTreeMap<Place, T>> {
+    let mut found = BTreeMap::new();
+    for chunk in places.chunks(CHUNK) {
+        let mut list = TopicPartitionList::with_capacity(chunk.len());
+        for (topic, partition) in chunk {
+            (list.add_partition(topic.as_str(), partition.0)).set_offset(given)?;
+        }
+        let response = request(list)?;
+        for element in response.elements() {
+            element.error()?;
+            if let ClientOffset::Offset(offset) = element.offset() {
+                let topic = TopicName::new(element.topic());
+                let value = read(Offset(offset), &element);
+                found.insert((topic, Partition(element.partition())), value);
+            }
+        }
+    }
+    Ok(found)
+}
+
+#[cfg(test)]
+pub(crate) mod tests;
