@@ -4,7 +4,7 @@
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help setup demo quick test test-full lint test-chart test-cluster test-k8s image chart dist compat soak bench bench-quick clean
+.PHONY: help setup demo quick test test-full lint test-chart test-cluster test-k8s image chart dist compat sanitize soak bench bench-quick clean
 
 # The demo and the tests build the C libraries with the same features, and therefore only once.
 cargo_demo = cargo build --locked --package redrive --package redrive-demo --features redrive/release
@@ -61,6 +61,9 @@ dist: ## build the release archive for this machine, with its checksum
 
 compat: setup ## upgrade from each release, built from git history, share a group with it, and roll back
 	@scripts/compat check
+
+sanitize: ## the tests of redrive-kafka and a chaos round with AddressSanitizer; PART=tests or round runs that part alone
+	@scripts/sanitize $(PART)
 
 soak: ## the long tests, which can take hours; SOAK_MINUTES sets the budget; PART=full, compat, cluster, k8s, sim, fuzz, broker or chaos runs that part alone
 	@scripts/soak $(PART)

@@ -16,11 +16,9 @@ use crate::chaos::load::{self, Sender};
 use crate::chaos::stage::RoundPipeline;
 use crate::cluster::{Cluster, wait};
 use crate::handler::HttpHandler;
-use crate::leaders::{end, leader, move_leader, partition_of};
+use crate::leaders::{OFFSETS, TRANSACTIONS, end, leader, move_leader, partition_of};
 use crate::size;
 
-const OFFSETS: &str = "__consumer_offsets";
-const TRANSACTIONS: &str = "__transaction_state";
 const PROCESSES: usize = 2;
 /// More records than can be in flight, so that some of them start after a coordinator has moved.
 const FATES: usize = 1_500;
@@ -147,10 +145,7 @@ fn no_record_is_lost_or_duplicated_when_coordinators_move_under_load() {
         books.text,
         books.differences
     );
-    assert!(
-        unplanned.surprises.is_empty() && unplanned.gave_up.is_empty(),
-        "{unplanned:?}"
-    );
+    assert!(unplanned.is_empty(), "{unplanned:?}");
     drained.unwrap();
     println!(
         "{} records; {} repeated calls",

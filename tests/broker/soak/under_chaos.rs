@@ -19,6 +19,7 @@ fn size(records: usize, kills: usize) -> Size {
         freezes: 0,
         node_kills: 0,
         node_stops: 0,
+        moves: 0,
         rolls: 0,
     }
 }
@@ -43,7 +44,7 @@ fn play(subject: &Subject, mode: Mode, size: Size) -> Outcome {
         "{} records in {} s; {:?}",
         outcome.done.records,
         outcome.took.as_secs(),
-        outcome.gave_up
+        outcome.surprises
     );
     outcome
 }
@@ -66,6 +67,7 @@ fn six_process_kills_and_a_node_kill_leave_nothing_lost_duplicated_or_early() {
         freezes: 1,
         node_kills: 1,
         node_stops: 0,
+        moves: 0,
         rolls: 1,
     };
     assert_eq!(outcome.done, all);

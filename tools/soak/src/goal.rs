@@ -10,6 +10,7 @@ pub(crate) const GOAL: Done = Done {
     freezes: 10,
     node_kills: 15,
     node_stops: 8,
+    moves: 20,
     rolls: 6,
 };
 
@@ -34,18 +35,20 @@ pub(crate) fn size(seed: u64, records: usize) -> Size {
         freezes: if may_freeze { of(3) } else { 0 },
         node_kills: once_if(!stops || records >= SMALL),
         node_stops: once_if(stops),
+        moves: of(1),
         rolls: once_if(seed.is_multiple_of(2)),
     }
 }
 
 /// The name, progress and goal of each total.
-pub(crate) fn compared(done: &Done) -> [(&'static str, usize, usize); 6] {
+pub(crate) fn compared(done: &Done) -> [(&'static str, usize, usize); 7] {
     [
         ("records", done.records, GOAL.records),
         ("SIGKILL of a process", done.kills, GOAL.kills),
         ("SIGSTOP of a process", done.freezes, GOAL.freezes),
         ("SIGKILL of a node", done.node_kills, GOAL.node_kills),
         ("orderly stop of a node", done.node_stops, GOAL.node_stops),
+        ("moves of all coordinators", done.moves, GOAL.moves),
         ("rolling restarts", done.rolls, GOAL.rolls),
     ]
 }

@@ -26,6 +26,9 @@ struct Options {
     /// Where it is kept what is done; a run that was ended goes on from there.
     #[arg(long, default_value = "target/soak")]
     folder: PathBuf,
+    /// The binary to test, such as a release. By default the one that was built with this program.
+    #[arg(long, env = "SOAK_REDRIVE")]
+    redrive: Option<PathBuf>,
     /// Begin anew, whatever the folder holds.
     #[arg(long)]
     fresh: bool,

@@ -52,6 +52,10 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     let soak = Soak {
         cluster,
         folder,
+        redrive: options
+            .redrive
+            .clone()
+            .map_or_else(|| built_redrive("soak"), Ok)?,
         records: usize::try_from(options.round)?,
         needs_sources: options.sources,
         end,
@@ -105,6 +109,7 @@ fn start_or_resume(options: &Options, folder: &Path) -> Result<State> {
 struct Soak {
     cluster: Arc<Cluster>,
     folder: PathBuf,
+    redrive: PathBuf,
     records: usize,
     needs_sources: bool,
     end: End,
@@ -119,11 +124,16 @@ impl Soak {
         let logs = self.folder.join(format!("{name}-seed-{seed}"));
         std::fs::create_dir_all(&logs).context("making a folder for logs")?;
         let size: Size = goal::size(seed, self.records);
+        let drawn = Drawn::new(seed);
         let mode = match subject {
             Subject::Redrive => Mode::Drawn(seed),
             Subject::Naive { .. } => Mode::InOrder,
         };
-        say(&format!("{name}: seed {seed}, {size:?}"));
+        say(&format!(
+            "{name}: seed {seed}, sources: {}, jobs: {}, {size:?}",
+            drawn.has_sources(),
+            drawn.has_jobs()
+        ));
         let outcome = Round {
             cluster: &self.cluster,
             seed,
@@ -131,7 +141,7 @@ impl Soak {
             size,
             mode,
             subject,
-            redrive: &built_redrive("soak")?,
+            redrive: &self.redrive,
             folder: &logs,
             enough: &|| self.end.is_near(),
             tell: &|what| say(&format!("{name}: {what}")),
@@ -154,11 +164,17 @@ impl Soak {
 
 fn say_outcome(name: &str, outcome: &Outcome) {
     let (found, seconds) = (Found::of(outcome), outcome.took.as_secs());
-    let (records, restarted) = (outcome.done.records, outcome.gave_up.len());
+    let records = outcome.done.records;
     say(&format!(
         "{name}: {records} records in {seconds} s, lost {}, doubled {}, early {}, other findings {}, \
-         wrong lag {}, wrong trace {}; {restarted} processes gave up and were started again",
-        found.lost, found.doubled, found.early, found.others, found.wrong_lag, found.wrong_trace
+         wrong lag {}, wrong trace {}, exits and stalls {}",
+        found.lost,
+        found.doubled,
+        found.early,
+        found.others,
+        found.wrong_lag,
+        found.wrong_trace,
+        found.surprises
     ));
 }
 
@@ -171,7 +187,6 @@ fn say_what_is_wrong(name: &str, outcome: &Outcome) {
         .chain(&outcome.mismatches.lag)
         .chain(&outcome.mismatches.trace)
         .chain(&outcome.surprises)
-        .chain(&outcome.gave_up)
     {
         say(&format!("{name}: ! {line}"));
     }
@@ -208,12 +223,8 @@ fn report(state: &State) -> Verdict {
         "wrong counts of lag", found.wrong_lag, "wrong verdicts of trace", found.wrong_trace
     );
     println!(
-        "  {:<26}{:>9}  that hung, crashed or did not end in order",
-        "processes", found.surprises
-    );
-    println!(
-        "  {:<26}{:>9}  and were started again",
-        "processes that gave up", found.gave_up
+        "  {:<26}{:>9}  of processes and commands, other than planned",
+        "exits and stalls", found.surprises
     );
     println!(
         "  {:<26}{:>9}  handler calls that were made before a crash",

@@ -39,8 +39,6 @@ pub(crate) struct Found {
     pub(crate) repeated: usize,
     /// Failures other than the ledger's findings.
     pub(crate) surprises: usize,
-    /// Processes that exited with a reported error and were restarted.
-    pub(crate) gave_up: usize,
 }
 
 impl Found {
@@ -55,7 +53,6 @@ impl Found {
             wrong_trace: outcome.mismatches.trace.len(),
             repeated: books.repeated,
             surprises: outcome.surprises.len(),
-            gave_up: outcome.gave_up.len(),
         }
     }
 
@@ -73,7 +70,6 @@ impl Found {
         self.wrong_trace += other.wrong_trace;
         self.repeated += other.repeated;
         self.surprises += other.surprises;
-        self.gave_up += other.gave_up;
     }
 }
 

@@ -21,10 +21,6 @@ const ENDS_WITHIN: Duration = Duration::from_secs(RoundPipeline::DRAIN.as_secs()
 /// The delay before restarting a process that exited by itself, as a supervisor would.
 const BACK_OFF: Duration = Duration::from_secs(1);
 
-/// redrive's exit codes for reported errors: one that needs an operator, and a fatal client error.
-const FAILED: i32 = 1;
-const FATAL: i32 = 3;
-
 /// Several processes of one program.
 pub struct Fleet {
     program: Program,
@@ -32,16 +28,8 @@ pub struct Fleet {
     members: Vec<Member>,
     /// The instances that the rolling restart has not reached yet.
     rolling: VecDeque<usize>,
-    unplanned: Unplanned,
-}
-
-/// Process exits that the schedule did not cause.
-#[derive(Debug, Default)]
-pub struct Unplanned {
-    /// Hangs, crashes and failed graceful shutdowns.
-    pub surprises: Vec<String>,
-    /// Exits with a reported error.
-    pub gave_up: Vec<String>,
+    /// Exits that the schedule did not cause, and failed graceful shutdowns.
+    unplanned: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -69,14 +57,12 @@ impl Fleet {
                 until: Instant::now(),
             })
             .collect();
-        let (folder, rolling, unplanned) =
-            (folder.to_owned(), VecDeque::new(), Unplanned::default());
         let mut fleet = Self {
             program,
-            folder,
+            folder: folder.to_owned(),
             members: away,
-            rolling,
-            unplanned,
+            rolling: VecDeque::new(),
+            unplanned: Vec::new(),
         };
         fleet.tick()?;
         Ok(fleet)
@@ -142,7 +128,8 @@ impl Fleet {
             match member {
                 Member::Runs(process) => {
                     if let Some(status) = process.try_wait()? {
-                        self.unplanned.ended(number, status);
+                        self.unplanned
+                            .push(format!("process {number} ended by itself ({status})"));
                         *member = Member::Away {
                             until: now + BACK_OFF,
                         };
@@ -167,7 +154,7 @@ impl Fleet {
                 }
                 Member::Restarting { process, since } => {
                     if let Some(how) = end(process, *since)? {
-                        self.unplanned.surprises.extend(surprise(number, how));
+                        self.unplanned.extend(surprise(number, how));
                         *member = Member::Away { until: now };
                     }
                 }
@@ -206,8 +193,8 @@ impl Fleet {
         Ok(())
     }
 
-    /// Shuts all processes down gracefully and waits for them.
-    pub fn end(mut self) -> Result<Unplanned> {
+    /// Shuts all processes down gracefully and waits for them. Returns the unplanned exits.
+    pub fn end(mut self) -> Result<Vec<String>> {
         let mut running = Vec::new();
         for (number, member) in self.members.drain(..).enumerate() {
             match member {
@@ -232,7 +219,7 @@ impl Fleet {
                 }
                 std::thread::sleep(Duration::from_millis(50));
             };
-            self.unplanned.surprises.extend(surprise(number, how));
+            self.unplanned.extend(surprise(number, how));
         }
         Ok(self.unplanned)
     }
@@ -257,17 +244,6 @@ impl Fleet {
             }
         })?;
         Ok(Some(number))
-    }
-}
-
-impl Unplanned {
-    /// Records an unrequested exit.
-    fn ended(&mut self, number: usize, status: ExitStatus) {
-        let what = format!("process {number} ended by itself ({status})");
-        match status.code() {
-            Some(FAILED | FATAL) => self.gave_up.push(what),
-            Some(_) | None => self.surprises.push(what),
-        }
     }
 }
 

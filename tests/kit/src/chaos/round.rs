@@ -14,14 +14,14 @@ use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
 use super::books::AuditResult;
-use super::drawn::{Journal, Mismatches, Operator, Rest};
+use super::drawn::{Journal, Mismatches, Operator, OwnConsumer, Rest, Tools};
 use super::fates::Fates;
 use super::fleet::Fleet;
 use super::load::{self, Sender};
 use super::mode::Mode;
 use super::nodes::Nodes;
 use super::schedule::{Fault, Planned, Size, schedule};
-use super::stage::RoundPipeline;
+use super::stage::{PROCESSES, RoundPipeline};
 use super::subject::Subject;
 use crate::cluster::Cluster;
 use crate::handler::HttpHandler;
@@ -33,7 +33,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const EVERY: Duration = Duration::from_secs(10);
 /// The round ends after this long without a new fate. The audit then reports the missing records.
 const STALLED: Duration = Duration::from_secs(150);
-const PROCESSES: usize = 3;
 
 /// The configuration of a round.
 #[derive(Clone, Copy)]
@@ -62,6 +61,8 @@ pub struct Done {
     pub freezes: usize,
     pub node_kills: usize,
     pub node_stops: usize,
+    #[serde(default)]
+    pub moves: usize,
     pub rolls: usize,
 }
 
@@ -72,6 +73,7 @@ impl AddAssign for Done {
         self.freezes += other.freezes;
         self.node_kills += other.node_kills;
         self.node_stops += other.node_stops;
+        self.moves += other.moves;
         self.rolls += other.rolls;
     }
 }
@@ -85,15 +87,13 @@ pub struct Outcome {
     pub mismatches: Mismatches,
     /// Failures other than the ledger's findings.
     pub surprises: Vec<String>,
-    /// Processes that exited with a reported error and were restarted.
-    pub gave_up: Vec<String>,
     /// The duration, excluding topic creation and the audit.
     pub took: Duration,
 }
 
 impl Outcome {
-    /// Whether the checks found nothing, no process hung or crashed, and no transaction is left
-    /// open.
+    /// Whether the checks found nothing, no process hung or exited by itself, and no transaction is
+    /// left open.
     pub fn is_clean(&self) -> bool {
         self.books.is_clean() && self.mismatches.is_empty() && self.surprises.is_empty()
     }
@@ -122,16 +122,24 @@ impl Round<'_> {
         let program = self.subject.program(&stage, self.redrive, &handler.url)?;
         // The seed alone repeats a drawn round.
         let number = if drawn.is_some() { 0 } else { self.number };
+        let group = self.subject.group(&stage);
+        let mut groups = stage.copier_groups.clone();
+        groups.push(group.clone());
+        let tools = drawn.is_some().then(|| Tools::start(&stage, self.redrive));
         let mut flow = RunningRound {
             sender: Sender::to(&stage)?,
             fates: Fates::of(&stage)?,
             fleet: Fleet::start(program, PROCESSES, self.folder)?,
-            nodes: Nodes::of(self.cluster),
+            nodes: Nodes::of(self.cluster, groups),
             planned: schedule(self.seed, number, &self.size, RoundPipeline::SESSION).into(),
             operator: (drawn.as_ref())
                 .map(|it| Operator::new(it, &stage, self.redrive, self.size.records)),
             rest: (drawn.as_ref())
                 .map(|it| Rest::new(it, &stage, &journal, self.redrive, self.folder))
+                .transpose()?,
+            consumer: drawn
+                .is_some()
+                .then(|| OwnConsumer::start(&stage))
                 .transpose()?,
             mismatches: Mismatches::default(),
             done: Done::default(),
@@ -139,7 +147,13 @@ impl Round<'_> {
         };
         flow.go(self, &handler)?;
         let took = begun.elapsed();
-        let group = self.subject.group(&stage);
+        let consumer = flow.consumer.take();
+        let received = consumer
+            .map(|consumer| consumer.finish(|| flow.fleet.tick()))
+            .transpose()?;
+        if let Some(tools) = tools {
+            flow.surprises.extend(tools.finish(|| flow.fleet.tick())?);
+        }
         if *self.subject == Subject::Redrive
             && let Err(error) = to_the_ends(&stage, &group)
         {
@@ -154,8 +168,7 @@ impl Round<'_> {
             mismatches,
             ..
         } = flow;
-        let unplanned = fleet.end()?;
-        surprises.extend(unplanned.surprises);
+        surprises.extend(fleet.end()?);
         if let Err(error) = self.cluster.wait_until_stable() {
             surprises.push(format!("{error:#}"));
         }
@@ -163,14 +176,16 @@ impl Round<'_> {
         done.records = sender.sent();
         let sources = sender.topics.map(|it| it.records()).transpose()?;
         let sources = sources.unwrap_or_default();
-        let books = AuditResult::close(&stage, &group, &handler, done.records, sources)?;
+        let mut books = AuditResult::close(&stage, &group, &handler, done.records, sources)?;
+        if let Some(received) = received {
+            received.audit(&stage.bootstrap, &mut books)?;
+        }
         stage.delete_topics(&runtime)?;
         Ok(Outcome {
             done,
             books,
             mismatches,
             surprises,
-            gave_up: unplanned.gave_up,
             took,
         })
     }
@@ -188,7 +203,8 @@ struct RunningRound<'a> {
     fleet: Fleet,
     nodes: Nodes,
     planned: VecDeque<Planned>,
-    /// Only a drawn round has these two.
+    /// Only a drawn round has these three.
+    consumer: Option<OwnConsumer>,
     operator: Option<Operator<'a>>,
     rest: Option<Rest<'a>>,
     mismatches: Mismatches,
@@ -337,8 +353,23 @@ impl RunningRound<'_> {
 
     /// Injects a fault and describes it. Returns `None` if the fault is not possible now.
     fn inject(&mut self, fault: Fault) -> Result<Option<String>> {
+        let is_replaying = self
+            .consumer
+            .as_ref()
+            .is_none_or(OwnConsumer::has_seen_replay);
         let done = &mut self.done;
         let (count, what, whom) = match fault {
+            // By the first replay, every client has found its coordinator.
+            Fault::KillNode { .. } | Fault::StopNode { .. } | Fault::MoveCoordinators
+                if !is_replaying =>
+            {
+                return Ok(None);
+            }
+            Fault::MoveCoordinators => (
+                &mut done.moves,
+                "move of all coordinators, from partition",
+                self.nodes.start_moves().then_some(0),
+            ),
             Fault::Kill { pick, away } => (
                 &mut done.kills,
                 "SIGKILL of process",

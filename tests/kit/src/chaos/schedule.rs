@@ -18,6 +18,8 @@ pub struct Size {
     pub node_kills: usize,
     /// Kafka nodes shut down gracefully.
     pub node_stops: usize,
+    /// Moves of every group and transaction coordinator to another node.
+    pub moves: usize,
     /// Rolling restarts of all processes.
     pub rolls: usize,
 }
@@ -29,6 +31,7 @@ pub(super) enum Fault {
     Freeze { pick: usize, away: Duration },
     KillNode { pick: usize, away: Duration },
     StopNode { pick: usize, away: Duration },
+    MoveCoordinators,
     Roll,
 }
 
@@ -67,6 +70,7 @@ pub(super) fn schedule(seed: u64, round: usize, size: &Size, session: Duration) 
         faults.push(Fault::StopNode { pick, away });
     }
     faults.extend(std::iter::repeat_n(Fault::Roll, size.rolls));
+    faults.extend(std::iter::repeat_n(Fault::MoveCoordinators, size.moves));
     // Fisher-Yates shuffle.
     for last in (1..faults.len()).rev() {
         faults.swap(last, random.index(last + 1));
@@ -81,7 +85,13 @@ pub(super) fn schedule(seed: u64, round: usize, size: &Size, session: Duration) 
 
 impl Size {
     fn faults(&self) -> usize {
-        self.kills + self.long_kills + self.freezes + self.node_kills + self.node_stops + self.rolls
+        self.kills
+            + self.long_kills
+            + self.freezes
+            + self.node_kills
+            + self.node_stops
+            + self.moves
+            + self.rolls
     }
 
     /// The number of records per fault. The first part and half of the last have no fault.
@@ -111,6 +121,7 @@ mod tests {
         freezes: 1,
         node_kills: 2,
         node_stops: 1,
+        moves: 1,
         rolls: 1,
     };
 

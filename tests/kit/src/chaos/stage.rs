@@ -1,6 +1,7 @@
 //! Creates and deletes the pipeline and topics of a round.
 
 use std::io::Write as _;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -13,12 +14,14 @@ use redrive_topology::model::{Pipeline, Topology};
 use tempfile::NamedTempFile;
 use tokio::runtime::Runtime;
 
-use super::drawn::Workload;
+use super::drawn::{ConsumerPipeline, Workload};
 use super::mode::Mode;
+use crate::port::free_address;
 use crate::readback;
 use crate::setup::{DEFAULT_REPLICATION, Retry, admin, apply_topics, create_topics, delete_topics};
 
 pub(super) const PARTITIONS: i32 = 6;
+pub(super) const PROCESSES: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A pipeline whose topics exist.
@@ -32,6 +35,9 @@ pub struct RoundPipeline {
     pub(super) stale: Option<String>,
     /// The topology as the round starts.
     pub(super) text: String,
+    /// The admin port of each process.
+    pub(super) admin_addresses: [SocketAddr; PROCESSES],
+    pub(super) copier_groups: Vec<String>,
     file: NamedTempFile,
 }
 
@@ -64,6 +70,12 @@ impl RoundPipeline {
             mode,
             stale: stale_topic(name, mode),
             text,
+            admin_addresses: std::array::from_fn(|_| free_address()),
+            copier_groups: topology
+                .pipelines
+                .iter()
+                .filter_map(|pipeline| Some(pipeline.policy.sources.as_ref()?.group.clone()))
+                .collect(),
             file,
         };
         stage.set_up_topics(redrive, runtime)?;
@@ -121,6 +133,10 @@ impl RoundPipeline {
         let mut topics = vec![self.output()?];
         topics.extend(sources.iter().map(String::as_str));
         topics.extend(self.stale.as_deref());
+        let consumer = ConsumerPipeline::of(&self.pipeline.name);
+        if let Mode::Drawn(_) = self.mode {
+            topics.extend([consumer.failures.as_str(), &consumer.returns]);
+        }
         let admin = admin(&self.bootstrap)?;
         runtime.block_on(create_topics(
             &admin,
@@ -138,7 +154,12 @@ impl RoundPipeline {
     /// Deletes the round's topics, so that disk usage does not grow during a long run.
     pub fn delete_topics(self, runtime: &Runtime) -> Result<()> {
         let name = self.pipeline.name.as_str();
-        let own = [format!("{name}."), format!("{APP}.{name}.")];
+        let consumer = ConsumerPipeline::of(name).name;
+        let own = [
+            format!("{name}."),
+            format!("{APP}.{name}."),
+            format!("{APP}.{consumer}."),
+        ];
         let is_own = |topic: &str| own.iter().any(|own| topic.starts_with(own));
         let admin = admin(&self.bootstrap)?;
         for removed in delete_topics(&admin, runtime, TIMEOUT, &options(), is_own)? {
@@ -174,6 +195,10 @@ pub(super) fn topology(name: &str, mode: Mode, bootstrap: &str, handler: &str) -
     let stale = stale_topic(name, mode)
         .map(|topic| format!("order.stale-output = {topic:?}"))
         .unwrap_or_default();
+    let consumer = mode
+        .drawn()
+        .map(|_| ConsumerPipeline::of(name).table())
+        .unwrap_or_default();
     format!(
         r#"edition = 2
 app = "{APP}"
@@ -184,17 +209,19 @@ bootstrap = ["{bootstrap}"]
 [http]
 listen = "127.0.0.1:0"
 
-[pipeline.{name}]
-{source}
-start  = "earliest"
-output = "{name}.out"
-handler.http.url = "{handler}"
+[defaults]
 topics.replication = 3
 topics.min-isr = 2
 workers.session-timeout = "{session}s"
 workers.transaction-timeout = "4s"
 workers.drain = "{drain}s"
+
+[pipeline.{name}]
+{source}
+start  = "earliest"
+output = "{name}.out"
+handler.http.url = "{handler}"
 {stale}
-{settings}"#
+{settings}{consumer}"#
     )
 }

@@ -40,6 +40,7 @@ impl Subject {
         match self {
             Self::Redrive => {
                 let (redrive, file) = (redrive.to_owned(), stage.file().to_owned());
+                let addresses = stage.admin_addresses;
                 Ok(Box::new(move |instance| {
                     let mut command = Command::new(&redrive);
                     command.args([
@@ -51,6 +52,11 @@ impl Subject {
                         "-f",
                     ]);
                     command.arg(&file);
+                    command.args(
+                        addresses
+                            .get(instance)
+                            .map(|address| format!("--admin-listen={address}")),
+                    );
                     command
                 }))
             }

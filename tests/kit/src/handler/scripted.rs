@@ -1,13 +1,17 @@
 //! A handler whose calls can take effect without a successful response.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, Bytes};
-use axum::extract::State;
+use axum::extract::{Path, State};
+use axum::http::header::LOCATION;
 use axum::http::{HeaderMap, StatusCode};
-use base64::prelude::{BASE64_STANDARD, Engine};
+use axum::response::IntoResponse;
+use axum::routing::get;
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine};
 use redrive_ledger::{Start, Write};
 use serde_json::{Value, json};
 
@@ -20,6 +24,8 @@ const RESPONSE_DELAY: Duration = Duration::from_millis(10);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Behaviour {
     Succeed,
+    /// Takes effect, and responds with 202. The second poll of that job gets the output.
+    Accept,
     /// Has no effect, and responds with 500.
     Fail,
     /// Has no effect, and responds with this status.
@@ -40,7 +46,7 @@ pub(super) fn router(script: impl FnMut(&[u8]) -> Behaviour + Send + 'static) ->
     let script = Arc::new(Mutex::new(script));
     let handle = async move |State(shared): State<Shared>, headers: HeaderMap, body: Bytes| {
         let Some(records) = records(&headers, &body) else {
-            return (StatusCode::BAD_REQUEST, Body::from("malformed request"));
+            return (StatusCode::BAD_REQUEST, "malformed request").into_response();
         };
         let mut behaviours = Vec::new();
         for record in &records {
@@ -60,13 +66,29 @@ pub(super) fn router(script: impl FnMut(&[u8]) -> Behaviour + Send + 'static) ->
         tokio::time::sleep(RESPONSE_DELAY).await;
         let mut statuses = behaviours.into_iter().map(status);
         if is_batch(&headers) {
-            return (StatusCode::OK, results(&records, statuses));
+            return (StatusCode::OK, results(&records, statuses)).into_response();
         }
         // Without a content type, the output has the same headers as the source record.
         let status = statuses.next().flatten();
-        (status.unwrap_or(StatusCode::GATEWAY_TIMEOUT), body.into())
+        if status == Some(StatusCode::ACCEPTED) {
+            let location = format!("/jobs/{}", BASE64_URL_SAFE_NO_PAD.encode(&body));
+            return (StatusCode::ACCEPTED, [(LOCATION, location)]).into_response();
+        }
+        (
+            status.unwrap_or(StatusCode::GATEWAY_TIMEOUT),
+            Body::from(body),
+        )
+            .into_response()
     };
-    Router::new().fallback(handle)
+    let polled = Arc::new(Mutex::new(BTreeSet::new()));
+    let poll = async move |Path(job): Path<String>| match BASE64_URL_SAFE_NO_PAD.decode(&job) {
+        Ok(_) if lock(&polled).insert(job.clone()) => (StatusCode::ACCEPTED, Body::empty()),
+        Ok(value) => (StatusCode::OK, Body::from(value)),
+        Err(_) => (StatusCode::NOT_FOUND, Body::empty()),
+    };
+    Router::new()
+        .route("/jobs/{job}", get(poll))
+        .fallback(handle)
 }
 
 fn records(headers: &HeaderMap, body: &[u8]) -> Option<Vec<Record>> {
@@ -93,6 +115,7 @@ fn records(headers: &HeaderMap, body: &[u8]) -> Option<Vec<Record>> {
 const fn status(behaviour: Behaviour) -> Option<StatusCode> {
     match behaviour {
         Behaviour::Succeed => Some(StatusCode::OK),
+        Behaviour::Accept => Some(StatusCode::ACCEPTED),
         Behaviour::Fail => Some(StatusCode::INTERNAL_SERVER_ERROR),
         Behaviour::Refuse(status) => Some(status),
         Behaviour::LoseResponse | Behaviour::Hang => None,

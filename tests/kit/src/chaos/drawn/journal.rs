@@ -39,7 +39,7 @@ impl Journal {
             let mut all = journal.0.lock().unwrap_or_else(PoisonError::into_inner);
             let answers = all.entry(number).or_default();
             match behaviour {
-                Behaviour::Succeed => answers.successes += 1,
+                Behaviour::Succeed | Behaviour::Accept => answers.successes += 1,
                 Behaviour::Refuse(StatusCode::UNPROCESSABLE_ENTITY) => answers.rejections += 1,
                 Behaviour::Refuse(_)
                 | Behaviour::Fail

@@ -1,11 +1,13 @@
 //! Rounds whose settings and operator actions come from the plan of a swarm seed of the simulation.
 
 mod actions;
+mod consumer;
 mod journal;
 mod operator;
 mod reports;
 mod rest;
 mod settings;
+mod tools;
 mod workload;
 
 use std::collections::BTreeMap;
@@ -16,12 +18,14 @@ use redrive_ledger::{Guard, Order, Rules};
 use redrive_sim::plan::Plan;
 use redrive_sim::versions::VERSION;
 
+pub(super) use consumer::{ConsumerPipeline, OwnConsumer};
 pub(super) use journal::Journal;
 pub(super) use operator::Operator;
 pub use redrive_sim::swarm::FIRST_SEED;
 pub use reports::Mismatches;
 pub(super) use rest::Rest;
 pub(super) use settings::{EVENT_ID, OPERATION_ID};
+pub(super) use tools::Tools;
 pub(super) use workload::Workload;
 
 use super::load::VERSIONS_PER_KEY;
@@ -38,9 +42,15 @@ pub struct Drawn {
 
 impl Drawn {
     pub fn new(seed: u64) -> Self {
+        let plan = Plan::new(seed);
         Self {
-            plan: Plan::new(seed),
+            plan: plan.with_jobs().unwrap_or(plan),
         }
+    }
+
+    /// Whether the pipeline has `handler.http.accepted`.
+    pub fn has_jobs(&self) -> bool {
+        self.policy().jobs.is_some()
     }
 
     /// Whether the pipeline has `sources`, as one in three does.
@@ -86,7 +96,8 @@ impl Drawn {
         };
         let has_thresholds =
             policy.limits.breaker.is_some() && policy.breaker_rule == BreakerRule::Thresholds;
-        rules.may_keep_attempt = policy.tenants.is_some() || has_thresholds || self.holds_few();
+        rules.may_keep_attempt =
+            policy.tenants.is_some() || has_thresholds || self.holds_few() || self.has_jobs();
     }
 
     /// The expected outcomes by dead-letter reason. `None` counts outputs.

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use redrive_core::config::tenant::Tenant;
 use redrive_sim::swarm::tenants::name;
 use tokio::time::Instant;
@@ -24,6 +24,8 @@ const APPLIED_WITHIN: Duration = Duration::from_secs(120);
 pub(super) struct Cli {
     redrive: PathBuf,
     file: PathBuf,
+    /// The name of the drawn pipeline.
+    pub(super) pipeline: String,
 }
 
 impl Cli {
@@ -31,18 +33,28 @@ impl Cli {
         Self {
             redrive: redrive.to_owned(),
             file: stage.file().to_owned(),
+            pipeline: stage.pipeline.name.clone(),
         }
     }
 
+    /// Fails unless the command exits with 0, or with 1 as it does during an outage.
     pub(super) fn run(&self, arguments: &[&str]) -> Result<Output> {
+        let line = arguments.join(" ");
         let mut command = Command::new(&self.redrive);
         let output = command.args(arguments).arg("-f").arg(&self.file).output();
-        output.with_context(|| format!("running `redrive {}`", arguments.join(" ")))
+        let output = output.with_context(|| format!("running `redrive {line}`"))?;
+        ensure!(
+            matches!(output.status.code(), Some(0 | 1)),
+            "`redrive {line}` ended with {}: {}",
+            output.status,
+            String::from_utf8_lossy(&output.stderr)
+        );
+        Ok(output)
     }
 
     /// Repeats `pause` or `resume` until every task has applied it.
     fn request(&self, verb: &str, tenant: Option<&Tenant>) -> Result<()> {
-        let mut arguments = vec![verb, "--by", "chaos", "--yes"];
+        let mut arguments = vec![verb, "--pipeline", &self.pipeline, "--by", "chaos", "--yes"];
         arguments.extend(tenant.iter().flat_map(|it| ["--tenant", it.as_str()]));
         let begun = Instant::now();
         loop {

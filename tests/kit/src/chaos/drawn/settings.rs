@@ -40,6 +40,8 @@ pub(in crate::chaos) const OPERATION_ID: &str = redrive_sim::plan::OPERATION_ID;
 pub(super) const SPEED: u32 = 10;
 /// The lowest rate that a drawn limit leaves to the whole pipeline, in calls per second.
 const LOWEST_RATE: u32 = 300;
+/// The drawn `max-open` is multiplied by this.
+const JOB_SLOTS: u32 = 30;
 /// Random failures and outages never use up this many attempts.
 const REPEATS: u32 = 200;
 
@@ -94,6 +96,10 @@ fn handler(policy: &Policy, keys: &mut Keys) {
     }
     let adapts = policy.adaptive_concurrency;
     keys.set("handler.http.adaptive-concurrency", adapts);
+    if let Some(jobs) = &policy.jobs {
+        keys.text("handler.http.accepted.poll", "location");
+        keys.set("handler.http.accepted.max-open", jobs.max_open * JOB_SLOTS);
+    }
     if let Some(batch) = policy.batch {
         keys.set("handler.http.batch.max-records", batch.max_records);
         let bytes = format!("{}B", batch.max_bytes);
@@ -263,6 +269,7 @@ mod tests {
                     it.batch.map(|it| (it.max_records, it.max_bytes)),
                     it.limits.breaker.map(|_| it.breaker_counts),
                     it.limits.rate.is_some(),
+                    it.jobs.is_some(),
                     std::mem::discriminant(&it.default_id),
                 )
             });

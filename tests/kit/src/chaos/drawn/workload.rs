@@ -107,7 +107,7 @@ pub(super) fn script(
 ) -> impl FnMut(usize) -> Behaviour + Send + use<> {
     let (drawn, workload) = (drawn.clone(), drawn.workload());
     let (mut random, mut outage_began) = (Random::new(drawn.plan.seed), None);
-    // Under `park`, every failure stops the whole partition.
+    // Under `park`, every failure and every job stops the whole partition.
     let is_serial = workload.is_ordered_by_partition && drawn.policy().order.holds();
     let calls = if is_serial { 1_000 } else { 100 };
     move |number| {
@@ -132,6 +132,7 @@ pub(super) fn script(
         match random.below(calls) {
             0..20 => Behaviour::Fail,
             20..25 => Behaviour::LoseResponse,
+            25..50 if drawn.has_jobs() => Behaviour::Accept,
             _ => Behaviour::Succeed,
         }
     }
