@@ -12,7 +12,9 @@ use redrive_testkit::compat::{facts, interface, scenario};
 use redrive_testkit::{kafka as support, readback};
 
 mod help;
+mod job_service;
 mod latest;
+mod open_work;
 mod out_of_order;
 mod recording;
 #[allow(dead_code, reason = "shared with offline.rs")]
@@ -25,8 +27,14 @@ use std::panic::catch_unwind;
 use std::path::Path;
 use std::process::ExitCode;
 
-const SCENARIOS: [&str; 6] = [
-    "upgrade", "rollback", "mixed", "latest", "finished", "tenants",
+const SCENARIOS: [&str; 7] = [
+    "upgrade",
+    "rollback",
+    "mixed",
+    "latest",
+    "finished",
+    "tenants",
+    "open-work",
 ];
 
 fn main() -> ExitCode {
@@ -48,6 +56,7 @@ fn check(release: Release, released: &Path, names: &[String]) -> ExitCode {
     let mut names: Vec<_> = names.iter().map(String::as_str).collect();
     if names.is_empty() {
         names.extend(SCENARIOS);
+        names.retain(|name| *name != "open-work" || release >= Release::V0_4);
     }
     let mut code = ExitCode::SUCCESS;
     for name in names {
@@ -87,6 +96,15 @@ fn run(name: &str, release: Release, released: &Path) {
                 "upgrade", released, current,
             );
             take_over::one_version_continues_from_the_state_of_the_other(
+                "rollback", current, released,
+            );
+        }
+        "open-work" => {
+            assert!(release >= Release::V0_4, "`{name}` needs 0.4.0 or later");
+            open_work::one_version_finishes_after_a_crash_of_the_other(
+                "upgrade", released, current,
+            );
+            open_work::one_version_finishes_after_a_crash_of_the_other(
                 "rollback", current, released,
             );
         }

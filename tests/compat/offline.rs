@@ -16,6 +16,7 @@ mod stored;
 
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use redrive_core::record::position::{CommitMark, Offset};
 use redrive_core::state::finished::{FinishedEntries, FinishedField};
@@ -34,20 +35,20 @@ fn baselines_up_to(release: Release) -> Vec<PathBuf> {
 fn with_released_names(release: Release, text: &str) -> String {
     /// The types that were renamed after 0.3.0. All others were renamed after 0.1.0.
     const RENAMED_LATER: [&str; 3] = ["PositionAccuracy", "ReplayRecord", "TierRecord"];
-    let words: Vec<_> = include_str!("../../src/compat.rs")
-        .split(|c: char| !c.is_alphanumeric())
-        .collect();
-    let released = |name: &str| {
-        words
-            .windows(3)
-            .find(|alias| alias[..2] == [name, "as"])
-            .map(|alias| alias[2])
-    };
+    static ALIASES: LazyLock<Vec<(&str, &str)>> = LazyLock::new(|| {
+        let words: Vec<_> = include_str!("../../src/compat.rs")
+            .split(|c: char| !c.is_alphanumeric())
+            .collect();
+        let aliases = words.windows(3).filter(|alias| alias[1] == "as");
+        aliases.map(|alias| (alias[0], alias[2])).collect()
+    });
+    let released = |name: &str| Some(ALIASES.iter().find(|alias| alias.0 == name)?.1);
     let parts = text.split_inclusive(|c: char| !c.is_alphanumeric());
     parts
         .map(|part| {
             let name = part.trim_end_matches(|c: char| !c.is_alphanumeric());
-            let had_alias = release == Release::V0_1 || RENAMED_LATER.contains(&name);
+            let had_alias = release == Release::V0_1
+                || (release <= Release::V0_3 && RENAMED_LATER.contains(&name));
             let alias =
                 released(name).filter(|_| had_alias && name.starts_with(char::is_uppercase));
             part.replacen(name, alias.unwrap_or(name), 1)
@@ -63,17 +64,20 @@ fn released_subcommands_and_flags_still_exist() {
 
 #[test]
 fn released_topologies_compile_to_the_same_settings() {
+    let mut released = Facts::new();
+    let mut current = Facts::new();
     for release in Release::ALL {
         let baselines = baselines_up_to(release);
-        let mut current = decode::settings(&baselines);
-        for lines in current.values_mut() {
-            *lines = lines
-                .iter()
-                .map(|line| with_released_names(release, line))
-                .collect();
+        let subject = |file: &str| format!("{} {file}", release.version());
+        for (file, lines) in decode::recorded_settings(&baselines) {
+            released.insert(subject(&file), lines);
         }
-        assert_kept(&decode::recorded_settings(&baselines), &current);
+        for (file, lines) in decode::settings(&baselines) {
+            let lines = lines.iter().map(|line| with_released_names(release, line));
+            current.insert(subject(&file), lines.collect());
+        }
     }
+    assert_kept(&released, &current);
 }
 
 #[test]

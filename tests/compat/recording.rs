@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use rdkafka::TopicPartitionList;
-use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::consumer::Consumer;
 use redrive_testkit::wait::eventually;
 use redrive_topology::model::Pipeline;
 
 use crate::facts::{self, Facts};
+use crate::job_service::JobService;
+use crate::open_work::{self, FAILURES, RETURNS, TABLES};
 use crate::out_of_order::{committing_by_key, leave_finished_offsets};
-use crate::records::{self, OFFSETS, Stored};
+use crate::records::{self, COPIER_OFFSETS, OFFSETS, Stored};
 use crate::scenario::{PARTITIONS, Scenario};
 use crate::support::BROKER_TIMEOUT;
 use crate::{Release, help, interface, take_over};
@@ -25,6 +27,16 @@ const LATE_SINCE_0_3: [&str; 5] = [
     "$.pipelines[].findings[].state = ",
     "$.pipelines[].incident.check_url: ",
 ];
+/// The same for values that depend on recent calls, or on when a pause is seen.
+const LATE_SINCE_0_4: [&str; 7] = [
+    "$.problems[]",
+    "$.state = OK",
+    "$.pipelines[].error_share",
+    "$.pipelines[].forecast",
+    "$.pipelines[].incident.",
+    "$.pipelines[].lanes[].waiting_records",
+    "$.pipelines[].rate_per_second",
+];
 
 pub(crate) fn record(release: Release, binary: &Path) {
     std::fs::create_dir_all(release.baseline()).unwrap();
@@ -33,6 +45,7 @@ pub(crate) fn record(release: Release, binary: &Path) {
         Release::V0_1 => records_of_every_kind(binary),
         Release::V0_2 => records_of_edition_2(binary),
         Release::V0_3 => records_of_tenants_and_attempts(binary),
+        Release::V0_4 => records_of_open_work(binary),
     };
     records::write(&release.baseline().join("records.jsonl"), &stored);
     save(release, "interface.json", interface_facts(release, binary));
@@ -96,6 +109,36 @@ fn records_of_tenants_and_attempts(binary: &Path) -> Vec<Stored> {
     stored
 }
 
+/// Input topics and their copiers' offsets, returns, open jobs, stored deferred records, write logs and content ids.
+fn records_of_open_work(binary: &Path) -> Vec<Stored> {
+    let jobs = JobService::start();
+    let scenario = open_work::scenario(binary, "shop", &jobs);
+    let _worker = open_work::leave_state(&scenario);
+    let mut stored = snapshot(&scenario);
+    // The baseline of 0.3.0 has a lag history.
+    stored.retain(|record| {
+        !record
+            .key
+            .as_deref()
+            .unwrap_or_default()
+            .starts_with(b"#history/")
+    });
+    for (pipeline, sources) in [("tables", &TABLES[..]), ("billing", &[FAILURES][..])] {
+        let input = scenario.pipeline(pipeline).source.as_str();
+        stored.extend(topic(&scenario, input));
+        let group = format!("shop.{pipeline}.sources");
+        let commits = offsets(&scenario, &group, &[sources, &[input]].concat());
+        stored.extend(commits.into_iter().map(|commit| Stored {
+            topic: COPIER_OFFSETS.to_owned(),
+            ..commit
+        }));
+    }
+    for name in [RETURNS, "shop-customers"] {
+        stored.extend(topic(&scenario, name));
+    }
+    stored
+}
+
 fn interface_facts(release: Release, binary: &Path) -> Facts {
     let exercise = |app| {
         let scenario = interface::scenario(release, binary, app);
@@ -112,6 +155,9 @@ fn interface_facts(release: Release, binary: &Path) -> Facts {
         facts.retain(|fact| !SHORT_LIVED.iter().any(|start| fact.starts_with(start)));
         if release >= Release::V0_3 {
             facts.retain(|fact| !LATE_SINCE_0_3.iter().any(|start| fact.starts_with(start)));
+        }
+        if release >= Release::V0_4 {
+            facts.retain(|fact| !LATE_SINCE_0_4.iter().any(|start| fact.starts_with(start)));
         }
         // A path with its type implies the path.
         let typed: Vec<_> = facts
@@ -162,7 +208,12 @@ fn snapshot(scenario: &Scenario) -> Vec<Stored> {
         for own in [dead_letter, state, control, replay, cases, &tiers[0].topic] {
             all.extend(topic(scenario, own.name.as_str()));
         }
-        all.extend(offsets(scenario, pipeline));
+        let lanes = [&pipeline.source, &tiers[0].topic.name, &control.name];
+        all.extend(offsets(
+            scenario,
+            &pipeline.group,
+            &lanes.map(|topic| topic.as_str()),
+        ));
     }
     all
 }
@@ -184,20 +235,12 @@ fn topic(scenario: &Scenario, topic: &str) -> Vec<Stored> {
     records.collect()
 }
 
-fn offsets(scenario: &Scenario, pipeline: &Pipeline) -> Vec<Stored> {
-    let consumer: BaseConsumer = scenario
-        .kafka
-        .config()
-        .set("group.id", &pipeline.group)
-        .create()
-        .unwrap();
+/// The committed offsets that have metadata.
+pub(crate) fn offsets(scenario: &Scenario, group: &str, topics: &[&str]) -> Vec<Stored> {
+    let consumer = scenario.kafka.group_client(group);
     let mut list = TopicPartitionList::new();
-    for topic in [
-        &pipeline.source,
-        &pipeline.tiers[0].topic.name,
-        &pipeline.control.name,
-    ] {
-        list.add_partition_range(topic.as_str(), 0, PARTITIONS - 1);
+    for topic in topics {
+        list.add_partition_range(topic, 0, PARTITIONS - 1);
     }
     let committed = consumer.committed_offsets(list, BROKER_TIMEOUT).unwrap();
     let marked = committed

@@ -7,6 +7,8 @@ use serde_json::{Value, json};
 
 /// Committed offsets are stored under this name, with their topic as the key and their metadata as the value.
 pub(crate) const OFFSETS: &str = "__consumer_offsets";
+/// The same for the group of a copier.
+pub(crate) const COPIER_OFFSETS: &str = "__consumer_offsets of copiers";
 /// The number of finished offsets in each partition of `orders`. The first list is too long for the offset metadata.
 pub(crate) const FINISHED: [usize; 2] = [600, 3];
 

@@ -197,11 +197,11 @@ fn check_attempted_versions(scenario: &Scenario) {
     });
 }
 
-fn values(scenario: &Scenario, pipeline: &str) -> Vec<String> {
+pub(crate) fn values(scenario: &Scenario, pipeline: &str) -> Vec<String> {
     let topic = scenario.pipeline(pipeline).output.as_ref().unwrap();
     let records = scenario.kafka.read(topic.as_str()).into_iter();
     records
-        .map(|it| String::from_utf8(it.value.unwrap()).unwrap())
+        .map(|it| String::from_utf8(it.value.unwrap_or_default()).unwrap())
         .collect()
 }
 

@@ -264,11 +264,23 @@ def pin_function(crate: Crate, item: Json, callee: str, self_type: str = "Self",
         params, where = printer.generics(*outer, function["generics"], extra=extra)
         output = result.type(function["sig"]["output"])
     except UnnameableError:
-        return f"fn name_only() {{ let _ = {callee}; }}"
+        return pin_name(printer, function, callee, *outer)
     declared = ", ".join(f"a{i}: {text}" for i, text in enumerate(types))
     call = f"{callee}({', '.join(f'a{i}' for i in range(len(types)))}){'.await' * header['is_async']}"
     qualifiers = "const " * header["is_const"] + "async " * header["is_async"]
     return f"{qualifiers}fn call{params}({declared}) -> {output}{where} {{ {call} }}"
+
+
+def pin_name(printer: Printer, function: Json, callee: str, *outer: Json) -> str:
+    """Uses a function whose signature has a type without a public path."""
+    inputs = [node for _, node in function["sig"]["inputs"]]
+    params, where = printer.generics(*outer)
+    declared = ", ".join(f"a{i}: {printer.type(node)}" for i, node in enumerate(inputs) if "impl_trait" in node)
+    # Only a call determines the type of an `impl Trait` parameter.
+    if declared:
+        arguments = ", ".join(f"a{i}" if "impl_trait" in node else "panic!()" for i, node in enumerate(inputs))
+        callee = f"{callee}({arguments})"
+    return f"fn name_only{params}({declared}){where} {{ let _ = {callee}; }}"
 
 
 def pin_impls(crate: Crate, ids: list[str]) -> Iterator[str]:

@@ -80,6 +80,12 @@ const QUERIES_SINCE_0_3: [(i32, &str); 5] = [
     (0, "trace customers --key unknown --since 1h --limit 5"),
 ];
 
+const QUERIES_SINCE_0_4: [(i32, &str); 3] = [
+    (0, "failover --pipeline orders"),
+    (0, "dlq ls --source-topic shop-customers"),
+    (0, "pending ls --pipeline customers --lane deferred"),
+];
+
 /// Routes of `http.listen`, with their status codes.
 const PUBLIC: [(u16, &str); 9] = [
     (200, "GET /live"),
@@ -156,6 +162,9 @@ const ADMIN_SINCE_0_3: [(u16, &str, &str); 9] = [
     (200, "POST /api/v1/pipelines/accounts/keys/list", "{}"),
     (404, "GET /api/v1/pipelines/missing/history", ""),
 ];
+
+const ADMIN_SINCE_0_4: [(u16, &str, &str); 1] =
+    [(200, "POST /api/v1/pipelines/customers/audit/list", "{}")];
 
 /// Creates the pipelines that [`exercise`] needs for `release`.
 pub fn scenario(release: Release, binary: &Path, app: &str) -> Scenario {
@@ -281,6 +290,10 @@ fn query(scenario: &Scenario, worker: &Worker, release: Release, released: Optio
     if release >= Release::V0_3 {
         queries.extend(QUERIES_SINCE_0_3);
         admin.extend(ADMIN_SINCE_0_3);
+    }
+    if release >= Release::V0_4 {
+        queries.extend(QUERIES_SINCE_0_4);
+        admin.extend(ADMIN_SINCE_0_4);
     }
     for round in 0..released.map_or(RECORDING_ROUNDS, |_| CHECKING_ROUNDS) {
         let is_open = |subject: &str| match released {

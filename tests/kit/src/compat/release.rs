@@ -7,18 +7,20 @@ pub enum Release {
     V0_1,
     V0_2,
     V0_3,
+    V0_4,
 }
 
 impl Release {
     /// Oldest first.
-    pub const ALL: [Self; 3] = [Self::V0_1, Self::V0_2, Self::V0_3];
-    pub const LATEST: Self = Self::V0_3;
+    pub const ALL: [Self; 4] = [Self::V0_1, Self::V0_2, Self::V0_3, Self::V0_4];
+    pub const LATEST: Self = Self::V0_4;
 
     pub const fn version(self) -> &'static str {
         match self {
             Self::V0_1 => "0.1.0",
             Self::V0_2 => "0.2.0",
             Self::V0_3 => "0.3.0",
+            Self::V0_4 => "0.4.0",
         }
     }
 
@@ -35,7 +37,7 @@ impl Release {
     pub fn in_newest_edition(self, topology: &str) -> String {
         match self {
             Self::V0_1 => topology.to_owned(),
-            Self::V0_2 | Self::V0_3 => format!("edition = 2\n{topology}"),
+            Self::V0_2 | Self::V0_3 | Self::V0_4 => format!("edition = 2\n{topology}"),
         }
     }
 }

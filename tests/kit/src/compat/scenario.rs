@@ -107,8 +107,13 @@ impl Scenario {
         let topology = Topology::compile(&text, "topology.toml", &environment::Process)
             .unwrap_or_else(|it| panic!("{it}"));
         for pipeline in &topology.pipelines {
-            kafka.create(pipeline.source.as_str(), PARTITIONS, &[]);
-            kafka.create(pipeline.output.as_ref().unwrap().as_str(), PARTITIONS, &[]);
+            // With `sources`, `source` is the input topic, which `topics apply` creates.
+            if pipeline.policy.sources.is_none() {
+                kafka.create(pipeline.source.as_str(), PARTITIONS, &[]);
+            }
+            if let Some(output) = &pipeline.output {
+                kafka.create(output.as_str(), PARTITIONS, &[]);
+            }
         }
         let handler = runtime.block_on(HttpHandler::start("/", answer)).unwrap();
         let (binary, facts) = (binary.to_owned(), Mutex::default());

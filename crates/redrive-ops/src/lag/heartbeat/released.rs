@@ -10,7 +10,8 @@ use redrive_core::time::Monotonic;
 const RECORDS: &str = concat!(
     include_str!("../../../../../tests/compat/baseline/0.1.0/records.jsonl"),
     include_str!("../../../../../tests/compat/baseline/0.2.0/records.jsonl"),
-    include_str!("../../../../../tests/compat/baseline/0.3.0/records.jsonl")
+    include_str!("../../../../../tests/compat/baseline/0.3.0/records.jsonl"),
+    include_str!("../../../../../tests/compat/baseline/0.4.0/records.jsonl")
 );
 
 fn includes(read: &Value, stored: &Value) -> bool {
