@@ -22,6 +22,8 @@ use crate::setup::{DEFAULT_REPLICATION, Retry, admin, apply_topics, create_topic
 
 pub(super) const PARTITIONS: i32 = 6;
 pub(super) const PROCESSES: usize = 3;
+/// The environment variable with the admin port of a process.
+pub(super) const ADMIN_LISTEN: &str = "ADMIN_LISTEN";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A pipeline whose topics exist.
@@ -208,6 +210,7 @@ bootstrap = ["{bootstrap}"]
 
 [http]
 listen = "127.0.0.1:0"
+admin-listen = {{ env = "{ADMIN_LISTEN}", default = "off" }}
 
 [defaults]
 topics.replication = 3

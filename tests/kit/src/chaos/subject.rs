@@ -7,7 +7,7 @@ use anyhow::Result;
 
 use super::fleet::Program;
 use super::naive::Work;
-use super::stage::RoundPipeline;
+use super::stage::{ADMIN_LISTEN, RoundPipeline};
 
 /// The program that processes a round's records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,11 +52,9 @@ impl Subject {
                         "-f",
                     ]);
                     command.arg(&file);
-                    command.args(
-                        addresses
-                            .get(instance)
-                            .map(|address| format!("--admin-listen={address}")),
-                    );
+                    if let Some(address) = addresses.get(instance) {
+                        command.env(ADMIN_LISTEN, address.to_string());
+                    }
                     command
                 }))
             }

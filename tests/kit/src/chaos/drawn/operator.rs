@@ -54,7 +54,7 @@ impl Cli {
 
     /// Repeats `pause` or `resume` until every task has applied it.
     fn request(&self, verb: &str, tenant: Option<&Tenant>) -> Result<()> {
-        let mut arguments = vec![verb, "--pipeline", &self.pipeline, "--by", "chaos", "--yes"];
+        let mut arguments = vec![verb, &self.pipeline, "--by", "chaos", "--yes"];
         arguments.extend(tenant.iter().flat_map(|it| ["--tenant", it.as_str()]));
         let begun = Instant::now();
         loop {

@@ -205,13 +205,7 @@ impl<'a> Rest<'a> {
 
 /// Runs a command, and keeps its output. The exit code says nothing that the JSON does not.
 fn json(cli: &Cli, folder: &Path, when: &str, arguments: &[&str]) -> Result<Vec<Value>> {
-    let output = cli.run(
-        &[
-            arguments,
-            &["--pipeline", &cli.pipeline, "--output", "json"],
-        ]
-        .concat(),
-    )?;
+    let output = cli.run(&[arguments, &[&cli.pipeline, "--output", "json"]].concat())?;
     let file = format!("{when}-{}.log", arguments.last().unwrap_or(&""));
     std::fs::write(
         folder.join(file),
