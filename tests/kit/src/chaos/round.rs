@@ -125,7 +125,9 @@ impl Round<'_> {
         let group = self.subject.group(&stage);
         let mut groups = stage.copier_groups.clone();
         groups.push(group.clone());
-        let tools = drawn.is_some().then(|| Tools::start(&stage, self.redrive));
+        let tools = drawn
+            .is_some()
+            .then(|| Tools::start(&stage, self.redrive, self.folder));
         let mut flow = RunningRound {
             sender: Sender::to(&stage)?,
             fates: Fates::of(&stage)?,

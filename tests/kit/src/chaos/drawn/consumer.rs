@@ -27,7 +27,7 @@ const DELAY: Duration = Duration::from_millis(200);
 /// An order is a dead letter after this many returns have failed.
 const RETRIES: usize = 2;
 /// The interval between two new failures.
-const INTERVAL: Duration = Duration::from_millis(200);
+const INTERVAL: Duration = Duration::from_millis(500);
 /// After the last new failure, the consumer waits this long for the remaining returns.
 const RETURNED_WITHIN: Duration = Duration::from_secs(150);
 

@@ -1,5 +1,7 @@
 //! Keeps `redrive status`, a replay and the admin API in use throughout a round.
 
+use std::fs::File;
+use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +19,7 @@ use crate::handler::now;
 use crate::probe::Probes;
 
 /// The pause between two uses of a tool.
-const PAUSE: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_secs(2);
 
 /// One thread for each tool. A tool may report an outage, but must not crash, and must work again
 /// at the end.
@@ -27,22 +29,26 @@ pub(in crate::chaos) struct Tools {
 }
 
 impl Tools {
-    pub(in crate::chaos) fn start(stage: &RoundPipeline, redrive: &Path) -> Self {
+    pub(in crate::chaos) fn start(stage: &RoundPipeline, redrive: &Path, folder: &Path) -> Self {
         let mut tools = Self {
             is_ending: Arc::default(),
             threads: Vec::new(),
         };
         let cli = Cli::of(redrive, stage);
+        let log = folder.join("status.log");
         tools.repeat("`status` has a report".to_owned(), move || {
             let since = now();
-            Ok(is_current(&run(&cli, "status --output json")?, since))
+            Ok(is_current(&run(&cli, "status --output json", &log)?, since))
         });
         let cli = Cli::of(redrive, stage);
         let pipeline = ConsumerPipeline::of(&stage.pipeline.name).name;
+        let log = folder.join("replay.log");
         // The rate makes a replay last. The consumer checks its results.
-        let replay = format!("dlq replay --pipeline {pipeline} --all --rate 8/s --by chaos --yes");
+        let replay = format!(
+            "dlq replay --pipeline {pipeline} --all --rate 2/s --by chaos --ticket CHAOS --yes"
+        );
         tools.repeat("a replay ends".to_owned(), move || {
-            run(&cli, &replay).map(|_| true)
+            run(&cli, &replay, &log).map(|_| true)
         });
         for (number, address) in stage.admin_addresses.into_iter().enumerate() {
             let api = Probes::at(address);
@@ -53,7 +59,7 @@ impl Tools {
                     let since = now();
                     let dead_letters = request(&api, &list, "{}")?;
                     // The process refreshes its report meanwhile.
-                    thread::sleep(PAUSE * 3);
+                    thread::sleep(PAUSE * 2);
                     let lag = request(&api, "GET /api/v1/lag", "")?;
                     Ok(dead_letters.is_some() && lag.is_some_and(|lag| is_current(&lag, since)))
                 },
@@ -99,9 +105,11 @@ impl Tools {
     }
 }
 
-/// Returns the standard output of a command.
-fn run(cli: &Cli, line: &str) -> Result<String> {
+/// Returns the standard output of a command, and appends all its output to `log`.
+fn run(cli: &Cli, line: &str, log: &Path) -> Result<String> {
     let output = cli.run(&Vec::from_iter(line.split(' ')))?;
+    let mut log = File::options().create(true).append(true).open(log)?;
+    log.write_all(&[&*output.stdout, &output.stderr].concat())?;
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
