@@ -3,6 +3,7 @@
 //! A record that crashes the handler cuts all calls in flight. Their records get the same due time,
 //! so each retry would meet that record again. A *candidate* is a record that may be the cause.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use redrive_core::config::policy::Policy;
@@ -13,7 +14,7 @@ use redrive_core::record::position::{Lane, Partition};
 use redrive_core::time::Monotonic;
 
 use super::random::Random;
-use crate::call::RetryIsolation;
+use crate::call::{DestinationId, RetryIsolation};
 use crate::context::Context;
 use crate::delivery::{ActiveDelivery, DeliveryStage};
 use crate::outbox::Timer;
@@ -38,16 +39,19 @@ pub(super) struct HandlerCrashTracker {
     candidates: Vec<DeliveryId>,
     /// The calls of candidates that have ended since the last cut.
     cleared: usize,
-    /// When the first call since the last success was cut.
-    cut_at: Option<Monotonic>,
+    /// When each destination may have crashed, unless it has responded since.
+    crashed_at: BTreeMap<DestinationId, Monotonic>,
 }
 
 impl HandlerCrashTracker {
-    pub(super) fn must_wait(&self, task: &Task, id: DeliveryId, policy: &Policy) -> bool {
+    /// A candidate also waits for a restart to end. If it crashed the handler again in that time, the
+    /// second restart would outlast [`RESTART`], and another candidate would be blamed for its cut.
+    pub(super) fn must_wait(&self, task: &Task, id: DeliveryId, cx: &Context<'_>) -> bool {
         let must_wait = |pending: &ActiveDelivery| {
+            let blocks_candidates = self.candidates.len() > self.cleared / MAX_CALLS_PER_CRASH
+                || self.may_be_restarting(pending.destination, cx.now.mono);
             pending.retry_isolation == RetryIsolation::None && cut_count(pending) > 0
-                || self.candidates.len() > self.cleared / MAX_CALLS_PER_CRASH
-                    && may_crash_handler(pending, policy)
+                || blocks_candidates && may_crash_handler(pending, cx.policy)
         };
         matches!(id.lane, Lane::Tier(_) | Lane::Held)
             && !task.dispatch.is_isolated()
@@ -63,8 +67,7 @@ impl HandlerCrashTracker {
     ) {
         if is_retry(id, pending) && may_crash_handler(pending, policy) {
             self.candidates.push(id);
-            self.cut_at.take_if(|at| now.since(*at) >= RESTART);
-            let is_alone = self.cut_at.is_none()
+            let is_alone = !self.may_be_restarting(pending.destination, now)
                 && self.candidates.len() == 1
                 && self.cleared < MAX_CALLS_PER_CRASH;
             pending.retry_isolation = if is_alone {
@@ -82,21 +85,34 @@ impl HandlerCrashTracker {
             .count();
     }
 
-    pub(super) fn record_cut(&mut self, now: Monotonic) {
+    pub(super) const fn record_cut(&mut self) {
         self.cleared = 0;
-        self.cut_at = self
-            .cut_at
-            .filter(|at| now.since(*at) < RESTART)
-            .or(Some(now));
     }
 
-    pub(super) const fn record_success(&mut self) {
-        self.cut_at = None;
+    /// Allows the destination of a cut call time to restart. A candidate does not extend that time:
+    /// probes do not wait for it, so candidates that are always cut would never be exhausted.
+    pub(super) fn await_restart(&mut self, pending: &ActiveDelivery, cx: &Context<'_>) {
+        if !may_crash_handler(pending, cx.policy)
+            || !self.may_be_restarting(pending.destination, cx.now.mono)
+        {
+            self.crashed_at.insert(pending.destination, cx.now.mono);
+        }
+    }
+
+    /// A response has shown that the destination is up.
+    pub(super) fn record_response(&mut self, destination: DestinationId) {
+        self.crashed_at.remove(&destination);
     }
 
     pub(super) fn remove_task(&mut self, partition: Partition) {
         self.candidates
             .retain(|candidate| candidate.partition != partition);
+    }
+
+    fn may_be_restarting(&self, destination: DestinationId, now: Monotonic) -> bool {
+        self.crashed_at
+            .get(&destination)
+            .is_some_and(|at| now.since(*at) < RESTART)
     }
 }
 

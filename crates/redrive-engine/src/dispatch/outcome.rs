@@ -150,6 +150,9 @@ impl<'a> OutcomeHandler<'a> {
         signal: Signal,
         now: Monotonic,
     ) {
+        if !signal.is_failure() {
+            self.handler_crashes.record_response(pending.destination);
+        }
         if signal.is_failure() && self.turns.fails_alone(&pending.tenant, now) {
             self.destinations.probe_again(pending.call, now);
         } else {
@@ -194,7 +197,6 @@ impl<'a> OutcomeHandler<'a> {
         cx: &Context<'_>,
     ) -> AfterCall {
         self.count_success(pending, cx);
-        self.handler_crashes.record_success();
         AfterCall::Settle(Disposition::Emit(outputs))
     }
 
@@ -417,7 +419,11 @@ impl<'a> OutcomeHandler<'a> {
             self.turns.retry_after(pending, wait, cx.now.mono);
         }
         if failure.cause == Cause::Cut {
-            self.handler_crashes.record_cut(cx.now.mono);
+            self.handler_crashes.record_cut();
+            // If the cuts continue, only such a circuit breaker ends the wait, by opening.
+            if self.breaker(pending).counts_outages() {
+                self.handler_crashes.await_restart(pending, cx);
+            }
         }
         pending.awaits_connection =
             failure.cause == Cause::NotSent && self.breaker(pending).counts_outages();

@@ -134,7 +134,7 @@ impl Dispatcher {
     /// Whether a record neither ends without a call, nor waits for other cut calls or a resume.
     fn is_callable(&self, task: &Task, id: DeliveryId, cx: &Context<'_>) -> bool {
         skip::reason(task, id, cx).is_none()
-            && !self.handler_crashes.must_wait(task, id, cx.policy)
+            && !self.handler_crashes.must_wait(task, id, cx)
             && !turns::is_paused_at(task, id)
     }
 
@@ -155,7 +155,7 @@ impl Dispatcher {
             return None;
         }
         // Probes are apart anyway.
-        if self.handler_crashes.must_wait(task, id, cx.policy)
+        if self.handler_crashes.must_wait(task, id, cx)
             && !self.destinations.breaker(at.destination).state().is_open()
         {
             handler_crash::delay(task, id, &mut self.jitter, cx);

@@ -33,7 +33,6 @@ impl OutcomeHandler<'_> {
     ) -> AfterCall {
         self.record_signal(pending, Signal::Success, cx.now.mono);
         self.failing_keys.record_success(pending.key);
-        self.handler_crashes.record_success();
         self.count_success(pending, cx);
         job::open(&mut pending.envelope, location);
         match wait_for_poll(pending, retry_after, cx) {

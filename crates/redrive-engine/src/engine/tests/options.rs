@@ -94,6 +94,47 @@ fn a_dead_handler_behind_a_tcp_proxy_exhausts_no_record() {
 }
 
 #[test]
+fn a_second_crash_soon_after_the_first_exhausts_no_record_during_its_restart() {
+    let mut deployment = counting_outages(&[1]);
+    deployment.answers(failing(Cause::Cut));
+    deployment.send(5);
+    deployment.run(1_500);
+    deployment.append(Partition(0), Lane::Source, record(0, "crash"));
+    deployment.run(1_900);
+    deployment.answers(done());
+    deployment.run(10_000);
+    assert_eq!(deployment.to(Target::Output).len(), 6);
+    assert_eq!(deployment.calls.len(), 12, "no retry during a restart");
+}
+
+#[test]
+fn a_success_of_another_route_does_not_end_the_restart_of_a_handler() {
+    let mut deployment = counting_outages(&[1]);
+    deployment.router = Some(|record| usize::from(record.origin.offset.0 >= 5));
+    deployment.restart();
+    deployment.handler = Box::new(|call| match call.envelope.origin.offset.0 {
+        ..5 => Some(failing(Cause::Cut)),
+        _ => Some(done()),
+    });
+    deployment.send(10);
+    deployment.run(1_900);
+    deployment.answers(done());
+    deployment.run(10_000);
+    assert_eq!(deployment.to(Target::Output).len(), 10);
+}
+
+#[test]
+fn records_that_are_always_cut_are_exhausted_although_no_call_succeeds() {
+    for (records, seconds) in [(5, 20), (30, 800)] {
+        let mut deployment = counting_outages(&[1]);
+        deployment.answers(failing(Cause::Cut));
+        deployment.send(records);
+        deployment.run(seconds * 1_000);
+        assert_eq!(deployment.to(Target::DeadLetter).len(), records);
+    }
+}
+
+#[test]
 fn records_that_make_the_handler_close_the_connection_do_not_hold_up_those_behind_them() {
     let mut deployment = counting_outages(&[60]);
     deployment.handler = Box::new(|delivery| {
