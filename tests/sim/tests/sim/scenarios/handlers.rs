@@ -1,6 +1,8 @@
 //! A table of handler behaviors, run against a topology's defaults. `-- --nocapture` prints each
 //! row. `REDRIVE_SIM_SEED` varies the failing keys and latencies.
 
+mod capacity;
+mod crash;
 mod handler;
 mod measurement;
 mod partial_failure;
@@ -9,6 +11,12 @@ mod run;
 mod scenario;
 
 use self::scenario::{Calls, How, Scenario, Traffic, Who};
+
+/// A statistical bound applies to the mean of this many runs. It is at least four standard errors from
+/// the measured mean, so that any seeds meet it.
+const SAMPLE_SIZE: u64 = 30;
+
+const SHORT_TIERS: &str = r#"["1s", "2s"]"#;
 
 /// All ways to fail, except for a hang.
 const QUICK_FAILURES: [How; 7] = [
@@ -66,6 +74,19 @@ impl Part {
     }
 }
 
+/// Copies of a row with consecutive seeds, for Kafka as well as for the handler and the workers.
+fn sample(row: Scenario) -> impl Iterator<Item = Scenario> {
+    (0..SAMPLE_SIZE).map(move |index| Scenario {
+        seed: row.seed + index,
+        latency_seed: row.latency_seed + index,
+        ..row
+    })
+}
+
+fn mean(sample: impl Iterator<Item = f64>) -> f64 {
+    sample.sum::<f64>() / SAMPLE_SIZE as f64
+}
+
 /// `judge` returns whether a row holds, and its figures. All rows run before the test fails.
 fn check(
     rows: impl IntoIterator<Item = Scenario>,
@@ -81,5 +102,10 @@ fn check(
         println!("{} {row:66} {figures}", if holds { "pass" } else { "FAIL" });
         failed += usize::from(!holds);
     }
-    assert_eq!(failed, 0, "rows that do not hold");
+    assert_eq!(
+        failed,
+        0,
+        "rows that do not hold with REDRIVE_SIM_LATENCIES={}",
+        super::latency_seed()
+    );
 }

@@ -32,11 +32,13 @@ use crate::world::World;
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000 * MS;
 
-/// The seed of Kafka's latencies. Four scenarios fail with many others: see docs/testing.md.
-const LATENCIES: u64 = 23;
-
 /// With more records, the checks that read all open records run only at the end.
 const MAX_SCANNED_RECORDS: usize = 300;
+
+/// The seed of Kafka's latencies. Every scenario must hold with any seed.
+fn latency_seed() -> u64 {
+    crate::number_from("REDRIVE_SIM_LATENCIES").unwrap_or(1)
+}
 
 /// The policy of a topology's first pipeline, with the topics of the simulated cluster.
 fn compile(topology: &str) -> Policy {
@@ -100,10 +102,10 @@ fn empty_plan(policy: Policy, seed: u64, workers: usize, partitions: i32) -> Pla
 }
 
 /// A world whose workers start at once. `REDRIVE_SIM_LINES` shows that much trace with a failure.
-fn start(plan: Plan, script: SharedScript, records: usize) -> World {
+fn start(plan: Plan, script: SharedScript, records: usize, latency_seed: u64) -> World {
     let lines = crate::number_from("REDRIVE_SIM_LINES").unwrap_or(0);
     let mut world = World::new(plan, None, Some(lines as usize));
-    world.random = Random::new(crate::number_from("REDRIVE_SIM_LATENCIES").unwrap_or(LATENCIES));
+    world.random = Random::new(latency_seed);
     world.script = Some(script);
     world.checker.skips_scans = records > MAX_SCANNED_RECORDS;
     (0..world.slots.len()).for_each(|slot| world.start(slot));

@@ -90,7 +90,12 @@ impl Handler {
                 (start..start + seconds * SECOND).contains(&now)
             }
             Who::Calls(percent) => self.random.chance(percent),
-            Who::Capacity(most) => {
+            Who::ContendedCapacity(_, seconds)
+                if now < seconds * SECOND && self.random.chance(40) =>
+            {
+                true
+            }
+            Who::Capacity(most) | Who::ContendedCapacity(most, _) => {
                 self.busy_until.retain(|until| *until > now);
                 let is_full = self.busy_until.len() >= most;
                 self.busy_until.extend((!is_full).then_some(now + latency));

@@ -3,10 +3,8 @@
 use super::run::{run, run_for};
 use super::scenario::Traffic::{Backlog, PerSecond};
 use super::scenario::{Calls, How, Scenario, WARM_UP, Who};
-use super::{Part, QUICK_FAILURES, check, table};
+use super::{Part, QUICK_FAILURES, SHORT_TIERS, check, table};
 use crate::scenarios::MS;
-
-const SHORT_TIERS: &str = r#"["1s", "2s"]"#;
 
 /// The circuit breaker and adaptive concurrency add at most this many seconds to the p99 delay.
 fn adds_at_most(seconds: f64) -> impl Fn(Scenario) -> (bool, String) {
@@ -232,61 +230,6 @@ fn an_explicit_threshold_opens_the_breaker_although_other_records_succeed() {
 }
 
 #[test]
-fn only_the_record_that_crashes_the_handler_becomes_a_dead_letter() {
-    check_crashes(Part::Gate);
-}
-
-fn check_crashes(part: Part) {
-    let mut rows = Vec::new();
-    // Behind a TCP proxy, calls are cut while the handler restarts.
-    for how in [How::NoConnection, How::Cut] {
-        for (seed, workers) in (0..4).flat_map(|seed| [(seed, 1), (seed, 3)]) {
-            let row = Scenario {
-                records: 1_000,
-                latency: 200 * MS,
-                seed,
-                workers,
-                ..Scenario::new(Who::Crash, how, Backlog)
-            };
-            rows.extend([
-                row,
-                Scenario {
-                    tiers: SHORT_TIERS,
-                    ..row
-                },
-                Scenario {
-                    calls: Calls::Batched,
-                    ..row
-                },
-            ]);
-        }
-    }
-    // Workers do not coordinate their retries, and 3 s of tiers cannot keep them apart.
-    rows.retain(|row| row.workers == 1 || row.tiers != SHORT_TIERS);
-    check(part.of(rows, |index| index % 4 == 0), |row| {
-        let run = run_for(row, 2_000);
-        let results = run.succeeded_at.iter().flatten().count();
-        let figures = format!(
-            "p99 {:.2} s, {results} results, {} dead letters",
-            run.delay(99),
-            run.dead_letters.len()
-        );
-        (results == 999 && run.dead_letters == [500], figures)
-    });
-}
-
-#[test]
-fn a_record_that_crashes_the_handler_is_exhausted_by_the_tiers_of_its_rule() {
-    let settings = "failure = [{ stage = 'send', class = 'transient', tiers = ['5s'] }]";
-    let row = Scenario {
-        records: 1,
-        settings,
-        ..Scenario::new(Who::Crash, How::NoConnection, Backlog)
-    };
-    assert_eq!(run_for(row, 60).dead_letters, [0]);
-}
-
-#[test]
 fn the_retries_of_many_cut_calls_are_not_all_sent_alone() {
     let row = Scenario {
         tiers: r#"["5s"]"#,
@@ -391,11 +334,6 @@ mod full {
     #[test]
     fn a_long_outage_of_a_route_keeps_the_order_of_each_key() {
         super::check_order_of_routes(Part::Remaining);
-    }
-
-    #[test]
-    fn the_remaining_rows_with_a_crash_hold() {
-        super::check_crashes(Part::Remaining);
     }
 }
 

@@ -1,4 +1,4 @@
-//! A handler that is down or overloaded gets few calls that it cannot serve.
+//! A handler that is down or over its quota gets few calls that it cannot serve.
 
 use super::run::{run, run_for};
 use super::scenario::Traffic::{Backlog, PerSecond};
@@ -51,108 +51,6 @@ fn the_probes_of_an_outage_of_hours_exhaust_no_record() {
         ..Scenario::new(Who::Everyone(7_200), How::Status(503), Backlog)
     };
     assert_eq!(run_for(row, 7_230).successful_calls(), row.records);
-}
-
-#[test]
-fn a_handler_with_a_capacity_is_kept_busy_with_few_rejections() {
-    check_capacities(Part::Gate);
-}
-
-fn check_capacities(part: Part) {
-    let mut rows = Vec::new();
-    for (capacity, latency) in [(1, 50), (4, 50), (16, 50), (40, 200), (4, 500), (16, 1_000)] {
-        let row = Scenario {
-            latency: latency * MS,
-            records: (capacity * 140_000 / latency as usize).max(6_000),
-            ..Scenario::new(Who::Capacity(capacity), How::Status(429), Backlog)
-        };
-        rows.extend([
-            row,
-            Scenario {
-                how: How::Status(503),
-                failure_latency: row.latency / 2,
-                ..row
-            },
-            Scenario {
-                traffic: PerSecond(capacity as u64 * 1_400 / latency),
-                how: How::RetryAfter,
-                ..row
-            },
-            Scenario { edition: 1, ..row },
-            Scenario {
-                workers: 3,
-                records: row.records * 2,
-                ..row
-            },
-        ]);
-    }
-    rows.push(Scenario {
-        calls: Calls::Batched,
-        records: 400_000,
-        latency: 500 * MS,
-        ..rows[5]
-    });
-    // Each of the five variants with one of the capacities that take few records.
-    check(
-        part.of(rows, |index| [0, 6, 22, 23, 29].contains(&index)),
-        |row| {
-            let Who::Capacity(capacity) = row.who else {
-                unreachable!()
-            };
-            let run = run_for(
-                row,
-                (3_000 * row.latency / capacity as u64 / SECOND).max(120),
-            );
-            let used = (run.successful_calls() as u64 * row.latency) as f64
-                / (capacity as u64 * run.ended_at) as f64;
-            let (overall, rejected) = (
-                run.failed_percent_from(0),
-                run.failed_percent_from(30 * SECOND),
-            );
-            (
-                // Workers that share a few slots leave some of them idle.
-                used >= if row.workers * 2 > capacity && row.workers > 1 {
-                    0.8
-                } else {
-                    0.9
-                } && rejected < 10.0,
-                format!(
-                    "{used:.2} of the capacity, {rejected:.1} % rejected after 30 s, {overall:.1} % in all"
-                ),
-            )
-        },
-    );
-}
-
-#[test]
-fn a_handler_with_a_capacity_is_kept_busy_with_batches() {
-    let row = Scenario {
-        calls: Calls::Batched,
-        records: 26_000,
-        latency: 1_000 * MS,
-        ..Scenario::new(Who::Capacity(2), How::Status(429), Backlog)
-    };
-    let run = run_for(row, 120);
-    let (calls, rejected) = (run.successful_calls(), run.failed_percent_from(30 * SECOND));
-    assert!(
-        calls * 10 >= 2 * 120 * 9 && rejected < 10.0,
-        "{calls} calls, {rejected:.1} % rejected"
-    );
-}
-
-/// A worker may remove its limit as futile, because the others take what it leaves.
-#[test]
-fn a_limit_returns_in_full_if_its_removal_overloads_the_handler() {
-    for (capacity, records, seed) in [(4, 22_400, 1), (1, 12_000, 2)] {
-        let row = Scenario {
-            workers: 3,
-            records,
-            seed,
-            ..Scenario::new(Who::Capacity(capacity), How::Status(429), Backlog)
-        };
-        let rejected = run_for(row, 150).failed_percent_from(100 * SECOND);
-        assert!(rejected < 20.0, "{row}: {rejected:.1} % rejected");
-    }
 }
 
 #[test]
@@ -220,11 +118,6 @@ mod full {
     #[test]
     fn the_remaining_rows_with_an_outage_hold() {
         super::check_outages(Part::Remaining);
-    }
-
-    #[test]
-    fn the_remaining_rows_with_a_capacity_hold() {
-        super::check_capacities(Part::Remaining);
     }
 
     #[test]

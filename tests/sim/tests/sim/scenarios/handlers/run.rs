@@ -21,26 +21,40 @@ use crate::script::{Response, Script};
 pub(crate) fn run(scenario: Scenario) -> Measurement {
     let good = (0..scenario.records).filter(|record| !scenario.is_bad(*record));
     let until = scenario.produced_at(scenario.records) + 1_500 * SECOND;
-    measure(scenario, good.count(), until)
+    let good = good.count();
+    measure(scenario, until, |script| script.good_ended == good)
+}
+
+/// Runs until all records have ended, or for two hours.
+pub(crate) fn run_to_end(scenario: Scenario) -> Measurement {
+    measure(scenario, 7_200 * SECOND, |script| {
+        script.ended == scenario.records
+    })
 }
 
 pub(crate) fn run_for(scenario: Scenario, seconds: u64) -> Measurement {
-    measure(scenario, usize::MAX, seconds * SECOND)
+    measure(scenario, seconds * SECOND, |_| false)
 }
 
-fn measure(scenario: Scenario, remaining: usize, until: u64) -> Measurement {
+fn measure(scenario: Scenario, until: u64, is_done: impl Fn(&Measured) -> bool) -> Measurement {
     let policy = compile(&scenario.topology());
     let script = Rc::new(RefCell::new(Measured {
         scenario,
         handler: Handler::new(scenario, policy.handler_timeout),
         in_flight: 0,
-        remaining,
+        ended: 0,
+        good_ended: 0,
         measurement: Measurement::new(scenario),
     }));
     let partitions = scenario.partitions as i32;
     let plan = empty_plan(policy, scenario.seed, scenario.workers, partitions);
-    let mut world = start(plan, script.clone(), scenario.records);
-    let is_done = |_: &_| script.borrow().remaining == 0;
+    let mut world = start(
+        plan,
+        script.clone(),
+        scenario.records,
+        scenario.latency_seed,
+    );
+    let is_done = |_: &_| is_done(&script.borrow());
     for number in 0..scenario.records {
         let (at, key) = (scenario.produced_at(number), scenario.key(number));
         if at > until || at > micros(world.now) && !run_until(&mut world, at, is_done) {
@@ -61,8 +75,9 @@ struct Measured {
     scenario: Scenario,
     handler: Handler,
     in_flight: usize,
-    /// The run ends after this many more good records.
-    remaining: usize,
+    /// The records that have succeeded or become dead letters.
+    ended: usize,
+    good_ended: usize,
     measurement: Measurement,
 }
 
@@ -88,7 +103,8 @@ impl Script for Measured {
                 let at = &mut self.measurement.succeeded_at[number];
                 let earlier = at.replace(micros(started + response.takes));
                 assert_eq!(earlier, None, "{}", self.scenario);
-                self.remaining -= usize::from(!self.scenario.is_bad(number));
+                self.ended += 1;
+                self.good_ended += usize::from(!self.scenario.is_bad(number));
                 has_success = true;
             }
         }
@@ -108,7 +124,8 @@ impl Script for Measured {
                 Target::Tier(_) => self.measurement.retry_copies += 1,
                 Target::DeadLetter => {
                     let number = number_in(&write.value);
-                    self.remaining -= usize::from(!self.scenario.is_bad(number));
+                    self.ended += 1;
+                    self.good_ended += usize::from(!self.scenario.is_bad(number));
                     self.measurement.dead_letters.push(number);
                 }
                 _ => {}

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::random::mix;
-use crate::scenarios::{MS, SECOND};
+use crate::scenarios::{MS, SECOND, latency_seed};
 
 const TIERS: &str = r#"["5s", "1m", "10m"]"#;
 
@@ -29,6 +29,8 @@ pub(crate) enum Who {
     RouteFor(u64),
     /// Calls beyond this many concurrent ones.
     Capacity(usize),
+    /// The same, and a random 40 % of the calls for this many seconds, as beside other clients.
+    ContendedCapacity(usize, u64),
     /// Calls beyond this many per second, counted by a token bucket that holds one second.
     Quota(u64),
     /// Calls beyond this many in each fixed window of this many seconds.
@@ -84,11 +86,14 @@ pub(crate) struct Scenario {
     pub(crate) tiers: &'static str,
     /// Further keys of the pipeline.
     pub(crate) settings: &'static str,
+    /// Determines the failing keys, the handler's latencies and the workers' jitter.
     pub(crate) seed: u64,
+    /// Determines Kafka's latencies.
+    pub(crate) latency_seed: u64,
 }
 
 impl Scenario {
-    pub(crate) const fn new(who: Who, how: How, traffic: Traffic) -> Self {
+    pub(crate) fn new(who: Who, how: How, traffic: Traffic) -> Self {
         Self {
             who,
             how,
@@ -107,6 +112,7 @@ impl Scenario {
             tiers: TIERS,
             settings: "",
             seed: 0,
+            latency_seed: latency_seed(),
         }
     }
 

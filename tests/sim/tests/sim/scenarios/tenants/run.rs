@@ -20,8 +20,8 @@ use crate::lineage::{self, RecordOrigin};
 use crate::model::Fate;
 use crate::plan::{Fault, MicroStep, WorkerFault};
 use crate::scenarios::{
-    MAX_SCANNED_RECORDS, SECOND, check_end, compile, empty_plan, journal, record, run_until,
-    source, start,
+    MAX_SCANNED_RECORDS, SECOND, check_end, compile, empty_plan, journal, latency_seed, record,
+    run_until, source, start,
 };
 use crate::swarm::actions::Action;
 use crate::versions::VERSION;
@@ -47,7 +47,7 @@ impl Run {
         let handler = Handler::new(plan, policy.handler_timeout, policy.order.holds());
         let handler = Rc::new(RefCell::new(handler));
         let empty = empty_plan(policy, plan.seed, plan.workers, plan.partitions);
-        let mut world = start(empty, handler.clone(), plan.records.len());
+        let mut world = start(empty, handler.clone(), plan.records.len(), latency_seed());
         let mut originals = write_originals(&mut world, plan).into_iter();
 
         let incidents = (plan.incidents.iter()).map(|(at, it)| (*at, Event::Incident(*it)));
