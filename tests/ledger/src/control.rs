@@ -53,9 +53,12 @@ pub(crate) fn read(rules: &Rules, record: &Seen) -> Result<Control, String> {
         reason: optional(record, "redrive-reason")?,
         payload_ref: optional(record, "redrive-payload-ref")?,
     };
+    let is_job = optional::<String>(record, "redrive-job")?.is_some();
     let missing = match record.role {
         Role::Tier(_) if control.attempt.is_none() => Some("redrive-attempt"),
         Role::Tier(_) if control.due.is_none() => Some("redrive-due"),
+        // A job that the first call has opened waits without a failure.
+        Role::Tier(_) if is_job && control.attempt == Some(0) => None,
         Role::Tier(_) | Role::DeadLetter if control.reason.is_none() => Some("redrive-reason"),
         Role::Tier(_)
         | Role::DeadLetter
