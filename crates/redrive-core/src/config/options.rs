@@ -14,10 +14,14 @@ pub enum CommitOrder {
 /// log. Every pipeline needs brokers that accept this much.
 pub const MARK_BYTES: usize = 376;
 
+/// The room for a list of finished offsets within 1,024 bytes of offset metadata, which is the fixed
+/// limit of Azure Event Hubs. A longer list goes to the state topic.
+pub const FINISHED_BYTES: usize = 1_024 - MARK_BYTES;
+
 /// The bounds of [`CommitOrder::Key`]. The simulation lowers them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutOfOrderLimits {
-    /// The longest list of finished offsets in the offset metadata.
+    /// The longest list of finished offsets in the offset metadata, as far as the mark leaves room.
     pub metadata_bytes: usize,
     /// The most records of a lane that queue behind their keys without taking a slot of the window.
     pub queued: usize,
@@ -26,8 +30,8 @@ pub struct OutOfOrderLimits {
 impl Default for OutOfOrderLimits {
     fn default() -> Self {
         Self {
-            // Azure Event Hubs has a fixed limit of 1,024 bytes for the whole metadata.
-            metadata_bytes: 1_024 - MARK_BYTES,
+            // A quarter of the broker's default `offset.metadata.max.bytes`.
+            metadata_bytes: 1_024,
             // Every commit visits these records, and their state entry stays below 200 kB.
             queued: 20_000,
         }

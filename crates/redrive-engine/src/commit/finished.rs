@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use redrive_core::config::options::FINISHED_BYTES;
 use redrive_core::record::position::Lane;
 use redrive_core::state::finished::{
     FinishedField, FinishedOffsets, RestoredFinished, TaskFinished, finished_entry,
@@ -45,7 +46,8 @@ impl FinishedPlan {
             let (finished, stored) = (state.finished_after(count), entries.lanes.get(&lane));
             // Held records are finished by the tombstones of their own entries.
             if lane != Lane::Held && state.presence == LaneTopicState::Present {
-                let listed = listed(&finished, stored, cx.policy.out_of_order.metadata_bytes);
+                let room = cx.policy.out_of_order.metadata_bytes.min(FINISHED_BYTES);
+                let listed = listed(&finished, stored, room);
                 let is_checkpointed = checkpoints.iter().any(|written| written.lane == lane);
                 let changes_entry = match stored {
                     None => !finished.is_empty() && (count > 0 || task.can_write_state()),

@@ -209,6 +209,19 @@ fn a_list_that_does_not_fit_is_stored_once_and_then_only_added_to() {
 }
 
 #[test]
+fn a_list_leaves_room_for_the_mark_in_a_kilobyte_of_metadata() {
+    for (ranges, is_listed) in [(300, true), (400, false)] {
+        let ranges: Vec<_> = (0..ranges).map(|at| (2 * at + 1, 2 * at + 2)).collect();
+        let finished = offsets(&ranges);
+        assert_eq!(finished.encoded_len(), 2 * ranges.len());
+        let mut worker = Worker::resuming(by_key(), finished.clone());
+        worker.engine.shared.commit_queue.require(P);
+        let (_, field, _) = worker.commit_next();
+        assert_eq!(field.listed == finished, is_listed);
+    }
+}
+
+#[test]
 fn records_behind_a_hot_key_take_no_slots_up_to_a_limit() {
     for (queued, called) in [(100, vec![0, 100]), (50, vec![0])] {
         let mut policy = by_key();

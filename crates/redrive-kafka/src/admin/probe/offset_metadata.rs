@@ -10,7 +10,7 @@ use crate::client::config;
 use crate::client::offsets::fetch_committed;
 use crate::client::rebootstrap::WatchedClient;
 use crate::transaction::producer::{Producer, TransactionCallError};
-use redrive_core::config::options::{CommitOrder, MARK_BYTES, OutOfOrderLimits};
+use redrive_core::config::options::{CommitOrder, FINISHED_BYTES, MARK_BYTES};
 use redrive_core::state::write_log;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::Pipeline;
@@ -44,7 +44,7 @@ impl ClusterProbe<'_> {
         let config = PipelineConfig::of(self.topology, pipeline);
         let bytes = match config.pipeline.policy.commit_order {
             CommitOrder::Partition => MARK_BYTES,
-            CommitOrder::Key => MARK_BYTES + OutOfOrderLimits::default().metadata_bytes,
+            CommitOrder::Key => MARK_BYTES + FINISHED_BYTES,
         };
         let test = |bytes| match self.send_offset(producer, pipeline, bytes) {
             Ok(()) => OffsetMetadata::Accepted { bytes },
