@@ -6,7 +6,8 @@ use redrive_core::config::options::CommitOrder;
 use redrive_core::config::policy::Flow;
 use redrive_core::record::position::{Epoch, Partition};
 use redrive_core::time::Monotonic;
-use redrive_core::worker::event::{Part, StopReason};
+use redrive_core::worker::event::{Part, Report, StopReason};
+use redrive_core::worker::invariant::Breach;
 use redrive_core::worker::read::TaskRestore;
 
 use crate::Output;
@@ -132,6 +133,35 @@ impl Assignment {
         }
     }
 
+    /// Discards the state of a task that has failed a check. The task then waits like one that cannot
+    /// be restored. Restoring it at once could repeat the bug, and its calls, without end.
+    pub(crate) fn block(
+        &mut self,
+        partition: Partition,
+        breach: Breach,
+        dispatcher: &mut Dispatcher,
+        committer: &mut Committer,
+        cx: &mut Context<'_>,
+    ) {
+        let detail = format!("{breach}; this is a bug: save the log and restart the process");
+        cx.outbox.report(Report::InvariantViolated(breach));
+        let Some(task) = self.tasks.get(partition) else {
+            return;
+        };
+        let epoch = task.epoch;
+        if task.is_revoking() || task.wind_down.is_some() {
+            self.release(partition, epoch, dispatcher, committer, cx);
+        } else {
+            self.remove(partition, dispatcher, committer, cx);
+            self.tasks.insert(Task {
+                is_discarded: true,
+                ..Task::new(partition, epoch, self.seed, cx.policy.commit_order)
+            });
+            cx.outbox.push(Output::Block { partition, detail });
+        }
+        dispatcher.rescale_limits(&self.tasks, cx.now.mono);
+    }
+
     /// Starts a graceful shutdown.
     pub(crate) fn drain(
         &mut self,
@@ -216,15 +246,7 @@ impl Assignment {
             .map(|task| (task.partition, task.epoch))
             .collect();
         for (partition, epoch) in releasable {
-            if let Some(drain) = &mut self.drain {
-                let left = self
-                    .tasks
-                    .get(partition)
-                    .map_or(0, Task::ready_count_ignoring_backoff);
-                drain.uncommitted = drain.uncommitted.saturating_add(left);
-            }
-            self.remove(partition, dispatcher, committer, cx);
-            cx.outbox.push(Output::Release { partition, epoch });
+            self.release(partition, epoch, dispatcher, committer, cx);
         }
 
         let Some(drain) = &self.drain else { return };
@@ -242,6 +264,25 @@ impl Assignment {
                 records: drain.uncommitted.saturating_add(settled),
             });
         }
+    }
+
+    fn release(
+        &mut self,
+        partition: Partition,
+        epoch: Epoch,
+        dispatcher: &mut Dispatcher,
+        committer: &mut Committer,
+        cx: &mut Context<'_>,
+    ) {
+        if let Some(drain) = &mut self.drain {
+            let left = self
+                .tasks
+                .get(partition)
+                .map_or(0, Task::ready_count_ignoring_backoff);
+            drain.uncommitted = drain.uncommitted.saturating_add(left);
+        }
+        self.remove(partition, dispatcher, committer, cx);
+        cx.outbox.push(Output::Release { partition, epoch });
     }
 
     /// The task may start calls for up to `calls_for`, and is released `within` this time.

@@ -11,6 +11,7 @@ use redrive_core::record::headers::Packer;
 use redrive_core::record::position::{CommitMark, Epoch, Lane, Offset, Partition};
 use redrive_core::time::Monotonic;
 use redrive_core::worker::event::{Part, Target, TransactionId};
+use redrive_core::worker::invariant::Breach;
 
 use self::checkpoint::Checkpoint;
 use self::duplicate_instance::DuplicateDetector;
@@ -33,6 +34,7 @@ mod build;
 pub(crate) mod checkpoint;
 mod duplicate_instance;
 pub(crate) mod finished;
+mod offset_check;
 mod refused;
 pub(crate) mod resolve;
 pub(crate) mod write_backoff;
@@ -49,6 +51,8 @@ pub(crate) struct Committer {
     /// timed out once would time out again. A commit doubles it.
     max_bytes: usize,
     blocked: UnwritableTasks,
+    /// The tasks that have failed an [`offset_check`], until the engine blocks them.
+    breaches: BTreeMap<Partition, Breach>,
     duplicates: DuplicateDetector,
     packer: Packer,
     reports_records: bool,
@@ -126,6 +130,7 @@ impl Committer {
             last_served: None,
             max_bytes: build::MAX_BYTES,
             blocked: UnwritableTasks::default(),
+            breaches: BTreeMap::new(),
             duplicates: DuplicateDetector::default(),
             packer: Packer::default(),
             garbage: Vec::new(),
@@ -147,7 +152,10 @@ impl Committer {
             self.begin(purpose, tasks, cx);
         }
         // No transaction has begun if all ready records are behind a suspect.
-        if self.open.is_none() && cx.commit_queue.bisection().can_proceed(tasks) {
+        if self.open.is_none()
+            && self.breaches.is_empty()
+            && cx.commit_queue.bisection().can_proceed(tasks)
+        {
             self.begin(Purpose::Bisect, tasks, cx);
         }
     }
@@ -201,6 +209,11 @@ impl Committer {
                 }
             }
         });
+    }
+
+    /// Returns a task that must be blocked before the next transaction begins.
+    pub(crate) fn pop_breach(&mut self) -> Option<(Partition, Breach)> {
+        self.breaches.pop_first()
     }
 
     pub(crate) const fn is_idle(&self) -> bool {

@@ -355,6 +355,9 @@ impl Engine {
         let cx = &mut Context::new(&self.config, &mut self.shared, now);
         committer.checkpoint_revoking(assignment.tasks_mut(), cx);
         loop {
+            while let Some((partition, breach)) = committer.pop_breach() {
+                assignment.block(partition, breach, dispatcher, committer, cx);
+            }
             cx.memory.wake(cx.outbox);
             while let Some(partition) = cx.outbox.pop_dirty() {
                 let tasks = assignment.tasks_mut();

@@ -95,6 +95,13 @@ pub enum Output {
     /// The task's positions are invalid. Once no revocation is in progress, close its lanes. If the
     /// worker still owns the task, send the engine a loss and a new assignment of it.
     Restart(Partition),
+    /// Report the task as blocked until it is closed. It has failed a consistency check, and neither
+    /// calls nor commits any more.
+    Block {
+        partition: Partition,
+        /// The cause and the remedy.
+        detail: String,
+    },
     Committed(Committed),
     /// Update logs, metrics and readiness.
     Report(Report),

@@ -457,6 +457,8 @@ impl Processor {
                     self.restarts.insert(partition);
                     continue;
                 }
+                // The report of the broken invariant precedes it.
+                Output::Block { .. } => continue,
                 Output::Committed(committed) => Action::Report(self.report_of(committed.counts)),
                 Output::Transact(transaction) => {
                     self.metadata = metadata_of(&transaction);

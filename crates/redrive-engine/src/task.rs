@@ -33,6 +33,8 @@ pub(crate) struct Task {
     pub(crate) wind_down: Option<WindDown>,
     /// Whether the worker is draining, as opposed to losing this task in a rebalance.
     pub(crate) is_worker_shutting_down: bool,
+    /// Its state has failed a check and was dropped. It ignores all inputs until it is assigned again.
+    pub(crate) is_discarded: bool,
     /// By [`Lane::index`]; empty while restoring.
     pub(crate) lanes: Vec<LaneState>,
     /// The tier that last admitted a record. Tiers take turns, because they share their slots.
@@ -81,6 +83,7 @@ impl Task {
             commit_order,
             wind_down: None,
             is_worker_shutting_down: false,
+            is_discarded: false,
             lanes: Vec::new(),
             last_tier: None,
             deferral: Deferral::default(),

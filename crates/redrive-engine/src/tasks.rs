@@ -40,9 +40,10 @@ impl Tasks {
         self.by_partition.get_mut(&partition)
     }
 
-    /// The task, unless it was removed or assigned again since `epoch`.
+    /// The task, unless it was removed, discarded or assigned again since `epoch`.
     pub(crate) fn current(&mut self, partition: Partition, epoch: Epoch) -> Option<&mut Task> {
-        self.get_mut(partition).filter(|task| task.epoch == epoch)
+        self.get_mut(partition)
+            .filter(|task| task.epoch == epoch && !task.is_discarded)
     }
 
     pub(crate) fn len(&self) -> usize {

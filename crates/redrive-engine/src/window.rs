@@ -25,6 +25,8 @@ pub(crate) struct Window {
     in_transaction: usize,
     /// How many open records queue behind another record of their key.
     behind_key: usize,
+    /// Counts the records that enter and leave, to detect one that vanishes.
+    expected_len: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -45,11 +47,16 @@ impl Window {
             ready: VecDeque::new(),
             in_transaction: 0,
             behind_key: 0,
+            expected_len: 0,
         }
     }
 
     pub(crate) fn len(&self) -> usize {
         self.open.len() + self.ready.len()
+    }
+
+    pub(crate) const fn expected_len(&self) -> usize {
+        self.expected_len
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -154,6 +161,7 @@ impl Window {
 
     /// Adds a record whose offset is higher than all others.
     pub(crate) fn push(&mut self, entry: WindowEntry) {
+        self.expected_len += 1;
         self.open.push(entry);
     }
 
@@ -180,6 +188,7 @@ impl Window {
     /// Takes an open record out without a commit.
     pub(crate) fn remove(&mut self, offset: Offset) -> Option<WindowEntry> {
         let entry = self.open.remove(offset);
+        self.expected_len = self.expected_len.saturating_sub(entry.is_some().into());
         self.advance_prefix();
         entry
     }
@@ -215,6 +224,7 @@ impl Window {
     /// Removes the records of the open transaction.
     pub(crate) fn commit(&mut self) -> impl Iterator<Item = WindowEntry> + '_ {
         let count = std::mem::take(&mut self.in_transaction).min(self.ready.len());
+        self.expected_len = self.expected_len.saturating_sub(count);
         self.ready.drain(..count)
     }
 

@@ -307,6 +307,7 @@ impl Worker {
             | Output::ReadBack { .. }
             | Output::Release { .. }
             | Output::Restart(_)
+            | Output::Block { .. }
             | Output::Stop(_) => return None,
         })
     }

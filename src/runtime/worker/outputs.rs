@@ -124,6 +124,7 @@ impl WorkerLoop {
             Output::Committed(committed) => self
                 .reporter
                 .committed(&committed.counts, &committed.stored),
+            Output::Block { partition, detail } => self.reporter.state_unusable(partition, detail),
             Output::Report(report) => self.reporter.reported(report),
             Output::Stop(reason) => return Ok(LoopControl::Stop(reason)),
         }

@@ -409,7 +409,7 @@ impl Reporter {
         self.blocked.unblock(BlockedScope::Range, &[partition]);
     }
 
-    /// A task's stored state is unusable.
+    /// A task's state is unusable, as stored or in memory.
     pub(crate) fn state_unusable(&mut self, partition: Partition, detail: String) {
         if self.tasks.contains_key(&partition) {
             self.emit(StateUnusable {

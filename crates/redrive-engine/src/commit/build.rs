@@ -11,7 +11,7 @@ use redrive_core::worker::event::{Part, Target, TaskCommit, Transaction, Transac
 
 use super::finished::FinishedPlan;
 use super::write_backoff::Scope;
-use super::{Committer, OpenTask, OpenTransaction, Purpose, checkpoint};
+use super::{Committer, OpenTask, OpenTransaction, Purpose, checkpoint, offset_check};
 use crate::Output;
 use crate::commit_queue::bisect::Bisection;
 use crate::commit_queue::{CommitQueue, MAX_RECORDS};
@@ -106,6 +106,11 @@ impl Committer {
                 last_with_records = Some(partition);
             }
             if let Some(plan) = plan_task(task, counts, scope, probe, cx) {
+                if let Some(breach) = offset_check::before(task, &plan) {
+                    self.breaches.insert(partition, breach);
+                    cx.outbox.mark_dirty(partition);
+                    continue;
+                }
                 state_write::on_commit_planned(
                     task,
                     plan.key_writes,
@@ -117,7 +122,11 @@ impl Committer {
             }
         }
         if open.tasks.is_empty() {
-            return cx.commit_queue.on_nothing_to_commit(tasks);
+            // After a breach, the tasks that were not chosen still need their transaction.
+            if self.breaches.is_empty() {
+                cx.commit_queue.on_nothing_to_commit(tasks);
+            }
+            return;
         }
         // A task that found no room goes first in the next transaction.
         self.last_served = last_with_records.or(self.last_served);

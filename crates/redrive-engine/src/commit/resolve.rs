@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use redrive_core::record::position::{CommitMark, Lane, Partition};
-use redrive_core::state::finished::FinishedOffsets;
+use redrive_core::record::position::{CommitMark, Partition};
 use redrive_core::worker::event::{
     AbortCause, Report, StopReason, TransactionId, TransactionResult,
 };
@@ -12,7 +11,7 @@ use redrive_core::worker::fate::Fate;
 use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::duplicate_instance::Fence;
-use super::{Committer, OpenTask, OpenTransaction, build, checkpoint};
+use super::{Committer, OpenTask, OpenTransaction, build, checkpoint, offset_check};
 use crate::commit_queue::{CommitOutcome, CommitQueue};
 use crate::context::Context;
 use crate::control;
@@ -154,7 +153,9 @@ impl Committer {
             };
             expiry::on_transaction_end(task, ended, cx);
             plan.job_slots.on_ended(task, ended);
-            breaches.extend(check_prefix(task, plan, ended));
+            if let Some(breach) = offset_check::after(task, plan, ended) {
+                self.breaches.insert(partition, breach);
+            }
             cx.outbox.mark_dirty(partition);
             if ended == CommitOutcome::Aborted {
                 roll_back(task, plan, cx.commit_queue);
@@ -300,43 +301,6 @@ fn roll_back(task: &mut Task, plan: &OpenTask, queue: &mut CommitQueue) {
     {
         queue.request_if_changed(task.partition);
     }
-}
-
-/// R1 after a commit, R6 after an abort: the records of the transaction are still settled in their
-/// window, and its offsets cover them and no other record.
-fn check_prefix(task: &Task, plan: &OpenTask, ended: CommitOutcome) -> Option<Breach> {
-    let partition = plan.partition;
-    let id = match ended {
-        CommitOutcome::Committed => Invariant::ONE_FATE_PER_RECORD,
-        CommitOutcome::Aborted => Invariant::ABORT_KEEPS_RESULTS,
-    };
-    let without_offset = plan.counts.iter().enumerate().find(|(index, count)| {
-        **count > 0 && plan.offsets.iter().all(|(lane, _)| lane.index() != *index)
-    });
-    if let Some((index, count)) = without_offset {
-        let lane = Lane::at(index);
-        let detail = format!(
-            "{ended:?} {count} records of {lane:?} of task {partition} without their offset"
-        );
-        return Some(Breach { id, detail });
-    }
-    plan.offsets.iter().find_map(|(lane, offset)| {
-        let state = task.lane(*lane)?;
-        let count = plan.counts.get(lane.index()).copied().unwrap_or(0);
-        let (end, settled) = (state.end_of(count), state.window.all_ready());
-        let finished = plan.finished.of(*lane);
-        let reached = finished.and_then(FinishedOffsets::end).unwrap_or(*offset);
-        // The lane may have passed further offsets since.
-        let is_valid = (state.committed..=state.offset_after(count)).contains(offset);
-        if is_valid && end <= reached && settled >= count {
-            return None;
-        }
-        let detail = format!(
-            "{ended:?} up to {offset} of {lane:?} of task {partition} with {count} records, of \
-             which {settled} are settled up to {end}"
-        );
-        Some(Breach { id, detail })
-    })
 }
 
 /// R2: a task is not released while its transaction is open.

@@ -63,6 +63,7 @@ mod invariant;
 mod jobs;
 mod latest;
 mod loss;
+mod offset_check;
 mod offsets;
 mod options;
 mod orphan_check;

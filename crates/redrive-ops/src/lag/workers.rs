@@ -330,7 +330,7 @@ fn describe(by: BlockedBy) -> String {
         BlockedBy::Broker => "a worker reaches no broker",
         BlockedBy::MemberName => "another process holds their worker's group member name",
         BlockedBy::Held => "held-record limit reached",
-        BlockedBy::StateUnusable => "their stored state is unusable",
+        BlockedBy::StateUnusable => "their state is unusable",
         BlockedBy::Registry => "they wait for schemas",
     };
     words.to_owned()

@@ -547,6 +547,7 @@ impl World {
             Output::ScanSource(scan) => self.scan_source(slot, scan),
             // The commit mark counts them, which the checker verifies.
             Output::DeferredLost { .. } => {}
+            Output::Block { detail, .. } => self.judge(super::model::found("blocked", detail)),
             Output::ReadRecord(at) => self.seek(slot, at),
             Output::HeldMissing { .. } => self.fail_on_reported_loss(&action),
             Output::Handle(delivery) => self.handle(slot, delivery),
