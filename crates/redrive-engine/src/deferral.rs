@@ -260,6 +260,14 @@ impl Deferral {
         if let Some(stage) = from.deferred_at().and_then(|at| self.picked.get_mut(&at)) {
             *stage = Stage::DeferredAgain;
         }
+        // The next record of its key must not take the room of another tenant meanwhile.
+        if let Some(at) = from.deferred_at()
+            && let Some(next) = self.successor(at)
+            && self.is_unadmitted(next)
+            && !self.have_same_tenant(at, next)
+        {
+            self.unpick(next);
+        }
         // After a rewind, the offset can be listed already.
         if let Some(key) = key.filter(|_| self.stored.get(position).is_none()) {
             self.keys.insert(key, position);
@@ -488,8 +496,13 @@ impl Deferral {
         self.picked.insert(offset, Stage::Admitted);
         if let Some(next) = self.successor(offset) {
             self.note_if_next(next);
-            if self.is_passed_over(next) {
+            // It may be another tenant's, or need another load, as a tombstone does. If it waited for
+            // this one's commit, such a key would advance by one record for each transaction.
+            if !self.picked.contains_key(&next) {
                 self.revisit(next);
+                if let Some(successor) = self.stored.get(next) {
+                    self.rotation.mark(successor.tenant.clone());
+                }
             }
         }
         Some(record)
@@ -554,10 +567,9 @@ impl Deferral {
         self.picked.get(&offset) == Some(&Stage::Requested)
     }
 
-    fn is_passed_over(&self, offset: Offset) -> bool {
-        let record = self.stored.get(offset);
-        let backlog = record.and_then(|it| self.backlogs.get(it.tenant));
-        backlog.is_some_and(|it| it.passed_over.contains(&offset))
+    fn have_same_tenant(&self, first: Offset, second: Offset) -> bool {
+        let tenant = |offset| self.stored.get(offset).map(|record| record.tenant);
+        tenant(first) == tenant(second)
     }
 
     fn is_waiting(&self, position: Offset) -> bool {
@@ -636,10 +648,9 @@ impl Deferral {
     }
 
     /// A record is loaded with or after the previous one of its key. If that is another tenant's, it
-    /// must be committed first, since it may wait for a long time.
+    /// must be admitted first, since it may wait for a long time.
     fn may_be_picked(&self, offset: Offset) -> bool {
-        let tenant = |offset| self.stored.get(offset).map(|it| it.tenant);
-        tenant(offset).is_some()
+        self.stored.get(offset).is_some()
             && !self.postponed.contains(offset)
             && self.predecessor(offset).is_none_or(|before| {
                 let is_ahead = match self.picked.get(&before) {
@@ -648,10 +659,11 @@ impl Deferral {
                         (Some(earlier), Some(later)) => earlier < later,
                         (earlier, later) => earlier == later,
                     },
-                    Some(Stage::Loaded | Stage::Admitted) => true,
+                    Some(Stage::Loaded) => true,
+                    Some(Stage::Admitted) => return true,
                     Some(Stage::DeferredAgain | Stage::Lost | Stage::Withdrawn) | None => false,
                 };
-                is_ahead && tenant(before) == tenant(offset)
+                is_ahead && self.have_same_tenant(before, offset)
             })
     }
 
