@@ -45,6 +45,7 @@ pub(crate) fn start(
     loss::restore(task, &found, deferrals.lost, cx);
     if !deferrals.records.is_empty() && found.mark.is_none() {
         // Another client has overwritten the offset metadata, where readers look for their count.
+        task.commit.invalidate_mark();
         cx.commit_queue.require(partition);
     }
     restore_deferrals(task, deferrals, cx);

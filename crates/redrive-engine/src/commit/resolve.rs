@@ -213,6 +213,7 @@ impl Committer {
         }
         checkpoint::on_committed(task, &plan.counts, &plan.checkpoints);
         plan.finished.on_committed(task);
+        task.commit.on_mark_committed();
         task.control.on_uncopied_loss_marked(plan.lost_uncopied);
         let listed = task.deferral.bytes();
         task.deferral.on_committed(&plan.deferrals, &open.stored);
@@ -292,7 +293,11 @@ fn roll_back(task: &mut Task, plan: &OpenTask, queue: &mut CommitQueue) {
         lane.window.roll_back();
     }
     task.order.on_commit_aborted();
-    if task.phase == TaskPhase::Starting || plan.accepts_repeats || plan.lost_uncopied > 0 {
+    if task.phase == TaskPhase::Starting
+        || plan.accepts_repeats
+        || plan.lost_uncopied > 0
+        || task.commit.is_mark_outdated()
+    {
         queue.require(task.partition);
     } else if task.commit.is_checkpoint_due()
         || plan.key_writes.saves_clock()

@@ -37,6 +37,7 @@ pub(crate) fn restore(task: &mut Task, found: &Restored, deferred: u64, cx: &mut
     }
     if held > 0 || deferred > 0 {
         // Otherwise the next owner would count the same loss again.
+        task.commit.invalidate_mark();
         cx.commit_queue.require(task.partition);
     }
 }

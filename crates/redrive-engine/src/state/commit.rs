@@ -24,6 +24,8 @@ pub(crate) struct CommitState {
     /// The next transaction writes a checkpoint.
     checkpoint_due: bool,
     checkpoint_timer_set: bool,
+    /// The commit mark lacks a count that the restore has found.
+    mark_outdated: bool,
     pub(crate) finished_entries: StoredEntries,
     pub(crate) backoffs: Backoffs,
     /// Successes that this owner has committed.
@@ -54,6 +56,19 @@ impl CommitState {
 
     pub(crate) const fn request_checkpoint(&mut self) {
         self.checkpoint_due = true;
+    }
+
+    /// Makes the task repeat an aborted commit, even if nothing else has changed.
+    pub(crate) const fn invalidate_mark(&mut self) {
+        self.mark_outdated = true;
+    }
+
+    pub(crate) const fn is_mark_outdated(&self) -> bool {
+        self.mark_outdated
+    }
+
+    pub(crate) const fn on_mark_committed(&mut self) {
+        self.mark_outdated = false;
     }
 
     /// The unwritable target that blocks a part of the task.

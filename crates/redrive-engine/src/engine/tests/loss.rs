@@ -121,3 +121,24 @@ fn a_loss_of_the_copier_is_marked_once_and_stays_until_it_is_acknowledged() {
     acknowledges(&mut worker, seen);
     assert_eq!(commits(&mut worker), None);
 }
+
+#[test]
+fn a_loss_that_the_restore_finds_is_marked_after_an_abort() {
+    let mut worker = Worker::new(policy(&[]));
+    worker.handle(Input::Assigned(vec![P]));
+    let mut found = Box::new(Restored {
+        lanes: policy(&[])
+            .topic_lanes()
+            .map(|_| LaneStart::Committed(Offset(0)))
+            .collect(),
+        ..Restored::default()
+    });
+    found.finished.deferrals.lost = 3;
+    worker.handle(Input::Restored(RestoredTask {
+        partition: P,
+        epoch: worker.epoch(),
+        found,
+    }));
+    worker.end(passing());
+    assert_eq!(commits(&mut worker), Some(3));
+}
