@@ -43,13 +43,21 @@ pub(super) struct Cases {
 }
 
 impl Cases {
-    /// Notes a dead letter. Returns whether another record with its origin has one, as after a
-    /// source topic was recreated. Those records may share their case numbers.
-    pub(super) fn shares_origin(&mut self, root: RecordOrigin, headers: &[Header]) -> bool {
+    /// Notes all dead letters of a transaction at once, because they are not judged in the order of
+    /// their case numbers.
+    pub(super) fn note_dead_letters(&mut self, cluster: &Cluster, serial: TxnNumber) {
+        for (.., letter) in cluster.written(serial, Topic::DeadLetter) {
+            if let Some((origin, _)) = lineage::origin_text(&letter.record.headers) {
+                self.roots.entry(origin).or_default().extend(letter.origin);
+            }
+        }
+    }
+
+    /// Whether another record with the origin of a dead letter has one, as after a source topic was
+    /// recreated. Those records may share their case numbers.
+    pub(super) fn shares_origin(&self, headers: &[Header]) -> bool {
         let (origin, _) = lineage::origin_text(headers).expect("it is judged");
-        let roots = self.roots.entry(origin).or_default();
-        roots.insert(root);
-        roots.len() > 1
+        self.roots[&origin].len() > 1
     }
 }
 

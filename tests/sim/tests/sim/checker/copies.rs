@@ -337,7 +337,7 @@ impl Checker {
             );
         }
         self.quarantined(cluster, consumed, reason.unwrap_or_default(), by.now)?;
-        let is_shared = self.cases.shares_origin(source, headers);
+        let is_shared = self.cases.shares_origin(headers);
         let history = self.histories.get_mut(&source).expect("it was consumed");
         history.ends.dead += 1;
         if is_shared || self.policy.consumer.is_some() || matches!(history.pass, Pass::Resent(_)) {

@@ -42,6 +42,7 @@ impl Checker {
         unlisted.retain(|root| copies().all(|(.., copy)| copy.origin != Some(*root)));
         let newly = self.advance(cluster, serial, by.now)?;
         let mut written = writes(cluster, serial)?;
+        self.cases.note_dead_letters(cluster, serial);
         let undeferred =
             self.undeferred(cluster, unlisted, |root| written.contains_key(&root), by)?;
         self.take_losses(cluster, &newly, by)?;

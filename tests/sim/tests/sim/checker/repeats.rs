@@ -83,6 +83,9 @@ impl Checker {
         for root in &records {
             self.repeat(*root, Pass::Rewound, State::Unread);
         }
+        if self.policy.order.uses_offsets() {
+            self.versions.rewind(place.partition, from);
+        }
         if !self.policy.order.is_guarded() {
             self.handler_data.forget(place.partition);
         }

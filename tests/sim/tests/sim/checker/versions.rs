@@ -14,7 +14,6 @@ use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::held_records::{self, count};
 use super::super::lineage::{self, RecordOrigin};
-use super::super::model::Pass;
 use super::super::versions::{applied_in, order_key, rules, version_of_copy, without_base};
 use super::copies::{Consumed, same_bytes};
 use super::withdrawn::is_cancelled;
@@ -34,6 +33,8 @@ pub(super) struct Versions {
     counted_on: BTreeMap<TaskKey, Vec<(i64, i64)>>,
     /// The last output of each key: its version and its source record.
     emitted: BTreeMap<TaskKey, (i64, RecordOrigin)>,
+    /// With offsets as versions, the source offsets that are applied and not rewound since.
+    standing: BTreeMap<TaskKey, BTreeSet<i64>>,
     /// The floor of each key that has had an attempts entry.
     floors: BTreeMap<TaskKey, Option<i64>>,
     /// The floors that the run began with.
@@ -68,6 +69,15 @@ struct OrderingInfo {
 }
 
 impl Versions {
+    /// With offsets as versions, the records from this offset on get new, higher versions.
+    pub(super) fn rewind(&mut self, partition: i32, from: i64) {
+        for (key, offsets) in &mut self.standing {
+            offsets.retain(|offset| key.0 != partition || *offset < from);
+        }
+        self.emitted
+            .retain(|key, (offset, _)| key.0 != partition || *offset < from);
+    }
+
     /// Whether a version is known to have been applied with a value that satisfies `value`.
     fn was_applied(&self, key: &TaskKey, version: i64, value: impl Fn(u64) -> bool) -> bool {
         let values = self
@@ -97,6 +107,7 @@ impl Checker {
         if policy.order.uses_offsets() {
             assert!(before.is_empty(), "offsets need no applied versions");
             before = self.newest_emitted_before(cluster, consumed);
+            self.check_offsets_rise(cluster, consumed)?;
         }
         self.check_entries_have_effects(cluster, before.keys(), consumed)?;
         self.take_emitted(cluster, &before, consumed);
@@ -113,19 +124,16 @@ impl Checker {
             let state = self.histories[&record.source].state;
             let now = self.versions.newest.get(&key).copied();
             let source = record.source;
-            let pass = self.histories[&source].pass;
             let is_repeated = policy.order.uses_offsets() && self.histories[&source].was_repeated;
             match (state, version) {
-                // A rewind handles all records again, with higher versions.
-                (State::Emitted, _) if policy.order.uses_offsets() && pass == Pass::Rewound => {}
+                // `check_offsets_rise` has judged it.
+                (State::Emitted, Some(_)) if policy.order.uses_offsets() => {}
                 (State::Dropped, _) if is_repeated && self.has_later_record(cluster, record) => {}
                 (State::Emitted, Some(version)) => {
                     let was = before.get(&key).copied().unwrap_or(now);
                     let newer = match was {
                         None => true,
-                        Some(was) if rules.equal == Equal::Apply || is_repeated => {
-                            version >= was.version
-                        }
+                        Some(was) if rules.equal == Equal::Apply => version >= was.version,
                         Some(was) => version > was.version,
                     };
                     if !newer || now.is_none_or(|now| now.version < version) {
@@ -187,6 +195,32 @@ impl Checker {
             }
         }
         self.check_output_order(cluster, serial, rules.equal)
+    }
+
+    /// R5 with offsets as versions: no record is applied after a later one of its key. Only a resend
+    /// applies the last one again.
+    fn check_offsets_rise(
+        &mut self,
+        cluster: &Cluster,
+        consumed: &[Consumed],
+    ) -> Result<(), Breach> {
+        let mut emitted: Vec<_> = consumed
+            .iter()
+            .filter(|record| self.histories[&record.source].state == State::Emitted)
+            .collect();
+        emitted.sort_by_key(|record| record.source);
+        for record in emitted {
+            let source = record.source;
+            let key = self.known_of(cluster, record).key;
+            let applied = self.versions.standing.entry(key).or_default();
+            let lowest_newer = source.offset + i64::from(self.histories[&source].was_repeated);
+            if let Some(newer) = applied.range(lowest_newer..).next() {
+                let detail = format!("{source:?} is applied after offset {newer} of its key");
+                return broken(Invariant::VERSION_NEVER_DECREASES, detail);
+            }
+            applied.insert(source.offset);
+        }
+        Ok(())
     }
 
     /// Tracks the applied versions and the floors that a run begins with.
@@ -517,9 +551,6 @@ impl Checker {
             let Some(version) = version_of_copy(&original.record) else {
                 continue;
             };
-            if self.policy.order.uses_offsets() && self.histories[&root].was_repeated {
-                continue;
-            }
             let key = order_key(&self.policy.order, &original.record).unwrap_or_default();
             let key = (root.place.partition, key);
             let last: Option<(i64, RecordOrigin)> =

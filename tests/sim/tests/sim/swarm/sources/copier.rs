@@ -86,7 +86,11 @@ impl Sources {
                 continue;
             }
             let process = self.copiers.by_slot.remove(&slot);
-            if worker.machine.is_none() || !worker.readers.contains_key(&(0, Lane::Source)) {
+            // A task that is opened after its loss leaves a reader with an old epoch.
+            let reader = worker.readers.get(&(0, Lane::Source));
+            let is_owner =
+                reader.is_some_and(|reader| worker.epochs.get(&0) == Some(&reader.epoch));
+            if worker.machine.is_none() || !is_owner {
                 continue;
             }
             let (life, epoch) = (worker.life, self.copiers.epoch);
