@@ -27,7 +27,7 @@ use redrive_core::worker::event::{Dropped, Part};
 use super::tombstone::{self, InferredVersion};
 use super::write_ahead;
 use crate::context::Context;
-use crate::delivery::{ActiveDelivery, DeliveryStage, Disposition, EffectStatus};
+use crate::delivery::{ActiveDelivery, DeliveryStage, Disposition, EffectStatus, Settled};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::failure;
 use crate::prefix::LaneOffset;
@@ -264,8 +264,25 @@ pub(crate) fn skip_for_cancel(
         && newest.is_none()
         && write_ahead::is_inherited(task, envelope, cx)
         && is_first();
-    if !may_have_started {
+    let Some(source) = task.lane(Lane::Source).filter(|_| may_have_started) else {
         return Ok(None);
+    };
+    // That earlier record can also be unfinished in the source. The skip would make it stale.
+    let offset = input::offset(envelope);
+    let is_deferred = |settled: &Settled| {
+        settled.fate == Disposition::Defer && order.key_of(&settled.envelope) == Some(key)
+    };
+    if task.order.is_owned(envelope, order) || source.window.ready_before(offset).any(is_deferred) {
+        return Ok(None);
+    }
+    if source
+        .finished
+        .next_unfinished(source.first_unadmitted().max(source.committed))
+        < offset
+    {
+        return Err(
+            "an earlier record of its key may be unread: ask again when the task has passed it",
+        );
     }
     if follows.is_some_and(|at| would_block_requests(task, at)) {
         return Err(
