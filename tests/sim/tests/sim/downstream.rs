@@ -16,6 +16,7 @@ use super::checker::{Ownership, broken};
 use super::cluster::TopicPartition;
 use super::cluster::log::Isolation;
 use super::coverage::Situation;
+use super::exemption::Exemption;
 use super::lineage::RecordOrigin;
 use super::planted_bugs::Bug;
 use super::source;
@@ -57,6 +58,7 @@ impl World {
         let process = self.slots[slot].process();
         for (owner, asked_to) in self.dependency.owners.values_mut() {
             if owner.0 == process {
+                Exemption::ControlTopicDeleted.count();
                 *asked_to = 0;
             }
         }
@@ -117,7 +119,7 @@ impl World {
         }
         if self.plan.policy.verifies()
             && earlier.is_some_and(|earlier| earlier != holding)
-            && !self.dependency.zombie_calls.contains(&root)
+            && !Exemption::ZombieCall.covers(self.dependency.zombie_calls.contains(&root))
         {
             let detail = format!("{root:?} is executed without verification after {earlier:?}");
             self.check(broken(Invariant::NO_REPEAT_WITH_VERIFY, detail));
@@ -130,7 +132,10 @@ impl World {
             zombie_calls,
             ..
         } = &self.dependency;
-        if self.plan.policy.verifies() && applied.contains(&root) && !zombie_calls.contains(&root) {
+        if self.plan.policy.verifies()
+            && applied.contains(&root)
+            && !Exemption::ZombieCall.covers(zombie_calls.contains(&root))
+        {
             self.check(broken(
                 Invariant::NO_REPEAT_WITH_VERIFY,
                 format!("{root:?} is executed again, and was applied"),
@@ -198,7 +203,10 @@ impl World {
                     .and(self.alone(slot, delivery));
                 self.check(checked);
             }
-            None => drop(self.dependency.zombie_calls.insert(root_of(delivery))),
+            None => {
+                Exemption::ZombieCall.count();
+                self.dependency.zombie_calls.insert(root_of(delivery));
+            }
         }
     }
 
@@ -209,10 +217,10 @@ impl World {
         let calls = &mut self.dependency.calls;
         calls.retain(|at| self.now - *at < RATE_WINDOW);
         calls.push_back(self.now);
-        // A token bucket holds at least one token, and a probe may borrow one.
-        let most = f64::from(rate.count) * RATE_WINDOW.as_secs_f64() * 1.05
-            + 2.0 * self.plan.workers as f64;
-        if calls.len() as f64 > most {
+        let exact = f64::from(rate.count) * RATE_WINDOW.as_secs_f64();
+        let most = exact * 1.05 + 2.0 * self.plan.workers as f64;
+        let made = calls.len() as f64;
+        if made > exact && !Exemption::RateBurst.covers(made <= most) {
             return broken(
                 Invariant::WITHIN_RATE_LIMIT,
                 format!("{} calls in {RATE_WINDOW:?} at {rate}", calls.len()),
@@ -259,12 +267,7 @@ impl World {
         }
         let worker = &self.slots[slot];
         for (partition, epoch) in &worker.epochs {
-            if self
-                .cluster
-                .has_pending_offsets(TopicPartition::lane(Lane::Source, *partition))
-            {
-                continue;
-            }
+            let source = TopicPartition::lane(Lane::Source, *partition);
             let own = self.mark(*partition).filter(|mark| {
                 self.checker
                     .has_formed((worker.process(), *partition, *epoch), mark)
@@ -272,7 +275,9 @@ impl World {
             let suspect = own
                 .and_then(|mark| mark.recovery.suspect)
                 .map(|offset| RecordOrigin::source(*partition, offset.0));
-            if suspect.is_some_and(|suspect| suspect != root_of(delivery)) {
+            if suspect.is_some_and(|suspect| suspect != root_of(delivery))
+                && !Exemption::MarkInFlight.covers(self.cluster.has_pending_offsets(source))
+            {
                 return broken(
                     Invariant::LETHAL_ONLY_AFTER_TWO_CRASHES,
                     format!(

@@ -25,6 +25,7 @@ mod coverage;
 mod downstream;
 mod duplicate_instance;
 mod engine;
+mod exemption;
 mod faults;
 mod fetch;
 mod finished_bugs;
@@ -97,6 +98,7 @@ fn every_invariant_holds_under_every_seed() {
             Ok(passed) => println!("{}seed {seed} passed: {:?}", passed.trace, passed.counts),
             Err(failure) => panic!("{failure}"),
         }
+        println!("{}", exemption::Uses::take());
         return;
     }
     #[expect(

@@ -7,11 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::config::policy::{Equal, First, Guard, OrderPolicy, Policy, TombstoneVersion};
+use redrive_core::config::policy::{
+    Equal, First, Guard, Latest, OnExhausted, OrderPolicy, Policy, TombstoneVersion,
+};
 use redrive_core::record::Record;
 use redrive_core::time::Timestamp;
 use redrive_sim::plan::START_TIME;
 
+use super::exemption::Exemption;
 use super::lineage::{self, RecordOrigin};
 use super::versions::{order_key, version_of};
 
@@ -139,8 +142,11 @@ impl Journal {
             });
             let is_plain =
                 |it: &&Ending| !self.failed.contains(&it.root) && !is_scheduled(&it.root);
-            if policy.order.gap_timeout().is_none() && !is_taken_back {
-                check_order(endings.iter().copied().filter(is_plain))?;
+            if policy.order.gap_timeout().is_none()
+                && let Err(finding) = check_order(endings.iter().copied().filter(is_plain))
+                && !Exemption::RejectedOutput.covers(is_taken_back && policy.order.is_guarded())
+            {
+                return Err(finding);
             }
             let is_sequential = |it: &&Ending| {
                 is_plain(it)
@@ -151,13 +157,29 @@ impl Journal {
                         Fate::Lost | Fate::Compacted => false,
                     }
             };
-            if endings.iter().all(is_sequential) {
-                let superseded = self.superseded_by_attempt(policy, &line);
-                let (root, record) = line[0];
-                let key = order_key(&policy.order, record).unwrap_or_default();
-                let applied = self.applied.get(&(root.place.partition, key)).copied();
-                check_fates(&policy.order, &line, &endings, &superseded, applied)?;
+            let (root, record) = line[0];
+            let key = order_key(&policy.order, record).unwrap_or_default();
+            let applied = self.applied.get(&(root.place.partition, key)).copied();
+            let disturbed: BTreeSet<_> = endings
+                .iter()
+                .filter(|ending| !is_sequential(ending))
+                .map(|ending| ending.root)
+                .collect();
+            let mut predicted = line.clone();
+            match (&policy.order.guard, disturbed.first()) {
+                (_, None) => {}
+                (Guard::Latest(rules), Some(_)) => {
+                    check_fates_around_failures(rules, &line, &endings, &disturbed, applied)?;
+                    continue;
+                }
+                (Guard::Contiguous(_), Some(first)) => {
+                    Exemption::FateBehindGap.count();
+                    predicted.retain(|(root, _)| root < first);
+                }
+                (Guard::None, Some(_)) => predicted.retain(|(root, _)| !disturbed.contains(root)),
             }
+            let superseded = self.superseded_by_attempt(policy, &line);
+            check_fates(&policy.order, &predicted, &endings, &superseded, applied)?;
         }
         Ok(())
     }
@@ -255,7 +277,61 @@ fn last_superseded_conflict(line: &Line<'_>) -> Option<RecordOrigin> {
         })
 }
 
-/// The fates of a key in which nothing fails.
+/// Under `latest`, the first fates of a key whose `disturbed` records fail, are delayed or are repeated.
+/// Only a version that is at least as high drops a record, and no record follows a higher one that
+/// was handled at once.
+fn check_fates_around_failures(
+    rules: &Latest,
+    line: &Line<'_>,
+    endings: &[&Ending],
+    disturbed: &BTreeSet<RecordOrigin>,
+    mut applied: Option<i64>,
+) -> Result<(), Finding> {
+    let takes_next = |record: &Record| {
+        record.value.is_none()
+            && version_of(record).is_none()
+            && rules.tombstone == TombstoneVersion::Next
+    };
+    for (index, (root, record)) in line.iter().enumerate() {
+        let Some(Ending { fate, .. }) = endings.iter().find(|ending| ending.root == *root) else {
+            return found("fate", format!("{root:?} has none"));
+        };
+        if Exemption::FateAfterTombstone.covers(takes_next(record)) {
+            continue;
+        }
+        let version = version_of(record);
+        let replaces = |(_, other): &(RecordOrigin, &Record)| {
+            version_of(other) >= version || takes_next(other)
+        };
+        let is_permitted = match fate {
+            Fate::Handled => version.is_some() && version >= applied,
+            Fate::Dropped => {
+                version <= applied
+                    || line[..index].iter().any(replaces)
+                    || if disturbed.contains(root) {
+                        line[index + 1..].iter().any(replaces)
+                    } else {
+                        Exemption::DroppedForLaterAttempt
+                            .covers(line[index + 1..].iter().any(replaces))
+                    }
+            }
+            // The checker judges these, and the reason of each dead letter, at their commit.
+            Fate::Dead(_) | Fate::Filtered | Fate::Lost | Fate::Compacted => true,
+        };
+        if !is_permitted {
+            return found(
+                "fate",
+                format!("{root:?}, version {version:?} after {applied:?}, is {fate:?}"),
+            );
+        }
+        if *fate == Fate::Handled && !disturbed.contains(root) {
+            applied = version;
+        }
+    }
+    Ok(())
+}
+
+/// The fates of records that do not fail, and whose guard knows of no failure.
 fn check_fates(
     order: &OrderPolicy,
     line: &Line<'_>,
@@ -264,22 +340,33 @@ fn check_fates(
     mut applied: Option<i64>,
 ) -> Result<(), Finding> {
     let dead = |reason: &str| Fate::Dead(reason.to_owned());
+    let may_follow = order.parks() == Some(OnExhausted::Follow)
+        && endings.iter().any(
+            |ending| matches!(&ending.fate, Fate::Dead(reason) if reason != "predecessor-dead"),
+        );
     for (root, record) in line {
         let Some(Ending { fate, .. }) = endings.iter().find(|it| it.root == *root) else {
             return found("fate", format!("{root:?} has none"));
         };
         let version = version_of(record);
         let permitted = match (&order.guard, version) {
+            (Guard::None, _) if may_follow => {
+                vec![Fate::Handled, Fate::Filtered, dead("predecessor-dead")]
+            }
             (Guard::None, _) => vec![Fate::Handled, Fate::Filtered],
-            // Its version depends on what was in flight.
             (Guard::Latest(rules), None)
                 if record.value.is_none() && rules.tombstone == TombstoneVersion::Next =>
             {
+                Exemption::FateAfterTombstone.count();
                 return Ok(());
             }
             (_, None) => vec![dead("no-version")],
-            (Guard::Latest(_), _) if version > applied && superseded.contains(root) => {
-                vec![Fate::Handled, Fate::Dropped]
+            (Guard::Latest(_), _)
+                if version > applied
+                    && *fate == Fate::Dropped
+                    && Exemption::DroppedForLaterAttempt.covers(superseded.contains(root)) =>
+            {
+                continue;
             }
             (Guard::Latest(_), _) if version > applied => vec![Fate::Handled],
             (Guard::Latest(_), _) if version < applied => vec![Fate::Dropped],
@@ -297,8 +384,10 @@ fn check_fates(
                 match version.cmp(&next) {
                     std::cmp::Ordering::Less => vec![Fate::Dropped, dead("version-conflict")],
                     std::cmp::Ordering::Equal => vec![Fate::Handled],
-                    // Whether the gap closes in time is not a matter of order.
-                    std::cmp::Ordering::Greater => return Ok(()),
+                    std::cmp::Ordering::Greater => {
+                        Exemption::FateBehindGap.count();
+                        return Ok(());
+                    }
                 }
             }
         };

@@ -157,8 +157,6 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_000_154,
     // A tombstone with a forged token continued its history with the token at its origin.
     2_000_000_648,
-    // The commit that restored the count of deferred records was aborted, and not repeated.
-    2_007_312_532,
     // A rewound record was replayed, and the checker compared it with the offsets before the rewind.
     2_007_314_729,
 ];
@@ -172,7 +170,11 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     2_000_010_578,
     // Versions without room to be held passed through a 100 ms tier during one `Retry-After` after another.
     2_000_111_843,
-    // Each deferred tombstone of a key, and the record after it, waited for a commit.
+    // The commit that restored the count of deferred records was aborted, and not repeated.
+    2_007_312_532,
+    // A cancel started the sequence of a key whose first record was unfinished, which made that stale.
+    2_000_000_084,
+    // A deferred key waited for a commit at each change of its tenant.
     2_007_311_608,
     // A simulated worker opened task 0 after its loss, and its copier fenced the owner's forever.
     2_007_312_597,

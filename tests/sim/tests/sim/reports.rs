@@ -7,6 +7,7 @@ use redrive_core::record::position::{Lane, Partition};
 
 use super::cluster::{Topic, TopicPartition};
 use super::coverage::Situation;
+use super::exemption::Exemption;
 use super::model::{Finding, found};
 use super::world::World;
 use super::{lineage, stored_offsets};
@@ -37,11 +38,12 @@ impl World {
         let metadata = source.map_or("", |it| it.metadata.as_str());
         let lost = self.mark(partition).and_then(|mark| mark.lost);
         let lost = lost.map_or(0, |it| it.records as usize);
-        // A worker looks for deleted records every few seconds.
         let is_noticed = self
             .deleted_at
             .is_none_or(|at| self.now > at + Duration::from_secs(30));
-        if is_noticed && counts.lost.as_ref().is_some_and(|it| !it.contains(&lost)) {
+        if counts.lost.as_ref().is_some_and(|it| !it.contains(&lost))
+            && !Exemption::LossNotNoticedYet.covers(!is_noticed)
+        {
             return found("lost count", format!("`{metadata}` for {counts:?}"));
         }
         let (deferred, stored_due) = stored_offsets::deferred_in(metadata);
@@ -61,6 +63,7 @@ impl World {
         let now = worker.clocks(self.now);
         let machine = worker.machine.as_mut().expect("it is stable");
         let Some(status) = machine.task_status(Partition(partition), now) else {
+            Exemption::StatusUnavailable.count();
             return Ok(());
         };
         if status.keys.map_or(0, |keys| keys.held) != counts.held {

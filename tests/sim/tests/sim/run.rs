@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::io::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,6 +14,7 @@ use redrive_core::worker::invariant::{Breach, InvariantId};
 use redrive_sim::swarm::interruption::Interruption;
 
 use super::coverage::{Reached, Situation};
+use super::exemption::Uses;
 use super::model::{Finding, Journal};
 use super::plan::Plan;
 use super::planted_bugs::Bug;
@@ -203,6 +205,7 @@ pub(crate) fn drive(world: &mut World) -> Result<(), End> {
     if world.plan.swarm.is_some() {
         check_result(world)?;
     }
+    as_end(world.checker.check_superseded(&world.cluster))?;
     if world.plan.is_calm() {
         return Ok(());
     }
@@ -214,7 +217,7 @@ pub(crate) fn drive(world: &mut World) -> Result<(), End> {
     let patience = world.now + world.plan.settle_timeout();
     advance(world, patience, World::is_quiet)?;
     as_end(world.checker.check_handler_data())?;
-    as_end(world.checker.check_superseded())?;
+    as_end(world.checker.check_superseded(&world.cluster))?;
     if world.plan.out_of_order.is_some() {
         rest(world)?;
     }
@@ -340,6 +343,7 @@ pub(crate) struct Totals {
     pub(crate) reached: BTreeMap<Situation, u64>,
     /// The trace hash of each seed.
     pub(crate) hashes: BTreeMap<u64, u64>,
+    exemptions: Uses,
 }
 
 impl Totals {
@@ -386,6 +390,7 @@ pub(crate) fn run_all(seeds: &[u64]) -> (Totals, Vec<Failure>) {
                 while let Some(&seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let result = run(seed, None, None);
                     let (totals, failures) = &mut *state.lock().unwrap();
+                    totals.exemptions.add(Uses::take());
                     match result {
                         Ok(passed) => totals.add(seed, &passed),
                         Err(failure) => failures.push(failure),
@@ -395,6 +400,9 @@ pub(crate) fn run_all(seeds: &[u64]) -> (Totals, Vec<Failure>) {
         }
     });
     let (totals, mut failures) = state.into_inner().unwrap();
+    // Writes to stderr directly, because the test runner captures the output of passing tests.
+    let summary = format!("{} seeds, {}\n", seeds.len(), totals.exemptions);
+    let _ = std::io::stderr().write_all(summary.as_bytes());
     failures.sort_by_key(|failure| failure.seed);
     (totals, failures)
 }

@@ -16,6 +16,7 @@ use redrive_core::worker::invariant::{Breach, Invariant};
 use super::super::cluster::group::Process;
 use super::super::cluster::log::Stored;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
+use super::super::exemption::Exemption;
 use super::super::held_records::count;
 use super::super::lineage::{self, RecordOrigin};
 use super::super::slot::{Slot, true_millis};
@@ -156,10 +157,14 @@ impl Checker {
         same_bytes(stored, &envelope.key, &envelope.value, &envelope.foreign)?;
         self.check_identity(cluster, root, envelope)?;
         self.check_tenant_not_paused(holding, delivery)?;
-        self.once(holding, slot, delivery)?;
+        let key = self.policy.order.key_of(envelope).map(<[u8]>::to_vec);
+        let source = TopicPartition::lane(Lane::Source, id.partition.0);
+        let is_reevaluated =
+            |checker: &Self| checker.may_be_reevaluated(cluster, source, key.clone());
+        self.once(holding, slot, delivery, is_reevaluated)?;
         self.check_single_replay(holding, stored)?;
         self.tenant_calls.start(slot, delivery)?;
-        self.one_per_key(holding, delivery)
+        self.one_per_key(holding, delivery, is_reevaluated)
     }
 
     pub(super) fn never_early(
@@ -197,8 +202,9 @@ impl Checker {
         let writer_skew = self.due_skews.get(&(place, offset)).copied().unwrap_or(0);
         let most = slot.largest_skew(seen_at).max(writer_skew);
         let due = lineage::number(&stored.record.headers, "redrive-due").unwrap_or(i64::MAX);
+        let is_early = is_at < true_millis(due, writer_skew);
         let due = true_millis(due, most);
-        if is_at < due {
+        if is_early && !Exemption::ClockSkew.covers(is_at >= due) {
             let detail = format!(
                 "{place:?} {offset} is handled {} ms before it is due",
                 due - is_at
@@ -213,22 +219,21 @@ impl Checker {
         holding: Ownership,
         slot: &Slot,
         delivery: &HandlerCall,
+        is_reevaluated: impl Fn(&Self) -> bool,
     ) -> Result<(), Breach> {
         let (id, process) = (delivery.id, slot.process());
         let formed = self.formed.get(&(holding, id.lane)).copied().unwrap_or(0);
-        // A record that the guard dropped because of an output that the broker then rejected may
-        // still be handled.
-        let first = self.policy.order.keeps_state()
-            && self
-                .calls
-                .get(&key_of(process, id))
-                .is_none_or(|call| call.executions == 0);
-        if id.offset.0 < formed && first {
+        let first = self
+            .calls
+            .get(&key_of(process, id))
+            .is_none_or(|call| call.executions == 0);
+        if id.offset.0 < formed && first && Exemption::RejectedOutput.covers(is_reevaluated(self)) {
             self.formed.insert((holding, id.lane), id.offset.0);
         } else if id.offset.0 < formed {
             let detail = format!("{id:?} is handled again after its transaction was built");
             return broken(Invariant::ABORT_KEEPS_RESULTS, detail);
         }
+        let may_be_undone = count(&self.policy.order).is_some() && is_reevaluated(self);
         let call = self.calls.entry(key_of(process, id)).or_default();
         call.key = self
             .policy
@@ -244,6 +249,7 @@ impl Checker {
         if (std::mem::take(&mut call.has_shared_failure) || is_flooded)
             && delivery.execution == call.executions
         {
+            Exemption::UncountedExecution.count();
             call.executions -= 1;
             call.forget_start(&mut self.last_started, holding, id);
         }
@@ -252,7 +258,7 @@ impl Checker {
         let again = call.answer == Some(HandlerResponse::Done)
             && delivery.execution == 1
             && !call.is_running;
-        if again && count(&self.policy.order).is_some() {
+        if again && Exemption::SuccessUndone.covers(may_be_undone) {
             (call.executions, call.answer) = (0, None);
         }
         if call.is_running {
@@ -267,7 +273,9 @@ impl Checker {
         }
         let reconnects =
             call.answer == Some(HandlerResponse::NotSent) && reconnects_in_place(slot, delivery);
-        if delivery.execution > self.policy.in_place.executions && !reconnects {
+        if delivery.execution > self.policy.in_place.executions
+            && !Exemption::ReconnectsInPlace.covers(reconnects)
+        {
             return broken(
                 Invariant::ATTEMPTS_WITHIN_LIMIT,
                 format!("{id:?}: execution {}", delivery.execution),
@@ -279,7 +287,12 @@ impl Checker {
         Ok(())
     }
 
-    fn one_per_key(&mut self, holding: Ownership, delivery: &HandlerCall) -> Result<(), Breach> {
+    fn one_per_key(
+        &mut self,
+        holding: Ownership,
+        delivery: &HandlerCall,
+        is_reevaluated: impl Fn(&Self) -> bool,
+    ) -> Result<(), Breach> {
         let policy = Arc::clone(&self.policy);
         let Some(key) = policy.order.key_of(&delivery.envelope) else {
             return Ok(());
@@ -299,7 +312,9 @@ impl Checker {
             // An older version may be handled late if it was dropped because of an output that the
             // broker then rejected.
             if last.is_some_and(|(last, newer)| {
-                last >= id.offset.0 && (version.is_none() || newer < version)
+                last >= id.offset.0
+                    && !Exemption::RejectedOutput
+                        .covers(version.is_some() && newer >= version && is_reevaluated(self))
             }) {
                 return broken(
                     Invariant::ONE_CALL_PER_KEY,

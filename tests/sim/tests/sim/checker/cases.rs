@@ -15,6 +15,7 @@ use super::super::cluster::log::Stored;
 use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::coverage::Situation;
+use super::super::exemption::Exemption;
 use super::super::lineage::{self, RecordOrigin};
 use super::super::model::Pass;
 use super::super::swarm::actions::RESEND;
@@ -146,10 +147,15 @@ impl Checker {
             .runs
             .insert((holding, id.clone()), replay.clone())
         {
-            Some(other) if other != replay && !self.cases.reopened.contains(&id) => broken(
-                Invariant::ONE_CASE_PER_DEAD_LETTER,
-                format!("`{id}` is run by `{other}` and by `{replay}`"),
-            ),
+            Some(other)
+                if other != replay
+                    && !Exemption::CaseReopened.covers(self.cases.reopened.contains(&id)) =>
+            {
+                broken(
+                    Invariant::ONE_CASE_PER_DEAD_LETTER,
+                    format!("`{id}` is run by `{other}` and by `{replay}`"),
+                )
+            }
             Some(_) | None => Ok(()),
         }
     }
@@ -213,9 +219,8 @@ impl Checker {
         {
             let key = stored.record.key.as_ref().expect("a case record has a key");
             let Some(step) = Step::read(key, stored.record.value.as_ref()) else {
-                // A resend has no case, and its receipts are not checked.
-                entries +=
-                    usize::from(!key.windows(RESEND.len()).any(|it| it == RESEND.as_bytes()));
+                let is_resend = key.windows(RESEND.len()).any(|it| it == RESEND.as_bytes());
+                entries += usize::from(!Exemption::ResendReceipt.covers(is_resend));
                 continue;
             };
             let (what, replay) = (step.story().what, step.case.replay().map(str::to_owned));
@@ -238,10 +243,13 @@ impl Checker {
             };
             found.push((step.id, what, state, replay));
         }
-        // Whether a case still follows its record depends on what operators have done since.
         let continued = self.continued_replays(consumed);
         for steps in [&mut found, &mut expected] {
-            steps.retain(|(.., replay)| replay.as_ref().is_none_or(|it| !continued.contains(it)));
+            steps.retain(|(.., replay)| {
+                replay
+                    .as_ref()
+                    .is_none_or(|it| !Exemption::ContinuedReplay.covers(continued.contains(it)))
+            });
         }
         same("steps", found, expected)?;
         same("claim-versions", asked, seen)?;
@@ -256,7 +264,9 @@ impl Checker {
             let is_reserved = earlier.any(|(at, copy)| {
                 !self.is_committed(place, at) && replay_of(copy).is_some_and(|(_, of)| of == id)
             });
-            if is_free(&self.cases.known[&id]) && !was_taken && !is_reserved {
+            if is_free(&self.cases.known[&id])
+                && !Exemption::CaseTaken.covers(was_taken || is_reserved)
+            {
                 return broken(
                     Invariant::ONE_CASE_PER_DEAD_LETTER,
                     format!("`{id}` is open, and its copy of `{replay}` is dropped"),
@@ -361,11 +371,12 @@ impl Checker {
         let before = self.cases.known.insert(id.clone(), case.clone());
         let roots = self.cases.roots.get(&id.origin.to_string());
         let is_shared = roots.is_some_and(|it| it.len() > 1);
-        let before = before.filter(|_| !(is_shared && what == "dead-letter"));
+        let before =
+            before.filter(|_| !Exemption::SharedOrigin.covers(is_shared && what == "dead-letter"));
         let is_continued =
             what == "replay" && self.policy.consumer.is_some() && self.cases.earlier.contains(id);
-        let can_begin = case.version == 1 || is_continued;
-        let follows = before.as_ref().map_or(can_begin, |before| {
+        let can_begin = || case.version == 1 || Exemption::CaseOfFirstPhase.covers(is_continued);
+        let follows = before.as_ref().map_or_else(can_begin, |before| {
             // Workers store these times in whole seconds.
             let has_ended = before
                 .lease_end()

@@ -14,6 +14,7 @@ use redrive_core::worker::invariant::{Breach, Invariant};
 use redrive_engine::{Input, Output};
 
 use super::super::cluster::group::Process;
+use super::super::exemption::Exemption;
 use super::super::slot::Slot;
 use super::super::swarm::tenants::tenant_in;
 use super::broken;
@@ -75,7 +76,9 @@ impl TenantCalls {
             .map(part)
             .fold(part(first), usize::max);
         let calls = worker.in_flight.iter().filter(|(_, of)| *of == tenant);
-        if calls.count() >= most {
+        let calls = calls.count();
+        let current = part(worker.reloaded.last().unwrap_or(first));
+        if calls >= current && !Exemption::CallsOutlastLimit.covers(calls < most) {
             let detail = format!("{:?} is called beside {most} calls of {tenant:?}", call.id);
             return broken(Invariant::WITHIN_RATE_LIMIT, detail);
         }

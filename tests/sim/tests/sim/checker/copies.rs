@@ -10,6 +10,7 @@ use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::log::Stored;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
+use super::super::exemption::Exemption;
 use super::super::lineage::{self, RecordOrigin};
 use super::super::model::Pass;
 use super::calls::HandlerResponse;
@@ -119,9 +120,9 @@ impl Checker {
             .is_some();
         let taken_back =
             self.policy.order.gap_timeout().is_some() && is_deferred && attempt == before;
-        let answer = consumed
-            .answer
-            .filter(|answer| !(taken_back && *answer == HandlerResponse::Done));
+        let answer = consumed.answer.filter(|answer| {
+            !Exemption::SuccessUndone.covers(taken_back && *answer == HandlerResponse::Done)
+        });
         // The deadline ends the attempt of an open job.
         let is_given_up = is_open_job(copy)
             && lineage::text(headers, "redrive-reason") == Some("deadline")
@@ -133,15 +134,21 @@ impl Checker {
         // While the circuit breaker is open, a record keeps its position in the retry schedule. A
         // record that ends at the limiter may not have been executed.
         let counts_outages = self.breaker_counts == BreakerCounts::Outages;
-        let is_spared = (self.policy.limits.breaker.is_some() || self.policy.tenants.is_some())
-            && before > 0
-            || counts_outages && answer == Some(HandlerResponse::NotSent)
-            || matches!(
-                lineage::text(headers, "redrive-reason"),
-                Some("expired" | "lethal")
-            );
+        let may_be_probe =
+            (self.policy.limits.breaker.is_some() || self.policy.tenants.is_some()) && before > 0;
+        let is_unsent = counts_outages && answer == Some(HandlerResponse::NotSent);
+        let has_ended = matches!(
+            lineage::text(headers, "redrive-reason"),
+            Some("expired" | "lethal")
+        );
         let most = i64::from(self.policy.schedule.most_attempts());
-        if attempt != expected && !(is_spared && attempt == before) || attempt > most {
+        if attempt != expected
+            && !(attempt == before
+                && (Exemption::EndedBeforeCall.covers(has_ended)
+                    || Exemption::ConnectionFailed.covers(is_unsent)
+                    || Exemption::BreakerMayBeOpen.covers(may_be_probe)))
+            || attempt > most
+        {
             let detail = format!(
                 "{source:?} counts {attempt} attempts after {before} and {answer:?}, most {most}"
             );
@@ -249,9 +256,12 @@ impl Checker {
                 // differ from the writer's.
                 let latest = known.due.max(lane_due);
                 let earliest = latest - self.widest_skew;
-                // The wait for a job slot or a poll starts again, and the clock may jump before its commit.
-                let latest = latest + self.policy.jobs.map_or(0, |_| self.widest_skew);
-                if !(earliest..=latest).contains(&due) {
+                let may_restart = self.policy.jobs.is_some()
+                    && (latest..=latest + self.widest_skew).contains(&due);
+                if due != latest
+                    && !Exemption::ClockSkew.covers((earliest..latest).contains(&due))
+                    && !Exemption::JobWaitRestarts.covers(may_restart)
+                {
                     let detail = format!(
                         "a hop of {source:?} moved its due time from {} to {due}",
                         known.due
@@ -325,7 +335,8 @@ impl Checker {
         }
         if reason == Some("exhausted")
             && attempt < most
-            && !(by.policy.verifies() && answer.is_none() && is_spent)
+            && !Exemption::ExecutionsSpent
+                .covers(by.policy.verifies() && answer.is_none() && is_spent)
         {
             let detail = format!("{source:?} is exhausted after {attempt} attempts of {most}");
             return broken(Invariant::ATTEMPTS_WITHIN_LIMIT, detail);
@@ -340,10 +351,16 @@ impl Checker {
         let is_shared = self.cases.shares_origin(headers);
         let history = self.histories.get_mut(&source).expect("it was consumed");
         history.ends.dead += 1;
-        if is_shared || self.policy.consumer.is_some() || matches!(history.pass, Pass::Resent(_)) {
-            let number = lineage::text(headers, "redrive-case")
-                .and_then(|it| it.rsplit('#').next()?.parse().ok());
-            history.skipped_cases = number.unwrap_or(1_usize) - history.ends.dead;
+        let number = lineage::text(headers, "redrive-case")
+            .and_then(|it| it.rsplit('#').next()?.parse().ok())
+            .unwrap_or(1_usize);
+        let is_continued =
+            self.policy.consumer.is_some() || matches!(history.pass, Pass::Resent(_));
+        if number != history.ends.dead + history.skipped_cases
+            && (Exemption::CaseNumberFromHistory.covers(is_continued)
+                || Exemption::SharedOrigin.covers(is_shared))
+        {
+            history.skipped_cases = number - history.ends.dead;
         }
         self.finish(source, super::State::Dead);
         Ok(())

@@ -13,6 +13,7 @@ use redrive_core::worker::invariant::{Breach, Invariant};
 use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::coverage::Situation;
+use super::super::exemption::Exemption;
 use super::super::lineage::RecordOrigin;
 use super::super::model::Fate;
 use super::super::swarm::tenants::tenant_in;
@@ -76,8 +77,8 @@ impl Checker {
         let control = TopicPartition::lane(Lane::Control, holding.1);
         let request = self.deferrals.pauses.get(&(holding.1, tenant));
         if request.is_some_and(|at| self.is_committed(control, *at))
-            && self.is_owner(holding)
-            && !self.deferrals.is_table_removed
+            && !Exemption::ZombieCall.covers(!self.is_owner(holding))
+            && !Exemption::TenantsTableRemoved.covers(self.deferrals.is_table_removed)
         {
             let detail = format!("{:?} is called after the pause at {request:?}", delivery.id);
             return broken(Invariant::NO_CALL_WHILE_PAUSED, detail);
@@ -211,7 +212,7 @@ impl Checker {
                 continue;
             };
             if gone != Fate::Filtered && log.is_compacted(offset) {
-                self.handler_data.forget_compacted(root);
+                self.handler_data.note_compacted(root);
                 self.note_compacted_floor(cluster, root);
             }
             self.end_unhandled(root, gone);
@@ -238,7 +239,11 @@ impl Checker {
             };
             let mut earlier = self.deferrals.listed.range(first..*source);
             if let Some(earlier) = earlier.find(|it| key(it).is_some() && key(it) == key(source))
-                && !self.may_be_reevaluated(cluster, source.place, key(source))
+                && !Exemption::RejectedOutput.covers(self.may_be_reevaluated(
+                    cluster,
+                    source.place,
+                    key(source),
+                ))
             {
                 let detail = format!("{source:?} passes {earlier:?}, which is deferred");
                 return broken(Invariant::ONE_CALL_PER_KEY, detail);

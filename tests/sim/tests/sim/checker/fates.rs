@@ -8,10 +8,12 @@ use redrive_core::worker::invariant::{Breach, Invariant};
 use super::super::cluster::log::Stored;
 use super::super::cluster::transactions::{TxnEnd, TxnNumber};
 use super::super::cluster::{Cluster, Topic, TopicPartition};
+use super::super::exemption::Exemption;
 use super::super::held_records::{count, held_in};
 use super::super::lineage::{self, RecordOrigin};
 use super::super::model::{Fate, Pass};
 use super::super::out_of_order::HOT_KEY;
+use super::super::versions::order_key;
 use super::calls::HandlerResponse;
 use super::copies::Consumed;
 use super::finished::NewlyCommitted;
@@ -90,7 +92,7 @@ impl Checker {
             return broken(Invariant::ONE_FATE_PER_RECORD, detail);
         }
         self.withdrawals(cluster, serial)?;
-        if !self.skips_scans {
+        if !Exemption::LargeScenario.covers(self.skips_scans) {
             self.check_key_order(cluster, &consumed)?;
             self.check_deferred_order(cluster, &consumed)?;
         }
@@ -237,9 +239,17 @@ impl Checker {
                 || !fate.held.is_empty()
                 || !fate.tiers.is_empty()
                 || fate.dead.iter().any(judged));
-        let answer = consumed
-            .answer
-            .filter(|answer| !is_late || *answer != HandlerResponse::Done);
+        let key = || {
+            order_key(
+                &self.policy.order,
+                &cluster.log(source.place).at(source.offset)?.record,
+            )
+        };
+        let answer = consumed.answer.filter(|answer| {
+            *answer != HandlerResponse::Done
+                || !Exemption::SuccessUndone
+                    .covers(is_late && self.may_be_reevaluated(cluster, source.place, key()))
+        });
         let consumed = &Consumed {
             answer,
             ..*consumed

@@ -12,6 +12,7 @@ use super::super::cluster::log::Stored;
 use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::coverage::Situation;
+use super::super::exemption::Exemption;
 use super::super::lineage::RecordOrigin;
 use super::super::model::Pass;
 use super::super::stored_offsets::{self, Offsets};
@@ -136,46 +137,38 @@ impl Checker {
             let Some(committed) = self.committed.get(&place) else {
                 continue;
             };
-            // A resend that the source shows as stale is dropped without waiting for its key. It
-            // becomes a dead letter if the broker rejects its copy.
-            let history = &self.histories[&source];
-            let is_stale = history.state == State::Dropped
-                || history.state == State::Dead && self.has_rejected_stale_copy(source);
-            if is_stale && matches!(history.pass, Pass::Resent(_)) {
-                continue;
-            }
-            // So is a consumer's second report. It changes no entry, so the first one still counts.
-            if is_stale && self.policy.consumer.is_some() {
-                continue;
-            }
             let key_of = |stored: &Stored| order_key(&self.policy.order, &stored.record);
             let log = cluster.log(place);
-            // With offsets as versions, the source also decides on a dead letter that is older than
-            // the guard.
-            if is_stale && history.pass == Pass::Replayed && self.policy.order.uses_offsets() {
-                let (key, origin) = (log.at(offset).and_then(key_of), cluster.log(source.place));
-                let is_superseded = origin
-                    .data(source.offset + 1, origin.end())
-                    .any(|(_, later)| cluster.counts(later.by) && key_of(later) == key);
-                if is_superseded {
-                    continue;
-                }
-            }
-            // Unless keys are parked, a poll neither waits for its key nor holds it.
-            let is_unordered = |it: &Stored| is_open_job(it) && !self.policy.order.keeps_state();
-            if log.at(offset).is_some_and(is_unordered) {
-                continue;
-            }
+            let is_poll = |stored: &Stored| is_open_job(stored) && !self.policy.order.keeps_state();
             let earlier = log.data(*committed, offset).find(|(at, stored)| {
                 cluster.counts(stored.by)
-                    && !is_unordered(stored)
                     && !self.is_committed(place, *at)
                     && !self.withdrawn.contains(&(place, *at))
                     && key_of(stored)
                         .is_some_and(|key| log.at(offset).and_then(key_of) == Some(key))
+                    && !Exemption::UnorderedPoll
+                        .covers(is_poll(stored) || log.at(offset).is_some_and(is_poll))
             });
-            if let Some((earlier, stored)) = earlier
-                && !self.may_be_reevaluated(cluster, place, key_of(stored))
+            let Some((earlier, stored)) = earlier else {
+                continue;
+            };
+            // A stale record becomes a dead letter if the broker rejects its copy.
+            let history = &self.histories[&source];
+            let is_stale = history.state == State::Dropped
+                || history.state == State::Dead && self.has_rejected_stale_copy(source);
+            let origin = cluster.log(source.place);
+            let is_superseded = matches!(history.pass, Pass::Resent(_) | Pass::Replayed)
+                && self.policy.order.uses_offsets()
+                && origin
+                    .data(source.offset + 1, origin.end())
+                    .any(|(_, later)| cluster.counts(later.by) && key_of(later) == key_of(stored));
+            if !Exemption::StaleWithoutWaiting.covers(is_stale && is_superseded)
+                && !Exemption::SecondReport.covers(is_stale && self.policy.consumer.is_some())
+                && !Exemption::RejectedOutput.covers(self.may_be_reevaluated(
+                    cluster,
+                    place,
+                    key_of(stored),
+                ))
             {
                 let detail = format!("{place:?} {offset} is committed before {earlier} of its key");
                 return broken(Invariant::ONE_CALL_PER_KEY, detail);

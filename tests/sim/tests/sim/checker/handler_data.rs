@@ -12,10 +12,11 @@ use redrive_core::worker::event::HandlerCall;
 use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::{Cluster, Topic};
+use super::super::exemption::Exemption;
 use super::super::held_records::count;
 use super::super::lineage::RecordOrigin;
 use super::super::plan::Plan;
-use super::super::versions::order_key;
+use super::super::versions::{order_key, version_of, without_base};
 use super::versions::TaskKey;
 use super::{Checker, Ownership, State, broken};
 
@@ -34,6 +35,10 @@ struct Row {
     /// The versions that took effect, each with its last record. A producer's duplicates have the
     /// same id, so the deduplicating handler has the version that was added last.
     applied: BTreeMap<i64, RecordOrigin>,
+    /// Those that took effect, and whose records Kafka has deleted before their fates were committed.
+    deleted: BTreeSet<i64>,
+    /// The owner that has last applied each version.
+    callers: BTreeMap<i64, Ownership>,
     /// The versions that succeeded without a retry. They repeat if that was not committed.
     first_successes: BTreeSet<i64>,
     /// With offsets as versions, the version and the record in the handler that writes only higher ones.
@@ -41,6 +46,11 @@ struct Row {
 }
 
 impl Row {
+    fn note_deleted(&mut self, is_deleted: impl Fn(&RecordOrigin) -> bool) {
+        let deleted = self.applied.extract_if(.., |_, root| is_deleted(root));
+        self.deleted.extend(deleted.map(|(version, _)| version));
+    }
+
     /// That handler must never ignore a record that is newer than the one it has.
     fn write_if_higher(&mut self, version: i64, root: RecordOrigin) -> Result<(), Breach> {
         match self.highest {
@@ -58,15 +68,14 @@ impl Row {
 }
 
 impl HandlerData {
-    /// Without a guard, a rewind takes the rows back on purpose.
     pub(super) fn forget(&mut self, partition: i32) {
-        self.rows.retain(|(of, _), _| *of != partition);
+        self.rows
+            .retain(|(of, _), _| !Exemption::RewindWithoutGuard.covers(*of == partition));
     }
 
-    /// No owner can know of an uncommitted call whose record compaction has removed.
-    pub(super) fn forget_compacted(&mut self, root: RecordOrigin) {
+    pub(super) fn note_compacted(&mut self, root: RecordOrigin) {
         for row in self.rows.values_mut() {
-            row.applied.retain(|_, of| *of != root);
+            row.note_deleted(|of| *of == root);
         }
     }
 }
@@ -110,21 +119,27 @@ impl Checker {
         let mut names = envelope.foreign.iter().map(|header| Some(&header.name));
         let is_late =
             envelope.life.replay.is_some() || names.any(|name| name == self.policy.due.as_ref());
-        let is_ordered = order.is_guarded() || order.holds() && !is_late;
-        let Some(key) = order.key_of(envelope).filter(|_| is_owner && is_ordered) else {
+        let Some(key) = order
+            .key_of(envelope)
+            .filter(|_| order.is_guarded() || order.holds())
+        else {
             return Ok(());
         };
+        if Exemption::ZombieCall.covers(!is_owner)
+            || Exemption::JoinsKeyLate.covers(is_late && !order.is_guarded())
+        {
+            return Ok(());
+        }
         let root = RecordOrigin::of(envelope);
         let version = envelope.version.map_or(root.offset, |version| version.0);
         let rows = &mut self.handler_data.rows;
         let row = rows.entry((caller.1, key.to_vec())).or_default();
-        // No owner can know of an uncommitted call whose record retention has deleted.
         let start = cluster.log(root.place).start();
-        row.applied.retain(|_, of| {
+        row.note_deleted(|of| {
             let is_gone = of.offset < start || cluster.log(of.place).is_compacted(of.offset);
             let is_unread =
                 is_gone && matches!(self.histories[of].state, State::Unread | State::Deferred);
-            !is_unread && !self.loss.contains(of.place, of.offset)
+            is_unread || self.loss.contains(of.place, of.offset)
         });
         let is_first_delivery = matches!(delivery.id.lane, Lane::Source | Lane::Held);
         let takes_effect = match outcome {
@@ -132,6 +147,19 @@ impl Checker {
             Outcome::Failed(failure) => !failure.had_no_effect(),
         };
 
+        let is_repeat = row.first_successes.contains(&version);
+        let is_new = takes_effect && !is_repeat && !row.applied.contains_key(&version);
+        for newer in row.deleted.iter().filter(|newer| **newer > version) {
+            let floor = self.versions.floor(&(caller.1, key.to_vec()));
+            let is_known =
+                row.callers[newer] == caller || floor >= Some(without_base(order, *newer));
+            if !Exemption::NewerVersionDeleted.covers(!is_known) {
+                let detail = format!(
+                    "{root:?} has version {version}, and its owner knows of the deleted {newer}"
+                );
+                return broken(Invariant::VERSION_NEVER_DECREASES, detail);
+            }
+        }
         if let Some((&newest, newer)) = row.applied.last_key_value()
             && version < newest
         {
@@ -141,27 +169,33 @@ impl Checker {
                 State::Emitted | State::Dropped | State::Dead => false,
             };
             // A contiguous guard handles the newer version again in any case.
-            let repeats_in_order =
-                row.first_successes.contains(&version) && (follows || count(order).is_some());
+            let repeats_in_order = is_repeat && (follows || count(order).is_some());
             // An earlier owner may have dropped it as stale, after a record that is lost by now.
             let is_lost_of_key = |offset: i64| {
                 let stored = cluster.log(root.place).at(offset);
                 self.loss.contains(root.place, offset)
-                    && stored.is_some_and(|it| order_key(order, &it.record).as_deref() == Some(key))
+                    && stored.is_some_and(|lost| {
+                        order_key(order, &lost.record).as_deref() == Some(key)
+                            && version_of(&lost.record)
+                                .map_or(lost.record.value.is_none(), |its| its >= version)
+                    })
             };
-            let may_have_been_stale = order.is_guarded()
-                && follows
-                && root < *newer
-                && (0..root.offset).any(is_lost_of_key);
-            if !is_first_delivery && !repeats_in_order && !may_have_been_stale {
+            let may_have_been_stale = || {
+                Exemption::StaleForDeletedRecord.covers(
+                    order.is_guarded()
+                        && follows
+                        && root < *newer
+                        && row.callers[&newest] != caller
+                        && (0..root.offset).any(is_lost_of_key),
+                )
+            };
+            if !Exemption::RepeatInOrder.covers(is_first_delivery || repeats_in_order)
+                && !may_have_been_stale()
+            {
                 let detail = format!("{root:?} retries version {version} after {newest}");
                 return broken(Invariant::VERSION_NEVER_DECREASES, detail);
             }
-            if takes_effect
-                && !may_have_been_stale
-                && !row.applied.contains_key(&version)
-                && !row.first_successes.contains(&version)
-            {
+            if is_new && !may_have_been_stale() {
                 let detail = format!(
                     "{root:?} takes a deduplicating handler from version {newest} to {version}"
                 );
@@ -173,6 +207,8 @@ impl Checker {
                 row.write_if_higher(version, root)?;
             }
             row.overwritten = version;
+            row.callers.insert(version, caller);
+            row.deleted.remove(&version);
             row.applied.insert(version, root);
             if is_first_delivery {
                 row.first_successes.insert(version);
@@ -187,7 +223,8 @@ impl Checker {
             let has_succeeded = |root: &RecordOrigin| {
                 let history = &self.histories[root];
                 history.state == State::Emitted
-                    && (self.policy.order.is_guarded() || !history.is_replayed())
+                    && (self.policy.order.is_guarded()
+                        || !Exemption::JoinsKeyLate.covers(history.is_replayed()))
             };
             let mut newer = row.applied.range(row.overwritten + 1..);
             if let Some(newer) = newer.find(|(_, root)| has_succeeded(root)) {

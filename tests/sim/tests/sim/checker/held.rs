@@ -14,6 +14,7 @@ use super::super::cluster::log::Stored;
 use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::coverage::Situation;
+use super::super::exemption::Exemption;
 use super::super::held_records::{self, STORED, count, held_in};
 use super::super::lineage::{self, RecordOrigin};
 use super::super::versions::{applied_in, order_key, version_of_copy};
@@ -252,7 +253,9 @@ impl Checker {
         let is_stored = key == STORED;
         // An attempt ends when its record is stored between two executions.
         let may_count = is_stored && self.journal.failed.contains(&source);
-        if attempt != Some(before) && !(may_count && attempt == Some(before + 1)) {
+        if attempt != Some(before)
+            && !Exemption::StoredBetweenExecutions.covers(may_count && attempt == Some(before + 1))
+        {
             let detail = format!("{source:?} is held with {attempt:?} attempts after {before}");
             return broken(Invariant::ATTEMPTS_WITHIN_LIMIT, detail);
         }
@@ -342,7 +345,9 @@ impl Checker {
             .written(serial, Topic::Output)
             .filter_map(|(.., stored)| stored.origin);
         for root in outputs.filter(|root| root.place.topic == Topic::Source) {
-            if self.is_scheduled(cluster, root) || self.histories[&root].is_replayed() {
+            if Exemption::JoinsKeyLate
+                .covers(self.is_scheduled(cluster, root) || self.histories[&root].is_replayed())
+            {
                 continue;
             }
             let Some(original) = cluster.log(root.place).at(root.offset) else {
@@ -538,7 +543,11 @@ impl Checker {
             MAX_COMMIT_DELAY
         };
         let uncommitted = uncommitted + 4 * self.tail;
-        let waited = since.is_none_or(|since| open - since + uncommitted >= rules.gap_timeout);
+        let waited = since.is_none_or(|since| {
+            open - since >= rules.gap_timeout
+                || Exemption::GapTimerUnknown
+                    .covers(open - since + uncommitted >= rules.gap_timeout)
+        });
         applied.is_none_or(|applied| applied + 1 < version) && !filler && waited
     }
 }

@@ -12,6 +12,7 @@ use redrive_core::worker::invariant::Breach;
 use super::super::cluster::log::Stored;
 use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
+use super::super::exemption::Exemption;
 use super::super::lineage::{self, RecordOrigin};
 use super::super::model::{Fate, Finding, found};
 use super::super::slot::Slot;
@@ -61,7 +62,11 @@ impl Checker {
                 it.root.place.partition == task && matches!(it.fate, Fate::Lost | Fate::Compacted)
             })
         };
-        match self.job_slots.iter().find(|(task, _)| !has_lost(*task)) {
+        match self
+            .job_slots
+            .iter()
+            .find(|(task, _)| !Exemption::SlotOfLostRecord.covers(has_lost(*task)))
+        {
             Some((task, slot)) => found("job slot", format!("task {task} keeps {slot:?}")),
             None => Ok(()),
         }

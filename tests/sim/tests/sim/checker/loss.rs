@@ -9,6 +9,7 @@ use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::coverage::Situation;
+use super::super::exemption::Exemption;
 use super::super::lineage::RecordOrigin;
 use super::super::model::Fate;
 use super::finished::NewlyCommitted;
@@ -25,11 +26,8 @@ pub(super) struct Loss {
 }
 
 impl Loss {
-    pub(super) fn affects(&self, partition: i32) -> bool {
-        let lost = self
-            .offsets
-            .get(&TopicPartition::lane(Lane::Source, partition));
-        lost.is_some_and(|lost| !lost.is_empty())
+    pub(super) fn offsets(&self, place: TopicPartition) -> impl Iterator<Item = i64> {
+        self.offsets.get(&place).into_iter().flatten().copied()
     }
 
     pub(super) fn contains(&self, place: TopicPartition, offset: i64) -> bool {
@@ -61,7 +59,8 @@ impl Loss {
             stored.is_some_and(|it| cluster.counts(it.by))
                 && !self.uncertain.contains(&RecordOrigin { place, offset })
         });
-        (!self.reset.contains(&place.partition)).then(|| records.count()..=lost.count())
+        (!Exemption::LossCountReset.covers(self.reset.contains(&place.partition)))
+            .then(|| records.count()..=lost.count())
     }
 }
 
@@ -99,7 +98,8 @@ impl Checker {
             let mark: CommitMark = self.finished.mark(place.partition).parse().expect("a mark");
             let counted = mark.lost.map_or(0, |lost| lost.records as usize);
             if let Some(lost) = self.loss.count(cluster, place)
-                && !lost.contains(&counted)
+                && counted != *lost.start()
+                && !Exemption::LostOffsetOrRecord.covers(lost.contains(&counted))
             {
                 let detail = format!("{place:?} counts {counted} lost offsets, not {lost:?}");
                 return broken(Invariant::EVERY_RECORD_ACCOUNTED_FOR, detail);

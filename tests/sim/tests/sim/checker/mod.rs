@@ -57,6 +57,7 @@ use self::versions::Versions;
 use super::cluster::group::Process;
 use super::cluster::{Cluster, TopicPartition};
 use super::coverage::Reached;
+use super::exemption::Exemption;
 use super::lineage::RecordOrigin;
 use super::model::{Journal, Pass};
 use super::plan::{Fault, Plan};
@@ -347,8 +348,9 @@ impl Checker {
                 format!("{process:?} builds a transaction while one is open"),
             );
         }
-        // A probe whose record is being re-evaluated has nothing to write, and ends the backoff.
-        let mut changes = !transaction.writes.is_empty() || transaction.probe.is_some();
+        let mut changes = !transaction.writes.is_empty();
+        let mut repeats_mark = false;
+        let mut is_zombie = false;
         // A record without a write changes at least the finished offsets.
         changes |= transaction.records > 0;
         for task in &transaction.tasks {
@@ -368,15 +370,15 @@ impl Checker {
             changes |= mark.is_none() && task.mark.deferred.is_some();
             // An owner commits before its first call, even if nothing changed since the previous
             // owner. A mark may also still be in flight.
-            changes |=
+            repeats_mark |=
                 task.mark.recovery != RecoveryInfo::default() && !self.calling.contains(&holding);
-            changes |= self.policy.failure.crash_limit.is_some()
+            repeats_mark |= self.policy.failure.crash_limit.is_some()
                 && cluster
                     .has_pending_offsets(TopicPartition::lane(Lane::Source, task.partition.0));
             // With `verify`, it also commits before a call that comes long after the last commit.
-            changes |= task.mark.recovery.in_doubt_count > 0;
+            repeats_mark |= task.mark.recovery.in_doubt_count > 0;
             // An aborted acceptance of repeats asks for one more commit, even if requests are blocked.
-            changes |= task.mark.resume == ResumeState::Stale;
+            repeats_mark |= task.mark.resume == ResumeState::Stale;
             self.named.extend(
                 task.mark
                     .recovery
@@ -387,14 +389,17 @@ impl Checker {
                 let formed = self.formed.entry((holding, *lane)).or_insert(0);
                 *formed = offset.0.max(*formed);
                 let place = TopicPartition::lane(*lane, task.partition.0);
-                // A worker that lost the task may not know the committed offsets.
-                changes |= cluster.group.owner(task.partition.0) != Some(process);
+                is_zombie |= cluster.group.owner(task.partition.0) != Some(process);
                 changes |= cluster
                     .committed(place)
                     .is_none_or(|known| known.offset != offset.0);
             }
         }
-        if changes {
+        if changes
+            || Exemption::EmptyProbe.covers(transaction.probe.is_some())
+            || Exemption::RecoveryMark.covers(repeats_mark)
+            || Exemption::ZombieCommit.covers(is_zombie)
+        {
             return Ok(());
         }
         // Offsets of idle lanes are recommitted, but no sooner than the policy allows.
@@ -411,6 +416,7 @@ impl Checker {
                 .iter()
                 .any(|((_, of, _), at)| *of == task.partition.0 && *at > first)
             {
+                Exemption::ZombieCommit.count();
                 return Ok(());
             }
             let first = self.restored[&holding];

@@ -10,6 +10,7 @@ use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::{Cluster, Topic};
 use super::super::coverage::Situation;
+use super::super::exemption::Exemption;
 use super::super::lineage::{self, RecordOrigin};
 use super::{Checker, broken};
 
@@ -62,7 +63,7 @@ impl Checker {
         );
         let is_continued = history != root.in_source(original)
             && self.failures.origins(root, original).contains(&history);
-        let detail = if expected != found && !is_continued {
+        let detail = if expected != found && !Exemption::ContinuedOrigin.covers(is_continued) {
             format!("{root:?} is called as {found:?} instead of {expected:?}")
         } else if lineage::is_uncopied(original) {
             format!("{root:?} is called without its value")

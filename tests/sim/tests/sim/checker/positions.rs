@@ -9,6 +9,7 @@ use redrive_core::worker::invariant::{Breach, Invariant};
 use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::coverage::Situation;
+use super::super::exemption::Exemption;
 use super::super::lineage::RecordOrigin;
 use super::super::stored_offsets::{Offsets, entry_lane};
 use super::{Checker, broken};
@@ -132,12 +133,14 @@ impl Checker {
         position: &LanePosition,
     ) -> Result<(), Breach> {
         let committed = self.committed.get(&place).copied().unwrap_or(0);
-        // A task responds to requests without a checkpoint while it is stale or cannot write one.
         let may_lag = place.topic == Topic::Control
             && (self.blocks_state_topic || self.finished.mark(place.partition).contains(" stale"));
-        let is_exact = position.standing == PositionAccuracy::Exact && !may_lag;
+        let is_exact = position.standing == PositionAccuracy::Exact;
         let skipped = self.first_skipped(place);
-        let repeated = is_exact.then(|| self.first_repeated(cluster, place));
+        let repeated = is_exact.then(|| {
+            self.first_repeated(cluster, place)
+                .filter(|_| !Exemption::ControlCheckpointLags.covers(may_lag))
+        });
         if position.offset.0 > committed || skipped.or(repeated.flatten()).is_some() {
             let entry = self.finished.entries.get(&place);
             let detail = format!(

@@ -6,6 +6,7 @@ use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::log::Stored;
 use super::super::cluster::{Topic, TopicPartition};
+use super::super::exemption::Exemption;
 use super::super::lineage::{self, RecordOrigin};
 use super::super::rejection::has_failure_details;
 use super::calls::HandlerResponse;
@@ -77,7 +78,7 @@ impl Checker {
                 format!("{reference:?} is not the origin of {source:?}"),
             );
         }
-        if original.record.unnamed_headers > 0 {
+        if Exemption::BadHeaderName.covers(original.record.unnamed_headers > 0) {
             return Ok(());
         }
         if is_uncopied {
@@ -90,6 +91,7 @@ impl Checker {
             let detail = format!("the value of {source:?} was omitted but never rejected");
             return broken(Invariant::COPIES_PRESERVE_RECORD, detail);
         }
+        Exemption::ValueTooLarge.count();
         same_bytes(original, key, &original.record.value, headers)
     }
 
@@ -120,10 +122,15 @@ impl Checker {
             ),
             // An open job has not failed.
             Some(HandlerResponse::Pending) if self.policy.jobs.is_some() => Ok(()),
-            Some(_) if !has_failure_details(headers) && !is_less => broken(
-                Invariant::COPIES_PRESERVE_RECORD,
-                format!("{source:?} lost its history but was never rejected"),
-            ),
+            Some(_)
+                if !has_failure_details(headers)
+                    && !Exemption::FailureDetailsRejected.covers(is_less) =>
+            {
+                broken(
+                    Invariant::COPIES_PRESERVE_RECORD,
+                    format!("{source:?} lost its history but was never rejected"),
+                )
+            }
             Some(_) | None => Ok(()),
         }
     }

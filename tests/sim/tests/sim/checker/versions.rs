@@ -12,8 +12,10 @@ use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
+use super::super::exemption::Exemption;
 use super::super::held_records::{self, count};
 use super::super::lineage::{self, RecordOrigin};
+use super::super::model::Pass;
 use super::super::versions::{applied_in, order_key, rules, version_of_copy, without_base};
 use super::copies::{Consumed, same_bytes};
 use super::withdrawn::is_cancelled;
@@ -69,6 +71,11 @@ struct OrderingInfo {
 }
 
 impl Versions {
+    /// The attempted version of a key in the state topic.
+    pub(super) fn floor(&self, key: &TaskKey) -> Option<i64> {
+        *self.floors.get(key)?
+    }
+
     /// With offsets as versions, the records from this offset on get new, higher versions.
     pub(super) fn rewind(&mut self, partition: i32, from: i64) {
         for (key, offsets) in &mut self.standing {
@@ -86,7 +93,8 @@ impl Versions {
             .and_then(|versions| versions.get(&version));
         let mut between = self.counted_on.get(key).into_iter().flatten();
         values.is_some_and(|values| values.iter().any(|applied| value(*applied)))
-            || between.any(|(from, to)| *from < version && version < *to)
+            || Exemption::AssignedVersion
+                .covers(between.any(|(from, to)| *from < version && version < *to))
     }
 }
 
@@ -124,11 +132,16 @@ impl Checker {
             let state = self.histories[&record.source].state;
             let now = self.versions.newest.get(&key).copied();
             let source = record.source;
-            let is_repeated = policy.order.uses_offsets() && self.histories[&source].was_repeated;
+            let history = &self.histories[&source];
+            let is_repeated = policy.order.uses_offsets()
+                && history.was_repeated
+                && history.pass != Pass::Rewound;
             match (state, version) {
                 // `check_offsets_rise` has judged it.
                 (State::Emitted, Some(_)) if policy.order.uses_offsets() => {}
-                (State::Dropped, _) if is_repeated && self.has_later_record(cluster, record) => {}
+                (State::Dropped, _)
+                    if Exemption::RepeatSuperseded
+                        .covers(is_repeated && self.has_later_record(cluster, record)) => {}
                 (State::Emitted, Some(version)) => {
                     let was = before.get(&key).copied().unwrap_or(now);
                     let newer = match was {
@@ -168,7 +181,9 @@ impl Checker {
                 }
                 (State::Emitted, None)
                     if is_tombstone && rules.tombstone == TombstoneVersion::Next => {}
-                (State::Dropped, None) if self.is_unplaceable_tombstone(cluster, record) => {}
+                (State::Dropped, None)
+                    if Exemption::UnplaceableTombstone
+                        .covers(self.is_unplaceable_tombstone(cluster, record)) => {}
                 (State::Emitted | State::Dropped, None) => {
                     return broken(
                         Invariant::VERSION_NEVER_DECREASES,
@@ -240,14 +255,29 @@ impl Checker {
         Ok(())
     }
 
-    /// R1: a record is dropped only in favour of a newer one that is applied, is a dead letter,
-    /// or may have been applied before compaction removed it.
-    pub(crate) fn check_superseded(&self) -> Result<(), Breach> {
+    /// R1: a record is dropped only in favour of a newer one that is applied or is a dead letter.
+    pub(crate) fn check_superseded(&self, cluster: &Cluster) -> Result<(), Breach> {
         for (key, version) in &self.versions.superseded {
             let applied = self.versions.newest.get(key).map(|it| it.version);
             let dead = self.versions.dead.get(key).copied();
             let compacted = self.versions.compacted.get(key).copied();
-            if applied.max(dead).max(compacted) <= Some(*version) && !self.loss.affects(key.0) {
+            let source = TopicPartition {
+                topic: Topic::Source,
+                partition: key.0,
+            };
+            let supersedes = |lost: &Record| {
+                order_key(&self.policy.order, lost).as_ref() == Some(&key.1)
+                    && version_of_copy(lost).map_or(lost.value.is_none(), |its| its > *version)
+            };
+            let mut lost = self
+                .loss
+                .offsets(source)
+                .filter_map(|offset| cluster.log(source).at(offset));
+            if applied.max(dead) <= Some(*version)
+                && !Exemption::DroppedForDeletedRecord.covers(
+                    compacted > Some(*version) || lost.any(|stored| supersedes(&stored.record)),
+                )
+            {
                 let detail = format!("version {version} of {key:?} is dropped, and none follows");
                 return broken(Invariant::ONE_FATE_PER_RECORD, detail);
             }
@@ -382,7 +412,7 @@ impl Checker {
                 continue;
             };
             // The checker remembers it, so that an older record after the expiry is found.
-            if applied.is_none() && self.forgets {
+            if applied.is_none() && Exemption::KeyForgotten.covers(self.forgets) {
                 continue;
             }
             let Some(applied) = applied else {
@@ -634,9 +664,11 @@ impl Checker {
             // The state may not cover a copy any more, and the source may not show its place.
             "no-version" if policy.order.uses_offsets() => {
                 record.place.topic != Topic::Source
-                    && (self.forgets
-                        || self.moved.contains(&record.place.partition)
-                        || self.histories[&record.source].is_replayed())
+                    && Exemption::UncoveredCopy.covers(
+                        self.forgets
+                            || self.moved.contains(&record.place.partition)
+                            || self.histories[&record.source].is_replayed(),
+                    )
             }
             "no-version" if count(&policy.order).is_some() => version.is_none(),
             "version-conflict" if count(&policy.order).is_some() => version.is_some(),
@@ -652,10 +684,16 @@ impl Checker {
                     && rules.is_some_and(|rules| {
                         !is_tombstone
                             || rules.tombstone == TombstoneVersion::DeadLetter
-                            || self.is_unplaceable_tombstone(cluster, record)
+                            || Exemption::UnplaceableTombstone
+                                .covers(self.is_unplaceable_tombstone(cluster, record))
                     })
             }
-            "version-conflict" if self.precedes_tombstone(cluster, record) => true,
+            "version-conflict"
+                if Exemption::RetryBeforeTombstone
+                    .covers(self.precedes_tombstone(cluster, record)) =>
+            {
+                true
+            }
             "version-conflict" => {
                 self.versions.conflicts.insert(record.source);
                 rules.is_some_and(|rules| rules.equal == Equal::Conflict) && version.is_some()

@@ -14,6 +14,7 @@ use super::super::cluster::log::Stored;
 use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::coverage::Situation;
+use super::super::exemption::Exemption;
 use super::super::lineage::{self, RecordOrigin};
 use super::{Checker, State, broken};
 
@@ -81,7 +82,10 @@ impl Checker {
             let history = self.histories.get_mut(&root).expect("it waited");
             (history.state, history.due) = (State::Waiting(place, offset), 0);
         }
-        deferred.retain(|root| !cluster.log(root.place).is_compacted(root.offset));
+        deferred.retain(|root| {
+            !Exemption::CancelledAndCompacted
+                .covers(cluster.log(root.place).is_compacted(root.offset))
+        });
         if !asked.is_empty() || !deferred.is_empty() {
             return broken(
                 Invariant::ONE_FATE_PER_RECORD,

@@ -17,6 +17,7 @@ use redrive_core::record::Record;
 use super::actions::Action;
 use super::tenants::tenant_in;
 use crate::coverage::Situation;
+use crate::exemption::Exemption;
 use crate::lineage::RecordOrigin;
 use crate::model::{Fate, Finding, Journal, Line, found};
 use crate::plan::Plan;
@@ -104,7 +105,10 @@ pub(crate) fn check(
         let first_arrival = plan.out_of_order.as_ref().map(|it| it.first_arrival);
         let is_settled =
             Some(passed.journal.last_opened.max(without.journal.last_opened)) < first_arrival;
-        if setting == Setting::Tenants && is_settled && is_below_saturation(plan) {
+        if setting == Setting::Tenants
+            && !Exemption::RunsNotComparable.covers(!is_settled)
+            && !Exemption::Saturated.covers(!is_below_saturation(plan))
+        {
             passed.reached.insert(Situation::Swarm("isolation"));
             checked =
                 checked.and_then(|()| check_isolation(plan, &passed.journal, &without.journal));
@@ -138,7 +142,10 @@ pub(crate) fn check_beside_jobs(
         (plan.policy.jobs).is_some_and(|it| it.max_open as usize > with.records.len() * 3);
     let first_arrival = plan.out_of_order.as_ref().map(|it| it.first_arrival);
     let is_comparable = with.records == without.records && Some(with.last_opened) < first_arrival;
-    if !(has_slots && is_comparable && is_unhindered(plan)) {
+    if !plan.is_calm()
+        || Exemption::Saturated.covers(!has_slots || !is_unhindered(plan))
+        || Exemption::RunsNotComparable.covers(!is_comparable)
+    {
         return Ok(());
     }
     for (root, _) in with.lines(&plan.policy.order).map(|line| line[0]) {
@@ -164,9 +171,10 @@ fn check_same_result(plan: &Plan, with: &Journal, without: &Journal) -> Result<(
         ending.map(|it| it.fate.clone())
     };
     for line in with.lines(&plan.policy.order) {
-        for root in determined(plan, &line, without) {
+        let determined = determined(plan, &line, without);
+        for &(root, _) in &line {
             let (with, without) = (fate(with, root), fate(without, root));
-            if with != without {
+            if with != without && !Exemption::FateOfRace.covers(!determined.contains(&root)) {
                 return found(
                     "scheduling",
                     format!("{root:?} is {with:?} and {without:?}"),
@@ -257,15 +265,10 @@ fn check_isolation(plan: &Plan, with: &Journal, without: &Journal) -> Result<(),
     let (times, usual) = (first_calls(with), first_calls(without));
     let saturated = saturated_by_new_hangs(plan, with);
     for line in with.lines(&plan.policy.order) {
-        if line
+        let is_troubled = line
             .iter()
-            .any(|(_, it)| troubled.contains(&tenant_in(&it.headers)))
-        {
-            continue;
-        }
-        // Which records wait behind a retry depends on the exact time of that retry.
+            .any(|(_, it)| troubled.contains(&tenant_in(&it.headers)));
         let has_failure = line.iter().any(|(root, _)| with.failed.contains(root));
-        let compared = if has_failure { &line[..1] } else { &line[..] };
         // Versions without room to be held pass through the first tier even without tenants. The
         // number of rounds depends on which of them finds room, and all higher versions wait.
         let is_contiguous = plan.policy.order.gap_timeout().is_some();
@@ -278,15 +281,17 @@ fn check_isolation(plan: &Plan, with: &Journal, without: &Journal) -> Result<(),
             })
             .filter_map(|(_, it)| version_of(it))
             .min();
-        for (root, record) in compared {
-            if lowest_aside.is_some() && version_of(record) >= lowest_aside {
-                continue;
-            }
+        for (root, record) in &line {
             for (call, at) in times.range((*root, 0)..=(*root, 2)) {
                 let is_late = |usual: &&Duration| {
                     let had_no_slot =
                         (saturated.iter()).any(|it| *usual <= it.end() && at >= it.start());
-                    *at > **usual + MAX_DELAY && !had_no_slot
+                    *at > **usual + MAX_DELAY
+                        && !Exemption::TroubledTenant.covers(is_troubled)
+                        && !Exemption::DelayBehindRetry.covers(has_failure && *root != line[0].0)
+                        && !Exemption::NoRoomToHold
+                            .covers(lowest_aside.is_some() && version_of(record) >= lowest_aside)
+                        && !Exemption::ManyNewHangs.covers(had_no_slot)
                 };
                 if let Some(usual) = usual.get(call).filter(is_late) {
                     return found(

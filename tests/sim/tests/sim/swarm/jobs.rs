@@ -17,6 +17,7 @@ use super::comparison;
 use crate::cluster::Topic;
 use crate::cluster::transactions::TxnNumber;
 use crate::coverage::Situation;
+use crate::exemption::Exemption;
 use crate::lineage::{self, RecordOrigin};
 use crate::model::{Finding, found};
 use crate::source;
@@ -236,7 +237,8 @@ impl World {
             (envelope.foreign.iter()).any(|it| Some(&it.name) == policy.due.as_ref());
         policy.order.parks()?;
         let key = policy.order.key_of(envelope)?;
-        (envelope.life.replay.is_none() && !is_scheduled).then(|| key.to_vec())
+        (!Exemption::JoinsKeyLate.covers(envelope.life.replay.is_some() || is_scheduled))
+            .then(|| key.to_vec())
     }
 
     fn check_post(&self, call: &HandlerCall) -> Result<(), Finding> {
@@ -268,7 +270,9 @@ impl World {
         let late = call
             .due
             .map_or(Duration::ZERO, |due| self.wall(0).since(due));
-        if late > comparison::MAX_DELAY * 5 && comparison::is_unhindered(&self.plan) {
+        if late > comparison::MAX_DELAY * 5
+            && !Exemption::Saturated.covers(!comparison::is_unhindered(&self.plan))
+        {
             return found("poll", format!("{root:?} is polled {late:?} late"));
         }
         Ok(())
@@ -278,14 +282,15 @@ impl World {
         let policy = &self.plan.policy;
         // Each task has a slot, also after a growth.
         let most = (policy.jobs.expect("it has jobs").max_open).max(self.plan.partitions as u32);
-        // A slot may expire once its job is past the deadline.
         let open =
             (self.service.open()).filter(|(_, it)| self.now < it.posted_at + policy.deadline);
         let open: Vec<_> = open.map(|(_, it)| it.root).collect();
         if open.len() == most as usize {
             self.reached.insert(Situation::Swarm("max-open reached"));
         }
-        match open.len() > most as usize {
+        match self.service.open().count() > most as usize
+            && !Exemption::JobPastDeadline.covers(open.len() <= most as usize)
+        {
             true => found("max-open", format!("{open:?} are open, of {most}")),
             false => Ok(()),
         }

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use redrive_core::record::{Header, Record};
 use redrive_core::worker::event::HandlerCall;
+use redrive_sim::swarm::interruption::Event;
 
-use super::{MESSAGE, Return, TOKEN};
+use super::{MESSAGE, Publisher, Return, TOKEN};
 use crate::cluster::Topic;
 use crate::cluster::transactions::TxnNumber;
 use crate::coverage::Situation;
+use crate::exemption::Exemption;
 use crate::lineage::{self, RecordOrigin, STAMP};
 use crate::model::{Fate, Finding, found};
 use crate::swarm::actions::RESEND;
@@ -84,10 +86,23 @@ impl World {
         if !is_faithful {
             return found("return", format!("{record:?} returns {original:?}"));
         }
-        // A second report without a token starts a history, and so does each replay.
-        let histories = 1 + u32::from(!message.is_linear) + message.replays.len() as u32;
+        // A second report without a token starts a history, and so do each replay and a loss of state.
+        let histories = 1
+            + u32::from(!message.is_linear)
+            + message.replays.len() as u32
+            + u32::from(message.interrupted_by.is_some());
         let most = histories * self.plan.policy.schedule.most_attempts();
-        if message.is_tracked && message.returns >= most {
+        // A failure that names its return cannot loop: without an entry, it is a dead letter.
+        let is_anonymous = message.publisher == Publisher::PlainWithoutToken;
+        if message.returns >= most
+            && !Exemption::ForkedHistory.covers(message.was_repeated)
+            && !Exemption::ReturnEntryGone.covers(is_anonymous && message.may_lack_entry)
+            && !Exemption::EqualFailures.covers(self.consumer.has_equal(message))
+            && !Exemption::FailureRepeatedOnMirror.covers(
+                matches!(message.interrupted_by, Some(Event::Failover(_)))
+                    && message.returns < most * 2,
+            )
+        {
             return found(
                 "loop",
                 format!("message {index} returns after {most} returns"),
@@ -105,12 +120,12 @@ impl World {
         written: Option<(Topic, &[Header])>,
     ) -> Result<(), Finding> {
         let (skew, consumer) = (self.widest_skew(), &mut self.consumer);
-        let Some(report) = consumer.roots.get(&root) else {
+        let Some(&index) = consumer.roots.get(&root) else {
             return Ok(());
         };
-        let report = &mut consumer.reports[*report];
+        let report = &mut consumer.reports[index];
         let message = &mut consumer.messages[report.message];
-        message.is_tracked &= !self.checker.was_repeated(root);
+        message.was_repeated |= self.checker.was_repeated(root);
         if !consumer.judged.insert(root) {
             return Ok(());
         }
@@ -121,10 +136,30 @@ impl World {
             };
         }
         let since = report.after.as_ref().map_or(report.at, |it| it.at);
-        message.is_tracked &= self.now + skew < since + self.plan.policy.deadline;
-        if !message.is_tracked || !message.is_linear {
+        message.may_lack_entry |= self.now + skew >= since + self.plan.policy.deadline;
+        let Err(finding) = self.check_history(root, index, written) else {
             return Ok(());
-        }
+        };
+        let message = &self.consumer.messages[self.consumer.reports[index].message];
+        // A missing entry never explains a drop.
+        let is_gone =
+            written.is_some() && (message.may_lack_entry || message.interrupted_by.is_some());
+        let is_exempt = Exemption::ForkedHistory.covers(!message.is_linear || message.was_repeated)
+            || Exemption::FailureRepeatedOnMirror
+                .covers(matches!(message.interrupted_by, Some(Event::Failover(_))))
+            || Exemption::ReturnEntryGone.covers(is_gone)
+            || Exemption::EqualFailures.covers(self.consumer.has_equal(message));
+        if is_exempt { Ok(()) } else { Err(finding) }
+    }
+
+    /// Checks that a report continues the history of its return, once.
+    fn check_history(
+        &mut self,
+        root: RecordOrigin,
+        report: usize,
+        written: Option<(Topic, &[Header])>,
+    ) -> Result<(), Finding> {
+        let report = &mut self.consumer.reports[report];
         let Some((_, headers)) = written else {
             self.reached.insert(Situation::Swarm("second report"));
             let Some(left) = report.duplicates.checked_sub(1) else {
@@ -135,8 +170,9 @@ impl World {
         };
         let text = |name| lineage::text(headers, name);
         let attempt = lineage::number(headers, "redrive-attempt").unwrap_or(0);
-        // It is unreadable, or not copied.
-        if attempt == 0 && text("redrive-reason") != Some("unmatched-return") {
+        if Exemption::UnreadableFailure
+            .covers(attempt == 0 && text("redrive-reason") != Some("unmatched-return"))
+        {
             return Ok(());
         }
         let (origin, _) = lineage::origin_text(headers).expect("an origin");

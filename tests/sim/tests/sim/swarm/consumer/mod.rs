@@ -61,8 +61,12 @@ struct Message {
     token: Option<String>,
     dead_letters: usize,
     replays: BTreeSet<String>,
-    /// No other message has its key and value, and its entry cannot be gone.
-    is_tracked: bool,
+    /// Its entry may have expired, or been evicted.
+    may_lack_entry: bool,
+    /// The event that may have lost its entry.
+    interrupted_by: Option<Event>,
+    /// An operator has repeated one of its failures.
+    was_repeated: bool,
     /// It has only one history, in which each failure follows the latest return.
     is_linear: bool,
 }
@@ -95,7 +99,9 @@ impl Consumer {
     pub(crate) fn after(&self, event: Event) -> Self {
         let mut messages = self.messages.clone();
         if !matches!(event, Event::Growth(_)) {
-            messages.iter_mut().for_each(|it| it.is_tracked = false);
+            messages
+                .iter_mut()
+                .for_each(|message| message.interrupted_by = Some(event));
         }
         Self {
             messages,
@@ -113,6 +119,13 @@ impl Consumer {
             copy.complete(found.ok_or_else(|| "it is deleted".to_owned()));
         }
         Some(copy)
+    }
+
+    /// Whether another message has the key and the value of this one.
+    fn has_equal(&self, message: &Message) -> bool {
+        let Record { key, value, .. } = &message.record;
+        let is_equal = |other: &&Message| other.record.key == *key && other.record.value == *value;
+        self.messages.iter().filter(is_equal).count() > 1
     }
 
     pub(crate) fn on_copied(&mut self, root: RecordOrigin, report: usize) {
@@ -141,7 +154,9 @@ impl World {
             token: None,
             dead_letters: 0,
             replays: BTreeSet::new(),
-            is_tracked: is_unique && calls.memory_bytes.is_none(),
+            may_lack_entry: calls.memory_bytes.is_some(),
+            interrupted_by: None,
+            was_repeated: false,
             is_linear: true,
         });
         self.report_failure(index, record, None);

@@ -21,6 +21,7 @@ use super::mirror::Mirror;
 use super::{Offsets, State, entry};
 use crate::cluster::{Topic, TopicPartition};
 use crate::coverage::Situation;
+use crate::exemption::Exemption;
 use crate::lineage::topic_name;
 use crate::planted_bugs::Bug;
 use crate::versions::{order_key, version_of};
@@ -28,6 +29,7 @@ use crate::world::World;
 
 /// Writes the mirror's source to `new`. Returns its state and its offsets.
 pub(super) fn plan(mirror: &Mirror, new: &mut World) -> (State, Offsets) {
+    Exemption::FailoverImitated.count();
     for (root, it) in &mirror.source {
         new.cluster.append_plain(root.place, it.record.clone());
     }

@@ -11,6 +11,7 @@ use redrive_core::time::Timestamp;
 
 use super::{State, committed};
 use crate::cluster::Topic;
+use crate::exemption::Exemption;
 use crate::held_records::count;
 use crate::lineage::{self, RecordOrigin, STAMP, origin_of};
 use crate::model::{Fate, Finding, Journal, found};
@@ -111,13 +112,14 @@ impl Mirror {
             let Mirrored { origin, record } = it;
             let keys = [before.keys.get(origin), after.keys.get(root)];
             let keys: BTreeSet<_> = keys.into_iter().flatten().flatten().collect();
-            // A repeated failure may start a history of its own.
-            if policy.default_id.is_content() && policy.consumer.is_none() && keys.len() > 1 {
+            if policy.default_id.is_content()
+                && keys.len() > 1
+                && !Exemption::FailureRepeatedOnMirror.covers(policy.consumer.is_some())
+            {
                 return found("idempotency key", format!("{root:?} has {keys:?}"));
             }
 
-            // The simulated filter goes by the offset, so it may have passed the record before.
-            if new.plan.excludes(Topic::Source, root.offset) {
+            if Exemption::FilteredOnMirror.covers(new.plan.excludes(Topic::Source, root.offset)) {
                 continue;
             }
             let key = order_key(order, record);
@@ -140,7 +142,10 @@ impl Mirror {
             let first = self.first_version(policy, root.place.partition, key.as_deref());
             let is_early = version_of(record).is_some_and(|version| Some(version) < first);
             let is_duplicate = policy.consumer.is_some() && self.is_reported_again(record, &after);
-            if !(has_result || is_passed_on || is_superseded || is_early || is_duplicate) {
+            if !(has_result
+                || is_passed_on
+                || Exemption::SupersededOnMirror.covers(is_superseded || is_early || is_duplicate))
+            {
                 let (was, is) = (fates(&before, *origin).last(), fates(&after, *root).last());
                 let detail = format!("{root:?} was {was:?} as {origin:?}, and is {is:?}");
                 return found("lost in failover", detail);
@@ -149,9 +154,10 @@ impl Mirror {
             let repeated = of_key.find(|(at, other)| {
                 is_older(&other.record) && fates(&after, **at).any(|fate| *fate == Fate::Handled)
             });
-            // A consumer's records have no order: it has handled later ones before any returns.
-            let is_left_out = has_output(it) && !is_passed_on && policy.consumer.is_none();
-            if let Some((older, _)) = repeated.filter(|_| is_left_out) {
+            let is_left_out = has_output(it) && !is_passed_on;
+            if let Some((older, _)) = repeated.filter(|_| {
+                is_left_out && !Exemption::UnorderedReturn.covers(policy.consumer.is_some())
+            }) {
                 let detail = format!("{older:?} is handled again, and the newer {root:?} is not");
                 return found("newest version", detail);
             }

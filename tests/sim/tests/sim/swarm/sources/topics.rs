@@ -13,6 +13,7 @@ use redrive_core::worker::copier::{CopyMark, StoredOffset};
 use redrive_sim::swarm::sources::PREFIX;
 
 use super::list::Lists;
+use crate::exemption::Exemption;
 use crate::lineage;
 use crate::model::{Finding, found};
 use crate::random::Random;
@@ -37,8 +38,8 @@ pub(super) struct Topics {
     /// the name of one record, so a recreated topic has transaction markers at these offsets.
     reserved: BTreeSet<Origin>,
     written: usize,
-    /// The serial number of the last copied record of each key.
-    newest: BTreeMap<(TopicName, Bytes), usize>,
+    /// The serial number of the last copied record of each key in each partition.
+    newest: BTreeMap<(TopicName, Bytes), BTreeMap<usize, usize>>,
 }
 
 #[derive(Clone)]
@@ -50,9 +51,6 @@ pub(super) struct Topic {
     pub(super) logs: Vec<Log>,
     /// How many partitions have had offsets in the copier's group.
     known: usize,
-    /// No copier can order keys that move between partitions which it finds at the same time, or
-    /// between two that it is reading.
-    has_key_order: bool,
 }
 
 #[derive(Clone, Default)]
@@ -64,6 +62,10 @@ pub(super) struct Log {
     /// Fetches return nothing before this time.
     pub(super) slow_until: Duration,
     uncopied: VecDeque<i64>,
+    /// The serial number of the last record before a growth added it.
+    added_after: usize,
+    /// The number of partitions that the copier knew then.
+    known_before: usize,
 }
 
 #[derive(Clone)]
@@ -177,7 +179,6 @@ impl Topics {
             is_deleted: false,
             logs: (0..count).map(log).collect(),
             known: 0,
-            has_key_order: true,
         });
     }
 
@@ -210,8 +211,12 @@ impl Topics {
                 } else {
                     count
                 };
-                topic.has_key_order &= topic.known == count && added == count;
-                topic.logs.resize(count + added, Log::default());
+                let log = Log {
+                    added_after: self.written,
+                    known_before: topic.known,
+                    ..Log::default()
+                };
+                topic.logs.resize(count + added, log);
                 "source grown"
             }
             _ => {
@@ -311,7 +316,7 @@ impl Topics {
             return found("copied once", format!("{origin} is copied, not {next:?}"));
         }
 
-        let source = &log.records[&offset];
+        let source = &topic.logs[partition as usize].records[&offset];
         if source.report.is_some() {
             return Ok(source.report);
         }
@@ -331,10 +336,24 @@ impl Topics {
         if let Some(key) = &source.key {
             let newest = self
                 .newest
-                .insert((topic.name.clone(), key.clone()), serial);
-            if topic.has_key_order && newest > Some(serial) {
-                return found("copy order", format!("{origin} follows a newer {key:?}"));
+                .entry((topic.name.clone(), key.clone()))
+                .or_default();
+            let is_exempt = |moved_to: &Log| {
+                Exemption::KeyMovedToOldPartition.covers(moved_to.added_after < serial)
+                    || Exemption::GrowthBeforeFirstCopy
+                        .covers(partition as usize >= moved_to.known_before)
+            };
+            for (&other, &newer) in newest.iter().filter(|(_, newer)| **newer > serial) {
+                // The newer record may be in a later topic with this name.
+                let moved_to = topic
+                    .logs
+                    .get(other)
+                    .filter(|log| log.records.values().any(|record| record.serial == newer));
+                if !moved_to.is_some_and(is_exempt) {
+                    return found("copy order", format!("{origin} follows a newer {key:?}"));
+                }
             }
+            newest.insert(partition as usize, serial);
         }
         let earlier = order_key(order, copy).and_then(|key| self.tasks.insert(key, task));
         match earlier.filter(|it| *it != task) {
