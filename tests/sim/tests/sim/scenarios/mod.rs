@@ -139,6 +139,7 @@ fn check_end(world: &World) {
     if world.checker.is_finished() {
         world.checker.check_handler_data().unwrap();
     }
+    println!("{}", crate::exemption::Uses::take());
 }
 
 fn journal(world: &World) -> Journal {
