@@ -311,7 +311,7 @@ impl Checker {
             false => answer == Some(HandlerResponse::FailedUntil),
         };
         if by.policy.failure.rules.iter().any(is_ruled) {
-            most = 1 + i64::from(by.policy.schedule.last_tier_repeats);
+            most = most.min(1 + i64::from(by.policy.schedule.last_tier_repeats));
         }
         let is_spent = lineage::number(headers, "redrive-executions")
             >= Some(most * i64::from(by.policy.in_place.executions));
