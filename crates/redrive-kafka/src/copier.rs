@@ -108,6 +108,13 @@ impl CopierThread {
         }
     }
 
+    /// A task commits nothing more, so it could not store the losses that the copier finds.
+    pub fn on_task_blocked(&mut self, partition: Partition) {
+        if partition == TASK {
+            self.started = None;
+        }
+    }
+
     /// Starts or stops copying, as task 0 starts or ends. Does not block.
     pub fn follow(&mut self, source: &SourceConsumer, epochs: &OwnedEpochs) {
         let is_running = self.started.is_some_and(|it| epochs.is_current(TASK, it));

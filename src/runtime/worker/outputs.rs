@@ -124,7 +124,12 @@ impl WorkerLoop {
             Output::Committed(committed) => self
                 .reporter
                 .committed(&committed.counts, &committed.stored),
-            Output::Block { partition, detail } => self.reporter.state_unusable(partition, detail),
+            Output::Block { partition, detail } => {
+                if let Some(copier) = &mut self.copier {
+                    copier.on_task_blocked(partition);
+                }
+                self.reporter.state_unusable(partition, detail);
+            }
             Output::Report(report) => self.reporter.reported(report),
             Output::Stop(reason) => return Ok(LoopControl::Stop(reason)),
         }
