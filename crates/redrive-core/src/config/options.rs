@@ -11,12 +11,14 @@ pub enum CommitOrder {
 }
 
 /// An upper bound for a task's offset metadata, without its list of finished offsets and its write
-/// log. Every pipeline needs brokers that accept this much.
+/// log.
 pub const MARK_BYTES: usize = 376;
 
-/// The room for a list of finished offsets within 1,024 bytes of offset metadata, which is the fixed
-/// limit of Azure Event Hubs. A longer list goes to the state topic.
-pub const FINISHED_BYTES: usize = 1_024 - MARK_BYTES;
+/// The offset metadata that a cluster must accept. It is the fixed limit of Azure Event Hubs.
+pub const METADATA_BYTES: usize = 1_024;
+
+/// The room for a list of finished offsets. A longer list goes to the state topic.
+pub const FINISHED_BYTES: usize = METADATA_BYTES - MARK_BYTES;
 
 /// The bounds of [`CommitOrder::Key`]. The simulation lowers them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::mark::field;
-use crate::config::options::MARK_BYTES;
+use crate::config::options::METADATA_BYTES;
 use crate::config::sources::{TopicList, TopicPattern};
 use crate::record::position::{Partition, TopicId, TopicName};
 
@@ -99,7 +99,14 @@ pub(super) fn empty() -> String {
 /// The stored list once every topic that `exists` has offsets. It is short enough for any broker,
 /// and the next copier replaces it with the longest form that fits.
 pub fn complete_list_mark(list: &TopicList, exists: impl Fn(&str) -> bool) -> String {
-    write(list, [].iter(), &IdleTopics::default(), exists, MARK_BYTES).unwrap_or_else(empty)
+    write(
+        list,
+        [].iter(),
+        &IdleTopics::default(),
+        exists,
+        METADATA_BYTES,
+    )
+    .unwrap_or_else(empty)
 }
 
 /// Returns `None` if too many topics wait.
