@@ -2,8 +2,9 @@
 
 use crate::admin::offsets::WITHIN;
 use crate::client::config;
-use crate::client::offsets::committed_in;
+use crate::client::offsets::{self, CHUNK};
 use crate::client::raw::group::{self, AssignedTopics};
+use crate::client::stopwatch::MonotonicTimer;
 use crate::restore::restorer::RestoreConsumer;
 use redrive_core::record::position::TopicName;
 use redrive_topology::model::{Kafka, Pipeline};
@@ -71,7 +72,8 @@ fn request(
     }
 }
 
-/// Searches the whole cluster only if the group has no offset in the `expected` topic.
+/// Some of the topics in which the group has offsets, including `expected` if it is one. The search
+/// has a time limit, because a lag report waits for it.
 fn committed_topics(
     kafka: &Kafka,
     pipeline: &Pipeline,
@@ -81,12 +83,18 @@ fn committed_topics(
     let mut config = config::uncommitted_consumer(kafka, pipeline);
     config.set("group.id", group);
     let client = RestoreConsumer::new(&config, kafka).map_err(|error| error.to_string())?;
-    let search = |topic| committed_in(&client.0, topic, WITHIN).map_err(|error| error.to_string());
-    let mut offsets = search(Some(expected))?;
-    if offsets.is_empty() {
-        offsets = search(None)?;
+    let mut places = offsets::all_places(&client.0, WITHIN).map_err(|error| error.to_string())?;
+    places.sort_by_key(|(topic, _)| topic != expected);
+    let clock = MonotonicTimer::start();
+    for chunk in places.chunks(CHUNK) {
+        let left = WITHIN.saturating_sub(clock.elapsed());
+        let found =
+            offsets::committed(&client.0, chunk, left).map_err(|error| error.to_string())?;
+        if !found.is_empty() {
+            return Ok(found.keys().map(|(topic, _)| topic.to_string()).collect());
+        }
     }
-    Ok(offsets.keys().map(|(topic, _)| topic.to_string()).collect())
+    Ok(Vec::new())
 }
 
 #[cfg(test)]

@@ -85,19 +85,17 @@ pub(crate) fn committed(
     })
 }
 
-/// The group's offsets in one topic, or with `None` in all topics that the client may describe.
-pub(crate) fn committed_in(
+/// The partitions of all topics that the client may describe.
+pub(crate) fn all_places(
     client: &BaseConsumer<impl ConsumerContext>,
-    topic: Option<&TopicName>,
     within: Duration,
-) -> KafkaResult<BTreeMap<Place, StoredOffset>> {
-    let metadata = client.fetch_metadata(topic.map(TopicName::as_str), within)?;
-    let all: Vec<_> = metadata
+) -> KafkaResult<Vec<Place>> {
+    let metadata = client.fetch_metadata(None, within)?;
+    Ok(metadata
         .topics()
         .iter()
         .flat_map(|topic| places(&TopicName::new(topic.name()), topic.partitions().len()))
-        .collect();
-    committed(client, &all, within)
+        .collect())
 }
 
 /// The offsets at a time, or at one end of the logs.

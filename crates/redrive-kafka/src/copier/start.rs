@@ -123,7 +123,7 @@ fn unread_lane(
     group: &str,
     sources: &BTreeSet<&TopicName>,
 ) -> Result<Option<TopicName>, Failure> {
-    let mut lanes = offsets::committed_in(client, None, TIMEOUT)?;
+    let mut lanes = offsets::committed(client, &offsets::all_places(client, TIMEOUT)?, TIMEOUT)?;
     lanes.retain(|(topic, _), _| !sources.contains(topic) && !topic.as_str().ends_with(".control"));
     let places = Vec::from_iter(lanes.keys().cloned());
     let starts = offsets::in_logs(client, &places, ClientOffset::Beginning, TIMEOUT)?;

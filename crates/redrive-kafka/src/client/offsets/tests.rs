@@ -137,7 +137,8 @@ fn one_call_follows_a_coordinator_that_moves() {
     let test = Coordinators::start();
     let client = test.client(COPIER_GROUP);
     test.refuse_requests();
-    let found = committed_in(&client.0, None, PATIENCE).unwrap();
+    let all = all_places(&client.0, PATIENCE).unwrap();
+    let found = committed(&client.0, &all, PATIENCE).unwrap();
     let found: Vec<_> = found.values().map(|stored| stored.next).collect();
     assert_eq!(found, [COMMITTED]);
 }
@@ -147,7 +148,7 @@ fn the_offsets_of_all_topics_are_read_again_after_a_timeout() {
     let test = Coordinators::start();
     let client = test.client(COPIER_GROUP);
     test.assert_reads(1, || {
-        committed_in(&client.0, None, TIMEOUT).map(|found| found.len())
+        committed(&client.0, &all_places(&client.0, TIMEOUT)?, TIMEOUT).map(|found| found.len())
     });
 }
 

@@ -201,7 +201,11 @@ impl RestoreLoop {
         // The group has no offsets for this topic, so no open transaction delays the response.
         let mut list = TopicPartitionList::new();
         list.add_partition(self.pipeline.state.name.as_str(), 0);
-        fetch_committed(&self.session, &list, MEASURE_TIMEOUT).is_ok()
+        // The error of a partition is a response too.
+        matches!(
+            fetch_committed(&self.session, &list, MEASURE_TIMEOUT),
+            Ok(_) | Err(KafkaError::OffsetFetch(_))
+        )
     }
 
     /// Adapts the request timeout to the duration of a check, which is `None` if the check failed.
