@@ -358,7 +358,7 @@ impl RunningRound<'_> {
         let is_replaying = self
             .consumer
             .as_ref()
-            .is_none_or(OwnConsumer::has_seen_replay);
+            .map_or(Ok(true), OwnConsumer::has_seen_replay)?;
         let done = &mut self.done;
         let (count, what, whom) = match fault {
             // By the first replay, every client has found its coordinator.
@@ -367,11 +367,11 @@ impl RunningRound<'_> {
             {
                 return Ok(None);
             }
-            Fault::MoveCoordinators => (
-                &mut done.moves,
-                "move of all coordinators, from partition",
-                self.nodes.start_moves().then_some(0),
-            ),
+            Fault::MoveCoordinators => {
+                let has_started = self.nodes.start_moves();
+                done.moves += usize::from(has_started);
+                return Ok(has_started.then(|| "move of all coordinators".to_owned()));
+            }
             Fault::Kill { pick, away } => (
                 &mut done.kills,
                 "SIGKILL of process",

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use rdkafka::Message;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::{BorrowedHeaders, OwnedHeaders};
@@ -28,7 +28,7 @@ const DELAY: Duration = Duration::from_millis(200);
 const RETRIES: usize = 2;
 /// The interval between two new failures.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// After the last new failure, the consumer waits this long for the remaining returns.
+/// The longest wait for the first replay, and for the returns after the last new failure.
 const RETURNED_WITHIN: Duration = Duration::from_secs(150);
 
 /// The names that belong to the second pipeline of a round.
@@ -73,6 +73,7 @@ retry = {{ tiers = ["{delay}ms"], last-tier-repeats = {RETRIES} }}
 
 /// The running consumer.
 pub(in crate::chaos) struct OwnConsumer {
+    started: Instant,
     flags: Arc<Flags>,
     thread: JoinHandle<Result<Received>>,
 }
@@ -95,11 +96,21 @@ impl OwnConsumer {
         let flags = Arc::<Flags>::default();
         let shared = Arc::clone(&flags);
         let thread = thread::spawn(move || consume(&consumer, &sender, pipeline, &shared));
-        Ok(Self { flags, thread })
+        Ok(Self {
+            started: Instant::now(),
+            flags,
+            thread,
+        })
     }
 
-    pub(in crate::chaos) fn has_seen_replay(&self) -> bool {
-        self.flags.has_seen_replay.load(Ordering::Relaxed)
+    /// Fails if the first replay is overdue.
+    pub(in crate::chaos) fn has_seen_replay(&self) -> Result<bool> {
+        let has_seen = self.flags.has_seen_replay.load(Ordering::Relaxed);
+        ensure!(
+            has_seen || self.started.elapsed() < RETURNED_WITHIN,
+            "no replay has reached the consumer; see replay.log"
+        );
+        Ok(has_seen)
     }
 
     /// Stops new orders, and waits for the returns of the others. Calls `tick` meanwhile.

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
+use std::process::Output;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
@@ -38,7 +39,10 @@ impl Tools {
         let log = folder.join("status.log");
         tools.repeat("`status` has a report".to_owned(), move || {
             let since = now();
-            Ok(is_current(&run(&cli, "status --output json", &log)?, since))
+            Ok(is_current(
+                &run(&cli, "status --output json", &log)?.stdout,
+                since,
+            ))
         });
         let cli = Cli::of(redrive, stage);
         let pipeline = ConsumerPipeline::of(&stage.pipeline.name).name;
@@ -47,8 +51,11 @@ impl Tools {
         let replay = format!(
             "dlq replay --pipeline {pipeline} --all --rate 2/s --by chaos --ticket CHAOS --yes"
         );
-        tools.repeat("a replay ends".to_owned(), move || {
-            run(&cli, &replay, &log).map(|_| true)
+        let mut has_succeeded = false;
+        tools.repeat("a replay has succeeded".to_owned(), move || {
+            // Without dead letters, as at the end, it exits with 1.
+            has_succeeded |= run(&cli, &replay, &log)?.status.success();
+            Ok(has_succeeded)
         });
         for (number, address) in stage.admin_addresses.into_iter().enumerate() {
             let api = Probes::at(address);
@@ -61,7 +68,8 @@ impl Tools {
                     // The process refreshes its report meanwhile.
                     thread::sleep(PAUSE * 2);
                     let lag = request(&api, "GET /api/v1/lag", "")?;
-                    Ok(dead_letters.is_some() && lag.is_some_and(|lag| is_current(&lag, since)))
+                    Ok(dead_letters.is_some()
+                        && lag.is_some_and(|lag| is_current(lag.as_bytes(), since)))
                 },
             );
         }
@@ -91,7 +99,7 @@ impl Tools {
     }
 
     /// `works` returns `false` if the tool reports an outage, and an error if it crashes.
-    fn repeat(&mut self, what: String, works: impl Fn() -> Result<bool> + Send + 'static) {
+    fn repeat(&mut self, what: String, mut works: impl FnMut() -> Result<bool> + Send + 'static) {
         let is_ending = Arc::clone(&self.is_ending);
         self.threads.push(thread::spawn(move || {
             let mut failures = Vec::new();
@@ -105,12 +113,12 @@ impl Tools {
     }
 }
 
-/// Returns the standard output of a command, and appends all its output to `log`.
-fn run(cli: &Cli, line: &str, log: &Path) -> Result<String> {
+/// Runs a command, and appends its output to `log`.
+fn run(cli: &Cli, line: &str, log: &Path) -> Result<Output> {
     let output = cli.run(&Vec::from_iter(line.split(' ')))?;
     let mut log = File::options().create(true).append(true).open(log)?;
     log.write_all(&[&*output.stdout, &output.stderr].concat())?;
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    Ok(output)
 }
 
 /// Returns `None` if the process is down, or reports that Kafka is unavailable.
@@ -126,8 +134,8 @@ fn request(api: &Probes, what: &str, body: &str) -> Result<Option<String>> {
 }
 
 /// Whether a lag report has offsets of both pipelines that were read after `since`.
-fn is_current(report: &str, since: i64) -> bool {
-    let report: Value = serde_json::from_str(report).unwrap_or_default();
+fn is_current(report: &[u8], since: i64) -> bool {
+    let report: Value = serde_json::from_slice(report).unwrap_or_default();
     let is_read = |index| {
         let number = |name| {
             report
