@@ -180,4 +180,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     2_007_312_597,
     // Two dead letters with one origin shared a transaction, and the checker judged the second first.
     2_007_313_341,
+    // A scheduled tombstone followed a stale record with a higher offset, which the checker ignored.
+    2_018_430_134,
 ];

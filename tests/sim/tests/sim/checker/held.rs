@@ -368,7 +368,7 @@ impl Checker {
     }
 
     /// Whether a record has its own due time. It joins the order of its key at that time.
-    fn is_scheduled(&self, cluster: &Cluster, root: RecordOrigin) -> bool {
+    pub(super) fn is_scheduled(&self, cluster: &Cluster, root: RecordOrigin) -> bool {
         let (original, due) = (
             cluster.log(root.place).at(root.offset),
             self.policy.due.as_ref(),

@@ -372,7 +372,20 @@ impl Checker {
             self.neighbours(cluster, record),
         );
         let mut newest = None;
-        let mut earlier = all.iter().filter(|it| it.0 < record.source.offset);
+        // A scheduled tombstone also follows the records that were dropped while it waited.
+        let has_waited =
+            record.place.topic != Topic::Source && self.is_scheduled(cluster, record.source);
+        let is_dropped = |offset| {
+            self.histories
+                .get(&RecordOrigin {
+                    offset,
+                    ..record.source
+                })
+                .is_some_and(|history| history.state == State::Dropped)
+        };
+        let mut earlier = all.iter().filter(|(offset, _)| {
+            *offset < record.source.offset || has_waited && is_dropped(*offset)
+        });
         let follows_stale = earlier.any(|(_, other)| {
             let assigned = other.value.is_none().then(|| newest.map_or(0, |it| it + 1));
             let version = version_of_copy(other).or(assigned);
