@@ -202,7 +202,10 @@ fn result(answers: &Receiver<TransactorEvent>) -> TransactionResult {
 }
 
 fn marks(answers: &Receiver<TransactorEvent>) -> Vec<(Partition, Option<CommitMark>)> {
-    let answer = answers.recv_timeout(BROKER_TIMEOUT).unwrap();
+    // An attempt fails if a broker's restart outlasts it, and is then repeated.
+    let answer = std::iter::repeat_with(|| answers.recv_timeout(BROKER_TIMEOUT).unwrap())
+        .find(|answer| !matches!(answer, TransactorEvent::NotYet { .. }))
+        .unwrap();
     let TransactorEvent::ReadBack { marks, .. } = answer else {
         panic!("{answer:?}")
     };

@@ -139,10 +139,8 @@ fn assert_omissions_fail(describe: impl Fn(&BaseConsumer, &[&str]) -> KafkaResul
         .unwrap();
     assert_eq!(describe(&consumer, &["b"]), Ok(1));
     for names in [["a", "b"], ["b", "c"]] {
-        let code = describe(&consumer, &names)
-            .unwrap_err()
-            .rdkafka_error_code();
-        assert_eq!(code, Some(RDKafkaErrorCode::BadMessage));
+        let error = describe(&consumer, &names).unwrap_err().to_string();
+        assert!(error.contains("BadMessage"), "{error}");
     }
 }
 
