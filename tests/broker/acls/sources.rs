@@ -51,10 +51,13 @@ fn forbidden_topics_are_named_and_stop_no_other_and_lose_nothing() {
 #[test]
 fn lag_names_the_missing_acl_on_the_group_of_the_copier() {
     let trial = Trial::with_sources("operator", |_| false);
-    for acl in trial.acls() {
-        if !acl["name"].as_str().unwrap().ends_with(".sources") {
-            grant(locked_broker(), "operator", &acl);
+    for mut acl in trial.acls() {
+        // The prefix would cover the copier's group too.
+        if acl["resource_type"] == "group" {
+            acl["name"] = trial.topic(".p").into();
+            acl["pattern_type"] = "literal".into();
         }
+        grant(locked_broker(), "operator", &acl);
     }
     succeeds(&trial.text("admin"), "topics apply").unwrap();
     let failure = format!("{:?}", succeeds(&trial.text("operator"), "lag"));
