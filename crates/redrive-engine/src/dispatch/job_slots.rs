@@ -221,9 +221,12 @@ impl SlotChanges {
 
 /// Deletes or renews the slot of a settled record.
 fn add_write(slots: &JobSlots, settled: &Settled, writes: &mut SlotWrites, cx: &Context<'_>) {
+    let envelope = &settled.envelope;
+    let id = JobSlotId::of(envelope);
     let is_final = match settled.fate {
-        // Another copy of a withdrawn record has its slot.
-        Disposition::Answered(_) | Disposition::Drop(Dropped::Withdrawn) => return,
+        Disposition::Answered(_) => return,
+        // Another copy of the record has the slot.
+        Disposition::Drop(Dropped::Withdrawn) if !slots.is_expired(id) => return,
         Disposition::Emit(_)
         | Disposition::Filtered
         | Disposition::DeadLetter(_)
@@ -235,7 +238,6 @@ fn add_write(slots: &JobSlots, settled: &Settled, writes: &mut SlotWrites, cx: &
         | Disposition::Defer
         | Disposition::Store { .. } => false,
     };
-    let (id, envelope) = (JobSlotId::of(&settled.envelope), &settled.envelope);
     let slot = slots.get(id);
     if is_final || !job::is_open(envelope) && slot.is_none_or(|it| !it.is_in_use) {
         writes.extend(slot.map(|_| (id, None)));

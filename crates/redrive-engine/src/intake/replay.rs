@@ -80,7 +80,12 @@ pub(super) fn decode(
     match reservation {
         Reservation::Granted => {}
         Reservation::Undecided => return Admission::poll_again(record),
-        Reservation::Denied => return Admission::withdrawn(envelope.into()),
+        Reservation::InProgress => return Admission::withdrawn(envelope.into()),
+        Reservation::Denied => {
+            // An earlier owner may have given it a slot before an operator changed its case.
+            task.dispatch.abandon_job_slot(&envelope);
+            return Admission::withdrawn(envelope.into());
+        }
     }
 
     let inspection = Inspection::take(task, Lane::Replay, &mut record);

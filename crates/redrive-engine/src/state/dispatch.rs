@@ -59,6 +59,10 @@ impl DispatchState {
         job::is_open(envelope) || self.job_slots.get(JobSlotId::of(envelope)).is_some()
     }
 
+    pub(crate) fn abandon_job_slot(&mut self, envelope: &Envelope) {
+        self.job_slots.abandon(JobSlotId::of(envelope));
+    }
+
     /// Whether a lane admits records although others already wait for a call.
     pub(crate) fn looks_ahead(&self, lane: Lane) -> bool {
         match self.lookahead {

@@ -18,7 +18,7 @@ pub(crate) struct JobSlots {
     reserved: BTreeSet<JobSlotId>,
     /// Those that the open transaction deletes.
     deleting: BTreeSet<JobSlotId>,
-    /// Those whose records are taken to be lost.
+    /// Those whose records are taken to be lost, or were dropped before their turn.
     expired: BTreeSet<JobSlotId>,
     /// The records for which no slot is free, oldest first.
     pub(crate) awaiting_slot: VecDeque<(DeliveryId, JobSlotId)>,
@@ -118,7 +118,18 @@ impl JobSlots {
     pub(crate) fn expire(&mut self, now: Timestamp, kept: &BTreeSet<JobSlotId>) {
         let old = self.committed.iter().filter(|(_, it)| it.expires_at < now);
         let old = old.map(|(id, _)| *id);
-        self.expired = old.filter(|id| !kept.contains(id)).collect();
+        self.expired.extend(old.filter(|id| !kept.contains(id)));
+    }
+
+    /// Marks a slot for deletion, because the only copy of its record is dropped.
+    pub(crate) fn abandon(&mut self, id: JobSlotId) {
+        if self.committed.contains_key(&id) {
+            self.expired.insert(id);
+        }
+    }
+
+    pub(crate) fn is_expired(&self, id: JobSlotId) -> bool {
+        self.expired.contains(&id)
     }
 
     pub(crate) fn needs_commit(&self) -> bool {

@@ -1,9 +1,9 @@
 //! Jobs that finish later: their polls, their ends and their slots.
 
-use super::cases::refusal;
+use super::cases::{change, close, refusal};
 use super::deployment::{Call, Deployment, TIER, failure, status};
 use super::guard_fixture::{GuardFixture, latest, parking, versioned};
-use super::replay::copy_of;
+use super::replay::{copy_of, send};
 use super::*;
 use redrive_core::config::jobs::JobLimits;
 use redrive_core::config::limits::{BreakerPolicy, Fraction};
@@ -241,6 +241,35 @@ fn a_cancelled_or_abandoned_job_is_unknown_and_frees_its_slot() {
         (dead(&deployment).as_str(), slots(&deployment)),
         ("unknown job-abandoned", 0)
     );
+}
+
+#[test]
+fn a_replay_whose_case_is_closed_after_a_crash_frees_its_slot() {
+    let mut deployment = scripted(policy(&[5]), vec![status(422).into()]);
+    deployment.run(1_000);
+    deployment.takes = 60_000;
+    send(&mut deployment, "a", &[]);
+    deployment.run(1_000);
+    assert_eq!(slots(&deployment), 1);
+    deployment.restart();
+    assert_eq!(refusal(&mut deployment, "ada", change(1, close())), None);
+    assert_eq!(
+        (trace(&deployment).as_str(), slots(&deployment)),
+        ("x1 x1", 0)
+    );
+}
+
+#[test]
+fn a_repeated_replay_leaves_the_slot_to_the_first() {
+    let mut deployment = scripted(policy(&[5]), vec![status(422).into()]);
+    deployment.run(1_000);
+    deployment.takes = 1_500;
+    // The second meets the first in its call, and the third in its tier.
+    for _ in 0..3 {
+        send(&mut deployment, "a", &[]);
+        deployment.run(1_000);
+        assert_eq!(slots(&deployment), 1);
+    }
 }
 
 #[test]

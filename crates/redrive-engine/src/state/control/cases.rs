@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use redrive_core::config::policy::Policy;
 use redrive_core::operator::case::{
-    Case, CaseChangeInfo, CaseId, CaseIndex, Change, Step, raise_floor,
+    Case, CaseChangeInfo, CaseId, CaseIndex, Change, State, Step, raise_floor,
 };
 use redrive_core::operator::control::Head;
 use redrive_core::operator::replay::ReplayKind;
@@ -52,6 +52,8 @@ pub(crate) enum Reservation {
     Granted,
     /// The cases are not loaded, or a change of this case is not committed.
     Undecided,
+    /// Another replay of the case has not ended.
+    InProgress,
     Denied,
 }
 
@@ -130,6 +132,7 @@ impl Control {
                 case.state_at(now).awaits_person() && !is_claimed
             })
         };
+        let state = index.case(&id).map(|case| case.state_at(now));
         match self.cases.replaying.get(&id) {
             // Whether the other one is the same record shows once it is committed.
             Some(_) if is_import => Reservation::Undecided,
@@ -137,7 +140,8 @@ impl Control {
                 self.cases.replaying.insert(id, offset);
                 Reservation::Granted
             }
-            Some(_) | None => Reservation::Denied,
+            None if state != Some(State::Replaying) => Reservation::Denied,
+            Some(_) | None => Reservation::InProgress,
         }
     }
 
