@@ -356,8 +356,14 @@ fn can_release(task: &Task, cx: &Context<'_>) -> bool {
     let TaskPhase::Revoking { until } = task.phase else {
         return false;
     };
-    // Blocked records do not count as ready. The next owner handles them again.
+    // Blocked records do not count as ready, so that a rebalance does not wait for them. A shutdown
+    // does, because one timeout during a leader election is enough to block them.
+    let mut backoffs = Part::ALL.into_iter().filter_map(|part| task.backoff(part));
+    let awaits_probe = task.is_worker_shutting_down
+        && backoffs.any(|backoff| backoff.retry_at < until)
+        && task.ready_count_ignoring_backoff() > 0;
     let finished = task.dispatch.in_flight() == 0
+        && !awaits_probe
         && task.ready_count() == 0
         && !task.control.awaits_cases()
         && !checkpoint::is_needed(task)

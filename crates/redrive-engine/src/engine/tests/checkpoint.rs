@@ -154,7 +154,6 @@ fn a_task_with_an_unwritable_output_checkpoints_its_committed_position() {
         noted(&mut worker),
         [source(1, PositionAccuracy::Exact), control(0), replay(0)]
     );
-    assert!(matches!(worker.others.last(), Some(Output::Stop(_))));
 }
 
 #[test]

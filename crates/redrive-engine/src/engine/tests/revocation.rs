@@ -117,19 +117,45 @@ fn draining_waits_for_an_open_transaction_no_longer_than_its_timeout() {
     );
 }
 
-#[test]
-fn draining_reports_the_records_that_an_unwritable_topic_left_uncommitted() {
+fn unwritable() -> TransactionResult {
+    TransactionResult::Aborted(AbortCause::Unwritable {
+        target: Target::Output,
+        detail: "timed out".to_owned(),
+    })
+}
+
+/// A worker that shuts down while its only output cannot be written.
+fn draining_while_blocked() -> Worker {
     let mut worker = Worker::running(policy(&[]));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(done());
-    let (target, detail) = (Target::Output, "unknown topic".to_owned());
-    worker.end(TransactionResult::Aborted(AbortCause::Unwritable {
-        target,
-        detail,
-    }));
+    worker.end(unwritable());
     worker.handle(Input::Shutdown(Vec::new()));
-    let note = worker.end(TransactionResult::Committed);
-    assert_eq!(note.records, 0, "where it stands is noted");
+    let checkpoint = worker.end(TransactionResult::Committed);
+    assert_eq!(checkpoint.records, 0);
+    worker
+}
+
+#[test]
+fn draining_commits_the_records_of_a_topic_that_becomes_writable_in_time() {
+    let mut worker = draining_while_blocked();
+    worker.wait(1_000);
+    assert_eq!(worker.end(TransactionResult::Committed).records, 1);
+    let checkpoint = worker.end(TransactionResult::Committed);
+    assert_eq!(checkpoint.records, 0);
+    assert_eq!(
+        worker.others.last(),
+        Some(&Output::Stop(StopReason::Drained))
+    );
+}
+
+#[test]
+fn draining_reports_the_records_that_an_unwritable_topic_left_uncommitted() {
+    let mut worker = draining_while_blocked();
+    for seconds in [1, 2, 4, 8] {
+        worker.wait(seconds * 1_000);
+        worker.end(unwritable());
+    }
     assert_eq!(
         worker.others.last(),
         Some(&Output::Stop(StopReason::CutOff { records: 1 }))
