@@ -37,6 +37,7 @@ mod lineage;
 mod membership;
 mod model;
 mod offset_expiry;
+mod offset_set;
 mod operators;
 mod order;
 mod out_of_order;

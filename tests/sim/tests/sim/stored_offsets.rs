@@ -1,9 +1,7 @@
 //! Decodes the stored forms of finished offsets and deferred records. It shares no code with the
 //! product, so the checks also pin the formats.
 
-use std::collections::BTreeSet;
-
-pub(crate) type Offsets = BTreeSet<i64>;
+use crate::offset_set::OffsetSet;
 
 /// The name in the key of a position entry: two parts, each after its length in four bytes.
 pub(crate) fn position_name(key: &[u8]) -> Option<&str> {
@@ -16,12 +14,12 @@ pub(crate) fn entry_lane(key: &[u8]) -> Option<&str> {
     position_name(key)?.strip_prefix("finished:")
 }
 
-pub(crate) fn in_entry(value: &[u8]) -> Offsets {
+pub(crate) fn in_entry(value: &[u8]) -> OffsetSet {
     decode(str::from_utf8(value.strip_prefix(&[2]).expect("format 2")).expect("text"))
 }
 
 /// The count and the listed offsets in the metadata of a committed offset.
-pub(crate) fn in_metadata(metadata: &str) -> (usize, Offsets) {
+pub(crate) fn in_metadata(metadata: &str) -> (usize, OffsetSet) {
     let mut words = metadata.split(' ');
     let field = words.find_map(|word| word.strip_prefix("finished=")?.split_once(':'));
     field.map_or_else(Default::default, |(count, listed)| {
@@ -30,10 +28,15 @@ pub(crate) fn in_metadata(metadata: &str) -> (usize, Offsets) {
 }
 
 /// The finished offsets above a committed offset. `None` if the count in its metadata is wrong.
-pub(crate) fn at_commit(offset: i64, metadata: &str, entry: Option<&Offsets>) -> Option<Offsets> {
+pub(crate) fn at_commit(
+    offset: i64,
+    metadata: &str,
+    entry: Option<&OffsetSet>,
+) -> Option<OffsetSet> {
     let (count, mut finished) = in_metadata(metadata);
     if finished.len() < count {
-        finished.extend(entry?.range(offset..));
+        let stored = entry?.starting_at(offset);
+        finished = finished.ranges().chain(stored.ranges()).collect();
     }
     (finished.len() == count).then_some(finished)
 }
@@ -55,7 +58,7 @@ pub(crate) fn body_position(key: &[u8]) -> Option<i64> {
     Some(i64::from_be_bytes(position.try_into().ok()?))
 }
 
-fn decode(text: &str) -> Offsets {
+fn decode(text: &str) -> OffsetSet {
     const DIGITS: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let (mut bounds, mut bound, mut shift) = (Vec::new(), 0, 0);
     for digit in text.chars().map(|c| DIGITS.find(c).expect("a digit")) {
@@ -67,5 +70,5 @@ fn decode(text: &str) -> Offsets {
         }
     }
     assert!(shift == 0 && bounds.len().is_multiple_of(2), "`{text}`");
-    bounds.chunks(2).flat_map(|run| run[0]..run[1]).collect()
+    bounds.chunks(2).map(|run| run[0]..run[1]).collect()
 }

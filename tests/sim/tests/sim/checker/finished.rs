@@ -15,7 +15,8 @@ use super::super::coverage::Situation;
 use super::super::exemption::Exemption;
 use super::super::lineage::RecordOrigin;
 use super::super::model::Pass;
-use super::super::stored_offsets::{self, Offsets};
+use super::super::offset_set::OffsetSet;
+use super::super::stored_offsets;
 use super::super::versions::order_key;
 use super::copies::Consumed;
 use super::jobs::is_open_job;
@@ -28,9 +29,9 @@ pub(super) type NewlyCommitted = Vec<(TopicPartition, Vec<i64>)>;
 #[derive(Debug, Default)]
 pub(super) struct Finished {
     /// Those above the committed offset.
-    offsets: BTreeMap<TopicPartition, Offsets>,
+    offsets: BTreeMap<TopicPartition, OffsetSet>,
     metadata: BTreeMap<TopicPartition, String>,
-    pub(super) entries: BTreeMap<TopicPartition, Offsets>,
+    pub(super) entries: BTreeMap<TopicPartition, OffsetSet>,
     /// The latest value of every position entry, by partition and name.
     positions: BTreeMap<(i32, String), Bytes>,
     /// When each offset was committed out of order.
@@ -39,7 +40,7 @@ pub(super) struct Finished {
 
 impl Finished {
     /// The group has lost the offset of a lane, and these offsets are finished above its checkpoint.
-    pub(super) fn expire(&mut self, place: TopicPartition, offsets: Offsets) {
+    pub(super) fn expire(&mut self, place: TopicPartition, offsets: OffsetSet) {
         self.metadata.remove(&place);
         self.offsets.insert(place, offsets);
     }
@@ -50,7 +51,7 @@ impl Finished {
     }
 
     pub(super) fn end(&self, place: TopicPartition) -> Option<i64> {
-        Some(self.offsets.get(&place)?.last()? + 1)
+        self.offsets.get(&place)?.end()
     }
 
     /// The metadata of a task's source offset.
@@ -76,7 +77,7 @@ impl Checker {
     pub(super) fn is_committed(&self, place: TopicPartition, offset: i64) -> bool {
         let finished = || self.finished.offsets.get(&place);
         offset < self.committed.get(&place).copied().unwrap_or(0)
-            || finished().is_some_and(|finished| finished.contains(&offset))
+            || finished().is_some_and(|finished| finished.contains(offset))
     }
 
     /// Applies the offsets and the entries of a committed transaction.
@@ -96,18 +97,20 @@ impl Checker {
             self.finished.metadata.insert(place, metadata.clone());
             let after = self.read_finished(place)?;
             let before = self.finished.offsets.remove(&place).unwrap_or_default();
-            let is_within = after.iter().all(|offset| new < *offset && *offset < end);
-            let forgets = before.range(new..).any(|offset| !after.contains(offset));
+            let is_within = after
+                .ranges()
+                .all(|range| new < range.start && range.end <= end);
+            let forgets = !before.starting_at(new).without(&after).is_empty();
             if new < old || new > end || !is_within || forgets {
                 let detail = format!(
                     "{place:?} is committed at {new} with {after:?} after {old} with {before:?}, its end is {end}"
                 );
                 return broken(Invariant::ONE_FATE_PER_RECORD, detail);
             }
-            let covered = (old..new).chain(after.iter().copied());
-            newly.push((place, covered.filter(|at| !before.contains(at)).collect()));
-            for offset in after.difference(&before) {
-                self.finished.since.insert((place, *offset), now);
+            let covered: OffsetSet = std::iter::once(old..new).chain(after.ranges()).collect();
+            newly.push((place, covered.without(&before).iter().collect()));
+            for offset in after.without(&before).iter() {
+                self.finished.since.insert((place, offset), now);
             }
             self.note_stored_form(place, metadata);
             self.finished.offsets.insert(place, after);
@@ -257,7 +260,7 @@ impl Checker {
         Ok(())
     }
 
-    fn read_finished(&self, place: TopicPartition) -> Result<Offsets, Breach> {
+    fn read_finished(&self, place: TopicPartition) -> Result<OffsetSet, Breach> {
         let (offset, metadata) = (self.committed[&place], &self.finished.metadata[&place]);
         let entry = self.finished.entries.get(&place);
         stored_offsets::at_commit(offset, metadata, entry).ok_or_else(|| Breach {

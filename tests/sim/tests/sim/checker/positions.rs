@@ -11,7 +11,8 @@ use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::coverage::Situation;
 use super::super::exemption::Exemption;
 use super::super::lineage::RecordOrigin;
-use super::super::stored_offsets::{Offsets, entry_lane};
+use super::super::offset_set::OffsetSet;
+use super::super::stored_offsets::entry_lane;
 use super::{Checker, broken};
 
 impl Checker {
@@ -118,9 +119,10 @@ impl Checker {
         }
         for place in places() {
             let noted = self.noted_offset(place);
-            let entry = self.exact_entry(place).into_iter().flatten();
-            let finished = entry.copied().filter(|at| *at >= noted).collect();
-            self.finished.expire(place, finished);
+            let finished = self
+                .exact_entry(place)
+                .map(|entry| entry.starting_at(noted));
+            self.finished.expire(place, finished.unwrap_or_default());
             self.committed.insert(place, noted);
         }
         Some(repeated)
@@ -163,19 +165,19 @@ impl Checker {
             cluster.counts(stored.by)
                 && self.is_committed(place, *at)
                 && !self.loss.contains(place, *at)
-                && entry.is_none_or(|entry| !entry.contains(at))
+                && entry.is_none_or(|entry| !entry.contains(*at))
         });
         repeated.map(|(at, _)| at)
     }
 
     /// The first uncommitted offset that the entry of a lane would make a worker skip.
     fn first_skipped(&self, place: TopicPartition) -> Option<i64> {
-        let mut entry = self.exact_entry(place)?.iter().copied();
+        let mut entry = self.exact_entry(place)?.iter();
         entry.find(|at| !self.is_committed(place, *at))
     }
 
     /// The entry of a lane counts only with an exact position.
-    fn exact_entry(&self, place: TopicPartition) -> Option<&Offsets> {
+    fn exact_entry(&self, place: TopicPartition) -> Option<&OffsetSet> {
         let is_exact = self.noted.get(&place)?.standing == PositionAccuracy::Exact;
         self.finished.entries.get(&place).filter(|_| is_exact)
     }

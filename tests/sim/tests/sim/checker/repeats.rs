@@ -9,7 +9,7 @@ use super::super::cluster::{Cluster, TopicPartition};
 use super::super::coverage::Situation;
 use super::super::lineage::RecordOrigin;
 use super::super::model::Pass;
-use super::super::stored_offsets::Offsets;
+use super::super::offset_set::OffsetSet;
 use super::super::swarm::SHORT_RETENTION;
 use super::{Checker, State};
 
@@ -58,7 +58,7 @@ impl Checker {
             return None;
         }
         let repeated = self.read_again(cluster, place, to)?;
-        self.finished.expire(place, Offsets::new());
+        self.finished.expire(place, OffsetSet::default());
         self.committed.insert(place, to);
         self.noted.remove(&place);
         self.reached.insert(Situation::Swarm("offsets reset"));
