@@ -95,7 +95,8 @@ fn rows() -> Vec<Scenario> {
             Scenario { edition: 1, ..row },
             Scenario {
                 workers: 3,
-                records: row.records * 2,
+                // One worker may take nearly all slots, and must not run out of records.
+                records: row.records * 3,
                 ..row
             },
         ]);
