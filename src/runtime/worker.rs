@@ -34,7 +34,6 @@ use redrive_kafka::copier::{self, CopierThread};
 use redrive_kafka::fail_point;
 use redrive_kafka::restore::restorer::{BackgroundResult, Loss, Restorer};
 use redrive_kafka::task_reader::case_loader::CaseLoader;
-use redrive_kafka::task_reader::deferred_reader::DeferredReader;
 use redrive_kafka::task_reader::expiry_scanner::ExpiryScanner;
 use redrive_kafka::task_reader::held_reader::HeldReader;
 use redrive_kafka::transaction::{TransactorError, TransactorSettings};
@@ -110,9 +109,7 @@ pub(crate) struct WorkerLoop {
     isolation: IsolationHandle,
     restorer: Restorer,
     case_loader: CaseLoader,
-    /// Present if the pipeline holds records.
-    held_reader: Option<HeldReader>,
-    deferred_reader: DeferredReader,
+    held_reader: HeldReader,
     /// Present if the pipeline expires keys.
     expiry_scanner: Option<ExpiryScanner>,
     /// Present if the pipeline has `sources`.

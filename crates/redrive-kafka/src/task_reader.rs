@@ -1,7 +1,6 @@
 //! Background readers for running tasks: cases, held and deferred records, and expired keys.
 
 pub mod case_loader;
-pub mod deferred_reader;
 pub mod expiry_scanner;
 pub mod held_reader;
 pub(crate) mod partition_reader;

@@ -54,12 +54,8 @@ impl WorkerLoop {
                     self.restorer.find_end(lookup);
                 }
             }
-            Output::LoadHeld(load) => {
-                if let Some(held_reader) = &self.held_reader {
-                    held_reader.load(load);
-                }
-            }
-            Output::LoadDeferred(load) => self.deferred_reader.load(*load)?,
+            Output::LoadHeld(load) => self.held_reader.load_held(load)?,
+            Output::LoadDeferred(load) => self.held_reader.load_deferred(load)?,
             Output::DeferredLost {
                 partition,
                 offsets,

@@ -33,7 +33,6 @@ use redrive_kafka::fail_point;
 use redrive_kafka::restore::restorer::Restorer;
 use redrive_kafka::restore::source_check::SourceCheck;
 use redrive_kafka::task_reader::case_loader::CaseLoader;
-use redrive_kafka::task_reader::deferred_reader::DeferredReader;
 use redrive_kafka::task_reader::expiry_scanner::ExpiryScanner;
 use redrive_kafka::task_reader::held_reader::HeldReader;
 use redrive_kafka::transaction::{Transactor, TransactorSettings};
@@ -117,10 +116,7 @@ impl WorkerLoop {
         }
         let order = &pipeline.policy.order;
         let case_loader = CaseLoader::new(kafka, pipeline, Arc::clone(&epochs), result_sink());
-        let held_reader = || HeldReader::start(kafka, pipeline, Arc::clone(&epochs), result_sink());
-        let held_reader = order.holds().then(held_reader).transpose()?;
-        let deferred_reader =
-            DeferredReader::new(kafka, pipeline, Arc::clone(&epochs), result_sink());
+        let held_reader = HeldReader::new(kafka, pipeline, Arc::clone(&epochs), result_sink());
         let expiry_scanner =
             |_| ExpiryScanner::start(kafka, pipeline, Arc::clone(&epochs), result_sink());
         let expiry_scanner = order.forget_after.map(expiry_scanner).transpose()?;
@@ -186,7 +182,6 @@ impl WorkerLoop {
             restorer,
             case_loader,
             held_reader,
-            deferred_reader,
             expiry_scanner,
             copier,
             has_new_list: false,

@@ -264,16 +264,6 @@ pub(crate) fn held_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig 
     with_role(config, kafka, pipeline, "held-consumer")
 }
 
-/// Like [`held_consumer`], for deferred records in the source.
-pub(crate) fn deferred_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
-    with_role(
-        held_consumer(kafka, pipeline),
-        kafka,
-        pipeline,
-        "deferred-consumer",
-    )
-}
-
 /// Like [`held_consumer`], for the committed records that the failures of a consumer name.
 pub(crate) fn origin_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
     let mut config = held_consumer(kafka, pipeline);

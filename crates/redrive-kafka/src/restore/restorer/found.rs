@@ -39,9 +39,9 @@ pub enum BackgroundResult {
     },
     /// Answer to [`super::Restorer::find_end`].
     End(FoundEnd),
-    /// Answer to [`crate::task_reader::held_reader::HeldReader::load`].
+    /// Answer to [`crate::task_reader::held_reader::HeldReader::load_held`].
     Held(LoadedHeld),
-    /// Answer to [`crate::task_reader::deferred_reader::DeferredReader::load`].
+    /// Answer to [`crate::task_reader::held_reader::HeldReader::load_deferred`].
     Deferred(Box<DeferredLoad>),
     /// The cases that earlier owners of a task wrote.
     Cases(LoadedCases),
