@@ -19,6 +19,7 @@ pub use input::MatchedSource;
 
 mod existing;
 mod input;
+mod input_retention;
 
 /// With fewer replicas, losing one broker stops a pipeline or loses records.
 const SAFE_REPLICATION: usize = 3;
@@ -256,13 +257,20 @@ impl TopicPlan {
             let is_guarded = pipeline.is_some_and(|it| it.policy.order.keeps_state());
             // A running copier keeps its partition count, so its successor would reorder keys.
             let has_sources = pipeline.is_some_and(|it| it.policy.sources.is_some());
-            let change = if let TopicAction::Grow { from, to } = change
+            let mut change = if let TopicAction::Grow { from, to } = change
                 && (is_guarded || has_sources)
             {
                 TopicAction::Hold { from, to }
             } else {
                 change
             };
+            if let (Some(pipeline), TopicKind::Own(spec)) = (pipeline, &wanted.kind)
+                && wanted.topic == pipeline.source
+            {
+                for text in input_retention::follow_sources(pipeline, spec, found, &mut change) {
+                    plan.add_warning(wanted.topic.as_str(), text);
+                }
+            }
             plan.warn(&wanted, here, &change);
             plan.steps.push(PlannedChange {
                 pipeline: wanted.pipeline,

@@ -348,26 +348,27 @@ fn a_source_with_append_times_is_a_warning_only_with_content_ids() {
     assert!(!warns(DefaultId::Origin, "LogAppendTime"));
 }
 
+fn sources_plan(keys: &str, found: &BTreeMap<TopicName, TopicDescription>) -> TopicPlan {
+    let text = format!(
+        "app = 't'\nkafka.bootstrap = 'k:1'\n[pipeline.p]\nsources = ['db.*', 'gone']\n\
+         start = 'latest'\nhandler.passthrough = {{}}\nretry.tiers = ['5s']\n{keys}"
+    );
+    let topology = Topology::compile(&text, "t", &redrive_topology::environment::Process);
+    TopicPlan::of(&topology.unwrap(), &Drained::default(), found)
+}
+
 /// The plan for a pipeline with `sources` and these keys, after one for two partitions was applied.
 fn plan_with_sources(keys: &str, source_limit: usize) -> TopicPlan {
-    let plan = |keys: &str, found: &BTreeMap<TopicName, TopicDescription>| {
-        let text = format!(
-            "app = 't'\nkafka.bootstrap = 'k:1'\n[pipeline.p]\nsources = ['db.*', 'gone']\n\
-             start = 'latest'\nhandler.passthrough = {{}}\nretry.tiers = ['5s']\n{keys}"
-        );
-        let topology = Topology::compile(&text, "t", &redrive_topology::environment::Process);
-        TopicPlan::of(&topology.unwrap(), &Drained::default(), found)
-    };
     let mut found = BTreeMap::from([
         (TopicName::new("db.a"), foreign_topic(7)),
         (TopicName::new("gone"), TopicDescription::Missing),
     ]);
-    found.extend(created_by(plan("topics.partitions = 2", &found)));
+    found.extend(created_by(sources_plan("topics.partitions = 2", &found)));
     found.insert(
         TopicName::new("db.b"),
         TopicDescription::sized(1, source_limit),
     );
-    plan(keys, &found)
+    sources_plan(keys, &found)
 }
 
 #[test]
@@ -402,4 +403,59 @@ fn the_plan_neither_grows_nor_shrinks_the_input_topic() {
         input("topics.partitions = 1"),
         TopicAction::Keep { partitions: 2 }
     );
+}
+
+/// One source with a retention of a day, one whose settings are hidden, and `db.b` with these.
+fn sources_keeping(policy: &str, millis: &str) -> BTreeMap<TopicName, TopicDescription> {
+    let source = |policy, millis| TopicDescription::Present {
+        partitions: 1,
+        replicas: 3,
+        config: config(&[("cleanup.policy", policy), (RETENTION_MS, millis)]),
+    };
+    let hidden = TopicDescription::ConfigHidden {
+        partitions: 1,
+        detail: "denied".to_owned(),
+    };
+    BTreeMap::from([
+        (TopicName::new("db.a"), source("delete", "86400000")),
+        (TopicName::new("db.b"), source(policy, millis)),
+        (TopicName::new("db.c"), hidden),
+    ])
+}
+
+fn warns_of_input(plan: &TopicPlan, text: &str) -> bool {
+    let mut warnings = plan.warnings.iter();
+    warnings.any(|warning| warning.topic == "t.p.input" && warning.text.contains(text))
+}
+
+#[test]
+fn a_new_input_topic_gets_the_longest_retention_of_its_sources_unless_one_is_set() {
+    let default = "topics.tier-retention = '2d'";
+    let set = "topics.config.input.'retention.ms' = 900000000";
+    for (keys, policy, source, expected, is_shorter) in [
+        (default, "delete", "1000", "604800000", false),
+        (default, "compact,delete", "9000000000", "9000000000", false),
+        (default, "delete", "-1", "-1", false),
+        (default, "compact", "-1", "604800000", true),
+        (set, "delete", "-1", "900000000", true),
+    ] {
+        let plan = sources_plan(keys, &sources_keeping(policy, source));
+        let TopicAction::Create(input) = &plan.steps[0].change else {
+            panic!("{plan:?}")
+        };
+        assert_eq!(input.config[RETENTION_MS], expected);
+        assert_eq!(warns_of_input(&plan, "are lost"), is_shorter, "{plan:?}");
+        assert_eq!(warns_of_input(&plan, "disk"), source != "1000", "{plan:?}");
+    }
+}
+
+#[test]
+fn an_existing_input_topic_with_a_shorter_retention_is_only_a_warning() {
+    let mut found = created_by(sources_plan("", &sources_keeping("delete", "1000")));
+    found.extend(sources_keeping("delete", "-1"));
+    let plan = sources_plan("", &found);
+    assert_eq!(plan.verdict(), PlanVerdict::Nothing);
+    for text in ["`db.b`", "set `retention.ms` to -1", "disk"] {
+        assert!(warns_of_input(&plan, text), "{plan:?}");
+    }
 }
