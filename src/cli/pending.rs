@@ -271,14 +271,13 @@ fn withdraw(
         &args.request_args.requester()?.0,
     );
     selection.check_for_change(args.all).map_err(not_prepared)?;
-    let mut names = PendingRecords::new(&context.client).names(selection, intent)?;
+    let selected = PendingRecords::new(&context.client).names(selection, intent)?;
+    let mut names = selected.waiting;
     note_unselected(selection, (Some(intent), word), context)?;
     if args.request_args.yes() && selection.has_only_names() {
         // Also send requests for named records that are no longer waiting. The owning task responds
         // that it is too late.
-        let named = (selection.terms.cases.iter()).filter_map(|name| Origin::read(name));
-        let gone: Vec<_> = named.filter(|name| !names.contains(name)).collect();
-        names.extend(gone);
+        names.extend(selected.unmatched);
     }
     if PendingRecords::new(&context.client).leaves_keys_blocked(intent) {
         print_stderr(format_args!(

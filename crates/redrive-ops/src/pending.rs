@@ -24,8 +24,10 @@ use redrive_core::record::redact::{Redacted, Redaction, Redactor};
 use redrive_core::state::Withdrawn;
 use redrive_core::state::deferred::{DEFERRED_LANE, SOURCE_LANE, Section};
 use redrive_core::time::Timestamp;
+use redrive_topology::model::Tier;
 
 mod due;
+mod moved;
 mod source;
 mod stored;
 
@@ -115,6 +117,15 @@ impl PendingSelection {
     }
 }
 
+/// The records that an action selects.
+#[derive(Debug)]
+pub struct SelectedNames {
+    /// Their current names, in the order of their requests.
+    pub waiting: Vec<Origin>,
+    /// The names in the selection that lead to no selected record.
+    pub unmatched: Vec<Origin>,
+}
+
 /// Reads the records that wait in retry tiers or in the source. It writes nothing.
 #[derive(Clone, Copy, Debug)]
 pub struct PendingRecords<'a> {
@@ -143,19 +154,22 @@ impl<'a> PendingRecords<'a> {
         Ok((first.into_values().collect(), all))
     }
 
-    /// The names of the selected records, in the order of their requests.
+    /// The names of the selected records.
     pub fn names(
         &self,
         selection: &PendingSelection,
         action: PendingAction,
-    ) -> Result<Vec<Origin>, DlqError> {
+    ) -> Result<SelectedNames, DlqError> {
         let mut names = Vec::new();
-        self.scan(selection, Some(action), |pending| names.push(pending.name))?;
+        let unmatched = self.scan(selection, Some(action), |pending| names.push(pending.name))?;
         // Tombstones are read apart from the other source records. A replay follows the order of the
         // dead letters, so that must be the order of the source.
         let is_source = |name: &Origin| name.topic.as_str() == SOURCE_LANE;
         names.sort_by_key(|name| is_source(name).then_some(name.offset));
-        Ok(names)
+        Ok(SelectedNames {
+            waiting: names,
+            unmatched,
+        })
     }
 
     /// The number of deferred source records that a list or a cancel takes only with
@@ -203,7 +217,47 @@ impl<'a> PendingRecords<'a> {
             )
     }
 
+    /// Passes each selected record to `each` once. An earlier name of a record selects its current
+    /// copy. Returns the names that select nothing.
     pub(crate) fn scan(
+        &self,
+        selection: &PendingSelection,
+        action: Option<PendingAction>,
+        mut each: impl FnMut(PendingRetry),
+    ) -> Result<Vec<Origin>, DlqError> {
+        let names = selection.terms.cases.iter();
+        let named: BTreeSet<_> = names.filter_map(|name| Origin::read(name)).collect();
+        let mut unmatched = named.clone();
+        self.scan_current(selection, action, |pending| {
+            unmatched.remove(&pending.name);
+            each(pending);
+        })?;
+        if unmatched.is_empty() {
+            return Ok(Vec::new());
+        }
+        let passed = &named - &unmatched;
+        let mut moved = moved::MovedRecords::read(self.client, &self.tiers()?, &unmatched)?;
+        if !moved.is_empty() {
+            let mut unnamed = selection.clone();
+            unnamed.terms.cases.clear();
+            self.scan_current(&unnamed, action, |pending| moved.offer(pending))?;
+        }
+        for current in moved.resolve(&mut unmatched)? {
+            if !passed.contains(&current.name) {
+                each(current);
+            }
+        }
+        Ok(unmatched.into_iter().collect())
+    }
+
+    /// Includes the removed tiers that still have a topic.
+    fn tiers(&self) -> Result<Vec<Tier>, DlqError> {
+        let removed = self.client.logs.removed_tiers()?;
+        Ok([self.client.pipeline.tiers.clone(), removed].concat())
+    }
+
+    /// Like [`Self::scan`], but a name selects only the record that waits under it now.
+    fn scan_current(
         &self,
         selection: &PendingSelection,
         action: Option<PendingAction>,
@@ -231,11 +285,7 @@ impl<'a> PendingRecords<'a> {
             })
         };
         let names: Vec<Origin> = names.iter().map(named).collect::<Result<_, _>>()?;
-        let tiers = [
-            self.client.pipeline.tiers.clone(),
-            self.client.logs.removed_tiers()?,
-        ]
-        .concat();
+        let tiers = self.tiers()?;
         let mut asked = lane
             .into_iter()
             .chain(names.iter().map(|name| name.topic.as_str()));

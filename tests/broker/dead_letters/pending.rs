@@ -137,6 +137,33 @@ fn a_bulk_request_leaves_no_record_waiting_even_in_a_pause() {
     assert_eq!(incident.calls().len(), 400);
 }
 
+mod full {
+    use super::*;
+
+    #[test]
+    fn a_record_is_shown_and_cancelled_by_an_earlier_name() {
+        let incident = Incident::begin(1, |draft| draft.tiers(&["1s", TIER]));
+        incident.set_failures(|_| Some(Class::Transient));
+        incident.send(1);
+        let tiers = &incident.fixture.pipeline.tiers;
+        let copies = |tier: usize| Kafka::shared().read(tiers[tier].topic.name.as_str());
+        eventually("the record is in the last tier", || copies(1).len() == 1);
+        let earlier = format!("retry.1s/0/{}", copies(0)[0].offset);
+        let current = format!("retry.30m/0/{}", copies(1)[0].offset);
+
+        for name in [earlier.as_str(), "source/0/0"] {
+            let shown = incident.json(0, &format!("pending show {name}"));
+            assert_eq!(shown["record"], current);
+        }
+        let cancel = format!("pending cancel {earlier} --yes");
+        incident.run(0, &cancel);
+        eventually("the record is cancelled", || {
+            incident.states() == json!({ "cancelled": 1 })
+        });
+        assert_contains(&incident.run(1, &cancel), &["too late"]);
+    }
+}
+
 mod soak {
     use std::time::Duration;
 

@@ -254,7 +254,7 @@ impl WithdrawRequest {
         (selection.check_for_change(self.all))
             .map_err(|error| not_prepared(error, "set one, or `all`"))?;
         if self.yes {
-            let names = records.names(&selection, action)?;
+            let names = records.names(&selection, action)?.waiting;
             let first = names.iter().take(MAX_WITHDRAWN);
             let requests: Vec<_> = first.map(|name| action.to_request(name)).collect();
             let remaining = names.len() - requests.len();
@@ -272,7 +272,7 @@ impl WithdrawRequest {
             selection.terms = selection.terms.read(&[], client.now())?.pinned();
         }
         let mut tiers = BTreeMap::new();
-        for name in records.names(&selection, action)? {
+        for name in records.names(&selection, action)?.waiting {
             *tiers.entry(name.topic.to_string()).or_default() += 1;
         }
         let matched = tiers.values().sum();
