@@ -4,7 +4,7 @@
 //! The transactional id is the same in every process, so a new copier fences its predecessor. After
 //! any failure, all clients are replaced and the committed offsets are read again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use rdkafka::error::KafkaError;
 
+use crate::admin::plan::MAX_MESSAGE_BYTES;
 use crate::client::background::{BackgroundThread, CancelFlag};
 use crate::client::config::SettingsError;
 use crate::client::error::ClientError;
@@ -28,12 +29,14 @@ use redrive_core::time::Monotonic;
 use redrive_core::worker::copier::{LIST_BYTES, Refusals};
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::copier_log::CopierLog;
+use redrive_topology::model::TopicConfig;
 
 mod backlog;
 mod discovery;
 mod lookup;
 mod origin_reader;
 mod session;
+mod size_limit;
 mod start;
 mod transaction;
 
@@ -61,6 +64,7 @@ impl CopierThread {
     /// runs task 0. `memory` is for records, in bytes.
     pub fn start(
         settings: &TransactorSettings,
+        topic_config: &TopicConfig,
         telemetry: Arc<Telemetry>,
         memory: usize,
         answer: impl Fn(BackgroundResult) + Send + 'static,
@@ -77,6 +81,8 @@ impl CopierThread {
             log: CopierLog::new(telemetry),
             refusals: Refusals::default(),
             needs_strong_codec: false,
+            has_fixed_size_limit: topic_config.of("input").contains_key(MAX_MESSAGE_BYTES),
+            oversized: BTreeSet::new(),
             list_bytes: LIST_BYTES,
             partitions: None,
             adopted: BTreeMap::new(),
@@ -139,6 +145,10 @@ struct Context {
     refusals: Refusals,
     /// A copy was too large with the fast codec, so copies now get that of the tiers.
     needs_strong_codec: bool,
+    /// `topics.config` sets the input topic's size limit, so it does not follow the sources.
+    has_fixed_size_limit: bool,
+    /// The topics that wait until the input topic has their size limit.
+    oversized: BTreeSet<TopicName>,
     /// The longest stored list of sources. It falls when the brokers refuse one.
     list_bytes: usize,
     /// The input topic's partition count at the start of task 0. Another would move keys.

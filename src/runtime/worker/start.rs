@@ -131,8 +131,13 @@ impl WorkerLoop {
         };
         let tiers = Lanes::new(kafka, pipeline, prefetch(setup.memory.lanes()), wake())?;
         let copier_bytes = setup.memory.copier();
-        let copier =
-            CopierThread::start(&settings, reporter.telemetry(), copier_bytes, result_sink())?;
+        let copier = CopierThread::start(
+            &settings,
+            &setup.config.topic_config,
+            reporter.telemetry(),
+            copier_bytes,
+            result_sink(),
+        )?;
         let source_bytes = setup.memory.source() - copier.as_ref().map_or(0, |_| copier_bytes);
         fail_point!(BeforeSubscribe);
         let source = SourceConsumer::subscribe(

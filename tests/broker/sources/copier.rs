@@ -137,7 +137,9 @@ fn a_producer_cannot_forge_an_origin() {
 fn a_record_that_is_too_large_becomes_a_reference_in_its_place() {
     let scene = Scene::new(draft().property("compression.type", "'none'"), &[("a", 1)]);
     let (kafka, input) = (scene.test.kafka, scene.test.source());
-    let _process = run(&scene.test.text);
+    // Without a fixed limit, the topic would wait for a higher one.
+    let fixed = ".topics]\nconfig.input.'max.message.bytes' = 1114124";
+    let _process = run(&scene.test.text.replace(".topics]", fixed));
     kafka.alter(&scene.topic("a"), "max.message.bytes", "9000000");
     let large = "x".repeat(8_000_000);
     scene.send("a", &[("k", "1"), ("k", &large), ("k", "3")]);
@@ -260,4 +262,33 @@ fn a_list_above_the_limit_of_offset_metadata_is_stored_in_its_short_form() {
     assert!(log.contents().contains("storing a shorter form"));
     let (_, report) = crate::failover::run_command(&text, "doctor", None);
     assert!(report.contains("workers can run despite this"), "{report}");
+}
+
+mod full {
+    use super::*;
+
+    #[test]
+    fn a_new_topic_with_larger_records_waits_alone_until_the_limits_are_raised() {
+        let scene = Scene::new(draft(), &[("a", 1)]);
+        let kafka = scene.test.kafka;
+        kafka.alter(scene.test.output(), "max.message.bytes", "3000000");
+        let (_process, log) = Binary::run_captured_with(&scene.test.text, 0, "info", &[]);
+        fill(&scene, "a", None, 1);
+        scene.test.await_outputs(1);
+
+        kafka.create(&scene.topic("b"), 1, &[("max.message.bytes", "3000000")]);
+        let large = incompressible(2_000_000);
+        let record = (Some(&b"k"[..]), Some(&large[..]));
+        kafka.produce(&scene.topic("b"), None, &[record; 5]);
+        eventually("the remedy is logged", || {
+            log.contents()
+                .contains("`redrive topics apply` to raise the limit")
+        });
+        fill(&scene, "a", None, 1);
+        assert_eq!(copies(&scene, 2), ["a/0/0", "a/0/1"]);
+
+        assert_eq!(scene.command("topics apply").0, Some(0));
+        scene.test.await_outputs(7);
+        assert!(scene.test.dead_letters().is_empty());
+    }
 }

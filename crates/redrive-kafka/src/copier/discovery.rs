@@ -41,7 +41,8 @@ impl Session<'_> {
         }
         self.copier.held().for_each(|name| log.held(name, now));
         self.context.refusals.on_discovered(&survey.listed);
-        let due = self.copier.discover(survey.listed.clone(), now);
+        let mut due = self.copier.discover(survey.listed.clone(), now);
+        due.retain(|name| !self.waits_for_size_limit(name));
         backlog::track(self.context, &self.copier, &mut self.lookup, true);
         if due.is_empty() {
             return Ok(());

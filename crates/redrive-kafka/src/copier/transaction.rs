@@ -256,11 +256,12 @@ impl Session<'_> {
         copies: &Copies,
     ) -> Failure {
         let origins = refused.iter().filter_map(|it| copies.origins.get(*it));
-        if record_defect(code) == Some(RecordDefect::TooLarge)
-            && (!mem::replace(&mut self.context.needs_strong_codec, true)
-                || (self.context.refusals).on_refused(&Vec::from_iter(origins.cloned())))
-        {
-            return Failure::Outdated;
+        if record_defect(code) == Some(RecordDefect::TooLarge) {
+            match self.on_too_large(&Vec::from_iter(origins.cloned())) {
+                Ok(true) => return Failure::Outdated,
+                Ok(false) => {}
+                Err(failure) => return failure,
+            }
         }
         let cause = self.producer.transaction_error();
         let cause = cause.map_or_else(|| code.to_string(), |it| it.into_detail());

@@ -59,6 +59,11 @@ pub enum Trouble {
     GroupRetries(String, TopicName),
     #[error("the start groups `{0}` and `{1}` have different offsets\nhint: list only one of them")]
     GroupsDiffer(String, String),
+    #[error(
+        "a record is too large for the input topic, whose `max.message.bytes` is {input}; this topic \
+         allows {topic}\nhint: run `redrive topics apply` to raise the limit; copying then resumes"
+    )]
+    SizeLimit { topic: usize, input: usize },
     #[error("{0}")]
     Unreadable(String),
 }
@@ -75,6 +80,7 @@ impl Trouble {
             | Self::GroupUnfinished(..)
             | Self::GroupRetries(..)
             | Self::GroupsDiffer(..) => "start",
+            Self::SizeLimit { .. } => "size-limit",
             Self::Unreadable(_) => "unreadable",
         }
     }
