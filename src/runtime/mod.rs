@@ -161,11 +161,7 @@ pub(crate) fn run_with(
                 audit: topology.audit.name.clone(),
                 transactional_id: format!("{}.{}.{instance}.{thread}", topology.app, pipeline.name),
                 batch_bytes,
-                topology: StoredTopology::of(
-                    &pipeline,
-                    config.unwrap,
-                    !config.http.routes.is_empty(),
-                ),
+                topology: StoredTopology::of(&pipeline, config.unwrap),
             };
             let setup = WorkerSetup {
                 transactor,

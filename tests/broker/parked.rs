@@ -111,8 +111,9 @@ fn parked_records_stay_within_the_memory_limit_also_after_a_restore() {
 }
 
 #[test]
-fn a_task_reports_that_it_has_reached_the_held_record_limit() {
-    let (parking, probes) = (with_a_retry("held-per-key = 2\n"), Probes::on_free_port());
+fn a_task_with_one_order_key_reports_that_it_has_reached_the_held_record_limit() {
+    let parking = with_a_retry("held-per-key = 2\nkey = 'partition'\n");
+    let probes = Probes::on_free_port();
     send(&parking, "k", &["a", "b"]);
     let _process = Binary::run(
         &parking

@@ -325,11 +325,6 @@ impl Deferral {
         self.rotation.mark(tenant);
     }
 
-    /// Marks the next tenants that no check has reached. Returns whether there are any.
-    pub(crate) const fn mark_next_for_check(&mut self) -> bool {
-        !self.is_loading && self.rotation.advance()
-    }
-
     /// Whether no record is about to be admitted.
     pub(crate) fn is_idle(&self) -> bool {
         self.rotation.is_idle() && !self.is_loading
@@ -541,9 +536,9 @@ impl Deferral {
         }
     }
 
-    /// Frees the loaded records of a tenant from this position on. They are picked again later.
-    pub(crate) fn unload(&mut self, tenant: &Tenant, from: Offset) {
-        let first = |it: &Backlog| Some(*it.loaded.range(from..).next()?.0);
+    /// Frees the loaded records of a tenant. They are picked again later.
+    pub(crate) fn unload(&mut self, tenant: &Tenant) {
+        let first = |backlog: &Backlog| backlog.loaded.keys().next().copied();
         while let Some(offset) = self.backlogs.get(tenant).and_then(first) {
             self.unpick(offset);
         }

@@ -49,6 +49,10 @@ impl MemoryBudget {
         self.deferred / 3 < self.limit / 2
     }
 
+    pub(crate) const fn has_deferred(&self) -> bool {
+        self.deferred > 0
+    }
+
     /// The list of a task's deferred records has changed its size.
     pub(crate) const fn resize_deferred(&mut self, before: usize, after: usize) {
         self.deferred = self.deferred.saturating_sub(before).saturating_add(after);

@@ -71,7 +71,9 @@ impl Processor {
     ) -> Self {
         // The released actions cannot read deferred records.
         options.tenants = None;
-        let policy = Arc::new(join(Arc::unwrap_or_clone(policy), options));
+        let mut policy = join(Arc::unwrap_or_clone(policy), options);
+        policy.deferral.is_supported = false;
+        let policy = Arc::new(policy);
         Self {
             engine: Engine::new(EngineConfig::new(policy), None, writer, seed),
             finished: BTreeMap::new(),

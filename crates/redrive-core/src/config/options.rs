@@ -43,6 +43,8 @@ impl Default for OutOfOrderLimits {
 /// The thresholds of deferral. The simulation lowers them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeferralLimits {
+    /// Whether the runtime can read deferred records again.
+    pub is_supported: bool,
     /// The most tenants of a task whose backlogs are checked and loaded at a time.
     pub tenants: usize,
     /// The most records of one tenant that are loaded at a time.
@@ -53,13 +55,14 @@ pub struct DeferralLimits {
     pub short_backlog: u64,
     /// A key with fewer queued records is not what fills the queues.
     pub long_queue: usize,
-    /// Once a task has parked this many records, further ones are deferred instead.
+    /// With tenants, a task parks at most this many records. Further ones are deferred.
     pub parked: usize,
 }
 
 impl Default for DeferralLimits {
     fn default() -> Self {
         Self {
+            is_supported: true,
             tenants: 1_000,
             load_size: 512,
             load_span: 20_000,

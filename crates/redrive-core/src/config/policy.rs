@@ -171,6 +171,14 @@ impl Default for Policy {
 }
 
 impl Policy {
+    /// Whether a source record is deferred if it fits neither in memory nor among the held records.
+    /// Otherwise its lane pauses.
+    pub fn defers_overflow(&self) -> bool {
+        let has_other_keys = self.order.key != OrderKey::Partition || self.sources.is_some();
+        // A consumer's failure is matched with its return when it is first read.
+        self.deferral.is_supported && has_other_keys && self.consumer.is_none()
+    }
+
     /// The topic through which records return to a team's own consumer, if that is the handler.
     pub fn return_to(&self) -> Option<&TopicName> {
         self.consumer.as_ref().and(self.outputs.main.as_ref())

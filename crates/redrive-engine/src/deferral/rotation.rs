@@ -20,8 +20,6 @@ pub(super) struct Rotation {
     loaded: BTreeSet<Tenant>,
     /// The tenant that had the latest turn.
     last: Option<Tenant>,
-    /// How many backlogs have had no turn since the latest change.
-    unchecked: usize,
     /// The turns since a record was last loaded.
     turns_since_load: usize,
     /// The most tenants that have loaded records.
@@ -30,7 +28,7 @@ pub(super) struct Rotation {
 
 impl Rotation {
     pub(super) const fn on_change(&mut self, backlogs: usize) {
-        (self.is_due, self.unchecked) = (backlogs > 0, backlogs);
+        self.is_due = backlogs > 0;
     }
 
     pub(super) fn mark(&mut self, tenant: Tenant) {
@@ -56,12 +54,6 @@ impl Rotation {
         backlogs <= self.size || backlogs <= self.turns_since_load
     }
 
-    /// Makes the next turn due, unless every backlog has had one. Returns whether it is.
-    pub(super) const fn advance(&mut self) -> bool {
-        self.is_due |= self.unchecked > 0;
-        self.is_due
-    }
-
     /// How many tenants share the memory for loaded records.
     pub(super) fn sharing(&self, backlogs: usize) -> usize {
         backlogs.min(self.size).max(1)
@@ -83,7 +75,6 @@ impl Rotation {
             return tenants;
         }
         if all_fit {
-            self.unchecked = 0;
             return backlogs.keys().map(|it| (it.clone(), can_load)).collect();
         }
         let has_loaded = |it: &Tenant| backlogs.get(it).is_some_and(|it| !it.loaded.is_empty());
@@ -97,7 +88,6 @@ impl Rotation {
                 tenants.insert(tenant.clone(), true);
                 self.last = Some(tenant.clone());
             }
-            self.unchecked = self.unchecked.saturating_sub(count);
             self.turns_since_load = self.turns_since_load.saturating_add(count);
         }
         tenants

@@ -43,7 +43,7 @@ const MAX_PASSES: usize = 3;
 const HEALTH_LASTS: Duration = Duration::from_secs(60);
 
 /// How often waiting records, backlogs and idle tenants are checked.
-const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A record that would wait longer than this for its tenant's limits is deferred.
 const MAX_WAIT: Duration = Duration::from_millis(250);
@@ -81,7 +81,6 @@ pub(super) struct Tenants {
     has_queued_newcomer: bool,
     evidence: Evidence,
     hanging: HangingSlots,
-    sweep_at: Option<Monotonic>,
 }
 
 /// Slots by weight, slot time by weight, and the order of arrival.
@@ -159,7 +158,6 @@ impl Tenants {
             has_queued_newcomer: false,
             evidence: Evidence::default(),
             hanging: HangingSlots::new(timeout),
-            sweep_at: None,
         }
     }
 
@@ -442,17 +440,8 @@ impl Tenants {
         }
     }
 
-    /// Whether the next [`Self::sweep`] is due. `has_backlog` keeps the sweeps going.
-    pub(super) fn is_sweep_due(
-        &mut self,
-        has_backlog: impl FnOnce() -> bool,
-        now: Monotonic,
-    ) -> bool {
-        let is_due = self.sweep_at.take_if(|at| *at <= now).is_some();
-        if self.sweep_at.is_none() && (!self.active.is_empty() || has_backlog()) {
-            self.sweep_at = Some(now.plus(SWEEP_INTERVAL));
-        }
-        is_due
+    pub(super) fn has_active(&self) -> bool {
+        !self.active.is_empty()
     }
 
     /// Forgets idle tenants, and takes out the records that have waited too long and `can_evict`.
@@ -554,8 +543,7 @@ impl Tenants {
 
     /// When something may change without another event.
     pub(super) fn next_deadline(&self) -> Option<Monotonic> {
-        let unblocks_at = self.blocked.first().map(|(at, _)| *at);
-        unblocks_at.into_iter().chain(self.sweep_at).min()
+        self.blocked.first().map(|(at, _)| *at)
     }
 
     pub(super) fn statuses(&self, now: Monotonic) -> impl Iterator<Item = (&Tenant, TenantStatus)> {

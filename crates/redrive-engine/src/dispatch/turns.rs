@@ -9,7 +9,7 @@ use redrive_core::config::batch::OutcomeScope;
 use redrive_core::config::limits::{Share, Shares};
 use redrive_core::config::policy::Policy;
 use redrive_core::config::tenant::{Tenant, TenantLimits, TenantState, TenantStatus, top_tenants};
-use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::headers::job;
 use redrive_core::record::position::Lane;
 use redrive_core::time::Monotonic;
@@ -21,7 +21,7 @@ use super::limits::WorkerLimits;
 use super::queue::{self, End, QueuePosition};
 use super::scheduler::Scheduler;
 use super::skip;
-use super::tenants::{Capacity, Demand, Tenants, is_named};
+use super::tenants::{Capacity, Demand, SWEEP_INTERVAL, Tenants, is_named};
 use super::{Completion, recovery};
 use crate::call::DestinationId;
 use crate::context::Context;
@@ -41,6 +41,7 @@ pub(crate) struct Turns {
     evicted: VecDeque<DeliveryId>,
     /// The most calls that one destination may have in flight.
     ceiling: Option<usize>,
+    sweep_at: Option<Monotonic>,
 }
 
 impl Turns {
@@ -50,6 +51,7 @@ impl Turns {
             tenants: policy.tenants.clone().map(tenants),
             evicted: VecDeque::new(),
             ceiling,
+            sweep_at: None,
         }
     }
 
@@ -67,18 +69,34 @@ impl Turns {
         queues: impl FnOnce() -> bool,
         cx: &Context<'_>,
     ) -> bool {
-        let Some(tenants) = &self.tenants else {
-            return false;
-        };
-        let is_behind = || tenants.is_congested(tenant, self.capacity(cx), cx.now.mono);
-        (is_paused(task, tenant) || is_behind() == Some(true) || queues())
+        let waits_for_tenant = self.tenants.as_ref().is_some_and(|tenants| {
+            is_paused(task, tenant)
+                || tenants.is_congested(tenant, self.capacity(cx), cx.now.mono) == Some(true)
+        });
+        (waits_for_tenant || queues())
+            && cx.policy.defers_overflow()
             && cx.memory.has_room_for_deferred()
     }
 
-    /// Whether the next record of a tenant is its probe, which goes before its backlog.
-    pub(crate) fn awaits_probe(&self, tenant: &Tenant, cx: &Context<'_>) -> bool {
-        let is_probe = |it: &Tenants| it.is_congested(tenant, self.capacity(cx), cx.now.mono);
-        self.tenants.as_ref().map(is_probe) == Some(None)
+    /// Whether a source record would pass the deferred records of its tenant, or take the job slot
+    /// whose turn is another tenant's.
+    pub(crate) fn is_out_of_turn(
+        &self,
+        task: &Task,
+        tenant: &Tenant,
+        envelope: &Envelope,
+        cx: &Context<'_>,
+    ) -> bool {
+        let Some(tenants) = &self.tenants else {
+            return false;
+        };
+        let is_probe = || {
+            tenants
+                .is_congested(tenant, self.capacity(cx), cx.now.mono)
+                .is_none()
+        };
+        task.deferral.has_long_backlog(tenant, &cx.policy.deferral) && !is_probe()
+            || task.dispatch.awaits_job_slot() && !task.dispatch.has_job_slot(envelope)
     }
 
     pub(crate) fn demand(&self, task: &Task, tenant: &Tenant, cx: &Context<'_>) -> Demand {
@@ -256,19 +274,13 @@ impl Turns {
 
     /// Ends the delivery of one record that should not wait for its tenant in memory.
     pub(super) fn evict(&mut self, tasks: &mut Tasks, cx: &mut Context<'_>) -> Option<Completion> {
-        let (capacity, now) = (self.capacity(cx), cx.now.mono);
-        let tenants = self.tenants.as_mut()?;
-        let has_backlog = |task: &Task| !task.deferral.stored().is_empty();
-        if tenants.is_sweep_due(|| tasks.iter().any(has_backlog), now) {
-            let can_evict = |id: DeliveryId| {
-                let task = tasks.get(id.partition);
-                task.is_some_and(|task| can_leave(task, id, cx))
-            };
-            self.evicted.extend(tenants.sweep(capacity, now, can_evict));
-            for task in tasks.iter_mut().filter(|task| has_backlog(task)) {
-                task.deferral.mark_all_for_check();
-                cx.outbox.mark_dirty(task.partition);
-            }
+        let now = cx.now.mono;
+        let is_due = self.sweep_at.take_if(|at| *at <= now).is_some();
+        if cx.memory.has_deferred() || self.tenants.as_ref().is_some_and(Tenants::has_active) {
+            self.sweep_at.get_or_insert(now.plus(SWEEP_INTERVAL));
+        }
+        if is_due {
+            self.sweep(tasks, cx);
         }
         loop {
             let id = self.evicted.pop_front()?;
@@ -387,7 +399,8 @@ impl Turns {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Monotonic> {
-        self.tenants.as_ref().and_then(Tenants::next_deadline)
+        let unblocks_at = self.tenants.as_ref().and_then(Tenants::next_deadline);
+        unblocks_at.into_iter().chain(self.sweep_at).min()
     }
 
     pub(super) fn purpose(&self) -> Purpose {
@@ -438,6 +451,25 @@ impl Turns {
         self.tenants
             .as_ref()
             .is_some_and(|it| it.fails_alone(tenant, now))
+    }
+
+    /// Evicts the records that have waited too long, and lets the tasks check their backlogs.
+    fn sweep(&mut self, tasks: &mut Tasks, cx: &mut Context<'_>) {
+        let capacity = self.capacity(cx);
+        if let Some(tenants) = &mut self.tenants {
+            let can_evict = |id: DeliveryId| {
+                let task = tasks.get(id.partition);
+                task.is_some_and(|task| can_leave(task, id, cx))
+            };
+            self.evicted
+                .extend(tenants.sweep(capacity, cx.now.mono, can_evict));
+        }
+        for task in tasks.iter_mut() {
+            if !task.deferral.stored().is_empty() {
+                task.deferral.mark_all_for_check();
+                cx.outbox.mark_dirty(task.partition);
+            }
+        }
     }
 
     fn capacity(&self, cx: &Context<'_>) -> Capacity {

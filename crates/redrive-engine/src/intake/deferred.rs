@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use redrive_core::config::options::CommitOrder;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::failure::class::Reason;
 use redrive_core::record::Record;
@@ -35,21 +36,13 @@ pub(super) fn check_source_record(
     };
     let (deferral, offset) = (&task.deferral, input::offset(envelope));
     let follows = |key| deferral.last_deferred_before(key, offset).is_some();
+    let turns = dispatcher.turns();
+    let queues = || {
+        turns.is_out_of_turn(task, tenant, envelope, cx) || crowds_out_others(task, envelope, cx)
+    };
     let is_deferred = cx.policy.order.key_of(envelope).is_some_and(follows)
         || deferral.stored().get(offset).is_some()
-        || matches!(admission, Admission::Deliver { .. })
-            && dispatcher.turns().defers(
-                task,
-                tenant,
-                || {
-                    task.deferral.has_long_backlog(tenant, &cx.policy.deferral)
-                        && !dispatcher.turns().awaits_probe(tenant, cx)
-                        || crowds_out_others(task, envelope, cx)
-                        // The deferred records of all tenants take turns for the slots.
-                        || task.dispatch.awaits_job_slot() && !task.dispatch.has_job_slot(envelope)
-                },
-                cx,
-            );
+        || matches!(admission, Admission::Deliver { .. }) && turns.defers(task, tenant, queues, cx);
     if !is_deferred {
         return admission;
     }
@@ -108,7 +101,13 @@ fn crowds_out_others(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool
         .map_or(0, |it| it.window.behind_key());
     let long_queue = cx.policy.deferral.long_queue;
     let is_crowded = queued >= long_queue
-        && (queued >= cx.policy.out_of_order.queued / 2 || cx.memory.are_queues_half_full());
+        && match task.commit_order {
+            CommitOrder::Key => {
+                queued >= cx.policy.out_of_order.queued / 2 || cx.memory.are_queues_half_full()
+            }
+            // This order is chosen so that the offset waits for a slow record.
+            CommitOrder::Partition => false,
+        };
     is_crowded && task.order.queue_length(envelope, &cx.policy.order) >= long_queue
         || task.order.overfull_key(envelope, cx.policy).is_some()
 }
@@ -133,14 +132,12 @@ pub(super) fn release(
     let (mut offsets, mut turns) = (Vec::new(), Vec::new());
     for (tenant, may_pick) in task.deferral.take_tenants_to_check(&cx.policy.deferral) {
         let demand = dispatcher.turns().demand(task, &tenant, cx);
-        if task.order.pauses_source() {
-            task.deferral.unload(&tenant, end);
-        } else if cx.policy.order.parks().is_some() {
+        if cx.policy.order.parks().is_some() {
             let key = |envelope: &Envelope| task.order.overfull_key(envelope, cx.policy);
             task.deferral.park(&tenant, key);
         }
         if demand.to_load == 0 {
-            task.deferral.unload(&tenant, Section::Front.start());
+            task.deferral.unload(&tenant);
         } else if may_pick {
             let budget = LoadBudget {
                 records: demand.to_load,
@@ -165,10 +162,6 @@ pub(super) fn release(
         let load = task.deferral.start_load(offsets);
         request_load(task, load, max_bytes / 2, cx);
     }
-    // Without the `tenants` table, no timer checks the other backlogs later.
-    if cx.policy.tenants.is_none() && task.deferral.mark_next_for_check() {
-        cx.outbox.mark_dirty(task.partition);
-    }
     // The window may have room for only one record at a time, so the first tenant changes.
     let admitted = task.lane(Lane::Held).map_or(0, |lane| lane.next_read.0);
     let first = usize::try_from(admitted)
@@ -186,10 +179,6 @@ pub(super) fn release(
 
 /// The position below which records may be loaded.
 fn loadable_end(task: &Task) -> Offset {
-    // Source records could be parked too. The retries that their keys wait for must go on.
-    if task.order.pauses_source() {
-        return Section::Source.start();
-    }
     let read_to = task.lane(Lane::Source).map_or(Offset(0), |source| {
         source.first_unadmitted().max(source.committed)
     });
@@ -344,7 +333,7 @@ fn next_ready(
     cx: &Context<'_>,
 ) -> Option<Offset> {
     let is_ready = |position, envelope: &Envelope| match Section::of(position) {
-        Section::Source => !task.order.pauses_source() && is_next_of_key(task, envelope, cx),
+        Section::Source => is_next_of_key(task, envelope, cx),
         Section::Front | Section::Back => !task.order.is_owned(envelope, &cx.policy.order),
     };
     task.deferral

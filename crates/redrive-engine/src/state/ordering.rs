@@ -134,14 +134,18 @@ impl KeyOrder {
 
     /// Whether a new record of this key would be parked, and should be deferred instead.
     pub(crate) fn has_no_room_to_park(&self, key: KeyHash, policy: &Policy) -> bool {
-        let (store, most) = (
-            self.store.as_deref(),
-            policy.deferral.parked.min(policy.order.held.per_key / 2),
-        );
-        let is_full = |it: &KeyStore| it.worker_is_full || it.held.count() >= most;
-        let store = store.filter(|it| it.mode == OrderMode::Arrival && is_full(it));
-        let state = store.and_then(|store| store.held.get(key));
-        state.is_some_and(|it| !it.blockers.waiting.is_empty() || it.has_unreleased())
+        let store = self.store.as_deref();
+        let Some(store) = store.filter(|store| store.mode == OrderMode::Arrival) else {
+            return false;
+        };
+        let per_key = policy.order.held.per_key;
+        // The held records of a stopped tenant would be written once more when they are released.
+        let prefers_deferral = policy.tenants.is_some()
+            && store.held.count() >= policy.deferral.parked.min(per_key / 2);
+        store.held.get(key).is_some_and(|state| {
+            (!state.blockers.waiting.is_empty() || state.has_unreleased())
+                && (prefers_deferral || !store.has_room(key, per_key))
+        })
     }
 
     /// Whether records can be held behind their key.

@@ -82,7 +82,7 @@ impl<'a> FailoverClient<'a> {
 
     /// Whether an offset was committed under a topology with other idempotency keys.
     pub fn has_other_ids(&self, metadata: &str, unwrap: Option<Unwrap>) -> bool {
-        let now = StoredTopology::of(self.pipeline, unwrap, false).hashes;
+        let now = StoredTopology::of(self.pipeline, unwrap).hashes;
         Hashes::read(metadata).is_some_and(|then| then.ids != now.ids)
     }
 

@@ -13,7 +13,9 @@ use bytes::Bytes;
 use redrive_core::config::options::DefaultId;
 use redrive_core::config::policy::{OrderKey, Source};
 use redrive_core::config::sources::Placement;
+use redrive_core::record::headers::Packed;
 use redrive_core::record::pointer::Pointer;
+use redrive_core::state::deferred::is_deferral_key;
 use redrive_core::state::guard::{MICROSECONDS_KEY, Precision, fingerprint};
 use redrive_core::state::{Setting, StateEntry};
 use redrive_core::worker::event::{Target, Transaction, Write};
@@ -31,6 +33,8 @@ pub struct StoredTopology {
     pub(crate) hashes: Hashes,
     pub(crate) settings: Settings,
     precision: Precision,
+    /// Otherwise the order key is stored only along with deferred records.
+    always_uses_key: bool,
 }
 
 /// The word `topology=<stores>.<lanes>.<ids>` of the offset metadata.
@@ -49,7 +53,7 @@ pub(crate) struct Hashes {
 pub(crate) struct Settings(BTreeMap<Setting, String>);
 
 impl StoredTopology {
-    pub fn of(pipeline: &Pipeline, unwrap: Option<Unwrap>, has_routes: bool) -> Self {
+    pub fn of(pipeline: &Pipeline, unwrap: Option<Unwrap>) -> Self {
         let location = |source| location(source, unwrap);
         let (policy, order) = (&pipeline.policy, &pipeline.policy.order);
         let stores = [&pipeline.state, &pipeline.cases, &pipeline.dead_letter];
@@ -74,14 +78,12 @@ impl StoredTopology {
         // An unused setting keeps its stored value, because the state that it describes stays too.
         let mut settings = BTreeMap::from([(Setting::Group, format!("`{}`", pipeline.group))]);
         settings.extend(placement.map(|it| (Setting::Placement, it.to_owned())));
-        if order.keeps_state() || policy.tenants.is_some() || has_routes {
-            let key = match &order.key {
-                OrderKey::Record => "the record key".to_owned(),
-                OrderKey::Partition => "the partition".to_owned(),
-                OrderKey::Value(pointer) => field(pointer, unwrap),
-            };
-            settings.insert(Setting::Key, key);
-        }
+        let key = match &order.key {
+            OrderKey::Record => "the record key".to_owned(),
+            OrderKey::Partition => "the partition".to_owned(),
+            OrderKey::Value(pointer) => field(pointer, unwrap),
+        };
+        settings.insert(Setting::Key, key);
         if order.is_guarded() {
             let unit = match policy.version_precision {
                 Precision::Milliseconds => "",
@@ -100,27 +102,33 @@ impl StoredTopology {
             },
             settings: Settings(settings),
             precision: policy.version_precision,
+            always_uses_key: order.keeps_state() || policy.tenants.is_some(),
         }
     }
 
     /// Adds the settings for each task that the transaction checkpoints. An owner writes a checkpoint
     /// with its first records, so the settings are never older than the state.
     pub fn add_entries(&self, transaction: &mut Transaction) {
-        let is_checkpoint = |write: &&Write| {
-            let entry = StateEntry::read(write.key.as_deref(), None);
-            matches!(entry, Ok(StateEntry::Position { .. }))
+        if !self.always_uses_key {
+            for deferral in one_per_task(transaction, is_deferral_key) {
+                transaction
+                    .writes
+                    .extend(self.settings.entry(Setting::Key, &deferral));
+            }
+        }
+        let is_checkpoint = |key: &[u8]| {
+            matches!(
+                StateEntry::read(Some(key), None),
+                Ok(StateEntry::Position { .. })
+            )
         };
-        let checkpoints: BTreeMap<_, _> = (transaction.writes.iter())
-            .filter(|write| write.target == Target::State)
-            .filter(is_checkpoint)
-            .map(|write| (write.partition, write.clone()))
-            .collect();
-        for checkpoint in checkpoints.into_values() {
-            let entries = self.settings.0.iter().map(|(setting, text)| Write {
-                key: Some(Bytes::from_static(setting.key())),
-                value: Some([&[FORMAT], text.as_bytes()].concat().into()),
-                ..checkpoint.clone()
-            });
+        for checkpoint in one_per_task(transaction, is_checkpoint) {
+            let entries = self
+                .settings
+                .0
+                .keys()
+                .filter(|setting| self.always_uses_key || **setting != Setting::Key)
+                .filter_map(|setting| self.settings.entry(*setting, &checkpoint));
             transaction.writes.extend(entries);
             if self.precision == Precision::Microseconds {
                 transaction.writes.push(Write {
@@ -169,6 +177,17 @@ impl Settings {
         };
     }
 
+    /// The write of a setting for the task of another state entry.
+    fn entry(&self, setting: Setting, other: &Write) -> Option<Write> {
+        let text = self.0.get(&setting)?;
+        Some(Write {
+            key: Some(Bytes::from_static(setting.key())),
+            value: Some([&[FORMAT], text.as_bytes()].concat().into()),
+            headers: Packed::default(),
+            ..other.clone()
+        })
+    }
+
     pub(crate) fn uses_offsets(&self) -> bool {
         self.0
             .get(&Setting::Version)
@@ -201,6 +220,19 @@ impl Settings {
     }
 }
 
+/// One state entry with such a key for each task that writes any.
+fn one_per_task(transaction: &Transaction, is_wanted: fn(&[u8]) -> bool) -> Vec<Write> {
+    let wanted: BTreeMap<_, _> = transaction
+        .writes
+        .iter()
+        .filter(|write| {
+            write.target == Target::State && write.key.as_deref().is_some_and(is_wanted)
+        })
+        .map(|write| (write.partition, write))
+        .collect();
+    wanted.into_values().cloned().collect()
+}
+
 /// The location of `version = "offset"`. This text is stored, so it must not change.
 const OFFSET_VERSION: &str = "header `redrive-origin-offset`";
 
@@ -230,6 +262,9 @@ mod tests {
     use super::*;
     use crate::fixture;
     use redrive_core::record::HeaderName;
+    use redrive_core::record::position::{Offset, Partition};
+    use redrive_core::state::deferred::body_key;
+    use redrive_core::worker::event::TransactionId;
 
     #[test]
     fn a_change_of_the_kind_of_source_or_of_the_placement_is_found() {
@@ -264,9 +299,39 @@ mod tests {
         let hashes = ids.map(|id| {
             let mut pipeline = fixture::pipeline("p");
             pipeline.policy.default_id = id;
-            StoredTopology::of(&pipeline, None, false).hashes.ids
+            StoredTopology::of(&pipeline, None).hashes.ids
         });
         assert_eq!(BTreeSet::from(hashes).len(), 3);
+    }
+
+    #[test]
+    fn a_pipeline_without_state_stores_its_order_key_only_with_deferred_records() {
+        let stored = StoredTopology::of(&fixture::pipeline("p"), None);
+        let checkpoint = Bytes::from_static(b"\0\0\0\x01p\0\0\0\x06source");
+        for (key, expected) in [
+            (checkpoint, Setting::Group),
+            (body_key(Offset(0)), Setting::Key),
+        ] {
+            let mut transaction = Transaction {
+                id: TransactionId(1),
+                tasks: Vec::new(),
+                writes: vec![Write {
+                    target: Target::State,
+                    partition: Partition(0),
+                    timestamp: None,
+                    key: Some(key),
+                    value: None,
+                    headers: Packed::default(),
+                }],
+                records: 0,
+                probe: None,
+            };
+            stored.add_entries(&mut transaction);
+            let added = transaction.writes[1..]
+                .iter()
+                .map(|write| write.key.as_deref());
+            assert_eq!(Vec::from_iter(added), [Some(expected.key())]);
+        }
     }
 
     /// Other hashes for the same topology would stop every task after an upgrade.
@@ -275,13 +340,14 @@ mod tests {
         let scope = "t.p".to_owned();
         let (mut pipeline, id) = (fixture::pipeline("p"), DefaultId::Unique { scope });
         pipeline.policy.default_id = id;
-        let stored = StoredTopology::of(&pipeline, None, false);
+        let stored = StoredTopology::of(&pipeline, None);
         let metadata = stored.add_hashes("");
         assert_eq!(metadata, "1 topology=b68ff8e9.f559f8cb.84926548");
         assert_eq!(Hashes::read(&metadata), Some(stored.hashes));
         let mut settings = Settings::default();
         assert_eq!(Setting::Group.key(), b"\0\0\0\x01t\0\0\0\x05group");
         settings.set(Setting::Group, Some(b"\x01`t.p`"));
+        settings.set(Setting::Key, Some(b"\x01the record key"));
         assert_eq!(settings, stored.settings);
         let header = Source::Header(HeaderName::from_static("rev"));
         assert_eq!(location(&header, None), "header `rev`");

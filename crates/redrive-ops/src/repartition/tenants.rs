@@ -21,7 +21,9 @@ pub(super) fn refusal(snapshot: &StateSnapshot, pipeline: &Pipeline) -> Option<S
         }
     }
     let name = &pipeline.name;
-    if pipeline.policy.tenants.is_none() && tenants.keys().all(|it| it.as_str().is_empty()) {
+    let are_tenants =
+        pipeline.policy.sources.is_none() && tenants.keys().any(|name| !name.as_str().is_empty());
+    if pipeline.policy.tenants.is_none() && !are_tenants {
         return Some(format!(
             "pipeline `{name}` has deferred records\n\
              hint: run the workers and the servers of all routes, and wait until `redrive status` \

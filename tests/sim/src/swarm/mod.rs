@@ -233,6 +233,7 @@ fn lowered_thresholds(random: &mut Random) -> DeferralLimits {
         short_backlog: *random.pick(&[usual.short_backlog, 4, 16]),
         long_queue: *random.pick(&[usual.long_queue, 2]),
         parked: *random.pick(&[usual.parked, 2, 8]),
+        ..usual
     }
 }
 

@@ -187,9 +187,26 @@ fn an_unwritable_retry_is_dead_lettered_and_releases_the_parked_records() {
 }
 
 #[test]
-fn the_source_pauses_while_a_key_is_at_its_held_limit() {
+fn records_beyond_a_held_limit_are_deferred_and_other_keys_continue() {
+    for (per_key, per_worker) in [(2, 100), (100, 2)] {
+        let mut policy = parking(OnExhausted::Continue);
+        policy.order.held.per_key = per_key;
+        policy.order.held.per_worker = per_worker;
+        let mut fixture = GuardFixture::new(policy);
+        arrive(&mut fixture, 3, |_| fails(Class::Transient));
+        fixture.fetch(Lane::Source, record(3, "k"));
+        fixture.fetch(Lane::Source, record(4, "other"));
+        fixture.run(echo_offset);
+        assert_eq!((fixture.held(), fixture.effects()), (vec![0, 1], vec![4]));
+        assert!(fixture.fates.contains(&Fate::Defer));
+    }
+}
+
+#[test]
+fn without_deferral_the_source_pauses_while_a_key_is_at_its_held_limit() {
     let mut policy = parking(OnExhausted::Continue);
     policy.order.held.per_key = 2;
+    policy.deferral.is_supported = false;
     let mut fixture = GuardFixture::new(policy);
     fixture.worker.fetch(
         Lane::Source,
@@ -226,9 +243,10 @@ fn the_source_pauses_while_a_key_is_at_its_held_limit() {
 }
 
 #[test]
-fn the_source_pauses_while_the_worker_is_at_its_held_limit() {
+fn without_deferral_the_source_pauses_while_the_worker_is_at_its_held_limit() {
     let mut policy = parking(OnExhausted::Continue);
     policy.order.held.per_worker = 2;
+    policy.deferral.is_supported = false;
     let mut fixture = GuardFixture::new(policy);
     arrive(&mut fixture, 3, |_| fails(Class::Transient));
     assert_eq!(fixture.held(), [0, 1]);
@@ -367,6 +385,7 @@ fn a_task_has_room_again_when_the_one_that_filled_the_worker_leaves() {
     for leaves in [Input::Revoked, Input::Lost] {
         let mut fixture = parked(OnExhausted::Continue);
         fixture.policy.order.held.per_worker = 3;
+        fixture.policy.deferral.is_supported = false;
         fixture.reassign();
         let (partition, found) = (
             Partition(1),

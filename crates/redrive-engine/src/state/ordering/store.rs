@@ -139,7 +139,7 @@ impl KeyStore {
             cross_lane_dependencies: 0,
             held,
             worker_is_full: false,
-            defers_excess: policy.tenants.is_some(),
+            defers_excess: policy.defers_overflow(),
             reported_full: false,
             clock: GapClock::stopped_at(clock),
             needs_clock_save: false,

@@ -17,7 +17,7 @@ use redrive_topology::model::{Kafka, Pipeline, Topology};
 pub(super) struct UncountedDeferrals(BTreeMap<(Partition, Offset), Option<DeferredSummary>>);
 
 impl UncountedDeferrals {
-    /// `None` if the pipeline defers no records. Its lag then needs no access to the state topic.
+    /// `None` without tenants and routes. The lag of such a pipeline needs no access to the state topic.
     pub(super) fn of(topology: &Topology, pipeline: &Pipeline) -> Option<Self> {
         let config = PipelineConfig::of(topology, pipeline);
         (pipeline.policy.tenants.is_some() || !config.http.routes.is_empty()).then(Self::default)

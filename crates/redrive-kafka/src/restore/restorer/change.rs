@@ -177,7 +177,7 @@ impl RestoreLoop {
             ));
         }
         // With offsets, a key without state can still have retries and dead letters with versions.
-        let has_keys = has_keys || state.settings.uses_offsets();
+        let has_keys = has_keys || state.keys.is_some() && state.settings.uses_offsets();
         // Offsets store no applied versions. These come from a release that stores no settings.
         let has_versions = state.keys.iter().any(|keys| !keys.versions.is_empty());
         let to_offsets = has_versions && self.topology.settings.uses_offsets();
