@@ -9,6 +9,7 @@ use redrive_core::config::policy::Policy;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::headers::Packer;
 use redrive_core::record::position::{CommitMark, Epoch, Lane, Offset, Partition};
+use redrive_core::state::deferred::BackloggedTopics;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::event::{Part, Target, TransactionId};
 use redrive_core::worker::invariant::Breach;
@@ -93,6 +94,7 @@ struct OpenTask {
     mark: CommitMark,
     offsets: Vec<(Lane, Offset)>,
     finished: FinishedPlan,
+    backlogged: BackloggedTopics,
     /// How many records of each lane it takes, by [`Lane::index`].
     counts: Vec<usize>,
     scope: Scope,

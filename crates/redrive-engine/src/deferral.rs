@@ -15,13 +15,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use redrive_core::config::options::DeferralLimits;
-use redrive_core::config::policy::OrderPolicy;
+use redrive_core::config::policy::{OrderPolicy, Policy};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::position::Offset;
 use redrive_core::state::Pause;
 use redrive_core::state::deferred::{
-    DeferredLoad, DeferredRecords, KeyDigest, LoadFrom, RestoredDeferrals, Section,
+    BackloggedTopics, DeferredLoad, DeferredRecords, KeyDigest, LoadFrom, RestoredDeferrals,
+    Section,
 };
 use redrive_core::state::guard::KeyHash;
 use redrive_core::time::{Monotonic, Timestamp};
@@ -34,6 +35,7 @@ use self::postponed::Postponed;
 use self::rotation::Rotation;
 use crate::call::DestinationId;
 use crate::delivery::{Disposition, ReadFrom};
+use crate::memory::MemoryBudget;
 
 pub(crate) use changes::{DeferralChanges, JournalUse};
 pub(crate) use lookup::Found;
@@ -90,6 +92,8 @@ pub(crate) struct Deferral {
     /// Who paused them. The state entry has only the names, so a later owner does not know.
     pub(crate) pause_requests: BTreeMap<Tenant, Pause>,
     unwritten: Unwritten,
+    /// What this owner has last committed for the copier.
+    pub(crate) reported_topics: Option<BackloggedTopics>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -218,6 +222,33 @@ impl Deferral {
             let is_long = count.is_some_and(|count| count > limits.short_backlog);
             is_long && backlog.cursor <= backlog.last
         })
+    }
+
+    /// The topics that need no further copies for now. Records that wait for their keys count only if
+    /// memory is short, because the next copies may have other keys.
+    pub(crate) fn backlogged_topics(
+        &self,
+        policy: &Policy,
+        memory: &MemoryBudget,
+    ) -> BackloggedTopics {
+        if !policy.topics_take_turns() {
+            return BackloggedTopics::default();
+        }
+        let limit = policy.deferral.topic_backlog;
+        let awaits_turns = |backlog: &Backlog| backlog.last.since(backlog.cursor) > limit;
+        let backlogged = self.stored.counts().iter().filter(|(topic, count)| {
+            **count > limit
+                && (memory.is_deferral_half_full()
+                    || self.backlogs.get(*topic).is_some_and(awaits_turns))
+        });
+        BackloggedTopics::new(backlogged.map(|(topic, count)| (*count, topic)).collect())
+    }
+
+    /// Whether the offset metadata may differ from [`Self::backlogged_topics`].
+    pub(crate) fn is_backlog_unreported(&self, policy: &Policy, memory: &MemoryBudget) -> bool {
+        self.reported_topics
+            .as_ref()
+            .is_none_or(|reported| *reported != self.backlogged_topics(policy, memory))
     }
 
     /// Whether a record of this key is deferred, or was admitted from there and is not committed.

@@ -255,6 +255,15 @@ pub(crate) struct ActiveDelivery {
     pub(crate) largest_batch: Option<usize>,
 }
 
+/// The tenant whose turns a record takes. `named` is the one that the codec has found.
+pub(crate) fn scheduled_as(named: Tenant, envelope: &Envelope, policy: &Policy) -> Tenant {
+    if policy.topics_take_turns() {
+        Tenant::from(envelope.origin.topic.as_str())
+    } else {
+        named
+    }
+}
+
 /// The progress of finding out whether a record was applied.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Verification {

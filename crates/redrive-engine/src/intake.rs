@@ -18,7 +18,7 @@ use crate::Output;
 use crate::case_writer::{self, StagedCases};
 use crate::context::Context;
 use crate::control::pause;
-use crate::delivery::{ActiveDelivery, Disposition, ReadFrom};
+use crate::delivery::{ActiveDelivery, Disposition, ReadFrom, scheduled_as};
 use crate::dispatch::{self, Completion, Dispatcher};
 use crate::lane::{Buffered, LaneState, LaneTopicState};
 use crate::ordering::{self, release};
@@ -67,11 +67,16 @@ pub(crate) fn admit(
         }
         while let Some(Buffered { record, release }) = pop_due(task, lane, cx) {
             let (id, timestamp) = (task.delivery_id(lane, record.offset), record.timestamp);
-            let tenant = match cx.policy.tenants {
+            let mut tenant = match cx.policy.tenants {
                 Some(_) => Tenant::in_headers(&record.headers),
                 None => Tenant::default(),
             };
             let admission = decode::decode(task, id, record, staged, dispatcher, cx);
+            if let Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } =
+                &admission
+            {
+                tenant = scheduled_as(tenant, envelope, cx.policy);
+            }
             let admission = if lane == Lane::Source {
                 deferred::check_source_record(task, &tenant, admission, dispatcher, cx)
             } else {

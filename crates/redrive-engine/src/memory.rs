@@ -49,6 +49,10 @@ impl MemoryBudget {
         self.deferred / 3 < self.limit / 2
     }
 
+    pub(crate) const fn is_deferral_half_full(&self) -> bool {
+        self.deferred / 3 >= self.limit / 4
+    }
+
     pub(crate) const fn has_deferred(&self) -> bool {
         self.deferred > 0
     }

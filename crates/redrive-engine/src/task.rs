@@ -196,7 +196,7 @@ impl Task {
                 && self.dispatch.awaits_job_slot()
                 && state.window.len() == state.slot_waiters + state.window.behind_key();
         // The next record may be of a tenant whose turn it is.
-        let looks_ahead = self.dispatch.looks_ahead(lane) || cx.policy.tenants.is_some();
+        let looks_ahead = self.dispatch.looks_ahead(lane) || cx.policy.has_turns();
         (state.queued_calls < cx.records_per_call || looks_ahead)
             && !self.is_deferral_full(lane, cx)
             && (lane != Lane::Source || self.has_room_for_slot_waiter(lane, cx))

@@ -71,13 +71,16 @@ pub(crate) fn write_fate(
             if settled.form != CopyForm::Whole {
                 headers = headers::stripped(&headers);
             }
+            if !policy.topics_take_turns() {
+                headers = settled.tenant.added_to(headers);
+            }
             writes.push(Write {
                 target: Target::State,
                 partition,
                 timestamp: Some(now),
                 key: Some(held_key(order_key, *position)),
                 value: Some(Held::of(envelope, *due).to_bytes()),
-                headers: settled.tenant.added_to(headers),
+                headers,
             });
         }
         Disposition::DeadLetter(verdict) => {

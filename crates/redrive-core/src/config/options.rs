@@ -53,6 +53,8 @@ pub struct DeferralLimits {
     pub load_span: u64,
     /// New records do not queue behind a backlog of at most this size.
     pub short_backlog: u64,
+    /// The copier waits while a task has more deferred copies of a topic than this.
+    pub topic_backlog: u64,
     /// A key with fewer queued records is not what fills the queues.
     pub long_queue: usize,
     /// With tenants, a task parks at most this many records. Further ones are deferred.
@@ -68,6 +70,8 @@ impl Default for DeferralLimits {
             load_span: 20_000,
             // Two loads.
             short_backlog: 1_024,
+            // It lasts until the copier has resumed, at up to about 10,000 records/s per task.
+            topic_backlog: 5_000,
             long_queue: 8,
             parked: 1_000,
         }

@@ -171,6 +171,16 @@ impl Default for Policy {
 }
 
 impl Policy {
+    /// Whether a record's source topic is its tenant, for scheduling only.
+    pub const fn topics_take_turns(&self) -> bool {
+        self.sources.is_some() && self.tenants.is_none() && self.consumer.is_none()
+    }
+
+    /// Whether a record waits for the turn of its tenant or its topic.
+    pub const fn has_turns(&self) -> bool {
+        self.tenants.is_some() || self.topics_take_turns()
+    }
+
     /// Whether a source record is deferred if it fits neither in memory nor among the held records.
     /// Otherwise its lane pauses.
     pub fn defers_overflow(&self) -> bool {

@@ -14,6 +14,7 @@ use crate::record::position::{Epoch, Offset, Partition};
 use crate::state::guard::fingerprint;
 use crate::time::Timestamp;
 
+pub use backlog::BackloggedTopics;
 pub use body::{Body, body_entry, body_key, body_position, read_body};
 pub use chunk::{Chunk, ChunkId};
 pub(crate) use entry::entry_of;
@@ -22,6 +23,7 @@ pub use entry::{
     journal_key, marker_entry, paused_entry,
 };
 
+mod backlog;
 mod body;
 mod chunk;
 mod entry;

@@ -30,8 +30,8 @@ mod mark;
 mod plan;
 mod refusals;
 
-pub use lead::InputProgress;
 use lead::Lead;
+pub use lead::{InputProgress, LEAD_RECORDS};
 use list_mark::IdleTopics;
 pub use list_mark::{Beginning, LIST_BYTES, LIST_PARTITION, StartProgress, complete_list_mark};
 pub use mark::CopyMark;
@@ -50,8 +50,8 @@ pub struct CopierSettings {
     pub input: TopicName,
     /// The actual partition count of the input topic.
     pub partitions: NonZeroU32,
-    /// The most records that one task can have in handler calls at once.
-    pub in_calls: usize,
+    /// [`LEAD_RECORDS`]. The simulation lowers it.
+    pub lead_records: u64,
     /// How often all offsets are committed, so that none expires.
     pub recommit: Duration,
     /// The longest stored list of sources: [`LIST_BYTES`], or less once the brokers have refused one.
@@ -159,7 +159,7 @@ impl Copier {
             list_mark,
             is_list_outdated: false,
             was_input_used: input.iter().any(|it| it.end > Offset(0)),
-            lead: Lead::new(settings.in_calls, input, now),
+            lead: Lead::new(settings.lead_records, input, now),
             changed: BTreeSet::new(),
             closed: Vec::new(),
             uncommitted: BTreeSet::new(),

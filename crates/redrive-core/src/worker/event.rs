@@ -9,6 +9,7 @@ use crate::record::decoded::AsJson;
 use crate::record::envelope::{DeliveryId, Envelope};
 use crate::record::headers::Packed;
 use crate::record::position::{CommitMark, Epoch, Lane, Offset, Partition, TopicId};
+use crate::state::deferred::BackloggedTopics;
 use crate::state::finished::TaskFinished;
 use crate::state::write_log::CommitSummary;
 use crate::time::Timestamp;
@@ -78,6 +79,8 @@ pub struct TaskCommit {
     pub topics: Vec<Option<TopicId>>,
     /// The finished offsets that the metadata of each lane lists.
     pub finished: TaskFinished,
+    /// Follows the mark in the metadata.
+    pub backlogged: BackloggedTopics,
     /// Without it, the metadata has no [write log](crate::state::write_log).
     pub summary: Option<CommitSummary>,
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use redrive_core::config::options::FINISHED_BYTES;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{CommitMark, Lane, Offset, Partition, ResumeState};
 use redrive_core::state::deferred::SourceId;
@@ -277,6 +278,7 @@ impl Committer {
                 mark: plan.mark,
                 topics: task.commit.topic_ids().to_vec(),
                 finished: plan.finished.fields().clone(),
+                backlogged: plan.backlogged.clone(),
                 summary: Some(summary(task, &plan.counts, cx)),
             }
         });
@@ -402,7 +404,9 @@ fn plan_task(
     {
         return None;
     }
-    let finished = FinishedPlan::new(task, &counts, &checkpoints, cx);
+    let backlogged = task.deferral.backlogged_topics(cx.policy, cx.memory);
+    let room = FINISHED_BYTES.saturating_sub(backlogged.to_string().len());
+    let finished = FinishedPlan::new(task, &counts, &checkpoints, room, cx);
     let mut mark = mark_after(task, &counts, &finished, &deferrals, &job_slots, cx);
     let lost = deferrals
         .lost()
@@ -418,6 +422,7 @@ fn plan_task(
         job_slots,
         offsets: offsets_after(task, &counts, cx),
         finished,
+        backlogged,
         scope,
         checkpoints,
         key_writes,

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use redrive_core::config::options::FINISHED_BYTES;
 use redrive_core::record::position::Lane;
 use redrive_core::state::finished::{
     FinishedField, FinishedOffsets, RestoredFinished, TaskFinished, finished_entry,
@@ -33,11 +32,13 @@ pub(super) struct FinishedPlan {
 }
 
 impl FinishedPlan {
-    /// Plans a transaction that takes `counts` records of the lanes.
+    /// Plans a transaction that takes `counts` records of the lanes. `max_bytes` is the room for a
+    /// list in the offset metadata.
     pub(super) fn new(
         task: &Task,
         counts: &[usize],
         checkpoints: &[Checkpoint],
+        max_bytes: usize,
         cx: &Context<'_>,
     ) -> Self {
         let entries = &task.commit.finished_entries;
@@ -46,7 +47,7 @@ impl FinishedPlan {
             let (finished, stored) = (state.finished_after(count), entries.lanes.get(&lane));
             // Held records are finished by the tombstones of their own entries.
             if lane != Lane::Held && state.presence == LaneTopicState::Present {
-                let room = cx.policy.out_of_order.metadata_bytes.min(FINISHED_BYTES);
+                let room = cx.policy.out_of_order.metadata_bytes.min(max_bytes);
                 let listed = listed(&finished, stored, room);
                 let is_checkpointed = checkpoints.iter().any(|written| written.lane == lane);
                 let changes_entry = match stored {

@@ -215,6 +215,7 @@ impl Committer {
         plan.finished.on_committed(task);
         task.commit.on_mark_committed();
         task.control.on_uncopied_loss_marked(plan.lost_uncopied);
+        task.deferral.reported_topics = Some(plan.backlogged.clone());
         let listed = task.deferral.bytes();
         task.deferral.on_committed(&plan.deferrals, &open.stored);
         cx.memory.resize_deferred(listed, task.deferral.bytes());

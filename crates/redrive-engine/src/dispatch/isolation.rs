@@ -124,7 +124,7 @@ impl CrashIsolation {
                 && marked().all(|other| other.partition == task.partition);
             return match candidates(task).find(|(_, origin)| Some(*origin) == state.suspect) {
                 Some((share, _)) if is_committed && in_flight == 0 => {
-                    self.calling = cx.policy.tenants.is_some().then_some(task.partition);
+                    self.calling = cx.policy.has_turns().then_some(task.partition);
                     IsolationStep::Call(task.partition, share)
                 }
                 Some(_) | None => IsolationStep::None,

@@ -4,6 +4,9 @@
 //! The next turn goes to the tenant that holds the fewest slots for its weight, and among equals to
 //! the one that has used the least slot time. So a tenant with slow calls gets fewer of them.
 //! A healthy tenant that holds no slot passes the others, which may be many and all fail.
+//!
+//! With `sources` and no `tenants` table, each source topic is a tenant. Its records may belong to many
+//! customers, so it has neither a circuit breaker nor a `Retry-After` of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,6 +15,7 @@ use std::time::Duration;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use redrive_core::config::limits::{Rate, Share, Shares};
+use redrive_core::config::policy::Policy;
 use redrive_core::config::tenant::{Tenant, TenantLimits, TenantStatus};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Lane, Partition};
@@ -64,6 +68,7 @@ const MAX_LIMITED: usize = 50_000;
 #[derive(Debug)]
 pub(super) struct Tenants {
     limits: Arc<TenantLimits>,
+    are_topics: bool,
     /// The worker's fraction of each rate and concurrency.
     share: f64,
     active: HashMap<Tenant, Activity, FixedState>,
@@ -143,9 +148,10 @@ impl Demand {
 }
 
 impl Tenants {
-    pub(super) fn new(limits: Arc<TenantLimits>, timeout: Duration, seed: u64) -> Self {
+    pub(super) fn new(policy: &Policy, seed: u64) -> Self {
         Self {
-            limits,
+            limits: policy.tenants.clone().unwrap_or_default(),
+            are_topics: policy.topics_take_turns(),
             share: 1.0,
             active: HashMap::with_hasher(FixedState::with_seed(seed)),
             turns: BTreeMap::new(),
@@ -157,8 +163,17 @@ impl Tenants {
             waiting: 0,
             has_queued_newcomer: false,
             evidence: Evidence::default(),
-            hanging: HangingSlots::new(timeout),
+            hanging: HangingSlots::new(policy.handler_timeout),
         }
+    }
+
+    pub(super) const fn are_topics(&self) -> bool {
+        self.are_topics
+    }
+
+    /// Whether the failures of some records of a tenant stop its others.
+    pub(super) fn has_breaker(&self, tenant: &Tenant) -> bool {
+        is_named(tenant) && !self.are_topics
     }
 
     pub(super) fn set_limits(&mut self, limits: Arc<TenantLimits>) {
@@ -320,7 +335,9 @@ impl Tenants {
 
     /// Whether a failure is the tenant's own, and says nothing about the handler.
     pub(super) fn fails_alone(&self, tenant: &Tenant, now: Monotonic) -> bool {
-        self.evidence.fails_alone(tenant, now)
+        // If only the pipeline's breaker can stop its calls, an old response is not enough.
+        self.evidence.has_other_responded(tenant)
+            && (self.has_breaker(tenant) || self.evidence.serves_healthy(now))
     }
 
     /// What a call says about the load of the handler, apart from the tenant's own failures.
@@ -350,6 +367,7 @@ impl Tenants {
             has_hung: !turn.shares_failure && self.hanging.is_hang(now.since(started)),
             responded_from: self.evidence.responded_from(),
         };
+        let probe_every = self.has_breaker(tenant).then_some(probe_every);
         let health = self.update(tenant, now, |activity| {
             let before = activity.health();
             activity.record_call(signal, started, now);
@@ -372,7 +390,7 @@ impl Tenants {
     }
 
     pub(super) fn retry_after(&mut self, tenant: &Tenant, wait: Duration, now: Monotonic) {
-        if is_named(tenant) {
+        if self.has_breaker(tenant) {
             self.update(tenant, now, |activity| activity.retry_after(wait, now));
         }
     }
@@ -566,7 +584,12 @@ impl Tenants {
             waited >= BURST_WAIT && waiting * 8 >= capacity.window && waiting * 4 >= self.waiting;
         let hangs = waited.min(now.since(activity.ended_at)) >= MAX_WAIT
             && !self.has_slot(activity, capacity, now);
-        is_limited || is_burst || hangs
+        // Many busy topics fill the window together, and a quiet one would wait for the lead of each.
+        let is_overloaded = self.are_topics
+            && waited >= MAX_WAIT
+            && waiting > capacity.per_call
+            && self.waiting * 4 >= capacity.window;
+        is_limited || is_burst || hangs || is_overloaded
     }
 
     /// The first tenant of a group.
@@ -691,6 +714,6 @@ const fn slots_of_next(activity: &Activity, capacity: Capacity) -> usize {
     }
 }
 
-pub(super) fn is_named(tenant: &Tenant) -> bool {
+fn is_named(tenant: &Tenant) -> bool {
     !tenant.as_str().is_empty()
 }

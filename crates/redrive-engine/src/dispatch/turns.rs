@@ -21,7 +21,7 @@ use super::limits::WorkerLimits;
 use super::queue::{self, End, QueuePosition};
 use super::scheduler::Scheduler;
 use super::skip;
-use super::tenants::{Capacity, Demand, SWEEP_INTERVAL, Tenants, is_named};
+use super::tenants::{Capacity, Demand, SWEEP_INTERVAL, Tenants};
 use super::{Completion, recovery};
 use crate::call::DestinationId;
 use crate::context::Context;
@@ -46,9 +46,8 @@ pub(crate) struct Turns {
 
 impl Turns {
     pub(super) fn new(policy: &Policy, ceiling: Option<usize>, seed: u64) -> Self {
-        let tenants = |limits| Tenants::new(limits, policy.handler_timeout, seed);
         Self {
-            tenants: policy.tenants.clone().map(tenants),
+            tenants: policy.has_turns().then(|| Tenants::new(policy, seed)),
             evicted: VecDeque::new(),
             ceiling,
             sweep_at: None,
@@ -138,6 +137,9 @@ impl Turns {
 
     /// The tenants with the most deferred records and failures.
     pub(crate) fn top_tenants(&self, tasks: &Tasks, now: Monotonic) -> Vec<(Tenant, TenantStatus)> {
+        if self.tenants.as_ref().is_some_and(Tenants::are_topics) {
+            return Vec::new();
+        }
         let mut all: BTreeMap<Tenant, TenantStatus> = BTreeMap::new();
         let mut add = |tenant: &Tenant, status: TenantStatus| {
             if status != TenantStatus::default() {
@@ -341,7 +343,9 @@ impl Turns {
             return None;
         }
         let (at, _) = queued_records(picked.destination, scheduler, tasks).find(|(at, it)| {
-            at.share == picked.share && is_named(&it.tenant) && !tenants.is_stopped(&it.tenant, now)
+            at.share == picked.share
+                && tenants.has_breaker(&it.tenant)
+                && !tenants.is_stopped(&it.tenant, now)
         })?;
         Some(at)
     }
@@ -465,6 +469,13 @@ impl Turns {
                 .extend(tenants.sweep(capacity, cx.now.mono, can_evict));
         }
         for task in tasks.iter_mut() {
+            if cx.policy.topics_take_turns()
+                && task.is_running()
+                && task.deferral.is_backlog_unreported(cx.policy, cx.memory)
+            {
+                task.commit.invalidate_mark();
+                cx.commit_queue.require(task.partition);
+            }
             if !task.deferral.stored().is_empty() {
                 task.deferral.mark_all_for_check();
                 cx.outbox.mark_dirty(task.partition);

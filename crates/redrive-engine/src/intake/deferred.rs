@@ -105,8 +105,8 @@ fn crowds_out_others(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool
             CommitOrder::Key => {
                 queued >= cx.policy.out_of_order.queued / 2 || cx.memory.are_queues_half_full()
             }
-            // This order is chosen so that the offset waits for a slow record.
-            CommitOrder::Partition => false,
+            // This order is chosen so that the offset waits for a slow record. Other topics must not.
+            CommitOrder::Partition => cx.policy.topics_take_turns(),
         };
     is_crowded && task.order.queue_length(envelope, &cx.policy.order) >= long_queue
         || task.order.overfull_key(envelope, cx.policy).is_some()

@@ -23,7 +23,7 @@ use redrive_core::worker::read::HeldLoad;
 use super::{gap, orphan_check};
 use crate::Output;
 use crate::context::Context;
-use crate::delivery::{ActiveDelivery, Disposition, ReadFrom};
+use crate::delivery::{ActiveDelivery, Disposition, ReadFrom, scheduled_as};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::failure;
 use crate::outbox::Timer;
@@ -140,7 +140,7 @@ pub(crate) fn on_reloaded(task: &mut Task, entries: Vec<Record>, cx: &mut Contex
         {
             *value = Bytes::copy_from_slice(value);
         }
-        let tenant = Tenant::in_headers(&record.headers);
+        let named = Tenant::in_headers(&record.headers);
         let completeness = Completeness::in_headers(&record.headers);
         let mut envelope = held?.envelope(record.headers).ok()?;
         completeness.set(&mut envelope.foreign);
@@ -150,6 +150,7 @@ pub(crate) fn on_reloaded(task: &mut Task, entries: Vec<Record>, cx: &mut Contex
         };
         envelope.order_key = key_is_in_value.then(|| Bytes::copy_from_slice(own_key));
         input::join_key(&mut envelope, cx.policy);
+        let tenant = scheduled_as(named, &envelope, cx.policy);
         Some((
             record.offset,
             ((store.applied.hash(key), position), tenant, envelope),

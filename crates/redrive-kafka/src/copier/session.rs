@@ -17,11 +17,12 @@ use crate::client::offsets::{self, Place};
 use crate::client::raw::fetch_queue::FetchQueue;
 use crate::client::raw::{self, DescribedTopic};
 use crate::transaction::producer::{InitError, Producer};
-use redrive_core::config::policy::Policy;
 use redrive_core::record::headers::Packer;
 use redrive_core::record::position::{TopicId, TopicName};
 use redrive_core::time::Monotonic;
-use redrive_core::worker::copier::{Copier, CopierSettings, DISCOVERY_INTERVAL, LIST_PARTITION};
+use redrive_core::worker::copier::{
+    Copier, CopierSettings, DISCOVERY_INTERVAL, LEAD_RECORDS, LIST_PARTITION,
+};
 
 /// How long a topic that cannot be copied is left alone.
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(10);
@@ -87,7 +88,7 @@ impl<'a> Session<'a> {
                 sources,
                 input: topic.clone(),
                 partitions,
-                in_calls: in_calls(&pipeline.policy),
+                lead_records: LEAD_RECORDS,
                 recommit: pipeline.policy.flow.recommit,
                 list_bytes: context.list_bytes,
             },
@@ -152,13 +153,6 @@ impl<'a> Session<'a> {
         }
         Ok(())
     }
-}
-
-/// See [`CopierSettings::in_calls`]. Each task may have a worker to itself.
-fn in_calls(policy: &Policy) -> usize {
-    let batch = policy.batch.map_or(1, |it| it.max_records);
-    let calls = policy.concurrency.unwrap_or(usize::MAX);
-    calls.saturating_mul(batch).min(policy.flow.window)
 }
 
 /// Ends the transaction of any other copier. Returns `None` if the ownership ends first.

@@ -248,6 +248,7 @@ fn transaction(number: u64, values: &[&[u8]]) -> Transaction {
         mark,
         topics: Vec::new(),
         finished: Default::default(),
+        backlogged: Default::default(),
         summary: None,
     }];
     let write = |value: &&[u8]| Write {

@@ -225,6 +225,7 @@ fn transaction(number: u64, writes: Vec<Write>) -> Transaction {
         mark: mark(number),
         topics: Vec::new(),
         finished: Default::default(),
+        backlogged: Default::default(),
         summary: None,
     }];
     Transaction {

@@ -84,6 +84,7 @@ impl Tracker<'_> {
             mark: "1 seq=1 by=00000000000000ab of=1".parse().unwrap(),
             topics: Vec::new(),
             finished: Default::default(),
+            backlogged: Default::default(),
             summary: None,
         };
         let transaction = Transaction {

@@ -86,6 +86,10 @@ pub fn add(mut plan: Plan) -> Plan {
     if random.chance(70) {
         swarm.tenants = Tenants::draw(&mut plan, &mut policy, is_calm, random);
     }
+    if swarm.tenants.is_none() {
+        // A generator of its own leaves the seed's other draws as they are.
+        policy.deferral = lowered_thresholds(&mut Random::new(plan.seed ^ 0xde_fe22));
+    }
     if is_calm && swarm.tenants.is_some() && random.chance(60) {
         leave_capacity(&mut plan, &mut policy, random);
     }
@@ -233,6 +237,7 @@ fn lowered_thresholds(random: &mut Random) -> DeferralLimits {
         short_backlog: *random.pick(&[usual.short_backlog, 4, 16]),
         long_queue: *random.pick(&[usual.long_queue, 2]),
         parked: *random.pick(&[usual.parked, 2, 8]),
+        topic_backlog: 6,
         ..usual
     }
 }

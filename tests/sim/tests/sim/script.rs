@@ -78,8 +78,7 @@ impl World {
         let mut response = script.borrow_mut().respond(&records, self.now);
         for (record, outcome) in records.iter().zip(&mut response.outcomes) {
             if let Outcome::Done(_) = outcome {
-                let origin = &record.envelope.origin;
-                let root = RecordOrigin::source(origin.partition.0, origin.offset.0);
+                let root = RecordOrigin::of(&record.envelope);
                 *outcome = source::done(&self.plan, root, record);
             }
             let survives = self.begin_execution(slot, record, outcome);

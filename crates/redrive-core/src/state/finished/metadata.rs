@@ -60,7 +60,7 @@ impl TaskCommit {
     /// The metadata to commit with the offset of a lane.
     pub fn metadata(&self, lane: Lane) -> String {
         let text = if lane == Lane::Source {
-            self.mark.to_string()
+            format!("{}{}", self.mark, self.backlogged)
         } else {
             let id = self.topics.get(lane.index()).copied().flatten();
             id.map(|id| LaneMark(id).to_string()).unwrap_or_default()

@@ -35,6 +35,7 @@ fn metadata(lanes: Option<TaskFinished>, lane: Lane) -> String {
         },
         topics: Vec::new(),
         finished: lanes.unwrap_or_default(),
+        backlogged: Default::default(),
         summary: None,
     };
     task.metadata(lane)

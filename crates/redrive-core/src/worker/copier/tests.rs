@@ -2,6 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::config::sources::{TopicList, TopicPattern};
+use crate::state::deferred::BackloggedTopics;
 
 type Place = (TopicName, Partition);
 
@@ -16,6 +17,7 @@ struct World {
     offsets: BTreeMap<Place, StoredOffset>,
     input: Vec<Origin>,
     done: usize,
+    backlogged: BackloggedTopics,
     copier: Option<Copier>,
     fetches: BTreeMap<Place, Offset>,
     troubles: Vec<Trouble>,
@@ -45,7 +47,11 @@ impl World {
 
     fn progress(&self) -> [InputProgress; 1] {
         let [done, end] = [self.done, self.input.len()].map(|it| Offset(it.try_into().unwrap()));
-        [InputProgress { done, end }]
+        [InputProgress {
+            done,
+            end,
+            backlogged: self.backlogged.clone(),
+        }]
     }
 
     fn start(&mut self) -> Copier {
@@ -55,7 +61,7 @@ impl World {
             sources: Arc::new(sources),
             input: name("input"),
             partitions: NonZeroU32::MIN,
-            in_calls: 100,
+            lead_records: 200,
             recommit: Duration::from_secs(3_600),
             list_bytes: self.list_bytes.unwrap_or(LIST_BYTES),
         };
@@ -282,7 +288,7 @@ fn a_refused_list_is_shortened_and_no_beginning_is_guessed() {
 fn a_backlog_waits_for_the_tasks_and_lets_a_quiet_topic_pass() {
     let mut world = World::of(&["*"]);
     world.run();
-    world.set("busy", &[100_000]);
+    world.set("busy", &[4_000]);
     world.run();
     world.set("quiet", &[1]);
     world.run();
@@ -291,15 +297,37 @@ fn a_backlog_waits_for_the_tasks_and_lets_a_quiet_topic_pass() {
         world.done = world.input.len();
         world.step(100_000, true);
     }
-    assert_eq!(world.copied("busy").len(), 100_000, "the lead adapts");
+    assert_eq!(world.copied("busy").len(), 4_000);
 }
 
-/// Runs 12 tasks with a concurrency of 64 for 10 s, on an endless backlog. Returns the records that
+#[test]
+fn a_topic_waits_while_a_task_reports_its_backlog_also_after_a_restart() {
+    let mut world = World::of(&["*"]);
+    world.run();
+    world.set("busy", &[300]);
+    world.run();
+    world.done = world.input.len();
+    world.backlogged = BackloggedTopics::new(vec![(200, &"busy".into())]);
+    world.run();
+    world.copier = None;
+    world.set("quiet", &[1]);
+    world.run();
+    assert_eq!(
+        ["busy", "quiet"].map(|topic| world.copied(topic).len()),
+        [200, 1]
+    );
+    world.backlogged = BackloggedTopics::default();
+    world.run();
+    assert_eq!(world.copied("busy").len(), 300);
+}
+
+/// Runs 12 tasks for 10 s, on an endless backlog. Returns the records that
 /// are finished in each 100 ms, and the largest lead.
 fn drain(per_second: i64) -> (Vec<i64>, i64) {
-    let (done, end) = (Offset(0), Offset(0));
-    let (mut input, mut now) = ([InputProgress { done, end }; 12], Monotonic::default());
-    let (mut lead, topic) = (Lead::new(64, &input, now), name("busy"));
+    let mut input = vec![InputProgress::new(&(Offset(0)..Offset(0)), None); 12];
+    let mut now = Monotonic::default();
+    let mut lead = Lead::new(LEAD_RECORDS, &input, now);
+    let topic = name("busy");
     let (mut finished, mut most, mut copies) = (Vec::new(), 0, 0);
     let mut done = 0;
     for _ in 0..100 {
@@ -323,11 +351,11 @@ fn drain(per_second: i64) -> (Vec<i64>, i64) {
 }
 
 #[test]
-fn the_lead_is_about_three_seconds_of_work_and_keeps_the_handler_busy() {
-    for rate in [60, 800, 12_000] {
+fn the_lead_is_bounded_and_keeps_the_handler_busy() {
+    for rate in [60, 12_000, 100_000] {
         let (finished, most) = drain(rate);
         assert!(finished[10..].iter().all(|it| *it == rate / 10), "{rate}");
-        assert!(most <= (rate * 7 / 2).max(1_600), "{most} at {rate}");
+        assert!(most <= 51_000, "{most} at {rate}");
     }
 }
 

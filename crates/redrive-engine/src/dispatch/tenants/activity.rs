@@ -201,11 +201,12 @@ impl Activity {
         self.close();
     }
 
+    /// Without `probe_every`, it has no breaker.
     pub(super) fn record_failure(
         &mut self,
         call: FailedCall,
         now: Monotonic,
-        probe_every: Duration,
+        probe_every: Option<Duration>,
     ) {
         if call.started < self.responded_from {
             return;
@@ -217,7 +218,9 @@ impl Activity {
         (self.is_healthy, self.is_alone) = (false, call.responded_from > self.failing_from);
         self.hangs = call.has_hung && self.is_alone;
         self.scheduled_at.take_if(|_| !self.hangs);
-        if self.consecutive_failures >= FAILURES_TO_OPEN {
+        if self.consecutive_failures >= FAILURES_TO_OPEN
+            && let Some(probe_every) = probe_every
+        {
             let since = self.breaker.map_or(now, |open| open.since);
             self.breaker = Some(OpenBreaker {
                 since,

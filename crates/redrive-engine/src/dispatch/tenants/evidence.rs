@@ -72,13 +72,11 @@ impl Evidence {
         self.responded_from
     }
 
-    /// Whether a failure is the tenant's own, and says nothing about the handler.
-    pub(super) fn fails_alone(&self, tenant: &Tenant, now: Monotonic) -> bool {
+    /// Whether the latest result of another tenant is a response.
+    pub(super) fn has_other_responded(&self, tenant: &Tenant) -> bool {
         let mut results = self.last_results.iter().flatten();
         let other = results.find(|(of, _)| of != tenant);
-        // Records without a tenant have no breaker but the pipeline's, so an old response is not enough.
         other.is_some_and(|(_, is_up)| *is_up)
-            && (super::is_named(tenant) || self.serves_healthy(now))
     }
 
     /// Whether the handler keeps serving some tenants and keeps rejecting others. Under overload,
@@ -87,7 +85,7 @@ impl Evidence {
         self.serves_healthy(now) && self.recovers_until <= now
     }
 
-    fn serves_healthy(&self, now: Monotonic) -> bool {
+    pub(super) fn serves_healthy(&self, now: Monotonic) -> bool {
         now < self.serves_healthy_until
     }
 

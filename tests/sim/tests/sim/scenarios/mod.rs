@@ -3,6 +3,7 @@
 
 mod handlers;
 mod tenants;
+mod topics;
 
 use std::cell::Cell;
 use std::sync::Arc;

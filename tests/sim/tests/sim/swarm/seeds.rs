@@ -16,7 +16,7 @@ use crate::{SEEDS, number_from, pinned};
 
 const IN_GATE: u64 = 120;
 
-const SITUATIONS: [&str; 36] = [
+const SITUATIONS: [&str; 37] = [
     "deferred",
     "deferred at rest",
     "stored",
@@ -44,6 +44,7 @@ const SITUATIONS: [&str; 36] = [
     "not copied",
     "copier fenced",
     "copier held",
+    "topic backlogged",
     "returned",
     "invalid failure",
     "second report",

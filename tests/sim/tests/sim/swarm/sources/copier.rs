@@ -13,8 +13,8 @@ use redrive_core::record::headers::input::Copied;
 use redrive_core::record::position::{Lane, Offset, Origin, Partition, TopicName};
 use redrive_core::time::{Monotonic, Timestamp};
 use redrive_core::worker::copier::{
-    Copier, CopierSettings, DISCOVERY_INTERVAL, Form, InputProgress, LIST_BYTES, LIST_PARTITION,
-    Listed, PartitionFacts, Refusals, StoredOffset, complete_list_mark,
+    Copier, CopierSettings, DISCOVERY_INTERVAL, Form, InputProgress, LEAD_RECORDS, LIST_BYTES,
+    LIST_PARTITION, Listed, PartitionFacts, Refusals, StoredOffset, complete_list_mark,
 };
 
 use super::Sources;
@@ -125,10 +125,9 @@ impl Sources {
             sources,
             input: policy.source.clone(),
             partitions: (world.plan.partitions as u32).try_into().unwrap(),
-            // Less than the tasks have, so that short runs reach the lead.
-            in_calls: match world.bug {
-                Some(Bug::LeadUnbounded) => 1_000,
-                Some(_) | None => 1,
+            lead_records: match world.bug {
+                Some(Bug::LeadUnbounded) => u64::MAX,
+                Some(_) | None => lead_records(world),
             },
             recommit: policy.flow.recommit,
             list_bytes: LIST_BYTES,
@@ -353,16 +352,32 @@ impl Process {
         fetched
     }
 
-    /// A topic may be ahead by 100 records, or by three seconds of work.
     fn check_lead(&self, world: &mut World) -> Result<(), Finding> {
         if self.copier.held().next().is_some() {
             world.reached.insert(Situation::Swarm("copier held"));
         }
-        let most = self.finished + (3 * self.finished).max(100);
+        if self
+            .progress
+            .iter()
+            .any(|task| task.backlogged != Default::default())
+        {
+            world.reached.insert(Situation::Swarm("topic backlogged"));
+        }
+        // The copier does not wait for the transaction marker that ends a partition.
+        let most = self.finished + lead_records(world) + self.progress.len() as u64;
         match self.copied.iter().find(|(_, count)| **count > most) {
             Some(copied) => found("copy lead", format!("{copied:?} after {}", self.finished)),
             None => Ok(()),
         }
+    }
+}
+
+/// Lowered for a swarm seed, so that short runs reach it.
+fn lead_records(world: &World) -> u64 {
+    if world.script.is_some() {
+        LEAD_RECORDS
+    } else {
+        40
     }
 }
 

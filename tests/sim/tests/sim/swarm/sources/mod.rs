@@ -53,6 +53,17 @@ impl Sources {
         }))
     }
 
+    /// For a scenario: these many topics, which are all copied from their beginning.
+    pub(crate) fn with_topics(count: i32, seed: u64) -> Box<Self> {
+        let mut random = Random::new(seed);
+        Box::new(Self {
+            topics: Topics::all_listed(count, &mut random),
+            copiers: Copiers::default(),
+            is_running: false,
+            random,
+        })
+    }
+
     /// Takes the source topics and the copier's offsets from the first phase.
     pub(crate) fn inherit(&mut self, earlier: &Self) {
         self.topics = earlier.topics.clone();
@@ -71,10 +82,20 @@ impl Sources {
 
 impl World {
     /// Writes a record to one of the source topics. A consumer's failure has the index of its report.
-    pub(crate) fn write_to_sources(&mut self, mut record: Record, report: Option<usize>) {
+    pub(crate) fn write_to_sources(&mut self, record: Record, report: Option<usize>) {
+        let sources = self.sources.as_mut().expect("the plan has sources");
+        let topic = sources.topics.pick(&mut sources.random);
+        self.write_to_topic(topic, record, report);
+    }
+
+    pub(crate) fn write_to_topic(
+        &mut self,
+        topic: usize,
+        mut record: Record,
+        report: Option<usize>,
+    ) {
         let sources = self.sources.as_mut().expect("the plan has sources");
         let random = &mut sources.random;
-        let topic = sources.topics.pick(random);
         if count(&self.plan.policy.order).is_some() {
             let (counters, random) = &mut self.counters;
             counters.add(sources.topics.all[topic].number, &mut record, random);
@@ -116,7 +137,11 @@ impl World {
         self.judge(checked);
         sources.is_running = has_faults || !sources.is_copied();
         if sources.is_running {
-            self.after(sources.random.millis(10, 300), Step::Copy);
+            let wait = match self.script {
+                Some(_) => sources.random.millis(1, 5),
+                None => sources.random.millis(10, 300),
+            };
+            self.after(wait, Step::Copy);
         }
         self.sources = Some(sources);
     }

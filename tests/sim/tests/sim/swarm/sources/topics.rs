@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use redrive_core::config::policy::OrderPolicy;
-use redrive_core::config::sources::{Placement, TopicList};
+use redrive_core::config::sources::{Placement, TopicList, TopicPattern};
 use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, Origin, Partition, TopicId, TopicName};
 use redrive_core::state::repartition::Partitioner;
@@ -99,6 +99,17 @@ impl Topics {
             newest: BTreeMap::new(),
         };
         (0..random.below(NAMES)).for_each(|number| topics.create(number as i32, random));
+        topics
+    }
+
+    pub(super) fn all_listed(count: i32, random: &mut Random) -> Self {
+        let mut topics = Self::new(Placement::Key, random);
+        (topics.all.len() as i32..count).for_each(|number| topics.create(number, random));
+        topics.lists.starts_at_end = false;
+        topics.lists.current = TopicList {
+            include: vec![TopicPattern::new(&format!("{PREFIX}*"))],
+            exclude: Vec::new(),
+        };
         topics
     }
 

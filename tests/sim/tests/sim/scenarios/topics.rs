@@ -1,0 +1,212 @@
+//! With `sources`, neither a key nor a topic holds up the others. The real copier fills the input
+//! topic, and every setting has its default.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use redrive_core::config::batch::OutcomeScope;
+use redrive_core::failure::outcome::{Cause, Outcome};
+use redrive_core::record::position::TopicName;
+use redrive_core::worker::event::HandlerCall;
+use redrive_engine::Output;
+
+use super::{
+    MS, SECOND, check_end, compile, empty_plan, latency_seed, micros, record, run_until, source,
+    start,
+};
+use crate::plan::{Fault, WorkerFault};
+use crate::script::{Response, Script};
+use crate::source::failed;
+use crate::swarm::sources::Sources;
+use crate::world::{Faults, World};
+
+const TASKS: i32 = 3;
+const BUSY: usize = 0;
+const QUIET: usize = 1;
+
+/// A record's value says how the handler treats it.
+const SUCCEEDS: &str = "succeeds";
+const HANGS: &str = "hangs";
+const FAILS: &str = "fails";
+const IS_THROTTLED: &str = "is throttled";
+
+struct Handler {
+    timeout: Duration,
+    /// The delays of the records whose value is the time when they were written.
+    delays: Vec<u64>,
+    calls: usize,
+}
+
+impl Script for Handler {
+    fn respond(&mut self, records: &[HandlerCall], now: Duration) -> Response {
+        self.calls += 1;
+        let usual = Duration::from_millis(50);
+        let hour = Some(Duration::from_hours(1));
+        let value = records[0].envelope.value.as_ref().unwrap();
+        let (outcome, takes) = match str::from_utf8(value).unwrap() {
+            SUCCEEDS => (Outcome::Done(Vec::new()), usual),
+            HANGS => (failed(Cause::TimedOut, None), self.timeout),
+            FAILS => (failed(Cause::status(500), None), usual),
+            IS_THROTTLED => (failed(Cause::status(429), hour), usual),
+            written_at => {
+                let written_at: u64 = written_at.parse().unwrap();
+                self.delays.push(micros(now) - written_at);
+                (Outcome::Done(Vec::new()), usual)
+            }
+        };
+        Response {
+            takes,
+            outcomes: vec![outcome],
+            scope: OutcomeScope::Call,
+        }
+    }
+
+    fn observe(&mut self, _: &Output) {}
+}
+
+struct Pipeline {
+    world: World,
+    handler: Rc<RefCell<Handler>>,
+}
+
+impl Pipeline {
+    fn start(edition: u8, settings: &str) -> Self {
+        let mut policy = compile(&format!(
+            "edition = {edition}\napp = 'shop'\nkafka.bootstrap = ['localhost:9092']\n\
+             [pipeline.orders]\nsources = ['db.*']\nstart = 'earliest'\nretry.tiers = ['10m']\n\
+             handler.http.url = 'http://localhost:8080'\n{settings}"
+        ));
+        policy.source = TopicName::new("orders");
+        let handler = Rc::new(RefCell::new(Handler {
+            timeout: policy.handler_timeout,
+            delays: Vec::new(),
+            calls: 0,
+        }));
+        let plan = empty_plan(policy, 0, 1, TASKS);
+        let mut world = start(plan, handler.clone(), usize::MAX, latency_seed());
+        world.sources = Some(Sources::with_topics(10, latency_seed()));
+        world.faults = Faults::Over;
+        let mut pipeline = Self { world, handler };
+        pipeline.wait(5 * SECOND);
+        pipeline
+    }
+
+    fn write(&mut self, topic: usize, key: impl ToString, value: impl ToString) {
+        let key = Some(key.to_string().into());
+        let value = Some(value.to_string().into());
+        let record = record(micros(self.world.now), key, value, Vec::new());
+        self.world.write_to_topic(topic, record, None);
+    }
+
+    fn wait(&mut self, time: u64) {
+        let until = micros(self.world.now) + time;
+        run_until(&mut self.world, until, |_| false);
+    }
+
+    /// Writes records of new keys, 400 ms apart. Each must reach the handler within `limit`.
+    #[track_caller]
+    fn assert_prompt(&mut self, topic: usize, count: usize, limit: u64) {
+        for _ in 0..count {
+            let now = micros(self.world.now);
+            self.write(topic, format!("at {now}"), now);
+            self.wait(400 * MS);
+        }
+        self.wait(limit);
+        let delays = std::mem::take(&mut self.handler.borrow_mut().delays);
+        let prompt = delays.iter().filter(|delay| **delay <= limit);
+        assert_eq!(prompt.count(), count, "{delays:?}");
+        check_end(&self.world);
+    }
+
+    /// Includes transaction markers.
+    fn input_offsets(&self) -> i64 {
+        let logs = (0..TASKS).map(|task| self.world.cluster.log(source(task)));
+        logs.map(|log| log.end()).sum()
+    }
+
+    fn restart(&mut self) {
+        for strike in [WorkerFault::Expel, WorkerFault::Crash] {
+            let strike = strike(Duration::ZERO);
+            self.world.inject_fault(Fault::Now { slot: 0, strike });
+        }
+        self.wait(5 * SECOND);
+    }
+}
+
+#[test]
+fn other_keys_pass_a_hot_key_of_their_topic() {
+    for (edition, updates, limit) in [(2, 2_500, 2), (2, 22_000, 2), (1, 2_500, 10)] {
+        let mut pipeline = Pipeline::start(edition, "");
+        (0..updates).for_each(|_| pipeline.write(BUSY, "hot", SUCCEEDS));
+        pipeline.assert_prompt(BUSY, 20, limit * SECOND);
+    }
+}
+
+#[test]
+fn a_topic_passes_an_import_under_a_rate_limit() {
+    for edition in [2, 1] {
+        let mut pipeline = Pipeline::start(edition, "limits.rate = '20/s'");
+        (0..6_000).for_each(|key| pipeline.write(BUSY, key, SUCCEEDS));
+        pipeline.wait(SECOND);
+        pipeline.assert_prompt(QUIET, 5, 3 * SECOND);
+    }
+}
+
+#[test]
+fn a_topic_passes_many_that_exceed_a_rate_limit_together() {
+    let mut pipeline = Pipeline::start(2, "limits.rate = '20/s'");
+    for key in 0..300 {
+        (2..10).for_each(|topic| pipeline.write(topic, key, SUCCEEDS));
+        pipeline.wait(50 * MS);
+    }
+    pipeline.assert_prompt(QUIET, 5, 3 * SECOND);
+}
+
+#[test]
+fn a_topic_whose_calls_hang_leaves_slots_to_another() {
+    let mut pipeline = Pipeline::start(2, "");
+    (0..2_000).for_each(|key| pipeline.write(BUSY, key, HANGS));
+    pipeline.wait(SECOND);
+    pipeline.assert_prompt(QUIET, 150, 3 * SECOND);
+}
+
+#[test]
+fn other_keys_and_topics_pass_a_parked_key_beyond_its_limit() {
+    for edition in [2, 1] {
+        let order = "order = { while-retrying = 'park', held-per-key = 50 }";
+        let mut pipeline = Pipeline::start(edition, order);
+        pipeline.write(BUSY, "parked", FAILS);
+        (0..600).for_each(|_| pipeline.write(BUSY, "parked", SUCCEEDS));
+        pipeline.wait(5 * SECOND);
+        pipeline.assert_prompt(QUIET, 20, SECOND);
+        pipeline.assert_prompt(BUSY, 20, SECOND);
+    }
+}
+
+#[test]
+fn the_failures_of_some_records_do_not_stop_their_topic() {
+    let mut pipeline = Pipeline::start(2, "limits.breaker = 'off'");
+    (0..10).for_each(|key| pipeline.write(BUSY, key, IS_THROTTLED));
+    pipeline.wait(5 * SECOND);
+    pipeline.assert_prompt(BUSY, 5, SECOND);
+}
+
+mod full {
+    use super::*;
+
+    #[test]
+    fn an_import_stays_in_its_source_topic_across_restarts() {
+        let mut pipeline = Pipeline::start(2, "limits.rate = '20/s'");
+        (0..120_000).for_each(|key| pipeline.write(BUSY, key, SUCCEEDS));
+        pipeline.wait(10 * SECOND);
+        let copied = pipeline.input_offsets();
+        assert!(copied < 80_000, "{copied}");
+        let calls = pipeline.handler.borrow().calls;
+        pipeline.restart();
+        pipeline.restart();
+        assert_eq!(pipeline.input_offsets(), copied);
+        assert!(pipeline.handler.borrow().calls > calls + 100);
+        pipeline.assert_prompt(QUIET, 5, SECOND);
+    }
+}
