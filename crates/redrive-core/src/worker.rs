@@ -13,3 +13,4 @@ pub mod isolation;
 pub mod party;
 pub mod read;
 pub mod status;
+pub mod waiting;

@@ -46,6 +46,7 @@ mod key_index;
 mod lookup;
 mod other_keys;
 mod postponed;
+mod reasons;
 mod retention;
 mod rotation;
 

@@ -11,6 +11,7 @@ use crate::time::Timestamp;
 use crate::worker::breaker::BreakerState;
 use crate::worker::calls::CallCounts;
 use crate::worker::gauge::Gauges;
+use crate::worker::waiting::WaitCounts;
 
 /// One snapshot of an engine's statistics, for metrics, probes and heartbeats. New values go
 /// here, into [`Gauges`] or into [`TaskStatus`], because the other types below are released.
@@ -28,6 +29,7 @@ pub struct Stats {
     pub tenants: Vec<(Tenant, TenantStatus)>,
     /// Whether the list of deferred records has used up its memory.
     pub is_deferral_full: bool,
+    pub waiting: WaitCounts,
     /// Who paused a tenant, if this worker has applied the request.
     pub tenant_pauses: BTreeMap<Tenant, Pause>,
 }

@@ -30,6 +30,11 @@ impl KeyIndex {
         offset_in(self.0.range(..entry(key, offset)).next_back()?, key)
     }
 
+    pub(super) fn count_from(&self, key: KeyDigest, offset: Offset) -> u64 {
+        let line = self.0.range(entry(key, offset)..=entry(key, super::END));
+        line.count().try_into().unwrap_or(u64::MAX)
+    }
+
     pub(super) fn after(&self, key: KeyDigest, offset: Offset) -> Option<Offset> {
         let later = (Bound::Excluded(entry(key, offset)), Bound::Unbounded);
         offset_in(self.0.range(later).next()?, key)

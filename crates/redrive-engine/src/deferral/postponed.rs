@@ -38,7 +38,11 @@ impl Postponed {
         }
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.0.values().map(BTreeSet::len).sum()
+    }
+
     pub(super) fn bytes(&self) -> usize {
-        self.0.values().map(|it| it.len() * BYTES_PER_RECORD).sum()
+        self.len() * BYTES_PER_RECORD
     }
 }

@@ -284,6 +284,14 @@ impl Tenants {
         is_waiting
     }
 
+    pub(super) const fn waiting(&self) -> usize {
+        self.waiting
+    }
+
+    pub(super) fn hangs(&self, tenant: &Tenant) -> bool {
+        self.active.get(tenant).map(Activity::group) == Some(Group::Hanging)
+    }
+
     pub(super) fn is_healthy(&self, tenant: &Tenant) -> bool {
         self.active.get(tenant).is_some_and(|it| it.is_healthy)
     }
@@ -326,7 +334,7 @@ impl Tenants {
     /// A turn has led to no execution, so a hanging tenant keeps its time. Otherwise the record would
     /// be deferred until the next one, and could lose that in the same way.
     pub(super) fn keep_schedule(&mut self, tenant: &Tenant, now: Monotonic) {
-        if self.active.get(tenant).map(Activity::group) == Some(Group::Hanging) {
+        if self.hangs(tenant) {
             self.update(tenant, now, |activity| {
                 activity.scheduled_at = activity.scheduled_at.or(Some(now));
             });

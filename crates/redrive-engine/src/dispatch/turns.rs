@@ -451,6 +451,20 @@ impl Turns {
         (self.tenants.as_ref()).is_some_and(|it| it.is_stopped(tenant, now))
     }
 
+    /// Whether a tenant is stopped or hangs.
+    pub(crate) fn is_failing(&self, tenant: &Tenant, now: Monotonic) -> bool {
+        self.is_stopped(tenant, now)
+            || self
+                .tenants
+                .as_ref()
+                .is_some_and(|tenants| tenants.hangs(tenant))
+    }
+
+    /// The number of records that wait for their turn.
+    pub(crate) fn waiting(&self) -> usize {
+        self.tenants.as_ref().map_or(0, Tenants::waiting)
+    }
+
     pub(super) fn fails_alone(&self, tenant: &Tenant, now: Monotonic) -> bool {
         self.tenants
             .as_ref()

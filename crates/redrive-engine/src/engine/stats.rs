@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use redrive_core::config::policy::Policy;
+use redrive_core::config::tenant::Tenant;
 use redrive_core::record::headers::input::Copied;
 use redrive_core::record::position::{Lane, Partition};
 use redrive_core::state::guard::KeyHash;
@@ -11,6 +12,7 @@ use redrive_core::worker::gauge::Gauges;
 use redrive_core::worker::isolation::IsolationRequest;
 use redrive_core::worker::party::{HUNG_AFTER, Party};
 use redrive_core::worker::status::{Head, MemoryUse, Stats, TaskStatus, WorkerStatus};
+use redrive_core::worker::waiting::{WaitCounts, WaitPlace, WaitReason};
 
 use super::Engine;
 use crate::delivery::DeliveryStage;
@@ -19,7 +21,7 @@ use crate::task::{Task, TaskPhase};
 
 impl Engine {
     /// Takes a snapshot, and resets the call counts. The cost does not depend on the number of
-    /// admitted or held records.
+    /// admitted or held records. It counts the deferred records of parked keys.
     pub fn stats(&mut self, now: Now) -> Stats {
         let withdrawn = self.assignment.tasks().iter().flat_map(|task| {
             task.lanes().filter_map(|(lane, state)| {
@@ -45,6 +47,7 @@ impl Engine {
                 .turns()
                 .top_tenants(self.assignment.tasks(), now.mono),
             is_deferral_full: !self.shared.memory.has_room_for_deferred(),
+            waiting: self.count_waiting(now.mono),
             tenant_pauses: (self.assignment.tasks().iter())
                 .flat_map(|task| task.deferral.pause_requests.clone())
                 .collect(),
@@ -117,6 +120,59 @@ impl Engine {
     /// [`IsolationLock`](redrive_core::worker::isolation::IsolationLock) of its process.
     pub fn isolation_request(&self) -> IsolationRequest {
         self.dispatcher.isolation_request()
+    }
+
+    fn count_waiting(&self, now: Monotonic) -> WaitCounts {
+        let mut counts = WaitCounts::default();
+        let records = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
+        let turns = self.dispatcher.turns();
+        let outage = self
+            .shared
+            .is_blocked_by_breaker
+            .then_some(WaitReason::Outage);
+        counts.add(
+            WaitPlace::Memory,
+            outage.unwrap_or(WaitReason::Capacity),
+            records(turns.waiting()),
+        );
+        for task in self.assignment.tasks().iter() {
+            let stopped_by = task.control.pause().map(|_| WaitReason::Pause).or(outage);
+            let uncalled = stopped_by.unwrap_or(WaitReason::Capacity);
+            counts.add(
+                WaitPlace::Memory,
+                uncalled,
+                records(task.dispatch.suspended.len()),
+            );
+            for lane in &task.lanes {
+                counts.add(WaitPlace::Memory, uncalled, records(lane.queued_calls));
+                counts.add(
+                    WaitPlace::Memory,
+                    WaitReason::Key,
+                    records(lane.window.behind_key()),
+                );
+                counts.add(
+                    WaitPlace::Memory,
+                    WaitReason::JobSlot,
+                    records(lane.slot_waiters),
+                );
+            }
+            let held = task.order.status().map_or(0, |keys| keys.held);
+            counts.add(WaitPlace::Held, WaitReason::Predecessor, records(held));
+            let tenant_stopped_by = |tenant: &Tenant| {
+                if task.deferral.paused().contains(tenant) {
+                    Some(WaitReason::Pause)
+                } else if turns.is_failing(tenant, now) {
+                    stopped_by.or(Some(WaitReason::Outage))
+                } else {
+                    stopped_by.or(task
+                        .dispatch
+                        .awaits_job_slot()
+                        .then_some(WaitReason::JobSlot))
+                }
+            };
+            task.deferral.count_waiting(tenant_stopped_by, &mut counts);
+        }
+        counts
     }
 }
 

@@ -17,6 +17,7 @@ use redrive_core::worker::read::{
     RestoredTask, TaskRestore,
 };
 use redrive_core::worker::status::{MemoryUse, TaskStatus};
+use redrive_core::worker::waiting::WaitCounts;
 use redrive_engine::released::{Action, Event, Processor};
 use redrive_engine::{Committed, Engine, EngineConfig, Input, Output, Router};
 
@@ -129,6 +130,13 @@ impl Interface {
         };
         let mut tasks = engine.stats(now).tasks.into_iter();
         tasks.find_map(|(of, status)| (of == partition).then_some(status))
+    }
+
+    pub(super) fn waiting(&mut self, now: Now) -> Option<WaitCounts> {
+        match self {
+            Self::Internal(engine) => Some(engine.stats(now).waiting),
+            Self::Released(_) => None,
+        }
     }
 
     pub(super) fn has_tasks(&self) -> bool {

@@ -28,6 +28,7 @@ use redrive_core::worker::event::{
 use redrive_core::worker::isolation::IsolationGrant;
 use redrive_core::worker::read::TaskRestore;
 use redrive_core::worker::status::{MemoryUse, TaskStatus};
+use redrive_core::worker::waiting::WaitCounts;
 use redrive_engine::{Input, Output, Router};
 
 use self::blocked_control::WithheldControl;
@@ -146,6 +147,10 @@ impl SimEngine {
             _ => {}
         }
         Some(status)
+    }
+
+    pub(crate) fn waiting(&mut self, now: Now) -> Option<WaitCounts> {
+        self.engine.waiting(now)
     }
 
     pub(crate) fn has_tasks(&self) -> bool {

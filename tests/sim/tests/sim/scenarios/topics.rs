@@ -9,6 +9,7 @@ use redrive_core::config::batch::OutcomeScope;
 use redrive_core::failure::outcome::{Cause, Outcome};
 use redrive_core::record::position::TopicName;
 use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::waiting::{WaitPlace, WaitReason};
 use redrive_engine::Output;
 
 use super::{
@@ -119,6 +120,16 @@ impl Pipeline {
         check_end(&self.world);
     }
 
+    /// The worker must report this reason for at least these many records.
+    #[track_caller]
+    fn assert_waiting(&mut self, places: &[WaitPlace], reason: WaitReason, records: u64) {
+        let worker = &mut self.world.slots[0];
+        let now = worker.clocks(self.world.now);
+        let counts = worker.machine.as_mut().unwrap().waiting(now).unwrap();
+        let found: u64 = places.iter().map(|place| counts.of(*place, reason)).sum();
+        assert!(found >= records, "{counts:?}");
+    }
+
     /// Includes transaction markers.
     fn input_offsets(&self) -> i64 {
         let logs = (0..TASKS).map(|task| self.world.cluster.log(source(task)));
@@ -140,6 +151,7 @@ fn other_keys_pass_a_hot_key_of_their_topic() {
         let mut pipeline = Pipeline::start(edition, "");
         (0..updates).for_each(|_| pipeline.write(BUSY, "hot", SUCCEEDS));
         pipeline.assert_prompt(BUSY, 20, limit * SECOND);
+        pipeline.assert_waiting(&WaitPlace::ALL, WaitReason::Key, updates - 400);
     }
 }
 
@@ -150,6 +162,7 @@ fn a_topic_passes_an_import_under_a_rate_limit() {
         (0..6_000).for_each(|key| pipeline.write(BUSY, key, SUCCEEDS));
         pipeline.wait(SECOND);
         pipeline.assert_prompt(QUIET, 5, 3 * SECOND);
+        pipeline.assert_waiting(&[WaitPlace::Deferred], WaitReason::Capacity, 5_500);
     }
 }
 
@@ -169,6 +182,7 @@ fn a_topic_whose_calls_hang_leaves_slots_to_another() {
     (0..2_000).for_each(|key| pipeline.write(BUSY, key, HANGS));
     pipeline.wait(SECOND);
     pipeline.assert_prompt(QUIET, 150, 3 * SECOND);
+    pipeline.assert_waiting(&[WaitPlace::Deferred], WaitReason::Outage, 1_800);
 }
 
 #[test]
@@ -181,6 +195,8 @@ fn other_keys_and_topics_pass_a_parked_key_beyond_its_limit() {
         pipeline.wait(5 * SECOND);
         pipeline.assert_prompt(QUIET, 20, SECOND);
         pipeline.assert_prompt(BUSY, 20, SECOND);
+        pipeline.assert_waiting(&[WaitPlace::Held], WaitReason::Predecessor, 50);
+        pipeline.assert_waiting(&[WaitPlace::Deferred], WaitReason::Predecessor, 550);
     }
 }
 

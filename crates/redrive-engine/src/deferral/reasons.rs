@@ -1,0 +1,58 @@
+//! Counts the deferred records by what they wait for.
+//!
+//! No reason is stored, because it changes while a record waits. It follows from the record's tenant,
+//! unless the record or an earlier one of its key was loaded and could not be called.
+
+use std::collections::BTreeMap;
+
+use redrive_core::config::tenant::Tenant;
+use redrive_core::worker::waiting::{WaitCounts, WaitPlace, WaitReason};
+
+use super::{Backlog, Deferral};
+
+impl Deferral {
+    /// `stopped_by` says why a tenant gets no call, if it gets none.
+    pub(crate) fn count_waiting(
+        &self,
+        stopped_by: impl Fn(&Tenant) -> Option<WaitReason>,
+        counts: &mut WaitCounts,
+    ) {
+        let mut parked: BTreeMap<&Tenant, u64> = BTreeMap::new();
+        for first in self
+            .parked
+            .keys()
+            .filter_map(|position| self.stored.get(*position))
+        {
+            let line = first
+                .key
+                .map_or(1, |key| self.keys.count_from(key, first.offset));
+            *parked.entry(first.tenant).or_default() += line;
+        }
+        let mut postponed = u64::try_from(self.postponed.len()).unwrap_or(u64::MAX);
+        let mut add = |reason, records| counts.add(WaitPlace::Deferred, reason, records);
+        for (tenant, &all) in self.stored.counts() {
+            let parked = parked.get(tenant).map_or(0, |parked| all.min(*parked));
+            add(WaitReason::Predecessor, parked);
+            let rest = all - parked;
+            if let Some(reason) = stopped_by(tenant) {
+                add(reason, rest);
+                continue;
+            }
+            // Only their total is known.
+            let failing = postponed.min(rest);
+            postponed -= failing;
+            add(WaitReason::Outage, failing);
+            let reason = if self.backlogs.get(tenant).is_some_and(awaits_keys) {
+                WaitReason::Key
+            } else {
+                WaitReason::Capacity
+            };
+            add(reason, rest - failing);
+        }
+    }
+}
+
+/// Whether all its records were considered for a load, and most of the loaded ones follow another.
+fn awaits_keys(backlog: &Backlog) -> bool {
+    backlog.cursor > backlog.last && backlog.next_per_key.len() * 2 <= backlog.loaded.len()
+}
