@@ -93,8 +93,8 @@ pub(crate) struct Deferral {
     /// Who paused them. The state entry has only the names, so a later owner does not know.
     pub(crate) pause_requests: BTreeMap<Tenant, Pause>,
     unwritten: Unwritten,
-    /// What this owner has last committed for the copier.
-    pub(crate) reported_topics: Option<BackloggedTopics>,
+    /// As the offset metadata has them.
+    pub(crate) reported_topics: BackloggedTopics,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -178,6 +178,7 @@ impl Deferral {
             backlogs: found.records.counts().keys().map(backlog).collect(),
             stored: found.records,
             paused: found.paused,
+            reported_topics: found.backlogged,
             unwritten: Unwritten::deleting(found.obsolete, found.obsolete_bodies),
             ..Self::default()
         };
@@ -243,13 +244,6 @@ impl Deferral {
                     || self.backlogs.get(*topic).is_some_and(awaits_turns))
         });
         BackloggedTopics::new(backlogged.map(|(topic, count)| (*count, topic)).collect())
-    }
-
-    /// Whether the offset metadata may differ from [`Self::backlogged_topics`].
-    pub(crate) fn is_backlog_unreported(&self, policy: &Policy, memory: &MemoryBudget) -> bool {
-        self.reported_topics
-            .as_ref()
-            .is_none_or(|reported| *reported != self.backlogged_topics(policy, memory))
     }
 
     /// Whether a record of this key is deferred, or was admitted from there and is not committed.

@@ -125,7 +125,7 @@ fn restore_deferrals(task: &mut Task, found: RestoredDeferrals, cx: &mut Context
     for tenant in resumed.iter().flatten() {
         task.deferral.resume(tenant);
     }
-    if task.deferral.needs_commit() {
+    if task.deferral.needs_commit() || !task.deferral.reported_topics.is_empty() {
         cx.commit_queue.request_if_changed(task.partition);
     }
 }

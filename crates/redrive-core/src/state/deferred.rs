@@ -314,6 +314,8 @@ pub struct RestoredDeferrals {
     pub has_marker: bool,
     /// The records of the obsolete chunks, and the counted ones that the state topic lacks.
     pub lost: u64,
+    /// As the offset metadata has them.
+    pub backlogged: BackloggedTopics,
 }
 
 /// The topic that a load reads.

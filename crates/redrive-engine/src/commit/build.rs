@@ -389,7 +389,9 @@ fn plan_task(
         .includes(Part::Records)
         .then(|| all_taken(task, &counts));
     let job_slots = SlotChanges::plan(task, taken, cx);
+    let backlogged = task.deferral.backlogged_topics(cx.policy, cx.memory);
     let has_writes = !deferrals.is_empty()
+        || backlogged != task.deferral.reported_topics
         || !job_slots.is_empty()
         || task.control.lost_uncopied() > 0
         || counts.iter().any(|count| *count > 0)
@@ -404,7 +406,6 @@ fn plan_task(
     {
         return None;
     }
-    let backlogged = task.deferral.backlogged_topics(cx.policy, cx.memory);
     let room = FINISHED_BYTES.saturating_sub(backlogged.to_string().len());
     let finished = FinishedPlan::new(task, &counts, &checkpoints, room, cx);
     let mut mark = mark_after(task, &counts, &finished, &deferrals, &job_slots, cx);

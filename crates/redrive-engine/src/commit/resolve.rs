@@ -215,7 +215,7 @@ impl Committer {
         plan.finished.on_committed(task);
         task.commit.on_mark_committed();
         task.control.on_uncopied_loss_marked(plan.lost_uncopied);
-        task.deferral.reported_topics = Some(plan.backlogged.clone());
+        task.deferral.reported_topics = plan.backlogged.clone();
         let listed = task.deferral.bytes();
         task.deferral.on_committed(&plan.deferrals, &open.stored);
         cx.memory.resize_deferred(listed, task.deferral.bytes());
@@ -303,6 +303,7 @@ fn roll_back(task: &mut Task, plan: &OpenTask, queue: &mut CommitQueue) {
     } else if task.commit.is_checkpoint_due()
         || plan.key_writes.saves_clock()
         || task.deferral.needs_commit()
+        || plan.backlogged != task.deferral.reported_topics
         || task.has_uncommitted_empty_offsets()
     {
         queue.request_if_changed(task.partition);

@@ -483,12 +483,9 @@ impl Turns {
                 .extend(tenants.sweep(capacity, cx.now.mono, can_evict));
         }
         for task in tasks.iter_mut() {
-            if cx.policy.topics_take_turns()
-                && task.is_running()
-                && task.deferral.is_backlog_unreported(cx.policy, cx.memory)
-            {
-                task.commit.invalidate_mark();
-                cx.commit_queue.require(task.partition);
+            let backlogged = task.deferral.backlogged_topics(cx.policy, cx.memory);
+            if task.is_running() && backlogged != task.deferral.reported_topics {
+                cx.commit_queue.request_if_changed(task.partition);
             }
             if !task.deferral.stored().is_empty() {
                 task.deferral.mark_all_for_check();

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use redrive_core::config::policy::Policy;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Offset, ResumeState};
-use redrive_core::state::deferred::{SourceId, StoredDeferrals};
+use redrive_core::state::deferred::{BackloggedTopics, SourceId, StoredDeferrals};
 use redrive_core::state::finished::FinishedEntries;
 use redrive_core::state::{PositionAccuracy, StateEntry};
 use redrive_core::worker::event::{LaneStart, Restored};
@@ -55,6 +55,9 @@ pub(crate) fn restore<'a>(
     } in lanes
     {
         let (name, start, end) = (policy.name_of(lane), Offset(log.start), Offset(log.end));
+        if let (Lane::Source, Some((_, metadata))) = (lane, committed) {
+            found.finished.deferrals.backlogged = BackloggedTopics::read(metadata);
+        }
         let committed = committed.filter(|_| !is_stale || lane == Lane::Control);
         let (offset, standing, done) = match (committed, checkpoints.remove(&name).flatten()) {
             (Some((offset, metadata)), _) => {

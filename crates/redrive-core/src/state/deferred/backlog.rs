@@ -41,6 +41,10 @@ impl BackloggedTopics {
         Self(tasks.flat_map(|task| &task.0).copied().collect())
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub fn contains(&self, topic: &str) -> bool {
         !self.0.is_empty() && self.0.contains(&hash(&Tenant::from(topic)))
     }

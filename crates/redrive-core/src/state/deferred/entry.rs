@@ -194,6 +194,7 @@ impl StoredDeferrals {
             records,
             paused: self.paused,
             obsolete,
+            ..RestoredDeferrals::default()
         }
     }
 

@@ -20,7 +20,7 @@ use redrive_core::record::position::{
     CommitMark, Epoch, InitialPartitionCount, Lane, LaneMark, Offset, Partition, ResumeState,
     TopicId,
 };
-use redrive_core::state::deferred::SourceId;
+use redrive_core::state::deferred::{BackloggedTopics, SourceId};
 use redrive_core::state::finished::{FinishedEntries, FinishedOffsets, RestoredFinished};
 use redrive_core::state::provenance::IdMatches;
 use redrive_core::state::write_log::WriteLog;
@@ -217,7 +217,8 @@ impl RestoreLoop {
         };
         let (mut losses, mut recreated) = (Vec::new(), Vec::new());
         let source = SourceId::new(&policy.source, ids.first().copied().flatten());
-        let deferrals = deferrals.restore(source, mark.and_then(|mark| mark.deferred));
+        let mut deferrals = deferrals.restore(source, mark.and_then(|mark| mark.deferred));
+        deferrals.backlogged.clone_from(&committed.backlogged);
         warnings
             .extend((deferrals.lost > 0).then_some(ResumeWarning::DeferredLost(deferrals.lost)));
         task.finished = RestoredFinished {
@@ -359,6 +360,7 @@ impl RestoreLoop {
         let mut committed = Committed {
             mark: None,
             write_log: None,
+            backlogged: BackloggedTopics::default(),
             hashes: BTreeMap::new(),
             stood: BTreeMap::new(),
         };
@@ -376,6 +378,7 @@ impl RestoreLoop {
             let id = match lane {
                 Lane::Source => {
                     committed.write_log = WriteLog::read(found.metadata());
+                    committed.backlogged = BackloggedTopics::read(found.metadata());
                     committed.mark = found.metadata().parse().ok();
                     committed.mark.and_then(|mark| mark.topic)
                 }
@@ -399,6 +402,7 @@ impl RestoreLoop {
 pub(super) struct Committed {
     pub(super) mark: Option<CommitMark>,
     write_log: Option<WriteLog>,
+    backlogged: BackloggedTopics,
     pub(super) hashes: BTreeMap<Lane, Hashes>,
     stood: BTreeMap<Lane, LastPosition>,
 }

@@ -36,6 +36,7 @@ use redrive_core::record::position::{
     CommitMark, Epoch, Lane, Offset, Partition, ResumeState, WriterId,
 };
 use redrive_core::state::LanePosition;
+use redrive_core::state::deferred::BackloggedTopics;
 use redrive_core::state::guard::Version;
 use redrive_core::state::job_slots::JobSlotId;
 use redrive_core::state::recovery::RecoveryInfo;
@@ -366,6 +367,8 @@ impl Checker {
             changes |= mark.is_some_and(|mark| {
                 (mark.resume, mark.recovery) != (task.mark.resume, task.mark.recovery)
             });
+            changes |= source
+                .is_some_and(|known| BackloggedTopics::read(&known.metadata) != task.backlogged);
             // Another client has overwritten the count of deferred records.
             changes |= mark.is_none() && task.mark.deferred.is_some();
             // An owner commits before its first call, even if nothing changed since the previous

@@ -356,11 +356,7 @@ impl Process {
         if self.copier.held().next().is_some() {
             world.reached.insert(Situation::Swarm("copier held"));
         }
-        if self
-            .progress
-            .iter()
-            .any(|task| task.backlogged != Default::default())
-        {
+        if self.progress.iter().any(|task| !task.backlogged.is_empty()) {
             world.reached.insert(Situation::Swarm("topic backlogged"));
         }
         // The copier does not wait for the transaction marker that ends a partition.
