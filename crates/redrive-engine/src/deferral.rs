@@ -13,6 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use redrive_core::config::options::DeferralLimits;
 use redrive_core::config::policy::{OrderPolicy, Policy};
@@ -56,6 +57,9 @@ const MAX_PAUSED: usize = 500;
 /// An owner's numbers start at this multiple of its clock, so that the name of a stored record does
 /// not soon name another one.
 const NUMBERS_PER_MILLISECOND: i64 = 16;
+
+/// How soon a backlog is loaded again after one of its records has lacked a schema.
+const SCHEMA_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The position after all others.
 pub(crate) const END: Offset = Section::Back.position(Offset(Section::NUMBERS - 1));
@@ -125,6 +129,8 @@ struct Backlog {
     loaded_bytes: usize,
     /// Includes all loaded records that are next for their keys.
     next_per_key: BTreeSet<Offset>,
+    /// When one of its records was last loaded without its schema.
+    lacked_schema_at: Option<Monotonic>,
 }
 
 /// How much may be loaded at a time.
@@ -488,6 +494,27 @@ impl Deferral {
         self.note_if_next(offset)
     }
 
+    /// A record of the pending load cannot be decoded yet.
+    pub(crate) fn await_schema(&mut self, position: Offset, now: Monotonic) {
+        if self.is_looking_up() {
+            return self.add_found(position, Found::Undecoded);
+        }
+        if self.is_requested(position) {
+            self.unpick(position);
+        }
+        if let Some(record) = self.stored.get(position)
+            && let Some(backlog) = self.backlogs.get_mut(record.tenant)
+        {
+            backlog.lacked_schema_at = Some(now);
+        }
+    }
+
+    pub(crate) fn may_load(&self, tenant: &Tenant, now: Monotonic) -> bool {
+        self.backlogs
+            .get(tenant)
+            .is_none_or(|backlog| !backlog.has_lacked_schema(SCHEMA_INTERVAL, now))
+    }
+
     pub(crate) fn has_loaded(&self, tenant: &Tenant) -> bool {
         self.backlogs
             .get(tenant)
@@ -732,6 +759,12 @@ impl Backlog {
             loaded: BTreeMap::new(),
             loaded_bytes: 0,
             next_per_key: BTreeSet::new(),
+            lacked_schema_at: None,
         }
+    }
+
+    fn has_lacked_schema(&self, within: Duration, now: Monotonic) -> bool {
+        self.lacked_schema_at
+            .is_some_and(|at| now.since(at) < within)
     }
 }

@@ -3,11 +3,17 @@
 //! A record whose schema is unavailable is withheld with all later records of its lane, and the
 //! lane is not fetched. To the engine the lane looks idle: no attempt is counted, no offset moves,
 //! no gap ends, and no fate is assigned.
+//!
+//! Where topics take turns, that would stop them all. So once its lookup has failed, a source record
+//! goes to the engine undecoded, to be deferred.
 
 use std::collections::BTreeMap;
 
 use redrive_codec::{Awaited, Codec, NoCall, OutputEncoder};
+use redrive_core::config::policy::Policy;
 use redrive_core::record::Record;
+use redrive_core::record::decoded::awaiting_schema;
+use redrive_core::record::headers::input;
 use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::state::deferred::{DeferredLoad, LoadFrom};
 use redrive_core::worker::event::HandlerCall;
@@ -17,6 +23,11 @@ use redrive_kafka::consumer::reader::LaneId;
 #[derive(Debug)]
 pub(crate) struct Decoder {
     codec: Codec,
+    has_sources: bool,
+    defers_undecoded: bool,
+    /// The schemas that deferred records wait for, by source topic.
+    deferred: BTreeMap<(Partition, String), Awaited>,
+    filtered: Vec<Offset>,
     withheld: BTreeMap<LaneId, (Vec<Record>, Awaited)>,
     /// Schemas that handler calls wait for. This is rare: it affects held records, which come from
     /// task state instead of a lane.
@@ -28,11 +39,15 @@ pub(crate) struct Decoder {
 }
 
 impl Decoder {
-    pub(crate) fn new(mut codec: Codec) -> Self {
+    pub(crate) fn new(mut codec: Codec, policy: &Policy) -> Self {
         // The registry may have responded before the watcher was installed.
         codec.refresh();
         Self {
             codec,
+            has_sources: policy.sources.is_some(),
+            defers_undecoded: policy.defers_undecoded(),
+            deferred: BTreeMap::new(),
+            filtered: Vec::new(),
             withheld: BTreeMap::new(),
             calls: BTreeMap::new(),
             loads: BTreeMap::new(),
@@ -54,7 +69,7 @@ impl Decoder {
 
     /// The offsets that the filter excludes among the records that were returned last.
     pub(crate) fn take_filtered(&mut self) -> Vec<Offset> {
-        self.codec.take_filtered()
+        std::mem::take(&mut self.filtered)
     }
 
     /// Whether the lane has withheld records, and so is behind its consumer's position.
@@ -76,18 +91,23 @@ impl Decoder {
 
     /// Returns the loads whose records can all be decoded now.
     pub(crate) fn decode_loads(&mut self) -> impl Iterator<Item = Box<DeferredLoad>> {
-        let decoded = self.loads.extract_if(.., |_, (load, decoded, awaited)| {
-            let rest = load.records.split_at_mut(*decoded).1;
+        let mut complete = Vec::new();
+        for (partition, (mut load, mut decoded, mut awaited)) in std::mem::take(&mut self.loads) {
+            let rest = load.records.split_at_mut(decoded).1;
             let lane = match load.from {
                 LoadFrom::Source => Lane::Source,
                 // A stored record needs its order key even if the filter excludes it now.
                 LoadFrom::State => Lane::Replay,
             };
-            *decoded += self.codec.decode_lane(lane, rest, awaited);
-            load.filtered.extend(self.codec.take_filtered());
-            *decoded == load.records.len()
-        });
-        decoded.map(|(_, (load, ..))| load)
+            decoded += self.decode_or_defer(LaneId { partition, lane }, rest, &mut awaited);
+            load.filtered.append(&mut self.filtered);
+            if decoded == load.records.len() {
+                complete.push(load);
+            } else {
+                self.loads.insert(partition, (load, decoded, awaited));
+            }
+        }
+        complete.into_iter()
     }
 
     /// Adds held records that were read again. [`Self::decode_held`] returns them.
@@ -125,27 +145,40 @@ impl Decoder {
     /// The tasks that the registry blocks, each with the error message.
     pub(crate) fn blocked_tasks(&mut self) -> BTreeMap<Partition, String> {
         self.calls.retain(|_, awaited| awaited.retain_pending());
-        let lanes = self
-            .withheld
-            .iter()
-            .map(|(id, (_, awaited))| (id.partition, awaited));
-        let loads = self
-            .loads
-            .iter()
-            .map(|(partition, (.., awaited))| (*partition, awaited));
-        let held = (self.held.iter()).map(|(partition, (.., awaited))| (*partition, awaited));
-        let all = lanes.chain(loads).chain(held).chain(
-            self.calls
-                .iter()
-                .map(|(partition, awaited)| (*partition, awaited)),
-        );
-        all.filter_map(|(partition, awaited)| Some((partition, awaited.hindrance()?)))
-            .collect()
+        self.deferred.retain(|_, awaited| awaited.retain_pending());
+        let mut blocked = BTreeMap::new();
+        let mut add = |partition: Partition, topic: Option<&str>, awaited: &Awaited| {
+            let message =
+                awaited
+                    .hindrance()
+                    .map(|error| match topic.filter(|_| self.has_sources) {
+                        Some(topic) => format!("source topic `{}`: {error}", topic.escape_debug()),
+                        None => error,
+                    });
+            blocked.extend(message.map(|message| (partition, message)));
+        };
+        for (partition, awaited) in &self.calls {
+            add(*partition, None, awaited);
+        }
+        for (partition, (held, decoded, awaited)) in &self.held {
+            add(*partition, topic_at(&held.entries, *decoded), awaited);
+        }
+        for (partition, (load, decoded, awaited)) in &self.loads {
+            add(*partition, topic_at(&load.records, *decoded), awaited);
+        }
+        for ((partition, topic), awaited) in &self.deferred {
+            add(*partition, Some(topic), awaited);
+        }
+        for (id, (records, awaited)) in &self.withheld {
+            add(id.partition, topic_at(records, 0), awaited);
+        }
+        blocked
     }
 
     /// Drops the state of a closed task.
     pub(crate) fn stop_task(&mut self, partition: Partition) {
         self.withheld.retain(|id, _| id.partition != partition);
+        self.deferred.retain(|(task, _), _| *task != partition);
         self.calls.remove(&partition);
         self.loads.remove(&partition);
         self.held.remove(&partition);
@@ -157,10 +190,13 @@ impl Decoder {
         (mut records, mut awaited): (Vec<Record>, Awaited),
         most: usize,
     ) -> Vec<Record> {
-        let wanted = most.min(records.len());
-        let ready = self
-            .codec
-            .decode_lane(id.lane, records.split_at_mut(wanted).0, &mut awaited);
+        let count = most.min(records.len());
+        let wanted = records.split_at_mut(count).0;
+        let ready = if id.lane == Lane::Source {
+            self.decode_or_defer(id, wanted, &mut awaited)
+        } else {
+            self.decode(id.lane, wanted, &mut awaited)
+        };
         if ready == records.len() {
             return records;
         }
@@ -168,13 +204,55 @@ impl Decoder {
         self.withheld.insert(id, (records, awaited));
         first
     }
+
+    /// Returns the number of records before the first that lacks a schema.
+    fn decode(&mut self, lane: Lane, records: &mut [Record], awaited: &mut Awaited) -> usize {
+        let ready = self.codec.decode_lane(lane, records, awaited);
+        self.filtered.extend(self.codec.take_filtered());
+        ready
+    }
+
+    /// Like [`Self::decode`], but passes the records that the engine can defer for their schemas.
+    fn decode_or_defer(
+        &mut self,
+        id: LaneId,
+        records: &mut [Record],
+        awaited: &mut Awaited,
+    ) -> usize {
+        let mut ready = self.decode(id.lane, records, awaited);
+        while self.defers_undecoded
+            && let Some((next, later)) = records.split_at_mut(ready).1.split_first_mut()
+        {
+            // `awaited` also has the lookups of other topics.
+            let mut own = Awaited::default();
+            if self.decode(id.lane, std::slice::from_mut(next), &mut own) == 0 {
+                if own.hindrance().is_none() {
+                    awaited.join(own);
+                    break;
+                }
+                next.decoded = awaiting_schema();
+                let topic = input::topic_in(&next.headers)
+                    .unwrap_or_default()
+                    .to_owned();
+                self.deferred
+                    .entry((id.partition, topic))
+                    .or_default()
+                    .join(own);
+            }
+            ready += 1 + self.decode(id.lane, later, awaited);
+        }
+        ready
+    }
+}
+
+fn topic_at(records: &[Record], index: usize) -> Option<&str> {
+    input::topic_in(&records.get(index)?.headers)
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
-    use redrive_core::config::policy::Policy;
     use redrive_core::record::Header;
     use redrive_core::record::completeness::Completeness;
     use redrive_core::record::headers::{self, Packer};
@@ -195,7 +273,8 @@ mod tests {
         );
         let topology = Topology::compile(&text, "topology.toml", &Process).unwrap();
         let config = PipelineConfig::of(&topology, &topology.pipelines[0]);
-        Decoder::new(redrive_codec::build_all(&[config]).unwrap().remove(0))
+        let codec = redrive_codec::build_all(&[config]).unwrap().remove(0);
+        Decoder::new(codec, &topology.pipelines[0].policy)
     }
 
     fn record(value: &'static str) -> Record {

@@ -5,7 +5,6 @@ use std::time::Duration;
 use crate::runtime::worker::decoder::Decoder;
 use crate::runtime::worker::fetch_requests::{FetchRequest, FetchRequests};
 use crate::runtime::worker::reporter::Reporter;
-use redrive_codec::Codec;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition, TopicName};
 use redrive_kafka::GroupChange;
@@ -49,11 +48,11 @@ pub(crate) enum FetchResult {
 }
 
 impl Fetcher {
-    pub(crate) fn new(source: SourceConsumer, tiers: Lanes, codec: Codec) -> Self {
+    pub(crate) fn new(source: SourceConsumer, tiers: Lanes, decoder: Decoder) -> Self {
         Self {
             source,
             tiers,
-            decoder: Decoder::new(codec),
+            decoder,
             requests: FetchRequests::default(),
         }
     }

@@ -12,6 +12,7 @@ use crate::runtime::observer::Observer;
 use crate::runtime::panic::AbortOnPanic;
 use crate::runtime::startup::{self, CoordinatorWait};
 use crate::runtime::worker::calls::{HandlerCalls, RunsOn};
+use crate::runtime::worker::decoder::Decoder;
 use crate::runtime::worker::fetch::Fetcher;
 use crate::runtime::worker::heartbeat::HeartbeatPublisher;
 use crate::runtime::worker::isolation::IsolationHandle;
@@ -153,6 +154,7 @@ impl WorkerLoop {
         reporter.watch_data(setup.config.data_warnings.clone());
         reporter.started(&settings.transactional_id);
         let policy = Arc::new(pipeline.policy.clone());
+        let decoder = Decoder::new(codec, &policy);
         let runs_on = match &pipeline.handler {
             HandlerSpec::Http(spec) => RunsOn::HttpThread {
                 timeout: spec.timeout,
@@ -195,7 +197,7 @@ impl WorkerLoop {
                 pipeline.policy.flow.transaction_timeout,
                 clock,
             ),
-            fetcher: Fetcher::new(source, tiers, codec),
+            fetcher: Fetcher::new(source, tiers, decoder),
             epochs: OwnedEpochs::new(epochs),
             membership: Membership::default(),
             clock,

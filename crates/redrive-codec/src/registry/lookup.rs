@@ -108,12 +108,13 @@ pub(super) async fn run_lookup(shared: Arc<RegistryInner>, question: Arc<SchemaL
     }
 }
 
-/// Publishes the state, and wakes the watchers if records can continue.
+/// Publishes the state, and wakes the watchers if records can continue, or can be deferred now that
+/// the first attempt has failed.
 fn publish(shared: &RegistryInner, question: &SchemaLookup, state: LookupState) {
     let is_answer = matches!(state, LookupState::Known(_) | LookupState::Unknown);
-    *locked(&question.state) = state;
+    let before = std::mem::replace(&mut *locked(&question.state), state);
     question.changed.notify_all();
-    if is_answer {
+    if is_answer || matches!(before, LookupState::Asked) {
         wake_watchers(shared);
     }
 }

@@ -176,6 +176,12 @@ impl Policy {
         self.sources.is_some() && self.tenants.is_none() && self.consumer.is_none()
     }
 
+    /// Whether a source record can be deferred without its schema. That takes its tenant and its
+    /// order key.
+    pub const fn defers_undecoded(&self) -> bool {
+        self.topics_take_turns() && !matches!(self.order.key, OrderKey::Value(_))
+    }
+
     /// Whether a record waits for the turn of its tenant or its topic.
     pub const fn has_turns(&self) -> bool {
         self.tenants.is_some() || self.topics_take_turns()

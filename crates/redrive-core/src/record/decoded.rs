@@ -7,13 +7,31 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::failure::class::Reason;
+use crate::failure::class::{Reason, ReasonName};
 use crate::failure::outcome::{Cause, Failure};
 use crate::state::guard::Version;
 
 /// The result of decoding a value. `None` for a tombstone, or if the pipeline uses no field of the
 /// value. Boxed, so that an undecoded record only pays for one pointer.
 pub type Decoding = Option<Box<Result<Decoded, Undecodable>>>;
+
+/// No verdict has this reason. The released [`Decoding`] has no other place for it.
+const SCHEMA_AWAITED: Reason = Reason::Named(ReasonName::from_static("schema-awaited"));
+
+/// The decoding of a record that must be deferred, and decoded again later. The runtime may pass it
+/// only [if the policy allows](crate::config::policy::Policy::defers_undecoded), and only for source
+/// records and deferred records.
+pub fn awaiting_schema() -> Decoding {
+    Some(Box::new(Err(Undecodable {
+        detail: String::new(),
+        reason: SCHEMA_AWAITED,
+        schema_id: None,
+    })))
+}
+
+pub fn awaits_schema(decoding: &Decoding) -> bool {
+    matches!(decoding.as_deref(), Some(Err(error)) if error.reason == SCHEMA_AWAITED)
+}
 
 /// The configured fields of a value. A missing field is `None`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -64,7 +64,9 @@ pub(super) fn cancel(
             return Ok(None);
         }
         Some(Found::Missing) => return Err("it is no longer in Kafka"),
-        None => return Err("it cannot be read now: check `redrive status`, then ask again"),
+        Some(Found::Undecoded) | None => {
+            return Err("it cannot be read now: check `redrive status`, then ask again");
+        }
     };
     let skip = ordering::skip_for_cancel(task, &envelope, cx)?;
     task.deferral.withdraw(offset);

@@ -39,6 +39,8 @@ pub(crate) enum Found {
     /// A later record of its key has replaced it.
     Compacted,
     Missing,
+    /// It waits for a schema.
+    Undecoded,
 }
 
 impl Deferral {
@@ -86,8 +88,8 @@ impl Deferral {
         self.lookups.pending.is_some()
     }
 
-    pub(crate) fn add_found(&mut self, offset: Offset, envelope: Arc<Envelope>) {
-        self.lookups.found.insert(offset, Found::Record(envelope));
+    pub(crate) fn add_found(&mut self, offset: Offset, found: Found) {
+        self.lookups.found.insert(offset, found);
     }
 
     /// Returns `false` if this load was no lookup.

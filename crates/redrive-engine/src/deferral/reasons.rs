@@ -6,15 +6,17 @@
 use std::collections::BTreeMap;
 
 use redrive_core::config::tenant::Tenant;
+use redrive_core::time::Monotonic;
 use redrive_core::worker::waiting::{WaitCounts, WaitPlace, WaitReason};
 
-use super::{Backlog, Deferral};
+use super::{Backlog, Deferral, SCHEMA_INTERVAL};
 
 impl Deferral {
     /// `stopped_by` says why a tenant gets no call, if it gets none.
     pub(crate) fn count_waiting(
         &self,
         stopped_by: impl Fn(&Tenant) -> Option<WaitReason>,
+        now: Monotonic,
         counts: &mut WaitCounts,
     ) {
         let mut parked: BTreeMap<&Tenant, u64> = BTreeMap::new();
@@ -42,10 +44,13 @@ impl Deferral {
             let failing = postponed.min(rest);
             postponed -= failing;
             add(WaitReason::Outage, failing);
-            let reason = if self.backlogs.get(tenant).is_some_and(awaits_keys) {
-                WaitReason::Key
-            } else {
-                WaitReason::Capacity
+            let reason = match self.backlogs.get(tenant) {
+                // The next load takes time too.
+                Some(backlog) if backlog.has_lacked_schema(SCHEMA_INTERVAL * 3, now) => {
+                    WaitReason::Schema
+                }
+                Some(backlog) if awaits_keys(backlog) => WaitReason::Key,
+                Some(_) | None => WaitReason::Capacity,
             };
             add(reason, rest - failing);
         }

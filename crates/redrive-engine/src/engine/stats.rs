@@ -170,7 +170,8 @@ impl Engine {
                         .then_some(WaitReason::JobSlot))
                 }
             };
-            task.deferral.count_waiting(tenant_stopped_by, &mut counts);
+            task.deferral
+                .count_waiting(tenant_stopped_by, now, &mut counts);
         }
         counts
     }

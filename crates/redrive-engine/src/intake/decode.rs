@@ -14,7 +14,7 @@ use redrive_core::operator::control::Reply;
 use redrive_core::operator::replay::{Replay, ReplayKind};
 use redrive_core::record::Record;
 use redrive_core::record::completeness::Completeness;
-use redrive_core::record::decoded::{Decoding, Undecodable, schema_id_in};
+use redrive_core::record::decoded::{Decoding, Undecodable, awaits_schema, schema_id_in};
 use redrive_core::record::envelope::{DeliveryId, Envelope, RetryState};
 use redrive_core::record::headers::input::{self, Defect};
 use redrive_core::record::headers::{self, BadControlHeader, NoOperationId, TierRecord};
@@ -504,6 +504,10 @@ pub(super) fn check_before_delivery(
     due: Option<Timestamp>,
     cx: &Context<'_>,
 ) -> Admission {
+    if awaits_schema(&found.decoding) {
+        let fate = Disposition::Defer;
+        return Admission::Settle { envelope, fate };
+    }
     if cx.policy.partial_rows {
         (found.completeness).set(&mut Arc::make_mut(&mut envelope).foreign);
     }

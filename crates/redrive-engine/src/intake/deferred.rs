@@ -7,6 +7,7 @@ use redrive_core::config::options::CommitOrder;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::failure::class::Reason;
 use redrive_core::record::Record;
+use redrive_core::record::decoded::awaits_schema;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::{self, input, job};
 use redrive_core::record::position::{Lane, Offset};
@@ -17,7 +18,7 @@ use super::Arrival;
 use super::decode::{self, Admission};
 use crate::Output;
 use crate::context::Context;
-use crate::deferral::{END, LoadBudget, Loaded};
+use crate::deferral::{END, Found, LoadBudget, Loaded};
 use crate::delivery::{Disposition, ReadFrom};
 use crate::dispatch::Dispatcher;
 use crate::task::Task;
@@ -138,7 +139,7 @@ pub(super) fn release(
         }
         if demand.to_load == 0 {
             task.deferral.unload(&tenant);
-        } else if may_pick {
+        } else if may_pick && task.deferral.may_load(&tenant, cx.now.mono) {
             let budget = LoadBudget {
                 records: demand.to_load,
                 span: cx.policy.deferral.load_span,
@@ -209,6 +210,10 @@ pub(crate) fn on_loaded(
     load.filtered.sort_unstable();
     for mut record in std::mem::take(&mut load.records) {
         let offset = record.offset;
+        if awaits_schema(&record.decoded) {
+            task.deferral.await_schema(offset, cx.now.mono);
+            continue;
+        }
         let is_source_record = Section::of(offset) == Section::Source;
         if is_source_record && load.from == LoadFrom::State {
             restore_source_record(&mut record);
@@ -221,7 +226,7 @@ pub(crate) fn on_loaded(
             Admission::Wait { .. } | Admission::SkipVersions { .. } => continue,
         };
         if task.deferral.is_looking_up() {
-            task.deferral.add_found(offset, envelope);
+            task.deferral.add_found(offset, Found::Record(envelope));
             continue;
         }
         let is_in_doubt = if is_source_record {

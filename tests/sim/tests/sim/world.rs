@@ -443,6 +443,7 @@ impl World {
         if matches!(self.plan.policy.order.key, OrderKey::Value(_)) {
             value_keys::decode(&mut event);
         }
+        self.withhold_schema(slot, &mut event);
         if let Input::Fetched {
             partition,
             epoch,

@@ -16,7 +16,7 @@ use crate::{SEEDS, number_from, pinned};
 
 const IN_GATE: u64 = 120;
 
-const SITUATIONS: [&str; 37] = [
+const SITUATIONS: [&str; 38] = [
     "deferred",
     "deferred at rest",
     "stored",
@@ -44,6 +44,7 @@ const SITUATIONS: [&str; 37] = [
     "not copied",
     "copier fenced",
     "copier held",
+    "schema awaited",
     "topic backlogged",
     "returned",
     "invalid failure",

@@ -5,6 +5,7 @@
 
 mod copier;
 mod list;
+mod schemas;
 mod topics;
 pub(crate) mod value_keys;
 
