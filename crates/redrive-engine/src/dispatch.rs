@@ -283,7 +283,8 @@ impl Dispatcher {
         cx: &mut Context<'_>,
     ) {
         recovery::restore(task, found, cx);
-        task.dispatch.job_slots = JobSlots::restore(std::mem::take(&mut found.job_slots));
+        task.dispatch.job_slots =
+            JobSlots::restore(std::mem::take(&mut found.job_slots), cx.policy);
         if task.dispatch.is_isolated() {
             self.isolation.add(task.partition);
         }

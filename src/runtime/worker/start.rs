@@ -154,7 +154,6 @@ impl WorkerLoop {
         reporter.watch_data(setup.config.data_warnings.clone());
         reporter.started(&settings.transactional_id);
         let policy = Arc::new(pipeline.policy.clone());
-        let decoder = Decoder::new(codec, &policy);
         let runs_on = match &pipeline.handler {
             HandlerSpec::Http(spec) => RunsOn::HttpThread {
                 timeout: spec.timeout,
@@ -197,7 +196,7 @@ impl WorkerLoop {
                 pipeline.policy.flow.transaction_timeout,
                 clock,
             ),
-            fetcher: Fetcher::new(source, tiers, decoder),
+            fetcher: Fetcher::new(source, tiers, Decoder::new(codec, &pipeline.policy)),
             epochs: OwnedEpochs::new(epochs),
             membership: Membership::default(),
             clock,

@@ -24,7 +24,7 @@ use crate::commit_queue::CommitOutcome;
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition, Settled, WaitsFor};
 use crate::outbox::Timer;
-use crate::state::job_slots::{InheritedSlots, JobSlots, SlotWrites};
+use crate::state::job_slots::{InheritedSlots, JobSlots, SlotRequest, SlotWrites};
 use crate::task::Task;
 use crate::write;
 
@@ -57,28 +57,36 @@ pub(super) fn check(
     limit: usize,
     cx: &mut Context<'_>,
 ) -> SlotCheck {
-    let Some(pending) = task.waiting(id).filter(|it| !job::is_open(&it.envelope)) else {
-        task.dispatch.job_slots.inherited = InheritedSlots::Found;
+    let Some(pending) = task.waiting(id) else {
         return SlotCheck::Call;
     };
+    let is_poll = job::is_open(&pending.envelope);
     let slot = JobSlotId::of(&pending.envelope);
+    let tenant = pending.tenant.clone();
     let must_leave = matches!(id.lane, Lane::Tier(_) | Lane::Replay)
         && !task.has_room_for_slot_waiter(id.lane, cx)
         && !cx.policy.schedule.delays.is_empty();
     let slots = &mut task.dispatch.job_slots;
     slots.limit = limit;
-    if slots.claim(slot) {
+    if is_poll || slots.claim(slot) {
+        slots.set_tenant(slot, &tenant);
         slots.inherited = InheritedSlots::Found;
         return SlotCheck::Call;
     }
     cx.outbox.mark_dirty(id.partition);
-    if slots.is_changing(slot) || slots.awaiting_slot.is_empty() && slots.has_free() {
-        slots.reserve(slot);
-        slots.awaiting_commit.push((id, slot));
+    let is_next = slots.awaiting_slot.is_empty() && slots.has_free_for(&tenant)
+        || slots.is_last_left_to(&tenant);
+    let request = SlotRequest {
+        record: id,
+        slot,
+        tenant,
+    };
+    if is_next || slots.is_changing(slot) {
+        slots.reserve(request);
     } else if must_leave {
         return SlotCheck::Leave;
     } else {
-        slots.awaiting_slot.push_back((id, slot));
+        slots.awaiting_slot.push_back(request);
     }
     if let Some(lane) = task.lane_mut(id.lane) {
         lane.slot_waiters += 1;
@@ -88,7 +96,10 @@ pub(super) fn check(
 
 /// Takes a record off the list of those for which no slot is free.
 pub(crate) fn stop_waiting(task: &mut Task, id: DeliveryId) {
-    (task.dispatch.job_slots.awaiting_slot).retain(|(it, _)| *it != id);
+    task.dispatch
+        .job_slots
+        .awaiting_slot
+        .retain(|request| request.record != id);
     if let Some(lane) = task.lane_mut(id.lane) {
         lane.slot_waiters -= 1;
     }
@@ -114,22 +125,25 @@ pub(super) fn update(task: &mut Task, limit: usize, cx: &mut Context<'_>) -> Vec
     let (slots, mut ready) = (&mut task.dispatch.job_slots, Vec::new());
     slots.limit = limit;
     if std::mem::take(&mut slots.has_changed) {
-        for (id, slot) in std::mem::take(&mut slots.awaiting_commit) {
-            if slots.claim(slot) {
-                ready.push(id);
-            } else if slots.is_changing(slot) {
-                slots.awaiting_commit.push((id, slot));
+        for request in std::mem::take(&mut slots.awaiting_commit) {
+            if slots.claim(request.slot) {
+                ready.push(request.record);
+            } else if slots.is_changing(request.slot) {
+                slots.awaiting_commit.push(request);
             } else {
-                slots.awaiting_slot.push_back((id, slot));
+                slots.awaiting_slot.push_back(request);
             }
         }
     }
     while can_call
-        && slots.has_free()
-        && let Some((id, slot)) = slots.awaiting_slot.pop_front()
+        && slots.free() > 0
+        && let Some(next) = slots
+            .awaiting_slot
+            .iter()
+            .position(|request| slots.has_free_for(&request.tenant))
+        && let Some(request) = slots.awaiting_slot.remove(next)
     {
-        slots.reserve(slot);
-        slots.awaiting_commit.push((id, slot));
+        slots.reserve(request);
     }
     if is_running && slots.needs_commit() {
         cx.commit_queue.request_if_changed(task.partition);
@@ -189,7 +203,9 @@ impl SlotChanges {
             taken.for_each(|settled| add_write(slots, settled, &mut writes, cx));
         }
         let open = slots.count_after(&writes);
-        let is_full = (1..=open).contains(&slots.limit);
+        // The last slot can stay free for another tenant.
+        let is_full = (1..=open).contains(&slots.limit)
+            || open + 1 == slots.limit && slots.free() == 1 && task.dispatch.awaits_job_slot();
         Self {
             writes,
             summary: (open > 0).then_some(JobSummary { open, is_full }),

@@ -95,7 +95,8 @@ impl Turns {
                 .is_none()
         };
         task.deferral.has_long_backlog(tenant, &cx.policy.deferral) && !is_probe()
-            || task.dispatch.awaits_job_slot() && !task.dispatch.has_job_slot(envelope)
+            || task.dispatch.awaits_job_slot()
+                && !task.dispatch.passes_slot_waiters(envelope, tenant)
     }
 
     pub(crate) fn demand(&self, task: &Task, tenant: &Tenant, cx: &Context<'_>) -> Demand {

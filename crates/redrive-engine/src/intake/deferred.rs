@@ -304,7 +304,8 @@ fn admit_next(
         return None;
     }
     let has_room = task.has_room_for_slot_waiter(Lane::Held, cx);
-    let fits = |envelope: &Envelope| has_room || task.dispatch.has_job_slot(envelope);
+    let fits =
+        |envelope: &Envelope| has_room || task.dispatch.passes_slot_waiters(envelope, tenant);
     let offset = next_ready(task, tenant, fits, cx)?;
     let Loaded {
         envelope,

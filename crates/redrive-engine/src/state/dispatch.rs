@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use redrive_core::config::limits::{ByShare, Share};
 use redrive_core::config::options::CommitOrder;
 use redrive_core::config::policy::Policy;
+use redrive_core::config::tenant::Tenant;
 use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::headers::job;
 use redrive_core::record::position::{Lane, Offset};
@@ -45,7 +46,10 @@ impl DispatchState {
     }
 
     pub(crate) fn awaiting_job_slot(&self) -> impl Iterator<Item = DeliveryId> {
-        self.job_slots.awaiting_slot.iter().map(|(id, _)| *id)
+        self.job_slots
+            .awaiting_slot
+            .iter()
+            .map(|request| request.record)
     }
 
     /// Whether a lane is read on to find a record that has a slot from an earlier owner.
@@ -57,6 +61,11 @@ impl DispatchState {
     /// Whether a record's next call needs no free slot.
     pub(crate) fn has_job_slot(&self, envelope: &Envelope) -> bool {
         job::is_open(envelope) || self.job_slots.get(JobSlotId::of(envelope)).is_some()
+    }
+
+    /// Whether a record need not queue behind those that wait for a slot.
+    pub(crate) fn passes_slot_waiters(&self, envelope: &Envelope, tenant: &Tenant) -> bool {
+        self.has_job_slot(envelope) || self.job_slots.is_last_left_to(tenant)
     }
 
     pub(crate) fn abandon_job_slot(&mut self, envelope: &Envelope) {

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use redrive_core::config::policy::Policy;
+use redrive_core::config::tenant::Tenant;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::state::job_slots::{JobSlotId, StoredJobSlots};
 use redrive_core::time::Timestamp;
@@ -21,13 +23,45 @@ pub(crate) struct JobSlots {
     /// Those whose records are taken to be lost, or were dropped before their turn.
     expired: BTreeSet<JobSlotId>,
     /// The records for which no slot is free, oldest first.
-    pub(crate) awaiting_slot: VecDeque<(DeliveryId, JobSlotId)>,
+    pub(crate) awaiting_slot: VecDeque<SlotRequest>,
     /// The records whose slots are reserved or are being deleted.
-    pub(crate) awaiting_commit: Vec<(DeliveryId, JobSlotId)>,
+    pub(crate) awaiting_commit: Vec<SlotRequest>,
     /// Whether a transaction has ended since `awaiting_commit` was checked.
     pub(crate) has_changed: bool,
     pub(crate) has_expiry_timer: bool,
     pub(crate) inherited: InheritedSlots,
+    /// `None` without tenants.
+    tenants: Option<SlotTenants>,
+}
+
+#[derive(Debug)]
+pub(crate) struct SlotRequest {
+    pub(crate) record: DeliveryId,
+    pub(crate) slot: JobSlotId,
+    pub(crate) tenant: Tenant,
+}
+
+/// Whose the slots are. That is not stored, so a new owner learns it from the polls.
+#[derive(Debug, Default)]
+struct SlotTenants {
+    by_slot: BTreeMap<JobSlotId, Tenant>,
+    counts: BTreeMap<Tenant, usize>,
+}
+
+impl SlotTenants {
+    fn insert(&mut self, id: JobSlotId, tenant: &Tenant) {
+        self.remove(id);
+        self.by_slot.insert(id, tenant.clone());
+        *self.counts.entry(tenant.clone()).or_default() += 1;
+    }
+
+    fn remove(&mut self, id: JobSlotId) {
+        if let Some(tenant) = self.by_slot.remove(&id)
+            && let Some(count @ 2..) = self.counts.remove(&tenant)
+        {
+            self.counts.insert(tenant, count - 1);
+        }
+    }
 }
 
 /// Whether this owner has met a record that has a slot. Until then, none of an earlier owner's slots
@@ -52,7 +86,7 @@ pub(crate) struct JobSlot {
 
 impl JobSlots {
     /// An earlier owner may have posted the record of any slot.
-    pub(crate) fn restore(StoredJobSlots(stored): StoredJobSlots) -> Self {
+    pub(crate) fn restore(StoredJobSlots(stored): StoredJobSlots, policy: &Policy) -> Self {
         let slot = |(id, expires_at)| {
             let is_in_use = true;
             (
@@ -70,6 +104,7 @@ impl JobSlots {
                 InheritedSlots::Awaited
             },
             committed: stored.into_iter().map(slot).collect(),
+            tenants: policy.tenants.is_some().then(SlotTenants::default),
             ..Self::default()
         }
     }
@@ -78,8 +113,39 @@ impl JobSlots {
         self.committed.is_empty() && self.reserved.is_empty()
     }
 
-    pub(crate) fn has_free(&self) -> bool {
-        self.committed.len() + self.reserved.len() < self.limit
+    pub(crate) fn free(&self) -> usize {
+        self.limit
+            .saturating_sub(self.committed.len() + self.reserved.len())
+    }
+
+    /// No tenant takes the last of several slots if it has all the others.
+    pub(crate) fn has_free_for(&self, tenant: &Tenant) -> bool {
+        let Some(SlotTenants { counts, .. }) = self
+            .tenants
+            .as_ref()
+            .filter(|_| self.limit > 1 && self.free() == 1)
+        else {
+            return self.free() > 0;
+        };
+        counts.keys().any(|other| other != tenant)
+            || counts.is_empty() && self.inherited != InheritedSlots::Awaited
+    }
+
+    /// Whether the last slot is denied to another tenant, so that this one passes those that wait.
+    pub(crate) fn is_last_left_to(&self, tenant: &Tenant) -> bool {
+        self.free() == 1
+            && self.tenants.as_ref().is_some_and(|tenants| {
+                tenants.counts.len() == 1 && !tenants.counts.contains_key(tenant)
+            })
+    }
+
+    /// Does nothing unless the slot is reserved or committed.
+    pub(crate) fn set_tenant(&mut self, id: JobSlotId, tenant: &Tenant) {
+        if let Some(tenants) = &mut self.tenants
+            && (self.committed.contains_key(&id) || self.reserved.contains(&id))
+        {
+            tenants.insert(id, tenant);
+        }
     }
 
     /// A committed slot.
@@ -98,10 +164,13 @@ impl JobSlots {
         self.reserved.contains(&id) || self.deleting.contains(&id)
     }
 
-    pub(crate) fn reserve(&mut self, id: JobSlotId) {
+    pub(crate) fn reserve(&mut self, request: SlotRequest) {
+        let id = request.slot;
         if !self.committed.contains_key(&id) {
             self.reserved.insert(id);
+            self.set_tenant(id, &request.tenant);
         }
+        self.awaiting_commit.push(request);
     }
 
     /// The handler may have opened a job for this slot.
@@ -167,6 +236,9 @@ impl JobSlots {
                 self.committed.entry(*id).or_insert(new).expires_at = expires_at;
             } else {
                 self.committed.remove(id);
+                if let Some(tenants) = &mut self.tenants {
+                    tenants.remove(*id);
+                }
             }
         }
     }

@@ -9,7 +9,7 @@ use redrive_core::config::jobs::JobLimits;
 use redrive_core::config::limits::{BreakerPolicy, Fraction};
 use redrive_core::config::options::CommitOrder;
 use redrive_core::config::policy::{Guard, Latest, OnExhausted, UnknownOutcome, VersionSource};
-use redrive_core::config::tenant::Tenant;
+use redrive_core::config::tenant::{TENANT_HEADER, Tenant};
 use redrive_core::failure::job::{JOB_VANISHED, JobStatus};
 use redrive_core::operator::control::Command;
 use redrive_core::record::headers::job::JobLocation;
@@ -376,6 +376,37 @@ fn the_open_job_of_a_paused_tenant_is_polled_and_frees_its_slot() {
         (trace(&deployment).as_str(), slots(&deployment)),
         ("x1 ?1", 0)
     );
+}
+
+#[test]
+fn a_tenant_leaves_the_last_slot_to_another_also_after_a_crash() {
+    for crashes in [false, true] {
+        let policy = Policy {
+            tenants: Some(Arc::default()),
+            ..policy(&[5])
+        };
+        let mut deployment = Deployment::new(with_jobs(3, policy), 1);
+        deployment.jobs = Box::new(|_, _| running());
+        let of_tenant = |tenant: &'static str, key| Record {
+            headers: vec![Header {
+                name: TENANT_HEADER,
+                value: Some(tenant.into()),
+            }],
+            ..record(0, key)
+        };
+        for key in ["1", "2", "3"] {
+            deployment.append(P, Lane::Source, of_tenant("a", key));
+        }
+        assert_eq!(deployment.run(1_000).len(), 2);
+        if crashes {
+            deployment.restart();
+            assert!(deployment.run(1_000).is_empty());
+        } else {
+            deployment.append(P, Lane::Source, of_tenant("b", "4"));
+            let calls = deployment.run(1_000);
+            assert_eq!(calls[0].delivery.envelope.origin.offset, Offset(3));
+        }
+    }
 }
 
 /// The first record fails. The second has the slot at the crash, and the retry then takes the key.
