@@ -222,10 +222,25 @@ fn a_list_leaves_room_for_the_mark_in_a_kilobyte_of_metadata() {
 }
 
 #[test]
-fn records_behind_a_hot_key_take_no_slots_up_to_a_limit() {
+fn records_behind_a_hot_key_are_deferred_beyond_a_limit() {
+    let mut policy = by_key();
+    policy.out_of_order.queued = 50;
+    let mut worker = Worker::resuming(policy, offsets(&[]));
+    worker.fetch(Lane::Source, records(&format!("{}b", "a".repeat(100))));
+    let mut deferred = 0;
+    while deferred < 74 {
+        worker.wait(50);
+        deferred += worker.end(TransactionResult::Committed).records;
+    }
+    assert_eq!(worker.called(), [0, 100]);
+}
+
+#[test]
+fn without_deferral_records_behind_a_hot_key_take_no_slots_up_to_a_limit() {
     for (queued, called) in [(100, vec![0, 100]), (50, vec![0])] {
         let mut policy = by_key();
         policy.out_of_order.queued = queued;
+        policy.deferral.is_supported = false;
         let mut worker = Worker::resuming(policy, offsets(&[]));
         worker.fetch(Lane::Source, records(&format!("{}b", "a".repeat(100))));
         assert_eq!(worker.called(), called);
