@@ -127,7 +127,7 @@ pub(crate) fn complete(
         return settle(task, completion, dispatcher, cx);
     };
     if completion.fate.is_success()
-        && guard::is_out_of_sequence(task, key, id, &completion.pending, cx.policy)
+        && guard::is_out_of_sequence(&task.order, key, id, &completion.pending, cx.policy)
     {
         // The record that let it pass the guard has had its fate changed since.
         if let Some(stage) = task.stage_mut(id) {
@@ -246,7 +246,9 @@ fn is_deferred_instead_of_parked(
         && task.waiting(id).is_some_and(|it| {
             it.decided.is_none()
                 && task.order.overfull_key(&it.envelope, cx.policy).is_some()
-                && dispatcher.turns().defers(task, &it.tenant, || true, cx)
+                && dispatcher
+                    .turns()
+                    .defers(&task.deferral, &it.tenant, || true, cx)
         })
 }
 

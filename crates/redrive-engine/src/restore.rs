@@ -64,7 +64,7 @@ pub(crate) fn start(
     commit::schedule_recommit(task, cx);
     pause::restore(task, &mut found, cx);
     dispatcher.restore_task(task, &mut found, cx);
-    withdrawal::restore(task, std::mem::take(&mut found.withdrawn), cx);
+    withdrawal::restore(&mut task.control, std::mem::take(&mut found.withdrawn), cx);
     cx.outbox
         .push(Output::LoadCases(CaseLoad { partition, epoch }));
 

@@ -246,7 +246,7 @@ impl Committer {
             state_write::write_task(task, plan.key_writes, cx.now, &mut writes);
             withdrawal::write_tombstones(task, &plan.counts, cx, &mut writes);
             checkpoint::write(task, &plan.checkpoints, &plan.counts, cx, &mut writes);
-            plan.finished.write(task, cx, &mut writes);
+            plan.finished.write(task.partition, cx, &mut writes);
             if task.can_write_state() {
                 writes.extend(task.returns.tombstones(task.partition, cx.now.wall));
             }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use redrive_core::record::position::Lane;
+use redrive_core::record::position::{Lane, Partition};
 use redrive_core::state::finished::{
     FinishedField, FinishedOffsets, RestoredFinished, TaskFinished, finished_entry,
 };
@@ -85,12 +85,12 @@ impl FinishedPlan {
         self.keeps_entry || !self.fields.is_empty()
     }
 
-    pub(super) fn write(&self, task: &Task, cx: &Context<'_>, writes: &mut Vec<Write>) {
+    pub(super) fn write(&self, partition: Partition, cx: &Context<'_>, writes: &mut Vec<Write>) {
         let none = FinishedOffsets::default();
         for lane in &self.entries {
             let offsets = self.of(*lane).unwrap_or(&none);
             let (key, value) = finished_entry(&cx.policy.name_of(*lane), offsets);
-            writes.push(write::state_entry(task.partition, key, value, cx.now.wall));
+            writes.push(write::state_entry(partition, key, value, cx.now.wall));
         }
     }
 

@@ -274,7 +274,7 @@ impl Committer {
             &cx.policy.order,
         );
         (task.deferral).unpark(|key| task.order.has_no_room_to_park(key, cx.policy));
-        source_index::drop_if_idle(task, cx.now.mono);
+        source_index::drop_if_idle(&mut task.order, cx.now.mono);
         if !task.order.holds_records() {
             self.garbage.append(&mut committed);
         }

@@ -90,7 +90,7 @@ pub(super) fn pause_tenant(
     (task.deferral.pause_requests).insert(tenant.clone(), request);
     dispatcher
         .turns_mut()
-        .pause_tenant(task, tenant, cx.now.mono);
+        .pause_tenant(task.partition, tenant, cx.now.mono);
     Ok(format!("the tenant is paused in task `{partition}`"))
 }
 

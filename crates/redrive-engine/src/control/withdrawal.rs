@@ -21,13 +21,13 @@ use redrive_core::worker::event::Write;
 use crate::Output;
 use crate::context::Context;
 use crate::lane::{LaneState, LaneTopicState};
-use crate::ordering::orphan_check;
 use crate::prefix::LaneOffset;
+use crate::state::control::Control;
 use crate::task::Task;
 use crate::write;
 
-pub(crate) fn restore(task: &mut Task, Withdrawn(entries): Withdrawn, cx: &Context<'_>) {
-    let withdrawals = &mut task.control.withdrawals;
+pub(crate) fn restore(control: &mut Control, Withdrawn(entries): Withdrawn, cx: &Context<'_>) {
+    let withdrawals = &mut control.withdrawals;
     for ((tier, offset), origin) in entries {
         match tier_named(&tier, cx) {
             Some(lane) => withdrawals.restore((lane, offset), origin),
@@ -127,7 +127,7 @@ pub(super) fn withdraw(
     let withdrawals = &mut task.control.withdrawals;
     withdrawals.add((lane, offset), waiting.origin.clone(), request);
     // The check would miss the copy, which is written after the end offsets that it knows.
-    orphan_check::cancel(task);
+    task.order.cancel_orphan_check();
     let mut copy = Record {
         headers: headers::with_replay_kind(record.headers, kind),
         ..record

@@ -15,7 +15,7 @@ use redrive_core::worker::event::{LaneStart, Report, Restored};
 
 use crate::context::Context;
 use crate::lane::LaneState;
-use crate::state::dispatch::CRASH_LOOP;
+use crate::state::dispatch::{CRASH_LOOP, DispatchState};
 use crate::task::Task;
 use crate::window::WindowEntry;
 
@@ -25,8 +25,9 @@ const RESET_AFTER: Duration = Duration::from_secs(10);
 
 /// Whether the commit mark must be committed even if nothing else is.
 pub(crate) fn needs_commit(task: &Task, cx: &Context<'_>) -> bool {
-    let claims =
-        task.dispatch.needs_in_flight_marker() && task.is_running() && must_claim(task, cx.policy);
+    let claims = task.dispatch.needs_in_flight_marker()
+        && task.is_running()
+        && must_claim(&task.dispatch, cx.policy);
     task.commit.has_started()
         && (claims || info_after(task, &[], cx) != task.dispatch.recovery.committed)
 }
@@ -147,7 +148,7 @@ pub(super) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
 pub(super) fn may_call(task: &Task, cx: &Context<'_>) -> bool {
     task.can_call()
         && !task.dispatch.is_isolated()
-        && !needs_claim(task, cx)
+        && !needs_claim(&task.dispatch, cx)
         && !task.awaits_commit(cx)
 }
 
@@ -188,7 +189,7 @@ pub(super) fn update(task: &mut Task, cx: &mut Context<'_>) {
         task.dispatch.recovery.suspect = None;
     }
     let has_waiting = !task.dispatch.queued.is_empty() || !task.dispatch.suspended.is_empty();
-    if has_waiting && task.can_call() && needs_claim(task, cx) {
+    if has_waiting && task.can_call() && needs_claim(&task.dispatch, cx) {
         task.dispatch.recovery.in_flight_marker = InFlightMarker::Needed;
     }
     if needs_commit(task, cx) {
@@ -198,10 +199,10 @@ pub(super) fn update(task: &mut Task, cx: &mut Context<'_>) {
 
 /// With `verify`, a claim lasts for only a part of the session timeout. Otherwise a worker that was
 /// frozen or has lost its brokers would execute what the next owner has applied meanwhile.
-fn needs_claim(task: &Task, cx: &Context<'_>) -> bool {
-    let state = &task.dispatch.recovery;
+fn needs_claim(dispatch: &DispatchState, cx: &Context<'_>) -> bool {
+    let state = &dispatch.recovery;
     match state.in_flight_marker {
-        InFlightMarker::None | InFlightMarker::Needed => must_claim(task, cx.policy),
+        InFlightMarker::None | InFlightMarker::Needed => must_claim(dispatch, cx.policy),
         InFlightMarker::Committed => {
             cx.policy.verifies()
                 && cx.now.mono.since(state.last_commit_began_at) > cx.policy.flow.revoke
@@ -210,8 +211,8 @@ fn needs_claim(task: &Task, cx: &Context<'_>) -> bool {
 }
 
 /// Whether the next owner would have to know that this one has called the handler.
-fn must_claim(task: &Task, policy: &Policy) -> bool {
-    policy.verifies() || task.dispatch.recovery.crash_suspicion != CrashSuspicion::Clear
+fn must_claim(dispatch: &DispatchState, policy: &Policy) -> bool {
+    policy.verifies() || dispatch.recovery.crash_suspicion != CrashSuspicion::Clear
 }
 
 /// Whether each lane has committed this many records under this owner, or all that could have

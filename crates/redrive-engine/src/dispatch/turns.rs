@@ -11,7 +11,7 @@ use redrive_core::config::policy::Policy;
 use redrive_core::config::tenant::{Tenant, TenantLimits, TenantState, TenantStatus, top_tenants};
 use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::headers::job;
-use redrive_core::record::position::Lane;
+use redrive_core::record::position::{Lane, Partition};
 use redrive_core::time::Monotonic;
 
 use super::breaker::Signal;
@@ -25,6 +25,7 @@ use super::tenants::{Capacity, Demand, SWEEP_INTERVAL, Tenants};
 use super::{Completion, recovery};
 use crate::call::DestinationId;
 use crate::context::Context;
+use crate::deferral::Deferral;
 use crate::delivery::{ActiveDelivery, DeliveryStage};
 use crate::state::dispatch::Lookahead;
 use crate::task::Task;
@@ -63,13 +64,13 @@ impl Turns {
     /// Whether a due record is deferred for its tenant, or because `queues` says that it should.
     pub(crate) fn defers(
         &self,
-        task: &Task,
+        deferral: &Deferral,
         tenant: &Tenant,
         queues: impl FnOnce() -> bool,
         cx: &Context<'_>,
     ) -> bool {
         let waits_for_tenant = self.tenants.as_ref().is_some_and(|tenants| {
-            is_paused(task, tenant)
+            deferral.paused().contains(tenant)
                 || tenants.is_congested(tenant, self.capacity(cx), cx.now.mono) == Some(true)
         });
         (waits_for_tenant || queues())
@@ -102,16 +103,16 @@ impl Turns {
     pub(crate) fn demand(&self, task: &Task, tenant: &Tenant, cx: &Context<'_>) -> Demand {
         match &self.tenants {
             None => Demand::up_to(cx.policy.deferral.load_size),
-            Some(_) if is_paused(task, tenant) => Demand::NONE,
+            Some(_) if task.deferral.paused().contains(tenant) => Demand::NONE,
             Some(tenants) => tenants.demand(tenant, task.partition, self.capacity(cx), cx.now.mono),
         }
     }
 
     /// An operator has paused a tenant in this task.
-    pub(crate) fn pause_tenant(&mut self, task: &mut Task, tenant: &Tenant, now: Monotonic) {
+    pub(crate) fn pause_tenant(&mut self, partition: Partition, tenant: &Tenant, now: Monotonic) {
         if let Some(tenants) = &mut self.tenants {
             self.evicted
-                .extend(tenants.take_waiting(task.partition, Some(tenant), now));
+                .extend(tenants.take_waiting(partition, Some(tenant), now));
         }
     }
 
@@ -512,9 +513,9 @@ impl Turns {
 /// other tenants need its slot.
 pub(super) fn is_paused_at(task: &Task, id: DeliveryId) -> bool {
     !task.deferral.paused().is_empty()
-        && task
-            .waiting(id)
-            .is_some_and(|it| is_paused(task, &it.tenant) && !job::is_open(&it.envelope))
+        && task.waiting(id).is_some_and(|it| {
+            task.deferral.paused().contains(&it.tenant) && !job::is_open(&it.envelope)
+        })
 }
 
 /// Whether a record's tenant is paused, and the record cannot leave memory.
@@ -528,10 +529,6 @@ fn running(tasks: &mut Tasks, id: DeliveryId) -> Option<&mut ActiveDelivery> {
         return None;
     };
     Some(pending)
-}
-
-fn is_paused(task: &Task, tenant: &Tenant) -> bool {
-    task.deferral.paused().contains(tenant)
 }
 
 /// Whether a waiting record can be deferred.

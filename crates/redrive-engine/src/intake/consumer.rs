@@ -20,7 +20,7 @@ use crate::context::Context;
 use crate::delivery::Disposition;
 use crate::dispatch::{self, Dispatcher};
 use crate::failure;
-use crate::returns::{Change, Match};
+use crate::returns::{Change, Match, Returns};
 use crate::task::Task;
 
 /// Decodes a copy in the input topic. Pass the change to [`on_admitted`].
@@ -32,7 +32,7 @@ pub(super) fn decode(
     cx: &Context<'_>,
 ) -> (Admission, Option<Change>) {
     let mut report = FailureReport::read(&record.headers);
-    let admission = decode_source(task, record, found, position, cx);
+    let admission = decode_source(&mut task.order, record, found, position, cx);
     if let Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } = &admission
         && let Ok(report) = &mut report
         && !can_mask(envelope, cx)
@@ -41,7 +41,7 @@ pub(super) fn decode(
     }
     let admission = match (admission, report) {
         (Admission::Deliver { envelope, .. }, Ok(report)) => {
-            return match_failure(task, envelope, &report, cx);
+            return match_failure(&mut task.returns, envelope, &report, cx);
         }
         (Admission::Deliver { envelope, .. }, Err(bad)) => {
             let verdict = failure::poison(Reason::BadControlHeader);
@@ -67,14 +67,14 @@ fn can_mask(envelope: &Envelope, cx: &Context<'_>) -> bool {
 
 /// The record enters the window with this fate.
 pub(super) fn on_admitted(
-    task: &mut Task,
+    returns: &mut Returns,
     id: DeliveryId,
     admission: &Admission,
     change: Option<Change>,
     dispatcher: &mut Dispatcher,
 ) {
     if let Some(change) = change {
-        task.returns.stage(id, change);
+        returns.stage(id, change);
     }
     // The window counts the dead letters of a flood.
     if let Admission::Settle { envelope, fate } = admission
@@ -86,13 +86,13 @@ pub(super) fn on_admitted(
 }
 
 fn match_failure(
-    task: &mut Task,
+    returns: &mut Returns,
     mut envelope: Arc<Envelope>,
     report: &FailureReport,
     cx: &Context<'_>,
 ) -> (Admission, Option<Change>) {
-    task.returns.expire(cx);
-    let (earlier, change) = match task.returns.find(report, &envelope, cx.policy) {
+    returns.expire(cx);
+    let (earlier, change) = match returns.find(report, &envelope, cx.policy) {
         Match::New => (None, None),
         Match::Earlier(entry, change) => (Some(entry), change),
         Match::Duplicate => {
@@ -119,8 +119,7 @@ fn match_failure(
     let fate = end_attempt(&mut envelope, report, cx);
     let is_first_retry = earlier.is_none() && matches!(fate, Disposition::Retry { .. });
     let named = report.origin.as_ref().filter(|_| is_first_retry);
-    let change =
-        change.or_else(|| named.map(|origin| task.returns.first_entry(&envelope, origin, cx)));
+    let change = change.or_else(|| named.map(|origin| returns.first_entry(&envelope, origin, cx)));
     (Admission::Settle { envelope, fate }, change)
 }
 

@@ -33,6 +33,7 @@ use crate::dispatch::{self, Dispatcher};
 use crate::failure;
 use crate::ordering::offsets;
 use crate::state::control::withdrawal::WithdrawalState;
+use crate::state::ordering::KeyOrder;
 use crate::task::Task;
 
 /// How often a record that waits for a commit or a lookup is decoded again.
@@ -119,7 +120,7 @@ pub(super) fn decode(
                 (admission, change) = consumer::decode(task, record, found, here, cx);
                 admission
             } else {
-                decode_source(task, record, found, here, cx)
+                decode_source(&mut task.order, record, found, here, cx)
             }
         }
         Lane::Control => decode_request(task, record, here, staged, dispatcher, cx),
@@ -127,7 +128,7 @@ pub(super) fn decode(
         // The held lane has no topic, so nothing is fetched for it.
         Lane::Held | Lane::Tier(_) => decode_retry(task, id.lane, record, here, cx),
     };
-    let mut admission = check(task, id.lane, admission, bad_names, cx);
+    let mut admission = check(&task.order, id.lane, admission, bad_names, cx);
     if id.lane == Lane::Source
         && cx.policy.default_id.is_content()
         && let Admission::Deliver { envelope, .. }
@@ -147,7 +148,7 @@ pub(super) fn decode(
 
     // A record that waits is decoded again, so nothing may change before this point.
     if cx.policy.consumer.is_some() && id.lane == Lane::Source {
-        consumer::on_admitted(task, id, &admission, change, dispatcher);
+        consumer::on_admitted(&mut task.returns, id, &admission, change, dispatcher);
     }
     if cx.policy.verifies()
         && let Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } =
@@ -193,8 +194,8 @@ pub(super) fn decode_deferred(
         completeness: Completeness::in_headers(&record.headers),
     };
     if Section::of(record.offset) == Section::Source {
-        let admission = decode_source(task, record, found, origin, cx);
-        return check(task, Lane::Source, admission, bad_names, cx);
+        let admission = decode_source(&mut task.order, record, found, origin, cx);
+        return check(&task.order, Lane::Source, admission, bad_names, cx);
     }
     let lane = ReadFrom::Deferred(record.offset).acts_as(Lane::Held);
     let admission = match headers::read_tier_record(&record, &cx.policy.source, cx.policy.deadline)
@@ -208,12 +209,12 @@ pub(super) fn decode_deferred(
         }
         Err(bad) => bad_control_header(Lane::Held, record, origin, &bad, cx),
     };
-    check(task, lane, admission, 0, cx)
+    check(&task.order, lane, admission, 0, cx)
 }
 
 /// Checks the version and the header names of a decoded record.
 fn check(
-    task: &Task,
+    keys: &KeyOrder,
     lane: Lane,
     mut admission: Admission,
     bad_names: usize,
@@ -224,7 +225,7 @@ fn check(
         if lane != Lane::Control {
             join_key(envelope, cx);
         }
-        offsets::on_decoded(task, lane, envelope, cx);
+        offsets::on_decoded(keys, lane, envelope, cx);
     }
     let is_filtered = matches!(
         admission,
@@ -266,7 +267,7 @@ fn join_key(envelope: &mut Arc<Envelope>, cx: &Context<'_>) {
 }
 
 pub(super) fn decode_source(
-    task: &mut Task,
+    keys: &mut KeyOrder,
     record: Record,
     found: Inspection,
     position: Origin,
@@ -277,7 +278,7 @@ pub(super) fn decode_source(
         .as_deref()
         .and_then(|decoded| decoded.as_ref().ok());
     let (mut envelope, defect) = input::envelope(record, decoded, position, cx.policy);
-    offsets::on_source_record(task, &mut envelope, cx);
+    offsets::on_source_record(keys, &mut envelope, cx);
     let poison = |mut envelope: Envelope, reason, detail| {
         if let Some(id) = cx.policy.default_id.of(&envelope) {
             envelope.identity.event_id = Some(id);

@@ -43,7 +43,8 @@ pub(super) fn check_source_record(
     };
     let is_deferred = cx.policy.order.key_of(envelope).is_some_and(follows)
         || deferral.stored().get(offset).is_some()
-        || matches!(admission, Admission::Deliver { .. }) && turns.defers(task, tenant, queues, cx);
+        || matches!(admission, Admission::Deliver { .. })
+            && turns.defers(&task.deferral, tenant, queues, cx);
     if !is_deferred {
         return admission;
     }
@@ -66,8 +67,8 @@ pub(super) fn check_redelivery(
     };
     let (order, turns) = (&cx.policy.order, dispatcher.turns());
     let follows = |key| task.deferral.has_key_in(key, Section::Front);
-    let must_wait =
-        order.key_of(&envelope).is_some_and(follows) || turns.defers(task, tenant, || false, cx);
+    let must_wait = order.key_of(&envelope).is_some_and(follows)
+        || turns.defers(&task.deferral, tenant, || false, cx);
     // Behind the owner of its key, it is stored only after that one, or it would overtake it.
     if must_wait
         && !job::is_open(&envelope)

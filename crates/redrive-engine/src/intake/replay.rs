@@ -26,6 +26,7 @@ use crate::failure;
 use crate::ordering::offsets::{self, ReplayOrder};
 use crate::ordering::write_ahead::{self, ReplayWait};
 use crate::state::control::cases::Reservation;
+use crate::state::ordering::KeyOrder;
 use crate::task::Task;
 
 pub(super) fn decode(
@@ -131,7 +132,7 @@ pub(super) fn decode(
                 cx,
             );
             let wait = due.map(|due| due.since(record.timestamp));
-            let admission = apply_order(task, admission, order, cx);
+            let admission = apply_order(&mut task.order, admission, order, cx);
             drop_or_delay(task, admission, wait, follows, cx)
         }
     }
@@ -155,7 +156,7 @@ fn has_unsettled_replay(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> b
 
 /// With offsets as versions, stops a replay unless it is known to be the last record of its key.
 fn apply_order(
-    task: &mut Task,
+    keys: &mut KeyOrder,
     admission: Admission,
     order: ReplayOrder,
     cx: &Context<'_>,
@@ -175,7 +176,7 @@ fn apply_order(
         ReplayOrder::Guarded | ReplayOrder::Undecided => admission,
         ReplayOrder::Unfinished => Admission::withdrawn(envelope),
         ReplayOrder::Ranked(SourceRank::Last) => {
-            offsets::register(task, &envelope, cx);
+            offsets::register(keys, &envelope, cx);
             admission
         }
         ReplayOrder::Ranked(SourceRank::Superseded) => Admission::Settle {

@@ -31,6 +31,7 @@ use crate::delivery::{ActiveDelivery, DeliveryStage, Disposition, EffectStatus, 
 use crate::dispatch::{Completion, Dispatcher};
 use crate::failure;
 use crate::prefix::LaneOffset;
+use crate::state::ordering::KeyOrder;
 use crate::state::ordering::held::gaps::HeldAt;
 use crate::state::ordering::held::{HeldStage, KeyState};
 use crate::state::ordering::offsets::is_current;
@@ -162,17 +163,15 @@ pub(super) fn evaluate(
 
 /// Whether a record that has passed a contiguous guard is no longer the next version of its key.
 pub(super) fn is_out_of_sequence(
-    task: &Task,
+    keys: &KeyOrder,
     key: KeyHash,
     id: DeliveryId,
     pending: &ActiveDelivery,
     policy: &Policy,
 ) -> bool {
-    let (Guard::Contiguous(rules), Some(store), Some(version)) = (
-        &policy.order.guard,
-        &task.order.store,
-        pending.envelope.version,
-    ) else {
+    let (Guard::Contiguous(rules), Some(store), Some(version)) =
+        (&policy.order.guard, &keys.store, pending.envelope.version)
+    else {
         return false;
     };
     let (newest, _) = store.newest(key, (id.lane, id.offset));

@@ -19,6 +19,7 @@ use redrive_core::state::{Attempts, OffsetBase};
 
 use super::source_index;
 use crate::context::Context;
+use crate::state::ordering::KeyOrder;
 use crate::state::ordering::attempts::Unapplied;
 use crate::state::ordering::store::is_forced;
 use crate::task::Task;
@@ -37,9 +38,8 @@ pub(crate) enum ReplayOrder {
 }
 
 /// Gives a source record its version.
-pub(crate) fn on_source_record(task: &mut Task, envelope: &mut Envelope, cx: &Context<'_>) {
-    let store = task.order.store.as_deref_mut();
-    let Some(offsets) = store.and_then(|store| store.offsets.as_mut()) else {
+pub(crate) fn on_source_record(keys: &mut KeyOrder, envelope: &mut Envelope, cx: &Context<'_>) {
+    let Some(offsets) = keys.store.as_mut().and_then(|store| store.offsets.as_mut()) else {
         return;
     };
     envelope.version = Some(offsets.version(input::offset(envelope)));
@@ -49,14 +49,19 @@ pub(crate) fn on_source_record(task: &mut Task, envelope: &mut Envelope, cx: &Co
 }
 
 /// Removes a version that the state does not cover, because the record would count as stale.
-pub(crate) fn on_decoded(task: &Task, lane: Lane, envelope: &mut Arc<Envelope>, cx: &Context<'_>) {
+pub(crate) fn on_decoded(
+    keys: &KeyOrder,
+    lane: Lane,
+    envelope: &mut Arc<Envelope>,
+    cx: &Context<'_>,
+) {
     let order = &cx.policy.order;
     let is_uncovered = match lane {
         Lane::Control | Lane::Held => false,
         // Nothing is stored for a record whose key is missing or cannot be decoded.
         _ if order.key_of(envelope).is_none() => order.uses_offsets(),
         Lane::Source => false,
-        Lane::Tier(_) | Lane::Replay => state_of(task, envelope, cx).is_some_and(|(base, of)| {
+        Lane::Tier(_) | Lane::Replay => state_of(keys, envelope, cx).is_some_and(|(base, of)| {
             // A replay was checked on the replay lane, and can be older than the state.
             let is_checked = envelope.life.replay.is_some() && base.has_assigned(envelope);
             !is_checked && !base.covers_retry(envelope, of)
@@ -77,7 +82,7 @@ pub(crate) fn order_replay(
 ) -> ReplayOrder {
     let order = &cx.policy.order;
     let Some(((base, attempts), key)) =
-        state_of(task, envelope, cx).zip(task.order.key_of(envelope, order))
+        state_of(&task.order, envelope, cx).zip(task.order.key_of(envelope, order))
     else {
         return ReplayOrder::Guarded;
     };
@@ -132,7 +137,9 @@ pub(crate) fn order_replay(
             envelope.version = Some(version);
             ReplayOrder::Guarded
         }
-        Some(SourceRank::Last) if source_index::may_miss_tombstone(task, offset, cx.policy) => {
+        Some(SourceRank::Last)
+            if source_index::may_miss_tombstone(&task.order, offset, cx.policy) =>
+        {
             ReplayOrder::Ranked(SourceRank::Unknown)
         }
         Some(rank) => {
@@ -143,11 +150,10 @@ pub(crate) fn order_replay(
 }
 
 /// Makes a replay pending, so that the next record of its key supersedes it.
-pub(crate) fn register(task: &mut Task, envelope: &Envelope, cx: &Context<'_>) {
+pub(crate) fn register(keys: &mut KeyOrder, envelope: &Envelope, cx: &Context<'_>) {
     let order = &cx.policy.order;
-    let record: Option<(KeyHash, Version)> =
-        task.order.key_of(envelope, order).zip(envelope.version);
-    if let Some(((key, version), store)) = record.zip(task.order.store.as_deref_mut()) {
+    let record: Option<(KeyHash, Version)> = keys.key_of(envelope, order).zip(envelope.version);
+    if let Some(((key, version), store)) = record.zip(keys.store.as_deref_mut()) {
         let record = Unapplied {
             key,
             version,
@@ -168,12 +174,12 @@ pub(crate) fn register(task: &mut Task, envelope: &Envelope, cx: &Context<'_>) {
 }
 
 fn state_of<'a>(
-    task: &'a Task,
+    keys: &'a KeyOrder,
     envelope: &Envelope,
     cx: &Context<'_>,
 ) -> Option<(OffsetBase, Option<&'a Attempts>)> {
-    let store = task.order.store.as_deref()?;
+    let store = keys.store.as_deref()?;
     let base = store.offsets.as_ref()?.base;
-    let key = task.order.key_of(envelope, &cx.policy.order);
+    let key = keys.key_of(envelope, &cx.policy.order);
     Some((base, key.and_then(|key| store.attempts.get(key))))
 }

@@ -45,13 +45,6 @@ pub(crate) fn start(task: &mut Task, cx: &mut Context<'_>) {
     cx.outbox.mark_dirty(task.partition);
 }
 
-/// Abandons the check in progress.
-pub(crate) fn cancel(task: &mut Task) {
-    if let Some(store) = &mut task.order.store {
-        store.held.orphan_check = None;
-    }
-}
-
 /// Finishes a check whose tiers are read, has its corrections committed, and schedules the next.
 pub(super) fn advance(task: &mut Task, cx: &mut Context<'_>) {
     if !task.is_active(Lane::Held) {

@@ -105,7 +105,7 @@ fn recheck_active_record(
 ) {
     let is_out_of_sequence = task
         .waiting(id)
-        .is_some_and(|pending| guard::is_out_of_sequence(task, key, id, pending, cx.policy));
+        .is_some_and(|pending| guard::is_out_of_sequence(&task.order, key, id, pending, cx.policy));
     match task.stage_mut(id).and_then(DeliveryStage::waiting_mut) {
         Some(pending) if is_out_of_sequence => {
             pending.in_sequence = false;

@@ -19,6 +19,7 @@ use redrive_core::time::Monotonic;
 
 use crate::Output;
 use crate::context::Context;
+use crate::state::ordering::KeyOrder;
 use crate::state::ordering::source_index::SourceIndex;
 use crate::task::Task;
 
@@ -36,7 +37,7 @@ pub(super) fn rank(
     cx: &mut Context<'_>,
 ) -> Option<SourceRank> {
     let (end, hasher) = (read_end(task)?, task.order.hasher());
-    match slot(task)? {
+    match slot(&mut task.order)? {
         Some(index) if !index.unscanned.is_empty() => None,
         Some(index) if index.section.contains(&offset) => {
             index.used_at = cx.now.mono;
@@ -76,8 +77,8 @@ pub(super) fn rank(
 /// It removes a tombstone only after the earlier records of the same record key. But a partition that
 /// is ordered as a whole keeps those of other record keys, and a scan cannot tell the offset of a
 /// removed tombstone from that of a transaction marker.
-pub(super) fn may_miss_tombstone(task: &Task, last: Offset, policy: &Policy) -> bool {
-    let store = task.order.store.as_deref();
+pub(super) fn may_miss_tombstone(keys: &KeyOrder, last: Offset, policy: &Policy) -> bool {
+    let store = keys.store.as_deref();
     let index = store.and_then(|store| store.offsets.as_ref()?.index.as_ref());
     // An input topic is never compacted.
     policy.sources.is_none()
@@ -87,7 +88,7 @@ pub(super) fn may_miss_tombstone(task: &Task, last: Offset, policy: &Policy) -> 
 
 pub(crate) fn on_scanned(task: &mut Task, scan: SourceScan, cx: &mut Context<'_>) -> Option<()> {
     let end = read_end(task)?;
-    let index = slot(task)?.as_mut()?;
+    let index = slot(&mut task.order)?.as_mut()?;
     if scan.offsets == index.section {
         (index.last, index.unscanned.end) = (scan.last, end);
     } else if scan.is_truncated {
@@ -111,8 +112,8 @@ pub(crate) fn on_scanned(task: &mut Task, scan: SourceScan, cx: &mut Context<'_>
     Some(())
 }
 
-pub(crate) fn drop_if_idle(task: &mut Task, now: Monotonic) {
-    if let Some(slot) = slot(task) {
+pub(crate) fn drop_if_idle(keys: &mut KeyOrder, now: Monotonic) {
+    if let Some(slot) = slot(keys) {
         slot.take_if(|index| index.unscanned.is_empty() && now.since(index.used_at) >= MAX_IDLE);
     }
 }
@@ -139,6 +140,6 @@ fn read_end(task: &Task) -> Option<Offset> {
     Some(source.next_read.max(source.initial_end).max(committed))
 }
 
-fn slot(task: &mut Task) -> Option<&mut Option<SourceIndex>> {
-    Some(&mut task.order.store.as_deref_mut()?.offsets.as_mut()?.index)
+fn slot(keys: &mut KeyOrder) -> Option<&mut Option<SourceIndex>> {
+    Some(&mut keys.store.as_deref_mut()?.offsets.as_mut()?.index)
 }

@@ -148,6 +148,12 @@ impl KeyOrder {
         })
     }
 
+    pub(crate) fn cancel_orphan_check(&mut self) {
+        if let Some(store) = &mut self.store {
+            store.held.orphan_check = None;
+        }
+    }
+
     /// Whether records can be held behind their key.
     pub(crate) fn holds_records(&self) -> bool {
         self.store.as_ref().is_some_and(|store| store.mode.holds())
