@@ -138,11 +138,8 @@ impl Engine {
         for task in self.assignment.tasks().iter() {
             let stopped_by = task.control.pause().map(|_| WaitReason::Pause).or(outage);
             let uncalled = stopped_by.unwrap_or(WaitReason::Capacity);
-            counts.add(
-                WaitPlace::Memory,
-                uncalled,
-                records(task.dispatch.suspended.len()),
-            );
+            let suspended = task.dispatch.suspended_count();
+            counts.add(WaitPlace::Memory, uncalled, records(suspended));
             for lane in &task.lanes {
                 counts.add(WaitPlace::Memory, uncalled, records(lane.queued_calls));
                 counts.add(

@@ -45,6 +45,10 @@ impl DispatchState {
         !self.job_slots.awaiting_slot.is_empty()
     }
 
+    pub(crate) fn suspended_count(&self) -> usize {
+        self.suspended.len()
+    }
+
     pub(crate) fn awaiting_job_slot(&self) -> impl Iterator<Item = DeliveryId> {
         self.job_slots
             .awaiting_slot
