@@ -178,7 +178,8 @@ struct RetryTimeline {
 impl RetryTimeline {
     fn of(pipeline: &Pipeline) -> Self {
         let policy = &pipeline.policy;
-        let (class, reason) = (Class::Transient, Reason::Connect);
+        let class = Class::Transient;
+        let reason = Reason::Connect;
         let failure = Classified {
             verdict: Verdict { class, reason },
             rule: None,
@@ -186,12 +187,15 @@ impl RetryTimeline {
         };
         let at = |elapsed| Timestamp::from_millis(0).plus(elapsed);
         let deadline = Some(at(policy.deadline));
-        let (mut waits, mut longest_wait, mut attempts) = (Vec::new(), Duration::ZERO, 1);
+        let mut waits = Vec::new();
+        let mut longest_wait = Duration::ZERO;
+        let mut attempts = 1;
         let ended_by = loop {
             match retry::after_attempt(policy, &failure, attempts, at(longest_wait), deadline) {
                 Step::Tier { wait, .. } => {
                     waits.push(wait);
-                    (longest_wait, attempts) = (longest_wait + wait, attempts + 1);
+                    longest_wait += wait;
+                    attempts += 1;
                 }
                 Step::DeadLetter(reason) => break reason,
             }
@@ -261,8 +265,12 @@ fn describe_pipeline(config: &PipelineConfig) -> String {
     handler::describe(config)
         .into_iter()
         .for_each(|(name, what)| line(name, what));
-    (jobs::describe(config).into_iter()).for_each(|(name, what)| line(name, what));
-    (sources::describe(pipeline).into_iter()).for_each(|(name, what)| line(name, what));
+    jobs::describe(config)
+        .into_iter()
+        .for_each(|(name, what)| line(name, what));
+    sources::describe(pipeline)
+        .into_iter()
+        .for_each(|(name, what)| line(name, what));
     payload::describe(config).for_each(|(name, what)| line(name, what));
     for tier in &pipeline.tiers {
         line(&tier.label, own_topic(&tier.topic));
@@ -271,7 +279,9 @@ fn describe_pipeline(config: &PipelineConfig) -> String {
     mask::describe(&pipeline.policy.dead_letters.mask).for_each(|(name, what)| line(name, what));
     line("replay", own_topic(&pipeline.replay));
     line("state", own_topic(&pipeline.state));
-    (consumer::describe(pipeline).into_iter()).for_each(|(name, what)| line(name, what));
+    consumer::describe(pipeline)
+        .into_iter()
+        .for_each(|(name, what)| line(name, what));
     if let (Some(output), None) = (&pipeline.output, &pipeline.policy.consumer) {
         line("output", output.to_string());
     }

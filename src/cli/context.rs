@@ -98,7 +98,8 @@ impl DlqContext {
         output: OutputFormat,
         file: FileFlag<'_>,
     ) -> Result<Self> {
-        let (pipeline, clock) = (pipeline_of(topology, pipeline)?, Clock::start());
+        let pipeline = pipeline_of(topology, pipeline)?;
+        let clock = Clock::start();
         let named =
             (topology.pipelines.len() > 1).then(|| format!(" --pipeline {}", pipeline.name));
         let client = PipelineClient::open(topology, pipeline, Arc::new(move || clock.now()))?;

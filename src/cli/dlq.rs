@@ -105,9 +105,10 @@ pub(crate) fn run(
 ) -> Result<ExitCode> {
     let positional = args.command.positional();
     if args.command.covers_all_pipelines() {
-        (args.common).for_each(topology, positional, file, out, |it, out| {
-            run_in(args, it, out)
-        })
+        args.common
+            .for_each(topology, positional, file, out, |it, out| {
+                run_in(args, it, out)
+            })
     } else {
         run_in(args, &args.common.open(topology, positional, file)?, out)
     }

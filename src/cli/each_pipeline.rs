@@ -17,7 +17,9 @@ pub(super) fn run<'a>(
     out: &mut dyn Write,
     mut command: impl FnMut(&str, &mut dyn Write) -> Result<ExitCode>,
 ) -> Result<ExitCode> {
-    let (mut code, mut not_found, mut invalid) = (None, Vec::new(), Vec::new());
+    let mut code = None;
+    let mut not_found = Vec::new();
+    let mut invalid = Vec::new();
     for name in pipelines {
         let mut printed = Vec::new();
         match command(name, &mut printed) {

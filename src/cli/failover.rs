@@ -123,7 +123,9 @@ fn print(report: &FailoverReport, unused: &[Option<&str>], out: &mut dyn Write) 
         writeln!(out, "refuse: {refusal}")?;
     }
     for task in &report.tasks {
-        let (partition, at, end) = (task.partition, task.resume_at, task.end);
+        let partition = task.partition;
+        let at = task.resume_at;
+        let end = task.end;
         write!(out, "  task {partition:<8} resumes at offset {at} of {end}")?;
         if let Some(oldest) = &task.oldest_repeat {
             let count = task.repeats_at_most;

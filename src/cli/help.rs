@@ -77,7 +77,8 @@ pub(super) const GROUPS: [(&str, &[Entry]); 4] = [
 
 pub(super) fn template() -> String {
     let styles = Styles::default();
-    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let header = styles.get_header();
+    let literal = styles.get_literal();
     let mut text = "{about}\n\n{usage-heading} {usage}\n".to_owned();
     for (heading, commands) in GROUPS {
         text.push_str(&format!("\n{header}{heading}:{header:#}\n"));

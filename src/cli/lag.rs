@@ -94,7 +94,8 @@ fn acknowledge(
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let (name, requester) = (&pipeline.name, args.request_args.requester()?);
+    let name = &pipeline.name;
+    let requester = args.request_args.requester()?;
     let lag = report::reports(topology, slice::from_ref(pipeline))?
         .flat_map(|lag| lag.pipelines)
         .next()

@@ -74,10 +74,8 @@ impl LogArgs {
             })
         };
         let (level, handle) = reload::Layer::new(filter(topology));
-        let (log, lines) = (
-            tracing_subscriber::registry().with(level),
-            fmt::layer().with_writer(|| Escaped(io::stderr())),
-        );
+        let log = tracing_subscriber::registry().with(level);
+        let lines = fmt::layer().with_writer(|| Escaped(io::stderr()));
         match self.log_format {
             LogFormat::Text => log.with(lines.with_ansi(io::stderr().is_terminal())).init(),
             // Events have a field `target` of their own.

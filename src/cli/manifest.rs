@@ -75,7 +75,8 @@ impl FormatArgs {
 
 /// The start of a Strimzi custom resource, up to `spec:`.
 pub(super) fn strimzi_header(kind: &str, name: &str, cluster: &str) -> String {
-    let (name, cluster) = (quote::yaml(name), quote::yaml(cluster));
+    let name = quote::yaml(name);
+    let cluster = quote::yaml(cluster);
     format!(
         "\
 ---

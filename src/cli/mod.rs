@@ -339,7 +339,8 @@ fn code(error: &anyhow::Error) -> u8 {
 
 /// Formats an error and its causes on one line, with their hints below.
 fn format_error(error: &anyhow::Error) -> String {
-    let (mut line, mut hints) = (String::new(), String::new());
+    let mut line = String::new();
+    let mut hints = String::new();
     for cause in error.chain() {
         let text = cause.to_string();
         let (what, more) = text.split_once('\n').unwrap_or((&text, ""));

@@ -37,7 +37,8 @@ pub(crate) fn run(args: &PageArgs, topology: &Topology) -> Result<ExitCode> {
     let mut signals =
         Signals::new([SIGTERM, SIGINT, SIGHUP]).context("cannot install signal handlers")?;
     drop(args.log.start(topology)?);
-    let (mut topology, clock) = (topology.clone(), Clock::start());
+    let mut topology = topology.clone();
+    let clock = Clock::start();
     topology.http.listen = args.listen.unwrap_or(topology.http.listen);
     topology.http.admin_listen = args
         .admin_listen

@@ -69,7 +69,8 @@ pub(super) fn send_to_all_tasks(
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let pipeline = pipeline_of(topology, args.pipeline.as_deref())?;
-    let (name, requester) = (&pipeline.name, args.request_args.requester()?);
+    let name = &pipeline.name;
+    let requester = args.request_args.requester()?;
     let operation = PauseOperation::prepare(topology, pipeline, change, tenant_name.as_deref())?;
     let redactor = Redactor::for_tenants(&pipeline.policy, Redaction::Masked);
     let tenant_name = operation.tenant().map(|it| redactor.name(it.as_str()));

@@ -111,9 +111,10 @@ pub(crate) fn run(
     };
     match &*args.command {
         PendingCommand::Ls { .. } | PendingCommand::Show { .. } => {
-            (args.common).for_each(topology, positional, file, out, |it, out| {
-                run_in(args, it, out)
-            })
+            args.common
+                .for_each(topology, positional, file, out, |it, out| {
+                    run_in(args, it, out)
+                })
         }
         PendingCommand::Expedite(_) | PendingCommand::Cancel(_) => {
             run_in(args, &args.common.open(topology, positional, file)?, out)
@@ -223,11 +224,11 @@ fn show(
         ..FilterArgs::default()
     };
     let selection = PendingSelection { terms, lane: None };
-    let pending = (PendingRecords::new(&context.client)
+    let pending = PendingRecords::new(&context.client)
         .first_pending(&selection, 1)?
         .0
-        .pop())
-    .ok_or_else(|| context.nothing(&format!("record waits at `{name}`"), "pending ls"))?;
+        .pop()
+        .ok_or_else(|| context.nothing(&format!("record waits at `{name}`"), "pending ls"))?;
     if context.is_json() {
         context.json_row(out, &to_json(&pending, redaction, context))?;
     } else {
@@ -266,10 +267,8 @@ fn withdraw(
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let (selection, actor) = (
-        &args.selection.without_pipeline(),
-        &args.request_args.requester()?.0,
-    );
+    let selection = &args.selection.without_pipeline();
+    let actor = &args.request_args.requester()?.0;
     selection.check_for_change(args.all).map_err(not_prepared)?;
     let selected = PendingRecords::new(&context.client).names(selection, intent)?;
     let mut names = selected.waiting;

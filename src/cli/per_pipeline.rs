@@ -47,8 +47,10 @@ impl<'a> Numbers<'a> {
         topology: &Topology,
     ) -> Result<Self, BadInput> {
         let numbers = Self::new(given, topology)?;
-        let (many, one): (Vec<&Pipeline>, Vec<_>) =
-            (topology.pipelines.iter()).partition(|it| it.policy.sources.is_some());
+        let (many, one): (Vec<&Pipeline>, Vec<_>) = topology
+            .pipelines
+            .iter()
+            .partition(|it| it.policy.sources.is_some());
         let is_named = |name: &String| given.iter().any(|it| it.pipeline.as_ref() == Some(name));
         if let Some(Pipeline { name, .. }) = many.into_iter().find(|it| is_named(&it.name)) {
             return Err(BadInput::Flag {

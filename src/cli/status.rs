@@ -73,10 +73,8 @@ fn lines(lag: &PipelineLag) -> Vec<String> {
         ticket,
     } in &lag.paused
     {
-        let (by, ticket) = (
-            prefixed(" by ", by.as_ref()),
-            prefixed(", ticket ", ticket.as_ref()),
-        );
+        let by = prefixed(" by ", by.as_ref());
+        let ticket = prefixed(", ticket ", ticket.as_ref());
         line(
             "paused",
             format!("{}{by}{}{ticket}", named(tasks), since(*at)),

@@ -81,9 +81,10 @@ pub(crate) fn run(
 ) -> Result<ExitCode> {
     let (pipeline, subject) = args.pipeline_and_subject()?;
     let named = pipeline.cloned();
-    (args.common).for_each(topology, named.as_slice(), file, out, |context, out| {
-        run_in(args, subject.clone(), context, out)
-    })
+    args.common
+        .for_each(topology, named.as_slice(), file, out, |context, out| {
+            run_in(args, subject.clone(), context, out)
+        })
 }
 
 fn run_in(
@@ -187,7 +188,10 @@ fn run_in(
 
 impl TraceArgs {
     fn pipeline_and_subject(&self) -> Result<(Option<&String>, TraceSubject), DlqError> {
-        let subject = (self.second.clone().map(TraceSubject::EventId))
+        let subject = self
+            .second
+            .clone()
+            .map(TraceSubject::EventId)
             .or_else(|| self.key.clone().map(TraceSubject::Key))
             .or_else(|| self.operation_id.clone().map(TraceSubject::OperationId));
         let problem = match (&self.first, subject) {
@@ -237,7 +241,9 @@ fn progress_bar(progress: SearchProgress) -> ProgressBar {
 
 fn print_coverage(coverage: &Coverage) {
     let offsets: u64 = coverage.topics.iter().map(|topic| topic.read).sum();
-    let since = (coverage.since).map_or("the oldest retained record".to_owned(), time);
+    let since = coverage
+        .since
+        .map_or("the oldest retained record".to_owned(), time);
     print_stderr(format_args!(
         "searched {offsets} offsets of {} topics, from {since} to {}",
         coverage.topics.len(),

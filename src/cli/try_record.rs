@@ -80,10 +80,8 @@ pub(crate) fn run(args: &TryArgs, topology: &Topology, out: &mut dyn Write) -> R
 
     let fate = simulation::run(&config, &input, args.attempt, clock.now().wall, &mut caller)?;
 
-    let (rendered, mask) = (
-        caller.render(&input.record),
-        &pipeline.policy.dead_letters.mask,
-    );
+    let rendered = caller.render(&input.record);
+    let mask = &pipeline.policy.dead_letters.mask;
     let redactor = Redactor::new(&input.record, (&rendered).into(), mask, redaction);
     let routes = &config.http.routes;
     let redactor = CallRedactor::new(redactor, &input.record, pipeline, routes, caller.calls());
@@ -144,7 +142,8 @@ fn notes(
     redaction: Redaction,
     caller: &Caller,
 ) -> Vec<String> {
-    let (policy, was_called) = (&pipeline.policy, !caller.calls().is_empty());
+    let policy = &pipeline.policy;
+    let was_called = !caller.calls().is_empty();
     let is_from_flags = matches!(input.provenance, Provenance::Flags);
     let was_unreachable = caller.calls().iter().any(|call| {
         matches!(&call.result, CallResult::Handled(Outcome::Failed(failure)) if failure.cause == Cause::NotSent)

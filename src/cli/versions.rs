@@ -100,7 +100,10 @@ pub(crate) fn run(
     let named = common.pipeline.clone().or(positional);
     // An earlier `order` setting may have held records, so a list covers every pipeline.
     let is_list = matches!(command, Some(VersionsCommand::Ls(_)));
-    let covered = (topology.pipelines.iter()).filter(|it| is_list || it.policy.order.keeps_state());
+    let covered = topology
+        .pipelines
+        .iter()
+        .filter(|it| is_list || it.policy.order.keeps_state());
     let names: Vec<&str> = covered.map(|it| it.name.as_str()).collect();
     let is_skip = matches!(command, Some(VersionsCommand::Skip(_)));
     if named.is_some() || is_skip || topology.pipelines.len() < 2 || names.is_empty() {

@@ -95,7 +95,8 @@ impl Canary {
                 "pipeline `{NAME}` uses the name reserved for the canary\nhint: rename the pipeline"
             )));
         }
-        let (app, bootstrap) = (&given.app, &given.kafka.bootstrap);
+        let app = &given.app;
+        let bootstrap = &given.kafka.bootstrap;
         let protocol = match given.kafka.protocol {
             Protocol::Classic => "classic",
             Protocol::Consumer => "consumer",
@@ -165,8 +166,11 @@ workers.transaction-timeout = "5s"
         within: Duration,
         mut on_step: impl FnMut(CanaryStep, Duration),
     ) -> Result<(), RunError> {
-        let ((progress, steps), shutdown, clock) = (unbounded(), Shutdown::new(), Clock::start());
-        let (began, thread_shutdown) = (clock.mono(), shutdown.clone());
+        let (progress, steps) = unbounded();
+        let shutdown = Shutdown::new();
+        let clock = Clock::start();
+        let began = clock.mono();
+        let thread_shutdown = shutdown.clone();
         let group = self.pipeline.group.clone();
         let follow = move || {
             drop(
@@ -212,12 +216,10 @@ workers.transaction-timeout = "5s"
 
         // Concurrent canaries share the group, so either of them may handle both records.
         let name = format!("{:016x}", control_client::random());
-        let (own, instance, ends, thread_shutdown) = (
-            topology.clone(),
-            name.clone(),
-            progress.clone(),
-            shutdown.clone(),
-        );
+        let own = topology.clone();
+        let instance = name.clone();
+        let ends = progress.clone();
+        let thread_shutdown = shutdown.clone();
         let work = move || {
             drop(ends.send(run_with(
                 &own,

@@ -66,10 +66,12 @@ impl LimitDistributor {
 
     /// Applies new limits. Returns the running pipelines whose limits changed.
     pub(super) fn limit<'a>(&self, configs: &'a [PipelineConfig]) -> Vec<&'a Pipeline> {
-        let (mut all, mut changed) = (self.lock(), Vec::new());
+        let mut all = self.lock();
+        let mut changed = Vec::new();
         for config in configs {
             let pipeline = &config.pipeline;
-            let (limits, rule) = (&pipeline.policy.limits, config.pipeline.policy.breaker_rule);
+            let limits = &pipeline.policy.limits;
+            let rule = config.pipeline.policy.breaker_rule;
             let Some(entry) = all.get_mut(&pipeline.name) else {
                 continue;
             };
@@ -79,7 +81,9 @@ impl LimitDistributor {
                 .map(|old| config.pipeline.policy.tenants.as_ref().unwrap_or(old))
                 .cloned();
             if entry.limits != *limits || entry.breaker_rule != rule || entry.tenants != tenants {
-                (entry.limits, entry.breaker_rule, entry.tenants) = (limits.clone(), rule, tenants);
+                entry.limits = limits.clone();
+                entry.breaker_rule = rule;
+                entry.tenants = tenants;
                 changed.push(pipeline);
             }
         }

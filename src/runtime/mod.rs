@@ -153,7 +153,8 @@ pub(crate) fn run_with(
         jobs::check_limit(&pipeline.policy, partitions)?;
         let batch_bytes = found.map_or(BATCH_BYTES, |found| found.batch_bytes);
         for (thread, reporter) in (0..pipeline.workers.threads).zip(&mut reporters) {
-            let (writer, seed) = (WriterId(random()), random());
+            let writer = WriterId(random());
+            let seed = random();
             let key = format!("{}/{instance}/{thread}", pipeline.name);
             let transactor = TransactorSettings {
                 kafka: topology.kafka.clone(),
@@ -245,7 +246,8 @@ fn spawn(
     shutdown: &Shutdown,
     results: Sender<Result<(), RunError>>,
 ) -> io::Result<JoinHandle<()>> {
-    let (messages, ending) = (setup.channel.messages.clone(), Arc::clone(&setup.ending));
+    let messages = setup.channel.messages.clone();
+    let ending = Arc::clone(&setup.ending);
     shutdown.on_drain(move || {
         ending.store(true, Ordering::Relaxed);
         // Fails only if the worker has stopped.

@@ -112,19 +112,15 @@ mod tests {
 
     #[test]
     fn a_signal_that_comes_before_anything_runs_is_kept() {
-        let (text, file) = (
-            include_str!("../../topology/minimal.toml"),
-            tempfile::NamedTempFile::new().unwrap(),
-        );
+        let text = include_str!("../../topology/minimal.toml");
+        let file = tempfile::NamedTempFile::new().unwrap();
         let reload = Reload::on_sighup(file.path(), Process).unwrap();
         let running = Topology::compile(text, "f", &Process).unwrap();
         std::fs::write(&file, format!("{text}\n[defaults.limits]\nrate = '7/s'")).unwrap();
         signal_hook::low_level::raise(SIGHUP).unwrap();
 
-        let (distributor, Channel { messages, inbox }) = (
-            LimitDistributor::new(&PipelineConfig::all(&running)),
-            Channel::new(),
-        );
+        let distributor = LimitDistributor::new(&PipelineConfig::all(&running));
+        let Channel { messages, inbox } = Channel::new();
         distributor.join(&running.pipelines[0].name, messages);
         let _serving = reload.serve(running, distributor).unwrap();
         let next = || {

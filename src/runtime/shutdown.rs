@@ -101,7 +101,8 @@ mod tests {
 
     #[test]
     fn listeners_are_called_once_even_if_added_after_shutdown() {
-        let (shutdown, calls) = (Shutdown::new(), Arc::new(AtomicUsize::new(0)));
+        let shutdown = Shutdown::new();
+        let calls = Arc::new(AtomicUsize::new(0));
         let listen = || {
             let calls = Arc::clone(&calls);
             shutdown.on_drain(move || {

@@ -395,7 +395,9 @@ impl WorkerLoop {
                 // The engine names a tenant only when it answers a request.
                 if lane == Lane::Control
                     && (self.reporter.has_masked_tenant()
-                        || (self.heartbeat_publisher).are_tenants_masked(self.clock.mono()))
+                        || self
+                            .heartbeat_publisher
+                            .are_tenants_masked(self.clock.mono()))
                 {
                     self.engine.mask_tenant_names();
                 }
@@ -425,7 +427,8 @@ impl WorkerLoop {
                 recreated,
                 write_log,
             } => {
-                (self.transactions).restore(task.partition, task.epoch, write_log);
+                self.transactions
+                    .restore(task.partition, task.epoch, write_log);
                 self.on_restored(task, losses, recreated)
             }
             BackgroundResult::Position { epoch, loss } => {
@@ -536,7 +539,8 @@ impl WorkerLoop {
             BackgroundResult::OtherList => self.has_new_list = true,
             BackgroundResult::LostUncopied { records } => {
                 let partition = copier::TASK;
-                (self.inputs).push_back(Input::LostUncopied { partition, records });
+                self.inputs
+                    .push_back(Input::LostUncopied { partition, records });
             }
             BackgroundResult::Failed(error) => return Err(error.into()),
         }
@@ -632,7 +636,8 @@ impl WorkerLoop {
     }
 
     fn update_membership(&mut self) {
-        let (outage, now) = (self.transactions.coordinator_outage(), self.clock.mono());
+        let outage = self.transactions.coordinator_outage();
+        let now = self.clock.mono();
         let reason = self.membership.update(outage, self.fetcher.source(), now);
         self.reporter.outside_group(reason);
     }

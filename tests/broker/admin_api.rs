@@ -60,7 +60,8 @@ impl AdminPort {
     }
 
     fn headers(&self, user: &str) -> String {
-        let (host, token) = (self.probes.address(), token(user));
+        let host = self.probes.address();
+        let token = token(user);
         format!(
             "Host: {host}\r\nContent-Type: application/json\r\nAuthorization: Bearer {token}\r\n"
         )
@@ -88,7 +89,9 @@ struct Shop {
 
 impl Shop {
     fn start() -> Self {
-        let (kafka, port, open_port) = (Kafka::shared(), AdminPort::new(), Probes::on_free_port());
+        let kafka = Kafka::shared();
+        let port = AdminPort::new();
+        let open_port = Probes::on_free_port();
         let draft = TopologyBuilder::new(kafka, 1)
             .tiers(&["30m"])
             .fail("broken", None, "permanent")
@@ -100,10 +103,8 @@ impl Shop {
             )
             .listen(open_port.address());
         let draft = port.add_to(draft);
-        let (pipeline, source) = (
-            draft.create(kafka).pipelines[0].name.clone(),
-            draft.source_topic(),
-        );
+        let pipeline = draft.create(kafka).pipelines[0].name.clone();
+        let source = draft.source_topic();
         for (key, version) in [
             ("broken", 1),
             (&format!("flaky-{CARD}"), 1),
@@ -156,7 +157,8 @@ impl Shop {
     /// Each route with the index of its lowest role, a body, and the statuses for a permitted user.
     fn requests(&self) -> Vec<(&'static str, usize, Value, &'static [u16])> {
         let case = format!("{}/0/0#1", self.source);
-        let (none, one) = (json!({}), json!({ "filter": { "cases": [case] } }));
+        let none = json!({});
+        let one = json!({ "filter": { "cases": [case] } });
         let close =
             json!({ "filter": one["filter"], "as": "wont-fix", "note": "n", "keep-blocked": true });
         // The job may have ended.
@@ -235,7 +237,8 @@ fn assert_documented(document: &Value, operation: &Value, (status, body): &(u16,
 
 #[test]
 fn every_route_checks_every_role_matches_its_schema_and_applies_the_mask() {
-    let (shop, none) = (Shop::start(), json!({}));
+    let shop = Shop::start();
+    let none = json!({});
     let document = shop
         .port
         .call("nobody", "GET /api/v1/openapi.json", &none)
@@ -315,7 +318,8 @@ fn every_route_checks_every_role_matches_its_schema_and_applies_the_mask() {
 
 #[test]
 fn an_order_key_from_the_value_is_hidden_from_a_viewer() {
-    let (kafka, port) = (Kafka::shared(), AdminPort::new());
+    let kafka = Kafka::shared();
+    let port = AdminPort::new();
     let order = "key = { json = '/card' }\nco-partitioned = true\nguard = 'contiguous'\nversion = { json = '/v' }\nfirst = 1\ngap-timeout = '10m'\n";
     let draft = port.add_to(
         TopologyBuilder::new(kafka, 1)
@@ -358,7 +362,8 @@ mod soak {
 
     #[test]
     fn schemathesis_finds_no_server_error_and_no_schema_mismatch() {
-        let (shop, folder) = (Shop::start(), tempfile::tempdir().unwrap());
+        let shop = Shop::start();
+        let folder = tempfile::tempdir().unwrap();
         let config = format!(
             "[parameters]\npipeline = '{}'\nid = '{}'",
             shop.pipeline, shop.job

@@ -41,11 +41,9 @@ fn with_http(text: &str, keys: &str) -> String {
 impl Shop {
     /// Creates `letters` dead letters. Also returns the worker that wrote them.
     fn with(letters: usize) -> (Self, Binary) {
-        let (kafka, admin, mut tokens) = (
-            Kafka::shared(),
-            Probes::on_free_port(),
-            NamedTempFile::new().unwrap(),
-        );
+        let kafka = Kafka::shared();
+        let admin = Probes::on_free_port();
+        let mut tokens = NamedTempFile::new().unwrap();
         for (name, role) in [("vic", "viewer"), ("olga", "operator"), ("ada", "admin")] {
             writeln!(
                 tokens,
@@ -159,7 +157,8 @@ pub(crate) fn exchange(at: &Probes, what: &str, headers: &str, body: &str) -> (u
 
 /// Like [`Probes::call`], but with any `Host` header and a timeout long enough for broker requests.
 pub(crate) fn exchange_text(at: &Probes, what: &str, headers: &str, body: &str) -> (u16, String) {
-    let (mut connection, mut response) = (TcpStream::connect(at.address()).unwrap(), String::new());
+    let mut connection = TcpStream::connect(at.address()).unwrap();
+    let mut response = String::new();
     connection
         .set_read_timeout(Some(crate::size::wait_timeout()))
         .unwrap();
@@ -180,10 +179,8 @@ pub(crate) fn exchange_text(at: &Probes, what: &str, headers: &str, body: &str) 
 #[test]
 fn without_tokens_only_loopback_is_served_and_an_invalid_tokens_file_fails_startup() {
     let kafka = Kafka::shared();
-    let (text, admin) = (
-        TopologyBuilder::new(kafka, 1).tiers(&["20m"]).text(kafka),
-        Probes::on_free_port(),
-    );
+    let text = TopologyBuilder::new(kafka, 1).tiers(&["20m"]).text(kafka);
+    let admin = Probes::on_free_port();
     let mut tokens = NamedTempFile::new().unwrap();
     writeln!(tokens, "[ada]\nrole = 'boss'").unwrap();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -256,7 +253,8 @@ fn without_tokens_only_loopback_is_served_and_an_invalid_tokens_file_fails_start
 fn a_process_logs_that_the_default_admin_address_is_in_use_and_continues() {
     // If the bind fails, another process holds the port, which serves equally well.
     let _taken = TcpListener::bind("127.0.0.1:9401");
-    let (kafka, probes) = (Kafka::shared(), Probes::on_free_port());
+    let kafka = Kafka::shared();
+    let probes = Probes::on_free_port();
     let text = TopologyBuilder::new(kafka, 1)
         .tiers(&["20m"])
         .listen(probes.address())
@@ -275,7 +273,8 @@ fn a_process_logs_that_the_default_admin_address_is_in_use_and_continues() {
 #[test]
 fn roles_limit_access_and_each_action_or_refusal_has_one_audit_record() {
     let (shop, _worker) = Shop::with(2);
-    let (case, one) = (shop.case(0), json!({ "cases": [shop.case(0)] }));
+    let case = shop.case(0);
+    let one = json!({ "cases": [shop.case(0)] });
     let views = [
         ("vic", "ticket", json!("T"), 0),
         ("olga", "values", json!(true), 2),
@@ -627,10 +626,8 @@ fn a_request_with_a_digest_acts_only_on_the_cases_of_its_preview() {
         ),
     ];
     let previewed = |(verb, mut body): (&'static str, Value)| {
-        (body["digest"], body["yes"]) = (
-            shop.post("olga", verb, &body).1["digest"].take(),
-            json!(true),
-        );
+        body["digest"] = shop.post("olga", verb, &body).1["digest"].take();
+        body["yes"] = json!(true);
         (verb, body)
     };
     by_ada("claim", 0);

@@ -49,10 +49,8 @@ fn a_silent_handler_with_verify_causes_no_dead_letter_and_no_repeated_payment() 
 
 fn run_outage(outage: Outage, unknown: Unknown) {
     let (rate, lasts, probe_every) = size::either((50, 15_000, 2_000), (200, 60_000, 5_000));
-    let (mut bank, case) = (
-        PaymentService::open(),
-        format!("{outage:?} under {unknown:?}"),
-    );
+    let mut bank = PaymentService::open();
+    let case = format!("{outage:?} under {unknown:?}");
     let payments =
         TestPipeline::of(&draft(&bank, outage, unknown, rate, probe_every)).keeping_attempts();
     payments.send_words(rate * size::either(15, 30), |_| SUCCEEDS);
@@ -69,7 +67,8 @@ fn run_outage(outage: Outage, unknown: Unknown) {
             .is_some_and(|(_, last)| last.starts_with("open"))
     });
     // Calls that were in flight when the circuit breaker opened have ended by `quiet`.
-    let (opened, quiet) = (now(), now() + 2 * TIMEOUT);
+    let opened = now();
+    let quiet = now() + 2 * TIMEOUT;
     eventually("the outage has lasted long enough", || {
         now() >= (outage_start + lasts).max(quiet + 3 * probe_every)
     });
@@ -89,10 +88,8 @@ fn run_outage(outage: Outage, unknown: Unknown) {
     {
         *attempts.entry(copy.text("redrive-event-id")).or_default() += 1;
     }
-    let (used, most) = (
-        attempts.values().sum::<usize>(),
-        attempts.values().copied().max().unwrap_or(0),
-    );
+    let used = attempts.values().sum::<usize>();
+    let most = attempts.values().copied().max().unwrap_or(0);
     // The time until the end of the first second that reaches this percentage of the rate.
     let seconds = bank.windows(outage_end, 1_000);
     let recovery = |percent| {

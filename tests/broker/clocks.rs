@@ -44,7 +44,8 @@ fn is_clean_except_early(report: &Report) -> bool {
 fn retries_wait_their_delay_when_one_of_two_workers_is_an_hour_off() {
     for skew in [HOUR, -HOUR] {
         let scene = TestPipeline::set("1s");
-        let (accurate, skewed) = (scene.run(0), scene.run_with_clock_skew(1, skew));
+        let accurate = scene.run(0);
+        let skewed = scene.run_with_clock_skew(1, skew);
         eventually("both workers have partitions", || {
             is_balanced(scene.kafka, &scene.pipeline.group, 2)
         });

@@ -165,10 +165,8 @@ fn a_task_that_cannot_write_a_dead_letter_responds_to_requests_and_skips_nothing
     let draft = TopologyBuilder::new(kafka, 1).fail("dead", None, "permanent");
     let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
-    let (source, output) = (
-        pipeline.source.as_str(),
-        pipeline.output.as_ref().unwrap().as_str(),
-    );
+    let source = pipeline.source.as_str();
+    let output = pipeline.output.as_ref().unwrap().as_str();
     let dead = pipeline.dead_letter.name.as_str();
     let process = Process::start(&topology, "a");
     kafka.produce(source, Some(0), &[(Some(b"good-1"), Some(b""))]);
@@ -216,10 +214,8 @@ fn a_missing_audit_topic_blocks_responses_but_not_records() {
     let draft = TopologyBuilder::new(kafka, 1);
     let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
-    let (source, output) = (
-        pipeline.source.as_str(),
-        pipeline.output.as_ref().unwrap().as_str(),
-    );
+    let source = pipeline.source.as_str();
+    let output = pipeline.output.as_ref().unwrap().as_str();
     let process = Process::start(&topology, "a");
     kafka.produce(source, Some(0), &[(Some(b"1"), Some(b""))]);
     eventually("the first is handled", || kafka.count(output) == 1);
@@ -306,7 +302,8 @@ fn without_a_worker_a_request_is_queued_and_answered_when_one_starts() {
     let draft = TopologyBuilder::new(kafka, 2);
     let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
-    let (name, text) = (pipeline.name.as_str(), draft.text(kafka));
+    let name = pipeline.name.as_str();
+    let text = draft.text(kafka);
     let ranges = [0, 1].map(|partition| format!("{}/{partition}/0-1", pipeline.source));
     let [one, two] = ranges.each_ref().map(String::as_str);
     let arguments = [
@@ -383,7 +380,8 @@ fn a_control_topic_that_is_recreated_while_its_task_starts_is_read() {
     let pipeline = topology.pipelines.first().unwrap();
     let control = pipeline.control.name.as_str();
     let file = |name: &str| std::env::temp_dir().join(format!("redrive-{control}-{name}"));
-    let (started, begins) = (file("started"), file("begins"));
+    let started = file("started");
+    let begins = file("begins");
     let actions = format!(
         "between-slots=park({}),before-commit=park({})",
         started.display(),

@@ -13,7 +13,8 @@ use crate::topology::TopologyBuilder;
 /// Inverts the last but one byte of the first batch at or after `offset`. A second call repairs it.
 fn flip(topic: &str, partition: i32, offset: i64) {
     let path = Kafka::shared().first_segment(topic, partition);
-    let (log, mut start) = (std::fs::read(&path).unwrap(), 0);
+    let log = std::fs::read(&path).unwrap();
+    let mut start = 0;
     loop {
         let base = i64::from_be_bytes(log[start..start + 8].try_into().unwrap());
         let length = u32::from_be_bytes(log[start + 8..start + 12].try_into().unwrap());
@@ -33,7 +34,8 @@ fn error_prefix(topic: &str, partition: i32) -> String {
 
 #[test]
 fn a_corrupt_source_batch_stops_its_partition_until_it_is_repaired_or_deleted() {
-    let (kafka, probes) = (Kafka::shared(), Probes::on_free_port());
+    let kafka = Kafka::shared();
+    let probes = Probes::on_free_port();
     let payments = TestPipeline::of(&TopologyBuilder::new(kafka, 2).listen(probes.address()));
     let source = payments.pipeline.source.as_str();
     for partition in [0, 1] {
@@ -78,7 +80,8 @@ fn a_corrupt_source_batch_stops_its_partition_until_it_is_repaired_or_deleted() 
 
 #[test]
 fn corrupt_state_stops_only_its_task_and_a_corrupt_dead_letter_fails_the_listing() {
-    let (kafka, probes) = (Kafka::shared(), Probes::on_free_port());
+    let kafka = Kafka::shared();
+    let probes = Probes::on_free_port();
     let draft = TopologyBuilder::new(kafka, 2)
         .tiers(&["1m"])
         .order("while-retrying = \"park\"\n");
@@ -87,10 +90,8 @@ fn corrupt_state_stops_only_its_task_and_a_corrupt_dead_letter_fails_the_listing
             .fail("dead", None, "permanent")
             .listen(probes.address()),
     );
-    let (source, state) = (
-        payments.pipeline.source.as_str(),
-        payments.pipeline.state.name.as_str(),
-    );
+    let source = payments.pipeline.source.as_str();
+    let state = payments.pipeline.state.name.as_str();
     let send = |partition, key: &str| {
         kafka.produce(
             source,

@@ -128,7 +128,9 @@ pub(crate) fn payload(value: &Value) -> Option<Vec<u8>> {
 
 fn base64(text: &str) -> Vec<u8> {
     const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let (mut bytes, mut bits, mut count) = (Vec::new(), 0_u32, 0);
+    let mut bytes = Vec::new();
+    let mut bits = 0_u32;
+    let mut count = 0;
     for digit in text.bytes().filter(|digit| *digit != b'=') {
         let value = DIGITS.iter().position(|known| *known == digit).unwrap();
         bits = bits << 6 | u32::try_from(value).unwrap();

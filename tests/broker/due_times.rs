@@ -14,7 +14,8 @@ const HOUR: i64 = 3_600_000;
 
 #[test]
 fn a_record_waits_for_its_due_time_or_in_the_tier_of_its_rule_and_an_old_one_expires() {
-    let (kafka, bank) = (Kafka::shared(), PaymentService::open());
+    let kafka = Kafka::shared();
+    let bank = PaymentService::open();
     let draft = TopologyBuilder::new(kafka, 1)
         .http(&bank.url())
         .tiers(&["300ms", "2s"])
@@ -24,7 +25,8 @@ fn a_record_waits_for_its_due_time_or_in_the_tier_of_its_rule_and_an_old_one_exp
             "failure",
             r#"[{ status = [409], class = "transient", reason = "locked", tiers = ["2s"] }]"#,
         );
-    let (payments, source) = (TestPipeline::of(&draft), draft.source_topic());
+    let payments = TestPipeline::of(&draft);
+    let source = draft.source_topic();
     let send = |value: &str, timestamp, headers| {
         let record = RawRecord {
             timestamp,
@@ -35,10 +37,8 @@ fn a_record_waits_for_its_due_time_or_in_the_tier_of_its_rule_and_an_old_one_exp
         format!("{source}/0/{}", produce_raw(kafka, &source, 0, &record))
     };
     let process = payments.run(0);
-    let (old, locked) = (
-        send(SUCCEEDS, now() - 2 * HOUR, vec![]),
-        send(CONFLICTS, now(), vec![]),
-    );
+    let old = send(SUCCEEDS, now() - 2 * HOUR, vec![]);
+    let locked = send(CONFLICTS, now(), vec![]);
     eventually("the worker has handled a record", || payments.fates() > 0);
     // Later than the delay of the longest tier.
     let due = now() + 5_000;

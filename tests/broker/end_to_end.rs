@@ -13,10 +13,8 @@ fn every_record_ends_in_the_output_or_in_the_dead_letter_topic() {
         .fail("dead", None, "permanent")
         .create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
-    let (source, output) = (
-        pipeline.source.as_str(),
-        pipeline.output.as_ref().unwrap().as_str(),
-    );
+    let source = pipeline.source.as_str();
+    let output = pipeline.output.as_ref().unwrap().as_str();
     let keys: Vec<String> = (0..300)
         .map(|number| match number % 3 {
             0 => format!("once-{number}"),

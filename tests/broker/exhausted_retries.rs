@@ -56,7 +56,8 @@ fn exhaust(tiers: &[&str], repeats: usize, attempts: usize) {
     assert_eq!(dead.len(), RECORDS);
     for dead in &dead {
         let id = dead.text("redrive-event-id");
-        let (calls, mut copies) = (&starts[&id], copies[&id].clone());
+        let calls = &starts[&id];
+        let mut copies = copies[&id].clone();
         copies.sort_by_key(|copy| copy.number("redrive-attempt"));
         assert_calls(calls, attempts);
         assert_history(calls, &copies, dead, attempts);

@@ -133,7 +133,8 @@ impl Scene {
 
     /// Runs a worker until it has committed the whole source, and `is_done` holds.
     fn work_until(&self, is_done: impl Fn() -> bool) {
-        let (process, source) = (self.test.run(0), self.test.source());
+        let process = self.test.run(0);
+        let source = self.test.source();
         let end = self
             .test
             .kafka
@@ -155,7 +156,9 @@ impl Scene {
     /// Replaces each topic with a copy of as many records as `keep` returns for its name and length.
     /// With `None`, its offsets are not copied either.
     fn mirror(&self, keep: impl Fn(&str, usize) -> Option<usize>) {
-        let (test, kafka, pipeline) = (&self.test, self.test.kafka, &self.test.pipeline);
+        let test = &self.test;
+        let kafka = self.test.kafka;
+        let pipeline = &self.test.pipeline;
         let own = [
             &pipeline.state,
             &pipeline.cases,
@@ -296,7 +299,8 @@ mod further {
         scene.assert_refused("--offsets-preserved --yes", "other offsets");
         scene.assert_blocked(|| scene.assert_refused("--accept-new-keys --yes", "has members"));
 
-        let (is_over, source) = (AtomicBool::new(false), scene.test.source());
+        let is_over = AtomicBool::new(false);
+        let source = scene.test.source();
         let report = thread::scope(|scope| {
             scope.spawn(|| {
                 while !is_over.load(Ordering::SeqCst) {
@@ -498,7 +502,8 @@ mod further {
         let scene = mirrored(&content_draft().fail("bad", None, "permanent"));
         scene.failover("--yes", "done");
         scene.work();
-        let (kafka, cases) = (scene.test.kafka, scene.test.pipeline.cases.name.as_str());
+        let kafka = scene.test.kafka;
+        let cases = scene.test.pipeline.cases.name.as_str();
         kafka.delete_before(cases, 0, kafka.read(cases).last().unwrap().offset + 1);
 
         scene.send(&["bad 1"]);

@@ -13,7 +13,8 @@ const MINUTE: i64 = 60_000;
 
 #[test]
 fn an_old_key_expires_permanently_while_recent_and_updated_keys_are_kept() {
-    let (kafka, probes) = (Kafka::shared(), Probes::on_free_port());
+    let kafka = Kafka::shared();
+    let probes = Probes::on_free_port();
     let draft = TopologyBuilder::new(kafka, 1)
         .tiers(&["1s"])
         .order(ORDER)
@@ -21,7 +22,8 @@ fn an_old_key_expires_permanently_while_recent_and_updated_keys_are_kept() {
     let draft = draft
         .retry("deadline", "'1h'")
         .key("dead-letter.retention", "\"1m\"");
-    let (topology, text) = (draft.create(kafka), draft.text(kafka));
+    let topology = draft.create(kafka);
+    let text = draft.text(kafka);
     let effects = || -> Vec<i64> {
         let values = kafka
             .read(&draft.output_topic())

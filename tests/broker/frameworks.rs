@@ -86,7 +86,8 @@ fn restarts(framework: Framework) {
     let mut app = App::new(framework, framework.time_per_call_under_load());
     let pipeline = Quickstart::new(Edition::Two, &app.url()).create();
     app.start();
-    let (worker, rate) = (pipeline.run(0), framework.load());
+    let worker = pipeline.run(0);
+    let rate = framework.load();
     // These are separate deploys. A record that three in a row interrupt has correctly used up its
     // attempts.
     let recover = || {
@@ -113,7 +114,8 @@ fn outage(framework: Framework) {
     let mut app = App::new(framework, framework.time_per_call_under_load());
     let pipeline = Quickstart::new(Edition::Two, &app.url()).create();
     app.start();
-    let (worker, rate) = (pipeline.run(0), framework.load());
+    let worker = pipeline.run(0);
+    let rate = framework.load();
     pipeline.under_load(rate, || {
         worker.await_successes(rate);
         app.kill();
@@ -121,7 +123,8 @@ fn outage(framework: Framework) {
         let_pass(RETRY_SCHEDULE * size::either(2, 5));
         app.start();
     });
-    let (clock, failed) = (Stopwatch::start(), worker.failed_calls());
+    let clock = Stopwatch::start();
+    let failed = worker.failed_calls();
     let records = pipeline.assert_one_result_each([worker]);
     println!(
         "{framework:?}: {failed} calls failed in the outage; all {records} records were done {:.1} s after it",

@@ -119,7 +119,8 @@ fn order_of(case: &Value) -> String {
 
 /// Runs a test vector, and kills the process before every arrival.
 fn play(case: &Value, handler: &str) {
-    let (kafka, name) = (Kafka::shared(), case["name"].as_str().unwrap());
+    let kafka = Kafka::shared();
+    let name = case["name"].as_str().unwrap();
     let draft = TopologyBuilder::new(kafka, 1)
         .http(handler)
         .tiers(&[LONG])
@@ -367,7 +368,8 @@ pub(crate) fn move_tasks(
     };
     let guests = || {
         commit(1);
-        let (begun, mut visits) = (Instant::now(), 0);
+        let begun = Instant::now();
+        let mut visits = 0;
         while begun.elapsed() < lasts || visits < 3 {
             let guest = Binary::run(text, 1);
             commit(2);
@@ -384,7 +386,8 @@ pub(crate) fn move_tasks(
         visits * 2
     };
     thread::scope(|scope| {
-        let (guests, mut version) = (scope.spawn(guests), 0);
+        let guests = scope.spawn(guests);
+        let mut version = 0;
         let mut backlog = 0;
         while !guests.is_finished() {
             if backlog >= max_backlog {
@@ -441,7 +444,8 @@ fn versions_only_increase_and_the_newest_is_applied_during_rebalances() {
     let mut seen: BTreeSet<(Vec<u8>, i64)> = BTreeSet::new();
     let outputs = output(kafka, &topology);
     for found in &outputs {
-        let (key, rev) = (found.key.clone().unwrap(), found.number("rev"));
+        let key = found.key.clone().unwrap();
+        let rev = found.number("rev");
         let before = newest.insert(key.clone(), rev);
         assert!(
             before.is_none_or(|before| before < rev),
@@ -456,7 +460,8 @@ fn versions_only_increase_and_the_newest_is_applied_during_rebalances() {
     );
     let late = kafka.read(&stale);
     for found in &late {
-        let (key, rev) = (found.key.clone().unwrap(), found.number("redrive-version"));
+        let key = found.key.clone().unwrap();
+        let rev = found.number("redrive-version");
         assert!(
             seen.insert((key, rev)),
             "version {rev} is stale and applied, or stale twice"
@@ -508,7 +513,8 @@ fn the_versions_of_many_keys_are_restored_before_anything_is_handled() {
     eventually("both have their fates", || {
         committed(kafka, &topology, Lane::Source) >= all + 2
     });
-    let (took, memory) = (begun.elapsed(), process.memory());
+    let took = begun.elapsed();
+    let memory = process.memory();
     println!(
         "{many} keys restored within {took:.1?}, {} MB resident",
         memory >> 20

@@ -116,7 +116,9 @@ fn parked_records_resume_in_order_after_an_outage_and_do_not_block_other_keys() 
     for number in 0..EACH {
         send("down", down, number);
     }
-    let (begun, mut up, mut memory) = (std::time::Instant::now(), 0, 0);
+    let begun = std::time::Instant::now();
+    let mut up = 0;
+    let mut memory = 0;
     let lasts = Duration::from_secs(size::either(6, 60));
     while begun.elapsed() < lasts {
         send("up", 10, up);

@@ -39,12 +39,10 @@ fn a_wrong_url_a_dead_handler_and_rejected_records_are_named_everywhere() {
     let missing = runtime.block_on(HttpHandler::start("/wrong", |_, _| {
         text_response(StatusCode::NOT_FOUND, "no route")
     }));
-    let (missing, rejecting) = (
-        missing.unwrap(),
-        runtime
-            .block_on(HttpHandler::start("/pay", reject))
-            .unwrap(),
-    );
+    let missing = missing.unwrap();
+    let rejecting = runtime
+        .block_on(HttpHandler::start("/pay", reject))
+        .unwrap();
     let closed = format!("http://{}/pay", Probes::on_free_port().address());
     let check_url = format!("check the handler at {closed}\n");
     let check_wrong_url = format!("check the handler at {}\n", missing.url);
@@ -193,7 +191,8 @@ fn backlog(url: &str, probes: &Probes) -> String {
 }
 
 fn run_with_default_log_level(topology: &str) -> (Binary, CapturedLog) {
-    let (file, (log, stderr)) = (NamedTempFile::new().unwrap(), CapturedLog::capture());
+    let file = NamedTempFile::new().unwrap();
+    let (log, stderr) = CapturedLog::capture();
     std::fs::write(&file, topology).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_redrive"));
     command

@@ -51,10 +51,8 @@ const RECORDS: [SourceRecord; 12] = [
 /// Key, value, event id and operation id.
 fn identified(found: &FetchedRecord) -> (String, Vec<u8>, String, String) {
     let key = String::from_utf8(found.key.clone().unwrap()).unwrap();
-    let (event, operation) = (
-        found.text("redrive-event-id"),
-        found.text("redrive-operation-id"),
-    );
+    let event = found.text("redrive-event-id");
+    let operation = found.text("redrive-operation-id");
     (key, found.value.clone().unwrap(), event, operation)
 }
 
@@ -90,7 +88,8 @@ fn json_fields_survive_a_retry_and_a_crash_and_invalid_values_are_dead_lettered(
         r#"{ event-id = { json = "/id" }, operation-id = { json = "/op" } }"#,
     );
     let topology = draft.create(kafka);
-    let (pipeline, text) = (&topology.pipelines[0], draft.text(kafka));
+    let pipeline = &topology.pipelines[0];
+    let text = draft.text(kafka);
     let records = RECORDS.map(|(key, value, _)| (Some(key.as_bytes()), value));
     kafka.produce(pipeline.source.as_str(), Some(0), &records);
 

@@ -39,7 +39,10 @@ fn waiting_records_are_not_early() {
     for delay in ["1s", "5s"] {
         let late = lateness(delay);
         let at = |part: usize| late[(late.len() - 1) * part / 1_000];
-        let (first, middle, high, last) = (at(0), at(500), at(990), at(1_000));
+        let first = at(0);
+        let middle = at(500);
+        let high = at(990);
+        let last = at(1_000);
         println!(
             "{} records after {delay}: late by {middle} ms (median), {high} ms (p99), {last} ms (most)",
             late.len()

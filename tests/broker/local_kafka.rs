@@ -55,7 +55,8 @@ fn a_killed_broker_is_fenced_before_it_leads_again() {
 
 #[test]
 fn two_brokers_run_side_by_side_and_share_nothing() {
-    let (one, other) = (Kafka::start(), Kafka::start());
+    let one = Kafka::start();
+    let other = Kafka::start();
     assert_ne!(one.bootstrap(), other.bootstrap());
     one.create("alike", 1, &[]);
     other.create("alike", 1, &[]);

@@ -111,12 +111,11 @@ fn records_deleted_while_stopped_are_counted_once_per_lane() {
         .tiers(&[TIER])
         .listen(probes.address());
     let draft = succeeding.clone().fail("", Some(1), "transient");
-    let (topology, text) = (draft.create(kafka), draft.text(kafka));
+    let topology = draft.create(kafka);
+    let text = draft.text(kafka);
     let pipeline = topology.pipelines.first().unwrap();
-    let (source, tier) = (
-        pipeline.source.as_str(),
-        pipeline.tiers[0].topic.name.as_str(),
-    );
+    let source = pipeline.source.as_str();
+    let tier = pipeline.tiers[0].topic.name.as_str();
     let process = Binary::run(&text, 0);
     write(kafka, pipeline, 0..100);
     eventually("all records are in the tier", || kafka.count(tier) == 100);
@@ -154,7 +153,8 @@ fn a_source_emptied_while_stopped_is_counted_once_without_a_later_record() {
     let probes = Probes::on_free_port();
     // No tier, because committing a tier's offset would also commit the source's.
     let draft = TopologyBuilder::new(kafka, 1).listen(probes.address());
-    let (topology, text) = (draft.create(kafka), draft.text(kafka));
+    let topology = draft.create(kafka);
+    let text = draft.text(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let process = Binary::run(&text, 0);
     write(kafka, pipeline, 0..10);
@@ -246,7 +246,8 @@ fn tier_records_deleted_while_running_are_counted() {
     let probes = Probes::on_free_port();
     let draft = short_fetches(TopologyBuilder::new(kafka, 1).listen(probes.address()));
     let draft = draft.tiers(&[TIER]).fail("", Some(1), "transient");
-    let (topology, text) = (draft.create(kafka), draft.text(kafka));
+    let topology = draft.create(kafka);
+    let text = draft.text(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let tier = pipeline.tiers[0].topic.name.as_str();
     // More than the window and the largest fetch queue of a lane (2,000 records) hold.
@@ -279,13 +280,11 @@ fn tier_records_deleted_while_running_are_counted() {
         .filter(|found| handled.binary_search(&number(found)).is_err())
         .map(|found| found.offset)
         .collect();
-    let (first, before) = (
-        gone[0],
-        waiting
-            .iter()
-            .rfind(|found| found.offset < gone[0])
-            .map_or(0, |f| f.offset + 1),
-    );
+    let first = gone[0];
+    let before = waiting
+        .iter()
+        .rfind(|found| found.offset < gone[0])
+        .map_or(0, |f| f.offset + 1);
     let [(0, count)] = lost(&probes, "retry.30m")[..] else {
         panic!("{:?}", lost(&probes, "retry.30m"))
     };

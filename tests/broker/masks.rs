@@ -58,10 +58,8 @@ fn order() -> impl Strategy<Value = Order> {
             "items": [{ "sku": "teapot" }, { "serial": serial }],
             "note": format!("token {} expired", secrets[in_note]),
         });
-        let (key, authorization) = (
-            format!("{RIGHT_TO_LEFT}of-{}", secrets[in_key]),
-            format!("Bearer {token}"),
-        );
+        let key = format!("{RIGHT_TO_LEFT}of-{}", secrets[in_key]);
+        let authorization = format!("Bearer {token}");
         Order {
             key,
             value: value.to_string(),
@@ -82,11 +80,13 @@ fn a_masked_value_is_in_no_command_output_export_log_audit_or_api_response() {
     let orders: Vec<_> = (0..count)
         .map(|_| order().new_tree(&mut runner).unwrap().current())
         .collect();
-    let (kafka, runtime) = (Kafka::shared(), tokio::runtime::Runtime::new().unwrap());
+    let kafka = Kafka::shared();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let handler = runtime
         .block_on(HttpHandler::start("/work", quotes_the_record))
         .unwrap();
-    let (probes, admin) = (Probes::on_free_port(), Probes::on_free_port());
+    let probes = Probes::on_free_port();
+    let admin = Probes::on_free_port();
     let mut tokens = tempfile::NamedTempFile::new().unwrap();
     writeln!(tokens, "[olga]\nrole = 'operator'\ntoken = '{OPERATOR}'").unwrap();
     let draft = TopologyBuilder::new(kafka, 1)
@@ -99,10 +99,8 @@ fn a_masked_value_is_in_no_command_output_export_log_audit_or_api_response() {
         admin.address(),
         tokens.path().display()
     );
-    let (topology, text) = (
-        draft.create(kafka),
-        draft.text(kafka).replace("[http]\n", &http),
-    );
+    let topology = draft.create(kafka);
+    let text = draft.text(kafka).replace("[http]\n", &http);
     let pipeline = &topology.pipelines[0];
     let records = orders.iter().map(
         |Order {
@@ -125,10 +123,8 @@ fn a_masked_value_is_in_no_command_output_export_log_audit_or_api_response() {
     });
 
     let mut outputs = Vec::new();
-    let (event, case) = (
-        format!("{}/0/0", pipeline.source),
-        format!("{}/0/0#1", pipeline.source),
-    );
+    let event = format!("{}/0/0", pipeline.source);
+    let case = format!("{}/0/0#1", pipeline.source);
     for command in [
         "dlq ls",
         "dlq ls --show-values",
@@ -263,14 +259,16 @@ fn search_for_the_marker(depth: Depth, audited: &[&str]) {
             && lag["total"]["due"] == 1
             && lag["tenants"]["top"][0].is_object()
     });
-    let (range, key) = (format!("{}/0/3-4", shop.orders.source()), marked("fine"));
+    let range = format!("{}/0/3-4", shop.orders.source());
+    let key = marked("fine");
     shop.stdout(&format!(
         "resend --origin {range} --key {key} --replay-id {JOB} --ticket OPS-1 --yes"
     ));
 
     let request = request.unwrap()["answers"][0]["request"].take();
     let commands = Commands::new(&shop, request.as_str().unwrap());
-    let (routes, transcript) = (Routes::new(&shop), Transcript::default());
+    let routes = Routes::new(&shop);
+    let transcript = Transcript::default();
     commands.read(depth, &transcript);
     routes.read(&transcript);
     for command in [

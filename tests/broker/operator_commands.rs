@@ -278,10 +278,8 @@ fn a_dead_letter_flood_opens_the_breaker_until_an_operator_resumes() {
             value,
         )
     };
-    let (runtime, probes) = (
-        tokio::runtime::Runtime::new().unwrap(),
-        Probes::on_free_port(),
-    );
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let probes = Probes::on_free_port();
     let handler = runtime
         .block_on(HttpHandler::start("/work", answer))
         .unwrap();

@@ -125,7 +125,8 @@ fn a_kill_during_a_slow_call_repeats_only_that_call_and_a_hot_key_delays_no_othe
 #[test]
 fn after_a_graceful_shutdown_finished_records_are_skipped_despite_expired_offsets() {
     let test = with_slow_key(10);
-    let (process, topology) = (run_until(&test, 10), &test.text);
+    let process = run_until(&test, 10);
+    let topology = &test.text;
     // The pause leaves nine records unfinished and no call in flight.
     json(topology, &["pause", "--yes"]);
     test.handler().release();
@@ -165,7 +166,8 @@ fn a_task_stops_if_its_log_ends_before_its_finished_offsets() {
 
 #[test]
 fn retries_that_are_committed_past_a_slow_one_are_neither_lag_nor_pending() {
-    let (kafka, runtime) = (Kafka::shared(), Runtime::new().unwrap());
+    let kafka = Kafka::shared();
+    let runtime = Runtime::new().unwrap();
     let fails_once = |attempt, value| match attempt {
         1 => text_response(StatusCode::INTERNAL_SERVER_ERROR, "try later"),
         _ => text_response(StatusCode::OK, value),
@@ -177,7 +179,8 @@ fn retries_that_are_committed_past_a_slow_one_are_neither_lag_nor_pending() {
     let draft = TopologyBuilder::new(kafka, 1)
         .http(&handler.unwrap().url)
         .tiers(&["100ms"]);
-    let (pipeline, topology) = (draft.create(kafka).pipelines.remove(0), draft.text(kafka));
+    let pipeline = draft.create(kafka).pipelines.remove(0);
+    let topology = draft.text(kafka);
     let send = |keys: &[&str]| {
         let records: Vec<_> = keys
             .iter()
@@ -237,7 +240,8 @@ fn a_task_stops_if_its_finished_offsets_are_lost_and_continues_after_an_offset_r
 
 #[test]
 fn finished_records_that_retention_deletes_are_not_counted_as_lost() {
-    let (mut test, probes) = (with_slow_key(1), Probes::on_free_port());
+    let mut test = with_slow_key(1);
+    let probes = Probes::on_free_port();
     test.change(|draft| draft.drain("1s"));
     let source = test.pipeline.source.as_str();
     test.kafka

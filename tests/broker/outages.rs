@@ -69,7 +69,8 @@ fn without_brokers_at_startup_a_process_logs_once_and_waits_for_them() {
 
 #[test]
 fn sigterm_before_any_broker_has_responded_exits_at_once() {
-    let (kafka, unused) = (Kafka::shared(), Probes::on_free_port());
+    let kafka = Kafka::shared();
+    let unused = Probes::on_free_port();
     // A process that waited for the drain timeout would outlast the test.
     let topology = TopologyBuilder::new(kafka, 1).drain("1h").text(kafka);
     let topology = topology.replace(kafka.bootstrap(), unused.address());
@@ -100,7 +101,8 @@ fn an_outage_under_load_is_reported_and_nothing_is_lost_or_duplicated() {
         // Not a graceful stop: while a single node shuts down, it acknowledges commits whose
         // markers it never writes (docs/reliability.md).
         kafka.kill();
-        let (outage_start, logged_before) = (Instant::now(), outage_lines());
+        let outage_start = Instant::now();
+        let logged_before = outage_lines();
         eventually("/ready reports the outage", || {
             probes.responds_with("/ready", 503, "reaches no broker")
         });

@@ -66,7 +66,8 @@ impl Browser {
 
 #[test]
 fn the_web_ui_follows_a_real_pipeline_whose_reports_match_the_fixtures() {
-    let (kafka, mut browser) = (Kafka::shared(), Browser::start());
+    let kafka = Kafka::shared();
+    let mut browser = Browser::start();
     let draft = TopologyBuilder::new(kafka, 1)
         .tiers(&["20m"])
         .fail("fails", Some(1), "transient");
@@ -74,7 +75,8 @@ fn the_web_ui_follows_a_real_pipeline_whose_reports_match_the_fixtures() {
         .order("while-retrying = 'park'")
         .key("limits", "{ rate = '50/s' }");
     draft.create(kafka);
-    let (text, source) = (draft.text(kafka), draft.source_topic());
+    let text = draft.text(kafka);
+    let source = draft.source_topic();
     let send =
         |key: &[u8], count| kafka.produce(&source, Some(0), &vec![(Some(key), Some(key)); count]);
 

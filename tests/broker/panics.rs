@@ -59,7 +59,8 @@ fn ends_the_process(handler: impl Handler, message: &str) {
     );
 
     let (mut child, stderr) = program::start(&draft.text(kafka));
-    let (status, log) = (child.wait(), stderr.contents());
+    let status = child.wait();
+    let log = stderr.contents();
     assert!(!status.success(), "{log}");
     assert!(
         log.contains(message) && log.contains("a panic ends the process"),

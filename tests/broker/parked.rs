@@ -70,7 +70,8 @@ fn large(count: usize) -> Vec<String> {
 
 #[test]
 fn records_evicted_from_memory_are_read_again_intact_and_in_order() {
-    let (parking, values) = (with_a_retry("held-bytes = \"1MiB\"\n"), large(200));
+    let parking = with_a_retry("held-bytes = \"1MiB\"\n");
+    let values = large(200);
     send(&parking, "k", &values);
     let (_process, log) = Binary::run_captured(&parking.text, 0);
     wait_for_source_offset(&parking, 201);
@@ -177,7 +178,8 @@ fn removing_order_blocks_a_task_with_held_records_and_restoring_it_loses_nothing
 
 #[test]
 fn held_records_deleted_with_the_state_topic_are_counted_as_lost() {
-    let (parking, probes) = (stopped(), Probes::on_free_port());
+    let parking = stopped();
+    let probes = Probes::on_free_port();
     let state = parking.pipeline.state.name.as_str();
     parking.kafka.delete(state);
     parking.kafka.create(

@@ -48,7 +48,8 @@ fn outputs_are_partitioned_as_by_the_java_client() {
         .iter()
         .map(|vector| (key(vector), vector["of"]["7"].as_i64()))
         .collect();
-    let (kafka, draft) = (Kafka::shared(), TopologyBuilder::new(Kafka::shared(), 7));
+    let kafka = Kafka::shared();
+    let draft = TopologyBuilder::new(Kafka::shared(), 7);
     draft.create(kafka);
     let records: Vec<_> = expected
         .keys()

@@ -173,7 +173,8 @@ fn a_waiting_lane_resumes_after_records_that_were_deleted_while_it_ran() {
     eventually("all wait in the tier", || kafka.count(tier) == 2000);
     process.end().expect("a graceful shutdown");
     let waiting = kafka.read(tier);
-    let (last, kept) = (waiting[1999].offset, waiting[1900].offset);
+    let last = waiting[1999].offset;
+    let kept = waiting[1900].offset;
 
     // The next process starts 5 s before the first record is due. If the deletion takes longer, the
     // lane waits for the handler instead.

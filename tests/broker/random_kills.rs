@@ -21,7 +21,8 @@ fn one_of_two_processes_is_killed_and_every_record_has_one_fate() {
         .fail("dead", None, "permanent");
     let test = TestPipeline::of(&draft);
     let watching = test.watch();
-    let (mut first, second) = (test.run(0), test.run(1));
+    let mut first = test.run(0);
+    let second = test.run(1);
     // After a kill in a rebalance, partitions can wait for the transaction timeout.
     eventually("both workers have partitions", || {
         is_balanced(test.kafka, &test.pipeline.group, 2)

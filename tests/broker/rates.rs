@@ -50,7 +50,8 @@ fn wait_for_rates(payments: &TestPipeline, expected: &[f64]) {
 /// Asserts that the calls stay within the limit.
 fn steady(bank: &PaymentService, payments: &TestPipeline, rates: &[f64]) -> usize {
     let processes = rates.len();
-    let (group, source) = (&payments.pipeline.group, payments.pipeline.source.as_str());
+    let group = &payments.pipeline.group;
+    let source = payments.pipeline.source.as_str();
     eventually("each process has committed for its tasks", || {
         let marks = marks(Kafka::shared(), group, source, PARTITIONS).unwrap_or_default();
         let writers: BTreeSet<_> = marks.iter().map(|mark| mark.writer.0).collect();
@@ -59,7 +60,8 @@ fn steady(bank: &PaymentService, payments: &TestPipeline, rates: &[f64]) -> usiz
     wait_for_rates(payments, rates);
 
     let calls = || bank.inspect(|books| books.calls.len());
-    let (from, before) = (now(), calls());
+    let from = now();
+    let before = calls();
     eventually("enough calls to measure", || {
         calls() >= before + RATE * size::either(6, 30)
     });
@@ -89,7 +91,8 @@ fn two_processes_with_uneven_tasks_keep_one_rate_while_one_leaves_and_returns() 
     // Enough that no partition runs out of records.
     payments.send_words(RATE * 200, |_| SUCCEEDS);
     let started = now();
-    let (stays, leaves) = (payments.run(0), payments.run(1));
+    let stays = payments.run(0);
+    let leaves = payments.run(1);
     let both = steady(&bank, &payments, &[67.0, 133.0]);
     assert_eq!(leaves.end().code(), Some(0));
     let alone = steady(&bank, &payments, &[200.0]);
@@ -122,11 +125,9 @@ fn two_processes_with_uneven_tasks_keep_one_rate_while_one_leaves_and_returns() 
 
 #[test]
 fn new_records_keep_their_share_beside_overdue_retries() {
-    let (bank, overdue, measured) = (
-        PaymentService::open(),
-        size::records(2_000),
-        RATE * size::either(6, 30),
-    );
+    let bank = PaymentService::open();
+    let overdue = size::records(2_000);
+    let measured = RATE * size::either(6, 30);
     // An HTTP outage would throttle the calls that build the backlog.
     let failing = TopologyBuilder::new(Kafka::shared(), PARTITIONS)
         .fail("", None, "transient")
@@ -172,10 +173,8 @@ fn new_records_keep_their_share_beside_overdue_retries() {
     payments.close_unfinished([process]);
 
     // The replay share is unused, so the other two split it in proportion.
-    let (new, share) = (
-        are_new[..measured].iter().filter(|new| **new).count(),
-        measured * 70 / 90,
-    );
+    let new = are_new[..measured].iter().filter(|new| **new).count();
+    let share = measured * 70 / 90;
     println!(
         "beside {overdue} overdue retries {new} of {measured} calls were for new records; their share is {share}"
     );

@@ -31,11 +31,13 @@ fn observed(scene: &TestPipeline, probes: &Probes, client_id: &str) -> String {
 
 #[test]
 fn a_worker_without_its_transaction_coordinator_leaves_the_group_and_returns_with_it() {
-    let (proxy, probes) = (Proxy::shared(), Probes::on_free_port());
+    let proxy = Proxy::shared();
+    let probes = Probes::on_free_port();
     let scene = TestPipeline::with_broker(&proxy.kafka, |draft| {
         draft.default_timeouts().tiers(&["300ms"])
     });
-    let (group, client) = (scene.pipeline.group.clone(), proxy.kafka.name("cut-off"));
+    let group = scene.pipeline.group.clone();
+    let client = proxy.kafka.name("cut-off");
     let (cut_off, log) = Binary::run_captured(&observed(&scene, &probes, &client), 0);
     let healthy = scene.run(1);
     eventually("both have tasks", || is_balanced(&proxy.kafka, &group, 2));
@@ -68,7 +70,8 @@ fn a_worker_without_its_transaction_coordinator_leaves_the_group_and_returns_wit
 
 #[test]
 fn a_worker_that_gets_no_metadata_from_its_transaction_coordinator_still_leaves_the_group() {
-    let (proxy, probes) = (Proxy::shared(), Probes::on_free_port());
+    let proxy = Proxy::shared();
+    let probes = Probes::on_free_port();
     let scene = TestPipeline::with_broker(&proxy.kafka, |draft| {
         draft.default_timeouts().tiers(&["300ms"])
     });
@@ -92,7 +95,8 @@ fn a_worker_that_gets_no_metadata_from_its_transaction_coordinator_still_leaves_
 
 #[test]
 fn a_worker_whose_requests_are_all_dropped_is_not_ready() {
-    let (proxy, probes) = (Proxy::shared(), Probes::on_free_port());
+    let proxy = Proxy::shared();
+    let probes = Probes::on_free_port();
     let scene = TestPipeline::with_broker(&proxy.kafka, |draft| {
         draft.default_timeouts().tiers(&["300ms"])
     });
@@ -100,7 +104,8 @@ fn a_worker_whose_requests_are_all_dropped_is_not_ready() {
     let (_process, _log) = Binary::run_captured(&observed(&scene, &probes, &client), 0);
     eventually("the process is ready", || probes.are_healthy());
 
-    let (fault, dropped) = (proxy.fault(&client, Fault::LoseAll), Stopwatch::start());
+    let fault = proxy.fault(&client, Fault::LoseAll);
+    let dropped = Stopwatch::start();
     eventually("the worker is not ready", || {
         probes.responds_with("/ready", 503, "reaches no broker")
     });
@@ -136,7 +141,8 @@ fn a_session_timeout_that_the_brokers_reject_is_reported_once() {
 /// librdkafka reports no error if the brokers lack this protocol, as before Kafka 4.0.
 #[test]
 fn a_join_with_the_consumer_protocol_that_gets_no_response_is_reported() {
-    let (proxy, probes) = (Proxy::shared(), Probes::on_free_port());
+    let proxy = Proxy::shared();
+    let probes = Probes::on_free_port();
     let client = proxy.kafka.name("unanswered");
     let _fault = proxy.fault(&client, Fault::LoseApis(&[CONSUMER_GROUP_HEARTBEAT]));
     let draft = TopologyBuilder::new(&proxy.kafka, 1)
@@ -154,9 +160,11 @@ fn a_join_with_the_consumer_protocol_that_gets_no_response_is_reported() {
 
 #[test]
 fn an_offset_past_the_log_end_blocks_its_task_and_is_logged_once() {
-    let (kafka, probes) = (Kafka::shared(), Probes::on_free_port());
+    let kafka = Kafka::shared();
+    let probes = Probes::on_free_port();
     let draft = TopologyBuilder::new(kafka, 1).listen(probes.address());
-    let (topology, source) = (draft.create(kafka), draft.source_topic());
+    let topology = draft.create(kafka);
+    let source = draft.source_topic();
     let group = &topology.pipelines[0].group;
     let consumer: BaseConsumer = kafka.config().set("group.id", group).create().unwrap();
     let mut offsets = TopicPartitionList::new();

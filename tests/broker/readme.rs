@@ -41,7 +41,8 @@ fn reserve_port() -> (TcpSocket, String) {
 /// Runs `commands` with the binary under test in place of `cargo install`, and types the README's
 /// lines into `redrive dev`.
 fn assert_retries_and_replays(commands: &str) {
-    let (folder, (_reserved, port)) = (TempDir::new().unwrap(), reserve_port());
+    let folder = TempDir::new().unwrap();
+    let (_reserved, port) = reserve_port();
     symlink(REDRIVE, folder.path().join("redrive")).unwrap();
     let input = folder.path().join("input");
     fs::write(&input, blocks("text")[0]).unwrap();
@@ -88,7 +89,8 @@ fn the_python_commands_retry_one_order_and_replay_another() {
 
 #[test]
 fn the_handler_stores_a_repeated_order_once_and_rejects_an_invalid_one() {
-    let (folder, (_reserved, port)) = (TempDir::new().unwrap(), reserve_port());
+    let folder = TempDir::new().unwrap();
+    let (_reserved, port) = reserve_port();
     let path = |name: &str| folder.path().join(name);
     fs::write(path("app.py"), blocks("python")[0]).unwrap();
     let topology = blocks("toml")[0].replace("8080", &port);

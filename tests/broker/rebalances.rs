@@ -83,10 +83,8 @@ fn tasks_go_to_a_second_process_and_come_back_when_it_leaves() {
     let kafka = Kafka::shared();
     let topology = topology(kafka);
     let pipeline = topology.pipelines.first().unwrap();
-    let (source, output) = (
-        pipeline.source.as_str(),
-        pipeline.output.as_ref().unwrap().as_str(),
-    );
+    let source = pipeline.source.as_str();
+    let output = pipeline.output.as_ref().unwrap().as_str();
     let mut keys = Vec::new();
 
     write(kafka, source, &mut keys, 200);
@@ -132,10 +130,8 @@ fn an_expelled_member_drops_its_tasks_and_rejoins() {
     let kafka = Kafka::shared();
     let topology = topology(kafka);
     let pipeline = topology.pipelines.first().unwrap();
-    let (source, output) = (
-        pipeline.source.as_str(),
-        pipeline.output.as_ref().unwrap().as_str(),
-    );
+    let source = pipeline.source.as_str();
+    let output = pipeline.output.as_ref().unwrap().as_str();
     let mut keys = Vec::new();
     let deliveries = Arc::new(AtomicUsize::new(0));
     let handlers = Handlers::new().with("test", Stuck(Arc::clone(&deliveries)));

@@ -31,11 +31,9 @@ fn respond(request: &RecordedRequest) -> Reply {
 
 #[test]
 fn filtered_versions_are_passed_and_a_delete_reaches_the_output() {
-    let (kafka, runtime, probes) = (
-        Kafka::shared(),
-        Runtime::new().unwrap(),
-        Probes::on_free_port(),
-    );
+    let kafka = Kafka::shared();
+    let runtime = Runtime::new().unwrap();
+    let probes = Probes::on_free_port();
     let server = runtime.block_on(Server::start(|request| ready(respond(&request))));
     let audit = kafka.topic("audit", 1);
     let draft = TopologyBuilder::new(kafka, 1)
@@ -48,10 +46,8 @@ fn filtered_versions_are_passed_and_a_delete_reaches_the_output() {
         .order("guard = 'contiguous'\nversion.header = 'rev'\nfirst = 1\ngap-timeout = '10m'\n");
     let topology = draft.create(kafka);
     // Version 3 is filtered while it is held, and version 5 on arrival.
-    let (kept, filtered) = (
-        Some(b"{}".as_slice()),
-        Some(br#"{"draft": true}"#.as_slice()),
-    );
+    let kept = Some(b"{}".as_slice());
+    let filtered = Some(br#"{"draft": true}"#.as_slice());
     let records = [
         (1, kept),
         (3, filtered),
@@ -102,7 +98,8 @@ fn filtered_versions_are_passed_and_a_delete_reaches_the_output() {
 #[test]
 fn a_data_warning_is_logged_once_and_shown_by_status() {
     const WARNING: &str = "route 1 (DELETE) ignores the key field `state`";
-    let (kafka, runtime) = (Kafka::shared(), Runtime::new().unwrap());
+    let kafka = Kafka::shared();
+    let runtime = Runtime::new().unwrap();
     let server = runtime.block_on(Server::start(|_| ready(answer(204, &[], b""))));
     let routes = ROUTES.replace("{key}", "{key:/id}");
     let draft = TopologyBuilder::new(kafka, 1)

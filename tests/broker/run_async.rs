@@ -20,7 +20,8 @@ impl Handler for Receipt {
 fn run_async_handles_a_record_and_drains_on_a_current_thread_runtime() {
     let kafka = Kafka::shared();
     let draft = TopologyBuilder::new(kafka, 1).handler("receipt");
-    let (topology, output) = (draft.create(kafka), draft.output_topic());
+    let topology = draft.create(kafka);
+    let output = draft.output_topic();
     kafka.produce(
         &draft.source_topic(),
         Some(0),
@@ -29,7 +30,8 @@ fn run_async_handles_a_record_and_drains_on_a_current_thread_runtime() {
 
     let runtime = Builder::new_current_thread().build().unwrap();
     let result = runtime.block_on(async {
-        let (handlers, shutdown) = (Handlers::new().with("receipt", Receipt), Shutdown::new());
+        let handlers = Handlers::new().with("receipt", Receipt);
+        let shutdown = Shutdown::new();
         let running = tokio::spawn(redrive::run_async(
             topology.into(),
             handlers,

@@ -33,7 +33,8 @@ fn codec(topic: &str) -> &'static str {
 
 #[test]
 fn records_of_ten_times_the_limit_pass_through_tiers_hold_dead_letter_and_replay() {
-    let (kafka, limit) = (Kafka::shared(), size::either(100_000, 1_048_588));
+    let kafka = Kafka::shared();
+    let limit = size::either(100_000, 1_048_588);
     let source = kafka.name("compressed");
     kafka.create(&source, 1, &[("max.message.bytes", &limit.to_string())]);
     let working = TopologyBuilder::new(kafka, 1)
@@ -49,8 +50,8 @@ fn records_of_ten_times_the_limit_pass_through_tiers_hold_dead_letter_and_replay
         config
             .set("compression.type", codec)
             .set("message.max.bytes", "100000000");
-        let (producer, value): (BaseProducer, _) =
-            (config.create().unwrap(), compressible(codec, limit * 10));
+        let producer: BaseProducer = config.create().unwrap();
+        let value: _ = compressible(codec, limit * 10);
         producer
             .send(BaseRecord::to(&source).key("key").payload(&value))
             .map_err(|(error, _)| error)
@@ -104,7 +105,8 @@ fn records_of_ten_times_the_limit_pass_through_tiers_hold_dead_letter_and_replay
 fn after_the_source_limit_is_raised_run_warns_and_apply_raises_the_internal_topics() {
     let kafka = Kafka::shared();
     let draft = TopologyBuilder::new(kafka, 1).tiers(&["1m"]);
-    let (pipeline, text) = (draft.create(kafka).pipelines.remove(0), draft.text(kafka));
+    let pipeline = draft.create(kafka).pipelines.remove(0);
+    let text = draft.text(kafka);
     kafka.alter(pipeline.source.as_str(), "max.message.bytes", "5000000");
 
     let (process, log) = Binary::run_captured(&text, 0);
@@ -138,8 +140,10 @@ fn after_the_source_limit_is_raised_run_warns_and_apply_raises_the_internal_topi
 fn a_missing_acl_for_topic_settings_is_named() {
     let kafka = acl_broker();
     let draft = TopologyBuilder::new(kafka, 1).tiers(&["1m"]);
-    let (pipeline, text) = (draft.create(kafka).pipelines.remove(0), draft.text(kafka));
-    let (source, dead_letters) = (pipeline.source.as_str(), pipeline.dead_letter.name.as_str());
+    let pipeline = draft.create(kafka).pipelines.remove(0);
+    let text = draft.text(kafka);
+    let source = pipeline.source.as_str();
+    let dead_letters = pipeline.dead_letter.name.as_str();
     let plan_says = |text: &str, code, words: &str| {
         eventually(words, || {
             let (found, plan, _) = redrive(text, &["topics", "plan"]);

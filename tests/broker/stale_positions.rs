@@ -95,7 +95,8 @@ fn stale_tasks_resume_by_the_command_they_print_and_repeat_only_the_accepted_ran
             .tiers(&["1s"])
             .fail("fails", Some(1), "transient");
     let draft = draft.listen(probes.address());
-    let (topology, text) = (draft.create(kafka), draft.text(kafka));
+    let topology = draft.create(kafka);
+    let text = draft.text(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let process = Binary::run(&text, 0);
     for round in 1..=5 {

@@ -9,7 +9,8 @@ use crate::topology::TopologyBuilder;
 
 #[test]
 fn a_record_produced_after_ready_survives_an_immediate_kill() {
-    let (probes, folder) = (Probes::on_free_port(), tempfile::tempdir().unwrap());
+    let probes = Probes::on_free_port();
+    let folder = tempfile::tempdir().unwrap();
     let draft = TopologyBuilder::new(Kafka::shared(), 4).start("\"latest\"");
     let payments = TestPipeline::of(&draft.listen(probes.address()));
     let pause = folder.path().join("pause");

@@ -125,7 +125,8 @@ fn test_and_run(project: &Project) {
 /// Adapts the project's topology to the shared broker and free ports, and creates its topics.
 fn create_topics(project: &Project, port: u16) -> (String, Pipeline) {
     let kafka = Kafka::shared();
-    let (source, output) = (kafka.topic("orders", 1), kafka.topic("done", 1));
+    let source = kafka.topic("orders", 1);
+    let output = kafka.topic("done", 1);
     let replacements = [
         ("\"shop\"", format!("{:?}", kafka.name("shop"))),
         ("\"orders\"", format!("{source:?}")),

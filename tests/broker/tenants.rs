@@ -120,10 +120,12 @@ fn a_paused_tenant_waits_in_kafka_across_a_kill_and_keeps_the_order_of_its_keys(
     let handler = runtime
         .block_on(HttpHandler::start("/", reject_invalid))
         .unwrap();
-    let (admin, open) = (AdminPort::new(), Probes::on_free_port());
+    let admin = AdminPort::new();
+    let open = Probes::on_free_port();
     let draft = admin.add_to(draft().http(&handler.url).listen(open.address()));
     let payments = TestPipeline::of(&with_tenants(&draft, ""));
-    let (source, none) = (payments.pipeline.source.to_string(), json!({}));
+    let source = payments.pipeline.source.to_string();
+    let none = json!({});
     let api = format!("/api/v1/pipelines/{}", payments.pipeline.name);
     request(&payments, "pause");
     let worker = payments.run(0);
@@ -258,7 +260,8 @@ fn the_retries_and_replays_of_a_paused_tenant_are_stored_and_survive_a_kill() {
     // A request also applies after its command has stopped waiting, so the exit codes are ignored.
     redrive(&payments.text, &["pending", "expedite", "--all", "--yes"]);
     await_stored(2);
-    let (topology, range) = (payments.text.clone(), format!("{}-2", origin(1)));
+    let topology = payments.text.clone();
+    let range = format!("{}-2", origin(1));
     // The command waits for the fate of its record.
     let resend = std::thread::spawn(move || {
         let arguments = ["resend", "--origin", &range, "--ticket", "T-1", "--yes"];
@@ -329,7 +332,8 @@ fn the_retries_and_replays_of_a_paused_tenant_are_stored_and_survive_a_kill() {
 
 #[test]
 fn deferred_records_prevent_unsafe_changes_and_survive_a_reload_and_the_removal_of_the_table() {
-    let (plain, open) = (draft(), Probes::on_free_port());
+    let plain = draft();
+    let open = Probes::on_free_port();
     let plain = plain.listen(open.address());
     let slow = with_tenants(&plain, ", rate = '1/1h', expose-names = true");
     let mut payments = TestPipeline::of(&slow).keeping_attempts();
@@ -486,7 +490,8 @@ fn a_worker_warns_once_if_none_of_its_first_records_has_a_tenant() {
 
 #[test]
 fn a_deferred_record_that_compaction_removes_is_no_loss() {
-    let (kafka, source) = (Kafka::shared(), Kafka::shared().name("compacted"));
+    let kafka = Kafka::shared();
+    let source = Kafka::shared().name("compacted");
     kafka.create(
         &source,
         1,

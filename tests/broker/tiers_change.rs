@@ -230,7 +230,8 @@ fn keep_working(kafka: &Kafka, topology: &Topology, rounds: &str) {
 
 /// Starts two processes, deletes `topic`, and stops one process so that the other gets its tasks.
 fn run_with_deleted_topic(kafka: &Kafka, topology: &Topology, topic: &str) -> Process {
-    let (a, b) = (Process::start(topology, "a"), Process::start(topology, "b"));
+    let a = Process::start(topology, "a");
+    let b = Process::start(topology, "b");
     send_and_wait(kafka, topology, "first");
     kafka.delete(topic);
     keep_working(kafka, topology, "gone");

@@ -90,7 +90,8 @@ fn respond(attempt: u32, value: Bytes) -> HandlerResponse {
 
 #[test]
 fn the_demo_pipeline_runs_without_segment_settings_and_short_retention() {
-    let (kafka, runtime) = (managed_broker(), tokio::runtime::Runtime::new().unwrap());
+    let kafka = managed_broker();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let handler = runtime
         .block_on(HttpHandler::start("/orders", respond))
         .unwrap();

@@ -41,10 +41,8 @@ impl Repartition {
             .unwrap();
         for version in versions {
             for id in 0..self.keys {
-                let (key, value) = (
-                    format!("ké{id}"),
-                    format!(r#"{{"id":"{id}","rev":{version}}}"#),
-                );
+                let key = format!("ké{id}");
+                let value = format!(r#"{{"id":"{id}","rev":{version}}}"#);
                 let headers = OwnedHeaders::new().insert(Header {
                     key: "rev",
                     value: Some(*version),
@@ -59,10 +57,8 @@ impl Repartition {
     }
 
     fn outputs(&self, version: &str) -> usize {
-        let (all, end) = (
-            output(Kafka::shared(), &self.topology),
-            format!(":{version}}}"),
-        );
+        let all = output(Kafka::shared(), &self.topology);
+        let end = format!(":{version}}}");
         all.iter()
             .filter(|found| found.value.as_ref().unwrap().ends_with(end.as_bytes()))
             .count()
@@ -192,7 +188,8 @@ fn a_repartition_requires_a_drained_source_and_keeps_the_versions_of_keys_from_v
 
 #[test]
 fn a_new_partition_is_read_from_the_beginning_even_without_group_offsets() {
-    let (kafka, draft) = (Kafka::shared(), draft("guard = \"latest\""));
+    let kafka = Kafka::shared();
+    let draft = draft("guard = \"latest\"");
     let mut scene = Repartition::new(&draft, ["java", "murmur2_random"], 50);
     scene.send(&["1"]);
     scene.run_until_version("1");
@@ -206,13 +203,11 @@ fn a_new_partition_is_read_from_the_beginning_even_without_group_offsets() {
 
 #[test]
 fn retries_of_keys_that_do_not_move_do_not_block_a_repartition() {
-    let (kafka, scene) = (
-        Kafka::shared(),
-        Repartition::new(
-            &draft("guard = \"latest\""),
-            ["librdkafka", "consistent_random"],
-            0,
-        ),
+    let kafka = Kafka::shared();
+    let scene = Repartition::new(
+        &draft("guard = \"latest\""),
+        ["librdkafka", "consistent_random"],
+        0,
     );
     let waits = |key: &[u8]| {
         kafka.produce(

@@ -75,7 +75,8 @@ fn run_until(it: &TestPipeline, topology: &str, outputs: usize) -> String {
 }
 
 fn assert_refused(it: &TestPipeline, topology: &str, reason: &str) {
-    let (calls, worker) = (it.handler().calls(), Worker::start(topology, 0));
+    let calls = it.handler().calls();
+    let worker = Worker::start(topology, 0);
     eventually("the task starts or is refused", || {
         worker.logged(reason) || worker.is_restored()
     });
@@ -107,10 +108,8 @@ impl Worker {
 }
 
 fn change_the_source_in_a_rolling_restart(protocol: &'static str) {
-    let (it, probes) = (
-        deployment(|draft| draft.protocol(protocol)),
-        Probes::on_free_port(),
-    );
+    let it = deployment(|draft| draft.protocol(protocol));
+    let probes = Probes::on_free_port();
     fill_tier(&it, &it.text, it.tier(0));
     it.handler().hold();
     let old = Worker::start(&it.text, 0);

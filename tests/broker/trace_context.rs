@@ -31,7 +31,8 @@ const MALFORMED: [(&str, &str); 2] = [("traceparent", "00-\r\n"), ("tracestate",
 
 #[test]
 fn spans_link_to_the_record_and_to_the_attempt_of_another_process_and_copies_keep_their_bytes() {
-    let (kafka, runtime) = (Kafka::shared(), Runtime::new().unwrap());
+    let kafka = Kafka::shared();
+    let runtime = Runtime::new().unwrap();
     let collector = runtime.block_on(Server::with_response(bytes(200, &[], b"")));
     let handler = runtime.block_on(Server::start(|seen| ready(reply(&seen))));
     let draft = TopologyBuilder::new(kafka, 1)
@@ -44,10 +45,8 @@ fn spans_link_to_the_record_and_to_the_attempt_of_another_process_and_copies_kee
         &["headers.x-process = { env = 'PROCESS', default = '' }"],
     );
     let pipeline = draft.create(kafka).pipelines.remove(0);
-    let (tier, dead) = (
-        pipeline.tiers[0].topic.name.as_str(),
-        pipeline.dead_letter.name.as_str(),
-    );
+    let tier = pipeline.tiers[0].topic.name.as_str();
+    let dead = pipeline.dead_letter.name.as_str();
     send(&draft, "secret-good", &TRACED);
     send(&draft, "secret-dead", &MALFORMED);
     let text = exporting(&draft, &collector.url) + "headers.authorization = { env = 'KEY' }";
@@ -137,7 +136,8 @@ fn reply(seen: &RecordedRequest) -> Reply {
 
 #[test]
 fn a_verification_has_a_span_that_links_to_the_execution_in_doubt() {
-    let (kafka, runtime) = (Kafka::shared(), Runtime::new().unwrap());
+    let kafka = Kafka::shared();
+    let runtime = Runtime::new().unwrap();
     let collector = runtime.block_on(Server::with_response(bytes(200, &[], b"")));
     let handler = runtime.block_on(Server::start(|seen| {
         ready(
@@ -374,7 +374,8 @@ fn links(span: &Span) -> Vec<String> {
 }
 
 fn context(trace: &[u8], span: &[u8]) -> String {
-    let (trace, span) = (trace.try_into().unwrap(), span.try_into().unwrap());
+    let trace = trace.try_into().unwrap();
+    let span = span.try_into().unwrap();
     format!(
         "00-{:032x}-{:016x}-01",
         u128::from_be_bytes(trace),

@@ -17,7 +17,8 @@ const CARD: &str = "4111 2222 3333 4444";
 
 #[test]
 fn a_record_from_kafka_is_sent_as_the_worker_sent_it_and_is_redacted() {
-    let (kafka, runtime) = (Kafka::shared(), tokio::runtime::Runtime::new().unwrap());
+    let kafka = Kafka::shared();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let quotes_the_record = |request: RecordedRequest| async move {
         answer(422, &["content-type: application/json"], &request.body)
     };
@@ -27,12 +28,11 @@ fn a_record_from_kafka_is_sent_as_the_worker_sent_it_and_is_redacted() {
         .tiers(&["1m"])
         .key("identity.operation-id", "{ header = 'operation' }")
         .key("dead-letter.mask", "['card']");
-    let (topology, text) = (draft.create(kafka), draft.text(kafka));
+    let topology = draft.create(kafka);
+    let text = draft.text(kafka);
     let pipeline = &topology.pipelines[0];
-    let (key, value) = (
-        format!("of {CARD}"),
-        json!({ "card": CARD, "item": "teapot" }).to_string(),
-    );
+    let key = format!("of {CARD}");
+    let value = json!({ "card": CARD, "item": "teapot" }).to_string();
     let header = |key, value| Header {
         key,
         value: Some(value),
@@ -50,7 +50,8 @@ fn a_record_from_kafka_is_sent_as_the_worker_sent_it_and_is_redacted() {
         kafka.count(pipeline.dead_letter.name.as_str()) == 1
     });
     worker.end();
-    let (by_worker, case) = (server.only(), format!("{}/1/0", pipeline.source));
+    let by_worker = server.only();
+    let case = format!("{}/1/0", pipeline.source);
 
     for (index, source) in [["--dead-letter", &case], ["--offset", "1:0"]]
         .iter()
@@ -118,7 +119,8 @@ fn a_record_from_kafka_is_sent_as_the_worker_sent_it_and_is_redacted() {
 
 #[test]
 fn record_data_in_the_url_of_a_route_or_in_base64_outputs_is_redacted() {
-    let (kafka, runtime) = (Kafka::shared(), tokio::runtime::Runtime::new().unwrap());
+    let kafka = Kafka::shared();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let repeats_the_record = |request: RecordedRequest| async move {
         let outputs = json!([{ "value_base64": STANDARD.encode(&request.body) }]).to_string();
         let list = "content-type: application/vnd.redrive.outputs+json";
@@ -150,7 +152,8 @@ fn record_data_in_the_url_of_a_route_or_in_base64_outputs_is_redacted() {
 
 #[test]
 fn base64_outputs_without_their_content_type_are_redacted() {
-    let (kafka, runtime) = (Kafka::shared(), tokio::runtime::Runtime::new().unwrap());
+    let kafka = Kafka::shared();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let server = runtime.block_on(Server::start(|request: RecordedRequest| async move {
         let outputs = json!([{ "value_base64": STANDARD.encode(&request.body) }]);
         answer(200, &[], outputs.to_string().as_bytes())
@@ -173,7 +176,8 @@ fn base64_outputs_without_their_content_type_are_redacted() {
 
 #[test]
 fn a_masked_key_is_redacted_in_a_response_that_repeats_the_batch() {
-    let (kafka, runtime) = (Kafka::shared(), tokio::runtime::Runtime::new().unwrap());
+    let kafka = Kafka::shared();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let echo = |request: RecordedRequest| async move { answer(200, &[], &request.body) };
     let server = runtime.block_on(Server::start(echo));
     let draft = TopologyBuilder::new(kafka, 1)
@@ -198,13 +202,15 @@ fn a_masked_key_is_redacted_in_a_response_that_repeats_the_batch() {
 
 #[test]
 fn a_dead_letter_with_an_unknown_outcome_is_sent_only_with_verified() {
-    let (kafka, runtime) = (Kafka::shared(), tokio::runtime::Runtime::new().unwrap());
+    let kafka = Kafka::shared();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let server = runtime.block_on(Server::start(|_| async { answer(504, &[], b"") }));
     let draft = TopologyBuilder::new(kafka, 1)
         .http(&server.url)
         .tiers(&["1m"])
         .retry("unknown", "'dead-letter'");
-    let (topology, text) = (draft.create(kafka), draft.text(kafka));
+    let topology = draft.create(kafka);
+    let text = draft.text(kafka);
     let pipeline = &topology.pipelines[0];
     kafka.produce(pipeline.source.as_str(), None, &[(None, Some(b"{}"))]);
     let worker = Binary::run(&text, 0);

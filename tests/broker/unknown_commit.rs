@@ -92,7 +92,8 @@ fn drained(scene: &TestPipeline, process: Binary) -> Report {
 /// handler call is repeated.
 fn resolve_from_offset_metadata(fault: Fault) {
     let (proxy, scene) = scene();
-    let (park, switch) = (Park::new(), FailPointSwitch::new());
+    let park = Park::new();
+    let switch = FailPointSwitch::new();
     let actions = switch.rule(&park.at("after-marks"));
     let (process, faulted) = faulted(&scene, proxy, fault, &actions);
     switch.enable();
@@ -122,8 +123,10 @@ fn a_coordinator_that_answers_late_is_waited_for() {
             .tiers(&["300ms"])
             .workers("transaction-timeout", "\"5s\"")
     });
-    let (park, committed) = (Park::new(), Park::new());
-    let (after_fault, during_commit) = (FailPointSwitch::new(), FailPointSwitch::new());
+    let park = Park::new();
+    let committed = Park::new();
+    let after_fault = FailPointSwitch::new();
+    let during_commit = FailPointSwitch::new();
     let actions = [
         after_fault.rule(&park.at("unanswered")),
         during_commit.rule("in-doubt=panic"),
@@ -159,7 +162,9 @@ fn a_kill_during_an_unanswered_commit_loses_and_duplicates_nothing() {
 #[test]
 fn a_first_commit_that_times_out_is_retried_and_triggers_no_disabled_fail_point() {
     let (_, scene) = scene();
-    let (commit, in_doubt, switch) = (Park::new(), Park::new(), FailPointSwitch::new());
+    let commit = Park::new();
+    let in_doubt = Park::new();
+    let switch = FailPointSwitch::new();
     let actions = [
         commit.at("before-commit"),
         in_doubt.at("in-doubt"),

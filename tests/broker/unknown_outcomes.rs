@@ -32,7 +32,8 @@ fn draft(bank: &PaymentService, keys: &[&str]) -> TopologyBuilder {
 #[test]
 fn with_verify_every_payment_is_applied_once_although_processes_are_killed() {
     const BETWEEN_KILLS: usize = 100;
-    let (bank, kills) = (PaymentService::open(), size::either(3, 20));
+    let bank = PaymentService::open();
+    let kills = size::either(3, 20);
     let payments = TestPipeline::of(&draft(&bank, &[&bank.verify()])).keeping_attempts();
     // Every record that this pipeline produces is the outcome of a call. A kill after one therefore
     // leaves an applied payment whose result is lost. Counting commits would not: those of a task's
@@ -42,7 +43,9 @@ fn with_verify_every_payment_is_applied_once_although_processes_are_killed() {
         let rule = switch.rule(&format!("after-produce:{}=kill", 1 + killed * 13 % 40));
         (payments.run_with_fail_points(1, &rule), switch)
     };
-    let (bystander, mut victim, took) = (payments.run(0), start_victim(0), Stopwatch::start());
+    let bystander = payments.run(0);
+    let mut victim = start_victim(0);
+    let took = Stopwatch::start();
     eventually("both have tasks", || {
         is_balanced(Kafka::shared(), &payments.pipeline.group, 2)
     });
@@ -100,10 +103,8 @@ fn without_verify_an_unknown_outcome_is_a_dead_letter_and_never_called_again() {
     payments.drain();
     payments.close([process]);
 
-    let (dead, calls) = (
-        payments.dead_letters(),
-        bank.inspect(|books| books.calls.len()),
-    );
+    let dead = payments.dead_letters();
+    let calls = bank.inspect(|books| books.calls.len());
     println!(
         "{} records: {calls} calls, {} dead letters",
         payments.sent(),

@@ -304,7 +304,8 @@ fn stale_records_of_a_recreated_row_are_logged_and_shown_by_status() {
     let kafka = Kafka::shared();
     let order = "guard = 'latest'\nversion.header = 'rev'\ntombstone-without-version = 'next'\n";
     let draft = TopologyBuilder::new(kafka, 1).tiers(&["30m"]).order(order);
-    let (topology, text) = (draft.create(kafka), draft.text(kafka));
+    let topology = draft.create(kafka);
+    let text = draft.text(kafka);
     send(kafka, &topology, KEY, &[1, 2]);
     kafka.produce(&draft.source_topic(), None, &[(Some(KEY.as_bytes()), None)]);
     send(kafka, &topology, KEY, &[1]);

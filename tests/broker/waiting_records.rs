@@ -181,7 +181,8 @@ mod soak {
 
         let process = Binary::run(&text, 0);
         // Wait until prefetching has finished.
-        let (mut memory, mut steady) = (0, 0);
+        let mut memory = 0;
+        let mut steady = 0;
         eventually("its memory is steady", || {
             let now = process.memory();
             // The allocator releases and reacquires pages.
@@ -199,7 +200,8 @@ mod soak {
     #[test]
     fn a_hundred_times_as_many_waiting_records_take_no_more_memory() {
         let many = size::records(10_000);
-        let (few, many) = (memory_with(many / 100), memory_with(many));
+        let few = memory_with(many / 100);
+        let many = memory_with(many);
         println!(
             "{} KiB with few waiting, {} KiB with a hundred times as many",
             few >> 10,

@@ -98,7 +98,8 @@ fn flatten(debug: &str) -> BTreeSet<String> {
         head: &'a str,
         children: usize,
     }
-    let (mut lines, mut stack) = (BTreeSet::new(), Vec::<Open<'_>>::new());
+    let mut lines = BTreeSet::new();
+    let mut stack = Vec::<Open<'_>>::new();
     for line in debug.lines().map(|line| line.trim().trim_end_matches(',')) {
         if matches!(line, "}" | "]" | ")") {
             let Open {
@@ -226,7 +227,8 @@ fn decode(stored: &Stored, topology: &Topology) -> Option<String> {
 }
 
 fn case_entry(record: &Record) -> String {
-    let (key, value) = (record.key.as_deref().unwrap(), record.value.as_deref());
+    let key = record.key.as_deref().unwrap();
+    let value = record.value.as_deref();
     if let Some(step) = Step::read(key, record.value.as_ref()) {
         return format!("{:?} {:?} {:?}", step.id, step.case, step.story());
     }
@@ -243,7 +245,8 @@ fn case_entry(record: &Record) -> String {
 }
 
 fn state_entry(record: &Record) -> String {
-    let (key, value) = (record.key.as_deref(), record.value.as_deref());
+    let key = record.key.as_deref();
+    let value = record.value.as_deref();
     let entry = StateEntry::read(key, value).unwrap();
     if let StateEntry::Held {
         held: Some(held), ..
@@ -258,8 +261,9 @@ fn state_entry(record: &Record) -> String {
         return format!("{entry:?}");
     }
     // The remaining kinds have readers of their own.
-    let (mut withdrawn, mut gate, mut census) =
-        (Withdrawn::default(), Gate::default(), Census::default());
+    let mut withdrawn = Withdrawn::default();
+    let mut gate = Gate::default();
+    let mut census = Census::default();
     withdrawn.take(key, value);
     gate.take(key, value);
     census.take(Partition(0), key.unwrap(), value, Vec::new);

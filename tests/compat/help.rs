@@ -19,7 +19,8 @@ pub(crate) fn command_line(binary: &Path) -> Facts {
             .output()
             .unwrap();
         assert!(output.status.success(), "{command} -h: {output:?}");
-        let (mut facts, mut positionals) = (BTreeSet::new(), 0);
+        let mut facts = BTreeSet::new();
+        let mut positionals = 0;
         for (section, entry) in entries(&String::from_utf8(output.stdout).unwrap()) {
             let (head, description) = entry.split_once("  ").unwrap_or((&entry, ""));
             if section.to_lowercase().ends_with("commands:") {
@@ -38,7 +39,8 @@ pub(crate) fn command_line(binary: &Path) -> Facts {
 
 /// Each entry on one line, with the heading of its section.
 fn entries(help: &str) -> Vec<(&str, String)> {
-    let (mut section, mut entries) = ("", Vec::<(&str, String)>::new());
+    let mut section = "";
+    let mut entries = Vec::<(&str, String)>::new();
     for line in help.lines().filter(|line| !line.trim().is_empty()) {
         let indent = line.len() - line.trim_start().len();
         if indent == 0 {

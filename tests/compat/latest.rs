@@ -157,7 +157,8 @@ fn check_topics(scenario: &Scenario) {
 
 /// A handler that overwrites its row ends with the newest version of each key.
 fn check_handler(release: Release, scenario: &Scenario) {
-    let (topic, source) = (&scenario.pipeline("accounts").source, source(scenario));
+    let topic = &scenario.pipeline("accounts").source;
+    let source = source(scenario);
     let written = versions(scenario.handler.starts().iter().filter_map(|call| {
         // In edition 2, a hyphen and a hash follow the origin.
         let id = format!("{}-", call.event_id);

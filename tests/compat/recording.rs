@@ -52,7 +52,8 @@ pub(crate) fn record(release: Release, binary: &Path) {
 }
 
 fn records_of_every_kind(binary: &Path) -> Vec<Stored> {
-    let (scenario, mut stored) = (Scenario::new(binary, "shop", "1h"), BTreeMap::new());
+    let scenario = Scenario::new(binary, "shop", "1h");
+    let mut stored = BTreeMap::new();
     interface::exercise(&scenario, Release::V0_1, None, || {
         for record in snapshot(&scenario) {
             let place = (record.topic.clone(), record.partition, record.offset);

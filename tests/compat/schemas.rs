@@ -65,7 +65,8 @@ impl<'a> Walk<'a> {
     }
 
     fn note(&mut self, path: &str, schema: &Value) {
-        let (facts, is_input) = (&mut self.facts, self.direction == Direction::Input);
+        let facts = &mut self.facts;
+        let is_input = self.direction == Direction::Input;
         facts.insert(path.to_owned());
         let types = items(&schema["type"]).chain([&schema["type"]]);
         // A response may stop being null.

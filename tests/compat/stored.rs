@@ -56,7 +56,8 @@ impl Baseline {
             let mut keys = Keys::for_order(KeyHasher::new(0), &pipeline.policy.order);
             for entry in self.topic(pipeline.state.name.as_str()) {
                 if entry.partition == partition {
-                    let (key, value) = (entry.key.as_deref(), entry.value.as_deref());
+                    let key = entry.key.as_deref();
+                    let value = entry.value.as_deref();
                     let headers = || decode::record(&entry).headers;
                     keys.take(Offset(entry.offset), key, value, headers)
                         .unwrap();

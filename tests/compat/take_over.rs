@@ -68,10 +68,8 @@ fn group_consumer(scenario: &Scenario) -> BaseConsumer {
 
 /// Once a tool has set the group's offsets, a partition without an offset counts as new.
 fn await_offsets(scenario: &Scenario) {
-    let (consumer, source) = (
-        group_consumer(scenario),
-        &scenario.pipeline("customers").source,
-    );
+    let consumer = group_consumer(scenario);
+    let source = &scenario.pipeline("customers").source;
     let mut partitions = TopicPartitionList::new();
     partitions.add_partition_range(source.as_str(), 0, PARTITIONS - 1);
     eventually("every source partition has an offset", || {
@@ -86,7 +84,8 @@ fn await_offsets(scenario: &Scenario) {
 
 /// Commits the source's position without metadata, as a tool does.
 fn raise_offset_base(scenario: &Scenario) {
-    let (pipeline, consumer) = (scenario.pipeline("customers"), group_consumer(scenario));
+    let pipeline = scenario.pipeline("customers");
+    let consumer = group_consumer(scenario);
     let mut offsets = TopicPartitionList::new();
     let next = Offset::Offset(FIRST_RECORDS.try_into().unwrap());
     offsets

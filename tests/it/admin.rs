@@ -416,7 +416,8 @@ fn partition_metrics_are_removed_with_the_partition() {
 #[test]
 fn tasks_are_counted_over_all_workers_and_without_those_that_ended() {
     let metrics = Metrics::new("shop");
-    let (first, second) = (telemetry(&metrics), telemetry(&metrics));
+    let first = telemetry(&metrics);
+    let second = telemetry(&metrics);
     let running = || {
         value(
             &metrics.text(),
@@ -453,7 +454,8 @@ fn task_lifecycle_events_and_blocks_are_counted() {
         partition: Partition(3),
         took: Duration::from_millis(40),
     });
-    let (target, detail) = (Target::DeadLetter, "unknown topic".to_owned());
+    let target = Target::DeadLetter;
+    let detail = "unknown topic".to_owned();
     let report = Report::Blocked {
         part: Part::Records,
         partitions: partitions.clone(),

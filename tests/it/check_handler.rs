@@ -68,7 +68,8 @@ fn the_settings_are_described_without_their_secrets() {
 #[test]
 fn the_json_has_the_settings_of_each_pipeline() {
     let report: Value = serde_json::from_str(&check(&["--output", "json"])).unwrap();
-    let (orders, users) = (&report["pipelines"][0], &report["pipelines"][1]);
+    let orders = &report["pipelines"][0];
+    let users = &report["pipelines"][1];
     assert_eq!(orders["batch"]["max_records"], 50);
     assert_eq!(orders["filter"], Value::Null);
     assert_eq!(users["batch"], Value::Null);

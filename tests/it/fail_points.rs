@@ -14,10 +14,8 @@ fn compiled(arguments: &[&str]) -> (Output, Option<Vec<u8>>) {
     let text = format!(
         "#[path = {module:?}]\npub mod fail_point;\npub fn work() {{ fail_point!(NoSuchPoint); }}\n"
     );
-    let (source, built) = (
-        folder.path().join("probe.rs"),
-        folder.path().join("probe.o"),
-    );
+    let source = folder.path().join("probe.rs");
+    let built = folder.path().join("probe.o");
     fs::write(&source, text).unwrap();
     let mut rustc = Command::new("rustc");
     rustc.args([

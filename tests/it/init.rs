@@ -175,7 +175,8 @@ fn redrive(dir: &Path, arguments: &[&str]) -> (i32, String, String) {
 
 /// The relative paths of all files under `root`.
 fn files(root: &Path) -> BTreeSet<PathBuf> {
-    let (mut files, mut directories) = (BTreeSet::new(), vec![root.to_path_buf()]);
+    let mut files = BTreeSet::new();
+    let mut directories = vec![root.to_path_buf()];
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(directory).unwrap() {
             let path = entry.unwrap().path();

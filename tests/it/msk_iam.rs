@@ -33,14 +33,16 @@ async fn sts() -> Server {
 /// Runs a process with a web identity and this default profile. Returns the role and the session
 /// name, which must be the same in its first two requests.
 async fn session(profile: &str, variables: &[(&str, &str)]) -> [String; 2] {
-    let (sts, broker) = (sts().await, TcpListener::bind("127.0.0.1:0").unwrap());
+    let sts = sts().await;
+    let broker = TcpListener::bind("127.0.0.1:0").unwrap();
     let (home, topology) = file(&format!(
         "edition = 2\napp = 'shop'\nhttp.listen = '127.0.0.1:0'\nkafka.bootstrap = '{}'\n\
          kafka.properties = {{ 'security.protocol' = 'SASL_SSL', 'sasl.mechanism' = 'AWS_MSK_IAM' }}\n\
          [pipeline.p]\nsource = 'in'\nstart = 'latest'\nhandler.passthrough = {{}}\nretry.tiers = []",
         broker.local_addr().unwrap()
     ));
-    let (token, config) = (home.path().join("token"), home.path().join("config"));
+    let token = home.path().join("token");
+    let config = home.path().join("config");
     fs::write(&token, "made-up").unwrap();
     fs::write(&config, format!("[default]\n{profile}")).unwrap();
     let mut command = redrive(&["run", "-f"]);

@@ -152,7 +152,9 @@ fn until(what: &str, mut is: impl FnMut() -> bool) {
 }
 
 fn record(value: Vec<u8>) -> Record {
-    let (offset, timestamp, value) = (Offset(0), Timestamp::from_millis(0), Some(value.into()));
+    let offset = Offset(0);
+    let timestamp = Timestamp::from_millis(0);
+    let value = Some(value.into());
     Record {
         offset,
         timestamp,

@@ -196,10 +196,8 @@ spec:
 
 #[test]
 fn terraform_output_names_its_provider_and_asks_for_a_missing_replication_factor() {
-    let (export, variable) = (
-        "topics export --format terraform --partitions 1",
-        r#"variable "shop_replication_factor""#,
-    );
+    let export = "topics export --format terraform --partitions 1";
+    let variable = r#"variable "shop_replication_factor""#;
     assert_eq!(printed(SHOP, export).matches(variable).count(), 1);
     let topics = printed(&format!("{SHOP}topics.replication = 3"), export);
     assert!(!topics.contains("shop_replication_factor"), "{topics}");

@@ -14,7 +14,8 @@ pub(crate) fn files(root: &Path) -> Vec<PathBuf> {
         "node_modules",
         "my-kafka",
     ];
-    let (mut files, mut folders) = (Vec::new(), vec![root.to_path_buf()]);
+    let mut files = Vec::new();
+    let mut folders = vec![root.to_path_buf()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();

@@ -93,7 +93,8 @@ fn schema_keys() -> Vec<SchemaKey> {
 fn visit_key(schema: &Value, path: Vec<String>, outer: &[String], keys: &mut Vec<SchemaKey>) {
     let mut entered = outer.to_vec();
     let child = |step: &str| [path.clone(), vec![step.to_owned()]].concat();
-    let (mut words, mut pending) = (Vec::new(), vec![schema]);
+    let mut words = Vec::new();
+    let mut pending = vec![schema];
     while let Some(schema) = pending.pop() {
         let list = |keyword: &str| schema[keyword].as_array().into_iter().flatten();
         words.extend(list("enum").cloned());

@@ -19,7 +19,8 @@ fn root() -> &'static Path {
 
 /// The modules under `source`, without test files.
 fn modules(source: &Path) -> Modules {
-    let (mut modules, mut pending) = (Modules::new(), vec![source.to_path_buf()]);
+    let mut modules = Modules::new();
+    let mut pending = vec![source.to_path_buf()];
     while let Some(path) = pending.pop() {
         if path.file_stem().unwrap() == "tests" {
             continue;

@@ -109,7 +109,8 @@ fn the_printed_request_is_the_one_that_the_handler_received() {
     );
     let (code, report) = fixture.json(&["--value", "{}", "--key", "k", "--header", "tenant=a=b"]);
 
-    let (received, exchange) = (fixture.server.only(), &report["calls"][0]["exchanges"][0]);
+    let received = fixture.server.only();
+    let exchange = &report["calls"][0]["exchanges"][0];
     let headers = received
         .headers
         .iter()
@@ -446,7 +447,8 @@ fn a_short_job_is_polled_to_its_end_and_a_long_one_stays_open() {
 #[test]
 fn the_tenant_of_the_record_is_shown() {
     let keys = format!("{TIERS}decode = 'json'\ntenants.key.json = '/customer'\n");
-    let (fixture, of_acme) = (Fixture::new(&keys, accepts), r#"{"customer":"acme"}"#);
+    let fixture = Fixture::new(&keys, accepts);
+    let of_acme = r#"{"customer":"acme"}"#;
     assert_eq!(fixture.json(&["--value", of_acme]).1["tenant"], "acme");
     for (value, shown) in [(of_acme, "`acme`"), ("{}", "(none)")] {
         let stdout = fixture.run(&["--value", value]).stdout;

@@ -95,9 +95,11 @@ fn malformed() -> Vec<(Value, Vec<u8>, &'static str)> {
     reason = "the bound of what a value may take"
 )]
 fn refused<T, E: ToString>(work: impl FnOnce() -> Result<T, E>) -> (String, usize) {
-    let (before, begun) = (count(), Instant::now());
+    let before = count();
+    let begun = Instant::now();
     let error = work().err().expect("it is refused");
-    let (memory, took) = (count().peak - before.bytes, begun.elapsed());
+    let memory = count().peak - before.bytes;
+    let took = begun.elapsed();
     println!("{took:>12?} {memory:>9} bytes: {}", error.to_string());
     assert!(memory <= MAX_BYTES);
     assert!(took <= MAX_DURATION || !size::is_full());

@@ -50,7 +50,8 @@ order = { guard = "latest", version = { json = "/version" }, key = { json = "/cu
 "#;
     // As in a consumed record, the value is a slice of one buffer for the whole record.
     let whole = Bytes::from([b"key", document().as_bytes()].concat());
-    let (key, value) = (whole.slice(..3), whole.slice(3..));
+    let key = whole.slice(..3);
+    let value = whole.slice(3..);
     for (keys, each) in [(keys, 1), ("", 0)] {
         let text = format!(
             "app = \"a\"\nkafka.bootstrap = [\"k:1\"]\n[pipeline.p]\nsource = \"s\"\nstart = \"latest\"\n\
@@ -69,9 +70,11 @@ order = { guard = "latest", version = { json = "/version" }, key = { json = "/cu
         };
         codec.decode_lane(Lane::Source, &mut [record(0)], &mut Awaited::default());
         let mut records: Vec<Record> = (0..10_000).map(record).collect();
-        let (before, begun) = (count(), Instant::now());
+        let before = count();
+        let begun = Instant::now();
         codec.decode_lane(Lane::Source, &mut records, &mut Awaited::default());
-        let (took, after) = (begun.elapsed(), count());
+        let took = begun.elapsed();
+        let after = count();
         assert_eq!(after.allocations - before.allocations, each * records.len());
         let bytes = (after.bytes - before.bytes) / records.len();
         println!(

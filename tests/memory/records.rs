@@ -20,8 +20,10 @@ const TOPOLOGY: &str = "app = 'shop'\nkafka.bootstrap = ['a:1']\n[pipeline.work]
                         start = 'latest'\nretry.tiers = ['5s']\nhandler.passthrough = {}";
 
 fn record(offset: i64) -> Record {
-    let (bytes, timestamp) = (Bytes::from(offset.to_string()), Timestamp::from_millis(0));
-    let (key, value) = (Some(bytes.clone()), Some(bytes));
+    let bytes = Bytes::from(offset.to_string());
+    let timestamp = Timestamp::from_millis(0);
+    let key = Some(bytes.clone());
+    let value = Some(bytes);
     Record {
         offset: Offset(offset),
         timestamp,
@@ -48,8 +50,10 @@ fn a_record_allocates_only_its_envelope_its_two_stages_and_its_result() {
         mono: Monotonic::default(),
     };
     let mut source = Vec::from_iter((0..100_000).map(record)).into_iter();
-    let (mut events, mut commit) = (VecDeque::from([Input::Assigned(vec![Partition(0)])]), None);
-    let (before, mut committed) = (count(), 0);
+    let mut events = VecDeque::from([Input::Assigned(vec![Partition(0)])]);
+    let mut commit = None;
+    let before = count();
+    let mut committed = 0;
     while let Some(event) = events.pop_front().or_else(|| commit.take()) {
         core.handle(event, now);
         while let Some(action) = core.poll() {

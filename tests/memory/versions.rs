@@ -61,10 +61,12 @@ impl Worst {
 fn a_key_takes_few_bytes_at_every_size_and_in_every_moment_of_growth() {
     let before = count().bytes;
     let mut table = table();
-    let (mut at_rest, mut at_peak) = (Worst::default(), Worst::default());
+    let mut at_rest = Worst::default();
+    let mut at_peak = Worst::default();
     for number in 0..keys() {
         table.set(table.hash(&key(number)), entry(number));
-        let (now, len) = (count(), table.len());
+        let now = count();
+        let len = table.len();
         if len >= VersionTable::BOUND_FROM {
             at_rest.see(now.bytes - before, len);
             at_peak.see(now.peak - before, len);

@@ -141,7 +141,8 @@ impl AccessTokens {
         let Ok(request) = Arc::clone(&self.shared.request).try_lock_owned() else {
             return;
         };
-        let (tokens, was_failing) = (self.clone(), cache.is_failing());
+        let tokens = self.clone();
+        let was_failing = cache.is_failing();
         tokio::spawn(async move {
             if let Err(detail) = tokens.fetch().await
                 && !was_failing

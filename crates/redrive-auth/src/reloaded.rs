@@ -53,13 +53,15 @@ impl<T: Send + Sync + 'static> Reloaded<T> {
             return Arc::clone(&state.value);
         }
         drop(state);
-        let (shared, (sender, ended)) = (Arc::clone(&self.0), mpsc::channel::<()>());
+        let shared = Arc::clone(&self.0);
+        let (sender, ended) = mpsc::channel::<()>();
         let reload = move || {
             shared.replace((shared.load)());
             drop(sender);
         };
         if let Err(error) = thread::Builder::new().spawn(reload) {
-            (self.0).replace(Err(format!("cannot start a thread: {error}")));
+            self.0
+                .replace(Err(format!("cannot start a thread: {error}")));
         }
         let _ = ended.recv_timeout(MAX_WAIT);
         Arc::clone(&self.0.state().value)
@@ -99,7 +101,8 @@ mod tests {
 
     #[test]
     fn a_stalled_reload_blocks_no_caller() {
-        let ((started, starts), (contents, file)) = (mpsc::channel(), mpsc::channel());
+        let (started, starts) = mpsc::channel();
+        let (contents, file) = mpsc::channel();
         let file = Mutex::new(file);
         let load = move || {
             started.send(()).unwrap();

@@ -44,7 +44,8 @@ impl<K: Eq + Hash> Cache<K> {
 
     pub(super) fn keep(&mut self, name: K, schema: Arc<CompiledSchema>) {
         if self.weight >= GENERATION {
-            (self.old, self.weight) = (mem::take(&mut self.young), 0);
+            self.old = mem::take(&mut self.young);
+            self.weight = 0;
         }
         self.weight = self.weight.saturating_add(schema.size.max(LEAST_WEIGHT));
         self.young.insert(name, schema);

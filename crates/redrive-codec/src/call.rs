@@ -132,7 +132,8 @@ impl Codec {
                 value: value.to_json().map_err(failed)?,
             }));
         }
-        let (mut documents, mut keys) = (Vec::from_iter(value.filter(|_| mask.is_some())), None);
+        let mut documents = Vec::from_iter(value.filter(|_| mask.is_some()));
+        let mut keys = None;
         if let Some(unwrapped) = unwrapped {
             unwrapped.warn_of_nulls(&self.resolver.warnings);
             unwrapped.warn_of_deleted_row(&self.resolver.warnings);
@@ -159,7 +160,10 @@ impl Codec {
             stale,
             writer,
             root_bytes: self.resolver.root_bytes,
-            masked: (mask.filter(|_| !documents.is_empty()).cloned()).map(|it| (it, documents)),
+            masked: mask
+                .filter(|_| !documents.is_empty())
+                .cloned()
+                .map(|it| (it, documents)),
             keys,
             name_check: name_check.map(|check| (check, Arc::clone(&delivery.envelope))),
         })))

@@ -92,7 +92,8 @@ impl SchemaResolver {
         pipeline: &Pipeline,
         registry: Option<&Registry>,
     ) -> Result<Self, (usize, avro::BadSchema)> {
-        let (mut given, mut before) = (BTreeMap::new(), Vec::new());
+        let mut given = BTreeMap::new();
+        let mut before = Vec::new();
         for text in &pipeline.payload.schemas {
             let schema = avro::Schema::parse(text, &before).map_err(|bad| (before.len(), bad))?;
             given.insert(
@@ -285,7 +286,9 @@ impl SchemaResolver {
         let Some(registry) = &self.registry else {
             return SchemaStatus::Unknown("requires a `schema-registry`");
         };
-        let subject = (own.clone()).unwrap_or_else(|| subject_of(self.source.as_str()));
+        let subject = own
+            .clone()
+            .unwrap_or_else(|| subject_of(self.source.as_str()));
         let answer = registry.schema(name, &subject, awaited);
         if let SchemaStatus::Known(schema) = &answer {
             if let Some(rule) = &schema.encryption_rule {

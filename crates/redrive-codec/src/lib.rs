@@ -429,7 +429,8 @@ impl Codec {
         if self.tenant.is_none() {
             return Err("the pipeline has no `tenants` table".to_owned());
         }
-        let (mut record, mut awaited) = (record.clone(), Awaited::one_try());
+        let mut record = record.clone();
+        let mut awaited = Awaited::one_try();
         if self.decode_lane(
             Lane::Replay,
             std::slice::from_mut(&mut record),

@@ -137,8 +137,8 @@ impl Registry {
             book: Mutex::default(),
             watchers: Mutex::default(),
         });
-        let ((alive, ended), (started_sender, started)) =
-            (oneshot::channel(), crossbeam_channel::bounded(1));
+        let (alive, ended) = oneshot::channel();
+        let (started_sender, started) = crossbeam_channel::bounded(1);
         let work = move || match Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => {
                 let _ = started_sender.send(Ok(runtime.handle().clone()));
@@ -230,7 +230,8 @@ impl Registry {
 
     fn ticket(&self, book: &mut SchemaTable, wanted: LookupKey) -> LookupHandle {
         let ticket = book.open.entry(wanted).or_insert_with_key(|wanted| {
-            let (wanted, state) = (wanted.clone(), Mutex::new(LookupState::Asked));
+            let wanted = wanted.clone();
+            let state = Mutex::new(LookupState::Asked);
             let question = Arc::new(SchemaLookup {
                 wanted,
                 state,

@@ -76,7 +76,9 @@ impl NameCheck {
         let view = RecordView {
             key: envelope.key.as_deref(),
             headers: &envelope.foreign,
-            value: (value.as_deref()).map_or(ValueView::Tombstone, ValueView::Json),
+            value: value
+                .as_deref()
+                .map_or(ValueView::Tombstone, ValueView::Json),
         };
         if let Some(name) = self.key.read(&view) {
             self.check(&name, value.as_slice(), &envelope.foreign);

@@ -160,10 +160,8 @@ impl Unwrapped {
             .map_err(of_key)?;
         // To Connect, a null payload is a tombstone.
         let value = value.filter(|value| value.payload().is_some_and(|it| it.text() != "null"));
-        let (fields, topic) = (
-            key.as_ref().and_then(Document::payload),
-            resolver.topic_of(parts).unwrap_or(resolver.source.as_str()),
-        );
+        let fields = key.as_ref().and_then(Document::payload);
+        let topic = resolver.topic_of(parts).unwrap_or(resolver.source.as_str());
         let mut event = match value.as_ref().and_then(|it| Some((it, it.payload()?))) {
             Some((value, payload)) if is_debezium => {
                 let event = debezium::event(payload, fields, &mut resolver.null_columns)
@@ -230,7 +228,11 @@ impl Unwrapped {
             return true;
         };
         let column = pointer.steps().first().map(|step| &*step.name);
-        !(self.event.unavailable.iter()).any(|name| Some(name.as_str()) == column)
+        !self
+            .event
+            .unavailable
+            .iter()
+            .any(|name| Some(name.as_str()) == column)
     }
 
     /// Extracts the ids, the version and the order key from the row and from `__source`.
@@ -271,7 +273,11 @@ impl Unwrapped {
 
     /// Follows the header that routes see, so that the guard and the handler cannot disagree.
     pub(super) fn completeness(&self) -> Completeness {
-        let is_partial = (self.event.headers.iter()).any(|header| header.name == cdc::PARTIAL);
+        let is_partial = self
+            .event
+            .headers
+            .iter()
+            .any(|header| header.name == cdc::PARTIAL);
         if is_partial || self.row().is_err() {
             Completeness::Partial
         } else {
@@ -291,9 +297,11 @@ impl Unwrapped {
 
     /// Puts this form into a delivery. Returns the documents in which to find masked fields.
     pub(super) fn deliver(self, delivery: &mut HandlerCall) -> Result<Vec<Document>, Undecodable> {
-        let (row, key) = (self.row()?.cloned(), self.key_json);
+        let row = self.row()?.cloned();
+        let key = self.key_json;
         let envelope = Arc::make_mut(&mut delivery.envelope);
-        (envelope.key, envelope.foreign) = (self.key, self.event.headers);
+        envelope.key = self.key;
+        envelope.foreign = self.event.headers;
         envelope.value.take_if(|_| row.is_none());
         delivery.json = row.map(|value| Arc::new(AsJson { key, value }));
         Ok(self.documents)

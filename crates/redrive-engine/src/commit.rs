@@ -275,7 +275,8 @@ impl Committer {
         calls_are_idle: bool,
         cx: &Context<'_>,
     ) -> Option<Purpose> {
-        let (queue, now) = (&*cx.commit_queue, cx.now.mono);
+        let queue = &*cx.commit_queue;
+        let now = cx.now.mono;
         if let Some((partition, part, backoff)) = self
             .blocked
             .backoffs(tasks)

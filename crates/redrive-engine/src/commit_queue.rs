@@ -245,7 +245,8 @@ mod tests {
     fn an_abort_or_an_overdue_commit_denies_read_ahead() {
         let mut policy = redrive_core::config::policy::fixture::policy(&[]);
         policy.flow.batch = 100;
-        let (mut queue, start) = (CommitQueue::default(), Monotonic::default());
+        let mut queue = CommitQueue::default();
+        let start = Monotonic::default();
         queue.add_ready(
             &Task::new(Partition(0), Epoch(1), 1, Default::default()),
             1,

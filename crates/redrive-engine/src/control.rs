@@ -25,7 +25,9 @@ pub(crate) fn on_committed(
 ) {
     task.control
         .on_committed(&task.lanes, mark, staged, cx.outbox);
-    if (task.lane(Lane::Control)).is_some_and(|it| it.window.is_empty() && it.buffered().is_empty())
+    if task
+        .lane(Lane::Control)
+        .is_some_and(|it| it.window.is_empty() && it.buffered().is_empty())
     {
         task.deferral.clear_found();
     }

@@ -327,7 +327,8 @@ impl Deferral {
     /// unless it was admitted or withdrawn.
     pub(crate) fn find_waiting(&self, number: Offset) -> Option<(Offset, Offset)> {
         let positions = [Section::Front, Section::Back].map(|it| it.position(number));
-        (positions.into_iter())
+        positions
+            .into_iter()
             .filter(|at| (0..Section::NUMBERS).contains(&number.0) && self.is_waiting(*at))
             .find_map(|at| Some((at, self.body(at)?)))
     }
@@ -393,7 +394,8 @@ impl Deferral {
         end: Offset,
         offsets: &mut Vec<Offset>,
     ) {
-        let (max_bytes, wanted) = (self.share_of(budget.bytes), self.wanted(budget));
+        let max_bytes = self.share_of(budget.bytes);
+        let wanted = self.wanted(budget);
         let has_room =
             |it: &&mut Backlog| it.loaded.len() <= wanted / 2 && it.loaded_bytes <= max_bytes;
         let Some(backlog) = self.backlogs.get_mut(tenant).filter(has_room) else {
@@ -402,7 +404,8 @@ impl Deferral {
         backlog
             .to_revisit
             .extend(std::mem::take(&mut backlog.passed_over));
-        let (start, mut end) = (offsets.len(), end);
+        let start = offsets.len();
+        let mut end = end;
         let most = start + wanted - backlog.loaded.len();
         while offsets.len() < most
             && let Some(offset) = self.next_unpicked(tenant, end)

@@ -194,7 +194,8 @@ impl ReadFrom {
 
     /// Whether it is a retry or a replay that was stored among the deferred records.
     pub(crate) fn is_stored(self) -> bool {
-        (self.deferred_at()).is_some_and(|at| Section::of(at) != Section::Source)
+        self.deferred_at()
+            .is_some_and(|at| Section::of(at) != Section::Source)
     }
 
     /// The lane whose rules apply to a record that was admitted to `lane`. A stored one returns as it

@@ -144,7 +144,8 @@ impl Dispatcher {
                 SlotCheck::Leave => return self.without_slot.push_back(id),
             }
         }
-        let (now, is_isolated) = (cx.now.mono, task.dispatch.is_isolated());
+        let now = cx.now.mono;
+        let is_isolated = task.dispatch.is_isolated();
         let mut to = DestinationId::default();
         if (self.batches.is_some() || self.destinations.len() > 1)
             && let Some(pending) = task.stage_mut(id).and_then(DeliveryStage::waiting_mut)
@@ -153,7 +154,8 @@ impl Dispatcher {
             if !is_isolated {
                 to = self.destinations.destination_of(&pending.envelope);
             }
-            (pending.destination, pending.queued_at) = (to, now);
+            pending.destination = to;
+            pending.queued_at = now;
         }
         if !self.turns.take_turn(task, id, &self.destinations, cx) {
             return;
@@ -210,7 +212,8 @@ impl Dispatcher {
             IsolationStep::WaitUntil(until) => self.wakeup = Wakeup(Some(until)),
             IsolationStep::None => {}
         }
-        let (count, last) = (self.destinations.len(), self.last_served.0);
+        let count = self.destinations.len();
+        let last = self.last_served.0;
         for to in (1..=count).map(|step| DestinationId((last + step) % count)) {
             if !cx.outbox.has_dirty()
                 && !self.destinations.get(to).scheduler.is_empty()
@@ -222,7 +225,8 @@ impl Dispatcher {
         if !cx.outbox.has_dirty() {
             self.update_lookahead(tasks, cx);
         }
-        let (shares, lookahead) = (self.limits.shares(), self.lookahead.current());
+        let shares = self.limits.shares();
+        let lookahead = self.lookahead.current();
         self.turns
             .fill_queues(tasks, &self.destinations, shares, lookahead, cx);
         None
@@ -381,7 +385,9 @@ impl Dispatcher {
         if let Some(other) = self.recent_ids.add(record) {
             let equal = &mut self.counts.equal_ids;
             equal.count += 1;
-            (equal.example).get_or_insert_with(|| [other, record.origin.clone()]);
+            equal
+                .example
+                .get_or_insert_with(|| [other, record.origin.clone()]);
         }
     }
 

@@ -105,7 +105,8 @@ impl Engine {
     /// Returns how long the runtime may wait before it sends [`Input::Tick`]. `None` means that no
     /// timer is set.
     pub fn poll_timeout(&self, now: Now) -> Option<Duration> {
-        let (tasks, policy) = (self.assignment.tasks(), &self.config.policy);
+        let tasks = self.assignment.tasks();
+        let policy = &self.config.policy;
         let deadlines = [
             self.shared.outbox.next_timer_at(),
             // A released task has left its memory to others.

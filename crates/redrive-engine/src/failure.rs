@@ -19,7 +19,8 @@ pub(crate) fn record(
     detail: String,
     cx: &Context<'_>,
 ) {
-    let (lane, at) = (cx.lane_names.get(lane), cx.now.wall);
+    let lane = cx.lane_names.get(lane);
+    let at = cx.now.wall;
     let life = &mut Arc::make_mut(envelope).life;
     let Verdict { class, reason } = verdict.clone();
     life.history

@@ -66,7 +66,8 @@ pub(crate) fn admit(
             continue;
         }
         while let Some(Buffered { record, release }) = pop_due(task, lane, cx) {
-            let (id, timestamp) = (task.delivery_id(lane, record.offset), record.timestamp);
+            let id = task.delivery_id(lane, record.offset);
+            let timestamp = record.timestamp;
             let mut tenant = match cx.policy.tenants {
                 Some(_) => Tenant::in_headers(&record.headers),
                 None => Tenant::default(),
@@ -83,7 +84,9 @@ pub(crate) fn admit(
                 deferred::check_redelivery(task, &tenant, admission, dispatcher, cx)
             };
             let is_filtered = !matches!(admission, Admission::Wait { .. })
-                && (task.lane_mut(lane)).is_some_and(|lane| lane.filtered.remove(&id.offset));
+                && task
+                    .lane_mut(lane)
+                    .is_some_and(|lane| lane.filtered.remove(&id.offset));
             let arrival = Arrival {
                 id,
                 read_from: ReadFrom::Lane,
@@ -125,7 +128,9 @@ pub(crate) fn on_fetched(
     if !task.is_running() {
         return;
     }
-    let (partition, now, delay) = (task.partition, cx.now, cx.policy.delay_of(lane));
+    let partition = task.partition;
+    let now = cx.now;
+    let delay = cx.policy.delay_of(lane);
     let Some(state) = task.lane_mut(lane) else {
         return;
     };
@@ -277,7 +282,8 @@ fn pop_due(task: &mut Task, lane: Lane, cx: &mut Context<'_>) -> Option<Buffered
 }
 
 fn fetch_more(task: &mut Task, lane: Lane, cx: &mut Context<'_>) {
-    let (partition, epoch) = (task.partition, task.epoch);
+    let partition = task.partition;
+    let epoch = task.epoch;
     let most = (cx.policy.flow.window / 2).max(1);
     let needs_records = |state: &LaneState| {
         state.presence == LaneTopicState::Present

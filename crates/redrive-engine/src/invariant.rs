@@ -24,7 +24,8 @@ pub(crate) fn check_attempts(
     fate: &Disposition,
     cx: &mut Context<'_>,
 ) {
-    let (attempt, most) = (envelope.life.attempt, cx.policy.schedule.most_attempts());
+    let attempt = envelope.life.attempt;
+    let most = cx.policy.schedule.most_attempts();
     if matches!(fate, Disposition::Retry { verdict, .. } if verdict.reason != Reason::Pending)
         && attempt >= most
     {

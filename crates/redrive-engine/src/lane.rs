@@ -319,7 +319,8 @@ impl LaneState {
 
     /// The finished offsets to commit with the first `count` ready records.
     pub(crate) fn finished_after(&self, count: usize) -> FinishedOffsets {
-        let (offset, end) = (self.offset_after(count), self.end_of(count));
+        let offset = self.offset_after(count);
+        let end = self.end_of(count);
         let unfinished = self.window.offsets_after(count, end);
         let ends = unfinished.iter().skip(1).copied().chain([end]);
         let between = unfinished.iter().zip(ends).map(|(at, end)| at.next()..end);
@@ -362,7 +363,8 @@ impl LaneState {
         self.committed_records = self.committed_records.saturating_add(count);
         let reached = offset.max(self.end_of(count));
         self.deleted.retain(|(end, _)| *end > reached);
-        (self.committed, self.finished) = (offset, finished);
+        self.committed = offset;
+        self.finished = finished;
         self.committed_at = Some(now);
         self.window.commit()
     }

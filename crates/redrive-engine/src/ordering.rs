@@ -48,7 +48,8 @@ pub(crate) fn admit(
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) {
-    let (key, bytes) = (pending.key, pending.envelope.weight());
+    let key = pending.key;
+    let bytes = pending.envelope.weight();
     push(
         task,
         id,
@@ -207,7 +208,8 @@ fn dequeue(
     let window = &mut task.lanes.get_mut(id.lane.index())?.window;
     window.leave_key_queue();
     let stage = &mut window.entry(id.offset)?.stage;
-    let (waiting, deferral) = (stage.waiting()?, &mut task.deferral);
+    let waiting = stage.waiting()?;
+    let deferral = &mut task.deferral;
     let key = cx.policy.order.key_of(&waiting.envelope);
     let before = |position| deferral.last_deferred_before(key?, position);
     let deferred = match (waiting.read_from.deferred_at(), id.lane) {

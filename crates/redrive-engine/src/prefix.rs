@@ -121,7 +121,10 @@ mod tests {
             offset: Offset(0),
         };
         let timestamp = Timestamp::from_millis(0);
-        let (key, value, headers, unnamed_headers) = (None, None, Vec::new(), 0);
+        let key = None;
+        let value = None;
+        let headers = Vec::new();
+        let unnamed_headers = 0;
         let record = Record {
             offset: Offset(0),
             timestamp,

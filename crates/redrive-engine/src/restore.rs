@@ -142,7 +142,8 @@ fn lanes_of(found: &Restored, order: CommitOrder, now: Monotonic) -> Vec<LaneSta
     let is_fresh = matches!(found.lanes.first(), Some(LaneStart::Fresh(_)));
     let had_owner = !is_fresh || found.mark.is_some() || found.is_mark_missing;
     for (lane, end) in lanes.iter_mut().zip(&found.ends) {
-        (lane.initial_end, lane.had_owner) = (*end, had_owner);
+        lane.initial_end = *end;
+        lane.had_owner = had_owner;
     }
     // The held lane has no topic.
     let held = LaneState::new(Offset(0), Some(now), order);

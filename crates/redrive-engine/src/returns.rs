@@ -124,10 +124,13 @@ impl Returns {
                 Match::Unmatched
             };
         }
-        let (mut earlier, mut after) = (entry.clone(), entry.clone());
+        let mut earlier = entry.clone();
+        let mut after = entry.clone();
         after.confirmed = token.number;
         if token.number == entry.returns {
-            (after.is_open, after.history, after.fingerprint) = (false, None, fingerprint);
+            after.is_open = false;
+            after.history = None;
+            after.fingerprint = fingerprint;
         } else {
             // An equal record without a token has continued the history meanwhile.
             earlier.history = None;
@@ -160,7 +163,8 @@ impl Returns {
             return fate;
         };
         let (id, mut entry) = self.entry_of(envelope, cx);
-        (entry.returns, entry.is_open) = (entry.returns.saturating_add(1), true);
+        entry.returns = entry.returns.saturating_add(1);
+        entry.is_open = true;
         entry.history = history::encode(envelope);
         let token = ReturnToken {
             scope: ReturnToken::scope_of(return_to),
@@ -227,7 +231,9 @@ impl Returns {
         task: Partition,
         now: Timestamp,
     ) -> impl Iterator<Item = Write> {
-        (self.deleting.iter()).map(move |id| write::state_entry(task, id.key(), None, now))
+        self.deleting
+            .iter()
+            .map(move |id| write::state_entry(task, id.key(), None, now))
     }
 
     pub(crate) fn on_committed(&mut self, records: impl Iterator<Item = DeliveryId>) {
@@ -246,7 +252,8 @@ impl Returns {
 
     /// A closed entry with the current state of a record.
     fn entry_of(&self, envelope: &Envelope, cx: &Context<'_>) -> Change {
-        let (id, now) = (HistoryId::of(envelope), cx.now.wall);
+        let id = HistoryId::of(envelope);
+        let now = cx.now.wall;
         let earlier = self.table.get(id);
         let entry = ReturnEntry {
             secret: earlier.map_or_else(|| id.secret(self.seed, now), |it| it.secret),
@@ -258,7 +265,10 @@ impl Returns {
             placement: PlacementHash::of(envelope.key.as_deref(), envelope.value.as_deref()),
             at: now,
             attempt: envelope.life.attempt,
-            deadline_at: (envelope.life.deadline_at).unwrap_or(now.plus(cx.policy.deadline)),
+            deadline_at: envelope
+                .life
+                .deadline_at
+                .unwrap_or(now.plus(cx.policy.deadline)),
             history: None,
         };
         (id, entry)

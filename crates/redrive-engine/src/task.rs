@@ -242,7 +242,9 @@ impl Task {
         let origin = input::offset(envelope);
         // The offset of a replay, or of a retry from an earlier source, can be from another log.
         let is_foreign = envelope.life.replay.is_some()
-            || (self.lane(Lane::Source)).is_some_and(|source| origin >= source.initial_end);
+            || self
+                .lane(Lane::Source)
+                .is_some_and(|source| origin >= source.initial_end);
         self.dispatch.is_held_in_doubt(origin)
             || is_inherited && is_foreign && self.dispatch.is_held_in_doubt(Offset(i64::MIN))
     }

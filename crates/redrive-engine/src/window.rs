@@ -201,7 +201,8 @@ impl Window {
             if let Some(settled) = entry.stage.settled().filter(|settled| is_chosen(settled)) {
                 entry.stage = DeliveryStage::Queued(ActiveDelivery::from_settled(settled).into());
             }
-            let (offset, is_settled) = (entry.offset, entry.stage.settled().is_some());
+            let offset = entry.offset;
+            let is_settled = entry.stage.settled().is_some();
             self.open.push(entry);
             if is_settled {
                 self.on_settled(offset);

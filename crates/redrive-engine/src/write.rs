@@ -89,7 +89,8 @@ pub(crate) fn write_fate(
             writes.push(copy(settled, Target::DeadLetter, now, headers));
         }
         Disposition::Drop(Dropped::Stale) if policy.order.stale_output().is_some() => {
-            let (key, value) = (envelope.key.clone(), value_of(settled).cloned());
+            let key = envelope.key.clone();
+            let value = value_of(settled).cloned();
             let headers = packer.of_stale(envelope);
             writes.push(Write {
                 target: Target::StaleOutput,
@@ -151,10 +152,8 @@ fn write_reply(
         });
     }
     if let Trace::Pause(pause) = &reply.trace {
-        let (key, value) = (
-            Bytes::from_static(PAUSE_KEY),
-            pause.as_ref().map(Pause::to_bytes),
-        );
+        let key = Bytes::from_static(PAUSE_KEY);
+        let value = pause.as_ref().map(Pause::to_bytes);
         writes.push(state_entry(partition, key, value, now));
     }
 }
@@ -289,7 +288,8 @@ fn copy(settled: &Settled, target: Target, now: Timestamp, mut headers: Packed) 
             headers = headers::stripped(&headers)
         }
     }
-    let (key, value) = (settled.envelope.key.clone(), value_of(settled).cloned());
+    let key = settled.envelope.key.clone();
+    let value = value_of(settled).cloned();
     Write {
         target,
         partition: settled.id.partition,

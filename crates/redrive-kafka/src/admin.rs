@@ -206,7 +206,9 @@ fn await_changes(
             planned.any(|planned| planned.topic == raise.topic && raise.from < planned.to)
         };
         let raises = now.raises().iter().filter(is_pending);
-        let open: Vec<_> = (now.open().map(|step| &step.topic))
+        let open: Vec<_> = now
+            .open()
+            .map(|step| &step.topic)
             .chain(raises.map(|raise| &raise.topic))
             .map(|topic| format!("`{topic}`"))
             .collect();

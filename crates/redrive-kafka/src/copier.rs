@@ -124,8 +124,13 @@ impl CopierThread {
     /// Starts or stops copying, as task 0 starts or ends. Does not block.
     pub fn follow(&mut self, source: &SourceConsumer, epochs: &OwnedEpochs) {
         let is_running = self.started.is_some_and(|it| epochs.is_current(TASK, it));
-        let owned = (source.lease_of(TASK)).filter(|it| is_running && it.remaining().is_ok());
-        let has_ended = (self.lease.as_ref()).is_some_and(|it| it.remaining().is_err());
+        let owned = source
+            .lease_of(TASK)
+            .filter(|it| is_running && it.remaining().is_ok());
+        let has_ended = self
+            .lease
+            .as_ref()
+            .is_some_and(|it| it.remaining().is_err());
         if has_ended || owned.is_some() != self.lease.is_some() {
             self.lease = owned.cloned();
             self.thread.order(self.lease.clone());
@@ -178,9 +183,10 @@ impl Ownership {
     /// Whether the current session may continue.
     fn is_held(&mut self) -> bool {
         if let Some(latest) = self.orders.try_iter().last() {
-            (self.lease, self.is_new) = (latest, true);
+            self.lease = latest;
+            self.is_new = true;
         }
-        let is_valid = (self.lease.as_ref()).is_some_and(|it| it.remaining().is_ok());
+        let is_valid = self.lease.as_ref().is_some_and(|it| it.remaining().is_ok());
         is_valid && !self.is_new && !self.ending.is_cancelled()
     }
 

@@ -109,14 +109,12 @@ impl<'a> AuditLog<'a> {
         words: &str,
         counts: Value,
     ) -> OutgoingRecord<'a> {
-        let (
-            AuditAction {
-                actor,
-                what,
-                filter,
-            },
-            now,
-        ) = (action, (self.clocks)().wall);
+        let AuditAction {
+            actor,
+            what,
+            filter,
+        } = action;
+        let now = (self.clocks)().wall;
         let line = json!({
             "version": 1, "at": now.as_millis(), "by": actor.by, "what": what, "pipeline": self.pipeline.name,
             "ticket": actor.ticket, "result": result.as_str(), "words": words, "filter": filter, "counts": counts,

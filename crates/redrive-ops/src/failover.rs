@@ -132,7 +132,8 @@ pub struct FailoverCounts {
 
 /// Plans the failover of one pipeline, and carries it out unless the request is a dry run.
 pub fn run(client: &PipelineClient, request: &FailoverRequest) -> Result<FailoverReport, DlqError> {
-    let (pipeline, kafka) = (&client.pipeline, &client.topology.kafka);
+    let pipeline = &client.pipeline;
+    let kafka = &client.topology.kafka;
     let mut topology = client.topology.clone();
     topology.pipelines = vec![pipeline.clone()];
     let topics = admin::plan(&topology).map_err(OpsError::from)?;
@@ -146,7 +147,11 @@ pub fn run(client: &PipelineClient, request: &FailoverRequest) -> Result<Failove
         return Ok(report);
     }
     check_topics(&topics, &mut report);
-    if (mirror.source().iter()).all(|log| mirror.committed(log.partition).is_none()) {
+    if mirror
+        .source()
+        .iter()
+        .all(|log| mirror.committed(log.partition).is_none())
+    {
         report.warnings.push(format!(
             "no offsets of group `{}` were mirrored, so more records are handled again\n\
              hint: in MirrorMaker 2, check `groups`, `sync.group.offsets.enabled` and `refresh.groups.interval.seconds`",
@@ -184,7 +189,11 @@ pub fn run(client: &PipelineClient, request: &FailoverRequest) -> Result<Failove
     let missing = copier.as_mut().map(Copier::take_missing);
     let missing = missing.unwrap_or_default();
     let changes = Changes::plan(&mirror, &group, &topics, request, missing, &mut report)?;
-    thread::sleep((request.quiet_for).saturating_sub(client.monotonic().since(started)));
+    thread::sleep(
+        request
+            .quiet_for
+            .saturating_sub(client.monotonic().since(started)),
+    );
     let changed = copier.as_ref().map(Copier::changed_topic).transpose()?;
     if let Some(topic) = mirror.changed_topic(&group)?.or(changed.flatten()) {
         let hint = if mirror::is_heartbeat(topic.as_str()) {
@@ -197,7 +206,8 @@ pub fn run(client: &PipelineClient, request: &FailoverRequest) -> Result<Failove
         ));
     }
     if client.logs.partitions(&pipeline.state.name)?.is_some()
-        && (GroupInfo::open(kafka, pipeline).and_then(|group| group.has_members()))
+        && GroupInfo::open(kafka, pipeline)
+            .and_then(|group| group.has_members())
             .map_err(OpsError::from)?
     {
         report.refusals.push(format!(
@@ -242,7 +252,9 @@ fn check_topics(topics: &TopicPlan, report: &mut FailoverReport) {
             TopicAction::Keep { .. } | TopicAction::Drain { .. } => {}
             TopicAction::Create(_) => report.topic_changes.push(format!("create `{topic}`")),
             TopicAction::Grow { to, .. } => {
-                (report.topic_changes).push(format!("grow `{topic}` to {to} partitions"));
+                report
+                    .topic_changes
+                    .push(format!("grow `{topic}` to {to} partitions"));
             }
             TopicAction::Hold { to, .. } => report.refusals.push(format!(
                 "`{topic}` has fewer partitions than the source\nhint: grow it to {to}"
@@ -304,7 +316,9 @@ fn refuse(
             .is_some()
         && let Some(why) = report.refusals.first_mut()
     {
-        *why = (AuditLog::new(client).refuse(&action(actor, request), why)).to_string();
+        *why = AuditLog::new(client)
+            .refuse(&action(actor, request), why)
+            .to_string();
     }
     Ok(report)
 }

@@ -21,7 +21,9 @@ pub enum FailureKind {
 impl FailureKind {
     /// `None` unless `error` is the error of an operation.
     pub fn of(error: &(dyn Error + 'static)) -> Option<Self> {
-        (error.downcast_ref::<DlqError>().map(Self::from))
+        error
+            .downcast_ref::<DlqError>()
+            .map(Self::from)
             .or_else(|| error.downcast_ref::<RepartitionError>().map(Self::from))
             .or_else(|| error.downcast_ref::<OpsError>().map(Self::from))
             .or_else(|| error.downcast_ref::<AdminError>().map(Self::from))

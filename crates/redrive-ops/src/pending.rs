@@ -143,7 +143,8 @@ impl<'a> PendingRecords<'a> {
         selection: &PendingSelection,
         limit: usize,
     ) -> Result<(Vec<PendingRetry>, usize), DlqError> {
-        let (mut first, mut all) = (BTreeMap::new(), 0_usize);
+        let mut first = BTreeMap::new();
+        let mut all = 0_usize;
         self.scan(selection, None, |pending| {
             all += 1;
             first.insert((pending.due, all), pending);
@@ -204,7 +205,8 @@ impl<'a> PendingRecords<'a> {
             PendingKind::Deferred => "deferred",
             PendingKind::Compacted => "compacted",
         };
-        (view.class, view.reason) = ("none".to_owned(), reason.to_owned());
+        view.class = "none".to_owned();
+        view.reason = reason.to_owned();
         view
     }
 
@@ -271,7 +273,8 @@ impl<'a> PendingRecords<'a> {
                     .to_owned(),
             ));
         }
-        let (names, lane) = (&terms.cases, lane.as_deref());
+        let names = &terms.cases;
+        let lane = lane.as_deref();
         let conditions = FilterArgs {
             cases: Vec::new(),
             ..terms.clone()
@@ -308,7 +311,8 @@ impl<'a> PendingRecords<'a> {
             .iter()
             .filter(|tier| lane.is_none_or(|lane| lane == tier.label))
         {
-            let (topic, label) = (&tier.topic.name, TopicName::new(&tier.label));
+            let topic = &tier.topic.name;
+            let label = TopicName::new(&tier.label);
             let named = |task| {
                 names
                     .iter()
@@ -332,7 +336,8 @@ impl<'a> PendingRecords<'a> {
                 }
             }
             self.client.logs.read(&ranges, |task, record| {
-                let (offset, lane_due) = (record.offset, record.timestamp.plus(tier.delay));
+                let offset = record.offset;
+                let lane_due = record.timestamp.plus(tier.delay);
                 if committed
                     .get(&task)
                     .is_some_and(|progress| progress.is_committed(offset))
@@ -382,7 +387,10 @@ impl<'a> PendingRecords<'a> {
         let names: BTreeSet<_> = names.collect();
         let is_named = |lane, task, at| names.is_empty() || names.contains(&(lane, task, at));
         let takes_source = selection.takes_source(action);
-        let takes_stored = (selection.lane.as_deref()).is_none_or(|lane| lane == DEFERRED_LANE)
+        let takes_stored = selection
+            .lane
+            .as_deref()
+            .is_none_or(|lane| lane == DEFERRED_LANE)
             && (names.is_empty() || names.iter().any(|(lane, ..)| *lane == DEFERRED_LANE));
         let reader = RecordReader::new(self.client);
         if takes_stored || takes_source {
@@ -429,7 +437,8 @@ impl<'a> PendingRecords<'a> {
 impl PendingAction {
     /// The request for the record with this name.
     pub fn to_request(self, name: &Origin) -> PreparedRequest {
-        let (lane, offset) = (name.topic.to_string(), name.offset);
+        let lane = name.topic.to_string();
+        let offset = name.offset;
         let command = match self {
             Self::Expedite => Command::Expedite { lane, offset },
             Self::Cancel => Command::Cancel { lane, offset },

@@ -349,7 +349,8 @@ impl Repartitioning<'_> {
             source_partitions: source.get(),
             ..RepartitionReport::default()
         };
-        let (mut conflicts, mut unexplained) = (Vec::new(), 0);
+        let mut conflicts = Vec::new();
+        let mut unexplained = 0;
         for of_key in self.moves(snapshot) {
             report.keys += 1;
             report.moved += usize::from(!of_key.puts.is_empty());

@@ -173,7 +173,7 @@ impl<'a> RequestSender<'a> {
             .iter()
             .map(|prepared| (prepared.task, prepared.command.clone()));
         let responses = control_client.ask(actor, (self.clocks)().wall, commands, progress)?;
-        let outcomes = (requests.iter().zip(responses)).map(|(prepared, response)| {
+        let outcomes = requests.iter().zip(responses).map(|(prepared, response)| {
             RequestOutcome::of(prepared.subject.clone(), RequestResult::of(response))
         });
         Ok(outcomes.collect())

@@ -173,7 +173,8 @@ struct Search<'a> {
 /// Reads every topic of the pipeline. Memory depends only on the limit and on the parked keys.
 /// The result names the topics that could not be read, or not within the time limit of the scan.
 pub fn trace(client: &PipelineClient, request: &TraceRequest) -> Result<Trace, DlqError> {
-    let (pipeline, policy) = (&client.pipeline, &client.pipeline.policy);
+    let pipeline = &client.pipeline;
+    let policy = &client.pipeline.policy;
     if let Some(since) = request.since.filter(|since| *since > client.now()) {
         return Err(DlqError::Input(format!(
             "the search would start in the future, at {}\nhint: a time without a zone is UTC",
@@ -199,7 +200,8 @@ pub fn trace(client: &PipelineClient, request: &TraceRequest) -> Result<Trace, D
             topics: Vec::new(),
         },
     };
-    let (snapshot, scan) = (Snapshot::take(client)?, client.logs.scan());
+    let snapshot = Snapshot::take(client)?;
+    let scan = client.logs.scan();
     // The records that are found in the source need time for their verdicts.
     client.set_scan(scan.first_half());
     // An error is reported with the cases topic, which has the entry.
@@ -216,7 +218,9 @@ pub fn trace(client: &PipelineClient, request: &TraceRequest) -> Result<Trace, D
     if policy.order.holds() || policy.tenants.is_some() || snapshot.may_have_deferred {
         search.cover(&pipeline.state.name, Search::read_held)?;
     }
-    let tiers = (snapshot.tiers.iter())
+    let tiers = snapshot
+        .tiers
+        .iter()
         .map(|(tier, progress)| (&tier.topic.name, Place::Tier(tier.delay), Some(progress)));
     let others = [
         (
@@ -237,7 +241,10 @@ pub fn trace(client: &PipelineClient, request: &TraceRequest) -> Result<Trace, D
         it.read_cases()
     })?;
     // A verdict needs neither the source nor the topics that follow.
-    let unread = (search.coverage.incomplete().map(|it| it.topic.clone()))
+    let unread = search
+        .coverage
+        .incomplete()
+        .map(|it| it.topic.clone())
         .find(|topic| !is_source(client, topic));
     if let Some(topic) = policy.order.stale_output() {
         search.cover(topic, |it| it.read_copies(topic, Place::Stale, None))?;
@@ -308,8 +315,10 @@ impl Search<'_> {
 
     /// A held or stored record is finished once its entry is deleted or replaced.
     fn read_held(&mut self) -> Result<(), DlqError> {
-        let (client, topic) = (self.client, &self.client.pipeline.state.name);
-        let (mut held, mut blockers) = (BTreeMap::new(), BTreeMap::new());
+        let client = self.client;
+        let topic = &self.client.pipeline.state.name;
+        let mut held = BTreeMap::new();
+        let mut blockers = BTreeMap::new();
         let mut stored = BTreeMap::new();
         each_record(
             client,
@@ -419,7 +428,8 @@ impl Search<'_> {
         if cases.is_empty() {
             return Ok(());
         }
-        let (reader, mut steps) = (CaseReader::new(self.client), Vec::new());
+        let reader = CaseReader::new(self.client);
+        let mut steps = Vec::new();
         match &self.mirrored {
             None => steps = reader.history(&cases.iter().collect())?,
             Some(mirrored) => {
@@ -463,7 +473,8 @@ impl Search<'_> {
                 by_event.entry(event.clone()).or_default().push(id.clone());
             }
         }
-        let (client, identity) = (self.client, &self.client.pipeline.policy.identity);
+        let client = self.client;
+        let identity = &self.client.pipeline.policy.identity;
         // A producer can repeat its own id, in a record that this search has not kept. Records
         // with the same content id have the same timestamp, so `since` does not separate them.
         let is_narrowed = self.request.source_topic.is_some() || self.request.tenant.is_some();
@@ -506,7 +517,9 @@ impl Search<'_> {
 
     /// A return has no ids, but its token names its history.
     fn read_returns(&mut self, topic: &TopicName) -> Result<(), DlqError> {
-        let histories = (self.found.iter_mut())
+        let histories = self
+            .found
+            .iter_mut()
             .filter_map(|(id, it)| Some((HistoryId::at(id.origin.as_ref()?, id.written), it)));
         let mut histories = BTreeMap::from_iter(histories);
         each_record(self.client, topic, self.since, |partition, record| {
@@ -522,15 +535,24 @@ impl Search<'_> {
     fn is_wanted(&self, record: &Record) -> bool {
         (self.has_id(record) || self.has_key(record))
             && self.has_topic(input::topic_in(&record.headers).unwrap_or_default())
-            || (self.mirrored.iter()).any(|it| !it.sources(&self.found, record).is_empty())
+            || self
+                .mirrored
+                .iter()
+                .any(|it| !it.sources(&self.found, record).is_empty())
     }
 
     fn has_topic(&self, topic: &str) -> bool {
-        (self.request.source_topic.iter()).all(|pattern| pattern.matches(topic))
+        self.request
+            .source_topic
+            .iter()
+            .all(|pattern| pattern.matches(topic))
     }
 
     fn has_tenant(&self, letter: &DeadLetter) -> bool {
-        (self.request.tenant.iter()).all(|it| RecordReader::new(self.client).has_tenant(letter, it))
+        self.request
+            .tenant
+            .iter()
+            .all(|it| RecordReader::new(self.client).has_tenant(letter, it))
     }
 
     /// Like [`Self::add`], for the source record or a copy with its value.
@@ -557,13 +579,14 @@ impl Search<'_> {
     }
 
     fn has_id(&self, record: &Record) -> bool {
-        let (subject, header) = (&self.request.subject, |name: &HeaderName| {
-            text(record, name)
-        });
+        let subject = &self.request.subject;
+        let header = |name: &HeaderName| text(record, name);
         let is_event =
             |id| header(&name::EVENT_ID).is_some_and(|it| unique_id::is_named_by(it, id));
         subject.event_id().is_some_and(is_event)
-            || (subject.operation_id()).is_some_and(|id| header(&name::OPERATION_ID) == Some(id))
+            || subject
+                .operation_id()
+                .is_some_and(|id| header(&name::OPERATION_ID) == Some(id))
             || self
                 .origin
                 .as_ref()
@@ -591,7 +614,8 @@ impl Search<'_> {
         let found = std::mem::take(&mut self.found).into_iter();
         let records = found.map(|(id, evidence)| {
             let alternatives = snapshot.alternatives(self.client, &id, &evidence, self.since);
-            let (wording, now) = (self.client.wording(), self.client.now());
+            let wording = self.client.wording();
+            let now = self.client.now();
             evidence.into_record(id, alternatives.as_deref(), unread, wording, now)
         });
         Ok(Trace {
@@ -609,7 +633,8 @@ fn error_text(client: &PipelineClient, place: Place, copy: &DeadLetter) -> Optio
         Place::DeadLetter => true,
         Place::Held | Place::Replay | Place::Stale => false,
     };
-    (copy.text(&name::DETAIL)).filter(|it| has_failed && !it.is_empty())?;
+    copy.text(&name::DETAIL)
+        .filter(|it| has_failed && !it.is_empty())?;
     Some(
         RecordReader::new(client)
             .view(copy, Redaction::Hidden)
@@ -632,5 +657,7 @@ fn has_origin(record: &Record, origin: &Origin) -> bool {
 
 fn first_blocker(blockers: Blockers) -> Option<Origin> {
     let retry = blockers.waiting.into_iter().next();
-    (retry.map(|it| it.origin)).or(blockers.dead.map(|it| it.origin))
+    retry
+        .map(|it| it.origin)
+        .or(blockers.dead.map(|it| it.origin))
 }

@@ -46,7 +46,9 @@ impl<'a> SourceTopics<'a> {
 
     pub(crate) fn offsets(&self, topic: &TopicName) -> Result<CopierOffsets, DlqError> {
         let count = self.client.logs.partitions(topic)?.unwrap_or(0);
-        let found = (self.group).committed(topic, (0..).take(count).map(Partition))?;
+        let found = self
+            .group
+            .committed(topic, (0..).take(count).map(Partition))?;
         let offsets = found.into_iter().map(|(at, (offset, _))| (at, offset));
         Ok(CopierOffsets(offsets.collect()))
     }

@@ -177,7 +177,8 @@ impl fmt::Display for Warning {
             ),
             Self::UnknownTenant { nearest } => {
                 f.write_str("no recent record has this tenant")?;
-                (nearest.iter())
+                nearest
+                    .iter()
                     .try_for_each(|name| write!(f, "; did you mean `{}`?", name.escape_debug()))
             }
             Self::KeysNotDecoded { error } => {

@@ -18,7 +18,8 @@ impl ChangeLog {
     /// Counts a change, and returns by how many this interval exceeds the limit.
     pub(crate) fn count(&mut self, now: Monotonic) -> u32 {
         if now.since(self.since) >= INTERVAL {
-            (self.since, self.changes) = (now, 0);
+            self.since = now;
+            self.changes = 0;
         }
         self.changes = self.changes.saturating_add(1);
         self.changes.saturating_sub(MAX_LINES)
@@ -31,7 +32,8 @@ mod tests {
 
     #[test]
     fn a_bulk_request_is_limited_and_a_later_change_is_logged() {
-        let (mut log, now) = (ChangeLog::default(), Monotonic::default());
+        let mut log = ChangeLog::default();
+        let now = Monotonic::default();
         assert_eq!((0..1_000).filter(|_| log.count(now) == 0).count(), 10);
         assert_eq!(log.count(now.plus(INTERVAL)), 0);
     }

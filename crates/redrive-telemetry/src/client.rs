@@ -36,7 +36,8 @@ pub struct RoundTrips {
 
 impl TelemetryEvent for ClientSampled {
     fn tell(self, t: &Telemetry) {
-        let (families, worker) = (&t.metrics.families().client, t.worker.to_string());
+        let families = &t.metrics.families().client;
+        let worker = t.worker.to_string();
         let labels = [t.pipeline.as_str(), &worker, self.client];
         families
             .records

@@ -62,7 +62,10 @@ impl CopierLog {
     /// All copying has stopped, and starts again from the committed offsets.
     pub fn failed(&mut self, detail: &str, now: Monotonic) {
         self.count_error("transaction", 1);
-        if (self.failure_logged).is_none_or(|at| now.since(at) >= FAILURE_INTERVAL) {
+        if self
+            .failure_logged
+            .is_none_or(|at| now.since(at) >= FAILURE_INTERVAL)
+        {
             self.failure_logged = Some(now);
             let pipeline = &self.telemetry.pipeline;
             error!(pipeline, detail, "no source topic is copied; trying again");
@@ -91,7 +94,8 @@ impl CopierLog {
     pub fn trouble(&mut self, topic: &TopicName, trouble: &Trouble, now: Monotonic) {
         if self.count_for(topic, trouble.kind(), now) {
             self.adopted.remove(topic);
-            let (pipeline, detail) = (&self.telemetry.pipeline, trouble.to_string());
+            let pipeline = &self.telemetry.pipeline;
+            let detail = trouble.to_string();
             error!(pipeline, %topic, detail, "a source topic is not copied; other topics continue");
         }
     }
@@ -105,7 +109,8 @@ impl CopierLog {
 
     /// The offsets of this plan are committed.
     pub fn adopted(&mut self, plan: &Plan) {
-        let (pipeline, topic) = (&self.telemetry.pipeline, &plan.topic);
+        let pipeline = &self.telemetry.pipeline;
+        let topic = &plan.topic;
         if self.adopted.insert(topic.clone()) {
             info!(pipeline, %topic, "copying a source topic");
         }
@@ -128,10 +133,15 @@ impl CopierLog {
             if self.with_loss_series.len() < MAX_LOSS_SERIES {
                 self.with_loss_series.insert(topic.clone());
             }
-            let lane = (self.with_loss_series.get(topic)).map_or("other", TopicName::as_str);
-            let (from, to) = (offsets.start, offsets.end);
+            let lane = self
+                .with_loss_series
+                .get(topic)
+                .map_or("other", TopicName::as_str);
+            let from = offsets.start;
+            let to = offsets.end;
             let lost = &self.telemetry.metrics.families().lost;
-            (lost.with_label_values(&[pipeline.as_str(), lane, "all"])).inc_by(to.since(from));
+            lost.with_label_values(&[pipeline.as_str(), lane, "all"])
+                .inc_by(to.since(from));
             error!(pipeline, %topic, %partition, %from, %to, "records were deleted before they were copied, and are lost");
         }
     }
@@ -165,11 +175,15 @@ impl CopierLog {
 
     fn count_copies(&self, count: u64) {
         let family = &self.telemetry.metrics.families().copied;
-        (family.with_label_values(&[self.telemetry.pipeline.as_str()])).inc_by(count);
+        family
+            .with_label_values(&[self.telemetry.pipeline.as_str()])
+            .inc_by(count);
     }
 
     fn count_error(&self, kind: &str, count: u64) {
         let family = &self.telemetry.metrics.families().copier_errors;
-        (family.with_label_values(&[self.telemetry.pipeline.as_str(), kind])).inc_by(count);
+        family
+            .with_label_values(&[self.telemetry.pipeline.as_str(), kind])
+            .inc_by(count);
     }
 }

@@ -127,7 +127,8 @@ impl FailureEpisode {
         self.succeeded_since |= counts.succeeded > 0;
         let mut entries = Vec::new();
         for (kind, failures) in &counts.failed {
-            (self.last_failure, self.succeeded_since) = (now, false);
+            self.last_failure = now;
+            self.succeeded_since = false;
             self.failed = self.failed.saturating_add(failures.count);
             self.tally.failed = self.tally.failed.saturating_add(failures.count);
             if let Some(known) = self.tally.kinds.get_mut(kind) {
@@ -185,7 +186,8 @@ mod tests {
 
     /// Samples once a second, and returns each entry as text behind its second.
     fn logged(seconds: u64, at: impl Fn(u64) -> CallCounts) -> Vec<String> {
-        let (mut log, mut lines) = (FailureLog::default(), Vec::new());
+        let mut log = FailureLog::default();
+        let mut lines = Vec::new();
         for second in 0..seconds {
             let entries = log.record(
                 &at(second),
@@ -285,7 +287,8 @@ mod tests {
 
     #[test]
     fn a_worker_that_stops_logs_the_failures_that_it_has_not_reported() {
-        let (mut log, now) = (FailureLog::default(), Monotonic::default());
+        let mut log = FailureLog::default();
+        let now = Monotonic::default();
         log.record(&counts(0, &[(500, 1)]), now);
         log.record(&counts(0, &[(500, 2)]), now);
         assert!(matches!(

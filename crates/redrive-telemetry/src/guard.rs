@@ -24,7 +24,8 @@ pub(super) struct GuardSeries {
 impl GuardSeries {
     /// Returns `None` if the pipeline has no guard.
     pub(super) fn new(metrics: &Metrics, pipeline: &Pipeline) -> Option<Self> {
-        let (families, name) = (metrics.families(), pipeline.name.as_str());
+        let families = metrics.families();
+        let name = pipeline.name.as_str();
         let verdict = |verdict| families.verdicts.with_label_values(&[name, verdict]);
         let deferred = match pipeline.policy.order.guard {
             Guard::None => return None,

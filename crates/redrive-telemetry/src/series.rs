@@ -207,7 +207,8 @@ impl Executions {
             &self.status,
         ] {
             let metric = histogram.metric();
-            let (counted, mut below) = (metric.get_histogram(), 0);
+            let counted = metric.get_histogram();
+            let mut below = 0;
             let buckets = counted.get_bucket().iter().map(|it| it.cumulative_count());
             for (sum, count) in calls
                 .iter_mut()

@@ -101,7 +101,8 @@ impl Tracer {
             state: parent.as_ref().and_then(|parent| parent.state.clone()),
         };
         context.put(&mut Arc::make_mut(&mut delivery.envelope).foreign);
-        let (tracer, delivery) = (Arc::clone(self), delivery.clone());
+        let tracer = Arc::clone(self);
+        let delivery = delivery.clone();
         Some(Box::new(Span {
             tracer,
             call,
@@ -231,7 +232,8 @@ impl Span {
 
     /// <https://opentelemetry.io/docs/specs/semconv/messaging/kafka/>
     fn attributes(&self, operation: &'static str) -> Vec<KeyValue> {
-        let (pipeline, delivery) = (&self.tracer.pipeline, &self.delivery);
+        let pipeline = &self.tracer.pipeline;
+        let delivery = &self.delivery;
         let origin = &delivery.envelope.origin;
         let mut attributes = vec![
             KeyValue::new("messaging.system", "kafka"),

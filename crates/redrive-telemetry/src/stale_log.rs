@@ -129,7 +129,8 @@ mod tests {
 
     #[test]
     fn a_stored_retry_is_no_stale_source_record() {
-        let (mut log, fates) = (StaleLog::default(), dropped(Dropped::Stale, Lane::Held, 0));
+        let mut log = StaleLog::default();
+        let fates = dropped(Dropped::Stale, Lane::Held, 0);
         log.record(&fates, &fates, at(1));
         let totals = [StaleKind::Source, StaleKind::Retry].map(|kind| log.total(kind));
         assert_eq!(totals, [None, Some((2, at(1)))]);
@@ -137,7 +138,8 @@ mod tests {
 
     #[test]
     fn each_kind_is_logged_at_once_and_then_summarised() {
-        let (mut log, mut lines) = (StaleLog::default(), Vec::new());
+        let mut log = StaleLog::default();
+        let mut lines = Vec::new();
         for second in 0..200 {
             let fate = match second {
                 0 | 1 => dropped(Dropped::Stale, Lane::Replay, 0),

@@ -141,10 +141,8 @@ fn topology(
                 resolved.text,
             ))
         });
-    let (log_level, tracing) = (
-        telemetry::log_level(parser, top),
-        telemetry::tracing(parser, top),
-    );
+    let log_level = telemetry::log_level(parser, top);
+    let tracing = telemetry::tracing(parser, top);
     let memory_budget = keys::MEMORY_BUDGET
         .field(top)
         .and_then(|field| keys::MEMORY_BUDGET.parse(parser, &field).ok());
@@ -163,7 +161,8 @@ fn topology(
         HasRegistry::Yes
     };
     let pipelines = pipelines(parser, top, named, protocol, has_registry);
-    let ((shared, app), mut pipelines) = (app?, pipelines?);
+    let (shared, app) = app?;
+    let mut pipelines = pipelines?;
     sources::reserve(
         &mut pipelines,
         [&shared.audit, &shared.bulletins, &shared.jobs],

@@ -92,7 +92,8 @@ impl Diagnostic {
             .saturating_sub(LEAD)
             .min(line.chars().count().saturating_sub(MAX_EXCERPT_WIDTH));
         let mut shown = String::from(if skipped > 0 { "…" } else { "" });
-        let (mut before, mut marked) = (shown.chars().count(), 0usize);
+        let mut before = shown.chars().count();
+        let mut marked = 0usize;
         let mut characters = line.char_indices().skip(skipped);
         for (offset, character) in characters.by_ref().take(MAX_EXCERPT_WIDTH) {
             let at = line_start.saturating_add(offset);

@@ -32,7 +32,8 @@ pub struct LocalAddresses {
 impl LocalTopology {
     /// Like [`Topology::load`], but ignores `kafka.bootstrap` and `kafka.properties`.
     pub fn load(file: &Path, environment: &dyn Environment) -> Result<Self, Diagnostics> {
-        let (name, text) = (file.display().to_string(), read_file(file, environment)?);
+        let name = file.display().to_string();
+        let text = read_file(file, environment)?;
         let topology = Topology::compile_as(
             &text,
             &name,

@@ -52,7 +52,8 @@ fn certificate(
         if content.contains(label) && !content.contains("ENCRYPTED") {
             return Ok(path);
         }
-        let (key, path) = (&field.path, path.display());
+        let key = &field.path;
+        let path = path.display();
         let message = format!("`{key}`: file `{path}` holds no {what} in PEM form");
         Err(parser.report(Code::FileUnreadable, &field.at, message))
     };

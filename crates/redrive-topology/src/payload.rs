@@ -65,10 +65,8 @@ pub(super) fn read(
     {
         without_effect(parser, field, "`decode = \"avro\"`");
     }
-    let (body, encode) = (
-        body(parser, pipeline, values),
-        encode(parser, pipeline, output, registry),
-    );
+    let body = body(parser, pipeline, values);
+    let encode = encode(parser, pipeline, output, registry);
     Ok(Payload {
         decode_key: keys?,
         schemas: schemas.into_iter().collect::<ParseResult<_>>()?,

@@ -98,7 +98,9 @@ pub(crate) fn read(
     let group = app.and_then(|app| named.map(|()| format!("{app}.{name}")));
 
     let handler = handler::read(parser, &section);
-    let consumer = (handler.as_ref().ok())
+    let consumer = handler
+        .as_ref()
+        .ok()
         .and_then(|_| handler::consumer::read(parser, &section, group.as_deref().ok()));
     let (consumer, return_to) = consumer.unzip();
     let has_consumer = consumer.is_some();
@@ -241,12 +243,17 @@ pub(crate) fn read(
         .map(|(name, topic)| (name.clone(), topic.name.clone()))
         .collect();
     let config = (|| {
-        let (handler, topics, group, (start, start_groups)) = (handler?, topics?, group?, start?);
+        let handler = handler?;
+        let topics = topics?;
+        let group = group?;
+        let (start, start_groups) = start?;
         let (source, sources) = match source.kind.clone()? {
             SourceKind::One(topic) => (topic, None),
             SourceKind::Many(list) => {
-                let (input, tenants) = (topics.input.name.clone(), tenant_limits.as_deref());
-                let (topics, key) = ((list, topics.input), &order.policy.key);
+                let input = topics.input.name.clone();
+                let tenants = tenant_limits.as_deref();
+                let topics = (list, topics.input);
+                let key = &order.policy.key;
                 let mut sources = sources::settings(topics, &group, start_groups, key, tenants);
                 if has_consumer {
                     sources.placement = Placement::Failure;

@@ -41,7 +41,8 @@ fn fraction(text: &str) -> Option<(u32, u32)> {
     let mut denominator = 10u64.checked_pow(decimals.len().try_into().ok()?)?;
     for factor in [2, 5] {
         while numerator.is_multiple_of(factor) && denominator.is_multiple_of(factor) {
-            (numerator, denominator) = (numerator / factor, denominator / factor);
+            numerator /= factor;
+            denominator /= factor;
         }
     }
     Some((numerator.try_into().ok()?, denominator.try_into().ok()?))

@@ -89,10 +89,8 @@ fn url(parser: &Parser<'_>, all: &ResolvedString, text: &str) -> ParseResult<Str
     let url = address::url_of(parser, &resolved, &address::REGISTRY)?;
     if url.contains('?') {
         parser.hide(&resolved.at);
-        let (message, hint) = (
-            "a registry URL must not have a query",
-            "remove the `?` and the text after it",
-        );
+        let message = "a registry URL must not have a query";
+        let hint = "remove the `?` and the text after it";
         return Err(parser.report_with_hint(Code::BadUrl, &resolved.at, message, hint));
     }
     Ok(url.trim_end_matches('/').to_owned())

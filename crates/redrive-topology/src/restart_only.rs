@@ -28,7 +28,8 @@ impl Topology {
 
 impl RestartOnlyValues {
     pub(crate) fn changed_in<'a>(&'a self, newer: &'a Self) -> BTreeSet<&'a str> {
-        let (Self(old), Self(new)) = (self, newer);
+        let Self(old) = self;
+        let Self(new) = newer;
         old.keys()
             .chain(new.keys())
             .filter(|key| old.get(*key) != new.get(*key))

@@ -227,7 +227,8 @@ fn in_place(parser: &Parser<'_>, section: &Section<'_>) -> InPlace {
             .field(CAP.name())
             .or_else(|| section.field(BASE.name()));
         let at = field.map_or_else(|| section.key_at.clone(), |field| field.at);
-        let (cap, base) = (format_duration(cap), format_duration(base));
+        let cap = format_duration(cap);
+        let base = format_duration(base);
         let message = format!("`cap` is `{cap}`, below `base`, `{base}`");
         let hint = "the first wait is up to twice `base`; none is longer than `cap`";
         parser.report_with_hint(Code::CapBelowBase, &at, message, hint);

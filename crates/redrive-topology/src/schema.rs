@@ -46,7 +46,8 @@ impl Definitions {
     }
 
     fn table(&mut self, table: &TableKeys) -> Object {
-        let (mut properties, mut patterns) = (Object::new(), Object::new());
+        let mut properties = Object::new();
+        let mut patterns = Object::new();
         for key in table.keys {
             // Draft 7 ignores the siblings of `$ref`, so a reference is wrapped to keep the
             // description.
@@ -188,7 +189,8 @@ fn entry(keyword: &str, value: impl Into<Value>) -> (String, Value) {
 /// Replaces each `[text](target)` with its text. The targets are relative to the manual.
 fn without_links(markdown: &str) -> String {
     let replaced = markdown.split_once("](").and_then(|(left, right)| {
-        let ((before, text), (_, after)) = (left.rsplit_once('[')?, right.split_once(')')?);
+        let (before, text) = left.rsplit_once('[')?;
+        let (_, after) = right.split_once(')')?;
         Some(format!("{before}{text}{}", without_links(after)))
     });
     replaced.unwrap_or_else(|| markdown.to_owned())

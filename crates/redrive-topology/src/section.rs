@@ -300,7 +300,8 @@ impl<'a> Field<'a> {
             table,
             environment: self.environment,
         });
-        let (path, key_at) = (self.path.clone(), self.key_at.clone());
+        let path = self.path.clone();
+        let key_at = self.key_at.clone();
         let section = Section {
             path,
             key_at,

@@ -48,7 +48,9 @@ impl SourceDraft {
             let source = pipeline.required(parser, "source", "source = \"…\"");
             let source = source.and_then(|field| named_topic(parser, &field));
             return Self {
-                kind: (source.as_ref().map_err(|reported| *reported))
+                kind: source
+                    .as_ref()
+                    .map_err(|reported| *reported)
                     .map(|it| SourceKind::One(it.name.clone())),
                 named: source.into_iter().collect(),
             };
@@ -63,7 +65,8 @@ impl SourceDraft {
             let hint = "list topics or globs, like `[\"orders\", \"db.public.*\"]`";
             parser.report_with_hint(Code::OutOfRange, &field.at, message, hint);
         }
-        let (mut include, mut named) = (Vec::new(), Vec::new());
+        let mut include = Vec::new();
+        let mut named = Vec::new();
         for (pattern, at) in patterns(parser, &field) {
             // The `*` of a glob is matched as a character, which only another `*` matches.
             if let Some(other) = exclude.iter().find(|it| it.matches(pattern.as_str())) {
@@ -88,7 +91,8 @@ impl SourceDraft {
     /// Treats `source` as `sources` with that one name.
     pub(crate) fn make_list(&mut self) {
         if let Ok(SourceKind::One(topic)) = &self.kind {
-            let (include, exclude) = (vec![TopicPattern::new(topic.as_str())], Vec::new());
+            let include = vec![TopicPattern::new(topic.as_str())];
+            let exclude = Vec::new();
             self.kind = Ok(SourceKind::Many(TopicList { include, exclude }));
         }
     }

@@ -71,7 +71,8 @@ pub fn lines(
     const STEP: u64 = 1 << 20;
     let mut known = None;
     let mut next = move || {
-        let (mut reader, mut line) = ((&mut reader).take(limit.saturating_add(1)), Vec::new());
+        let mut reader = (&mut reader).take(limit.saturating_add(1));
+        let mut line = Vec::new();
         if known.is_none() {
             (&mut reader).take(1).read_to_end(&mut line)?;
             if line != b"\n" || reader.fill_buf()?.first() == Some(&0) {

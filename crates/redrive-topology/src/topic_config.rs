@@ -69,7 +69,10 @@ impl ConfigDraft {
             pairs.collect()
         };
         let has_input = topics.iter().any(|(role, _)| *role == "input");
-        let by_role = (self.by_role.into_iter()).filter(|(role, _)| has_input || *role != "input");
+        let by_role = self
+            .by_role
+            .into_iter()
+            .filter(|(role, _)| has_input || *role != "input");
         TopicConfig {
             all: overrides(self.all),
             by_role: by_role.map(|(role, own)| (role, overrides(own))).collect(),

@@ -83,7 +83,8 @@ pub(crate) fn read(
         report_unused(parser, names.own_field("input"));
         report_unused(parser, config.own_field("input"));
     }
-    let (group, tiers) = (group?, tiers?);
+    let group = group?;
+    let tiers = tiers?;
     let labels: Vec<String> = tiers
         .iter()
         .map(|(delay, _)| format!("retry.{}", format_duration(*delay)))
@@ -164,8 +165,11 @@ pub(crate) fn read(
     };
     let tiers: Vec<Tier> = topics.into_iter().collect::<ParseResult<_>>()?;
     let retired = retired.into_iter().collect::<ParseResult<_>>()?;
-    let (dead_letter, state, control, replay, cases) =
-        (dead_letter?, state?, control?, replay?, cases?);
+    let dead_letter = dead_letter?;
+    let state = state?;
+    let control = control?;
+    let replay = replay?;
+    let cases = cases?;
     // The last tier needs the longest retention.
     let mut roles = Vec::from_iter(tiers.last().map(|tier| ("tiers", tier.topic.cleanup)));
     roles.extend([

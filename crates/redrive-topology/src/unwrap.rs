@@ -28,7 +28,8 @@ pub(crate) fn read(
     let unwrap = field
         .word(parser, &[connect, debezium, ("off", None)])
         .ok()??;
-    let (values, payload) = (values.ok()?, payload.as_mut().ok()?);
+    let values = values.ok()?;
+    let payload = payload.as_mut().ok()?;
     if !matches!(values, Format::Json | Format::Avro) {
         let message = format!(
             "`{}` needs JSON or Avro, but the values of `{}` are {}",

@@ -89,7 +89,8 @@ impl<'a> Field<'a> {
             return Err(self.wrong_type(parser, FORMS));
         }
         let section = self.section(parser, TEXT)?;
-        let (variable, file) = (section.field("env"), section.field("file"));
+        let variable = section.field("env");
+        let file = section.field("file");
         let default = section
             .field("default")
             .map(|field| {
@@ -305,10 +306,8 @@ impl<'a> Field<'a> {
         if bounds.contains(&time) {
             return Ok(time);
         }
-        let (least, most) = (
-            format_duration(*bounds.start()),
-            format_duration(*bounds.end()),
-        );
+        let least = format_duration(*bounds.start());
+        let most = format_duration(*bounds.end());
         let message = format!(
             "`{}`: {resolved} is out of range, from `{least}` to `{most}`",
             self.path
@@ -334,10 +333,8 @@ impl<'a> Field<'a> {
         if bounds.contains(&size) {
             return Ok(size);
         }
-        let (least, most) = (
-            size::format_size(*bounds.start()),
-            size::format_size(*bounds.end()),
-        );
+        let least = size::format_size(*bounds.start());
+        let most = size::format_size(*bounds.end());
         let message = format!(
             "`{}`: {resolved} is out of range, from `{least}` to `{most}`",
             self.path
@@ -365,7 +362,8 @@ impl<'a> Field<'a> {
             .filter(|number| bounds.contains(number))
             .and_then(|number| T::try_from(number).ok());
         number.ok_or_else(|| {
-            let (least, most) = (bounds.start(), bounds.end());
+            let least = bounds.start();
+            let most = bounds.end();
             let message = format!(
                 "`{}`: {shown} is out of range, from {least} to {most}",
                 self.path

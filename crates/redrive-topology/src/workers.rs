@@ -47,8 +47,8 @@ impl crate::model::Topology {
         let mut pipelines = std::mem::take(&mut self.pipelines);
         for pipeline in &mut pipelines {
             if PipelineConfig::of(&self, pipeline).static_needs_name {
-                (pipeline.workers.membership, pipeline.policy.flow.twins) =
-                    (Membership::Dynamic, DuplicateInstances::Fences);
+                pipeline.workers.membership = Membership::Dynamic;
+                pipeline.policy.flow.twins = DuplicateInstances::Fences;
             }
         }
         Self { pipelines, ..self }

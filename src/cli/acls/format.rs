@@ -57,7 +57,8 @@ pub(super) fn table(acls: &[Acl], out: &mut dyn Write) -> io::Result<()> {
     let header = table::row(&["RESOURCE", "PATTERN", "NAME", "OPERATION", "NEEDED FOR"]);
     let rows = acls.iter().map(|acl| {
         let (resource_type, pattern_type) = kafka_names(&acl.resource);
-        let (name, operation) = (&acl.resource.name, acl.operation.as_str());
+        let name = &acl.resource.name;
+        let operation = acl.operation.as_str();
         table::row(&[resource_type, pattern_type, name, operation, acl.needed_for])
     });
     table::print(out, [header].into_iter().chain(rows))

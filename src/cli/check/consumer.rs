@@ -29,7 +29,11 @@ pub(super) fn describe(pipeline: &Pipeline) -> Vec<(&'static str, String)> {
 }
 
 pub(super) fn to_json(pipeline: &Pipeline) -> Option<Value> {
-    let (consumer, topic) = (pipeline.policy.consumer.as_ref()).zip(pipeline.policy.return_to())?;
+    let (consumer, topic) = pipeline
+        .policy
+        .consumer
+        .as_ref()
+        .zip(pipeline.policy.return_to())?;
     Some(
         json!({ "group": consumer.group, "return_to": topic.as_str(), "isolation_level": "read_committed" }),
     )

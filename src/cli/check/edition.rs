@@ -76,7 +76,8 @@ impl Upgrade {
 
     pub(super) fn to_text(&self) -> String {
         let changes = self.changes.iter().map(|change| {
-            let (pipeline, key) = (&change.pipeline, change.key);
+            let pipeline = &change.pipeline;
+            let key = change.key;
             format!(
                 "  pipeline.{pipeline}.{key}: {} → {}\n",
                 change.from, change.to
@@ -96,7 +97,8 @@ impl Upgrade {
 
 /// The effective value of each key whose default depends on the edition, spelled as in the file.
 fn values(topology: &Topology, pipeline: &Pipeline) -> Vec<(&'static str, String)> {
-    let (policy, config) = (&pipeline.policy, PipelineConfig::of(topology, pipeline));
+    let policy = &pipeline.policy;
+    let config = PipelineConfig::of(topology, pipeline);
     let quoted = |text: &str| format!("\"{text}\"");
     let mut values = Vec::new();
     if let HandlerSpec::Http(http) = &pipeline.handler {

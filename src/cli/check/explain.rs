@@ -42,13 +42,12 @@ pub(super) fn print(
     output: OutputFormat,
     out: &mut dyn Write,
 ) -> Result<()> {
-    let (mut texts, mut values) = (Vec::new(), Vec::new());
+    let mut texts = Vec::new();
+    let mut values = Vec::new();
     for pipeline in pipelines {
         let config = PipelineConfig::of(topology, pipeline);
-        let (explanation, notes) = (
-            Explanation::of(&config, question)?,
-            notes(&config, question),
-        );
+        let explanation = Explanation::of(&config, question)?;
+        let notes = notes(&config, question);
         if output == OutputFormat::Text {
             texts.push(explanation.to_text(pipeline, notes));
             continue;
@@ -115,14 +114,16 @@ enum Explanation {
 impl Explanation {
     /// Converts the query into the result that the handler would pass to the engine.
     fn of(config: &PipelineConfig, question: &ExplainQuery) -> Result<Self> {
-        let (pipeline, rules) = (&config.pipeline, &config.pipeline.policy.failure.rules);
+        let pipeline = &config.pipeline;
+        let rules = &config.pipeline.policy.failure.rules;
         let plain = |outcome, meaning| Ok(Self::Plain(outcome, meaning));
         let if_called = |outcome, meaning| {
             let path = FailurePath::before_call(config, question)?;
             Ok(path.map_or(Self::Plain(outcome, meaning), Self::Failed))
         };
         let is_2xx = |cause: &_| matches!(cause, Cause::Status { status, .. } if *status < 300);
-        let (mut handled, mut verified) = (Outcome::Done(Vec::new()), VerifyResult::NotApplied);
+        let mut handled = Outcome::Done(Vec::new());
+        let mut verified = VerifyResult::NotApplied;
         let failure = match &question.call {
             ExplainedCall::Decoding if !pipeline.decodes() => {
                 return plain("impossible", "this pipeline does not decode its values");
@@ -181,7 +182,8 @@ impl Explanation {
                     }
                     Some(VerifyStatus::Pending) => {
                         verified = VerifyResult::Pending;
-                        let (class, reason) = (Class::Unknown, Reason::Pending);
+                        let class = Class::Unknown;
+                        let reason = Reason::Pending;
                         Classified {
                             verdict: Verdict { class, reason },
                             rule: None,
@@ -298,7 +300,8 @@ impl Explanation {
 
 impl FailurePath {
     fn write_lines(&self, pipeline: &Pipeline, mut line: impl FnMut(&str, String)) {
-        let (policy, Verdict { class, reason }) = (&pipeline.policy, &self.failure.verdict);
+        let policy = &pipeline.policy;
+        let Verdict { class, reason } = &self.failure.verdict;
         line("class", format!("{class}, reason {reason}"));
         let rule = self.failure.rule.and_then(|place| {
             let words = describe_rule(policy, policy.failure.rules.get(place)?);

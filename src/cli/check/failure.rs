@@ -54,8 +54,9 @@ pub(super) fn lines(config: &PipelineConfig) -> Vec<(String, String)> {
     });
     let divides = rate.is_some() || *shares != Limits::default().shares;
     let breaker = breaker.map(|breaker| {
-        let (failing, over, every) =
-            (percent(breaker.failing), format_duration(breaker.over), format_duration(breaker.probe_every));
+        let failing = percent(breaker.failing);
+        let over = format_duration(breaker.over);
+        let every = format_duration(breaker.probe_every);
         let min = breaker.min;
         match config.pipeline.policy.breaker_counts {
             BreakerCounts::Failures => format!("opens when {failing} of at least {min} calls in {over} fail, probes every {every}"),
@@ -99,9 +100,13 @@ pub(super) fn lines(config: &PipelineConfig) -> Vec<(String, String)> {
         ("rate", rate),
         (
             "tenants",
-            (config.tenants.as_ref().zip(policy.tenants.as_deref())).map(|(tenants, limits)| {
-                format!("named by {}; {}", tenants.key, tenant_limits(limits))
-            }),
+            config
+                .tenants
+                .as_ref()
+                .zip(policy.tenants.as_deref())
+                .map(|(tenants, limits)| {
+                    format!("named by {}; {}", tenants.key, tenant_limits(limits))
+                }),
         ),
         (
             "shares",
@@ -304,10 +309,8 @@ fn warnings(config: &PipelineConfig) -> Vec<String> {
                 detail: String::new(),
                 retry_after: None,
             };
-            let (built_in, ruled) = (
-                classify(&[], &failure).verdict,
-                classify(&policy.failure.rules, &failure),
-            );
+            let built_in = classify(&[], &failure).verdict;
+            let ruled = classify(&policy.failure.rules, &failure);
             let repeats = built_in.class == Class::Unknown
                 && matches!(ruled.verdict.class, Class::Transient | Class::Throttled);
             ruled
@@ -343,11 +346,9 @@ fn describe_verify(
         pending,
     }: &Verify,
 ) -> String {
-    let (method, url, timeout) = (
-        method.as_str(),
-        redact_query(url),
-        format_duration(*timeout),
-    );
+    let method = method.as_str();
+    let url = redact_query(url);
+    let timeout = format_duration(*timeout);
     format!(
         "{method} {url}, timeout {timeout}; applied {applied:?}, not-applied {not_applied:?}, pending {pending:?}"
     )

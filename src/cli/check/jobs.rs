@@ -16,7 +16,10 @@ pub(super) fn describe(config: &PipelineConfig) -> Vec<(&'static str, String)> {
     ) else {
         return Vec::new();
     };
-    let place = (accepted.poll.as_deref()).map_or_else(|| "its Location".to_owned(), redact_query);
+    let place = accepted
+        .poll
+        .as_deref()
+        .map_or_else(|| "its Location".to_owned(), redact_query);
     let [interval, deadline] = [*interval, policy.deadline].map(format_duration);
     let with = |built_in: &str, rules: &[Condition]| {
         let all = [built_in.to_owned()]

@@ -36,7 +36,8 @@ pub(super) fn describe(order: &OrderPolicy) -> Option<String> {
                 First::Any => "any version".to_owned(),
                 First::At(first) => format!("version {first}"),
             };
-            let (version, gap) = (version.join(" or "), format_duration(*gap_timeout));
+            let version = version.join(" or ");
+            let gap = format_duration(*gap_timeout);
             Some(format!(
                 "{key}, contiguous versions in {version} from {first} on, gaps wait {gap}"
             ))

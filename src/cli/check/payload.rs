@@ -29,10 +29,8 @@ pub(super) fn checked(file: &Path, topology: Topology) -> Result<Topology, Diagn
 }
 
 pub(super) fn describe_registry(registry: &SchemaRegistry) -> String {
-    let (urls, after) = (
-        registry.urls.join(", "),
-        time::format_duration(registry.unknown_after),
-    );
+    let urls = registry.urls.join(", ");
+    let after = time::format_duration(registry.unknown_after);
     format!("schemas from {urls}; waits up to {after} for an unknown schema\n")
 }
 

@@ -21,7 +21,8 @@ pub(super) fn describe(pipeline: &Pipeline) -> Vec<(&'static str, String)> {
         Placement::SourcePartition => "topic and source partition",
         Placement::Failure => "return or key",
     };
-    let (input, partitions) = (own_topic(&input), sources.partitions);
+    let input = own_topic(&input);
+    let partitions = sources.partitions;
     vec![
         (
             "sources",

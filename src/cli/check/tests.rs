@@ -48,7 +48,8 @@ retry = { tiers = ["1h"], last-tier-repeats = 100 }
 "#;
 
 fn checked(text: &'static str, output: OutputFormat) -> (CheckResult, String, String) {
-    let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
+    let mut stdout = Vec::new();
+    let mut stderr = Vec::new();
     let verdict = check(
         Path::new("shop.toml"),
         output,
@@ -249,7 +250,8 @@ fn problems_go_to_stderr_and_in_json_to_stdout_too() {
 
 #[test]
 fn a_missing_file_is_reported_as_unreadable() {
-    let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
+    let mut stdout = Vec::new();
+    let mut stderr = Vec::new();
     let verdict = check(
         Path::new("no.toml"),
         OutputFormat::Text,

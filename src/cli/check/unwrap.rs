@@ -13,7 +13,10 @@ pub(super) fn warnings(config: &PipelineConfig) -> Vec<String> {
         return Vec::new();
     };
     let routes = &config.http.routes;
-    let conditions = (config.filter.iter()).chain(routes.iter().filter_map(|it| it.when.as_ref()));
+    let conditions = config
+        .filter
+        .iter()
+        .chain(routes.iter().filter_map(|it| it.when.as_ref()));
     let parts = conditions.flat_map(parts).chain(placeholders(routes));
     let mut warnings: Vec<_> = parts.filter_map(|it| of_part(it, unwrap)).collect();
     if unwrap == Unwrap::Debezium {
@@ -27,10 +30,8 @@ pub(super) fn warnings(config: &PipelineConfig) -> Vec<String> {
 }
 
 fn of_order(config: &PipelineConfig) -> [(bool, &'static str); 3] {
-    let (order, identity) = (
-        &config.pipeline.policy.order,
-        &config.pipeline.policy.identity,
-    );
+    let order = &config.pipeline.policy.order;
+    let identity = &config.pipeline.policy.identity;
     let is_column = |source: &Source| matches!(source, Source::Value(pointer) if names(pointer).first() != Some(&SOURCE_FIELD));
     [
         (

@@ -71,11 +71,13 @@ pub(super) fn parse(line: &str, file: &Path) -> Result<SlashCommand, InvalidInpu
             "`{name}` is not available here: the workers and the web UI are already running\nhint: /help lists commands"
         )));
     }
-    let (mut command, mut matches) = (&cli, &matches);
+    let mut command = &cli;
+    let mut matches = &matches;
     while let Some((name, inner)) = matches.subcommand()
         && let Some(subcommand) = command.find_subcommand(name)
     {
-        (command, matches) = (subcommand, inner);
+        command = subcommand;
+        matches = inner;
     }
     if command.get_arguments().any(|arg| arg.get_id() == "ticket") && !matches.contains_id("ticket")
     {
@@ -100,7 +102,9 @@ pub(super) fn redrive(arguments: &[String], file: &Path) -> io::Result<Command> 
 
 /// Splits at white space outside single or double quotes. Nothing is expanded.
 fn split_words(line: &str) -> Result<Vec<String>, InvalidInput> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut quote = None;
     for character in line.chars() {
         match quote {
             Some(open) if character == open => quote = None,

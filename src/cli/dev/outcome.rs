@@ -76,7 +76,8 @@ impl OutcomeKind {
             Disposition::Emit(outputs) => {
                 let written = outputs.into_iter().filter_map(|output| {
                     let target = policy.outputs.target_of(&output.to)?;
-                    let (topic, value) = (policy.outputs.topic_of(target)?.clone(), output.value);
+                    let topic = policy.outputs.topic_of(target)?.clone();
+                    let value = output.value;
                     Some(Self::Output { topic, value })
                 });
                 let written: Vec<_> = written.collect();

@@ -25,7 +25,8 @@ pub(super) struct Workers {
 impl Workers {
     pub(super) fn start(topology: &Topology) -> Result<Self> {
         let (sender, observations) = crossbeam_channel::unbounded();
-        let (topology, shutdown) = (topology.clone(), Shutdown::new());
+        let topology = topology.clone();
+        let shutdown = Shutdown::new();
         let signal = shutdown.clone();
         let thread = thread::Builder::new()
             .name("pipelines".to_owned())

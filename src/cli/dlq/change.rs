@@ -126,10 +126,8 @@ pub(super) fn run(
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let (terms, actor) = (
-        &context.terms(&DlqSource::Own, &args.terms)?,
-        &args.request_args.requester()?.0,
-    );
+    let terms = &context.terms(&DlqSource::Own, &args.terms)?;
+    let actor = &args.request_args.requester()?.0;
     let selection = CaseSelection {
         terms,
         all: args.all,
@@ -183,12 +181,12 @@ pub(in crate::cli) fn ask(
             print_dry_run(action, batches, context, out)
         };
     }
-    let (bar, sender) = (
-        progress_bar(action, total),
-        RequestSender::new(&context.client),
-    );
-    let (mut results, mut listed) = (BTreeMap::<&str, u64>::new(), Vec::new());
-    let (mut queued, mut sequence) = (Vec::new(), BatchSequence::default());
+    let bar = progress_bar(action, total);
+    let sender = RequestSender::new(&context.client);
+    let mut results = BTreeMap::<&str, u64>::new();
+    let mut listed = Vec::new();
+    let mut queued = Vec::new();
+    let mut sequence = BatchSequence::default();
     // The sender refuses an empty batch, and audits that.
     let first = batches.next().unwrap_or_default();
     for requests in std::iter::once(first).chain(batches) {
@@ -265,13 +263,18 @@ fn print_dry_run(
 ) -> Result<ExitCode> {
     if context.is_json() {
         let line = |request: &PreparedRequest| json!({ "subject": request.subject, "would_ask": action.what, "obstacle": request.obstacle, "skips_version": request.skips() });
-        (batches.flatten()).try_for_each(|request| json_line(out, &line(&request)))?;
+        batches
+            .flatten()
+            .try_for_each(|request| json_line(out, &line(&request)))?;
         return Ok(ExitCode::SUCCESS);
     }
-    let (mut listed, mut all, mut refused) = (Vec::new(), 0, 0);
+    let mut listed = Vec::new();
+    let mut all = 0;
+    let mut refused = 0;
     for requests in batches {
         let preview = RequestPreview::of(&requests);
-        (all, refused) = (all + requests.len(), refused + preview.refused);
+        all += requests.len();
+        refused += preview.refused;
         let room = MAX_LISTED - listed.len();
         listed.extend(preview.requests.into_iter().take(room).cloned());
     }
@@ -286,7 +289,8 @@ fn print_dry_run(
         vec![request.subject.clone(), why.or(skips).unwrap_or_default()]
     };
     table::print(out, listed.iter().map(to_row))?;
-    let (what, by) = (&action.what, &action.actor.by);
+    let what = &action.what;
+    let by = &action.actor.by;
     writeln!(
         out,
         "{what}: {} would be applied, {refused} refused  (by {by})",

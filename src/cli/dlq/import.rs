@@ -78,7 +78,8 @@ pub(super) fn from_file(
 
 /// Buffers a stream in memory. Fails at the first invalid line.
 fn buffer_stream(reader: impl BufRead) -> Result<Bytes, DlqError> {
-    let (mut kept, mut lines) = (String::new(), 0);
+    let mut kept = String::new();
+    let mut lines = 0;
     for entry in file::entries(reader) {
         let file::ImportLine { number, text, .. } = entry?;
         // Keep blank lines so that later errors have the right line numbers.
@@ -116,14 +117,12 @@ fn import(
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let (client, action) = (
-        &context.client,
-        AuditAction {
-            actor: &request_args.requester()?.0,
-            what,
-            filter,
-        },
-    );
+    let client = &context.client;
+    let action = AuditAction {
+        actor: &request_args.requester()?.0,
+        what,
+        filter,
+    };
     let done = if request_args.yes() {
         Importer::new(client).import(source, &action)?
     } else {

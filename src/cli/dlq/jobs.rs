@@ -99,10 +99,8 @@ pub(super) fn run(
 fn list(limit: usize, context: &DlqContext, out: &mut dyn Write) -> Result<ExitCode> {
     let jobs = JobStore::new(&context.client).jobs()?;
     let listed = |job: &Job| {
-        let (state, ticket) = (
-            job.state.as_str().to_owned(),
-            job.ticket.clone().unwrap_or_default(),
-        );
+        let state = job.state.as_str().to_owned();
+        let ticket = job.ticket.clone().unwrap_or_default();
         let sent = format!("{}/{}", job.sent, job.planned);
         vec![
             job.id.clone(),

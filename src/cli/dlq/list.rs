@@ -109,7 +109,9 @@ impl RedactionArgs {
         filter: Vec<Redacted>,
     ) -> Result<Redaction> {
         let client = &context.client;
-        let redaction = (self.unmask).redaction(client.topology(), client.pipeline(), filter)?;
+        let redaction = self
+            .unmask
+            .redaction(client.topology(), client.pipeline(), filter)?;
         Ok(if self.show_values || redaction.is_plain() {
             redaction
         } else {
@@ -119,14 +121,12 @@ impl RedactionArgs {
 }
 
 pub(super) fn list(args: &ListArgs, context: &DlqContext, out: &mut dyn Write) -> Result<ExitCode> {
-    let (
-        FindArgs {
-            terms,
-            dlq_source,
-            redaction,
-        },
-        client,
-    ) = (&args.find, &context.client);
+    let FindArgs {
+        terms,
+        dlq_source,
+        redaction,
+    } = &args.find;
+    let client = &context.client;
     let terms = &context.terms(&dlq_source.dlq_source(), terms)?;
     let is_usual = terms.is_empty() && dlq_source.topic.is_none();
     let since = if is_usual {
@@ -145,10 +145,8 @@ pub(super) fn list(args: &ListArgs, context: &DlqContext, out: &mut dyn Write) -
         ..terms.clone()
     }
     .read(states, client.now())?;
-    let (redaction, rows) = (
-        redaction.redaction(context, terms.words(&client.redactor()))?,
-        usize::from(args.limit),
-    );
+    let redaction = redaction.redaction(context, terms.words(&client.redactor()))?;
+    let rows = usize::from(args.limit);
     let Page {
         letters,
         mut more,
@@ -313,7 +311,10 @@ pub(super) fn groups(
         ]
     };
     let has_topics = context.client.pipeline().policy.sources.is_some()
-        || (groups.by.get(GroupKind::SourceTopic.as_str())).is_some_and(|all| all.len() > 1);
+        || groups
+            .by
+            .get(GroupKind::SourceTopic.as_str())
+            .is_some_and(|all| all.len() > 1);
     for (kind, all) in GroupKind::ALL
         .into_iter()
         .filter(|kind| has_topics || *kind != GroupKind::SourceTopic)
@@ -364,16 +365,20 @@ pub(super) fn export(
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let (client, mut out) = (&context.client, BufWriter::new(out));
+    let client = &context.client;
+    let mut out = BufWriter::new(out);
     let terms = context.terms(&args.dlq_source.dlq_source(), &args.terms)?;
     let filter = terms.read(AWAITING, client.now())?;
     let redaction = args
         .redaction
         .redaction(context, terms.words(&client.redactor()))?;
-    let (mut written, mut all, mut partial) = (Ok(()), 0_u64, 0_u64);
+    let mut written = Ok(());
+    let mut all = 0_u64;
+    let mut partial = 0_u64;
     CaseReader::new(client).scan(&args.dlq_source.dlq_source(), &filter, |letter| {
         let line = RecordReader::new(client).view(&letter, redaction);
-        (all, partial) = (all + 1, partial + u64::from(!line.is_whole()));
+        all += 1;
+        partial += u64::from(!line.is_whole());
         written = json_line(&mut out, &line);
         if written.is_ok() {
             ControlFlow::Continue(())

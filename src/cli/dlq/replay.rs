@@ -171,7 +171,9 @@ pub(crate) fn resend(
         args.output,
         file,
     )?;
-    let (origin, since, until) = (args.origin.clone(), args.since.clone(), args.until.clone());
+    let origin = args.origin.clone();
+    let since = args.since.clone();
+    let until = args.until.clone();
     let filter = FilterArgs {
         origin,
         source_topic: args.source_topic.clone(),
@@ -201,7 +203,8 @@ impl JobArgs {
         context: &DlqContext,
         out: &mut dyn Write,
     ) -> Result<ExitCode> {
-        let (client, actor) = (&context.client, &self.who.requester()?.0);
+        let client = &context.client;
+        let actor = &self.who.requester()?.0;
         let order = ReplaySpec {
             options: self.options.clone(),
             ..order
@@ -356,7 +359,8 @@ fn progress_callback<'scope>(
         flag::register(signal, Arc::clone(&stop_requested))?;
     }
     let every = Duration::from_secs(if io::stderr().is_terminal() { 1 } else { 5 });
-    let (mut last_printed, mut words) = (context.client.now(), String::new());
+    let mut last_printed = context.client.now();
+    let mut words = String::new();
     let mut changed = last_printed;
     Ok(move |job: &Job| {
         let now = context.client.now();
@@ -376,14 +380,16 @@ fn progress_callback<'scope>(
             );
             if line != words {
                 print_stderr(format_args!("{line}"));
-                (words, changed) = (line, now);
+                words = line;
+                changed = now;
             } else if job.in_flight() > 0
                 && (STALLED_AFTER..STALLED_AFTER + every).contains(&now.since(changed))
             {
                 print_stderr(format_args!(
                     "no new results: the records are waiting in a tier, are paused, have no worker, or were deleted; check `redrive status`"
                 ));
-                let (topology, pipeline) = (context.client.topology(), context.client.pipeline());
+                let topology = context.client.topology();
+                let pipeline = context.client.pipeline();
                 if pipeline.policy.tenants.is_some() {
                     let only = job.order.filter.tenant.as_deref().map(Tenant::from);
                     let file = context.file_flag.as_str();

@@ -115,7 +115,8 @@ pub(super) fn run(args: &ShowArgs, context: &DlqContext, out: &mut dyn Write) ->
     print_fields(out, all)?;
     writeln!(out)?;
     print_timeline(out, &timeline)?;
-    let (topic, letter) = (args.dlq_source.foreign(), letter.as_ref());
+    let topic = args.dlq_source.foreign();
+    let letter = letter.as_ref();
     match (
         topic,
         letter.map(|line| (line.state.as_str(), &line.replay_id)),

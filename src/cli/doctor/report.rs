@@ -29,7 +29,8 @@ impl<'a> Report<'a> {
     pub(super) fn add(&mut self, findings: impl IntoIterator<Item = Finding>) -> io::Result<()> {
         for finding in findings {
             if self.format == OutputFormat::Text {
-                let (status, check) = (finding.status.name(), finding.check.name());
+                let status = finding.status.name();
+                let check = finding.check.name();
                 let message = escape_control(&finding.message);
                 writeln!(self.out, "{status:8} {check:12} {message}")?;
                 if let Some(hint) = &finding.hint {

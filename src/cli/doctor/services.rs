@@ -26,7 +26,8 @@ pub(super) async fn registry(topology: &Topology) -> Vec<Finding> {
     let Some((settings, pipeline)) = topology.schema_registry.as_ref().zip(user) else {
         return vec![Check::Registry.skipped("no pipeline uses a schema registry")];
     };
-    let (subject, mut findings) = (value_subject(pipeline), Vec::new());
+    let subject = value_subject(pipeline);
+    let mut findings = Vec::new();
     for url in &settings.urls {
         findings.push(
             match Registry::probe(settings, &topology.registry_options, url, &subject).await {

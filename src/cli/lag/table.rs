@@ -87,7 +87,8 @@ pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
         ));
     }
     if let Some(jobs) = &lag.jobs {
-        let full = (jobs.is_full())
+        let full = jobs
+            .is_full()
             .then(|| format!("; `max-open` is reached in {}", named(&jobs.full_tasks)));
         let text = format!(
             "{} in progress{}",

@@ -47,10 +47,8 @@ fn with_checksum(text: &str, separator: &str) -> String {
     let hash = text.bytes().fold(0x811c_9dc5_u32, |hash, byte| {
         (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
     });
-    let (stem, hash): (String, _) = (
-        text.chars().take(MAX_STEM_LENGTH).collect(),
-        format!("{hash:08x}"),
-    );
+    let stem: String = text.chars().take(MAX_STEM_LENGTH).collect();
+    let hash: _ = format!("{hash:08x}");
     let words = stem.split(|c: char| !c.is_ascii_alphanumeric());
     let words: Vec<_> = words
         .filter(|word| !word.is_empty())

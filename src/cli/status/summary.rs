@@ -30,7 +30,8 @@ pub(super) fn problem(it: &Problem, file: FileFlag<'_>) -> Vec<String> {
     ];
     let mut lines = vec![format!("{level}  {}: {}", it.pipeline, it.title)];
     lines.extend(
-        (details.into_iter())
+        details
+            .into_iter()
             .filter_map(|(label, text)| Some(format!("  {}", labelled(label, &text?)))),
     );
     lines.push(String::new());

@@ -31,7 +31,9 @@ fn shell_lines(markdown: &str) -> Vec<(usize, String)> {
 
 /// Splits a line into simple commands, and those into words. A redirection ends a command.
 fn simple_commands(line: &str) -> Vec<Vec<String>> {
-    let (mut commands, mut words, mut word) = (Vec::new(), Vec::new(), String::new());
+    let mut commands = Vec::new();
+    let mut words = Vec::new();
+    let mut word = String::new();
     let mut quote = None;
     for c in line.chars().chain(['\n']) {
         match (quote, c) {
@@ -142,7 +144,8 @@ fn pages_in(folder: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn the_command_lines_in_the_docs_use_existing_subcommands_and_flags() {
-    let (project, root) = (Path::new(env!("CARGO_MANIFEST_DIR")), built_command());
+    let project = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = built_command();
     let mut found = Vec::new();
     for folder in ["", "docs", "docs/runbooks", "helm"] {
         for page in pages_in(&project.join(folder)) {

@@ -55,7 +55,8 @@ impl Printed {
                 .map(|[name, _]| name.split(['`', ' ']).nth(1).unwrap())
                 .collect();
             if names.len() >= MIN_SHARED_FLAGS {
-                let (anchor, names) = (other.replace(' ', "-"), names.join("`, `"));
+                let anchor = other.replace(' ', "-");
+                let names = names.join("`, `");
                 let sentence =
                     format!("Also takes these arguments of [`{other}`](#{anchor}): `{names}`.");
                 links += &format!("\n{}\n", wrapped(&sentence));
@@ -72,7 +73,9 @@ fn reference(mut root: Command) -> String {
     root.build();
     let mut page = format!("{INTRODUCTION}\n## Commands\n");
     for (heading, entries) in GROUPS {
-        let commands = (entries.iter()).filter_map(|(name, _)| root.find_subcommand(name));
+        let commands = entries
+            .iter()
+            .filter_map(|(name, _)| root.find_subcommand(name));
         page += &command_table(heading, commands);
     }
     page += "\nEvery command also takes `-h`, `--help` and these options:\n";

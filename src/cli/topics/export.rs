@@ -133,7 +133,8 @@ fn terraform(
 }
 
 fn shell(NewTopic { topic, spec, .. }: &NewTopic, out: &mut dyn Write) -> io::Result<()> {
-    let (topic, partitions) = (quote::shell(topic), spec.partitions);
+    let topic = quote::shell(topic);
+    let partitions = spec.partitions;
     write!(
         out,
         "\n{SCRIPT_CALL} --create --if-not-exists --topic {topic} --partitions {partitions}"

@@ -73,8 +73,8 @@ pub(super) enum CallResult {
 
 impl Caller {
     pub(super) fn new(mut config: PipelineConfig, real_topic: Option<TopicName>) -> Result<Self> {
-        let (recording, takes_batches) =
-            (Recording::default(), config.pipeline.policy.batch.is_some());
+        let recording = Recording::default();
+        let takes_batches = config.pipeline.policy.batch.is_some();
         let handler = build_with(&config, &Handlers::new(), Some(recording.clone()));
         let handler = handler.map_err(RunError::from)?;
         if let Some((registry, _)) = &mut config.registry {
@@ -166,13 +166,15 @@ impl Caller {
         poll: Option<JobLocation>,
         encoder: Option<&OutputEncoder>,
     ) -> (JobStatus, Duration) {
-        let (clock, is_poll) = (Clock::start(), poll.is_some());
+        let clock = Clock::start();
+        let is_poll = poll.is_some();
         let began = clock.mono();
         let call = call_job(self.handler.clone(), delivery.clone().into(), poll);
         let mut status = self.runtime.block_on(call);
         jobs::finish(&mut status, encoder, &delivery.envelope);
         let took = clock.mono().since(began);
-        (self.calls).retain(|call| !matches!(call.result, CallResult::Polled(_)));
+        self.calls
+            .retain(|call| !matches!(call.result, CallResult::Polled(_)));
         let result = match status.clone() {
             _ if is_poll => CallResult::Polled(status.clone()),
             JobStatus::Ended(outcome) => CallResult::Handled(outcome),
@@ -194,7 +196,8 @@ impl Caller {
         let CallResult::Accepted(accepted) = &self.calls.last()?.result else {
             return None;
         };
-        let (mut last, mut spent) = ((accepted.clone(), Duration::ZERO), Duration::ZERO);
+        let mut last = (accepted.clone(), Duration::ZERO);
+        let mut spent = Duration::ZERO;
         let mut interval = Duration::ZERO;
         while let (
             JobStatus::Running {
@@ -265,7 +268,11 @@ impl Responder for Caller {
         mut delivery: HandlerCall,
         poll: Option<JobLocation>,
     ) -> Option<(JobStatus, Duration)> {
-        if (self.calls.iter()).any(|call| matches!(call.result, CallResult::Handled(_))) {
+        if self
+            .calls
+            .iter()
+            .any(|call| matches!(call.result, CallResult::Handled(_)))
+        {
             let (outcome, took) = self.handle(delivery)?;
             return Some((outcome.into(), took));
         }

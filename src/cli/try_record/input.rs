@@ -186,7 +186,9 @@ fn as_fetched(
         // The position of the real copy is unknown. A higher one could give the handler a version
         // above those of later records.
         offset: Offset(0),
-        headers: (copied.headers(&record.headers, &mut Packer::default())).to_vec(),
+        headers: copied
+            .headers(&record.headers, &mut Packer::default())
+            .to_vec(),
         value: record.value.filter(|_| copied.not_copied.is_none()),
         unnamed_headers: 0,
         ..record
@@ -200,10 +202,8 @@ fn read_file(path: &Path) -> Result<Bytes, DlqError> {
         } else {
             Box::new(File::open(path)?)
         };
-        let (mut value, limit) = (
-            Vec::new(),
-            u64::try_from(MAX_VALUE_BYTES + 1).unwrap_or(u64::MAX),
-        );
+        let mut value = Vec::new();
+        let limit = u64::try_from(MAX_VALUE_BYTES + 1).unwrap_or(u64::MAX);
         if reader.take(limit).read_to_end(&mut value)? > MAX_VALUE_BYTES {
             return Err(io::Error::other(format!(
                 "it is larger than {} MiB",
@@ -223,7 +223,8 @@ fn read_file(path: &Path) -> Result<Bytes, DlqError> {
 fn position(text: &str) -> Result<(Partition, Offset), &'static str> {
     let parse = || {
         let (partition, offset) = text.split_once(':')?;
-        let (partition, offset) = (partition.parse().ok()?, offset.parse().ok()?);
+        let partition = partition.parse().ok()?;
+        let offset = offset.parse().ok()?;
         (partition >= 0 && offset >= 0).then_some((Partition(partition), Offset(offset)))
     };
     parse().ok_or("expected a partition and an offset, such as 3:17")

@@ -97,7 +97,9 @@ pub(super) fn run(
         rules.first = First::Any;
     }
     let policy = Arc::new(policy);
-    let (mut lane, mut record, mut number) = (input.lane, input.record.clone(), 1);
+    let mut lane = input.lane;
+    let mut record = input.record.clone();
+    let mut number = 1;
     loop {
         let filtered = caller.decode(lane, &mut record)?;
         let responder: &mut dyn Responder = if number == attempt && policy.consumer.is_some() {
@@ -115,11 +117,16 @@ pub(super) fn run(
         match (&fate.kind, fate.retry_copy()) {
             // The attempt continues with the poll of its job.
             (Some(Disposition::Wait { .. }), Some((tier, copy, due))) if fate.executions > 0 => {
-                (lane, record, start) = (tier, copy, due);
+                lane = tier;
+                record = copy;
+                start = due;
             }
             _ if number == attempt => return Ok(fate),
             (Some(Disposition::Retry { .. }), Some((tier, copy, due))) => {
-                (lane, record, start, number) = (tier, copy, due, number + 1);
+                lane = tier;
+                record = copy;
+                start = due;
+                number += 1;
             }
             (Some(Disposition::DeadLetter(verdict)), _) if fate.executions > 0 => {
                 return Err(DlqError::Input(format!(
@@ -269,7 +276,8 @@ impl Worker {
                 Input::Verified { delivery, finding }
             }
             Output::Job { call, poll } => {
-                let (delivery, is_poll) = (call.id, poll.is_some());
+                let delivery = call.id;
+                let is_poll = poll.is_some();
                 self.fate.executions += u32::from(!is_poll);
                 match responder.job(call, poll) {
                     Some((status, took)) => {
@@ -289,7 +297,8 @@ impl Worker {
             }
             Output::Committed(mut committed) => {
                 let (_, envelope, kind) = committed.records.pop()?;
-                (self.fate.kind, self.fate.state) = (Some(kind), envelope.life.clone());
+                self.fate.kind = Some(kind);
+                self.fate.state = envelope.life.clone();
                 return None;
             }
             // One record on empty state needs no response to these.

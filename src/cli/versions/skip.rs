@@ -43,7 +43,8 @@ pub(super) fn run(
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let (pipeline, to) = (common.pipeline(topology)?, Version(args.to));
+    let pipeline = common.pipeline(topology)?;
+    let to = Version(args.to);
     let mut reader = KeyReader::open(
         topology,
         pipeline,
@@ -103,12 +104,14 @@ impl SkipPreview<'_> {
             next,
             ..
         } = self;
-        let (Partition(partition), to) = (skip.partition, skip.to);
+        let Partition(partition) = skip.partition;
+        let to = skip.to;
         let applied = skip
             .applied
             .filter(|_| !self.is_version_masked)
             .map(|applied| applied.0);
-        let (dropped, behind) = (skip.held_and_skipped, skip.held_behind);
+        let dropped = skip.held_and_skipped;
+        let behind = skip.held_behind;
         match output {
             OutputFormat::Text => {
                 writeln!(out, "task {partition}  would send: {command}  (by {by})")?;

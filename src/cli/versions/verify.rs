@@ -79,7 +79,8 @@ fn print(
             if left_off > 0 {
                 writeln!(out, "{left_off} more not shown: raise --limit")?;
             }
-            let (state, found) = (&pipeline.state.name, problems.len());
+            let state = &pipeline.state.name;
+            let found = problems.len();
             match found {
                 0 => writeln!(out, "`{state}`: {keys} keys, no problems"),
                 _ => writeln!(out, "`{state}`: {keys} keys, problems: {found}"),
@@ -150,7 +151,8 @@ fn describe(
             version,
             applied,
         } => {
-            let (version, applied) = (shown(*version), shown(*applied));
+            let version = shown(*version);
+            let applied = shown(*applied);
             format!(
                 "{}: version {version} of `{}` is held, and {applied} is applied",
                 at(place),

@@ -94,12 +94,14 @@ impl HandlerCalls {
         let recorder = Recorder { telemetry, clock };
         let (runtime, executor) = match runs_on {
             RunsOn::Runtime(runtime) => {
-                let (caller, (outcomes, ended)) = (handler.caller(), unbounded_channel());
+                let caller = handler.caller();
+                let (outcomes, ended) = unbounded_channel();
                 runtime.spawn(forward_outcomes(ended, messages.clone()));
                 (runtime, Executor::Tasks { caller, outcomes })
             }
             RunsOn::HttpThread { timeout } => {
-                let (handler, messages) = (handler.clone(), messages.clone());
+                let handler = handler.clone();
+                let messages = messages.clone();
                 let thread = HttpThread::start(handler, timeout, recorder.clone(), messages)?;
                 (thread.runtime().clone(), Executor::Http(thread))
             }
@@ -139,7 +141,8 @@ impl HandlerCalls {
                         return Some(execution.end(outcome, &self.recorder));
                     }
                 };
-                let (outcomes, recorder) = (outcomes.clone(), self.recorder.clone());
+                let outcomes = outcomes.clone();
+                let recorder = self.recorder.clone();
                 let task = self.runtime.spawn(async move {
                     let _abort = AbortOnPanic;
                     // If the worker has stopped, the task's next owner delivers the record again.
@@ -184,7 +187,8 @@ impl HandlerCalls {
         mut delivery: HandlerCall,
         encoder: Option<Box<OutputEncoder>>,
     ) {
-        let (id, messages) = (delivery.id, self.messages.clone());
+        let id = delivery.id;
+        let messages = self.messages.clone();
         let span = self.span(CallKind::Verification, &mut delivery);
         let call = self.handler.verify(delivery.clone().into());
         let task = self.runtime.spawn(async move {
@@ -202,7 +206,8 @@ impl HandlerCalls {
             // Fails only if the worker has stopped.
             let _ = messages.send(WorkerMessage::Verified(id, result));
         });
-        let (task, began) = (Some(task.abort_handle()), self.recorder.clock.mono());
+        let task = Some(task.abort_handle());
+        let began = self.recorder.clock.mono();
         self.running.insert(id, RunningCall { task, began });
     }
 

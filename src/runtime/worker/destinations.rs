@@ -14,7 +14,8 @@ pub(super) fn routing(config: &PipelineConfig, mut codec: Codec) -> Option<(usiz
     };
     let routes = config.http.routes.iter();
     let routes = routes.map(|route| (route.when.clone(), &route.url));
-    let (mut servers, mut rules) = (Vec::new(), Vec::new());
+    let mut servers = Vec::new();
+    let mut rules = Vec::new();
     for (when, url) in routes.chain([(None, &http.url)]) {
         let server = server_of(url);
         let known = servers.iter().position(|other| *other == server);

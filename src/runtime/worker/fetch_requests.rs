@@ -192,13 +192,11 @@ mod tests {
 
     #[test]
     fn lanes_with_a_backlog_are_read_several_times_in_a_row_and_a_tier_in_between() {
-        let (mut requests, tier) = (
-            of_five_lanes(),
-            LaneId {
-                lane: Lane::Tier(TierIndex(0)),
-                ..lane(0)
-            },
-        );
+        let mut requests = of_five_lanes();
+        let tier = LaneId {
+            lane: Lane::Tier(TierIndex(0)),
+            ..lane(0)
+        };
         requests.add(
             tier,
             FetchRequest {

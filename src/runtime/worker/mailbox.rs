@@ -53,7 +53,8 @@ pub(crate) struct Wakes {
 
 impl Wakes {
     pub(crate) fn new(messages: Sender<WorkerMessage>) -> Arc<Self> {
-        let (is_pending, consumer) = (AtomicBool::new(false), AtomicBool::new(false));
+        let is_pending = AtomicBool::new(false);
+        let consumer = AtomicBool::new(false);
         Arc::new(Self {
             is_pending,
             consumer,

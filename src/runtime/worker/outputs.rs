@@ -61,7 +61,9 @@ impl WorkerLoop {
                 offsets,
                 count,
             } => {
-                let (lane, from, to) = (Lane::Source, offsets.start, offsets.end);
+                let lane = Lane::Source;
+                let from = offsets.start;
+                let to = offsets.end;
                 let id = LaneId { partition, lane };
                 self.reporter.records_lost(Loss { id, from, to }, count);
             }
@@ -102,7 +104,8 @@ impl WorkerLoop {
             Output::Transact(mut transaction) => {
                 let topology = &self.settings.topology;
                 topology.add_entries(&mut transaction);
-                let (source, reporter) = (self.fetcher.source(), &self.reporter);
+                let source = self.fetcher.source();
+                let reporter = &self.reporter;
                 self.inputs
                     .extend(self.transactions.begin(transaction, source, reporter));
             }

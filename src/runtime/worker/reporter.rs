@@ -159,7 +159,7 @@ impl Reporter {
             self.emit(entry);
         }
         counts.equal_ids.warn(&self.data_warnings);
-        (self.parties).record(counts.parties.clone(), now);
+        self.parties.record(counts.parties.clone(), now);
         self.calls.record(counts, now);
         for warning in self.data_warnings.take() {
             self.emit(&warning);
@@ -187,7 +187,9 @@ impl Reporter {
             self.calls
                 .summary(self.telemetry.handler_url(), self.clock.mono()),
         );
-        heartbeat.parties = (self.parties).summary(self.telemetry.handler_url(), self.clock.mono());
+        heartbeat.parties = self
+            .parties
+            .summary(self.telemetry.handler_url(), self.clock.mono());
         heartbeat.stale = stale::summary(&self.stale_log, self.clock.mono());
         heartbeat
             .data_warnings
@@ -234,7 +236,8 @@ impl Reporter {
 
     /// These tasks were assigned or restarted.
     pub(crate) fn restoring(&mut self, partitions: &[Partition]) {
-        let (state, since) = (TaskState::Restoring, self.clock.mono());
+        let state = TaskState::Restoring;
+        let since = self.clock.mono();
         for partition in partitions {
             self.tasks.insert(*partition, OwnedTask { state, since });
         }
@@ -497,7 +500,8 @@ impl Reporter {
         next: Offset,
         end: Offset,
     ) {
-        let (partition, by) = (id.partition, cause_of(id.lane));
+        let partition = id.partition;
+        let by = cause_of(id.lane);
         if self.tasks.contains_key(&partition) {
             self.emit(LaneOutOfRange::Began(partition, by, self.clock.mono()));
             self.blocked.block(BlockedScope::Range, by, &[partition]);

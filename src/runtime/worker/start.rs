@@ -77,10 +77,14 @@ impl WorkerLoop {
     /// transactions, or until shutdown. Subscribes to the source only after that. Returns `None` on
     /// a shutdown while the group consumes another source.
     pub(crate) fn start(setup: WorkerSetup) -> Result<Option<Self>, WorkerError> {
-        let (settings, clock, ending) = (setup.transactor, setup.clock, setup.ending);
-        let (mut reporter, codec) = (setup.reporter, setup.codec);
+        let settings = setup.transactor;
+        let clock = setup.clock;
+        let ending = setup.ending;
+        let mut reporter = setup.reporter;
+        let codec = setup.codec;
         let Channel { messages, inbox } = setup.channel;
-        let (kafka, pipeline) = (&settings.kafka, &settings.pipeline);
+        let kafka = &settings.kafka;
+        let pipeline = &settings.pipeline;
         let epochs = Arc::new(Epochs::default());
         let telemetry = reporter.telemetry();
         let mut starting = CoordinatorWait::begin(&mut reporter, clock, Arc::clone(&ending));
@@ -216,7 +220,8 @@ fn forward<T>(
     to: &Sender<WorkerMessage>,
     wrap: fn(T) -> WorkerMessage,
 ) -> impl Fn(T) + Clone + use<T> {
-    let (sender, abort) = (to.clone(), AbortOnPanic);
+    let sender = to.clone();
+    let abort = AbortOnPanic;
     move |result| {
         // Moves the guard to that thread. After a panic without an abort, the worker would hang.
         let _ = &abort;

@@ -13,10 +13,8 @@ const THREADS: usize = 4;
 
 /// Runs the role once for each of its ACLs, without that one.
 fn assert_each_is_needed(role: &'static str) {
-    let (count, next) = (
-        Trial::new(role, |_| false).acls().len(),
-        AtomicUsize::new(0),
-    );
+    let count = Trial::new(role, |_| false).acls().len();
+    let next = AtomicUsize::new(0);
     assert!(count >= 12, "only {count} ACLs");
     let without = |omitted: usize| {
         let trial = Trial::new(role, |at| at != omitted);
@@ -64,11 +62,10 @@ fn a_provisioner_needs_each_acl() {
 
 #[test]
 fn a_worker_runs_on_the_topics_and_acls_that_the_scripts_create() {
-    let (trial, folder) = (
-        Trial::new("worker", |_| false),
-        tempfile::tempdir().unwrap(),
-    );
-    let (text, path) = (trial.text("worker"), |name| folder.path().join(name));
+    let trial = Trial::new("worker", |_| false);
+    let folder = tempfile::tempdir().unwrap();
+    let text = trial.text("worker");
+    let path = |name| folder.path().join(name);
     let login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=\
         org.apache.kafka.common.security.plain.PlainLoginModule required username=\"admin\" password=\"right\";";
     fs::write(path("admin.properties"), login).unwrap();

@@ -19,11 +19,15 @@ fn no_role_needs_another_acl() {
 
 #[test]
 fn forbidden_topics_are_named_and_stop_no_other_and_lose_nothing() {
-    let (kafka, trial) = (locked_broker(), Trial::with_sources("worker", |_| false));
+    let kafka = locked_broker();
+    let trial = Trial::with_sources("worker", |_| false);
     // The worker may describe the first, and does not even see the second.
-    let (unreadable, hidden) = (trial.topic("-in2"), trial.topic("-named"));
-    let (withheld, granted): (Vec<_>, Vec<_>) =
-        (trial.acls().into_iter()).partition(|acl| acl["name"] == hidden.as_str());
+    let unreadable = trial.topic("-in2");
+    let hidden = trial.topic("-named");
+    let (withheld, granted): (Vec<_>, Vec<_>) = trial
+        .acls()
+        .into_iter()
+        .partition(|acl| acl["name"] == hidden.as_str());
     granted.iter().for_each(|acl| grant(kafka, "worker", acl));
     kafka.create(&unreadable, 1, &[]);
     deny(kafka, AclOperation::ReadTopic, &unreadable);
@@ -35,7 +39,9 @@ fn forbidden_topics_are_named_and_stop_no_other_and_lose_nothing() {
     let (process, log) = Binary::run_captured(&trial.text("worker"), 0);
     for (topic, cause) in [(&unreadable, "ACL Read"), (&hidden, "ACL Describe")] {
         eventually(&format!("the log names {topic} and the {cause}"), || {
-            (log.contents().lines()).any(|line| line.contains(topic) && line.contains(cause))
+            log.contents()
+                .lines()
+                .any(|line| line.contains(topic) && line.contains(cause))
         });
     }
     eventually("the allowed topic is read", || trial.count("-out") >= 2);

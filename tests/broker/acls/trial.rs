@@ -96,11 +96,13 @@ impl Trial {
 
     /// The topology with the login of `user`.
     pub(super) fn text(&self, user: &str) -> String {
-        let (app, bootstrap) = (&self.app, self.kafka.bootstrap());
+        let app = &self.app;
+        let bootstrap = self.kafka.bootstrap();
         let login = LOGIN
             .map(|(name, value)| format!("'{name}' = '{value}'\n"))
             .concat();
-        let (password, source_keys) = (self.password.path().display(), &self.source_keys);
+        let password = self.password.path().display();
+        let source_keys = &self.source_keys;
         format!(
             "edition = 2
             app = '{app}'
@@ -127,11 +129,13 @@ impl Trial {
     }
 
     fn provision(&self) -> Result<(), Symptom> {
-        let (text, source) = (self.text(self.role), self.topic("-in"));
+        let text = self.text(self.role);
+        let source = self.topic("-in");
         succeeds(&text, "topics apply")?;
 
         let admin: AdminClient<_> = self.kafka.config().create().unwrap();
-        let (grown, options) = (NewPartitions::new(&source, 2), AdminOptions::new());
+        let grown = NewPartitions::new(&source, 2);
+        let options = AdminOptions::new();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .build()
             .unwrap();
@@ -170,7 +174,8 @@ impl Trial {
     }
 
     fn operate(&self) -> Result<(), Symptom> {
-        let (text, source) = (self.text(self.role), self.topic("-in"));
+        let text = self.text(self.role);
+        let source = self.topic("-in");
         let _worker = Binary::run(&self.text("admin").replace(BROKEN, ""), 0);
         for command in [
             "dlq ls",

@@ -44,7 +44,8 @@ fn assert_finding(findings: &[String], start: &str, words: &str) {
 
 #[test]
 fn a_working_setup_passes_every_check_without_a_request_to_the_handler() {
-    let (broker, registry) = (SecuredBroker::shared(), Stub::start());
+    let broker = SecuredBroker::shared();
+    let registry = Stub::start();
     let handler = TcpListener::bind("127.0.0.1:0").unwrap();
     let draft = TopologyBuilder::new(&broker.kafka, 1)
         .http(&format!("http://{}/work", handler.local_addr().unwrap()))
@@ -82,7 +83,8 @@ fn a_working_setup_passes_every_check_without_a_request_to_the_handler() {
 
 #[test]
 fn missing_topics_a_refusing_registry_and_a_stopped_handler_are_reported_together() {
-    let (broker, registry) = (SecuredBroker::shared(), Stub::start());
+    let broker = SecuredBroker::shared();
+    let registry = Stub::start();
     registry.fails(Fault::Status(401));
     let closed = port::reserve(Ipv4Addr::LOCALHOST);
     let draft = TopologyBuilder::new(&broker.kafka, 1)
@@ -124,7 +126,8 @@ fn a_connection_to_a_forwarding_proxy_is_not_reported_as_one_to_the_handler() {
 #[test]
 fn a_running_worker_is_not_disturbed_and_the_test_record_is_aborted() {
     let broker = SecuredBroker::shared();
-    let (kafka, draft) = (&broker.kafka, TopologyBuilder::new(&broker.kafka, 1));
+    let kafka = &broker.kafka;
+    let draft = TopologyBuilder::new(&broker.kafka, 1);
     let topology = draft.create(kafka);
     let (process, log) = Binary::run_captured_with(&draft.text(kafka), 0, "info", &[]);
     // Two transactions use both of the worker's producers.
@@ -150,10 +153,8 @@ fn a_running_worker_is_not_disturbed_and_the_test_record_is_aborted() {
         "no rebalance and no fenced producer"
     );
     assert_eq!(process.end().code(), Some(0));
-    let (topic, key) = (
-        topology.bulletins.name.as_str(),
-        format!("{}.doctor-", topology.pipelines[0].group),
-    );
+    let topic = topology.bulletins.name.as_str();
+    let key = format!("{}.doctor-", topology.pipelines[0].group);
     let counts = [kafka.read_uncommitted(topic), kafka.read(topic)].map(|records| {
         let keys = records.iter().filter_map(|record| record.key.as_deref());
         keys.filter(|found| found.starts_with(key.as_bytes()))

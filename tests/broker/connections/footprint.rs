@@ -27,11 +27,13 @@ const PIPELINE: Footprint = Footprint {
 
 #[test]
 fn an_idle_pipeline_keeps_only_the_documented_threads_and_sockets() {
-    let (kafka, probes) = (Kafka::shared(), Probes::on_free_port());
+    let kafka = Kafka::shared();
+    let probes = Probes::on_free_port();
     let mut drafts: Vec<_> = (0..PIPELINES)
         .map(|_| TopologyBuilder::new(kafka, 1).listen(probes.address()))
         .collect();
-    let (app, mut topology) = (kafka.name("app"), String::new());
+    let app = kafka.name("app");
+    let mut topology = String::new();
     for draft in &mut drafts {
         draft.app.clone_from(&app);
         draft.create(kafka);

@@ -17,7 +17,8 @@ fn a_worker_starts_once_the_session_timeout_of_its_group_is_raised() {
         .protocol("consumer")
         .default_timeouts()
         .workers("transaction-timeout", "'4m'");
-    let (topology, text) = (draft.create(kafka), draft.text(kafka));
+    let topology = draft.create(kafka);
+    let text = draft.text(kafka);
     let is_refused = || {
         redrive(&text, "topics plan")
             .1

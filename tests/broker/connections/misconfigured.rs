@@ -26,7 +26,8 @@ fn check_each<T: Sync>(cases: &[T], check: impl Fn(&T) + Sync) {
     let _turn = run::lock("misconfigured");
     thread::scope(|scope| {
         for first in 0..3 {
-            let (cases, check) = (cases.iter().skip(first).step_by(3), &check);
+            let cases = cases.iter().skip(first).step_by(3);
+            let check = &check;
             scope.spawn(move || cases.for_each(check));
         }
     });
@@ -75,10 +76,8 @@ fn each_mistake_in_tls_or_the_login_is_named() {
                 &format!("{{ file = {:?} }}", password.path()),
             )
     };
-    let (tls, system_ca) = (
-        || with_tls(draft(), "SSL"),
-        || draft().property("security.protocol", "'SSL'"),
-    );
+    let tls = || with_tls(draft(), "SSL");
+    let system_ca = || draft().property("security.protocol", "'SSL'");
     let not_the_ca = format!(
         "{:?}",
         repository_path(CA_FILE).with_file_name("server.pem")
@@ -206,7 +205,8 @@ fn each_missing_acl_is_named() {
     ];
     check_each(&cases, |(mistake, run, doctor)| {
         let draft = TopologyBuilder::new(kafka, 1);
-        let (source, topology) = (draft.source_topic(), draft.create(kafka));
+        let source = draft.source_topic();
+        let topology = draft.create(kafka);
         kafka.produce(&source, None, &[(None, Some(b"value"))]);
         mistake([&source, &draft.output_topic(), &topology.pipelines[0].group]);
         // The broker applies its metadata log in order, so the ACL is in effect afterwards.

@@ -16,7 +16,8 @@ fn run_under(limit: &str, listen: &str) -> (TopologyBuilder, Binary, CapturedLog
     let kafka = Kafka::shared();
     let draft = TopologyBuilder::new(kafka, 1).listen(listen);
     draft.create(kafka);
-    let (file, (log, stderr)) = (file_with(&draft.text(kafka)), CapturedLog::capture());
+    let file = file_with(&draft.text(kafka));
+    let (log, stderr) = CapturedLog::capture();
     let mut shell = Command::new("sh");
     shell
         .args(["-c", &format!("ulimit {limit} && exec \"$0\" run")])
@@ -28,7 +29,8 @@ fn run_under(limit: &str, listen: &str) -> (TopologyBuilder, Binary, CapturedLog
 
 #[test]
 fn a_low_soft_limit_is_raised() {
-    let (kafka, (draft, mut process, log)) = (Kafka::shared(), run_under("-Sn 48", ANY_PORT));
+    let kafka = Kafka::shared();
+    let (draft, mut process, log) = run_under("-Sn 48", ANY_PORT);
     kafka.produce(&draft.source_topic(), None, &[(None, Some(b"value"))]);
     eventually("the record is handled", || {
         let log = log.contents();

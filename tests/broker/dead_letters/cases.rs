@@ -225,7 +225,8 @@ fn an_edit_is_replayed_only_if_allowed_and_keeps_the_original() {
     let incident = Incident::begin(1, |draft| draft.key("dead-letter.allow-edit", "true"));
     incident.set_failures(|value| (value != "corrected").then_some(Class::Permanent));
     incident.send_dead_letters(1);
-    let (case, value) = (incident.case(0, 1), file("corrected"));
+    let case = incident.case(0, 1);
+    let value = file("corrected");
     let edit = format!(
         "dlq edit {case} --value {} --ticket OPS-1 --yes",
         value.path().display()
@@ -253,7 +254,8 @@ fn an_edit_is_replayed_only_if_allowed_and_keeps_the_original() {
 
 /// Produces a version of a key. The value is the key followed by the version.
 fn send_version(incident: &Incident, key: &str, version: u32) {
-    let (rev, value) = (version.to_string(), format!("{key}{version}"));
+    let rev = version.to_string();
+    let value = format!("{key}{version}");
     let headers = OwnedHeaders::new().insert(Header {
         key: "rev",
         value: Some(&rev),
@@ -410,7 +412,8 @@ fn closing_a_case_skips_no_version_but_its_own() {
 #[test]
 fn a_dead_letter_without_a_case_record_has_an_open_case() {
     let incident = Incident::begin(1, |draft| draft);
-    let (case, kafka) = (incident.case(9, 1), Kafka::shared());
+    let case = incident.case(9, 1);
+    let kafka = Kafka::shared();
     let named = [
         ("redrive-case", case.as_str()),
         ("redrive-class", "permanent"),

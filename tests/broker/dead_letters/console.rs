@@ -139,10 +139,8 @@ fn held_keys_retries_time_ranges_and_losses_are_handled_in_the_browser() {
         let draft = draft.tiers(&["30m"]).key("decode", "'json'");
         port.add_to(draft.order(order))
     });
-    let (kafka, source) = (
-        Kafka::shared(),
-        incident.fixture.pipeline.source.to_string(),
-    );
+    let kafka = Kafka::shared();
+    let source = incident.fixture.pipeline.source.to_string();
     let send = |key: &str, version: u32| {
         let value = format!(r#"{{"v":{version},"of":"{key}"}}"#);
         kafka.produce(

@@ -17,11 +17,9 @@ use crate::topology::TopologyBuilder;
 
 #[test]
 fn every_vector_is_unchanged_after_export_import_and_replay() {
-    let (exporter, importer, cases) = (
-        Incident::begin(1, |draft| draft),
-        Incident::begin(2, |draft| draft),
-        cases(),
-    );
+    let exporter = Incident::begin(1, |draft| draft);
+    let importer = Incident::begin(2, |draft| draft);
+    let cases = cases();
     for (_, record) in &cases {
         produce_raw(Kafka::shared(), exporter.fixture.source(), 0, record);
     }
@@ -110,11 +108,9 @@ fn the_dead_letters_of_other_systems_are_read_imported_and_replayed() {
     assert_eq!(firsts.len(), 8);
     for case in firsts {
         let incident = Incident::begin(1, |draft| draft);
-        let (system, expect, topic) = (
-            case["system"].as_str().unwrap(),
-            &case["expect"],
-            kafka.topic("foreign", 1),
-        );
+        let system = case["system"].as_str().unwrap();
+        let expect = &case["expect"];
+        let topic = kafka.topic("foreign", 1);
         let record = RawRecord {
             timestamp: crate::handler::now(),
             ..record_of(case)
@@ -170,7 +166,8 @@ fn masked_values_appear_in_no_output_log_or_audit_record() {
         .http(&handler.url)
         .tiers(&["100ms"])
         .key("dead-letter.mask", r#"["/card", "token"]"#);
-    let (topology, text) = (draft.create(kafka), draft.text(kafka));
+    let topology = draft.create(kafka);
+    let text = draft.text(kafka);
     let pipeline = &topology.pipelines[0];
     let value = json!({ "card": SECRETS[0], "town": "Ulm" })
         .to_string()
@@ -193,10 +190,8 @@ fn masked_values_appear_in_no_output_log_or_audit_record() {
         "the dead letter itself is not masked"
     );
 
-    let (origin, header) = (
-        format!("{}/0/0", pipeline.source),
-        format!("--header Token={}", SECRETS[1]),
-    );
+    let origin = format!("{}/0/0", pipeline.source);
+    let header = format!("--header Token={}", SECRETS[1]);
     let run = |command: &str| {
         let (_, stdout, stderr) = redrive(&text, &command.split(' ').collect::<Vec<_>>());
         assert!(!stdout.is_empty(), "{command}: {stderr}");

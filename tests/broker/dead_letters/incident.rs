@@ -223,7 +223,8 @@ pub(super) fn file(content: &str) -> NamedTempFile {
 
 /// Starts a command as the user `by`, without waiting for it.
 pub(super) fn spawn(text: &str, by: &str, command: &str) -> Binary {
-    let (file, mut redrive) = (file(text), Command::new(env!("CARGO_BIN_EXE_redrive")));
+    let file = file(text);
+    let mut redrive = Command::new(env!("CARGO_BIN_EXE_redrive"));
     redrive
         .args(command.split(' '))
         .arg("-f")

@@ -58,7 +58,8 @@ fn run(incident: &Incident, command: &str) -> Value {
 
 #[test]
 fn nothing_overwrites_a_later_record_across_a_rewind_and_a_recreated_source() {
-    let (mut incident, kafka) = (begin(1), Kafka::shared());
+    let mut incident = begin(1);
+    let kafka = Kafka::shared();
     let pipeline = incident.fixture.pipeline.clone();
     let source = pipeline.source.as_str();
     send(&incident, 0, "a1 b1! c1! a2 d1 d2");
@@ -92,11 +93,10 @@ fn nothing_overwrites_a_later_record_across_a_rewind_and_a_recreated_source() {
 
 #[test]
 fn a_key_that_moves_to_a_new_partition_continues_at_lower_offsets() {
-    let (mut incident, kafka) = (begin(1), Kafka::shared());
-    let (source, text) = (
-        incident.fixture.pipeline.source.clone(),
-        incident.fixture.text.clone(),
-    );
+    let mut incident = begin(1);
+    let kafka = Kafka::shared();
+    let source = incident.fixture.pipeline.source.clone();
+    let text = incident.fixture.text.clone();
     incident.set_failures(|value| (value == "d2").then_some(Class::Unknown));
     send(&incident, 0, "d1 d2");
     incident.await_dead_letters(1);
@@ -155,11 +155,10 @@ fn the_dead_letters_of_a_key_are_replayed_in_order_after_a_failed_replay() {
     incident.set_failures(NONE_FAILS);
 
     // The job is interrupted after its first record, and resumed before a worker has read that.
-    let (text, replays) = (
-        incident.fixture.text.clone(),
-        incident.fixture.pipeline.replay.name.clone(),
-    );
-    let (jobs, mut resumed) = (incident.fixture.topology.jobs.name.clone(), None);
+    let text = incident.fixture.text.clone();
+    let replays = incident.fixture.pipeline.replay.name.clone();
+    let jobs = incident.fixture.topology.jobs.name.clone();
+    let mut resumed = None;
     let replay = "dlq replay --replay-id r --ticket OPS-1 --yes=force-version";
     incident.restart_after(|_| {
         let count = |topic: &str| Kafka::shared().count(topic);
@@ -190,7 +189,8 @@ fn assert_newest(incident: &Incident, partition: i32, values: &str) {
     let topic = incident.fixture.pipeline.dead_letter.name.as_str();
     let last = values.rsplit(' ').next().unwrap().as_bytes();
     send(incident, partition, values);
-    let (mut newest, mut earlier) = (Vec::new(), Vec::new());
+    let mut newest = Vec::new();
+    let mut earlier = Vec::new();
     eventually(values, || {
         let letters = Kafka::shared().read(topic).into_iter();
         (newest, earlier) = letters.partition(|it| it.value.as_deref() == Some(last));
@@ -206,11 +206,10 @@ fn assert_newest(incident: &Incident, partition: i32, values: &str) {
 
 #[test]
 fn the_versions_of_a_key_rise_when_it_moves_to_a_new_partition() {
-    let (mut incident, kafka) = (begin(1), Kafka::shared());
-    let (pipeline, text) = (
-        incident.fixture.pipeline.clone(),
-        incident.fixture.text.clone(),
-    );
+    let mut incident = begin(1);
+    let kafka = Kafka::shared();
+    let pipeline = incident.fixture.pipeline.clone();
+    let text = incident.fixture.text.clone();
     // The key has no state when it moves: its last record succeeds.
     assert_newest(&incident, 0, "d1 d2!");
     send(&incident, 0, "d3");
@@ -230,7 +229,8 @@ fn the_versions_of_a_key_rise_when_it_moves_to_a_new_partition() {
 /// pipeline is stopped.
 #[track_caller]
 fn assert_newest_after_state_loss(also: impl Fn(&Pipeline)) {
-    let (mut incident, kafka) = (begin(1), Kafka::shared());
+    let mut incident = begin(1);
+    let kafka = Kafka::shared();
     let pipeline = incident.fixture.pipeline.clone();
     let state = pipeline.state.name.as_str();
     assert_newest(&incident, 0, "d1!");
@@ -251,7 +251,8 @@ fn the_versions_of_a_key_rise_when_the_state_topic_is_recreated() {
 
 #[test]
 fn the_versions_of_a_key_rise_when_a_recreated_source_has_it_in_another_partition() {
-    let (mut incident, kafka) = (begin(2), Kafka::shared());
+    let mut incident = begin(2);
+    let kafka = Kafka::shared();
     let pipeline = incident.fixture.pipeline.clone();
     send(&incident, 1, "c1");
     assert_handled(&incident, "c1");

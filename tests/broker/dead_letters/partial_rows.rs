@@ -66,7 +66,8 @@ fn a_dry_run_predicts_the_partial_rows_that_would_pass_a_dead_letter() {
 fn a_dry_run_predicts_that_a_resent_partial_row_fails() {
     let incident = begin("version = 'offset'", &[("a", PLACEHOLDER)]);
     incident.await_dead_letters(2);
-    let (case, source) = (incident.case(1, 1), &incident.fixture.pipeline.source);
+    let case = incident.case(1, 1);
+    let source = &incident.fixture.pipeline.source;
     incident.run(0, &format!("dlq close {case} --as wont-fix --note x --yes"));
     let preview = incident.json(0, &format!("resend --origin {source}/0/1-2"));
     assert_eq!(preview["foreseen"], json!({"failed": 1}));

@@ -68,7 +68,8 @@ fn an_expedited_or_cancelled_record_is_skipped_by_its_tier() {
         &["too late"],
     );
     // Only the binary can run with a skewed clock, and it needs an HTTP handler to count calls.
-    let (kafka, runtime) = (Kafka::shared(), Runtime::new().unwrap());
+    let kafka = Kafka::shared();
+    let runtime = Runtime::new().unwrap();
     let handler = runtime
         .block_on(HttpHandler::start("/work", answer))
         .unwrap();
@@ -181,10 +182,8 @@ mod soak {
     #[test]
     fn a_bulk_request_is_queued_in_full_only_if_no_worker_is_running() {
         let mut incident = with_waiting(100);
-        let (text, pipeline) = (
-            incident.fixture.text.clone(),
-            incident.fixture.pipeline.clone(),
-        );
+        let text = incident.fixture.text.clone();
+        let pipeline = incident.fixture.pipeline.clone();
         let count = |field: &str, value: &str| {
             let results = lines(&text, 1, "pending expedite --all --yes");
             results.iter().filter(|it| it[field] == value).count()

@@ -27,11 +27,10 @@ fn no_dead_letter_is_lost_or_recovered_twice_when_replays_and_workers_are_killed
     let kafka = Kafka::shared();
     // Some replayed records fail once more, so that results also come from a tier.
     let draft = TopologyBuilder::new(kafka, 4).tiers(&["300ms"]);
-    let (failing, fixed) = (
-        draft.clone().fail("", None, "permanent"),
-        draft.fail("order-1", Some(1), "transient"),
-    );
-    let (pipeline, text) = (failing.create(kafka).pipelines.remove(0), fixed.text(kafka));
+    let failing = draft.clone().fail("", None, "permanent");
+    let fixed = draft.fail("order-1", Some(1), "transient");
+    let pipeline = failing.create(kafka).pipelines.remove(0);
+    let text = fixed.text(kafka);
     let texts: Vec<String> = (0..count).map(|number| format!("order-{number}")).collect();
     let records = texts
         .iter()
@@ -47,7 +46,8 @@ fn no_dead_letter_is_lost_or_recovered_twice_when_replays_and_workers_are_killed
     let ids = OPERATORS.map(|(_, mark)| format!("{mark}-{}", pipeline.name));
     // The rate is low enough that every kill hits a running job.
     let replay = |which: usize| {
-        let ((by, mark), id) = (OPERATORS[which], &ids[which]);
+        let (by, mark) = OPERATORS[which];
+        let id = &ids[which];
         spawn(
             &text,
             by,
@@ -67,9 +67,11 @@ fn no_dead_letter_is_lost_or_recovered_twice_when_replays_and_workers_are_killed
     eventually("both workers have partitions", || {
         is_balanced(kafka, &pipeline.group, 2)
     });
-    let (mut replays, mut random) = (vec![replay(0), replay(1)], Random::new(9));
+    let mut replays = vec![replay(0), replay(1)];
+    let mut random = Random::new(9);
     for kill in 0..replays_killed {
-        let (which, since) = (kill % 2, now());
+        let which = kill % 2;
+        let since = now();
         eventually("the job sends", || {
             let mut polled = std::iter::from_fn(|| copies.poll(Duration::from_millis(10)))
                 .flatten()
@@ -114,7 +116,8 @@ fn no_dead_letter_is_lost_or_recovered_twice_when_replays_and_workers_are_killed
         outputs.len()
     );
     assert_eq!(states(&text), json!({ "recovered": count }));
-    let (copies, mut recovered) = (kafka.read(pipeline.replay.name.as_str()), 0);
+    let copies = kafka.read(pipeline.replay.name.as_str());
+    let mut recovered = 0;
     for id in &ids {
         let job = lines(&text, 0, &format!("dlq jobs show {id}")).remove(0);
         let cases: Vec<_> = copies

@@ -8,10 +8,8 @@ use crate::support::Kafka;
 
 #[test]
 fn a_replay_reports_rejected_records_and_sends_the_others() {
-    let (incident, kafka) = (
-        Incident::begin(1, |draft| draft.tiers(&["1m"])),
-        Kafka::shared(),
-    );
+    let incident = Incident::begin(1, |draft| draft.tiers(&["1m"]));
+    let kafka = Kafka::shared();
     // The first fills a batch alone, and the second shares one with small records.
     for bytes in [150_000, 40_000] {
         incident.send(5);

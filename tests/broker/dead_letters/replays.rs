@@ -140,10 +140,8 @@ fn failures_stop_a_replay_within_one_batch_or_after_the_canary() {
                 "dlq replay --all {threshold} --batch 20 --replay-id {id} --ticket OPS-2 --yes"
             ),
         );
-        let (sent, failed) = (
-            number(&report["sent"]),
-            number(&report["results"]["failed"]),
-        );
+        let sent = number(&report["sent"]);
+        let failed = number(&report["results"]["failed"]);
         let copies = Kafka::shared().read(incident.fixture.pipeline.replay.name.as_str());
         let mut copies: Vec<_> = copies
             .into_iter()
@@ -400,8 +398,10 @@ fn a_resumed_job_sends_only_what_it_planned() {
 
 #[test]
 fn a_referenced_payload_is_fetched_from_the_source_until_retention_deletes_it() {
-    let (kafka, incident) = (Kafka::shared(), Incident::begin(1, |draft| draft));
-    let (large, source) = (kafka.name("large"), &incident.fixture.pipeline.source);
+    let kafka = Kafka::shared();
+    let incident = Incident::begin(1, |draft| draft);
+    let large = kafka.name("large");
+    let source = &incident.fixture.pipeline.source;
     kafka.create(&large, 1, &[]);
     kafka.produce(
         &large,

@@ -64,10 +64,8 @@ fn a_group_id_selects_its_group_and_not_one_whose_detail_starts_alike() {
 #[test]
 fn the_pipeline_may_be_positional_and_the_number_of_an_only_case_may_be_left_out() {
     let incident = with_dead_letters(&["it"]);
-    let (name, source) = (
-        &incident.fixture.pipeline.name,
-        &incident.fixture.pipeline.source,
-    );
+    let name = &incident.fixture.pipeline.name;
+    let source = &incident.fixture.pipeline.source;
     let other = "[pipeline.other]\nsource = 'other'\nstart = 'latest'\nhandler.passthrough = {}\nretry.tiers = []\n[http]";
     let two = incident.fixture.text.replace("[http]", other);
     for command in [
@@ -116,18 +114,15 @@ fn a_list_shows_the_end_of_a_long_detail_also_beside_the_value() {
 fn a_resumed_job_matches_the_last_failure_unless_the_release_started_it() {
     let incident = with_dead_letters(&["it", "later", "it", "later"]);
     incident.set_failures(NONE_FAILS);
-    let (pipeline, jobs) = (
-        &incident.fixture.pipeline,
-        incident.fixture.topology.jobs.name.as_str(),
-    );
+    let pipeline = &incident.fixture.pipeline;
+    let jobs = incident.fixture.topology.jobs.name.as_str();
     let end = incident.fixture.dead_letters().last().unwrap().offset + 1;
     let resume = |mut job: Value| {
         let id = Kafka::shared().name("job");
-        (job["id"], job["left"]) = (
-            json!(id),
-            json!([format!("{}/0/0-{end}", pipeline.dead_letter.name)]),
-        );
-        let (key, value) = (format!("job/{id}"), job.to_string());
+        job["id"] = json!(id);
+        job["left"] = json!([format!("{}/0/0-{end}", pipeline.dead_letter.name)]);
+        let key = format!("job/{id}");
+        let value = job.to_string();
         Kafka::shared().produce(
             jobs,
             Some(0),
@@ -154,7 +149,9 @@ fn a_resumed_job_matches_the_last_failure_unless_the_release_started_it() {
         0,
         "dlq replay --reason no-stock --limit 1 --ticket OPS-1 --yes",
     );
-    (job["state"], job["sent"], job["results"]) = (json!("running"), json!(0), json!({}));
+    job["state"] = json!("running");
+    job["sent"] = json!(0);
+    job["results"] = json!({});
     assert_eq!(resume(job)["results"], json!({ "recovered": 1 }));
 }
 
@@ -195,7 +192,8 @@ fn a_list_finds_each_open_case_once_among_more_closed_ones_than_it_keeps_in_memo
     let draft = TopologyBuilder::new(Kafka::shared(), 1);
     let topology = draft.create(Kafka::shared());
     let pipeline = &topology.pipelines[0];
-    let (dead, cases) = (&pipeline.dead_letter.name, &pipeline.cases.name);
+    let dead = &pipeline.dead_letter.name;
+    let cases = &pipeline.cases.name;
     let writer = ordered_writer();
     let start = now() - 60_000;
     let send = |topic: &str, key: &[u8], value: &[u8], at: i64| {

@@ -21,7 +21,8 @@ use crate::support::Kafka;
 static JOURNAL: Mutex<BTreeMap<String, Vec<Option<Class>>>> = Mutex::new(BTreeMap::new());
 
 fn fails_at_random(value: &str) -> Option<Class> {
-    let (mut journal, mut hasher) = (JOURNAL.lock().unwrap(), DefaultHasher::new());
+    let mut journal = JOURNAL.lock().unwrap();
+    let mut hasher = DefaultHasher::new();
     let calls = journal.entry(value.to_owned()).or_default();
     (value, calls.len()).hash(&mut hasher);
     let outcome = match hasher.finish() % 10 {
@@ -142,10 +143,8 @@ fn a_verdict_follows_a_record_through_holds_requests_and_replays() {
             .key("decode", "'json'")
             .key("filter.not.exact.json.'/test'", "true")
     });
-    let (text, source) = (
-        without_output(&incident.fixture.text),
-        &incident.fixture.pipeline.source,
-    );
+    let text = without_output(&incident.fixture.text);
+    let source = &incident.fixture.pipeline.source;
     let await_words = |text: &str, expected: &[&str]| {
         eventually(&expected.join(", "), || words(text, "--key k") == expected);
     };

@@ -12,7 +12,8 @@ use crate::support::{BROKER_TIMEOUT, Kafka};
 
 /// Writes to partition 0 of each topic, and leaves the transaction open.
 pub(crate) fn open_transaction(topics: &[&str]) -> ThreadedProducer<DefaultProducerContext> {
-    let (kafka, mut config) = (Kafka::shared(), Kafka::shared().config());
+    let kafka = Kafka::shared();
+    let mut config = Kafka::shared().config();
     config
         .set("transactional.id", kafka.name("open"))
         .set("transaction.timeout.ms", "600000");
@@ -39,7 +40,8 @@ fn every_command_that_stops_at_an_open_transaction_names_the_partition() {
         draft.tiers(&["20m"]).order("while-retrying = 'park'")
     });
     incident.send_dead_letters(1);
-    let (pipeline, case) = (&incident.fixture.pipeline, incident.case(0, 1));
+    let pipeline = &incident.fixture.pipeline;
+    let case = incident.case(0, 1);
     let [dead, cases, tier, state] = [
         &pipeline.dead_letter,
         &pipeline.cases,
@@ -156,10 +158,8 @@ fn cases_from_before_the_cases_topic_was_recreated_are_reported_and_replayed_onl
 fn retention_is_named_as_the_cause_when_a_dead_letter_has_outlived_its_case() {
     let incident = Incident::begin(1, |draft| draft);
     incident.send_dead_letters(1);
-    let (letter, topic) = (
-        incident.fixture.dead_letters().remove(0),
-        incident.fixture.pipeline.dead_letter.name.as_str(),
-    );
+    let letter = incident.fixture.dead_letters().remove(0);
+    let topic = incident.fixture.pipeline.dead_letter.name.as_str();
     let headers = letter
         .headers
         .iter()

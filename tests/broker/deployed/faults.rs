@@ -35,7 +35,8 @@ fn a_wrong_password_fails_every_container_with_a_configuration_error() {
     let release = with("hunter2");
     let run = |release: &Release| release.exec(&["run"]);
     for container in [Release::hook, Release::init_containers, Release::test, run] {
-        let (clock, completion) = (Stopwatch::start(), container(&release));
+        let clock = Stopwatch::start();
+        let completion = container(&release);
         completion.assert_exit(2, "authentication failed");
         assert!(!completion.output.contains("hunter2"), "{completion:?}");
         assert_within("a wrong password is reported", clock.seconds(), SECONDS);
@@ -46,7 +47,8 @@ fn a_wrong_password_fails_every_container_with_a_configuration_error() {
 fn without_brokers_a_pod_is_live_but_not_ready_and_gives_the_scaler_no_value() {
     let scene = TestPipeline::with_broker(Kafka::start().leak(), TopologyBuilder::default_timeouts);
     let release = Release::of(&scene.text, &[], json!({}));
-    let (mut pod, scale) = (release.start(0), format!("/scale/{}", scene.pipeline.name));
+    let mut pod = release.start(0);
+    let scale = format!("/scale/{}", scene.pipeline.name);
     release.until_ready(&pod);
     eventually("the scaler gets a value", || {
         pod.probes.responds_with(&scale, 200, "due")

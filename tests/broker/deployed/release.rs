@@ -107,7 +107,8 @@ impl Release {
     pub(super) fn start(&self, ordinal: u32) -> Pod {
         self.init_containers().assert_exit(0, "");
 
-        let ((log, stderr), probes) = (CapturedLog::capture(), Probes::on_free_port());
+        let (log, stderr) = CapturedLog::capture();
+        let probes = Probes::on_free_port();
         let mut command = self.command(
             self.workers(),
             &self.workers()["spec"]["containers"][0],
@@ -210,10 +211,8 @@ impl Release {
             .env("LISTEN", "127.0.0.1:0")
             .stdin(Stdio::null());
         for variable in items(&container["env"]) {
-            let (secret, field) = (
-                &variable["valueFrom"]["secretKeyRef"],
-                &variable["valueFrom"]["fieldRef"],
-            );
+            let secret = &variable["valueFrom"]["secretKeyRef"];
+            let field = &variable["valueFrom"]["fieldRef"];
             let value = match variable["value"].as_str() {
                 Some(path) if path.starts_with('/') => inside(path),
                 Some(value) => value.to_owned(),

@@ -24,7 +24,8 @@ fn longest_stall(scene: &TestPipeline) -> f64 {
         let mut numbers = origin_of(id)
             .rsplit('/')
             .map(|number| number.parse::<i64>().unwrap());
-        let (offset, partition) = (numbers.next().unwrap(), numbers.next().unwrap());
+        let offset = numbers.next().unwrap();
+        let partition = numbers.next().unwrap();
         let place = source.binary_search_by_key(&(partition, offset), |found| {
             (found.partition.into(), found.offset)
         });
@@ -42,7 +43,8 @@ fn longest_stall(scene: &TestPipeline) -> f64 {
 /// Performs a rolling restart like the StatefulSet controller.
 fn roll(release: &Release, pods: &mut Vec<Pod>, has_left: impl Fn() -> bool) {
     for ordinal in (0..3).rev() {
-        let (old, clock) = (pods.remove(0), Stopwatch::start());
+        let old = pods.remove(0);
+        let clock = Stopwatch::start();
         assert_eq!(old.process.end().code(), Some(0), "{}", old.log.contents());
         assert_within("a pod shuts down", clock.seconds(), release.grace_seconds());
         assert!(has_left(), "the pod has left its group");
@@ -60,7 +62,8 @@ fn rolls_without_a_stall(files: &[&str], membership: fn(TopologyBuilder) -> Topo
     let release = Release::of(&scene.text, files, json!({}));
     let mut pods: Vec<Pod> = (0..3).rev().map(|ordinal| release.start(ordinal)).collect();
     pods.iter().for_each(|pod| release.until_ready(pod));
-    let (kafka, group) = (scene.kafka, scene.pipeline.group.clone());
+    let kafka = scene.kafka;
+    let group = scene.pipeline.group.clone();
     let has_left = || members(kafka, &group).len() == 2;
     thread::scope(|scope| {
         let rolling = scope.spawn(|| roll(&release, &mut pods, has_left));
@@ -87,7 +90,8 @@ fn rolls_without_a_stall(files: &[&str], membership: fn(TopologyBuilder) -> Topo
 #[test]
 fn sigterm_under_load_aborts_no_transaction_and_leaves_the_group() {
     let scene = TestPipeline::set("500ms");
-    let (release, kafka) = (Release::of(&scene.text, &[], json!({})), scene.kafka);
+    let release = Release::of(&scene.text, &[], json!({}));
+    let kafka = scene.kafka;
     let pod = release.start(0);
     scene.send(20_000, Plan::mixed);
     eventually("records are being processed", || {
@@ -127,14 +131,13 @@ fn a_rolling_restart_of_static_members_repeats_nothing_and_stalls_no_lane() {
 fn a_restarted_container_aborts_the_transaction_that_its_kill_left_open() {
     let scene = TestPipeline::set("500ms");
     let release = Release::of(&scene.text, &["values-ha.yaml"], json!({}));
-    let (pod, outputs) = (
-        release.start(1),
-        Watermarks::of(scene.kafka, scene.output()),
-    );
+    let pod = release.start(1);
+    let outputs = Watermarks::of(scene.kafka, scene.output());
     scene.freeze_within_a_transaction(&pod.process, &outputs);
     pod.process.kill();
 
-    let (clock, pod) = (Stopwatch::start(), release.start(1));
+    let clock = Stopwatch::start();
+    let pod = release.start(1);
     eventually("the last stable offset advances", || !outputs.is_open());
     assert_within("the open transaction is aborted", clock.seconds(), 5.0);
     scene.drain();
@@ -151,7 +154,8 @@ fn a_killed_container_resumes_without_waiting_for_the_session_timeout() {
     payments.produce([("first", "order")]);
     payments.await_outputs(1);
     pod.process.kill();
-    let (clock, pod) = (Stopwatch::start(), release.start(0));
+    let clock = Stopwatch::start();
+    let pod = release.start(0);
     payments.produce([("second", "order")]);
     payments.await_outputs(2);
     assert_within("output resumes", clock.seconds(), 5.0);

@@ -76,7 +76,8 @@ fn traced(scene: &Scene, subject: &str) -> Vec<String> {
 #[test]
 fn a_mirror_that_renames_topics_is_refused() {
     const FLAGS: &str = "--since=1h --accept-new-keys --yes";
-    let (kafka, handler) = (Kafka::shared(), handler());
+    let kafka = Kafka::shared();
+    let handler = handler();
     let mut scene = Scene::new(&content_draft().http(&handler.url));
     let state = format!("main.{}", scene.test.pipeline.state.name);
     kafka.create(&state, 1, &[]);
@@ -101,7 +102,8 @@ fn failing_back_reuses_no_id_or_case_id_and_offset_versions_still_rise() {
     let handler = handler();
     let by_offset = "guard = \"latest\"\nversion = \"offset\"";
     let scene = with_preserved_offsets(&draft().http(&handler.url).order(by_offset));
-    let (test, mut cases) = (&scene.test, BTreeSet::new());
+    let test = &scene.test;
+    let mut cases = BTreeSet::new();
     scene.send(&["a 0"]);
     for cluster in 1..=3 {
         if cluster > 1 {
@@ -175,7 +177,8 @@ fn origin_ids_are_kept_for_the_catch_up_and_then_replaced() {
 #[test]
 fn heartbeats_prevent_a_failover_unless_they_are_ignored() {
     // On the shared broker, the heartbeats would prevent the failovers of other tests.
-    let (kafka, handler) = (Kafka::start().leak(), handler());
+    let kafka = Kafka::start().leak();
+    let handler = handler();
     let test = TestPipeline::on(kafka, &content_draft().http(&handler.url));
     let scene = Scene { test };
     scene.test.produce([("a", "a 1")]);
@@ -198,7 +201,8 @@ fn heartbeats_prevent_a_failover_unless_they_are_ignored() {
 /// Fails over with a dead letter that only refers to its record, and returns that record's value.
 /// The record is the last of three with one timestamp, so only an id tells them apart.
 fn fail_over_with_a_payload_reference(scene: &Scene, flags: &str) -> Vec<u8> {
-    let (test, mut all) = (&scene.test, records(&["a 1", "b 1", "bad 1"], now()));
+    let test = &scene.test;
+    let mut all = records(&["a 1", "b 1", "bad 1"], now());
     let value = [&b"bad"[..], &incompressible(150_000)].concat();
     all[2].value = Some(value.clone());
     let process = test.run(0);
@@ -245,8 +249,10 @@ fn a_payload_reference_to_another_record_is_not_replayed_but_its_record_can_be_r
     assert_eq!(preview["left_out"]["evidence-lost"], 1, "{preview}");
     assert_eq!(handler.seen().len(), 3);
 
-    let (source, offset) = (scene.test.source(), SHIFT + 2);
-    let (origin, found) = (format!("{source}/0/{offset}"), traced(&scene, "--key=bad"));
+    let source = scene.test.source();
+    let offset = SHIFT + 2;
+    let origin = format!("{source}/0/{offset}");
+    let found = traced(&scene, "--key=bad");
     assert!(found.iter().any(|it| it.starts_with(&origin)), "{found:?}");
     let resend = format!("resend --origin={origin}-{}", offset + 1);
     assert_eq!(sent_by(&scene, &resend), 1);
@@ -259,7 +265,8 @@ fn a_content_id_is_traced_to_its_offset_on_the_mirror_and_a_resend_keeps_it() {
     let scene = Scene::new(&content_draft().http(&handler.url));
     scene.send(&["a 1", "b 1"]);
     scene.work();
-    let (source, id) = (scene.test.source(), keys(&handler, "a 1").remove(0));
+    let source = scene.test.source();
+    let id = keys(&handler, "a 1").remove(0);
     assert_eq!(traced(&scene, &id), [format!("{source}/0/0 succeeded")]);
 
     scene.mirror(|_, all| Some(all));
@@ -381,7 +388,8 @@ fn an_old_dead_letter_beyond_the_mirrors_end_is_not_taken_for_the_record_at_its_
     let handler = handler();
     let scene = with_offset_versions(&handler);
     // Within one second, which is all that a case shows of a timestamp.
-    let (source, second) = (scene.test.source(), now() / 1_000 * 1_000);
+    let source = scene.test.source();
+    let second = now() / 1_000 * 1_000;
     write(source, &records(&["a 1", "b 1", "c 1", "bad 1"], second));
     scene.work();
     scene.mirror_with_lag(source, 3);

@@ -39,7 +39,8 @@ fn no_mirrored_record_is_lost_when_the_output_lags() {
 }
 
 fn fail_over(lagging: Lagging) {
-    let (main, standby) = (Site::start(), Site::start());
+    let main = Site::start();
+    let standby = Site::start();
     lose_cluster(&main, &standby, lagging);
     assert_blocked(&standby);
 
@@ -119,7 +120,9 @@ fn assert_blocked(standby: &Site) {
         for task in 0..PARTITIONS {
             let words = ["redrive failover", &group, &format!(" partition={task} ")];
             eventually(&format!("task {task} of {group} names the command"), || {
-                (log.contents().lines()).any(|line| words.iter().all(|it| line.contains(it)))
+                log.contents()
+                    .lines()
+                    .any(|line| words.iter().all(|it| line.contains(it)))
             });
         }
     }

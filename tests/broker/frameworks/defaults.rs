@@ -106,7 +106,8 @@ fn bad_records_do_not_block_good_ones(code: u16) {
     const PAUSE_SECONDS: f64 = 0.5;
     const BAD: usize = 1_000;
     const GOOD: usize = 100;
-    let (clock, calls) = (Stopwatch::start(), Arc::new(Mutex::new(Vec::new())));
+    let clock = Stopwatch::start();
+    let calls = Arc::new(Mutex::new(Vec::new()));
     let journal = Arc::clone(&calls);
     let handler = Stub::start(move |request| {
         let is_good = order_id(&request) >= BAD;
@@ -169,7 +170,8 @@ fn second_worker_joins_during_calls(edition: Edition) {
         "timeout",
         "'2m'",
     );
-    let (kafka, pipeline) = (Kafka::shared(), topology.create());
+    let kafka = Kafka::shared();
+    let pipeline = topology.create();
     for (partition, key) in [(0, "anna"), (1, "ben"), (0, "anna"), (1, "ben")] {
         pipeline.send_to(partition, key);
     }
@@ -216,7 +218,8 @@ fn a_response_may_be_as_large_as_fits_the_output_topic_compressed() {
     for edition in size::either(&[Edition::Two][..], &[Edition::One, Edition::Two]) {
         let topology =
             Quickstart::new(*edition, handler.url()).output_config("max.message.bytes", "200000");
-        let (pipeline, records) = (topology.create(), size::records(2));
+        let pipeline = topology.create();
+        let records = size::records(2);
         pipeline.send(records);
         let worker = pipeline.run(0);
         pipeline.await_fates();

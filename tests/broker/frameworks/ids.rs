@@ -53,7 +53,8 @@ fn edition_1_keeps_its_keys_and_warns_when_the_source_is_recreated() {
 fn two_pipelines_on_one_source_have_different_keys() {
     let handler = Stub::start(|request| ready(accept(&request)));
     let topology = Quickstart::new(Edition::Two, handler.url()).partitions(1);
-    let (orders, receipts) = (topology.create(), topology.sibling("receipts").create());
+    let orders = topology.create();
+    let receipts = topology.sibling("receipts").create();
     orders.send(1);
     let _workers = [orders.run(0), receipts.run(0)];
     eventually("both have a result", || {

@@ -65,7 +65,8 @@ fn hung_calls_do_not_delay_other_keys_of_a_quiet_pipeline() {
 
 #[test]
 fn a_service_that_is_down_does_not_delay_the_route_to_another() {
-    let (healthy, mut down) = (started(FAST), App::new(Framework::ExpressFailing, FAST));
+    let healthy = started(FAST);
+    let mut down = App::new(Framework::ExpressFailing, FAST);
     let routes = format!(
         "[{{ when.suffix.key = ['0', '2', '3', '5', '7', '8'], url = '{}' }}, {{ url = '{}' }}]",
         down.url(),
@@ -132,7 +133,8 @@ struct Crash {
 impl Crash {
     fn provoke(app: &App, pipeline: &Pipeline) -> Self {
         // The backlog raises the concurrency limit, though not always to 64 on a busy machine.
-        let (backlog, bystanders) = (300, size::either(15, 63));
+        let backlog = 300;
+        let bystanders = size::either(15, 63);
         pipeline.send(backlog);
         let worker = pipeline.run(0);
         await_accepted(app, backlog);

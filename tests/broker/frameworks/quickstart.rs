@@ -51,13 +51,11 @@ impl Quickstart {
 
     /// With the README's edition and retry schedule.
     pub(super) fn readme(url: &str) -> Self {
-        let (kafka, lines) = (
-            Kafka::shared(),
-            readme::blocks("toml")[0]
-                .lines()
-                .map(str::to_owned)
-                .collect(),
-        );
+        let kafka = Kafka::shared();
+        let lines = readme::blocks("toml")[0]
+            .lines()
+            .map(str::to_owned)
+            .collect();
         let name = kafka.name("shop");
         let mut topology = Self {
             lines,
@@ -78,7 +76,8 @@ impl Quickstart {
 
     /// Sets a key in a table of the pipeline to a TOML value.
     pub(super) fn set(self, table: &str, key: &str, value: &str) -> Self {
-        let (mut topology, heading) = (self.without(key), format!("[pipeline.orders.{table}]"));
+        let mut topology = self.without(key);
+        let heading = format!("[pipeline.orders.{table}]");
         let line = format!("{key} = {value}");
         match topology
             .lines
@@ -114,16 +113,15 @@ impl Quickstart {
 
     /// Creates the topics.
     pub(super) fn create(&self) -> Pipeline {
-        let (kafka, text) = (Kafka::shared(), self.lines.join("\n"));
+        let kafka = Kafka::shared();
+        let text = self.lines.join("\n");
         let topology = Topology::compile(&text, "README.md", &Process);
         let compiled = topology
             .unwrap_or_else(|problems| panic!("{problems}"))
             .pipelines
             .remove(0);
-        let (source, output) = (
-            compiled.source.to_string(),
-            compiled.output.unwrap().to_string(),
-        );
+        let source = compiled.source.to_string();
+        let output = compiled.output.unwrap().to_string();
         if !kafka.has_topic(&source, self.partitions) {
             kafka.create(&source, self.partitions, &[]);
         }
@@ -218,12 +216,11 @@ impl Pipeline {
             .set("enable.idempotence", "true")
             .create()
             .unwrap();
-        let (clock, interval) = (
-            Stopwatch::start(),
-            1.0 / f64::from(u32::try_from(rate).unwrap()),
-        );
+        let clock = Stopwatch::start();
+        let interval = 1.0 / f64::from(u32::try_from(rate).unwrap());
         thread::scope(|scope| {
-            let (scenario, mut due) = (scope.spawn(scenario), 0.0);
+            let scenario = scope.spawn(scenario);
+            let mut due = 0.0;
             let mut finished = 0;
             while !scenario.is_finished() {
                 let is_behind = self.is_catching_up.load(Ordering::SeqCst)

@@ -51,7 +51,8 @@ mod soak {
         let file = secret.path();
         std::fs::write(file, "s3cret").unwrap();
         for edition in [Edition::One, Edition::Two] {
-            let (runtime, revoked) = (Runtime::new().unwrap(), Arc::default());
+            let runtime = Runtime::new().unwrap();
+            let revoked = Arc::default();
             let tokens = runtime.block_on(token_server());
             let handler = runtime.block_on(handler(Arc::clone(&revoked)));
             let login = format!(

@@ -271,7 +271,8 @@ impl TestPipeline {
 
     /// Like [`Self::audit`], and includes the findings of a watch.
     pub(crate) fn audit_watched(&self, watching: LedgerWatch) -> Report {
-        let (mut report, starts) = (self.audit(), self.handler.as_ref().map(HttpHandler::starts));
+        let mut report = self.audit();
+        let starts = self.handler.as_ref().map(HttpHandler::starts);
         let watched = watching.finish(starts.as_deref());
         report.join(&self.rules(), &watched.expect("everything was watched"));
         report

@@ -166,7 +166,8 @@ fn expel(kafka: &Kafka, group: &str, member: &str) {
 pub(crate) fn set_session_timeout(kafka: &Kafka, group: &str, timeout: Duration) {
     let millis = CString::new(timeout.as_millis().to_string()).unwrap();
     let client: BaseConsumer = kafka.config().create().unwrap();
-    let (client, group) = (client.client().native_ptr(), CString::new(group).unwrap());
+    let client = client.client().native_ptr();
+    let group = CString::new(group).unwrap();
     // SAFETY: the client and the strings outlive the calls, and each object is destroyed once.
     unsafe {
         let kind = c::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_GROUP;
@@ -181,7 +182,8 @@ pub(crate) fn set_session_timeout(kafka: &Kafka, group: &str, timeout: Duration)
         c::rd_kafka_IncrementalAlterConfigs(client, &raw mut resource, 1, ptr::null(), queue);
         let event = c::rd_kafka_queue_poll(queue, 60_000);
         assert!(!event.is_null(), "no response");
-        let (result, mut count) = (c::rd_kafka_event_IncrementalAlterConfigs_result(event), 0);
+        let result = c::rd_kafka_event_IncrementalAlterConfigs_result(event);
+        let mut count = 0;
         let resources =
             c::rd_kafka_IncrementalAlterConfigs_result_resources(result, &raw mut count);
         assert_eq!(count, 1, "the request has failed");

@@ -30,7 +30,9 @@ impl Process {
             .with_max_level(tracing::Level::INFO)
             .try_init();
         let shutdown = Shutdown::new();
-        let (topology, instance, told) = (topology.clone(), instance.to_owned(), shutdown.clone());
+        let topology = topology.clone();
+        let instance = instance.to_owned();
+        let told = shutdown.clone();
         let thread = thread::spawn(move || run(&topology.into(), &handlers, &instance, &told));
         Self { shutdown, thread }
     }

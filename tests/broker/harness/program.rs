@@ -50,10 +50,8 @@ pub(crate) fn work_if_child(handler: impl Handler) {
         .init();
     let topology = Topology::compile(text.to_str().unwrap(), "test.toml", &Environment);
     let topology = topology.unwrap_or_else(|problems| panic!("{problems}"));
-    let (handlers, shutdown) = (
-        Handlers::new().with(HANDLER, handler),
-        Shutdown::on_signals().unwrap(),
-    );
+    let handlers = Handlers::new().with(HANDLER, handler);
+    let shutdown = Shutdown::on_signals().unwrap();
     run(&topology.into(), &handlers, "a", &shutdown).unwrap_or_else(|error| panic!("{error}"));
     std::process::exit(0);
 }

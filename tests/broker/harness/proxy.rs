@@ -220,11 +220,10 @@ fn connect(rules: &Arc<Rules>, client: TcpStream, broker: TcpStream) -> io::Resu
     client.set_nodelay(true)?;
     broker.set_nodelay(true)?;
     let awaited = Arc::new(Awaited::default());
-    let (to_broker, to_client) = (
-        broker.try_clone()?,
-        Arc::new(Mutex::new(client.try_clone()?)),
-    );
-    let (ours, theirs) = (Arc::clone(rules), Arc::clone(&awaited));
+    let to_broker = broker.try_clone()?;
+    let to_client = Arc::new(Mutex::new(client.try_clone()?));
+    let ours = Arc::clone(rules);
+    let theirs = Arc::clone(&awaited);
     thread::spawn(move || {
         let ended = requests(&ours, &theirs, &client, &to_broker);
         close(&client, &to_broker, ended);
@@ -324,7 +323,8 @@ fn answers(
             }
             Some((number, Fault::HoldAnswer)) => {
                 rules.meet(number);
-                let (rules, client) = (Arc::clone(rules), Arc::clone(client));
+                let rules = Arc::clone(rules);
+                let client = Arc::clone(client);
                 thread::spawn(move || {
                     rules.wait_until_over(number);
                     // The client may have disconnected.
@@ -338,7 +338,9 @@ fn answers(
 /// Removes the broker from a compact metadata response. It must list one broker, at `127.0.0.1` and
 /// without a rack.
 fn without_brokers(answer: &[u8]) -> Vec<u8> {
-    let (head, cluster_id, topics) = (&answer[..9], &answer[30..53], &answer[57..]);
+    let head = &answer[..9];
+    let cluster_id = &answer[30..53];
+    let topics = &answer[57..];
     [head, &[1], cluster_id, &(-1_i32).to_be_bytes(), topics].concat()
 }
 

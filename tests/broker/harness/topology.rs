@@ -309,11 +309,9 @@ impl TopologyBuilder {
                 workers += &format!("session-timeout = \"{}s\"\n", LONG_SESSION.as_secs());
             }
         }
-        let (tiers, retry, properties) = (
-            tiers.join(", "),
-            self.retry.concat(),
-            self.properties.concat(),
-        );
+        let tiers = tiers.join(", ");
+        let retry = self.retry.concat();
+        let properties = self.properties.concat();
         let output = self
             .has_output
             .then(|| format!("output = \"{name}.out\"\n"));

@@ -18,8 +18,8 @@ impl Watermarks {
     pub(crate) fn of(kafka: &Kafka, topic: &str) -> Self {
         // These clients fetch only offsets, so they need no assignment.
         let client = |isolation| reader(kafka.bootstrap(), &[], isolation).expect("make a client");
-        let (committed, uncommitted) =
-            (client(Isolation::Committed), client(Isolation::Uncommitted));
+        let committed = client(Isolation::Committed);
+        let uncommitted = client(Isolation::Uncommitted);
         let partitions = partitions(&committed, topic).expect("the partitions");
         Self {
             topic: topic.to_owned(),

@@ -79,12 +79,10 @@ fn lag_is_exact_with_transactions_compaction_retention_and_empty_lanes() {
     });
 
     let page = start_page(&it);
-    let (served, once) = (
-        page.until("the loss is seen", |sample| sample.is("LOST")),
-        await_lag(&it, "the open transaction is reported as stuck", |sample| {
-            sample.finds("LSO_STUCK")
-        }),
-    );
+    let served = page.until("the loss is seen", |sample| sample.is("LOST"));
+    let once = await_lag(&it, "the open transaction is reported as stuck", |sample| {
+        sample.finds("LSO_STUCK")
+    });
     for sample in [&served, &once] {
         model.assert_matches(sample, source, Some(3_600.0));
         model.assert_matches(sample, it.pipeline.control.name.as_str(), None);
@@ -119,7 +117,8 @@ fn tier_lag_is_split_into_due_and_waiting_and_an_open_web_ui_gets_a_timeline() {
         kafka,
         &TopologyBuilder::new(kafka, 3).tiers(&["100ms", "30m"]),
     );
-    let (short, long) = (it.tier(0), it.tier(1));
+    let short = it.tier(0);
+    let long = it.tier(1);
     let mut model = LogModel::of(&it);
     // A transaction marker that is older than the delay, followed by records that are not.
     model.transact((short, 0), 5..7, End::Commit);
@@ -207,7 +206,8 @@ fn describe_and_read_acls_suffice_for_everything_but_retention() {
 fn lag_watch_prints_a_line_per_refresh_and_exits_when_its_pipe_closes() {
     let kafka = Kafka::shared();
     let it = TestPipeline::on(kafka, &TopologyBuilder::new(kafka, 1));
-    let (file, (reader, writer)) = (NamedTempFile::new().unwrap(), std::io::pipe().unwrap());
+    let file = NamedTempFile::new().unwrap();
+    let (reader, writer) = std::io::pipe().unwrap();
     std::fs::write(&file, it.draft.text(kafka)).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_redrive"));
     command

@@ -43,7 +43,8 @@ fn a_refresh_sends_four_list_offsets_requests_for_any_number_of_lanes() {
     assert_eq!(page.latest().total("waiting"), 6);
     // SIGHUP is meant for workers, and must not stop the web UI.
     page.process.reload("");
-    let (before, mut counts) = (proxy.asked(&id).len(), Vec::new());
+    let before = proxy.asked(&id).len();
+    let mut counts = Vec::new();
     eventually("two whole refreshes", || {
         // Each refresh starts with an OffsetFetch.
         let asked = proxy.asked(&id);
@@ -144,7 +145,8 @@ fn measure_many_partitions(real: Option<&Kafka>, refreshes: usize) -> (Vec<f64>,
 
     let page = Served::page(&text);
     page.latest();
-    let (mut took, mut memory) = (Vec::new(), page.process.allocated());
+    let mut took = Vec::new();
+    let mut memory = page.process.allocated();
     for sample in page.events().take(refreshes) {
         assert_eq!(
             sample.total("due") + sample.total("waiting"),

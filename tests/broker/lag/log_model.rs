@@ -86,10 +86,8 @@ impl<'a> LogModel<'a> {
             .transactional
             .get_or_insert_with(|| transactional(self.of.kafka));
         writer.begin_transaction().expect("begin");
-        let (mut times, log) = (
-            send(writer, place, "key", ages),
-            self.logs.entry(place).or_default(),
-        );
+        let mut times = send(writer, place, "key", ages);
+        let log = self.logs.entry(place).or_default();
         match end {
             End::Commit => {
                 writer.commit_transaction(BROKER_TIMEOUT).expect("commit");
@@ -181,7 +179,8 @@ impl Log {
     }
 
     fn counts(&self, waits: impl Fn(i64) -> bool) -> Value {
-        let (unread, committed) = (self.unread(), self.committed.unwrap_or(self.start));
+        let unread = self.unread();
+        let committed = self.committed.unwrap_or(self.start);
         // An offset without a record counts like the next record.
         let waiting = (0..unread.len())
             .filter(|at| {

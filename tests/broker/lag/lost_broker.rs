@@ -20,7 +20,8 @@ use crate::topology::TopologyBuilder;
 
 #[test]
 fn reconnects_to_a_dead_broker_back_off() {
-    let (kafka, probes) = (Kafka::start(), Probes::on_free_port());
+    let kafka = Kafka::start();
+    let probes = Probes::on_free_port();
     let draft = TopologyBuilder::new(&kafka, 1);
     draft.create(&kafka);
     let _page = Binary::page(&draft.text(&kafka), probes.address());
@@ -34,7 +35,8 @@ fn reconnects_to_a_dead_broker_back_off() {
 
     let listener = TcpListener::bind(kafka.bootstrap()).expect("the port of the broker");
     listener.set_nonblocking(true).unwrap();
-    let (clock, mut connections) = (Stopwatch::start(), 0);
+    let clock = Stopwatch::start();
+    let mut connections = 0;
     while clock.seconds() < 8.0 {
         match listener.accept() {
             Ok(_) => connections += 1,

@@ -109,10 +109,12 @@ impl Served {
 
     /// Asserts that `/metrics` and `/lag` have the same figures for all partitions.
     pub(super) fn assert_metrics_agree(&self) {
-        let (mut sample, mut scraped) = (self.latest(), Vec::new());
+        let mut sample = self.latest();
+        let mut scraped = Vec::new();
         eventually("a scrape between two refreshes", || {
             let before = sample.at();
-            (scraped, sample) = (self.scrape(), self.latest());
+            scraped = self.scrape();
+            sample = self.latest();
             sample.at() == before
         });
         let agree = |gauges: &[(&str, &str)], labels: &[(&str, &Value)], reported: &Value| {

@@ -40,7 +40,8 @@ impl Observations {
 
     /// Arrivals and calls per second.
     fn rates(&self, from: i64, to: i64) -> [f64; 2] {
-        let (before, after) = (self.at(from), self.at(to));
+        let before = self.at(from);
+        let after = self.at(to);
         [after.0 - before.0, after.1 - before.1]
             .map(|count| count as f64 * 1e3 / (to - from) as f64)
     }
@@ -112,8 +113,10 @@ fn is_near(found: f64, expected: i64, part: f64) -> bool {
 
 #[test]
 fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
-    let (rate, lasts) = (1_000, 60_000);
-    let (kafka, runtime) = (Kafka::shared(), tokio::runtime::Runtime::new().unwrap());
+    let rate = 1_000;
+    let lasts = 60_000;
+    let kafka = Kafka::shared();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let handler = runtime
         .block_on(HttpHandler::start("/work", |_, value| {
             text_response(StatusCode::OK, value)
@@ -132,15 +135,15 @@ fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
         .unwrap();
     eventually("the worker is ready", || worker.probes.are_healthy());
 
-    let (began, mut sent, mut seen) = (now(), 0, Observations(BTreeMap::new()));
+    let began = now();
+    let mut sent = 0;
+    let mut seen = Observations(BTreeMap::new());
     let mut samples = [Samples::new(), Samples::new()];
     let mut step = |asked: &[&Served]| {
         // Arrivals stop eventually, so that the backlog also drains on a slow machine.
         while sent < (now() - began).min(lasts * 5 / 2) * 2 * rate / 1_000 {
-            let (key, value) = (
-                sent.to_string(),
-                if sent == UNDECODABLE { "{" } else { "{}" },
-            );
+            let key = sent.to_string();
+            let value = if sent == UNDECODABLE { "{" } else { "{}" };
             writer
                 .send(
                     BaseRecord::to(it.source())
@@ -170,7 +173,8 @@ fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
         .process
         .reload(&served_text(&it, &worker.probes).replace(&slow, &fast));
     // The web UI starts now, so its rates do not include the old limit.
-    let (raised, page) = (now(), start_page(&it));
+    let raised = now();
+    let page = start_page(&it);
     eventually("the backlog has drained to one step's records", || {
         step(&[&worker, &page]) < rate / 4
     });

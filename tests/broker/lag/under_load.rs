@@ -31,7 +31,9 @@ struct Snapshot {
 }
 
 fn snapshot(it: &TestPipeline, [stable, all]: &[BaseConsumer; 2]) -> Snapshot {
-    let (began, mut list, mut offsets) = (now(), TopicPartitionList::new(), BTreeMap::new());
+    let began = now();
+    let mut list = TopicPartitionList::new();
+    let mut offsets = BTreeMap::new();
     for topic in [it.source(), it.tier(0)] {
         list.add_partition_range(topic, 0, PARTITIONS - 1);
     }
@@ -40,7 +42,8 @@ fn snapshot(it: &TestPipeline, [stable, all]: &[BaseConsumer; 2]) -> Snapshot {
         .unwrap()
         .elements()
     {
-        let (topic, partition) = (element.topic(), element.partition());
+        let topic = element.topic();
+        let partition = element.partition();
         let end = |client: &BaseConsumer| {
             client
                 .fetch_watermarks(topic, partition, BROKER_TIMEOUT)
@@ -73,10 +76,8 @@ fn check_if_bracketed(sample: &Sample, snapshots: &[Snapshot]) -> bool {
         return false;
     };
     for (place @ (topic, partition, name), least) in &before.offsets {
-        let (reported, range) = (
-            integer(&sample.partition(topic, *partition)[name]),
-            *least..=after.offsets[place],
-        );
+        let reported = integer(&sample.partition(topic, *partition)[name]);
+        let range = *least..=after.offsets[place];
         assert!(
             range.contains(&reported),
             "{place:?} is {reported}, not in {range:?}"
@@ -94,7 +95,8 @@ fn offsets_are_accurate_under_load_and_lag_is_zero_after_the_drain() {
             .tiers(&["1s"])
             .fail("1", Some(1), "transient"),
     );
-    let (worker, writer) = (start_worker(&it, 0), transactional(kafka));
+    let worker = start_worker(&it, 0);
+    let writer = transactional(kafka);
     let clients = ["read_committed", "read_uncommitted"].map(|level| {
         kafka
             .config()
@@ -109,7 +111,9 @@ fn offsets_are_accurate_under_load_and_lag_is_zero_after_the_drain() {
             .all(|(_, reported)| reported["committed"] == 0)
     });
 
-    let (mut snapshots, mut samples, mut sent) = (Vec::new(), BTreeMap::new(), 0);
+    let mut snapshots = Vec::new();
+    let mut samples = BTreeMap::new();
+    let mut sent = 0;
     eventually("enough samples under load", || {
         for commits in [true, false] {
             writer.begin_transaction().expect("begin");

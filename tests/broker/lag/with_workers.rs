@@ -30,7 +30,8 @@ fn waiting_and_held_records_are_not_due_but_a_paused_or_stopped_backlog_is() {
         .tiers(&["30m"])
         .fail("down", None, "transient");
     let it = TestPipeline::on(kafka, &draft.order("while-retrying = \"park\"\n"));
-    let (source, mut model) = ((it.source(), 0), LogModel::of(&it));
+    let source = (it.source(), 0);
+    let mut model = LogModel::of(&it);
     model.write(source, "down", 50..55);
     model.write(source, "up", 10..13);
     model.log(source).committed = Some(8);
@@ -107,7 +108,8 @@ fn cases_are_added_up_over_tasks_and_outlive_their_worker() {
     let kafka = Kafka::shared();
     let draft = TopologyBuilder::new(kafka, 2).fail("bad", None, "permanent");
     let it = TestPipeline::on(kafka, &draft.key("dead-letter.retention", "\"1h\""));
-    let (began, mut model) = (now(), LogModel::of(&it));
+    let began = now();
+    let mut model = LogModel::of(&it);
     model.write((it.source(), 0), "bad", 900..902);
     model.write((it.source(), 1), "bad", 900..901);
     let are_open = |sample: &Sample| sample.0["cases"]["states"]["open"] == 3;
@@ -135,7 +137,8 @@ fn cases_are_added_up_over_tasks_and_outlive_their_worker() {
 /// `STALLED` and `LSO_STUCK` take a minute, so they are checked only at full size.
 #[test]
 fn time_lag_grows_behind_a_hanging_handler_and_an_open_transaction() {
-    let (kafka, runtime) = (Kafka::shared(), tokio::runtime::Runtime::new().unwrap());
+    let kafka = Kafka::shared();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let handler = runtime
         .block_on(HttpHandler::start("/work", |_, value| {
             text_response(StatusCode::OK, value)
@@ -148,11 +151,14 @@ fn time_lag_grows_behind_a_hanging_handler_and_an_open_transaction() {
         .retry("unknown", "'retry'")
         .retry("in-place", "{ executions = 10, budget = '5m' }");
     let it = TestPipeline::on(kafka, &draft);
-    let (hung, pinned, mut model) = ((it.source(), 0), (it.source(), 1), LogModel::of(&it));
+    let hung = (it.source(), 0);
+    let pinned = (it.source(), 1);
+    let mut model = LogModel::of(&it);
     let began = now();
     model.write(hung, "key", 31..35);
     model.transact(pinned, 0..1, End::StayOpen);
-    (model.log(hung).committed, model.log(pinned).committed) = (Some(0), Some(0));
+    model.log(hung).committed = Some(0);
+    model.log(pinned).committed = Some(0);
     let worker = start_worker(&it, 0);
     eventually("the handler is called", || handler.unanswered() > 0);
     let behind = worker.until("both tasks have begun, and one is behind", |sample| {
@@ -189,7 +195,8 @@ fn time_lag_grows_behind_a_hanging_handler_and_an_open_transaction() {
 fn a_loss_is_reported_across_kills_until_it_is_acknowledged() {
     let kafka = Kafka::shared();
     let it = TestPipeline::on(kafka, &TopologyBuilder::new(kafka, 1));
-    let (source, mut model) = ((it.source(), 0), LogModel::of(&it));
+    let source = (it.source(), 0);
+    let mut model = LogModel::of(&it);
     model.write(source, "key", 0..20);
     model.commit(&[(source, 5)]);
     kafka.delete_before(it.source(), 0, 12);
@@ -263,7 +270,8 @@ fn the_series_of_a_revoked_partition_disappear_at_the_next_scrape() {
     first.latest();
     eventually("the first exports all", || exported(&first).len() == 4);
 
-    let (second, mut taken) = (start_worker(&it, 1), BTreeSet::new());
+    let second = start_worker(&it, 1);
+    let mut taken = BTreeSet::new();
     eventually("the second exports its half", || {
         taken = exported(&second);
         taken.len() == 2

@@ -199,7 +199,8 @@ fn produce(test: &TestPipeline, jobs: usize) {
             .map(|number| (number.to_string(), format!("{number:<VALUE_BYTES$}")))
             .collect();
         let records = texts.iter().map(|(key, value)| {
-            let (key, value) = (Some(key.as_bytes()), Some(value.as_bytes()));
+            let key = Some(key.as_bytes());
+            let value = Some(value.as_bytes());
             (key, value, OwnedHeaders::new())
         });
         let partition = Some(partition.try_into().unwrap());

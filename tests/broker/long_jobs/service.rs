@@ -57,7 +57,8 @@ pub(super) struct Service {
 impl Service {
     pub(super) fn start() -> Self {
         let listener = runtime().block_on(TcpListener::bind("127.0.0.1:0"));
-        let (listener, jobs) = (listener.unwrap(), Shared::default());
+        let listener = listener.unwrap();
+        let jobs = Shared::default();
         let url = format!("http://{}/jobs", listener.local_addr().unwrap());
         let router = Router::new()
             .route("/jobs", post(accept))
@@ -89,7 +90,8 @@ impl Service {
 
 async fn accept(State(jobs): State<Shared>, headers: HeaderMap, value: Bytes) -> Response {
     let jobs = &mut *jobs.lock().unwrap();
-    let (id, counts) = (headers["idempotency-key"].as_bytes(), &mut jobs.counts);
+    let id = headers["idempotency-key"].as_bytes();
+    let counts = &mut jobs.counts;
     let index = *jobs.by_operation_id.entry(id.to_vec()).or_insert_with(|| {
         jobs.all.push(Job {
             result: value.split(|byte| *byte == b' ').next().unwrap().to_vec(),
@@ -106,7 +108,8 @@ async fn accept(State(jobs): State<Shared>, headers: HeaderMap, value: Bytes) ->
 
 async fn poll(State(jobs): State<Shared>, Path(index): Path<usize>) -> Response {
     let jobs = &mut *jobs.lock().unwrap();
-    let (job, counts) = (&mut jobs.all[index], &mut jobs.counts);
+    let job = &mut jobs.all[index];
+    let counts = &mut jobs.counts;
     counts.polled += usize::from(job.polled_in.replace(jobs.round) != Some(jobs.round));
     if index >= counts.ended {
         return StatusCode::ACCEPTED.into_response();

@@ -47,7 +47,8 @@ pub(super) struct Commands<'a> {
 impl<'a> Commands<'a> {
     /// `request` is the id of an answered control request.
     pub(super) fn new(shop: &'a Shop, request: &str) -> Self {
-        let (files, source) = (TempDir::new().unwrap(), shop.orders.source());
+        let files = TempDir::new().unwrap();
+        let source = shop.orders.source();
         let file = |name: &str, content: String| {
             let path = files.path().join(name);
             std::fs::write(&path, content).unwrap();
@@ -117,7 +118,8 @@ impl<'a> Commands<'a> {
     }
 
     fn read_with(&self, command: &Definition, depth: Depth, transcript: &Transcript) {
-        let (name, base) = (&command.name, self.base(command));
+        let name = &command.name;
+        let base = self.base(command);
         let flags = command.flags.iter().map(String::as_str);
         let flags = flags.filter(|flag| !SEPARATE_FLAGS.contains(flag));
         let flags: Vec<_> = flags.map(str::to_owned).collect();
@@ -230,7 +232,8 @@ fn definitions(name: &str) -> Vec<Definition> {
         flags: Vec::new(),
         options: Vec::new(),
     };
-    let (mut section, mut all) = ("", Vec::new());
+    let mut section = "";
+    let mut all = Vec::new();
     for line in help.lines().filter(|line| !line.trim().is_empty()) {
         let head = line.trim().split("  ").next().unwrap();
         let long = head.split([' ', '[']).find(|word| word.starts_with("--"));

@@ -18,10 +18,8 @@ fn post(shop: &Shop, route: &str, body: &Value) -> Value {
 
 #[test]
 fn lists_name_tenants_and_blockers_and_a_selection_follows_its_record() {
-    let (shop, none) = (
-        Shop::with("while-retrying = 'park'", "item", &["30m", "1h"]),
-        json!({}),
-    );
+    let shop = Shop::with("while-retrying = 'park'", "item", &["30m", "1h"]);
+    let none = json!({});
     shop.send(&[("broken", 1), ("flaky", 1), ("flaky", 2)]);
     let worker = shop.orders.run(0);
     shop.admin.await_ready();
@@ -33,7 +31,8 @@ fn lists_name_tenants_and_blockers_and_a_selection_follows_its_record() {
         key()["held_count"] == 1 && letter(&none).is_object()
     });
 
-    let (first, blocker) = (waiting(), key()["blocker"].take());
+    let first = waiting();
+    let blocker = key()["blocker"].take();
     let group = post("dead-letters/groups", &none)["by"]["tenant"][0].take();
     let of_group = letter(&json!({ "filter": { "group": [group["id"]] } }));
     let search = |tenant| {
@@ -88,7 +87,8 @@ fn a_tenant_that_repeats_a_masked_field_is_hidden_in_the_lists_of_all_pipelines(
     eventually("it is dead", || shop.stdout("dlq ls").contains("***"));
     assert_eq!(worker.end().code(), Some(0));
 
-    let (name, source) = (&shop.orders.pipeline.name, shop.orders.source());
+    let name = &shop.orders.pipeline.name;
+    let source = shop.orders.source();
     let other = format!(
         "[pipeline.other]\nsource = '{source}'\nstart = 'latest'\nhandler.passthrough = {{}}\nretry.tiers = []\n[http]"
     );

@@ -22,7 +22,9 @@ pub(super) struct Routes<'a> {
 
 impl<'a> Routes<'a> {
     pub(super) fn new(shop: &'a Shop) -> Self {
-        let (_, document) = (shop.admin).call("ada", "GET /api/v1/openapi.json", &json!({}));
+        let (_, document) = shop
+            .admin
+            .call("ada", "GET /api/v1/openapi.json", &json!({}));
         let mut all = Vec::new();
         for (path, methods) in document["paths"].as_object().unwrap() {
             let path = path.replace("{pipeline}", &shop.orders.pipeline.name);
@@ -46,7 +48,8 @@ impl<'a> Routes<'a> {
             };
             let flags = route.fields().filter(is_flag);
             let flags: Vec<Field> = flags.map(|(name, _)| (name.clone(), json!(true))).collect();
-            let (request, base) = (&route.request, self.base(route));
+            let request = &route.request;
+            let base = self.base(route);
             let mut replies = self.call(route, &base, &[], transcript);
             for extras in [flags, filters(route)] {
                 if !extras.is_empty() {
@@ -100,7 +103,8 @@ impl<'a> Routes<'a> {
 
     /// The fields that select a record.
     fn base(&self, route: &Route) -> Vec<Field> {
-        let (case, source) = (self.shop.case(0), self.shop.orders.source());
+        let case = self.shop.case(0);
+        let source = self.shop.orders.source();
         let filter = match route.request.rsplit('/').take(2).collect::<Vec<_>>()[..] {
             ["resend", _] => json!({ "origin": format!("{source}/0/3-4") }),
             [_, "waiting"] => json!({ "origin": source }),

@@ -36,8 +36,9 @@ impl Shop {
     }
 
     pub(super) fn with(order: &str, masked: &str, tiers: &[&str]) -> Self {
-        let (handler, admin, open_port) =
-            (serve(respond), AdminPort::new(), Probes::on_free_port());
+        let handler = serve(respond);
+        let admin = AdminPort::new();
+        let open_port = Probes::on_free_port();
         let draft = TopologyBuilder::new(Kafka::shared(), 1)
             .http(&handler.url)
             .tiers(tiers)
@@ -83,7 +84,9 @@ impl Shop {
                 headers.clone(),
             )
         });
-        (self.orders.kafka).produce_with_headers(self.orders.source(), None, records);
+        self.orders
+            .kafka
+            .produce_with_headers(self.orders.source(), None, records);
     }
 
     /// Returns the exit code, stdout and stderr.

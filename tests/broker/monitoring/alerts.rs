@@ -110,7 +110,8 @@ const A_DAY_OF_WAITING: Changes = &[
 
 #[test]
 fn each_alert_fires_alone_in_its_case_and_a_day_of_waiting_fires_none() {
-    let (scrape, rules) = (healthy_scrape(), read(RULES));
+    let scrape = healthy_scrape();
+    let rules = read(RULES);
     let mut cases = vec![case(&scrape, "a day of waiting", 24 * 60, A_DAY_OF_WAITING)];
     cases.extend(
         SILENT
@@ -148,10 +149,8 @@ fn each_alert_fires_alone_in_its_case_and_a_day_of_waiting_fires_none() {
 
     for (name, changes) in BRIDGED {
         let mut case = case(&scrape, &format!("Redrive{name}"), MINUTES, changes);
-        let (checks, fires) = (
-            case["promql_expr_test"].as_array_mut().unwrap(),
-            "count(ALERTS{alertstate='firing'})",
-        );
+        let checks = case["promql_expr_test"].as_array_mut().unwrap();
+        let fires = "count(ALERTS{alertstate='firing'})";
         checks.extend(
             (0..9).map(|minute| check(fires, minute, &[json!({ "labels": "{}", "value": 1 })])),
         );

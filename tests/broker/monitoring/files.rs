@@ -75,11 +75,9 @@ fn every_panel_has_a_description_and_uses_the_variables() {
 
 #[test]
 fn every_alert_has_a_runbook_whose_commands_exist() {
-    let (rules, index, mut commands) = (
-        read(RULES),
-        read("docs/runbooks/README.md"),
-        BTreeSet::new(),
-    );
+    let rules = read(RULES);
+    let index = read("docs/runbooks/README.md");
+    let mut commands = BTreeSet::new();
     for (name, rule) in alerts_of(&rules) {
         let page = read(between(rule, "runbook_url: ", "\n").next().expect(name));
         assert!(

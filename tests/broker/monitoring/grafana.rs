@@ -68,7 +68,8 @@ pub(super) fn dashboard(name: &str) -> Value {
     let file = format!("helm/dashboards/{name}.toml");
     let source: Dashboard =
         toml::from_str(&read(&file)).unwrap_or_else(|error| panic!("{file}: {error}"));
-    let (mut panels, mut y) = (Vec::new(), 0);
+    let mut panels = Vec::new();
+    let mut y = 0;
     for row in &source.row {
         panels.push(json!({
             "id": panels.len() + 1, "type": "row", "title": row.title, "collapsed": false, "panels": [],

@@ -96,7 +96,8 @@ pub(super) struct Prometheus {
 impl Prometheus {
     /// Starts a server that scrapes `targets` as the job `redrive`.
     pub(super) fn start(targets: &[&str]) -> Self {
-        let (folder, at) = (TempDir::new().unwrap(), Probes::on_free_port());
+        let folder = TempDir::new().unwrap();
+        let at = Probes::on_free_port();
         let job = json!({ "job_name": "redrive", "scrape_interval": "1s", "static_configs": [{ "targets": targets }] });
         let config = folder.path().join("prometheus.yml");
         std::fs::write(&config, json!({ "scrape_configs": [job] }).to_string()).unwrap();

@@ -31,7 +31,8 @@ pub(super) struct Run {
 impl Run {
     /// Creates the topics and the topology file, but starts no process.
     pub(super) fn new() -> Self {
-        let (kafka, probes) = (Kafka::shared(), Probes::on_free_port());
+        let kafka = Kafka::shared();
+        let probes = Probes::on_free_port();
         let draft = TopologyBuilder::new(kafka, 1)
             .tiers(&["1s", "30m"])
             .order(ORDER)
@@ -124,7 +125,8 @@ impl Run {
 /// Serves the metrics of a pipeline with `sources` that has one uncopied record, and also lists the
 /// `missing` topics. Returns the first scrape that has the record's expiry.
 pub(super) fn page_with_sources(missing: &[&str]) -> (Probes, Binary, String) {
-    let (kafka, probes) = (Kafka::shared(), Probes::on_free_port());
+    let kafka = Kafka::shared();
+    let probes = Probes::on_free_port();
     let draft = TopologyBuilder::new(kafka, 1).sources();
     let topic = draft.one_of_sources("a");
     kafka.create(&topic, 1, &[]);

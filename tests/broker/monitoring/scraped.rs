@@ -60,7 +60,8 @@ fn guard_verdicts_client_statistics_and_the_topology_hash_are_exported() {
 
 #[test]
 fn every_query_has_data_and_every_family_is_documented() {
-    let (run, page) = (Run::new(), Probes::on_free_port());
+    let run = Run::new();
+    let page = Probes::on_free_port();
     let _page = run.start(&["page", "--listen", page.address()]);
     let (http, _http_worker) = http_pipeline_with_tenants();
     let (sources, _sources_page, of_sources) = page_with_sources(&["missing"]);
@@ -160,7 +161,8 @@ fn every_query_has_data_and_every_family_is_documented() {
 /// Only an HTTP handler has a concurrency limit. The handler is down, and the second record is
 /// deferred for its tenant's rate.
 fn http_pipeline_with_tenants() -> (Probes, Binary) {
-    let (kafka, probes) = (Kafka::shared(), Probes::on_free_port());
+    let kafka = Kafka::shared();
+    let probes = Probes::on_free_port();
     let url = format!("http://{}/", Probes::on_free_port().address());
     let draft = TopologyBuilder::new(kafka, 1)
         .http(&url)

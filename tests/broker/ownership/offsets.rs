@@ -13,7 +13,8 @@ pub(super) fn regressions(kafka: &Kafka, pipeline: &Pipeline, records: usize) ->
     let mut count = 0;
     // An open transaction of another test hides the end of the log.
     eventually("the last commit is visible", || {
-        let (log, mut latest) = (kafka.read("__consumer_offsets"), BTreeMap::new());
+        let log = kafka.read("__consumer_offsets");
+        let mut latest = BTreeMap::new();
         count = log
             .iter()
             .filter_map(|record| commit(record, &pipeline.group))
@@ -29,7 +30,8 @@ pub(super) fn regressions(kafka: &Kafka, pipeline: &Pipeline, records: usize) ->
 
 /// The topic, partition and offset, if the record is an offset commit of `group`.
 fn commit<'a>(record: &'a FetchedRecord, group: &str) -> Option<(&'a str, i32, i64)> {
-    let (mut key, mut value) = (record.key.as_deref()?, record.value.as_deref()?);
+    let mut key = record.key.as_deref()?;
+    let mut value = record.value.as_deref()?;
     // Higher key versions hold group metadata.
     if key.get_i16() > 1 || string(&mut key) != group {
         return None;

@@ -14,7 +14,8 @@ use crate::topology::TopologyBuilder;
 
 #[test]
 fn avro_keys_are_shown_and_matched_decoded() {
-    let (kafka, registry) = (Kafka::shared(), Stub::start());
+    let kafka = Kafka::shared();
+    let registry = Stub::start();
     [7, 8]
         .into_iter()
         .for_each(|id| registry.has(id, r#""string""#));
@@ -25,7 +26,8 @@ fn avro_keys_are_shown_and_matched_decoded() {
     let draft = draft
         .tiers(&["1s"])
         .order("guard = \"contiguous\"\nversion.json = \"/v\"\nfirst = 1\ngap-timeout = \"1h\"");
-    let (pipeline, text) = (draft.create(kafka).pipelines.remove(0), draft.text(kafka));
+    let pipeline = draft.create(kafka).pipelines.remove(0);
+    let text = draft.text(kafka);
     // `c` has two schemas, and `b` waits for version 2.
     let records = [
         (7, "b", r#"{"v":1}"#),
@@ -99,7 +101,8 @@ fn json_and_connect_keys_are_listed_and_found_by_their_field() {
         ("unwrap", "'connect'", &*wrapped),
         ("decode-key", "'json'", KEY),
     ] {
-        let (kafka, runtime) = (Kafka::shared(), Runtime::new().unwrap());
+        let kafka = Kafka::shared();
+        let runtime = Runtime::new().unwrap();
         let server = runtime.block_on(Server::start(|_| async { answer(503, &[], b"") }));
         let draft = TopologyBuilder::new(kafka, 1)
             .http(&server.url)
@@ -107,7 +110,8 @@ fn json_and_connect_keys_are_listed_and_found_by_their_field() {
             .key(setting, value)
             .tiers(&["20m"])
             .order("while-retrying = 'park'");
-        let (pipeline, text) = (draft.create(kafka).pipelines.remove(0), draft.text(kafka));
+        let pipeline = draft.create(kafka).pipelines.remove(0);
+        let text = draft.text(kafka);
         let records = ["no JSON", "{}"].map(|value| (Some(key.as_bytes()), Some(value.as_bytes())));
         kafka.produce(&draft.source_topic(), Some(0), &records);
         let _process = Binary::run(&text, 0);
@@ -132,7 +136,9 @@ fn json_and_connect_keys_are_listed_and_found_by_their_field() {
 
 #[test]
 fn fields_of_an_avro_key_filter_and_route_retried_and_held_records_and_tombstones() {
-    let (kafka, registry, runtime) = (Kafka::shared(), Stub::start(), Runtime::new().unwrap());
+    let kafka = Kafka::shared();
+    let registry = Stub::start();
+    let runtime = Runtime::new().unwrap();
     registry.has(
         1,
         r#"{"type":"record","name":"K","fields":[{"name":"id","type":"string"}]}"#,

@@ -36,7 +36,9 @@ fn send(draft: &TopologyBuilder, records: impl IntoIterator<Item = (u32, String,
 #[test]
 fn records_with_uncached_schemas_survive_a_registry_outage_and_a_restart() {
     const RECORDS: u32 = 10_000;
-    let (kafka, registry, probes) = (Kafka::shared(), Stub::start(), Probes::on_free_port());
+    let kafka = Kafka::shared();
+    let registry = Stub::start();
+    let probes = Probes::on_free_port();
     (0..20).for_each(|id| registry.has(id, SCHEMA));
     registry.fails(Fault::Status(503));
     let draft = TopologyBuilder::new(kafka, 4).registry(
@@ -47,7 +49,8 @@ fn records_with_uncached_schemas_survive_a_registry_outage_and_a_restart() {
         .key("decode", "\"avro\"")
         .order("guard = \"latest\"\nversion.avro = \"rev\"")
         .listen(probes.address());
-    let (pipeline, text) = (draft.create(kafka).pipelines.remove(0), draft.text(kafka));
+    let pipeline = draft.create(kafka).pipelines.remove(0);
+    let text = draft.text(kafka);
     send(
         &draft,
         (0..RECORDS).map(|number| (number % 20, number.to_string(), 1)),
@@ -111,7 +114,9 @@ fn records_with_uncached_schemas_survive_a_registry_outage_and_a_restart() {
 
 #[test]
 fn a_gap_does_not_time_out_while_its_record_waits_for_a_schema_and_held_records_wait_too() {
-    let (kafka, registry, probes) = (Kafka::shared(), Stub::start(), Probes::on_free_port());
+    let kafka = Kafka::shared();
+    let registry = Stub::start();
+    let probes = Probes::on_free_port();
     [1, 2].into_iter().for_each(|id| registry.has(id, SCHEMA));
     let draft = TopologyBuilder::new(kafka, 1)
         .registry(&registry.url, "")

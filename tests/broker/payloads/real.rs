@@ -59,18 +59,14 @@ fn handler(runtime: &Runtime) -> Server {
 
 #[test]
 fn avro_is_ordered_handled_as_json_encoded_as_avro_and_copied_unchanged() {
-    let (kafka, registry, runtime) = (
-        Kafka::shared(),
-        RealRegistry::shared(),
-        Runtime::new().unwrap(),
-    );
+    let kafka = Kafka::shared();
+    let registry = RealRegistry::shared();
+    let runtime = Runtime::new().unwrap();
     registry.register("buyer", "AVRO", BUYER, &[]);
     let id = registry.register("orders-value", "AVRO", ORDER, &[("shop.Buyer", "buyer")]);
     let key = framed(registry.register("orders-key", "AVRO", KEY, &[]), &long(3));
-    let (receipt, handler) = (
-        registry.register("receipts", "AVRO", RECEIPT, &[]),
-        handler(&runtime),
-    );
+    let receipt = registry.register("receipts", "AVRO", RECEIPT, &[]);
+    let handler = handler(&runtime);
     let draft = TopologyBuilder::new(kafka, 1)
         .registry(&registry.url, "unknown-schema-after = \"2s\"")
         .tiers(&["1s"]);
@@ -86,7 +82,8 @@ fn avro_is_ordered_handled_as_json_encoded_as_avro_and_copied_unchanged() {
     let draft = draft.order(
         "guard = \"latest\"\nversion.avro = \"at\"\nkey.avro = \"buyer.id\"\nco-partitioned = true",
     );
-    let (pipeline, text) = (draft.create(kafka).pipelines.remove(0), draft.text(kafka));
+    let pipeline = draft.create(kafka).pipelines.remove(0);
+    let text = draft.text(kafka);
     let orders = [
         ("new", "a", 9_999),
         ("old", "a", 8_999),
@@ -204,12 +201,14 @@ fn avro_is_ordered_handled_as_json_encoded_as_avro_and_copied_unchanged() {
 
 #[test]
 fn an_unknown_schema_dead_letter_is_replayed_unchanged_once_the_schema_exists() {
-    let (kafka, registry) = (Kafka::shared(), Stub::start());
+    let kafka = Kafka::shared();
+    let registry = Stub::start();
     let draft = TopologyBuilder::new(kafka, 1)
         .registry(&registry.url, "unknown-schema-after = \"0s\"")
         .key("decode", "\"avro\"");
     let draft = draft.key("identity.operation-id.avro", "\"\"");
-    let (pipeline, text) = (draft.create(kafka).pipelines.remove(0), draft.text(kafka));
+    let pipeline = draft.create(kafka).pipelines.remove(0);
+    let text = draft.text(kafka);
     let value = framed(7, &counted("o-1"));
     send(&draft, std::slice::from_ref(&value));
     let process = Binary::run(&text, 0);
@@ -236,7 +235,8 @@ fn an_unknown_schema_dead_letter_is_replayed_unchanged_once_the_schema_exists() 
 
 #[test]
 fn protobuf_and_json_with_a_schema_reach_the_handler_as_json() {
-    let (kafka, registry) = (Kafka::shared(), RealRegistry::shared());
+    let kafka = Kafka::shared();
+    let registry = RealRegistry::shared();
     let proto = r#"syntax = "proto3"; message Order { string order_id = 1; int64 rev = 2; bool paid = 3; }"#;
     let in_protobuf = framed(
         registry.register("in-protobuf", "PROTOBUF", proto, &[]),
@@ -280,7 +280,8 @@ fn protobuf_and_json_with_a_schema_reach_the_handler_as_json() {
 
 #[test]
 fn an_output_schema_is_registered_only_if_allowed_and_can_be_selected_by_id() {
-    let (kafka, registry) = (Kafka::shared(), RealRegistry::shared());
+    let kafka = Kafka::shared();
+    let registry = RealRegistry::shared();
     let base = TopologyBuilder::new(kafka, 1)
         .registry(&registry.url, "")
         .key("encode", "\"avro\"");

@@ -26,7 +26,8 @@ struct Sample {
 
 #[test]
 fn records_from_the_python_serializers_reach_the_handler_as_the_same_json() {
-    let (kafka, registry) = (Kafka::shared(), RealRegistry::shared());
+    let kafka = Kafka::shared();
+    let registry = RealRegistry::shared();
     let drafts = ["avro", "json-schema", "protobuf"].map(|format| {
         TopologyBuilder::new(kafka, 1)
             .registry(&registry.url, "")

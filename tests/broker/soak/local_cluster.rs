@@ -119,7 +119,8 @@ impl Numbers {
     fn committed(&self) -> bool {
         self.producer.begin_transaction().unwrap();
         for number in self.next..self.next + BATCH {
-            let (key, value) = (number.to_string(), number.to_string());
+            let key = number.to_string();
+            let value = number.to_string();
             let record = BaseRecord::to(TOPIC).key(&key).payload(&value);
             self.producer
                 .send(record)

@@ -96,7 +96,8 @@ fn out_of_order_commits_with_a_slow_tail_survive_kills_in_every_order_mode() {
 
         println!("{mode:?}\n{}", outcome.books.text);
         assert_eq!(outcome.done.kills, 4);
-        let (differences, surprises) = (&outcome.books.differences, &outcome.surprises);
+        let differences = &outcome.books.differences;
+        let surprises = &outcome.surprises;
         assert!(
             outcome.is_clean(),
             "{mode:?}: {differences:?} {surprises:?}"
@@ -116,7 +117,8 @@ fn assert_newest_rows(mode: Mode) {
     let outcome = play(&Subject::Redrive, mode, faults);
 
     println!("{mode:?}\n{}", outcome.books.text);
-    let (differences, surprises) = (&outcome.books.differences, &outcome.surprises);
+    let differences = &outcome.books.differences;
+    let surprises = &outcome.surprises;
     assert!(outcome.is_clean(), "{differences:?} {surprises:?}");
     assert_eq!(outcome.done.kills, kills + long_kills);
 }

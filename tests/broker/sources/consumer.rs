@@ -37,8 +37,13 @@ fn returned(scene: &Scene, number: usize) -> FetchedRecord {
 
 fn dead_letter(scene: &Scene, case: &str) -> FetchedRecord {
     let case = format!("{}/0/{case}", scene.topic("dlt"));
-    let find =
-        || (scene.test.dead_letters().into_iter()).find(|it| it.text("redrive-case") == case);
+    let find = || {
+        scene
+            .test
+            .dead_letters()
+            .into_iter()
+            .find(|it| it.text("redrive-case") == case)
+    };
     eventually(&case, || find().is_some());
     find().unwrap()
 }
@@ -88,9 +93,11 @@ fn a_plain_copy_goes_through_a_retry_a_dead_letter_and_a_replay() {
 
 #[test]
 fn a_share_group_failure_gets_its_payload_from_its_origin() {
-    let (scene, orders) = (scene(), Kafka::shared().topic("orders", 1));
+    let scene = scene();
+    let orders = Kafka::shared().topic("orders", 1);
     let fail = |group: &str, topic: &str, partition: i32, offset: i64| {
-        let (partition, offset) = (partition.to_string(), offset.to_string());
+        let partition = partition.to_string();
+        let offset = offset.to_string();
         let headers = [
             ("__dlq.errors.group", group),
             ("__dlq.errors.topic", topic),

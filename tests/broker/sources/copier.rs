@@ -21,13 +21,17 @@ fn draft() -> TopologyBuilder {
 fn fill(scene: &Scene, topic: &str, partition: Option<i32>, count: usize) {
     let keys = Vec::from_iter((0..count).map(|it| it.to_string()));
     let records = keys.iter().map(|it| (Some(it.as_bytes()), Some(&b"v"[..])));
-    (scene.test.kafka).produce(&scene.topic(topic), partition, &Vec::from_iter(records));
+    scene
+        .test
+        .kafka
+        .produce(&scene.topic(topic), partition, &Vec::from_iter(records));
 }
 
 /// Waits for this many copies, and returns their origins as `topic/partition/offset`, by the last
 /// part of the topic's name.
 fn copies(scene: &Scene, count: usize) -> Vec<String> {
-    let (kafka, input) = (scene.test.kafka, scene.test.source());
+    let kafka = scene.test.kafka;
+    let input = scene.test.source();
     eventually("the copies are committed", || kafka.count(input) >= count);
     let origins = kafka.read(input).into_iter().map(|copy| {
         let part = |name| copy.text(&format!("redrive-origin-{name}"));
@@ -65,7 +69,10 @@ fn a_new_topic_and_a_new_partition_start_at_their_beginning() {
 #[test]
 fn an_older_topic_that_a_changed_list_takes_in_follows_start() {
     let scene = Scene::new(draft().start("\"latest\""), &[("a1", 1), ("b", 1)]);
-    let narrow = (scene.test.text).replace(&scene.topic("*"), &scene.topic("a*"));
+    let narrow = scene
+        .test
+        .text
+        .replace(&scene.topic("*"), &scene.topic("a*"));
     assert_eq!(run(&narrow).end().code(), Some(0));
     scene.test.kafka.create(&scene.topic("a2"), 1, &[]);
     fill(&scene, "a2", None, 1);
@@ -81,13 +88,15 @@ fn kills_and_a_takeover_double_and_lose_no_copy() {
     let written = || scene.test.kafka.read_uncommitted(scene.test.source()).len();
     for _ in 0..2 {
         fill(&scene, "a", None, 300);
-        let (before, process) = (written(), scene.test.run(0));
+        let before = written();
+        let process = scene.test.run(0);
         eventually("copies are written", || written() > before);
         process.kill();
         scene.test.expire(0);
     }
     // One of the two kills hits the copier.
-    let (first, second) = (scene.test.run(0), scene.test.run(1));
+    let first = scene.test.run(0);
+    let second = scene.test.run(1);
     copies(&scene, 600);
     fill(&scene, "b", None, 300);
     first.kill();
@@ -126,7 +135,10 @@ fn a_producer_cannot_forge_an_origin() {
         all.insert(Header { key, value })
     });
     let record = (Some(&b"k"[..]), Some(&b"v"[..]), headers);
-    (scene.test.kafka).produce_with_headers(&scene.topic("a"), None, [record]);
+    scene
+        .test
+        .kafka
+        .produce_with_headers(&scene.topic("a"), None, [record]);
     let _process = scene.test.run(0);
     assert_eq!(copies(&scene, 1), ["a/0/0"]);
     let copy = &scene.test.kafka.read(scene.test.source())[0];
@@ -136,7 +148,8 @@ fn a_producer_cannot_forge_an_origin() {
 #[test]
 fn a_record_that_is_too_large_becomes_a_reference_in_its_place() {
     let scene = Scene::new(draft().property("compression.type", "'none'"), &[("a", 1)]);
-    let (kafka, input) = (scene.test.kafka, scene.test.source());
+    let kafka = scene.test.kafka;
+    let input = scene.test.source();
     // Without a fixed limit, the topic would wait for a higher one.
     let fixed = ".topics]\nconfig.input.'max.message.bytes' = 1114124";
     let _process = run(&scene.test.text.replace(".topics]", fixed));
@@ -154,7 +167,8 @@ fn a_record_that_is_too_large_becomes_a_reference_in_its_place() {
 #[test]
 fn a_record_that_fits_only_with_the_strong_codec_is_copied_whole() {
     let scene = Scene::new(draft(), &[("a", 1)]);
-    let (kafka, input) = (scene.test.kafka, scene.test.source());
+    let kafka = scene.test.kafka;
+    let input = scene.test.source();
     let _process = run(&scene.test.text);
     kafka.alter(&scene.topic("a"), "max.message.bytes", "9000000");
     // lz4 finds nothing in random letters, and zstd halves them.

@@ -22,10 +22,14 @@ fn uncopied_records_are_lag_by_topic_until_a_worker_has_handled_them() {
     scene.send("a", &[("k", "1"), ("k", "2"), ("k", "3")]);
     scene.send("b", &[("k", "4")]);
     let group = &scene.test.pipeline.policy.sources.as_ref().unwrap().group;
-    let consumer: BaseConsumer =
-        (client(kafka.bootstrap()).set("group.id", group).create()).unwrap();
+    let consumer: BaseConsumer = client(kafka.bootstrap())
+        .set("group.id", group)
+        .create()
+        .unwrap();
     let mut copied = TopicPartitionList::new();
-    (copied.add_partition_offset(&scene.topic("a"), 0, Offset::Offset(1))).unwrap();
+    copied
+        .add_partition_offset(&scene.topic("a"), 0, Offset::Offset(1))
+        .unwrap();
     eventually("the coordinator accepts the offset", || {
         consumer.commit(&copied, CommitMode::Sync).is_ok()
     });

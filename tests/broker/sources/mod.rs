@@ -35,8 +35,12 @@ impl Scene {
 
     /// Produces keys and values to a source topic.
     fn send(&self, topic: &str, records: &[(&str, &str)]) {
-        let bytes = (records.iter()).map(|it| (Some(it.0.as_bytes()), Some(it.1.as_bytes())));
-        (self.test.kafka).produce(&self.topic(topic), None, &Vec::from_iter(bytes));
+        let bytes = records
+            .iter()
+            .map(|it| (Some(it.0.as_bytes()), Some(it.1.as_bytes())));
+        self.test
+            .kafka
+            .produce(&self.topic(topic), None, &Vec::from_iter(bytes));
     }
 
     /// The exit code and the standard output of a subcommand.

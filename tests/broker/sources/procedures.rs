@@ -95,7 +95,8 @@ fn an_input_topic_with_unread_records_does_not_grow() {
     let mut scene = scene_with(1, "");
     send_revision(&scene, 1);
     work_until(&scene, 1);
-    let (kafka, input) = (scene.test.kafka, scene.test.source());
+    let kafka = scene.test.kafka;
+    let input = scene.test.source();
     write_to_partition(kafka, (input, 0), &kafka.read(input));
     scene.test.change(|mut draft| {
         draft.partitions = 3;
@@ -114,11 +115,14 @@ fn an_input_topic_with_unread_records_does_not_grow() {
 /// Recreates all topics, which deletes the groups' offsets, and copies as many records of each
 /// partition as `keep` returns for its topic, number and length. Source offsets change.
 fn mirror(scene: &Scene, keep: impl Fn(&str, i32, usize) -> usize) {
-    let (test, kafka, pipeline) = (&scene.test, scene.test.kafka, &scene.test.pipeline);
+    let test = &scene.test;
+    let kafka = scene.test.kafka;
+    let pipeline = &scene.test.pipeline;
     let sources = [(scene.topic("a"), 1), (scene.topic("b"), 3)];
     let own = [&pipeline.state, &pipeline.cases, &pipeline.control];
     let own = own.into_iter().chain([&pipeline.replay]);
-    let topics = (own.map(|it| it.name.as_str()))
+    let topics = own
+        .map(|it| it.name.as_str())
         .chain([test.source(), test.dlq(), test.output()])
         .chain(pipeline.tiers.iter().map(|it| it.topic.name.as_str()))
         .chain(sources.iter().map(|it| it.0.as_str()));
@@ -217,7 +221,8 @@ fn a_start_group_with_a_waiting_retry_is_refused() {
     let old = draft().tiers(&["1h"]).http(&handler.url);
     let old = TestPipeline::of(&old.source(&scene.topic("a")));
     scene.send("a", &[("k", "1")]);
-    let (process, tier) = (old.run(0), old.pipeline.tiers[0].topic.name.as_str());
+    let process = old.run(0);
+    let tier = old.pipeline.tiers[0].topic.name.as_str();
     eventually("the retry waits", || kafka.count(tier) == 1);
     assert_eq!(process.end().code(), Some(0));
     let start = format!("{{ group = {:?} }}", old.pipeline.group);
@@ -282,7 +287,8 @@ fn stop_cleanly(old: &TestPipeline, mut process: Binary) {
 
 #[test]
 fn two_pipelines_move_to_sources_under_load() {
-    let (kafka, handler) = (Kafka::shared(), flaky_handler());
+    let kafka = Kafka::shared();
+    let handler = flaky_handler();
     let draft = || {
         let draft = TopologyBuilder::new(kafka, 2).dynamic().without_output();
         let draft = draft.order(BY_OFFSET).tiers(&["1s"]).http(&handler.url);
@@ -291,7 +297,9 @@ fn two_pipelines_move_to_sources_under_load() {
     let mut scene = Scene::new(draft(), &[("a", 1), ("b", 3)]);
     let old = TOPICS.map(|it| TestPipeline::of(&draft().source(&scene.topic(it))));
     let groups = old.each_ref().map(|it| it.pipeline.group.as_str());
-    (scene.test).change(|draft| draft.start(&format!("{{ group = {groups:?} }}")));
+    scene
+        .test
+        .change(|draft| draft.start(&format!("{{ group = {groups:?} }}")));
 
     let sent = AtomicUsize::new(0);
     let await_revision = |revision: usize| {
@@ -303,7 +311,8 @@ fn two_pipelines_move_to_sources_under_load() {
     let process = thread::scope(|scope| {
         // The producer stops when this closure ends, also by a panic.
         let (_running, stop) = mpsc::channel::<()>();
-        let (scene, sent) = (&scene, &sent);
+        let scene = &scene;
+        let sent = &sent;
         scope.spawn(move || {
             while stop.try_recv() == Err(TryRecvError::Empty) {
                 send_revision(scene, sent.fetch_add(1, Ordering::SeqCst) + 1);
@@ -315,7 +324,8 @@ fn two_pipelines_move_to_sources_under_load() {
         for (old, process) in old.iter().zip(processes) {
             stop_cleanly(old, process);
         }
-        let (process, stopped_at) = (scene.test.run(0), sent.load(Ordering::SeqCst));
+        let process = scene.test.run(0);
+        let stopped_at = sent.load(Ordering::SeqCst);
         await_revision(stopped_at + 1);
         process
     });

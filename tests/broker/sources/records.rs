@@ -18,7 +18,8 @@ fn draft() -> TopologyBuilder {
 
 fn two_topics(draft: TopologyBuilder) -> (Scene, String, String) {
     let scene = Scene::new(draft, &[("a", 1), ("b", 1)]);
-    let (a, b) = (scene.topic("a"), scene.topic("b"));
+    let a = scene.topic("a");
+    let b = scene.topic("b");
     (scene, a, b)
 }
 
@@ -51,7 +52,9 @@ fn send_again(scene: &Scene, command: &str) -> Value {
 fn a_replay_selects_a_topic_and_is_ordered_only_among_its_keys() {
     let (mut scene, a, b) = two_topics(draft());
     let healthy = scene.test.draft.clone();
-    (scene.test).change(|draft| draft.fail("k", None, "permanent"));
+    scene
+        .test
+        .change(|draft| draft.fail("k", None, "permanent"));
     scene.send("a", &[("k", "a1")]);
     scene.send("b", &[("other", "b0"), ("k", "b1")]);
     let process = scene.test.run(0);

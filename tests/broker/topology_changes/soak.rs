@@ -18,13 +18,15 @@ fn with_name(it: &TestPipeline, role: &str, topic: &str) -> String {
 
 /// Commits the pipeline's offsets for `group` without their metadata, as Kafka's tools do.
 fn copy_offsets_to(it: &TestPipeline, group: &str) {
-    let (pipeline, mut list) = (&it.pipeline, TopicPartitionList::new());
+    let pipeline = &it.pipeline;
+    let mut list = TopicPartitionList::new();
     for (lane, offset) in pipeline
         .policy
         .topic_lanes()
         .zip(committed(it.kafka, pipeline))
     {
-        let (topic, offset) = (pipeline.topic_of(lane), Offset::Offset(offset.unwrap()));
+        let topic = pipeline.topic_of(lane);
+        let offset = Offset::Offset(offset.unwrap());
         list.add_partition_offset(topic.as_str(), 0, offset)
             .unwrap();
     }

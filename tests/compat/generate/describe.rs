@@ -50,7 +50,8 @@ fn rare_records() -> Vec<Stored> {
     for (charge, going) in
         [(Charge::Accused(Offset(41)), Going::Stale), (Charge::Lethal(Offset(42)), Going::Holding(3))]
     {
-        let (doubt_held, suspect) = (Some(Offset(7)), Some(Offset(43)));
+        let doubt_held = Some(Offset(7));
+        let suspect = Some(Offset(43));
         let mark = CommitMark {
             sequence: Sequence(17),
             writer: WriterId(0xab),

@@ -78,7 +78,8 @@ fn a_released_offset_base_and_the_failed_offsets_are_restored() {
     assert_eq!(base.version(Offset(42)), Version(BASE + 42));
     assert_eq!(base.grown_at, Offset(0));
 
-    let (retry, dead_letter) = (BASE + 513, BASE + 514);
+    let retry = BASE + 513;
+    let dead_letter = BASE + 514;
     assert_eq!(
         attempts(&tasks, "unknown"),
         Some((Some(retry), vec![retry]))

@@ -50,7 +50,8 @@ fn texts(root: &Path, is_wanted: fn(&Path) -> bool) -> impl Iterator<Item = (Pat
 }
 
 fn broken_links(root: &Path) -> Vec<String> {
-    let (mut resolver, mut problems) = (Resolver::default(), Vec::new());
+    let mut resolver = Resolver::default();
+    let mut problems = Vec::new();
     for (page, text) in texts(root, is_markdown) {
         for link in Page::parse(&text).links {
             if link.text.contains("://") || link.text.starts_with("mailto:") {
@@ -90,7 +91,8 @@ fn mentions(line: &str) -> impl Iterator<Item = (&str, &str)> {
 }
 
 fn broken_mentions(root: &Path) -> Vec<String> {
-    let (mut resolver, mut problems) = (Resolver::default(), Vec::new());
+    let mut resolver = Resolver::default();
+    let mut problems = Vec::new();
     for (file, text) in texts(root, |file| !is_markdown(file)) {
         for (number, line) in (1..)
             .zip(text.lines())

@@ -284,7 +284,8 @@ async fn without_an_output_the_body_is_ignored() {
 
 #[tokio::test]
 async fn a_response_too_large_for_a_record_is_a_permanent_failure() {
-    let (limit, too_large) = (1024 * 1024, ReasonName::from_static("answer-too-large"));
+    let limit = 1024 * 1024;
+    let too_large = ReasonName::from_static("answer-too-large");
     let chunked = |size: usize| {
         let mut all = format!("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n{size:x}\r\n")
             .into_bytes();

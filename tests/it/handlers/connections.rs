@@ -75,7 +75,9 @@ async fn a_connection_that_the_server_has_just_closed_carries_no_request() {
     let (sender, answered) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         for stream in listener.incoming().take(3) {
-            let (mut stream, mut request, mut byte) = (stream.unwrap(), Vec::new(), [0]);
+            let mut stream = stream.unwrap();
+            let mut request = Vec::new();
+            let mut byte = [0];
             while !request.ends_with(b"the end") {
                 stream.read_exact(&mut byte).unwrap();
                 request.extend(byte);
@@ -91,7 +93,9 @@ async fn a_connection_that_the_server_has_just_closed_carries_no_request() {
     assert_eq!(deliver(&handler, b"the end").await, Outcome::done());
     // Some servers announce it with a response.
     let mut stream = answered.recv().unwrap();
-    (stream.write_all(b"HTTP/1.1 408 Request Timeout\r\ncontent-length: 0\r\n\r\n")).unwrap();
+    stream
+        .write_all(b"HTTP/1.1 408 Request Timeout\r\ncontent-length: 0\r\n\r\n")
+        .unwrap();
     assert_eq!(deliver(&handler, b"the end").await, Outcome::done());
 }
 
@@ -165,10 +169,8 @@ async fn a_missing_client_certificate_counts_as_not_sent() {
             vec![certificate],
             PrivateKeyDer::from_pem_file(fixture("server.key")).unwrap(),
         );
-    let (config, listener) = (
-        Arc::new(config.unwrap()),
-        TcpListener::bind("127.0.0.1:0").unwrap(),
-    );
+    let config = Arc::new(config.unwrap());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!(
         "https://localhost:{}/",
         listener.local_addr().unwrap().port()

@@ -38,10 +38,8 @@ type Seen = Arc<Mutex<Vec<usize>>>;
 /// A server whose behaviour depends on the number of the request, counted from 1.
 async fn server(does: fn(usize) -> Does) -> (String, Seen) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (url, seen) = (
-        format!("http://{}/pay", listener.local_addr().unwrap()),
-        Seen::default(),
-    );
+    let url = format!("http://{}/pay", listener.local_addr().unwrap());
+    let seen = Seen::default();
     let shared = Arc::clone(&seen);
     tokio::spawn(async move {
         for number in 0.. {
@@ -94,7 +92,8 @@ async fn serve(mut socket: TcpStream, number: usize, does: fn(usize) -> Does, se
 
 async fn echo(request: Request<RecvStream>, mut respond: SendResponse<Bytes>) {
     assert_eq!(request.headers()["idempotency-key"], "payments.in/3/42");
-    let (mut body, mut all) = (request.into_body(), Vec::new());
+    let mut body = request.into_body();
+    let mut all = Vec::new();
     while let Some(piece) = body.data().await {
         let piece = piece.unwrap();
         body.flow_control().release_capacity(piece.len()).unwrap();
@@ -141,7 +140,8 @@ async fn concurrent_calls_share_one_connection() {
 #[tokio::test]
 async fn a_request_with_large_headers_gets_its_own_connection() {
     let (url, seen) = server(|_| Does::Echo).await;
-    let (handler, mut large) = (handler(&url), envelope(None));
+    let handler = handler(&url);
+    let mut large = envelope(None);
     large.key = Some(vec![b'k'; 7_000].into());
     for envelope in [envelope(None), large.clone(), large] {
         assert!(matches!(

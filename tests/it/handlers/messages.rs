@@ -239,10 +239,8 @@ async fn edition_2_gives_an_output_the_headers_that_describe_the_response() {
                 .1,
         )
     };
-    let (json, copied) = (
-        "content-type: application/json",
-        source.map(|(name, value)| format!("{name}={value}")),
-    );
+    let json = "content-type: application/json";
+    let copied = source.map(|(name, value)| format!("{name}={value}"));
     assert_eq!(output(1, &[json], b"out").await, copied);
     assert_eq!(
         output(2, &[json], b"out").await,

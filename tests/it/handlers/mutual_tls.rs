@@ -25,10 +25,8 @@ fn certificate(name: &str) -> CertificateDer<'static> {
 
 /// Requires a certificate of the client CA, whose key was discarded.
 pub(crate) fn server_config() -> Arc<ServerConfig> {
-    let (mut roots, provider) = (
-        RootCertStore::empty(),
-        Arc::new(redrive_testkit::crypto_provider()),
-    );
+    let mut roots = RootCertStore::empty();
+    let provider = Arc::new(redrive_testkit::crypto_provider());
     roots.add(certificate("client-ca.pem")).unwrap();
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(&provider));
     let key = PrivateKeyDer::from_pem_file(fixture("server.key")).unwrap();
@@ -47,7 +45,8 @@ pub(super) fn serve() -> (String, Arc<Mutex<Option<CertificateDer<'static>>>>) {
         "https://localhost:{}/pay",
         listener.local_addr().unwrap().port()
     );
-    let (last, config) = (Arc::new(Mutex::new(None)), server_config());
+    let last = Arc::new(Mutex::new(None));
+    let config = server_config();
     let seen = Arc::clone(&last);
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
@@ -78,8 +77,10 @@ pub(crate) fn keys(prefix: &str, cert_file: &Path, key_file: &Path) -> String {
 
 #[tokio::test]
 async fn a_renewed_certificate_is_used_without_a_restart_once_its_key_is_there_too() {
-    let ((url, last), folder) = (serve(), tempfile::tempdir().unwrap());
-    let (cert_file, key_file) = (folder.path().join("tls.crt"), folder.path().join("tls.key"));
+    let (url, last) = serve();
+    let folder = tempfile::tempdir().unwrap();
+    let cert_file = folder.path().join("tls.crt");
+    let key_file = folder.path().join("tls.key");
     std::fs::copy(fixture("client-1.pem"), &cert_file).unwrap();
     std::fs::copy(fixture("client-1.key"), &key_file).unwrap();
     let handler = declared(&url, &keys("handler.http.", &cert_file, &key_file));

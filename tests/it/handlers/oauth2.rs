@@ -26,7 +26,8 @@ pub(crate) struct TokenServer {
 impl TokenServer {
     pub(crate) async fn start(expires_in: impl Into<Value>) -> Self {
         let expires_in = expires_in.into();
-        let (is_up, issued) = (Arc::new(AtomicBool::new(true)), AtomicUsize::new(0));
+        let is_up = Arc::new(AtomicBool::new(true));
+        let issued = AtomicUsize::new(0);
         let flag = Arc::clone(&is_up);
         let server = Server::start(move |_| {
             if !flag.load(Ordering::SeqCst) {
@@ -49,7 +50,8 @@ impl TokenServer {
 
     /// The `oauth2` key of a client.
     pub(crate) fn key(&self, more: &str) -> String {
-        let (url, file) = (&self.server.url, self.secret.path());
+        let url = &self.server.url;
+        let file = self.secret.path();
         format!(
             "oauth2 = {{ token-url = '{url}', client-id = 'shop', client-secret.file = {file:?} {more} }}"
         )
@@ -81,7 +83,8 @@ fn last_token(server: &Server) -> String {
 
 #[tokio::test]
 async fn concurrent_calls_share_one_token_request() {
-    let (tokens, server) = (TokenServer::start(3_600).await, rejecting("none").await);
+    let tokens = TokenServer::start(3_600).await;
+    let server = rejecting("none").await;
     let handler = tokens.client_of(
         &server,
         ", scopes = ['a', 'b'], parameters.audience = 'pay'",
@@ -104,7 +107,8 @@ async fn concurrent_calls_share_one_token_request() {
 
 #[tokio::test]
 async fn a_rejected_token_is_replaced_with_the_current_secret_and_the_call_is_repeated() {
-    let (tokens, server) = (TokenServer::start(3_600).await, rejecting("token-1").await);
+    let tokens = TokenServer::start(3_600).await;
+    let server = rejecting("token-1").await;
     let handler = tokens.client_of(&server, ", client-auth = 'body'");
     std::fs::write(&tokens.secret, "newer").unwrap();
     assert_eq!(deliver(&handler, b"{}").await, Outcome::done());
@@ -118,7 +122,8 @@ async fn a_rejected_token_is_replaced_with_the_current_secret_and_the_call_is_re
 
 #[tokio::test]
 async fn a_401_for_a_new_token_is_the_outcome_of_the_call() {
-    let (tokens, server) = (TokenServer::start(3_600).await, rejecting("token").await);
+    let tokens = TokenServer::start(3_600).await;
+    let server = rejecting("token").await;
     assert_eq!(cause(&tokens.client_of(&server, "")).await, status(401));
     assert_eq!(server.seen().len(), 2);
 }
@@ -139,7 +144,8 @@ async fn a_token_is_replaced_before_it_expires_without_being_rejected() {
 
 #[tokio::test]
 async fn while_the_token_server_is_down_calls_wait_and_do_not_reach_the_handler() {
-    let (tokens, server) = (TokenServer::start(3_600).await, rejecting("none").await);
+    let tokens = TokenServer::start(3_600).await;
+    let server = rejecting("none").await;
     let handler = tokens.client_of(&server, "");
     tokens.is_up.store(false, Ordering::SeqCst);
     let failure = failure(&handler).await;
@@ -161,7 +167,8 @@ async fn while_the_token_server_is_down_calls_wait_and_do_not_reach_the_handler(
 
 #[tokio::test]
 async fn handlers_with_the_same_settings_share_a_token() {
-    let (tokens, server) = (TokenServer::start(3_600).await, rejecting("none").await);
+    let tokens = TokenServer::start(3_600).await;
+    let server = rejecting("none").await;
     let handlers = ["", "", ", scopes = ['a']"].map(|more| tokens.client_of(&server, more));
     for (handler, number) in handlers.iter().zip([1, 1, 2]) {
         assert_eq!(deliver(handler, b"{}").await, Outcome::done());
@@ -333,7 +340,8 @@ async fn revoking(rejection: u16) -> (Server, Arc<AtomicUsize>) {
 
 #[tokio::test]
 async fn a_revocation_after_an_unauthorized_record_fails_no_call() {
-    let (tokens, (server, revoked)) = (TokenServer::start(86_400).await, revoking(401).await);
+    let tokens = TokenServer::start(86_400).await;
+    let (server, revoked) = revoking(401).await;
     let handler = tokens.client_of(&server, "");
     assert_eq!(cause(&handler).await, status(401));
     assert_eq!(deliver(&handler, b"[]").await, Outcome::done());
@@ -343,7 +351,8 @@ async fn a_revocation_after_an_unauthorized_record_fails_no_call() {
 
 #[tokio::test]
 async fn successes_at_another_service_do_not_keep_a_rejected_token() {
-    let (tokens, (server, revoked)) = (TokenServer::start(86_400).await, revoking(401).await);
+    let tokens = TokenServer::start(86_400).await;
+    let (server, revoked) = revoking(401).await;
     let lenient = rejecting("none").await;
     let [handler, other] = [&server, &lenient].map(|server| tokens.client_of(server, ""));
     revoked.store(2, Ordering::SeqCst);
@@ -374,7 +383,8 @@ fn authorized(offset: u16) -> redrive::Delivery {
 
 #[tokio::test]
 async fn a_token_without_a_lifetime_is_replaced_once_when_every_call_gets_403() {
-    let (tokens, (server, expired)) = (TokenServer::start(Value::Null).await, revoking(403).await);
+    let tokens = TokenServer::start(Value::Null).await;
+    let (server, expired) = revoking(403).await;
     let handler = tokens.client_of(&server, "");
     for number in 1..=2 {
         assert_eq!(deliver(&handler, b"[]").await, Outcome::done());
@@ -388,7 +398,8 @@ async fn a_token_without_a_lifetime_is_replaced_once_when_every_call_gets_403() 
 #[tokio::test]
 async fn a_403_stands_if_the_token_is_new_or_has_a_lifetime() {
     for (expires_in, requests) in [(Value::Null, 2), (json!(3_600), 1)] {
-        let (tokens, (server, _)) = (TokenServer::start(expires_in).await, revoking(403).await);
+        let tokens = TokenServer::start(expires_in).await;
+        let (server, _) = revoking(403).await;
         assert_eq!(cause(&tokens.client_of(&server, "")).await, status(403));
         let counts = [&tokens.server, &server].map(|server| server.seen().len());
         assert_eq!(counts, [requests; 2]);
@@ -397,7 +408,8 @@ async fn a_403_stands_if_the_token_is_new_or_has_a_lifetime() {
 
 #[tokio::test]
 async fn a_client_assertion_needs_no_secret_and_is_read_for_each_token_request() {
-    let (tokens, server) = (TokenServer::start(3_600).await, rejecting("token-1").await);
+    let tokens = TokenServer::start(3_600).await;
+    let server = rejecting("token-1").await;
     let key = tokens
         .key("")
         .replace("client-secret", "parameters.client_assertion");

@@ -14,7 +14,8 @@ use redrive_topology::model::{FailRule, HandlerSpec, Passthrough, Pipeline};
 use super::place::{built, delivery, envelope, pipeline};
 
 fn rule(key_prefix: &str, attempts: Option<u32>, reason: &str) -> FailRule {
-    let (class, after) = (Class::Transient, Duration::ZERO);
+    let class = Class::Transient;
+    let after = Duration::ZERO;
     FailRule {
         key_prefix: key_prefix.into(),
         attempts,

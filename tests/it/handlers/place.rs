@@ -176,7 +176,9 @@ pub(crate) fn refused(spec: HttpHandler) -> String {
 }
 
 pub(crate) fn envelope(value: Option<&[u8]>) -> Envelope {
-    let (topic, partition, offset) = (TopicName::new("payments.in"), Partition(3), Offset(42));
+    let topic = TopicName::new("payments.in");
+    let partition = Partition(3);
+    let offset = Offset(42);
     Envelope {
         key: Some(Bytes::from_static(b"customer-7")),
         value: value.map(Bytes::copy_from_slice),
@@ -204,7 +206,8 @@ pub(crate) fn header(name: &str, value: Option<&[u8]>) -> Header {
 }
 
 pub(crate) fn delivery(envelope: Envelope) -> Delivery {
-    let (partition, epoch) = (envelope.origin.partition, Epoch(1));
+    let partition = envelope.origin.partition;
+    let epoch = Epoch(1);
     Delivery {
         id: DeliveryId {
             partition,

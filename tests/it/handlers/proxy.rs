@@ -12,10 +12,8 @@ use super::tls::fixture;
 
 /// The `proxy` key with the login `shop:s3cret`, and the file of the password.
 fn proxy_key(url: &str) -> (String, NamedTempFile) {
-    let (url, file) = (
-        url.trim_end_matches("/pay?a=1"),
-        NamedTempFile::new().unwrap(),
-    );
+    let url = url.trim_end_matches("/pay?a=1");
+    let file = NamedTempFile::new().unwrap();
     std::fs::write(&file, "s3cret").unwrap();
     let key = format!(
         "handler.http.proxy = {{ url = '{url}', user = 'shop', password.file = {:?} }}\n",
@@ -75,10 +73,8 @@ async fn a_request_whose_login_the_proxy_refuses_counts_as_not_sent() {
 
 #[tokio::test]
 async fn tls_passes_through_a_tunnel() {
-    let ((url, _), listener) = (
-        mutual_tls::serve(),
-        TcpListener::bind("127.0.0.1:0").await.unwrap(),
-    );
+    let (url, _) = mutual_tls::serve();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (key, _password) = proxy_key(&format!("http://{}", listener.local_addr().unwrap()));
     let keys = key
         + &mutual_tls::keys(

@@ -144,7 +144,8 @@ async fn verification_trusts_the_private_ca_even_if_executions_use_plain_http() 
 async fn all_calls_waiting_for_a_stalled_handshake_count_as_not_sent() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("https://localhost:{}/", silent.local_addr().unwrap().port());
-    let (protocol, timeout) = (HttpProtocol::Http2, Duration::from_secs(2));
+    let protocol = HttpProtocol::Http2;
+    let timeout = Duration::from_secs(2);
     let handler = writing(HttpHandler {
         protocol,
         timeout,

@@ -20,10 +20,8 @@ fn fastavro_data_is_decoded_and_encoded_identically() {
             .iter()
             .map(Value::to_string)
             .collect();
-        let (text, before) = (
-            pair["schema"].to_string(),
-            references.iter().map(String::as_str).collect::<Vec<_>>(),
-        );
+        let text = pair["schema"].to_string();
+        let before = references.iter().map(String::as_str).collect::<Vec<_>>();
         let schema = Schema::parse(&text, &before).unwrap_or_else(|bad| panic!("{bad}: {pair}"));
         let avro = BASE64_STANDARD
             .decode(pair["avro"].as_str().unwrap())
@@ -229,7 +227,8 @@ const ANSWER: &str = r#"{"type":"record","name":"Answer","fields":[
     {"name":"parts","type":["null",{"type":"array","items":["float","double"]}],"default":null}]}"#;
 
 fn written(json: &str) -> Result<Value, String> {
-    let (schema, mut avro) = (Schema::parse(ANSWER, &[]).unwrap(), Vec::new());
+    let schema = Schema::parse(ANSWER, &[]).unwrap();
+    let mut avro = Vec::new();
     schema
         .write(json.as_bytes(), &mut avro)
         .map_err(|unfit| unfit.to_string())?;

@@ -166,10 +166,8 @@ fn protobuf_is_read_by_its_message_indexes_and_imports() {
             .event_id,
         text("e")
     );
-    let (indexes, order) = (
-        b"\x04\x02\x00".as_slice(),
-        b"\x0a\x03\x0a\x01c\x12\x07\x08\x05\x10\xc0\x8d\xb7\x01".as_slice(),
-    );
+    let indexes = b"\x04\x02\x00".as_slice();
+    let order = b"\x0a\x03\x0a\x01c\x12\x07\x08\x05\x10\xc0\x8d\xb7\x01".as_slice();
     for record in [
         record(framed(7, &[indexes, order].concat())),
         named_in_header(&framed(7, indexes), order.to_vec()),

@@ -9,7 +9,8 @@ const DECODE: &str = "decode = \"json-schema\"";
 
 /// A codec whose registry has `schema` under the id 7, with named references.
 fn lab(schema: &Value, references: &[(&str, Value)]) -> Lab {
-    let (registry, mut listed) = (Stub::start(), Vec::new());
+    let registry = Stub::start();
+    let mut listed = Vec::new();
     for (version, (name, schema)) in references.iter().enumerate() {
         listed.push(json!({ "name": name, "subject": "shared", "version": version }));
         registry.answers(
@@ -158,7 +159,8 @@ fn a_reference_may_have_its_own_id() {
         json!({ "$id": "https://example.org/order.json", "allOf": [{ "$ref": "buyer.json" }] }),
         json!({ "$id": "orders/order.json", "allOf": [{ "$ref": "./buyer.json#" }] }),
     ] {
-        let (valid, invalid) = (json!({ "city": "Oslo" }), json!({ "city": "Bergen" }));
+        let valid = json!({ "city": "Oslo" });
+        let invalid = json!({ "city": "Bergen" });
         assert_separates(lab(&schema, &references), &valid, &invalid, "maxLength");
     }
 }

@@ -47,7 +47,8 @@ fn registry_faults_never_make_a_record_poison_and_are_not_cached() {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "never early")]
 fn concurrent_lookups_share_one_request_and_the_schema_is_cached() {
-    let (registry, begun) = (with_schema(), Instant::now());
+    let registry = with_schema();
+    let begun = Instant::now();
     registry.fails(Fault::Status(503));
     let first = Lab::new(AVRO, &[&registry.url], "");
     let like = |_| Lab {
@@ -73,7 +74,8 @@ fn concurrent_lookups_share_one_request_and_the_schema_is_cached() {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "never early")]
 fn failed_lookups_back_off_and_stop_when_no_record_waits() {
-    let (registry, begun) = (with_schema(), Instant::now());
+    let registry = with_schema();
+    let begun = Instant::now();
     registry.fails(Fault::Status(429));
     let mut lab = Lab::new(AVRO, &[&registry.url], "");
     lab.hindered(record(framed(7, &[])));
@@ -116,7 +118,8 @@ fn a_waiting_record_blocks_only_later_records() {
 #[expect(clippy::disallowed_methods, reason = "never early")]
 fn unknown_ids_are_poison_after_their_time_which_runs_for_all_at_once_and_are_known_once_they_are_registered()
  {
-    let (registry, begun) = (Stub::start(), Instant::now());
+    let registry = Stub::start();
+    let begun = Instant::now();
     let mut lab = Lab::new(AVRO, &[&registry.url], "unknown-schema-after = \"2s\"");
     lab.records
         .extend((100..140).map(|id| record(framed(id, &[]))));
@@ -135,14 +138,16 @@ fn unknown_ids_are_poison_after_their_time_which_runs_for_all_at_once_and_are_kn
 #[test]
 #[expect(clippy::disallowed_methods, reason = "never early")]
 fn the_time_of_an_outage_does_not_count_for_an_unknown_id() {
-    let (registry, begun) = (Stub::start(), Instant::now());
+    let registry = Stub::start();
+    let begun = Instant::now();
     let mut lab = Lab::new(AVRO, &[&registry.url], "unknown-schema-after = \"3s\"");
     lab.records.push(record(framed(7, &[])));
     assert_eq!(lab.turn(), []);
     until("it says 404", || !registry.seen().is_empty());
 
     registry.fails(Fault::Status(503));
-    let (before, asked) = (begun.elapsed(), registry.seen().len());
+    let before = begun.elapsed();
+    let asked = registry.seen().len();
     until("it says 503", || registry.seen().len() > asked);
     thread::sleep(Duration::from_secs(3));
 
@@ -158,7 +163,9 @@ fn the_time_of_an_outage_does_not_count_for_an_unknown_id() {
 
 #[test]
 fn a_schema_is_unknown_only_if_every_registry_url_says_so() {
-    let (down, behind, ahead) = (with_schema(), Stub::start(), with_schema());
+    let down = with_schema();
+    let behind = Stub::start();
+    let ahead = with_schema();
     down.fails(Fault::Status(503));
     let mut lab = Lab::new(AVRO, &[&down.url, &behind.url, &ahead.url], AT_ONCE);
     assert!(lab.read(record(framed(7, &[]))).is_ok());
@@ -183,7 +190,8 @@ fn a_password_or_token_is_sent_and_reloaded_from_its_file() {
         ("user = \"me\", password", "Basic bWU6bmV3"),
         ("token", "Bearer new"),
     ] {
-        let (registry, file) = (with_schema(), tempfile::NamedTempFile::new().unwrap());
+        let registry = with_schema();
+        let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, "old\n").unwrap();
         registry.fails(Fault::Status(401));
         let mut lab = Lab::new(

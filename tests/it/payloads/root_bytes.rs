@@ -75,10 +75,8 @@ fn single_object_encoding_has_a_length() {
         b"\x04hi",
     ]
     .concat();
-    let (keys, registry) = (
-        format!("{DECODE}\ndecode-schemas = '\"bytes\"'"),
-        registry(),
-    );
+    let keys = format!("{DECODE}\ndecode-schemas = '\"bytes\"'");
+    let registry = registry();
     assert_reads(&mut Lab::of_worker(&keys, &registry), bytes, "aGk=");
 }
 
@@ -105,10 +103,8 @@ fn ambiguous_and_malformed_bytes_are_poison_with_their_cause() {
 fn the_setting_decides_whether_there_is_a_length() {
     let registry = registry();
     for (setting, json) in [("raw", "5.13"), ("length-prefixed", "0.01")] {
-        let (setting, bytes) = (
-            format!("avro-root-bytes = '{setting}'"),
-            framed(DECIMAL, &[2, 1]),
-        );
+        let setting = format!("avro-root-bytes = '{setting}'");
+        let bytes = framed(DECIMAL, &[2, 1]);
         assert_eq!(output(&registry, &setting, DECIMAL, json), bytes);
         let mut lab = Lab::of_worker(&format!("{DECODE}\n{setting}"), &registry);
         assert_reads(&mut lab, bytes, json);

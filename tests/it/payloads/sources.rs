@@ -75,7 +75,8 @@ fn one_schema_id_is_resolved_with_the_subject_of_each_topic() {
 
 #[test]
 fn a_filter_trusts_the_origin_header_only_with_sources() {
-    let (registry, keys) = (Stub::start(), "decode = 'json'\nfilter.exact.topic = 's'");
+    let registry = Stub::start();
+    let keys = "decode = 'json'\nfilter.exact.topic = 's'";
     let of = |topic| copy(topic, Some("{}".into()), None);
     let mut lab = lab_with_sources(keys, &registry);
     assert!(!is_filtered(&mut lab, of("s")));
@@ -111,7 +112,9 @@ fn a_handler_gets_the_table_of_a_tombstones_topic_and_not_its_position() {
         name: POSITION,
         value: Some("input/0/5".into()),
     });
-    (lab.codec.prepare(&mut delivery, &mut Awaited::default())).unwrap();
+    lab.codec
+        .prepare(&mut delivery, &mut Awaited::default())
+        .unwrap();
     let headers = delivery.envelope.foreign.iter();
     let values: Vec<_> = headers.flat_map(|it| it.value.clone()).collect();
     assert_eq!(values, ["delete", "orders", "public"]);

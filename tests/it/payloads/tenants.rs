@@ -26,7 +26,8 @@ fn tenant(keys: &str, mut record: Record) -> String {
     );
     let topology = Topology::compile(&text, "f", &Process).unwrap_or_else(|told| panic!("{told}"));
     let config = PipelineConfig::of(&topology, &topology.pipelines[0]);
-    let (mut codec, mut awaited) = (build_all(&[config]).unwrap().remove(0), Awaited::default());
+    let mut codec = build_all(&[config]).unwrap().remove(0);
+    let mut awaited = Awaited::default();
     record.headers.push(header("redrive-tenant", "forged"));
     let copy = record.clone();
     let mut records = [record];
@@ -155,7 +156,8 @@ fn the_hundredth_value_without_a_tenant_causes_the_only_warning() {
         value: None,
         ..unnamed.clone()
     };
-    let (mut check, fetch) = (TenantCheck::start(), [excluded, tombstone, unnamed]);
+    let mut check = TenantCheck::start();
+    let fetch = [excluded, tombstone, unnamed];
     let warned = (1..300).filter(|_| check.record(&fetch).is_some());
     assert_eq!(warned.collect::<Vec<_>>(), [100]);
 }

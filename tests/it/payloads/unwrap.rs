@@ -82,7 +82,8 @@ fn tombstone(key: Value) -> Record {
 }
 
 fn with_header(mut record: Record, name: &str, value: &'static str) -> Record {
-    let (name, value) = (HeaderName::new(name), Some(value.into()));
+    let name = HeaderName::new(name);
+    let value = Some(value.into());
     record.headers.push(Header { name, value });
     record
 }
@@ -90,7 +91,9 @@ fn with_header(mut record: Record, name: &str, value: &'static str) -> Record {
 fn delivery_of(record: Record) -> Delivery {
     let mut delivery = Delivery::builder().build();
     let envelope = std::sync::Arc::make_mut(&mut delivery.envelope);
-    (envelope.key, envelope.value, envelope.foreign) = (record.key, record.value, record.headers);
+    envelope.key = record.key;
+    envelope.value = record.value;
+    envelope.foreign = record.headers;
     delivery
 }
 
@@ -122,7 +125,9 @@ fn seen(lab: &mut Lab, record: Record) -> [String; 3] {
 
 fn completeness(lab: &mut Lab, lane: Lane, record: Record) -> Completeness {
     let mut records = [record];
-    let decoded = (lab.codec).decode_lane(lane, &mut records, &mut Awaited::default());
+    let decoded = lab
+        .codec
+        .decode_lane(lane, &mut records, &mut Awaited::default());
     assert_eq!(decoded, 1);
     Completeness::in_headers(&records[0].headers)
 }
@@ -167,10 +172,8 @@ fn a_handler_gets_the_row_the_key_and_headers_that_a_record_cannot_forge() {
 
 #[test]
 fn a_tombstone_has_its_key_unwrapped_and_names_its_table() {
-    let (mut lab, headers) = (
-        debezium(""),
-        "cdc-op=delete cdc-table=orders cdc-schema=public",
-    );
+    let mut lab = debezium("");
+    let headers = "cdc-op=delete cdc-table=orders cdc-schema=public";
     for value in [None, Some(r#"{"schema":null,"payload":null}"#.into())] {
         let record = Record {
             value,
@@ -269,10 +272,8 @@ fn nested_types_are_converted_and_everything_else_is_copied() {
 
 #[test]
 fn every_form_of_an_unavailable_column_is_left_out_of_a_partial_row() {
-    let (base64, hstore) = (
-        BASE64_STANDARD.encode(PLACEHOLDER),
-        json!({PLACEHOLDER: PLACEHOLDER}),
-    );
+    let base64 = BASE64_STANDARD.encode(PLACEHOLDER);
+    let hstore = json!({PLACEHOLDER: PLACEHOLDER});
     let hex: String = PLACEHOLDER.bytes().map(|it| format!("{it:x}")).collect();
     let floats: Vec<_> = PLACEHOLDER.bytes().map(f64::from).collect();
     let forms = json!([
@@ -309,8 +310,10 @@ fn every_form_of_an_unavailable_column_is_left_out_of_a_partial_row() {
 #[test]
 fn the_released_decode_adds_no_header() {
     let mut records = [event("u", Value::Null, json!({"a": "x"}))];
-    let (headers, mut lab) = (records[0].headers.clone(), debezium(""));
-    (lab.codec).decode(Lane::Source.into(), &mut records, &mut Awaited::default());
+    let headers = records[0].headers.clone();
+    let mut lab = debezium("");
+    lab.codec
+        .decode(Lane::Source.into(), &mut records, &mut Awaited::default());
     assert_eq!(records[0].headers, headers);
 }
 
@@ -332,10 +335,8 @@ fn a_program_that_turns_decoding_off_still_has_complete_rows() {
 
 #[test]
 fn only_the_new_row_decides_whether_a_change_is_complete() {
-    let (lacking, quoting) = (
-        json!({"a": PLACEHOLDER}),
-        json!({"a": format!("{PLACEHOLDER}!")}),
-    );
+    let lacking = json!({"a": PLACEHOLDER});
+    let quoting = json!({"a": format!("{PLACEHOLDER}!")});
     let mut lab = debezium("");
     for (record, expected) in [
         (
@@ -459,7 +460,8 @@ fn avro_rows_and_the_keys_of_avro_tombstones_are_unwrapped() {
         (micros, fixed(2), &[2, 2, 7], ["00:00:00.000001", "0.07"]),
     ];
     for (a, b, columns, expected) in cases {
-        let ((_registry, mut lab), key) = (avro(&a, &b), r#"{"day":"1970-01-02"}"#);
+        let (_registry, mut lab) = avro(&a, &b);
+        let key = r#"{"day":"1970-01-02"}"#;
         let tombstone = Record {
             value: None,
             ..avro_update(&[])
@@ -493,7 +495,8 @@ fn unavailable_avro_columns_are_left_out_of_a_partial_row() {
         array("float", |it| f32::from(it).to_le_bytes().into()),
         array("double", |it| f64::from(it).to_le_bytes().into()),
     ] {
-        let ((_registry, mut lab), record) = (avro(&kind, &json!("null")), avro_update(&bytes));
+        let (_registry, mut lab) = avro(&kind, &json!("null"));
+        let record = avro_update(&bytes);
         assert_eq!(seen(&mut lab, record.clone())[1], r#"{"b":null}"#);
         let found = completeness(&mut lab, Lane::Source, record);
         assert_eq!(found, Completeness::Partial, "{kind}");
@@ -617,10 +620,8 @@ fn a_mask_covers_the_row_both_sides_of_the_envelope_and_errors() {
     ] {
         let key = format!("dead-letter.mask = ['{entry}']");
         let topology = compile(&format!("[pipeline.p]\nsource = 's'\n{key}")).unwrap();
-        let (mask, mut lab) = (
-            &topology.pipelines[0].policy.dead_letters.mask,
-            debezium(&key),
-        );
+        let mask = &topology.pipelines[0].policy.dead_letters.mask;
+        let mut lab = debezium(&key);
         let in_key = tombstone(json!({"total": "76543.21"}));
         let only_in_key = Record {
             key: in_key.key.clone(),

@@ -113,7 +113,8 @@ fn the_consumer_protocol_uses_the_brokers_session_timeout() {
     let pipeline = "[pipeline.p]\nsource = \"s\"\nstart = \"latest\"\nhandler.passthrough = {}\nretry.tiers = []\n\
                     workers.static-membership = true";
     let of = |protocol: &str| compiled(&format!("kafka.protocol = \"{protocol}\"\n{pipeline}"));
-    let (classic, consumer) = (of("classic"), of("consumer"));
+    let classic = of("classic");
+    let consumer = of("consumer");
     assert_eq!(
         (classic.kafka.protocol, consumer.kafka.protocol),
         (Protocol::Classic, Protocol::Consumer)

@@ -78,7 +78,8 @@ fn a_pipeline_that_would_lose_a_filter_route_or_login_does_not_start() {
 
 #[test]
 fn edits_that_lose_nothing_are_accepted() {
-    let (mut removed, mut added) = (topology(FILTER), topology(FILTER));
+    let mut removed = topology(FILTER);
+    let mut added = topology(FILTER);
     let renamed = with_both_names_changed(topology(""));
     removed.pipelines.pop();
     added.pipelines.push(renamed.pipelines[1].clone());
@@ -106,17 +107,22 @@ fn a_copy_of_a_pipeline_has_its_settings_and_different_ids() {
 #[test]
 fn the_policy_follows_edited_fields_unless_it_is_edited_itself() {
     let mut topology = topology("");
-    let (pipeline, time) = (&mut topology.pipelines[1], Duration::from_secs(7));
+    let pipeline = &mut topology.pipelines[1];
+    let time = Duration::from_secs(7);
     let HandlerSpec::Http(http) = &mut pipeline.handler else {
         panic!("not an HTTP handler")
     };
-    (http.timeout, pipeline.tiers[0].delay) = (time, time);
-    (pipeline.source, pipeline.output) = (TopicName::new("in"), Some(TopicName::new("out")));
+    http.timeout = time;
+    pipeline.tiers[0].delay = time;
+    pipeline.source = TopicName::new("in");
+    pipeline.output = Some(TopicName::new("out"));
     pipeline.policy.concurrency = Some(3);
 
     let mut expected = pipeline.policy.clone();
-    (expected.handler_timeout, expected.ladder.delays) = (time, vec![time]);
-    (expected.source, expected.outputs.main) = (pipeline.source.clone(), pipeline.output.clone());
+    expected.handler_timeout = time;
+    expected.ladder.delays = vec![time];
+    expected.source = pipeline.source.clone();
+    expected.outputs.main = pipeline.output.clone();
     let configs = configs(&topology);
     assert_eq!(split(configs[1].pipeline.policy.clone()).0, expected);
     assert_eq!(

@@ -103,7 +103,8 @@ fn the_consumer_protocol_gets_no_static_membership_by_default() {
 fn until_deadline_repeats_the_last_tier_for_the_whole_deadline() {
     let topology = compiled("", "retry.last-tier-repeats = 'until-deadline'");
     let policy = &topology.pipelines[0].policy;
-    let (mut now, mut attempt) = (Timestamp::from_millis(0), 1);
+    let mut now = Timestamp::from_millis(0);
+    let mut attempt = 1;
     let deadline = now.plus(policy.deadline);
     let reason = loop {
         match after_attempt(

@@ -68,7 +68,8 @@ fn defaults_give_the_whole_failure_policy() {
 #[test]
 fn limits_are_taken_key_by_key() {
     let own = "limits = { site-share = { env = 'UNSET', default = '0.25' }, shares.retry = 4, breaker.failing = '33.3%' }";
-    let (seconds, part) = (Duration::from_secs, |part| Fraction::new(part).unwrap());
+    let seconds = Duration::from_secs;
+    let part = |part| Fraction::new(part).unwrap();
     let expected = Limits {
         rate: Some(Rate {
             count: 10,

@@ -203,10 +203,8 @@ fn properties_that_librdkafka_or_a_plugin_takes_are_accepted() {
 
 #[test]
 fn a_file_in_utf_16_or_with_a_byte_order_mark_means_the_same() {
-    let (file, marked) = (
-        tempfile::NamedTempFile::new().unwrap(),
-        format!("\u{feff}{}", text("")),
-    );
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let marked = format!("\u{feff}{}", text(""));
     for bytes in [
         marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         marked.into_bytes(),

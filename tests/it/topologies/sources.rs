@@ -27,7 +27,8 @@ fn sources(topology: &Topology) -> &Sources {
 #[test]
 fn the_source_of_a_pipeline_with_sources_is_its_input_topic() {
     let topology = compiled("sources = ['a', 'b.*']\nstart.group = ['shop.q', 'old']");
-    let (pipeline, sources) = (&topology.pipelines[0], sources(&topology));
+    let pipeline = &topology.pipelines[0];
+    let sources = sources(&topology);
     assert_eq!(pipeline.source.as_str(), "shop.p.input");
     assert_eq!(pipeline.start, Start::Group("shop.q".to_owned()));
     assert_eq!(sources.start_groups, ["shop.q", "old"]);
@@ -95,10 +96,8 @@ fn records_stay_with_their_source_partition_if_the_order_or_the_tenants_need_it(
 
 #[test]
 fn another_placement_needs_a_restart() {
-    let (old, new) = (
-        compiled(TENANTS),
-        compiled(&TENANTS.replace("true", "false")),
-    );
+    let old = compiled(TENANTS);
+    let new = compiled(&TENANTS.replace("true", "false"));
     let keys = Vec::from_iter(old.needs_restart_for(&new));
     assert_eq!(keys, ["pipeline.p.tenants.partitioned"]);
 }

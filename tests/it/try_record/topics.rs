@@ -9,7 +9,7 @@ const RECORD: [&str; 4] = ["--value", "{}", "--key", "7"];
 
 fn with_sources(sources: &str) -> Fixture {
     let mut fixture = Fixture::new(&format!("{TIERS}{ROUTE}"), accepts);
-    fixture.topology = (fixture.topology).replace("source = 'orders'", sources);
+    fixture.topology = fixture.topology.replace("source = 'orders'", sources);
     fixture
 }
 
@@ -41,7 +41,8 @@ fn a_topic_can_be_filtered_and_must_be_one_of_the_sources() {
     let fixture = with_sources("sources = ['db.*']");
     let (_, report) = fixture.json(&["--tombstone", "--source-topic", "db.audit"]);
     assert_eq!(report["next"]["action"], "filter");
-    let (other, glob) = (["--source-topic", "other"], ["--source-topic", "db.*"]);
+    let other = ["--source-topic", "other"];
+    let glob = ["--source-topic", "db.*"];
     for flags in [&[][..], &other, &glob] {
         let run = fixture.run(&[&RECORD[..], flags].concat());
         assert_eq!(run.code, 2, "{flags:?}");

@@ -32,15 +32,13 @@ fn routes_turn_change_events_into_rest_calls() {
     fixture.run(&["--key", KEY, "--tombstone"]);
 
     let delete = ("DELETE", "delete", "");
-    let (seen, expected) = (
-        fixture.server.seen(),
-        [
-            ("PUT", "insert", ROW),
-            ("PATCH", "update", ROW),
-            delete,
-            delete,
-        ],
-    );
+    let seen = fixture.server.seen();
+    let expected = [
+        ("PUT", "insert", ROW),
+        ("PATCH", "update", ROW),
+        delete,
+        delete,
+    ];
     assert_eq!(seen.len(), expected.len());
     for (request, (method, op, body)) in seen.iter().zip(expected) {
         assert_eq!(request.line, format!("{method} /items/7 HTTP/1.1"));

@@ -241,7 +241,8 @@ fn with_rule(list: &str, kind: &str, disabled: bool) -> Value {
 
 #[test]
 fn an_output_schema_with_an_encryption_rule_is_refused_before_the_call() {
-    let (by_id, latest) = ("/schemas/ids/1", "/subjects/out-value/versions/latest");
+    let by_id = "/schemas/ids/1";
+    let latest = "/subjects/out-value/versions/latest";
     for (path, response, is_refused) in [
         (by_id, with_rule("domainRules", "ENCRYPT", false), true),
         (

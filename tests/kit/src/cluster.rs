@@ -113,10 +113,8 @@ impl Cluster {
     /// The partitions with an open transaction, including those of internal topics.
     pub fn open_transactions(&self) -> Result<Vec<Open>> {
         let client = |isolation| found::reader(&self.bootstrap, &[], isolation);
-        let (committed, uncommitted) = (
-            client(Isolation::Committed)?,
-            client(Isolation::Uncommitted)?,
-        );
+        let committed = client(Isolation::Committed)?;
+        let uncommitted = client(Isolation::Uncommitted)?;
         let end = |client: &BaseConsumer, (topic, partition): &Open| {
             let ends = client.fetch_watermarks(topic, *partition, ANSWER_WITHIN);
             ends.map(|(_, end)| end)

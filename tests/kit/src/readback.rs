@@ -36,7 +36,12 @@ pub fn existing_topics(pipeline: &Pipeline) -> Vec<(Role, String)> {
         .map(|tier| tier.topic.name.to_string())
         .enumerate();
     topics.extend(tiers.map(|(index, name)| (Role::Tier(index), name)));
-    topics.extend((pipeline.output.iter()).map(|it| (Role::Output, it.to_string())));
+    topics.extend(
+        pipeline
+            .output
+            .iter()
+            .map(|it| (Role::Output, it.to_string())),
+    );
     topics.push((Role::DeadLetter, pipeline.dead_letter.name.to_string()));
     topics.push((Role::Control, pipeline.control.name.to_string()));
     topics.push((Role::Cases, pipeline.cases.name.to_string()));

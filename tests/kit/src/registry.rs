@@ -21,10 +21,8 @@ pub fn framed(id: u32, body: &[u8]) -> Vec<u8> {
 
 /// Encodes an Avro `long`.
 pub fn long(number: i64) -> Vec<u8> {
-    let (mut rest, mut bytes) = (
-        (number << 1).cast_unsigned() ^ (number >> 63).cast_unsigned(),
-        Vec::new(),
-    );
+    let mut rest = (number << 1).cast_unsigned() ^ (number >> 63).cast_unsigned();
+    let mut bytes = Vec::new();
     while rest > 0 || bytes.is_empty() {
         bytes.push(u8::try_from(rest & 0x7f).unwrap() | if rest > 0x7f { 0x80 } else { 0 });
         rest >>= 7;
@@ -101,7 +99,8 @@ impl RealRegistry {
             .trim_start_matches("http://")
             .split_once('/')
             .unwrap();
-        let (mut stream, mut answer) = (TcpStream::connect(host).unwrap(), String::new());
+        let mut stream = TcpStream::connect(host).unwrap();
+        let mut answer = String::new();
         let kind = "Content-Type: application/vnd.schemaregistry.v1+json";
         let head = format!(
             "{method} /{base}{path} HTTP/1.0\r\nHost: {host}\r\n{kind}\r\nContent-Length: {}",
@@ -183,7 +182,8 @@ impl Stub {
         let serving = stub.clone();
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                let (stub, tls) = (serving.clone(), tls.clone());
+                let stub = serving.clone();
+                let tls = tls.clone();
                 thread::spawn(move || match tls {
                     Some(tls) => stub.serve(StreamOwned::new(
                         ServerConnection::new(tls).unwrap(),

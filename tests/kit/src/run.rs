@@ -61,7 +61,8 @@ pub fn lock(name: &str) -> File {
 
 /// Returns the address of the server called `name`. Only the first caller of the run starts it.
 pub fn server(name: &str, start: impl FnOnce() -> String) -> String {
-    let (_lock, file) = (lock(name), subdirectory("addresses").join(name));
+    let _lock = lock(name);
+    let file = subdirectory("addresses").join(name);
     fs::read_to_string(&file).unwrap_or_else(|_| {
         let address = start();
         fs::write(&file, &address).expect("store the address");

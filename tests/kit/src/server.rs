@@ -103,7 +103,8 @@ impl Server {
             seen: Mutex::new(Vec::new()),
             closed: Semaphore::new(0),
         });
-        let (shared, reply) = (Arc::clone(&log), Arc::new(reply));
+        let shared = Arc::clone(&log);
+        let reply = Arc::new(reply);
         let accepting = tokio::spawn(async move {
             for connection in 0.. {
                 let (stream, _) = listener.accept().await.unwrap();

@@ -8,7 +8,8 @@ use crate::size::wait_timeout;
 /// Polls `is` until it returns true. Panics with `what` after a timeout that depends on the test size.
 #[allow(clippy::disallowed_methods, reason = "the bound of a test's wait")]
 pub fn eventually(what: &str, mut is: impl FnMut() -> bool) {
-    let (started, wait_timeout) = (Instant::now(), wait_timeout());
+    let started = Instant::now();
+    let wait_timeout = wait_timeout();
     loop {
         let before = Instant::now();
         if is() {

@@ -59,7 +59,8 @@ impl LedgerWatch {
             began: now(),
         };
         let found = Arc::default();
-        let (stop, tell) = (Arc::clone(&told), Arc::clone(&found));
+        let stop = Arc::clone(&told);
+        let tell = Arc::clone(&found);
         let thread = thread::spawn(move || watcher.run(&stop, &tell).map(|()| watcher.watch));
         Ok(Self {
             told,
@@ -113,7 +114,8 @@ impl Watcher {
                 Err(_) => None,
             };
             if let Some(proved) = proved {
-                (heard, cuts) = (now(), proved);
+                heard = now();
+                cuts = proved;
             }
             let findings = self.watch.findings().cloned().collect();
             *tell.lock().unwrap_or_else(PoisonError::into_inner) = WatchProgress { cuts, findings };

@@ -100,9 +100,11 @@ impl Report {
         let of =
             |tally: &BTreeMap<Part, Tally>, part| tally.get(&part).copied().unwrap_or_default();
         for part in parts.into_iter().filter(|(role, _)| *role != Role::State) {
-            let (now, then) = (of(&self.tally, part), of(&watched.tally, part));
+            let now = of(&self.tally, part);
+            let then = of(&watched.tally, part);
             if now != then {
-                let (then, now) = (then.records, now.records);
+                let then = then.records;
+                let now = now.records;
                 let what = format!(
                     "`{then}` records were read while it ran, `{now}` at the end, or others"
                 );

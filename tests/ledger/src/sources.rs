@@ -43,7 +43,8 @@ pub(crate) fn restate(
     for seen in &mut records {
         copies.restate(seen, findings);
     }
-    let (mut starts, mut writes) = (history.starts.clone(), history.writes.clone());
+    let mut starts = history.starts.clone();
+    let mut writes = history.writes.clone();
     let started = starts.iter_mut().flatten().map(|it| &mut it.event_id);
     for id in started.chain(writes.iter_mut().flatten().map(|it| &mut it.event_id)) {
         *id = copies.position(copies.with_id(id), id);
@@ -74,8 +75,10 @@ impl<'a> Copies<'a> {
         }
         let mut input = Vec::from_iter(history.records.iter().filter(|it| it.role == Role::Source));
         input.sort_by_key(|it| (it.partition, it.offset));
-        let (mut by_origin, mut by_id) = (HashMap::new(), HashMap::new());
-        let (mut last_offsets, mut partitions) = (HashMap::new(), HashMap::new());
+        let mut by_origin = HashMap::new();
+        let mut by_id = HashMap::new();
+        let mut last_offsets = HashMap::new();
+        let mut partitions = HashMap::new();
         for copy in input {
             let mut find = |kind, what| findings.find(kind, rules.place_of(copy), what);
             let origin = match origin_in(copy) {
@@ -117,7 +120,8 @@ impl<'a> Copies<'a> {
                     format!("its key is in partition `{first}` too"),
                 );
             }
-            let (copied, id) = (Copied { topic, real, copy }, real_id(rules, topic, real));
+            let copied = Copied { topic, real, copy };
+            let id = real_id(rules, topic, real);
             if by_id.insert(id.clone(), copied).is_some() {
                 find(
                     Kind::Ambiguous,

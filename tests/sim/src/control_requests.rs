@@ -30,7 +30,8 @@ pub fn faults(seed: u64, until: Duration) -> Vec<(Duration, Fault)> {
     let mut random = Random::new(seed ^ 0xa5d);
     let targets = [Target::Cases, Target::Audit];
     let fault = |random: &mut Random| {
-        let (target, lasts) = (*random.pick(&targets), random.millis(50, 10_000));
+        let target = *random.pick(&targets);
+        let lasts = random.millis(50, 10_000);
         match random.chance(80) {
             true => Fault::Unwritable { target, lasts },
             false => Fault::Refuse { target, lasts },

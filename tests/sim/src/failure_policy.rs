@@ -28,10 +28,8 @@ pub fn add(mut plan: Plan) -> Plan {
     }
     let mut random = Random::new(plan.seed ^ 0xfa11);
     for number in 0..random.below(5) {
-        let (at, partition) = (
-            random.time(Duration::ZERO, plan.faults_end),
-            random.index(plan.partitions as usize) as i32,
-        );
+        let at = random.time(Duration::ZERO, plan.faults_end);
+        let partition = random.index(plan.partitions as usize) as i32;
         let until = random.time(at, plan.faults_end);
         for (at, command) in [(at, Command::Pause), (until, Command::Resume)] {
             plan.requests.push((

@@ -27,7 +27,8 @@ impl Features {
     }
 
     fn draw(random: &mut Random) -> Self {
-        let (failure_policy, batches) = (random.chance(40), random.chance(25));
+        let failure_policy = random.chance(40);
+        let batches = random.chance(25);
         Self {
             failure_policy,
             poison_pills: failure_policy && random.chance(30),

@@ -63,7 +63,8 @@ pub fn add(mut plan: Plan) -> Plan {
         return plan;
     }
     let mut random = Random::new(plan.seed ^ 0x0007_0f0d);
-    let (seconds, end) = (Duration::from_secs, plan.faults_end);
+    let seconds = Duration::from_secs;
+    let end = plan.faults_end;
     let switch = random.time(Duration::ZERO, end);
     let orders = match random.below(10) {
         0 | 1 => CommitOrders::Mixed,

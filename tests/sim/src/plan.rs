@@ -196,7 +196,8 @@ pub struct Update {
 impl Update {
     pub fn draw(seed: u64, policy: &Policy, end: Duration) -> Option<Self> {
         let mut random = Random::new(seed ^ 0x0add_7e15);
-        let (whole, mut short) = (policy.clone(), policy.clone());
+        let whole = policy.clone();
+        let mut short = policy.clone();
         let last = short.schedule.delays.pop()?;
         let (before, after) = match random.below(6) {
             0 => {

@@ -61,7 +61,8 @@ pub fn faults(seed: u64, order: &OrderPolicy, until: Duration) -> Vec<(Duration,
         return Vec::new();
     }
     let fault = |random: &mut Random| {
-        let (target, lasts) = (Target::StaleOutput, random.millis(50, 10_000));
+        let target = Target::StaleOutput;
+        let lasts = random.millis(50, 10_000);
         match random.chance(70) {
             true => Fault::Unwritable { target, lasts },
             false => Fault::Refuse { target, lasts },

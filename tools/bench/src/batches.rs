@@ -44,7 +44,8 @@ pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
     const BARE: &str = "bare HTTP loop of batches";
     // The bare loop has no Kafka. This row shows what Kafka alone allows on the same cores.
     const PASSTHROUGH: &str = "passthrough, without HTTP";
-    let (records, endpoint) = (stage.records / 100 * 100, Endpoint::start(stage)?);
+    let records = stage.records / 100 * 100;
+    let endpoint = Endpoint::start(stage)?;
     let single_records = stage.records / 5;
     let mut table = Table::new(format!(
         "Batches: W4's handler, uncompressed, {}, or {single_records} in single calls",
@@ -94,14 +95,16 @@ pub(crate) fn at_rest(stage: &Bench) -> Result<Table> {
 
 pub(crate) fn with_sqlite(stage: &Bench) -> Result<Table> {
     // Each run then takes a few seconds.
-    let (in_batches, singly) = (stage.records / 10, stage.records / 200);
+    let in_batches = stage.records / 10;
+    let singly = stage.records / 200;
     let mut table = Table::new(format!(
         "Batches: FastAPI and SQLite, {in_batches} records, or {singly} in single calls"
     ));
     for (name, mut shape) in stage.turns(shapes("/batch".to_owned(), "/one".to_owned())) {
         let records = if shape.batch { in_batches } else { singly };
         let source = stage.source(records, Guard::Without)?;
-        let (app, output) = (SqliteApp::start(stage)?, stage.topic(PARTITIONS)?);
+        let app = SqliteApp::start(stage)?;
+        let output = stage.topic(PARTITIONS)?;
         shape.url = shape
             .url
             .map(|path| format!("http://127.0.0.1:{}{path}", app.port));

@@ -40,10 +40,8 @@ pub(crate) fn of_handlers(stage: &Bench) -> Result<Table> {
     let mut table = Table::new("Capacity: a backlog for a handler with fixed workers, timeout 2 s");
     for (rate, workers) in HANDLERS {
         let pool = Pool::new(workers, Duration::from_secs(workers.into()) / rate)?;
-        let (capacity, driven) = (
-            format!("capacity ({rate}/s)"),
-            format!("{REDRIVE} ({rate}/s)"),
-        );
+        let capacity = format!("capacity ({rate}/s)");
+        let driven = format!("{REDRIVE} ({rate}/s)");
         table.add(
             &capacity,
             Run::from([(RecordsPerSecond, stage.runtime.block_on(pool.capacity()))]),
@@ -70,10 +68,8 @@ fn drive(stage: &Bench, pool: Pool, records: u32) -> Result<Run> {
         .runtime
         .spawn(axum::serve(listener, echo).into_future());
 
-    let (source, output) = (
-        stage.source(records, Guard::Without)?,
-        stage.topic(PARTITIONS)?,
-    );
+    let source = stage.source(records, Guard::Without)?;
+    let output = stage.topic(PARTITIONS)?;
     stage.declare(
         &source,
         &output,
@@ -127,7 +123,9 @@ impl Pool {
 
     /// Calls per second while the queue is never empty. Timers overshoot, so this is below the nominal rate.
     async fn capacity(&self) -> f64 {
-        let (started, mut calls, mut done) = (Instant::now(), JoinSet::new(), 0_u32);
+        let started = Instant::now();
+        let mut calls = JoinSet::new();
+        let mut done = 0_u32;
         for _ in 0..2 * self.workers {
             calls.spawn(self.clone().work());
         }

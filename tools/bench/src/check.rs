@@ -93,7 +93,8 @@ fn each_once(
 ) -> Result<Vec<Option<i64>>> {
     let reader = found::reader(&stage.bootstrap, &[topic], Isolation::Committed)?;
     let mut open = found::partitions(&reader, topic)?;
-    let (mut times, mut count) = (vec![None; usize::try_from(records)?], 0);
+    let mut times = vec![None; usize::try_from(records)?];
+    let mut count = 0;
     let wanted = load::beginning_with(prefix, records);
     // The last commit marker may still be in flight at the first EOF.
     while !open.is_empty() || count < wanted {

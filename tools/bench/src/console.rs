@@ -66,10 +66,8 @@ pub(crate) fn history(stage: &Bench) -> Result<Table> {
     let mut table = Table::new(format!("History: {}", stage.describe(stage.records)));
     let (_source, output) = pipeline(stage, stage.records)?;
     let mut process = stage.redrive(&output)?;
-    let (first, last) = (
-        process.until(EMITTED, 1)?,
-        process.until(EMITTED, stage.records)?,
-    );
+    let first = process.until(EMITTED, 1)?;
+    let last = process.until(EMITTED, stage.records)?;
     table.add(
         BUSY,
         Run::from([(CpuPercent, last.cpu_percent_since(&first))]),
@@ -90,10 +88,8 @@ pub(crate) fn history(stage: &Bench) -> Result<Table> {
 
 /// The source and the output of a pipeline with all defaults.
 fn pipeline(stage: &Bench, records: u32) -> Result<(Topic<'_>, Topic<'_>)> {
-    let (source, output) = (
-        stage.source(records, Guard::Without)?,
-        stage.topic(PARTITIONS)?,
-    );
+    let source = stage.source(records, Guard::Without)?;
+    let output = stage.topic(PARTITIONS)?;
     stage.declare(&source, &output, &Shape::default())?;
     Ok((source, output))
 }
@@ -113,7 +109,8 @@ fn trace(stage: &Bench, output: &Topic<'_>, verdict: &str) -> Result<Run> {
 
 /// Compares the key of every record, with the settings of the bare loops.
 fn read_bare(stage: &Bench, topics: [&Topic<'_>; 2]) -> Result<Run> {
-    let (key, started) = (load::key(stage.records / 2), now());
+    let key = load::key(stage.records / 2);
+    let started = now();
     let mut config = stage.connection.client();
     let consumer: BaseConsumer = config
         .set("group.id", "bare-search")
@@ -129,7 +126,8 @@ fn read_bare(stage: &Bench, topics: [&Topic<'_>; 2]) -> Result<Run> {
         }
     }
     consumer.assign(&partitions)?;
-    let (mut unread, mut found) = (partitions.count(), 0);
+    let mut unread = partitions.count();
+    let mut found = 0;
     while unread > 0 {
         match consumer.poll(TIMEOUT).context("no record arrives")? {
             Ok(record) => found += u32::from(record.key() == Some(&key)),

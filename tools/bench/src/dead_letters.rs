@@ -22,10 +22,8 @@ const SERVED: &str = "first page, running page";
 
 pub(crate) fn found(stage: &Bench) -> Result<Table> {
     let mut table = Table::new(format!("Dead letters: {} of 200 bytes", stage.records));
-    let (source, output) = (
-        stage.source(stage.records, Guard::Without)?,
-        stage.topic(PARTITIONS)?,
-    );
+    let source = stage.source(stage.records, Guard::Without)?;
+    let output = stage.topic(PARTITIONS)?;
     stage.declare(
         &source,
         &output,
@@ -52,7 +50,8 @@ pub(crate) fn found(stage: &Bench) -> Result<Table> {
         );
         table.add(FIRST_PAGE, run);
     }
-    let (probes, admin) = (Probes::on_free_port(), Probes::on_free_port());
+    let probes = Probes::on_free_port();
+    let admin = Probes::on_free_port();
     let mut command = stage.command(&["page"], &output, probes.address());
     command.env("ADMIN_LISTEN", admin.address());
     let mut page = Measured::start(command, probes, &stage.folder)?;
@@ -100,7 +99,8 @@ pub(crate) fn none_open(stage: &Bench) -> Result<Table> {
         anyhow::Ok((format!("{cases} recovered"), output, source))
     };
     let cases = stage.records * 3 / 100;
-    let (few, many) = (recovered(cases)?, recovered(cases * 10)?);
+    let few = recovered(cases)?;
+    let many = recovered(cases * 10)?;
     for (row, output, _) in stage.turns([&few, &many]) {
         let (run, printed) = timed(stage, output, &["dlq", "ls"])?;
         ensure!(printed.is_empty(), "a case is open: {printed}");
@@ -122,7 +122,9 @@ pub(crate) fn timed(stage: &Bench, output: &Topic<'_>, words: &[&str]) -> Result
     command
         .stdout(std::fs::File::create(&printed)?)
         .stderr(Stdio::null());
-    let (begun, mut child, mut peak) = (now(), command.spawn().context("running redrive")?, 0.0);
+    let begun = now();
+    let mut child = command.spawn().context("running redrive")?;
+    let mut peak = 0.0;
     let status = loop {
         peak = crate::process::megabytes(child.id(), "VmHWM:").unwrap_or(peak);
         match child.try_wait()? {

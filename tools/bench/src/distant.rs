@@ -80,11 +80,9 @@ pub(crate) fn latency(stage: &Bench) -> Result<Table> {
 
 /// Measures all rounds with one process.
 fn run(stage: &Bench, table: &mut Table, name: &str, producers: Option<u32>) -> Result<()> {
-    let (source, output, shape) = (
-        stage.topic(PARTITIONS)?,
-        stage.topic(PARTITIONS)?,
-        Shape::uncompressed(),
-    );
+    let source = stage.topic(PARTITIONS)?;
+    let output = stage.topic(PARTITIONS)?;
+    let shape = Shape::uncompressed();
     stage.declare(&source, &output, &shape)?;
     let mut process = match producers {
         Some(producers) => {
@@ -126,10 +124,8 @@ fn run(stage: &Bench, table: &mut Table, name: &str, producers: Option<u32>) -> 
 
 /// Times metadata requests, which shows the round trip that the proxies really have.
 fn time_requests(stage: &Bench, table: &mut Table) -> Result<()> {
-    let (topic, sender) = (
-        stage.topic(1)?,
-        Sender::new(&mut stage.connection.client())?,
-    );
+    let topic = stage.topic(1)?;
+    let sender = Sender::new(&mut stage.connection.client())?;
     let time_next = |_| {
         let begun = now();
         sender.find(&topic.name)?;

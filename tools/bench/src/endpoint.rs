@@ -41,7 +41,8 @@ impl Endpoint {
             .block_on(TcpListener::bind("127.0.0.1:0"))
             .context("listening")?;
         let url = format!("http://{}/", listener.local_addr()?);
-        let ((late, lateness), calls) = (mpsc::channel(), Arc::new(AtomicU32::new(0)));
+        let (late, lateness) = mpsc::channel();
+        let calls = Arc::new(AtomicU32::new(0));
         let counted = Arc::clone(&calls);
         let echo = post(async move |call: Request| {
             counted.fetch_add(1, Ordering::Relaxed);

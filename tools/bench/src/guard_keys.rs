@@ -19,7 +19,8 @@ const FROM_SOURCE: Series = ("redrive_records_total", "lane=\"source\"");
 const STALE: Series = ("redrive_records_total", "fate=\"stale\"");
 
 pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
-    let (all, tenth) = (stage.records, stage.records / 10);
+    let all = stage.records;
+    let tenth = stage.records / 10;
     let mut table = Table::new(format!(
         "Guard by keys: {all} records with passthrough, {tenth} over HTTP"
     ));
@@ -53,7 +54,8 @@ pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
 
 /// Measures until the source is consumed, which excludes the delay of the last retries.
 fn run(stage: &Bench, plan: &Plan, source: &Topic<'_>, shape: &Shape) -> Result<Run> {
-    let (records, output) = (plan.count(), stage.topic(PARTITIONS)?);
+    let records = plan.count();
+    let output = stage.topic(PARTITIONS)?;
     let failures = (0..records).filter(|number| shape.url.is_some() && fails_once(*number));
     let failures = u32::try_from(failures.count())?;
     stage.declare(source, &output, shape)?;

@@ -116,7 +116,8 @@ pub(crate) fn compressed(stage: &Bench) -> Result<Table> {
 }
 
 pub(crate) fn over_http(stage: &Bench) -> Result<Table> {
-    let (records, endpoint) = (stage.records / 20, Endpoint::start(stage)?);
+    let records = stage.records / 20;
+    let endpoint = Endpoint::start(stage)?;
     let mut table = Table::new(format!(
         "Peers: HTTP echo, {}, {CONCURRENCY} at a time",
         stage.describe(records)
@@ -162,7 +163,8 @@ pub(crate) fn with_tail(stage: &Bench) -> Result<Table> {
 }
 
 fn run_tail(stage: &Bench, row: &str, plan: &Plan, source: &Topic<'_>) -> Result<Run> {
-    let (endpoint, output) = (TimedEndpoint::start(stage)?, stage.topic(PARTITIONS)?);
+    let endpoint = TimedEndpoint::start(stage)?;
+    let output = stage.topic(PARTITIONS)?;
     let shape = Shape {
         timeout: None,
         ..endpoint.shape()

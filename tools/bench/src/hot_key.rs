@@ -39,7 +39,8 @@ fn run(stage: &Bench, queued: u32) -> Result<Run> {
         partition: Some(0),
         ..keys.map(Planned::fast).collect()
     };
-    let (source, output) = (stage.topic(PARTITIONS)?, stage.topic(PARTITIONS)?);
+    let source = stage.topic(PARTITIONS)?;
+    let output = stage.topic(PARTITIONS)?;
     let endpoint = TimedEndpoint::start(stage)?;
     stage.declare(&source, &output, &endpoint.shape())?;
     let mut process = stage.redrive(&output)?;

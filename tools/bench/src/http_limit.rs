@@ -127,7 +127,8 @@ fn by_redrive(
 
 fn time_to_handler(stage: &Bench, plan: &Plan) -> Result<Run> {
     let endpoint = TimedEndpoint::start(stage)?;
-    let (source, output) = (stage.topic(PARTITIONS)?, stage.topic(PARTITIONS)?);
+    let source = stage.topic(PARTITIONS)?;
+    let output = stage.topic(PARTITIONS)?;
     let shape = Shape {
         timeout: None,
         ..endpoint.shape()
@@ -139,7 +140,8 @@ fn time_to_handler(stage: &Bench, plan: &Plan) -> Result<Run> {
     sender.find(&source.name)?;
     // Sending never waits for redrive, so the real send times omit nothing. The scheduled times
     // would add the error of this thread's timer.
-    let (begun, mut sent) = (now(), Vec::new());
+    let begun = now();
+    let mut sent = Vec::new();
     for number in 0..plan.count() {
         thread::sleep(begun + Duration::from_secs(number.into()) / RATE - now());
         sent.push(now());
@@ -147,7 +149,9 @@ fn time_to_handler(stage: &Bench, plan: &Plan) -> Result<Run> {
     }
     let mut calls = endpoint.finish(stage, process, plan, &output)?;
     calls.sort_unstable_by_key(|call| call.number);
-    let times = (calls.iter().zip(sent))
+    let times = calls
+        .iter()
+        .zip(sent)
         .filter(|(call, _)| call.number >= WARM_UP)
         .map(|(call, sent)| (call.time.start - sent).as_secs_f64() * 1e6);
     let figures = [(P50Micros, 50), (P99Micros, 99)];

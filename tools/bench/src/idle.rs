@@ -67,10 +67,8 @@ struct Idle<'a> {
 impl<'a> Idle<'a> {
     fn start(stage: &'a Bench, pipelines: u32) -> Result<Self> {
         let sources = (0..pipelines).map(|_| stage.topic(PARTITIONS));
-        let (sources, output) = (
-            sources.collect::<Result<Vec<_>>>()?,
-            stage.topic(PARTITIONS)?,
-        );
+        let sources = sources.collect::<Result<Vec<_>>>()?;
+        let output = stage.topic(PARTITIONS)?;
         stage.declare_pipelines(&sources, &output, &Shape::default())?;
         let mut process = stage.redrive(&output)?;
         process.until(TASKS, f64::from(pipelines) * f64::from(PARTITIONS))?;

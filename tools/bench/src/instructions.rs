@@ -98,8 +98,10 @@ fn of_redrive(
     mut shape: Shape,
     wait: impl Fn(&Topic<'_>) -> Result<()>,
 ) -> Result<Run> {
-    let (callgrind, probes) = (Callgrind::new(stage)?, Probes::on_free_port());
-    let (source, output) = (stage.topic(PARTITIONS)?, stage.topic(PARTITIONS)?);
+    let callgrind = Callgrind::new(stage)?;
+    let probes = Probes::on_free_port();
+    let source = stage.topic(PARTITIONS)?;
+    let output = stage.topic(PARTITIONS)?;
     SLOW_MOTION.clone_into(&mut shape.keys);
     stage.declare(&source, &output, &shape)?;
     let redrive = stage.command(&["run", "--instance", "0"], &output, probes.address());

@@ -52,7 +52,8 @@ pub(crate) fn at_rest(stage: &Bench) -> Result<Table> {
 
 /// Measures redrive, or a bare loop with this many producers.
 pub(crate) fn run(stage: &Bench, shape: &Shape, producers: Option<u32>) -> Result<Run> {
-    let (source, output) = (stage.topic(PARTITIONS)?, stage.topic(PARTITIONS)?);
+    let source = stage.topic(PARTITIONS)?;
+    let output = stage.topic(PARTITIONS)?;
     stage.declare(&source, &output, shape)?;
     let mut process = match producers {
         Some(producers) => {

@@ -23,7 +23,8 @@ const LEAD: i64 = 5_000;
 const WRITTEN_A_MILLISECOND: u32 = 10;
 
 pub(crate) fn of_waiting(stage: &Bench) -> Result<Table> {
-    let (due, waiting) = (stage.timed_records(), stage.records / 10);
+    let due = stage.timed_records();
+    let waiting = stage.records / 10;
     let mut table = Table::new(format!(
         "Lateness: {due} records due at 1000/s, {waiting} more waiting"
     ));
@@ -36,7 +37,8 @@ pub(crate) fn of_waiting(stage: &Bench) -> Result<Table> {
 }
 
 fn run(stage: &Bench, endpoint: &Endpoint, due: u32, waiting: u32) -> Result<Run> {
-    let (source, output) = (stage.topic(PARTITIONS)?, stage.topic(PARTITIONS)?);
+    let source = stage.topic(PARTITIONS)?;
+    let output = stage.topic(PARTITIONS)?;
     let shape = Shape {
         url: Some(endpoint.url.clone()),
         tiers: vec!["1h".to_owned()],
@@ -46,14 +48,10 @@ fn run(stage: &Bench, endpoint: &Endpoint, due: u32, waiting: u32) -> Result<Run
     let bulk = Sender::new(found::client(&stage.bootstrap).set("linger.ms", "50"))?;
     // Use batches as small as redrive writes at 1,000 failures per second. Large batches would all
     // be fetched before the first record is due.
-    let (sender, tier) = (
-        Sender::new(found::client(&stage.bootstrap).set("batch.num.messages", "20"))?,
-        output.tier("1h"),
-    );
-    let (begun, lead) = (
-        wall_millis(),
-        LEAD + i64::from(waiting / WRITTEN_A_MILLISECOND),
-    );
+    let sender = Sender::new(found::client(&stage.bootstrap).set("batch.num.messages", "20"))?;
+    let tier = output.tier("1h");
+    let begun = wall_millis();
+    let lead = LEAD + i64::from(waiting / WRITTEN_A_MILLISECOND);
     for (number, partition) in (0..due + waiting).zip((0..PARTITIONS).cycle()) {
         let at = if number < due {
             begun - DELAY + lead + i64::from(number)

@@ -302,7 +302,8 @@ fn run(options: &Options) -> Result<()> {
         kinds.iter().map(move |values| (part, *values))
     });
     for (part, values) in scenarios {
-        (stage.values, stage.records) = (values, values.scale(options.records));
+        stage.values = values;
+        stage.records = values.scale(options.records);
         match part {
             // Its members are in the list.
             Part::Headline => {}
@@ -340,7 +341,8 @@ fn run(options: &Options) -> Result<()> {
             Part::Memory => tell(memory::peak_rss(&stage)?),
             Part::Distant => {
                 let (_cluster, mut stage) = distant::start(folder.path(), options)?;
-                (stage.values, stage.records) = (values, values.scale(options.records));
+                stage.values = values;
+                stage.records = values.scale(options.records);
                 tell(throughput::distant(&stage)?);
                 tell(distant::latency(&stage)?);
             }

@@ -69,10 +69,8 @@ pub(crate) fn peak_rss(stage: &Bench) -> Result<Table> {
 }
 
 fn run(stage: &Bench, plan: &Plan, source: &Topic<'_>) -> Result<Run> {
-    let (endpoint, output) = (
-        TimedEndpoint::start(stage)?,
-        stage.topic(source.partitions)?,
-    );
+    let endpoint = TimedEndpoint::start(stage)?;
+    let output = stage.topic(source.partitions)?;
     let shape = Shape {
         memory_budget_mib: Some(BUDGET_MIB),
         ..endpoint.shape()

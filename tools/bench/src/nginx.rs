@@ -47,7 +47,8 @@ impl Nginx {
         fs::write(folder.path().join("nginx.conf"), config).context("writing nginx.conf")?;
         let mut command = Tool::NGINX.command()?;
         command.args(["-c", "nginx.conf", "-p"]).arg(folder.path());
-        let (log, begun) = (folder.path().join("log"), now());
+        let log = folder.path().join("log");
+        let begun = now();
         let mut process = Process::spawn(command.stderr(fs::File::create(&log)?))?;
         while status.ask("/status").is_none() {
             ensure!(
@@ -97,12 +98,14 @@ impl Nginx {
 
     /// Waits until there were `wanted` calls, and checks that there were no more.
     pub(crate) fn wait_for(&self, wanted: u32) -> Result<()> {
-        let (mut calls, mut moved) = (self.calls()?, now());
+        let mut calls = self.calls()?;
+        let mut moved = now();
         while calls < wanted && moved.elapsed() < TIMEOUT {
             thread::sleep(POLL_INTERVAL);
             let latest = self.calls()?;
             if latest > calls {
-                (calls, moved) = (latest, now());
+                calls = latest;
+                moved = now();
             }
         }
         ensure!(

@@ -54,7 +54,8 @@ pub(crate) fn memory(stage: &Bench) -> Result<Table> {
         guard: Guard::Offset,
         ..Shape::default()
     };
-    let (few, many) = (stage.records, stage.records * 10);
+    let few = stage.records;
+    let many = stage.records * 10;
     let name = |keys| format!("{keys} keys");
     for keys in [few, many] {
         let run = Work::load(stage, keys, Guard::Offset)?.by_redrive(&shape)?;

@@ -122,7 +122,8 @@ impl Peer {
             built.join("compiled").exists(),
             "`{class}` is missing; `scripts/peers` builds it"
         );
-        let (address, mut command) = (free_address(), Command::new("java"));
+        let address = free_address();
+        let mut command = Command::new("java");
         command
             .args(["-Xmx1g", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"])
             .arg(format!("-Djava.io.tmpdir={}", stage.folder.display()))

@@ -118,7 +118,9 @@ impl Plan {
         );
         let reader = found::reader_with(&config, &[&output.name])?;
         let mut open = found::partitions(&reader, &output.name)?;
-        let (mut latest, mut count, wanted) = (HashMap::new(), 0, self.count());
+        let mut latest = HashMap::new();
+        let mut count = 0;
+        let wanted = self.count();
         // The last commit marker may still be in flight at the first EOF.
         while !open.is_empty() || count < wanted {
             let polled = reader.poll(TIMEOUT / 4);

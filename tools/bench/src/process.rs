@@ -223,15 +223,13 @@ impl Measured {
     /// Returns the samples just before and after `remaining` reached zero. Scrapes rarely until
     /// that is near.
     fn watch(&mut self, remaining: impl Fn(&Sample) -> f64) -> Result<(Sample, Sample)> {
-        let (mut before, mut moved) = (
-            Sample {
-                at: now(),
-                cpu: 0.0,
-                broker_cpu: None,
-                metrics: String::new(),
-            },
-            now(),
-        );
+        let mut before = Sample {
+            at: now(),
+            cpu: 0.0,
+            broker_cpu: None,
+            metrics: String::new(),
+        };
+        let mut moved = now();
         loop {
             let after = self.sample()?;
             let left = remaining(&after);

@@ -191,7 +191,8 @@ impl Table {
     }
 
     fn derive(&mut self, words: [&str; 3], by: fn(f64, f64) -> f64, goals: &[(Figure, Wanted)]) {
-        let ([one, _, other], name) = (words, words.join(" "));
+        let [one, _, other] = words;
+        let name = words.join(" ");
         // `--only` can leave out either row.
         if self.runs(one).is_empty() || self.runs(other).is_empty() {
             return;

@@ -10,14 +10,10 @@ use crate::report::{Run, Table};
 use crate::stage::{Bench, PARTITIONS, Shape};
 
 pub(crate) fn of_keys(stage: &Bench) -> Result<Table> {
-    let (mut table, row) = (
-        Table::new("Restore: from the start until all tasks run"),
-        format!("{} keys", stage.records),
-    );
-    let (source, output) = (
-        stage.source(stage.records, Guard::Latest)?,
-        stage.topic(PARTITIONS)?,
-    );
+    let mut table = Table::new("Restore: from the start until all tasks run");
+    let row = format!("{} keys", stage.records);
+    let source = stage.source(stage.records, Guard::Latest)?;
+    let output = stage.topic(PARTITIONS)?;
     stage.declare(
         &source,
         &output,
@@ -30,7 +26,8 @@ pub(crate) fn of_keys(stage: &Bench) -> Result<Table> {
     process.until(EMITTED, stage.records)?;
     process.end()?;
     for _ in 0..stage.rounds {
-        let (begun, mut process) = (now(), stage.redrive(&output)?);
+        let begun = now();
+        let mut process = stage.redrive(&output)?;
         let took = process.until(TASKS, PARTITIONS)?.at - begun;
         table.add(
             &row,

@@ -94,7 +94,8 @@ pub(crate) fn along(stage: &Bench, axes: &[Part]) -> Result<Table> {
     if axes.contains(&Part::Partitions) {
         // This runs last, because deleting so many partitions keeps the broker busy. The lanes are
         // source, control, replay and one tier.
-        let (beside, widest) = ("base, in turn with 600", "600 partitions × 4 lanes");
+        let beside = "base, in turn with 600";
+        let widest = "600 partitions × 4 lanes";
         measure(
             stage,
             &mut table,
@@ -135,10 +136,8 @@ fn measure(stage: &Bench, table: &mut Table, points: &[(&str, Point)]) -> Result
 
 /// The source and the output of a point.
 fn set_up(stage: &Bench, point: Point) -> Result<(Topic<'_>, Topic<'_>)> {
-    let (source, output) = (
-        stage.topic(point.partitions)?,
-        stage.topic(point.partitions)?,
-    );
+    let source = stage.topic(point.partitions)?;
+    let output = stage.topic(point.partitions)?;
     let tiers = (1..=point.tiers).map(|hours| format!("{hours}h")).collect();
     let shape = Shape {
         tiers,
@@ -155,10 +154,8 @@ fn set_up(stage: &Bench, point: Point) -> Result<(Topic<'_>, Topic<'_>)> {
             },
         )?;
         load::prepare(stage, &source.name, stage.records, Guard::Without)?.commit()?;
-        let (mut process, waiting) = (
-            stage.redrive(&output)?,
-            load::beginning_with(keys, stage.records),
-        );
+        let mut process = stage.redrive(&output)?;
+        let waiting = load::beginning_with(keys, stage.records);
         process.until(RETRIED, waiting)?;
         process.until(EMITTED, stage.records - waiting)?;
         process.end()?;
@@ -169,7 +166,8 @@ fn set_up(stage: &Bench, point: Point) -> Result<(Topic<'_>, Topic<'_>)> {
 
 /// Starts a process, waits until it is idle, then commits all records at once.
 fn run(stage: &Bench, source: &Topic<'_>, output: &Topic<'_>, idle: Duration) -> Result<Run> {
-    let (begun, mut process) = (now(), stage.redrive(output)?);
+    let begun = now();
+    let mut process = stage.redrive(output)?;
     let start = process.until(TASKS, source.partitions)?.at - begun;
     thread::sleep(SETTLE);
     let load = load::prepare(stage, &source.name, stage.records, Guard::Without)?;

@@ -22,7 +22,8 @@ const ONE: &str = "one source";
 const MANY: &str = "sources";
 
 pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
-    let (records, endpoint) = (stage.records / 4, Endpoint::start(stage)?);
+    let records = stage.records / 4;
+    let endpoint = Endpoint::start(stage)?;
     let mut table = Table::new(format!(
         "Sources: 12 topics of 1 partition, HTTP handler, {}",
         stage.describe(records)
@@ -65,7 +66,8 @@ pub(crate) fn footprint(stage: &Bench) -> Result<Table> {
     );
     let count = usize::try_from(stage.count(100))?;
     let mixed = Vec::from_iter((1..=12).cycle().take(count));
-    let (few, many) = (vec![1; count], vec![1; count * 10]);
+    let few = vec![1; count];
+    let many = vec![1; count * 10];
     let mixed_row = format!("{count} topics of 1 to 12 partitions");
     let [few_row, many_row] = [&few, &many].map(|it| format!("{} topics of 1 partition", it.len()));
     let rows = [
@@ -89,12 +91,15 @@ pub(crate) fn footprint(stage: &Bench) -> Result<Table> {
 
 /// Starts a process for each row, which has the partition counts of its topics.
 fn side_by_side(stage: &Bench, table: &mut Table, rows: &[(&str, &[i32])]) -> Result<()> {
-    let (endpoint, mut running) = (Endpoint::start(stage)?, Vec::new());
+    let endpoint = Endpoint::start(stage)?;
+    let mut running = Vec::new();
     for (name, partitions) in rows {
         let records = u32::try_from(partitions.len())?;
-        let (source, output) = (fill(stage, partitions, records)?, stage.topic(PARTITIONS)?);
+        let source = fill(stage, partitions, records)?;
+        let output = stage.topic(PARTITIONS)?;
         stage.declare(&source, &output, &shape(&endpoint, name))?;
-        let (begun, mut process) = (now(), stage.redrive(&output)?);
+        let begun = now();
+        let mut process = stage.redrive(&output)?;
         let startup = process.until(EMITTED, records)?.at - begun;
         check::results(stage, &output, records)?;
         let topics = output.pipeline_topics()?;
@@ -131,7 +136,8 @@ fn fill<'a>(stage: &'a Bench, partitions: &[i32], records: u32) -> Result<Topic<
     names.push(first.name.clone());
     let sender = Sender::new(found::client(&stage.bootstrap).set("linger.ms", "100"))?;
     for (number, name) in (0..records).zip(names.iter().cycle()) {
-        let (key, value) = (load::key(number), stage.values.of(number));
+        let key = load::key(number);
+        let value = stage.values.of(number);
         sender.send(
             BaseRecord::to(name)
                 .key(key.as_slice())

@@ -189,7 +189,8 @@ impl Bench {
     /// Yields all items once per round. Every second round is reversed, so that a drift in the
     /// machine's speed favors no item.
     pub(crate) fn turns<T: Clone>(&self, items: impl IntoIterator<Item = T>) -> Vec<T> {
-        let (mut round, mut turns) = (Vec::from_iter(items), Vec::new());
+        let mut round = Vec::from_iter(items);
+        let mut turns = Vec::new();
         for _ in 0..self.rounds {
             turns.extend_from_slice(&round);
             round.reverse();
@@ -369,8 +370,9 @@ impl Bench {
             .iter()
             .map(|(name, value)| format!("kafka.properties.{name:?} = {value:?}"))
             .collect();
-        let (app, replication, properties) =
-            (&output.name, self.replication, properties.join("\n"));
+        let app = &output.name;
+        let replication = self.replication;
+        let properties = properties.join("\n");
         let writes = if *has_output {
             format!("output = {app:?}")
         } else {
@@ -433,7 +435,8 @@ workers.threads = {workers}
     }
 
     pub(crate) fn instance(&self, output: &Topic<'_>, number: u32) -> Result<Measured> {
-        let (probes, number) = (Probes::on_free_port(), number.to_string());
+        let probes = Probes::on_free_port();
+        let number = number.to_string();
         Measured::start(
             self.command(&["run", "--instance", &number], output, probes.address()),
             probes,
@@ -455,7 +458,8 @@ workers.threads = {workers}
     /// Waits until every partition has a leader. The broker creates the logs shortly after the
     /// controller creates the topic.
     fn wait_for_leaders(&self, topic: &str, partitions: i32) -> Result<()> {
-        let (client, begun) = (self.admin.inner(), now());
+        let client = self.admin.inner();
+        let begun = now();
         let answers = |partition| {
             client
                 .fetch_watermarks(topic, partition, Duration::from_secs(1))
@@ -497,14 +501,13 @@ impl Topic<'_> {
 
     /// Creates topics that are named after this one, with these partition counts. Returns their names.
     pub(crate) fn create_others(&self, counts: &[i32]) -> Result<Vec<String>> {
-        let (stage, mut all) = (self.stage, Vec::new());
+        let stage = self.stage;
+        let mut all = Vec::new();
         for count in BTreeSet::from_iter(counts) {
             let alike = counts.iter().enumerate().filter(|(_, it)| *it == count);
             let names = Vec::from_iter(alike.map(|(index, _)| format!("{}.{index}", self.name)));
-            let (list, options) = (
-                Vec::from_iter(names.iter().map(String::as_str)),
-                admin_options(),
-            );
+            let list = Vec::from_iter(names.iter().map(String::as_str));
+            let options = admin_options();
             let create = create_topics(&stage.admin, &list, *count, stage.replication, &options);
             stage.runtime.block_on(create)?;
             if let Some(last) = names.last() {

@@ -45,7 +45,8 @@ pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
         };
         let (samples, calls) = run_backlog(stage, slow, round, commit_order)?;
         let mut add = |case: &str, intervals: &[(&Sample, &Sample)]| {
-            let (redrive, limit) = (format!("redrive ({case})"), format!("limit ({case})"));
+            let redrive = format!("redrive ({case})");
+            let limit = format!("limit ({case})");
             for (first, last) in intervals {
                 let emitted = last.sum(EMITTED) - first.sum(EMITTED);
                 let rate = emitted / (last.at - first.at).as_secs_f64();
@@ -84,10 +85,8 @@ fn run_backlog(
     let plan: Plan = (0..records + SLOW_EVERY)
         .map(|number| with_tail(number, slow))
         .collect();
-    let (source, output) = (
-        plan.source(stage, PARTITIONS, "none")?,
-        stage.topic(PARTITIONS)?,
-    );
+    let source = plan.source(stage, PARTITIONS, "none")?;
+    let output = stage.topic(PARTITIONS)?;
     let endpoint = TimedEndpoint::start(stage)?;
     stage.declare(
         &source,
@@ -113,7 +112,8 @@ fn run_backlog(
 /// The concurrency divided by the mean latency. A call that crosses a boundary counts with the
 /// part of its time that is inside.
 fn limit_between(calls: &[Call], first: &Sample, last: &Sample) -> Run {
-    let (mut busy, mut completed) = (Duration::ZERO, 0_u32);
+    let mut busy = Duration::ZERO;
+    let mut completed = 0_u32;
     for Call { time, .. } in calls {
         busy += time
             .end
@@ -143,7 +143,8 @@ fn run_at_half_load(stage: &Bench, table: &mut Table, slow: Duration) -> Result<
         )
         .collect();
 
-    let (source, output) = (stage.topic(PARTITIONS)?, stage.topic(PARTITIONS)?);
+    let source = stage.topic(PARTITIONS)?;
+    let output = stage.topic(PARTITIONS)?;
     let endpoint = TimedEndpoint::start(stage)?;
     stage.declare(&source, &output, &endpoint.shape())?;
     let mut process = stage.redrive(&output)?;
@@ -153,7 +154,8 @@ fn run_at_half_load(stage: &Bench, table: &mut Table, slow: Duration) -> Result<
     process.until(TASKS, PARTITIONS)?;
 
     // Latency counts from the scheduled send time, to avoid coordinated omission.
-    let (begun, topic) = (now(), source.name.as_str());
+    let begun = now();
+    let topic = source.name.as_str();
     let scheduled = |number: u32| begun + apart * number;
     let arrivals = thread::scope(|scope| {
         let sending = scope.spawn(|| {
@@ -171,10 +173,8 @@ fn run_at_half_load(stage: &Bench, table: &mut Table, slow: Duration) -> Result<
     endpoint.finish(stage, process, &plan, &output)?;
 
     let rate = 1.0 / apart.as_secs_f64();
-    let (without, with) = (
-        format!("no tail ({rate:.0}/s)"),
-        format!("{slow:?} tail ({rate:.0}/s)"),
-    );
+    let without = format!("no tail ({rate:.0}/s)");
+    let with = format!("{slow:?} tail ({rate:.0}/s)");
     for (name, first) in [(&without, first_without), (&with, first_with)] {
         for index in 0..stage.rounds {
             let numbers = first + round * index..first + round * (index + 1);

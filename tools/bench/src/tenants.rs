@@ -53,7 +53,8 @@ impl Order {
     }
 
     fn send(self, sender: &Sender, topic: &str, partition: Option<i32>) -> Result<()> {
-        let (key, value) = (load::key(self.number), self.value());
+        let key = load::key(self.number);
+        let value = self.value();
         sender.send(BaseRecord {
             partition,
             ..BaseRecord::to(topic)
@@ -97,7 +98,8 @@ fn produce(
 ) -> Result<impl Fn(u32) -> Instant> {
     let sender = Sender::new(found::client(&stage.bootstrap).set("linger.ms", "0"))?;
     sender.find(&source.name)?;
-    let (begun, first) = (now(), numbers.start);
+    let begun = now();
+    let first = numbers.start;
     let scheduled = move |number: u32| begun + Duration::from_secs(1) / RATE * (number - first);
     for number in numbers {
         thread::sleep(scheduled(number).saturating_duration_since(now()));
@@ -114,7 +116,8 @@ fn latency(
     numbers: Range<u32>,
     start: impl Fn(u32) -> Instant,
 ) -> Run {
-    let times = (successes.iter())
+    let times = successes
+        .iter()
         .filter(|(order, _)| numbers.contains(&order.number))
         .map(|(order, at)| (*at - start(order.number)).as_secs_f64() * 1e3);
     percentiles(times.collect())
@@ -188,9 +191,11 @@ impl Handler {
 
     /// Waits for `count` successes of the tenants from `first` on, and takes them.
     fn successes(&self, first: u32, count: usize) -> Result<Vec<(Order, Instant)>> {
-        let (mut found, begun) = (Vec::new(), now());
+        let mut found = Vec::new();
+        let begun = now();
         while found.len() < count {
-            let (handled, is_late) = (found.len(), begun.elapsed() > TIMEOUT);
+            let handled = found.len();
+            let is_late = begun.elapsed() > TIMEOUT;
             ensure!(!is_late, "{handled} of {count} records were handled");
             thread::sleep(Duration::from_millis(200));
             let successes = &mut self.state().successes;

@@ -143,7 +143,8 @@ pub(crate) fn by_transaction_size(stage: &Bench) -> Result<Table> {
 
 /// W1 on the cluster of [`crate::distant::start`].
 pub(crate) fn distant(stage: &Bench) -> Result<Table> {
-    let (records, shape) = (stage.records / 4, Shape::uncompressed());
+    let records = stage.records / 4;
+    let shape = Shape::uncompressed();
     let mut table = Table::new(format!("Distant brokers: W1, {}", stage.describe(records)));
     // Round trips dominate here. If the loop copied small transactions, it would hide their cost.
     let work = Work::load(stage, records, Guard::Without)?.with_full_transactions();
@@ -157,7 +158,8 @@ pub(crate) fn distant(stage: &Bench) -> Result<Table> {
 
 pub(crate) fn over_http(stage: &Bench) -> Result<Table> {
     const BARE: &str = "bare HTTP loop";
-    let (records, endpoint) = (stage.records / 5, Endpoint::start(stage)?);
+    let records = stage.records / 5;
+    let endpoint = Endpoint::start(stage)?;
     let mut table = Table::new(format!(
         "W4: HTTP handler, {}, 64 at a time",
         stage.describe(records)

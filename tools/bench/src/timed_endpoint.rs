@@ -43,7 +43,8 @@ impl TimedEndpoint {
             .block_on(TcpListener::bind("127.0.0.1:0"))
             .context("listening")?;
         let url = format!("http://{}/", listener.local_addr()?);
-        let ((completed, calls), delays) = (mpsc::channel(), Arc::new(Semaphore::new(0)));
+        let (completed, calls) = mpsc::channel();
+        let delays = Arc::new(Semaphore::new(0));
         let delay = Arc::clone(&delays);
         let echo = post(async move |request: Request| {
             let start = now();

@@ -69,7 +69,8 @@ impl<'a> Work<'a> {
     fn by_loop(&self, shape: &Shape, producers: u32, batch: f64) -> Result<Run> {
         self.by(shape, |output| {
             let mut turns = Loop::like(self.stage, [&self.source, output], shape, producers);
-            (turns.batch, turns.interval) = (batch, INTERVAL);
+            turns.batch = batch;
+            turns.interval = INTERVAL;
             Bare::Kafka(turns).start(self.stage)
         })
     }

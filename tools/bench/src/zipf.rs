@@ -42,7 +42,8 @@ pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
 /// Returns the time from the first call to the last commit, and the shortest possible time for the
 /// same calls.
 fn run(stage: &Bench, plan: &Plan, source: &Topic<'_>) -> Result<[Duration; 2]> {
-    let (endpoint, output) = (TimedEndpoint::start(stage)?, stage.topic(PARTITIONS)?);
+    let endpoint = TimedEndpoint::start(stage)?;
+    let output = stage.topic(PARTITIONS)?;
     stage.declare(source, &output, &endpoint.shape())?;
     let mut process = stage.redrive(&output)?;
     let done = process.until(EMITTED, plan.count())?.at;

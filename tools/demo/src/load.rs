@@ -124,8 +124,10 @@ impl fmt::Display for Load {
         if self.calm {
             return f.write_str("none fails");
         }
-        let (once, twice) = (counted(Plan::FailsOnce), counted(Plan::FailsTwice));
-        let (for_ever, broken) = (counted(Plan::FailsForEver), counted(Plan::Broken));
+        let once = counted(Plan::FailsOnce);
+        let twice = counted(Plan::FailsTwice);
+        let for_ever = counted(Plan::FailsForEver);
+        let broken = counted(Plan::Broken);
         write!(
             f,
             "{once} fail once, {twice} twice, {for_ever} for ever, {broken} are broken"

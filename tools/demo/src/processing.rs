@@ -78,8 +78,10 @@ impl<'a> Processing<'a> {
             ],
             Isolation::Committed,
         )?;
-        let (mut output, mut dead) = (0, 0);
-        let (begun, mut first_call) = (Instant::now(), None);
+        let mut output = 0;
+        let mut dead = 0;
+        let begun = Instant::now();
+        let mut first_call = None;
         let goal = u64::from(self.load.records);
         while output + dead < goal {
             interrupted.check()?;

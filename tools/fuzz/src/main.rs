@@ -71,7 +71,8 @@ fn main() {
 
 #[expect(clippy::disallowed_methods, reason = "it runs for a time")]
 fn repeat<T: Debug + Default>(name: &str, minutes: u32, first: u64, run: impl Fn(u64, &mut T)) {
-    let (mut seeds, mut totals) = (first.., T::default());
+    let mut seeds = first..;
+    let mut totals = T::default();
     for minute in 1..=minutes {
         let begun = Instant::now();
         for seed in seeds

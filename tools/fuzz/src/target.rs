@@ -120,7 +120,8 @@ pub(crate) fn run(corpus: &[Entry], seed: u64, totals: &mut Totals) {
 /// Returns whether the bytes decode. A decoded value must convert to JSON, which must encode again
 /// or be rejected.
 fn holds(schema: &Schema, bytes: &[u8]) -> bool {
-    let (checked, json) = (schema.check(bytes), schema.to_json(bytes));
+    let checked = schema.check(bytes);
+    let json = schema.to_json(bytes);
     let Ok(json) = json.inspect_err(|not| {
         assert!(
             Err(*not) == checked || not.expected.contains("16 MiB"),
@@ -146,9 +147,11 @@ fn holds(schema: &Schema, bytes: &[u8]) -> bool {
     reason = "the bound of what a value may take"
 )]
 fn stands<T>(entry: &Entry, bytes: &[u8], work: impl FnOnce() -> T) -> T {
-    let (before, begun) = (count(), Instant::now());
+    let before = count();
+    let begun = Instant::now();
     let ended = catch_unwind(AssertUnwindSafe(work));
-    let (memory, took) = (count().peak - before.bytes, begun.elapsed());
+    let memory = count().peak - before.bytes;
+    let took = begun.elapsed();
     // The gate runs the tests of this program on a busy machine.
     let is_in_time = cfg!(test) || took <= MAX_DURATION;
     ended.ok().filter(|_| memory <= MAX_BYTES && is_in_time).unwrap_or_else(|| {

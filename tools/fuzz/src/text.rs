@@ -131,9 +131,11 @@ impl Parser {
                 .collect();
             input.truncate(input.len().saturating_sub(usize::from(random.chance(10))));
         }
-        let (before, begun) = (count(), Instant::now());
+        let before = count();
+        let begun = Instant::now();
         let ended = catch_unwind(|| self.parse(&input));
-        let (memory, took) = (count().peak - before.bytes, begun.elapsed());
+        let memory = count().peak - before.bytes;
+        let took = begun.elapsed();
         let fail =
             |why: &str| -> ! { panic!("{self:?}, seed {seed}: {why}\n{}", input.escape_ascii()) };
         if memory > MAX_BYTES || (took > MAX_DURATION && !cfg!(test)) {

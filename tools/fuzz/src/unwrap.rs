@@ -56,10 +56,8 @@ pub(crate) fn parse(input: &[u8]) -> Result<(), String> {
     let mut result = Ok(());
     for pipeline in &TOPOLOGY.pipelines {
         let mut codec = Codec::for_commands(&TOPOLOGY, pipeline).unwrap();
-        let (value, key) = (
-            Delivery::builder().value(input.to_vec()),
-            Delivery::builder().key(input.to_vec()),
-        );
+        let value = Delivery::builder().value(input.to_vec());
+        let key = Delivery::builder().key(input.to_vec());
         let delete = Delivery::builder()
             .key(input.to_vec())
             .value(MONGODB_DELETE.to_vec());
@@ -103,7 +101,11 @@ fn deliver(codec: &mut Codec, mut delivery: Delivery) -> Result<(), String> {
     {
         assert!(Finder::new(Vec::new()).read(json).is_ok(), "invalid JSON");
     }
-    let is_partial = (delivery.envelope.foreign.iter()).any(|it| it.name == cdc::PARTIAL);
+    let is_partial = delivery
+        .envelope
+        .foreign
+        .iter()
+        .any(|it| it.name == cdc::PARTIAL);
     let is_complete = Completeness::in_headers(&record.headers) == Completeness::Complete;
     assert!(!is_prepared || is_partial != is_complete);
     Ok(())

@@ -171,11 +171,9 @@ fn write(
         let Ok(fate) = fate else {
             anyhow::bail!("a call failed: {fate:?}")
         };
-        let (id, partition, offset) = (
-            id(work, taken),
-            taken.partition.to_string(),
-            taken.offset.to_string(),
-        );
+        let id = id(work, taken);
+        let partition = taken.partition.to_string();
+        let offset = taken.offset.to_string();
         let own = OwnedHeaders::new().insert(header("redrive-event-id", &id));
         let sent = match fate {
             Fate::Done => producer.send(

@@ -163,7 +163,8 @@ impl Soak {
 }
 
 fn say_outcome(name: &str, outcome: &Outcome) {
-    let (found, seconds) = (Found::of(outcome), outcome.took.as_secs());
+    let found = Found::of(outcome);
+    let seconds = outcome.took.as_secs();
     let records = outcome.done.records;
     say(&format!(
         "{name}: {records} records in {seconds} s, lost {}, doubled {}, early {}, other findings {}, \

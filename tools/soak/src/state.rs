@@ -75,7 +75,8 @@ impl Found {
 
 impl State {
     pub(crate) fn new(seed: u64) -> Self {
-        let (done, found) = (Done::default(), Found::default());
+        let done = Done::default();
+        let found = Found::default();
         Self {
             seed,
             rounds: 0,

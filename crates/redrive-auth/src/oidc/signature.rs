@@ -31,7 +31,8 @@ impl Verifier<Vec<u8>> for PublicKey {
         let rsa = |padding| match key.kind() {
             DecodingKeyKind::RsaModulusExponent { n, e } => {
                 // Some issuers publish the modulus with a sign byte, which `ring` refuses.
-                let (n, e) = (n.strip_prefix(&[0]).unwrap_or(n), e.as_slice());
+                let n = n.strip_prefix(&[0]).unwrap_or(n);
+                let e = e.as_slice();
                 let key = RsaPublicKeyComponents { n, e };
                 key.verify(padding, message, signature).is_ok()
             }

@@ -83,7 +83,8 @@ impl Schema {
 
     /// Like [`Self::check`], but also returns the field offsets.
     pub(crate) fn outline(&self, bytes: &[u8]) -> Result<FieldOffsets, NotAvro> {
-        let (mut cursor, mut starts) = (DatumCursor::new(self, bytes), [0; RECORDED_FIELDS]);
+        let mut cursor = DatumCursor::new(self, bytes);
+        let mut starts = [0; RECORDED_FIELDS];
         let root = cursor.begin(self.root, 0)?;
         if let Type::Record { fields, .. } = root {
             for (place, field) in fields.iter().enumerate() {
@@ -110,7 +111,8 @@ pub(super) const fn most_values(bytes: usize) -> usize {
 /// Reads a zigzag-encoded `long` and advances `bytes`.
 #[inline]
 pub(crate) fn zigzag(bytes: &mut &[u8]) -> Option<i64> {
-    let (mut number, mut shift) = (0_u64, 0);
+    let mut number = 0_u64;
+    let mut shift = 0;
     let mut rest = *bytes;
     loop {
         let byte = *rest.split_off_first()?;

@@ -64,7 +64,8 @@ fn enter(
     step: &Step,
     outline: Option<&FieldOffsets>,
 ) -> Option<TypeId> {
-    let (item, mut block) = (cursor.item(of, 0).ok()?, Block::default());
+    let item = cursor.item(of, 0).ok()?;
+    let mut block = Block::default();
     if let Item::Record(fields) = item {
         let named = fields.iter().position(|field| field.name == *step.name);
         let meant =

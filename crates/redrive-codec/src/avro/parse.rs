@@ -167,7 +167,8 @@ impl Graph {
                 scale,
                 inner,
             }) => {
-                let (precision, scale) = (*precision, *scale);
+                let precision = *precision;
+                let scale = *scale;
                 // The specification says to ignore an invalid logical type.
                 let meaning = if scale <= MOST_DIGITS {
                     LogicalType::Decimal { precision, scale }

@@ -142,7 +142,8 @@ impl DatumWriter<'_> {
         encoding: BytesEncoding,
         depth: usize,
     ) -> Result<(), Unfit> {
-        let (schema, begin) = (self.schema, self.avro.len());
+        let schema = self.schema;
+        let begin = self.avro.len();
         let rank = |branch: TypeId| match (schema.type_of(branch), encoding) {
             (Type::Double, BytesEncoding::Mapping) => 1,
             (Type::Float | Type::Bytes(_) | Type::Fixed { .. }, BytesEncoding::Mapping) => 2,

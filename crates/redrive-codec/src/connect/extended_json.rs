@@ -32,9 +32,12 @@ pub(crate) fn write_plain(extended: &str, out: &mut String) -> Result<(), String
 /// The strict mode writes these doubles as bare words, which JSON does not have.
 fn quote_non_finite(json: &str) -> String {
     let mut quoted = String::with_capacity(json.len());
-    let (mut rest, mut is_in_string) = (json, false);
+    let mut rest = json;
+    let mut is_in_string = false;
     while let Some(first) = rest.chars().next() {
-        let word = (NON_FINITE.into_iter()).find(|word| !is_in_string && rest.starts_with(word));
+        let word = NON_FINITE
+            .into_iter()
+            .find(|word| !is_in_string && rest.starts_with(word));
         let escaped = rest.chars().nth(1).filter(|_| first == '\\');
         let length = word.map_or(
             first.len_utf8() + escaped.map_or(0, char::len_utf8),
@@ -118,7 +121,9 @@ fn number(json: &str, format: impl FnOnce(&str) -> String) -> Option<String> {
         return Some(quoted(&number));
     }
     let number = serde_json::from_str::<&RawValue>(&number).ok()?.get();
-    (number.starts_with(|c: char| c == '-' || c.is_ascii_digit())).then(|| format(number))
+    number
+        .starts_with(|c: char| c == '-' || c.is_ascii_digit())
+        .then(|| format(number))
 }
 
 fn date(json: &str) -> Option<String> {

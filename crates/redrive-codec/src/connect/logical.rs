@@ -112,7 +112,8 @@ impl Logical {
             // MySQL's times can be negative or longer than a day.
             Self::Time(unit) => format!("{sign}{}", unit.time(number()?)),
             Self::Timestamp(unit) => {
-                let (ticks, day) = (number()?, SECONDS_OF_DAY * unit.per_second());
+                let ticks = number()?;
+                let day = SECONDS_OF_DAY * unit.per_second();
                 let time = unit.time(ticks.rem_euclid(day));
                 format!("{}T{time}Z", date(ticks.div_euclid(day)))
             }
@@ -158,7 +159,9 @@ impl Logical {
             | Self::Duration(_) => return None,
         };
         let value = json.trim_matches('"');
-        (positive.contains(&value).then_some("infinity"))
+        positive
+            .contains(&value)
+            .then_some("infinity")
             .or(negative.contains(&value).then_some("-infinity"))
     }
 }
@@ -170,7 +173,8 @@ impl Unit {
 
     /// The seconds and the digits of the fraction, without the sign.
     fn split(self, ticks: i64) -> (i64, String) {
-        let (fraction, width) = ((ticks % self.per_second()).abs(), usize::from(self.0));
+        let fraction = (ticks % self.per_second()).abs();
+        let width = usize::from(self.0);
         (
             (ticks / self.per_second()).abs(),
             format!("{fraction:0width$}"),
@@ -179,7 +183,9 @@ impl Unit {
 
     fn time(self, ticks: i64) -> String {
         let (seconds, fraction) = self.split(ticks);
-        let (hour, minute, second) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
+        let hour = seconds / 3_600;
+        let minute = seconds / 60 % 60;
+        let second = seconds % 60;
         format!("{hour:02}:{minute:02}:{second:02}.{fraction}")
     }
 }
@@ -212,10 +218,8 @@ pub(super) fn without_exponent(number: &str) -> Option<String> {
         .checked_sub(exponent.parse().ok()?);
     let scale = scale.filter(|scale| scale.unsigned_abs() <= MOST_DIGITS)?;
     let zeros = "0".repeat(scale.min(0).unsigned_abs());
-    let (digits, scale) = (
-        [whole, fraction, &zeros].concat(),
-        scale.max(0).unsigned_abs(),
-    );
+    let digits = [whole, fraction, &zeros].concat();
+    let scale = scale.max(0).unsigned_abs();
     Some(with_point(sign, digits.trim_start_matches('0'), scale))
 }
 
@@ -223,7 +227,8 @@ pub(super) fn without_exponent(number: &str) -> Option<String> {
 fn date(days: i64) -> String {
     let in_cycle = SignedDuration::from_secs(days.rem_euclid(DAYS_OF_400_YEARS) * SECONDS_OF_DAY);
     let date = Date::constant(1970, 1, 1).saturating_add(in_cycle);
-    let (month, day) = (date.month(), date.day());
+    let month = date.month();
+    let day = date.day();
     match i64::from(date.year()) + days.div_euclid(DAYS_OF_400_YEARS) * 400 {
         year @ 0..=9_999 => format!("{year:04}-{month:02}-{day:02}"),
         year => format!("{year:+07}-{month:02}-{day:02}"),

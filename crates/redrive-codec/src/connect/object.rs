@@ -54,7 +54,8 @@ impl<'a> Visitor<'a> for Object<'a> {
 
     fn visit_map<A: MapAccess<'a>>(mut self, mut map: A) -> Result<Self, A::Error> {
         while let Some((label, json)) = map.next_entry::<&RawValue, &RawValue>()? {
-            let (label, json) = (label.get(), json.get());
+            let label = label.get();
+            let json = json.get();
             let name = text(label).unwrap_or(label.into());
             self.members.push(Member { name, label, json });
         }

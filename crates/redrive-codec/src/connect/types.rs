@@ -50,7 +50,8 @@ impl Types {
 
     /// Reads valid Avro schemas. The last is the root, and may use the types of the others.
     pub(crate) fn of_avro<'a>(schemas: impl Iterator<Item = &'a Value>) -> Self {
-        let (mut types, mut named) = (Self::default(), BTreeMap::new());
+        let mut types = Self::default();
+        let mut named = BTreeMap::new();
         for schema in schemas {
             types.root = types.add_avro(schema, "", &mut named);
             // An optional type is a union with null.

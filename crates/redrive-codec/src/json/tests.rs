@@ -47,7 +47,8 @@ fn finds_values_at_pointers() {
     ];
     let found = read(&places, document).unwrap();
     let whole = |digits| Some(Scalar::Whole(digits));
-    let (truth, empty) = (Some(Scalar::Other("true")), text("empty"));
+    let truth = Some(Scalar::Other("true"));
+    let empty = text("empty");
     assert_eq!(
         found,
         [

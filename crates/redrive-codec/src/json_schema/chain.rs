@@ -12,13 +12,11 @@ const IN_PLACE: [&str; 7] = ["allOf", "anyOf", "oneOf", "not", "if", "then", "el
 
 /// Refuses a schema with a longer chain of JSON pointers into itself.
 pub(super) fn check(root: &Value) -> Result<(), String> {
-    let (mut chains, mut pending) = (
-        Chains {
-            root,
-            lengths: BTreeMap::new(),
-        },
-        vec![root],
-    );
+    let mut chains = Chains {
+        root,
+        lengths: BTreeMap::new(),
+    };
+    let mut pending = vec![root];
     while let Some(value) = pending.pop() {
         if value.get("$ref").is_some() && chains.length(value, LONGEST).is_none() {
             return Err(format!(

@@ -24,7 +24,8 @@ struct Files(BTreeMap<String, Result<FileDescriptorProto, String>>);
 
 impl ProtobufSchema {
     pub(crate) fn parse(text: &str, referred: &[ReferencedSchema]) -> Result<Self, String> {
-        let (mut files, mut generated_entries) = (BTreeMap::new(), BTreeSet::new());
+        let mut files = BTreeMap::new();
+        let mut generated_entries = BTreeSet::new();
         let texts = referred
             .iter()
             .map(|file| (file.name.as_str(), file.text.as_str()));
@@ -135,7 +136,8 @@ fn indexed_file(own: FileDescriptor) -> FileDescriptor {
 
 /// Removes services and custom options. They do not affect the encoding, and Confluent accepts options that no import defines.
 fn relax_file(file: &mut FileDescriptorProto) {
-    (file.options, file.source_code_info) = (None, None);
+    file.options = None;
+    file.source_code_info = None;
     file.service.clear();
     file.message_type.iter_mut().for_each(relax_message);
     file.enum_type.iter_mut().for_each(relax_enum);
@@ -195,7 +197,8 @@ fn is_standard(option: &UninterpretedOption) -> bool {
 }
 
 fn is_too_deep(text: &str) -> bool {
-    let (mut depth, mut rest) = (0, text.as_bytes());
+    let mut depth = 0;
+    let mut rest = text.as_bytes();
     while let Some(byte) = rest.split_off_first() {
         // The terminator of the comment or string that starts here.
         let end: &[u8] = match (byte, rest.first()) {

@@ -170,7 +170,9 @@ impl RegistryClient {
     ) -> Result<CompiledSchema, FetchError> {
         let kind = raw.schema_type.clone().unwrap_or_else(|| "AVRO".to_owned());
         let (text, references) = parts(raw, subject)?;
-        let (mut size, mut seen, mut referred) = (text.len(), BTreeSet::new(), Vec::new());
+        let mut size = text.len();
+        let mut seen = BTreeSet::new();
+        let mut referred = Vec::new();
         let mut open = vec![(None, references.into_iter())];
         while let Some((_, references)) = open.last_mut() {
             let Some(RegisteredReference {
@@ -229,7 +231,8 @@ impl RegistryClient {
         call: SrCall<'_>,
         parameter: Option<&str>,
     ) -> Result<RawRegisteredSchema, FetchError> {
-        let (mut away, mut not_found) = (Vec::new(), String::new());
+        let mut away = Vec::new();
+        let mut not_found = String::new();
         let endpoints = self.endpoints.iter().enumerate().cycle();
         for (place, endpoint) in endpoints
             .skip(self.first.load(Ordering::Relaxed))

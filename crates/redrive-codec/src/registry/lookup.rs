@@ -23,9 +23,12 @@ const LATEST_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) async fn run_lookup(shared: Arc<RegistryInner>, question: Arc<SchemaLookup>) {
     let is_output = matches!(question.wanted, LookupKey::Output(..));
-    let (mut backoff, mut unwanted, mut is_known) = (FIRST_PAUSE, 0, false);
+    let mut backoff = FIRST_PAUSE;
+    let mut unwanted = 0;
+    let mut is_known = false;
     // Counts only the time between consecutive "not found" responses, so that outages are excluded.
-    let (mut missing_for, mut last_pause) = (Duration::ZERO, Duration::ZERO);
+    let mut missing_for = Duration::ZERO;
+    let mut last_pause = Duration::ZERO;
     loop {
         let is_first = backoff == FIRST_PAUSE;
         let mut permit = if is_first {
@@ -76,7 +79,8 @@ pub(super) async fn run_lookup(shared: Arc<RegistryInner>, question: Arc<SchemaL
         };
         match (&state, &question.wanted) {
             (LookupState::Known(_), LookupKey::Output(OutputSchema::Latest { .. }, _)) => {
-                (pause, is_known) = (LATEST_REFRESH_INTERVAL, true);
+                pause = LATEST_REFRESH_INTERVAL;
+                is_known = true;
                 publish(&shared, &question, state);
             }
             (LookupState::Known(schema), wanted) => {

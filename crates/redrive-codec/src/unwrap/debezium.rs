@@ -34,7 +34,9 @@ pub(super) fn event(
     let source = envelope.get("source");
     let origin = source.and_then(Object::parse).unwrap_or_default();
     let is_mongodb = origin.get(COLLECTION).is_some();
-    let (code, mut headers, mut unavailable) = (envelope.text("op"), Vec::new(), Vec::new());
+    let code = envelope.text("op");
+    let mut headers = Vec::new();
+    let mut unavailable = Vec::new();
     let mut ambiguous = Vec::new();
     let mut row = || -> Result<Change, String> {
         let after = envelope.get("after").and_then(Object::parse);

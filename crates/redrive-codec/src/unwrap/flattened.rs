@@ -59,7 +59,10 @@ pub(super) fn event(
     }
     let row = value.to_json()?;
     // If Debezium's placeholder reached the handler, it would replace the column's value.
-    let missing = (columns.members.into_iter()).filter(|it| cdc::is_unavailable(it.json));
+    let missing = columns
+        .members
+        .into_iter()
+        .filter(|it| cdc::is_unavailable(it.json));
     let unavailable: Vec<_> = missing.map(|column| column.name.into_owned()).collect();
     if unavailable.is_empty() {
         return Ok(Event {

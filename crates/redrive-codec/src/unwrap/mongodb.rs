@@ -30,7 +30,11 @@ pub(crate) fn event(value: &Payload) -> Result<Option<Payload>, String> {
 pub(crate) fn key(key: &Payload) -> Result<Option<Payload>, String> {
     let fields = Object::parse(key.text());
     fields
-        .filter(|fields| (fields.text("id")).is_some_and(|id| id.starts_with(['"', '{'])))
+        .filter(|fields| {
+            fields
+                .text("id")
+                .is_some_and(|id| id.starts_with(['"', '{']))
+        })
         .map(|fields| expand(key, &fields, &["id"]))
         .transpose()
         .map_err(|why| format!("a MongoDB key whose {why}"))

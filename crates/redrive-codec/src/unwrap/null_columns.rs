@@ -54,12 +54,13 @@ impl NullColumns {
                 .and_then(Object::parse)
                 .unwrap_or_default()
         };
-        let (source, before) = (
-            LazyCell::new(|| part("source")),
-            LazyCell::new(|| part("before")),
-        );
+        let source = LazyCell::new(|| part("source"));
+        let before = LazyCell::new(|| part("before"));
         let table = || source.text("table").unwrap_or_default();
-        let typed = (payload.types.has_schema).then_some(&payload.types.without_placeholder);
+        let typed = payload
+            .types
+            .has_schema
+            .then_some(&payload.types.without_placeholder);
         let is_update = envelope.text("op").as_deref() == Some("u");
         let mut nulls = Nulls::default();
         for Member { name, json, .. } in &after.members {
@@ -76,7 +77,10 @@ impl NullColumns {
             });
             let lacks_placeholder = || match typed {
                 Some(columns) => columns.contains(name),
-                None => (self.learned.get(name)).is_some_and(|it| it.contains(&*table())),
+                None => self
+                    .learned
+                    .get(name)
+                    .is_some_and(|it| it.contains(&*table())),
             };
             if is_listed {
                 let was_set = before.get(name).is_some_and(|old| old != "null");

@@ -34,7 +34,10 @@ impl KnownTables {
             return;
         }
         let of_table = [cdc::TABLE, cdc::SCHEMA, cdc::DATABASE];
-        let headers = (event.headers.iter()).filter(|it| of_table.contains(&it.name));
+        let headers = event
+            .headers
+            .iter()
+            .filter(|it| of_table.contains(&it.name));
         let table = Table {
             headers: headers.cloned().collect(),
             is_mongodb: event.is_mongodb,
@@ -55,7 +58,8 @@ impl KnownTables {
     pub(super) fn tombstone(&self, key: Option<&Payload>, topic: &str) -> Event {
         let name = table_name(key, topic);
         let known = self.by_name.get(&*name);
-        let (mut parts, mut headers) = (name.rsplit('.'), vec![header(cdc::OP, "delete")]);
+        let mut parts = name.rsplit('.');
+        let mut headers = vec![header(cdc::OP, "delete")];
         if let Some(table) = known {
             headers.extend_from_slice(&table.headers);
         } else if let (Some(table), Some(schema), Some(_)) =
@@ -73,7 +77,8 @@ impl KnownTables {
 
 /// Runs for every event, so it parses only a key that has the router's field.
 fn table_name<'a>(key: Option<&'a Payload>, topic: &'a str) -> Cow<'a, str> {
-    let routed = (key.map(Payload::text))
+    let routed = key
+        .map(Payload::text)
         .filter(|json| json.contains(cdc::ORIGINAL_TOPIC))
         .and_then(|json| Object::parse(json)?.text(cdc::ORIGINAL_TOPIC));
     let in_avro = |byte: u8| if byte == b'-' { b'_' } else { byte };

@@ -44,7 +44,8 @@ impl FailureCopy {
     /// Reads a record of a source topic. Returns `None` unless the pipeline has `handler.consumer`.
     pub fn of(failure: &Record, policy: &Policy) -> Option<Self> {
         let (consumer, return_to) = policy.consumer.as_ref().zip(policy.return_to())?;
-        let (system, plain) = (ForeignSystem::of(failure), plain::read(&failure.headers));
+        let system = ForeignSystem::of(failure);
+        let plain = plain::read(&failure.headers);
         let published = system.map(|it| it.read(failure));
         let published = published.as_ref();
         let origin = published.and_then(|it| it.origin.clone());
@@ -89,7 +90,9 @@ impl FailureCopy {
         let has_payload = published.is_none_or(|it| it.has_payload)
             && (record.key.is_some() || record.value.is_some());
         let not_copied = if group.is_some_and(|it| *it != consumer.group) {
-            (record.key, record.headers, record.unnamed_headers) = (None, Vec::new(), 0);
+            record.key = None;
+            record.headers = Vec::new();
+            record.unnamed_headers = 0;
             Some(OTHER_GROUP)
         } else if has_payload {
             (record.unnamed_headers > 0).then_some(Reason::BadHeaderName)
@@ -108,7 +111,10 @@ impl FailureCopy {
             } else {
                 // Any producer can name any topic.
                 (may_lack_value || lacks_headers)
-                    && (policy.sources.as_ref()).is_some_and(|it| !it.is_internal(&origin.topic))
+                    && policy
+                        .sources
+                        .as_ref()
+                        .is_some_and(|it| !it.is_internal(&origin.topic))
             }
         };
         let wants_origin =
@@ -139,10 +145,8 @@ impl FailureCopy {
         let Some(origin) = self.wanted().cloned() else {
             return;
         };
-        let (has_payload, is_return) = (
-            self.not_copied != Some(NO_PAYLOAD),
-            origin.topic == self.return_to,
-        );
+        let has_payload = self.not_copied != Some(NO_PAYLOAD);
+        let is_return = origin.topic == self.return_to;
         let found = match fetched {
             Ok(found) => found,
             Err(_) if has_payload => return,
@@ -201,7 +205,8 @@ impl FailureCopy {
 
 /// The reason of a failure that a consumer reports under this name, such as that of an exception.
 pub fn reason_for(name: &str) -> Option<Reason> {
-    let (name, value) = (REASON, Some(name.to_owned().into()));
+    let value = Some(name.to_owned().into());
+    let name = REASON;
     plain::read(&[Header { name, value }]).reason
 }
 

@@ -50,7 +50,8 @@ impl Outcome {
     /// The record has `value`, and the key and user headers of `envelope`. A `value` of `None`
     /// writes a tombstone.
     pub fn output(envelope: &Envelope, value: Option<Bytes>) -> Self {
-        let (key, headers) = (envelope.key.clone(), envelope.foreign.clone());
+        let key = envelope.key.clone();
+        let headers = envelope.foreign.clone();
         Self::Done(vec![Output {
             to: OutputName::Main,
             key,

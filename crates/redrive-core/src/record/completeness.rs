@@ -45,7 +45,8 @@ impl Completeness {
     pub fn set(self, headers: &mut Vec<Header>) {
         headers.retain(|header| header.name != COMPLETE_ROW);
         if self == Self::Complete {
-            let (name, value) = (COMPLETE_ROW, None);
+            let name = COMPLETE_ROW;
+            let value = None;
             headers.insert(input::visible_count(headers), Header { name, value });
         }
     }

@@ -221,7 +221,8 @@ mod tests {
 
     #[test]
     fn any_mask_hides_a_content_id() {
-        let (record, mut mask) = (example(), Mask::default());
+        let record = example();
+        let mut mask = Mask::default();
         let id = String::from_utf8(id(&record).into()).unwrap();
         assert_eq!(Redactor::for_envelope(&record, &mask).id(&id).as_str(), id);
         mask.headers.push(HeaderName::new("type"));

@@ -165,7 +165,9 @@ impl Secrets {
 
     /// Whether `name` is a secret, has one among its words, or is among the words of one.
     pub(super) fn overlap(&self, name: &str) -> bool {
-        (self.texts.iter()).any(|secret| has_words(secret, name) || has_words(name, secret))
+        self.texts
+            .iter()
+            .any(|secret| has_words(secret, name) || has_words(name, secret))
     }
 
     /// Adds the secrets of another part of the same record, such as its decoded key.
@@ -248,7 +250,8 @@ impl Secrets {
         if self.texts.is_empty() {
             return text;
         }
-        let (mut shown, mut hidden_to) = (String::new(), 0);
+        let mut shown = String::new();
+        let mut hidden_to = 0;
         for (at, letter) in text.char_indices() {
             let rest = text.get(at..).unwrap_or_default();
             match self

@@ -144,7 +144,8 @@ impl Origin {
         let (topic, partition) = rest
             .rsplit_once('/')
             .filter(|(topic, _)| !topic.is_empty())?;
-        let (partition, offset) = (partition.parse().ok()?, offset.parse().ok()?);
+        let partition = partition.parse().ok()?;
+        let offset = offset.parse().ok()?;
         let origin = || Self {
             topic: TopicName::new(topic),
             partition: Partition(partition),
@@ -155,7 +156,8 @@ impl Origin {
 
     /// Passes the parts of the text form to `take`, without allocating.
     pub(crate) fn with_text_parts<T>(&self, take: impl FnOnce([&str; 5]) -> T) -> T {
-        let (mut partition, mut offset) = (itoa::Buffer::new(), itoa::Buffer::new());
+        let mut partition = itoa::Buffer::new();
+        let mut offset = itoa::Buffer::new();
         take([
             self.topic.as_str(),
             "/",
@@ -423,9 +425,15 @@ impl FromStr for CommitMark {
             Some("2") => true,
             _ => return Err(bad()),
         };
-        let (mut sequence, mut writer, mut initial_partitions) = (None, None, None);
-        let (mut topic, mut resume, mut has_withdrawals) = (None, ResumeState::On, false);
-        let (mut paused, mut recovery, mut lost) = (false, RecoveryInfo::default(), None);
+        let mut sequence = None;
+        let mut writer = None;
+        let mut initial_partitions = None;
+        let mut topic = None;
+        let mut resume = ResumeState::On;
+        let mut has_withdrawals = false;
+        let mut paused = false;
+        let mut recovery = RecoveryInfo::default();
+        let mut lost = None;
         for word in words {
             if let Some(number) = word.strip_prefix("seq=") {
                 sequence = number.parse().ok().map(Sequence);

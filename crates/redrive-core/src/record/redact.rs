@@ -113,7 +113,10 @@ impl Redactor {
         redaction: Redaction,
     ) -> Self {
         let is_reference = record.value.is_none()
-            && (record.headers.iter()).any(|header| header.name == name::PAYLOAD_REF);
+            && record
+                .headers
+                .iter()
+                .any(|header| header.name == name::PAYLOAD_REF);
         let decoded = DecodedParts {
             has_failed: decoded.has_failed || is_reference,
             ..decoded
@@ -438,7 +441,7 @@ impl Redactor {
 
 /// Whether the names of tenants are masked, or the topology no longer says where they come from.
 pub(crate) fn masks_tenants(policy: &Policy) -> bool {
-    (policy.tenants.as_ref()).is_none_or(|it| it.are_names_masked)
+    policy.tenants.as_ref().is_none_or(|it| it.are_names_masked)
 }
 
 /// Whether the mask covers a header or a field that versions are read from.

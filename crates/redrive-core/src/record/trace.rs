@@ -64,8 +64,10 @@ impl TraceContext {
         };
         let mut parts = last(TRACEPARENT)?.trim_ascii().split(|byte| *byte == b'-');
         let mut number = |digits| hex(parts.next().filter(|part| part.len() == digits)?);
-        let (version, trace_id, span_id, flags) =
-            (number(2)?, number(32)?, number(16)?, number(2)?);
+        let version = number(2)?;
+        let trace_id = number(32)?;
+        let span_id = number(16)?;
+        let flags = number(2)?;
         // Later versions may have more parts (section 3.2.4).
         if version == 0xff
             || (version == 0 && parts.next().is_some())

@@ -115,10 +115,8 @@ impl Blockers {
         let count = u32::from_be_bytes(rest.array()?);
         let mut waiting = Vec::new();
         for _ in 0..count {
-            let (origin, version) = (
-                read_origin(&mut rest)?,
-                read_optional_i64(&mut rest)?.map(Version),
-            );
+            let origin = read_origin(&mut rest)?;
+            let version = read_optional_i64(&mut rest)?.map(Version);
             waiting.push(Blocker { origin, version });
         }
         let dead = match rest.array()? {
@@ -136,10 +134,8 @@ impl Blockers {
             0
         };
         let run = |_| {
-            let (first, last) = (
-                i64::from_be_bytes(rest.array()?),
-                i64::from_be_bytes(rest.array()?),
-            );
+            let first = i64::from_be_bytes(rest.array()?);
+            let last = i64::from_be_bytes(rest.array()?);
             (first <= last).then_some(first..=last)
         };
         let aside = (0..runs).map(run).collect::<Option<_>>()?;

@@ -239,9 +239,13 @@ impl DeferredRecords {
         let first_changed = changed.range(ChunkId::OF_SOURCE).find_map(first);
         let firsts = [kept.find_map(first), first_changed];
         let count = self.len - removed + changed.values().map(size).sum::<u64>();
-        let kept_due = (self.earliest_due.iter()).filter(|(id, _)| !changed.contains_key(id));
-        let changed_due =
-            (changed.iter()).filter_map(|(id, chunk)| self.earliest_due_in(*id, chunk, written));
+        let kept_due = self
+            .earliest_due
+            .iter()
+            .filter(|(id, _)| !changed.contains_key(id));
+        let changed_due = changed
+            .iter()
+            .filter_map(|(id, chunk)| self.earliest_due_in(*id, chunk, written));
         (count > 0).then(|| DeferredSummary {
             count,
             first: firsts.into_iter().flatten().min().unwrap_or(committed),

@@ -208,7 +208,8 @@ impl<'a> KeyHistory<'a> {
         let mut succeeded: BTreeMap<Version, u64> = before.into_iter().collect();
         let mut unproven = Vec::new();
         for &record in &self.records {
-            let (offset, version) = (Some(record.offset), record.version);
+            let offset = Some(record.offset);
+            let version = record.version;
             let is_overtaken = match version {
                 Some(_) => highest > version || last_unversioned > offset,
                 None => last > offset,
@@ -250,7 +251,10 @@ impl<'a> KeyHistory<'a> {
             }
             None => first.is_some_and(|first| record.offset > first),
         };
-        let later = (self.records.iter()).filter(|it| self.has_succeeded(it) && follows(it));
+        let later = self
+            .records
+            .iter()
+            .filter(|it| self.has_succeeded(it) && follows(it));
         later.chain(unproven).map(|it| it.offset).collect()
     }
 
@@ -272,7 +276,11 @@ impl<'a> KeyHistory<'a> {
         let succeeded = finished.filter(|it| self.has_succeeded(it));
         let proven = succeeded.filter_map(|it| it.version).max();
         let mut kept = self.stored.map(|stored| stored.version);
-        if (self.stored.zip(unsure_from)).is_some_and(|(stored, from)| stored.at >= from) {
+        if self
+            .stored
+            .zip(unsure_from)
+            .is_some_and(|(stored, from)| stored.at >= from)
+        {
             kept = kept.min(records().filter_map(|it| it.version).max());
         }
         if let Some(lowest) = unproven.iter().filter_map(|it| it.version).min() {

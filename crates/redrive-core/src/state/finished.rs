@@ -147,7 +147,8 @@ impl FromStr for FinishedOffsets {
 
     fn from_str(text: &str) -> Result<Self, BadFinishedOffsets> {
         let mut rest = text.bytes();
-        let (mut ranges, mut last) = (Vec::new(), Offset(0));
+        let mut ranges = Vec::new();
+        let mut last = Offset(0);
         while rest.len() > 0 {
             let mut bound = || {
                 last = Offset(last.0.checked_add_unsigned(read_number(&mut rest)?)?);
@@ -172,7 +173,8 @@ fn digits(number: u64) -> impl Iterator<Item = char> {
 }
 
 fn read_number(text: &mut impl Iterator<Item = u8>) -> Option<u64> {
-    let (mut number, mut weight) = (0_u64, 1_u64);
+    let mut number = 0_u64;
+    let mut weight = 1_u64;
     loop {
         let byte = text.next()?;
         let (digit, _) = (0..).zip(DIGITS).find(|(_, known)| **known == byte)?;

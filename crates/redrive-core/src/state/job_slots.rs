@@ -115,7 +115,8 @@ mod tests {
 
     #[test]
     fn a_slot_keeps_its_stored_form() {
-        let (id, at) = (JobSlotId(7), Timestamp::from_millis(256));
+        let id = JobSlotId(7);
+        let at = Timestamp::from_millis(256);
         assert_eq!(id.entry(Some(at)), (KEY.into(), Some(VALUE.into())));
         let entry = StateEntry::read(Some(KEY), Some(VALUE));
         assert_eq!(entry, Ok(StateEntry::JobSlot(id)));

@@ -254,7 +254,8 @@ impl Keys {
             read_value(value, EarlierBases::read, bad).map(|earlier| offsets.earlier = earlier)
         } else {
             read_value(value, OffsetBase::read, bad).map(|stored| {
-                (offsets.stored, offsets.has_grown) = (stored, false);
+                offsets.stored = stored;
+                offsets.has_grown = false;
             })
         };
         if let Err(bad) = taken {

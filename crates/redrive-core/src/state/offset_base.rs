@@ -234,8 +234,10 @@ impl Restored {
         {
             return stored;
         }
-        let uses_clock =
-            is_replaced || (state.stored).map_or(state.has_history, OffsetBase::is_from_clock);
+        let uses_clock = is_replaced
+            || state
+                .stored
+                .map_or(state.has_history, OffsetBase::is_from_clock);
         let clock = now.filter(|_| uses_clock);
         // A fixed margin would take the versions ahead of the clock.
         let reached = state.stored.map(|stored| match (clock, checkpoint) {
@@ -275,7 +277,8 @@ mod tests {
 
     /// The base and `grown_at` of a task that has checkpointed offset 50 and committed offset 60.
     fn resume(change: impl FnOnce(&mut OffsetState, &mut Restored)) -> (i64, i64) {
-        let (topic, id) = (TopicName::new("in"), Some(TopicId([1; 16])));
+        let topic = TopicName::new("in");
+        let id = Some(TopicId([1; 16]));
         let mut state = OffsetState {
             stored: Some(STORED),
             checkpoint: Some(LanePosition {
@@ -312,7 +315,8 @@ mod tests {
         });
         assert_eq!(replaced, (NOW + TICK, 0));
         let grown = resume(|state, _| {
-            (state.has_grown, state.highest) = (true, Some(Version(4 * STEP + 7)));
+            state.has_grown = true;
+            state.highest = Some(Version(4 * STEP + 7));
         });
         assert_eq!(grown, (5 * STEP, 60));
     }
@@ -323,7 +327,8 @@ mod tests {
             let resumed = resume(|state, found| {
                 state.stored = base.map(|base| OffsetBase { base, ..STORED });
                 state.has_history = has_history;
-                (found.is_mark_missing, found.ends) = (is_reset, vec![Offset(5_000)]);
+                found.is_mark_missing = is_reset;
+                found.ends = vec![Offset(5_000)];
             });
             resumed.0
         };

@@ -190,7 +190,8 @@ mod tests {
 
     #[test]
     fn growth_copies_an_entry_to_the_task_of_its_key_once() {
-        let (mut snapshot, tasks) = (StateSnapshot::default(), NonZeroU32::new(4).unwrap());
+        let mut snapshot = StateSnapshot::default();
+        let tasks = NonZeroU32::new(4).unwrap();
         snapshot.take(Partition(1), &HistoryId(1).key(), Some(STORED), Vec::new);
         let put = return_copies(&snapshot, tasks).next().unwrap();
         assert_eq!(put.partition, Partition(3));

@@ -67,7 +67,10 @@ pub enum SourcePlace {
 impl SourcePlace {
     /// Reads the header of a record of the replay lane.
     pub fn of(record: &Record) -> Option<Self> {
-        let header = (record.headers.iter()).find(|it| it.name == name::SOURCE_PLACE)?;
+        let header = record
+            .headers
+            .iter()
+            .find(|it| it.name == name::SOURCE_PLACE)?;
         let text = str::from_utf8(header.value.as_deref()?).unwrap_or_default();
         Some(match text.parse() {
             Ok(offset @ 0..) => Self::At(Offset(offset)),

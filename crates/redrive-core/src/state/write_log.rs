@@ -206,14 +206,19 @@ impl WriteLog {
         reached: impl Fn(Destination) -> Option<Timestamp>,
     ) -> Cut {
         let reached = |to| reached(to).unwrap_or(EARLIEST);
-        let listed = (self.partitions.iter()).filter_map(|(to, it)| it.missing_from(reached(*to)));
+        let listed = self
+            .partitions
+            .iter()
+            .filter_map(|(to, it)| it.missing_from(reached(*to)));
         let unlisted = self.unlisted.and_then(|(first, last)| {
             let reached = outputs.iter().map(|to| reached(*to)).min();
             // An unplaced output can follow a named one of the same commit.
             let reached = reached.map_or(EARLIEST, |it| it.minus(MILLISECOND));
             Some(first.max(reached)).filter(|from| *from <= last)
         });
-        let written = (listed.chain(unlisted)).fold(self.at.plus(MILLISECOND), Timestamp::min);
+        let written = listed
+            .chain(unlisted)
+            .fold(self.at.plus(MILLISECOND), Timestamp::min);
         let step = self.steps.iter().find(|step| step.until >= written);
         Cut {
             written,
@@ -230,7 +235,8 @@ impl WriteLog {
         }
         // Merges the two steps that are shortest for their age.
         let relative_length = |steps: &[Step]| {
-            let (start, end) = (steps.first()?.until, steps.last()?.until);
+            let start = steps.first()?.until;
+            let end = steps.last()?.until;
             let age = until.since(end).as_secs().saturating_add(60);
             end.since(start).as_millis().checked_div(age.into())
         };
@@ -254,7 +260,8 @@ impl WriteLog {
         if at.since(writes.last.0) > writes.resumed.since(paused)
             || at.since(writes.resumed) > PAUSE_KEPT_FOR
         {
-            (writes.before_pause, writes.resumed) = (Some(writes.last), at);
+            writes.before_pause = Some(writes.last);
+            writes.resumed = at;
         }
         writes.last = (at, digest);
     }

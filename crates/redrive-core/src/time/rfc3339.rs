@@ -33,7 +33,9 @@ pub(crate) fn parse_micros(text: &[u8]) -> Option<i64> {
     let [b'T' | b't' | b' ', h0, h1, b':', m0, m1, b':', s0, s1] = *time else {
         return None;
     };
-    let (hour, minute, second) = (number([h0, h1])?, number([m0, m1])?, number([s0, s1])?);
+    let hour = number([h0, h1])?;
+    let minute = number([m0, m1])?;
+    let second = number([s0, s1])?;
     let (micros, offset) = fraction(text)?;
     let offset = minutes_east(offset)?;
     if hour > 23 || minute > 59 || second > 60 {
@@ -90,7 +92,8 @@ fn minutes_east(offset: &[u8]) -> Option<i64> {
     }) else {
         return None;
     };
-    let (hours, minutes) = (number([*h0, *h1])?, number([*m0, *m1])?);
+    let hours = number([*h0, *h1])?;
+    let minutes = number([*m0, *m1])?;
     (hours <= 23 && minutes <= 59).then_some(sign * (hours * 60 + minutes))
 }
 

@@ -119,7 +119,8 @@ impl Topic {
         if to <= cursor.next {
             return false;
         }
-        (cursor.next, cursor.is_uncommitted) = (to, true);
+        cursor.next = to;
+        cursor.is_uncommitted = true;
         if !cursor.waits() {
             return false;
         }
@@ -128,7 +129,8 @@ impl Topic {
         self.behind = self.behind.saturating_sub(1);
         if self.behind == 0 {
             for cursor in &mut self.cursors {
-                (cursor.until, cursor.is_uncommitted) = (None, true);
+                cursor.until = None;
+                cursor.is_uncommitted = true;
             }
         }
         true
@@ -177,20 +179,26 @@ impl Copier {
         now: Monotonic,
     ) -> Vec<TopicName> {
         if self.older.is_none() {
-            let (mark, list) = (self.list_mark.as_deref(), &self.settings.sources.list);
+            let mark = self.list_mark.as_deref();
+            let list = &self.settings.sources.list;
             let beginning = list_mark::reader(mark, list, self.was_input_used);
-            let all = (listed.iter()).map(|(name, it)| (name.clone(), (it.id, beginning(name))));
+            let all = listed
+                .iter()
+                .map(|(name, it)| (name.clone(), (it.id, beginning(name))));
             self.older = Some(all.filter(|(_, it)| it.1 != Beginning::New).collect());
         }
         self.topics.retain(|name, topic| {
             // A second growth waits until the first is complete.
             let has_grown = |it: &Listed| it.partitions > topic.cursors.len() && topic.behind == 0;
-            let is_same = (listed.get(name)).is_some_and(|it| it.id == topic.id && !has_grown(it));
+            let is_same = listed
+                .get(name)
+                .is_some_and(|it| it.id == topic.id && !has_grown(it));
             let stays = is_same && !topic.is_suspended;
             if !stays {
                 self.is_list_outdated |= self.idle.set(name, topic.id, true);
                 let open = (0..).zip(&topic.cursors).filter(|(_, it)| it.is_open);
-                (self.closed).extend(open.map(|(number, _)| (name.clone(), Partition(number))));
+                self.closed
+                    .extend(open.map(|(number, _)| (name.clone(), Partition(number))));
             }
             stays
         });
@@ -218,7 +226,9 @@ impl Copier {
     pub fn plan(&self, topic: &TopicName, facts: &[PartitionFacts]) -> Result<Plan, Trouble> {
         let id = self.listed.get(topic).ok_or(Trouble::Missing)?.id;
         // Later partitions may lack offsets because they are new.
-        let mark = (facts.iter()).find_map(|it| CopyMark::read(&it.stored.as_ref()?.metadata));
+        let mark = facts
+            .iter()
+            .find_map(|it| CopyMark::read(&it.stored.as_ref()?.metadata));
         let mut first = (0..mark.map_or(1, |it| it.first_count.get())).zip(facts);
         if first.any(|(_, it)| it.stored.is_none()) && self.idle.contains(topic, id) {
             return Plan::new(topic, id, Beginning::Unknown, facts);
@@ -275,7 +285,8 @@ impl Copier {
         if self.list_mark.is_none() && !self.was_input_used {
             return FetchChanges::default();
         }
-        let (mut close, mut open) = (mem::take(&mut self.closed), Vec::new());
+        let mut close = mem::take(&mut self.closed);
+        let mut open = Vec::new();
         for name in mem::take(&mut self.changed) {
             let Some(topic) = self.topics.get_mut(&name) else {
                 continue;
@@ -309,7 +320,8 @@ impl Copier {
         bytes: usize,
         now: Monotonic,
     ) -> Option<Partition> {
-        let (placement, partitions) = (self.settings.sources.placement, self.settings.partitions);
+        let placement = self.settings.sources.placement;
+        let partitions = self.settings.partitions;
         self.admit_by(origin, bytes, now, |first_count| {
             let mut placed_as = origin.clone();
             if placement == Placement::SourcePartition {
@@ -333,7 +345,9 @@ impl Copier {
 
     /// Whether a fetched record of this partition could be admitted.
     pub fn is_reading(&mut self, origin: &Origin) -> bool {
-        (self.topics.get_mut(&origin.topic)).is_some_and(|it| it.is_reading(origin.partition))
+        self.topics
+            .get_mut(&origin.topic)
+            .is_some_and(|it| it.is_reading(origin.partition))
     }
 
     /// `place` gets the topic's first partition count.
@@ -375,7 +389,9 @@ impl Copier {
         let Some(topic) = self.topics.get_mut(&next.topic) else {
             return;
         };
-        let is_ahead = (topic.cursor(next.partition)).is_some_and(|it| next.offset > it.next);
+        let is_ahead = topic
+            .cursor(next.partition)
+            .is_some_and(|it| next.offset > it.next);
         if is_ahead && topic.is_reading(next.partition) {
             if topic.advance(next.partition, next.offset) {
                 self.changed.insert(next.topic.clone());

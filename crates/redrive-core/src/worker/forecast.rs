@@ -121,11 +121,9 @@ mod tests {
 
     #[test]
     fn the_slowest_partition_decides_unless_the_downstream_rate_is_slower() {
-        let (quick, hot, idle) = (
-            backlog(100, 0.0, 100.0),
-            backlog(900, 90.0, 100.0),
-            backlog(0, 0.0, 0.0),
-        );
+        let quick = backlog(100, 0.0, 100.0);
+        let hot = backlog(900, 90.0, 100.0);
+        let idle = backlog(0, 0.0, 0.0);
         assert_eq!(
             forecast(&[quick, hot, idle], None),
             Some(Duration::from_secs(90))

@@ -90,7 +90,8 @@ impl Committer {
                 expiry::choose_tombstones(task, cx);
                 task.returns.choose_tombstones(returns_limit, cx);
             }
-            let (scope, bisection) = (Scope::of(task, purpose), cx.commit_queue.bisection());
+            let scope = Scope::of(task, purpose);
+            let bisection = cx.commit_queue.bisection();
             let tried = &mut open.sources.tried;
             let mut counts = choose_records(task, purpose, scope, tried, bisection, &mut budget);
             if task.order.has_cross_lane_dependencies() {
@@ -200,10 +201,13 @@ impl Committer {
         let taken = write::in_settled_order(taken.collect());
         let newest = NewestEffects::of(&taken, &cx.policy.order);
         let mut writes = Vec::with_capacity(taken.len() + newest.count());
-        let (mut case_writes, mut last_target) = (Vec::new(), None);
+        let mut case_writes = Vec::new();
+        let mut last_target = None;
         for settled in taken.iter().copied() {
-            let (partition, part) = (settled.id.partition, settled.id.lane.part());
-            let (first, mut case) = (writes.len(), 0);
+            let partition = settled.id.partition;
+            let part = settled.id.lane.part();
+            let first = writes.len();
+            let mut case = 0;
             open.bytes = open.bytes.saturating_add(write::estimated_bytes(settled));
             if settled.fate.changes_case(&settled.envelope)
                 && let Some(index) = tasks.get(partition).and_then(|task| task.control.cases())
@@ -444,7 +448,8 @@ fn plan_deferrals(task: &Task, counts: &[usize], cx: &Context<'_>) -> DeferralCh
         JournalUse::Extend
     };
     let taken = all_taken(task, counts);
-    (task.deferral).plan(taken, (committed, journals), &cx.policy.order)
+    task.deferral
+        .plan(taken, (committed, journals), &cx.policy.order)
 }
 
 /// The offsets to commit: those that have moved, those that could expire, and always the source's.
@@ -497,7 +502,8 @@ fn mark_after(
 }
 
 fn summary(task: &Task, counts: &[usize], cx: &Context<'_>) -> CommitSummary {
-    let (mut oldest_due, mut has_several_outputs) = (None, false);
+    let mut oldest_due = None;
+    let mut has_several_outputs = false;
     let lanes = task.lanes.iter().zip(counts);
     let taken = lanes.flat_map(|(lane, count)| lane.window.ready_with_timestamps().take(*count));
     for (settled, in_lane) in taken {

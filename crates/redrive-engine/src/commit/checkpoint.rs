@@ -126,7 +126,8 @@ pub(super) fn write(
             topic: cx.policy.topic_of(lane).clone(),
             id: task.commit.topic_id(lane),
         };
-        let (key, value) = (position_key(&cx.policy.name_of(lane)), position.to_bytes());
+        let key = position_key(&cx.policy.name_of(lane));
+        let value = position.to_bytes();
         writes.push(write::state_entry(
             task.partition,
             key,

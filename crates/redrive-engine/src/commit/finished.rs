@@ -44,7 +44,8 @@ impl FinishedPlan {
         let entries = &task.commit.finished_entries;
         let mut plan = Self::default();
         for ((lane, state), count) in task.lanes().zip(counts.iter().copied()) {
-            let (finished, stored) = (state.finished_after(count), entries.lanes.get(&lane));
+            let finished = state.finished_after(count);
+            let stored = entries.lanes.get(&lane);
             // Held records are finished by the tombstones of their own entries.
             if lane != Lane::Held && state.presence == LaneTopicState::Present {
                 let room = cx.policy.out_of_order.metadata_bytes.min(max_bytes);
@@ -58,7 +59,8 @@ impl FinishedPlan {
                     plan.entries.push(lane);
                 }
                 if !finished.is_empty() {
-                    let (count, listed) = (finished.count(), listed.unwrap_or_default());
+                    let count = finished.count();
+                    let listed = listed.unwrap_or_default();
                     plan.fields.insert(lane, FinishedField { count, listed });
                 }
             }

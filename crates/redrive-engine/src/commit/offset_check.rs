@@ -49,7 +49,8 @@ pub(super) fn after(task: &Task, plan: &OpenTask, ended: CommitOutcome) -> Optio
     plan.offsets.iter().find_map(|(lane, offset)| {
         let state = task.lane(*lane)?;
         let count = plan.counts.get(lane.index()).copied().unwrap_or(0);
-        let (end, settled) = (state.end_of(count), state.window.all_ready());
+        let end = state.end_of(count);
+        let settled = state.window.all_ready();
         let finished = plan.finished.of(*lane);
         let reached = finished.and_then(FinishedOffsets::end).unwrap_or(*offset);
         // The lane may have passed further offsets since.

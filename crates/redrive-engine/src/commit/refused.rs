@@ -56,7 +56,8 @@ pub(super) fn apply_fallback(
         RecordDefect::TooLarge => Reason::TooLarge,
         RecordDefect::Invalid => Reason::Refused,
     };
-    let (target, error) = (describe(refusal.target, cx.policy), refusal.detail);
+    let target = describe(refusal.target, cx.policy);
+    let error = refusal.detail;
     let size = write::largest_payload(settled, refusal.target, cx.policy);
     let detail = format!("{target} refuses it: {error} ({size} bytes of key and value)");
     let detail = failure::with_previous_detail(detail, &settled.envelope);
@@ -73,10 +74,8 @@ pub(super) fn apply_fallback(
     let hold_position = settled.fate.hold_position();
     let verdict = Verdict { class, reason };
     failure::record(&mut settled.envelope, id.lane, &verdict, detail, cx);
-    let (from, key) = (
-        settled.read_from,
-        digest(&settled.envelope, &cx.policy.order),
-    );
+    let from = settled.read_from;
+    let key = digest(&settled.envelope, &cx.policy.order);
     let deferred_at = settled.fate.deferred_at(from, &settled.envelope);
     settled.fate = Disposition::DeadLetter(verdict);
     settled.form = CopyForm::Whole;

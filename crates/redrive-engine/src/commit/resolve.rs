@@ -58,14 +58,12 @@ impl Committer {
                 after,
                 generation,
             } => {
-                let (fence, flow) = (
-                    Fence {
-                        slot,
-                        generation,
-                        at: cx.now.mono,
-                    },
-                    &cx.policy.flow,
-                );
+                let fence = Fence {
+                    slot,
+                    generation,
+                    at: cx.now.mono,
+                };
+                let flow = &cx.policy.flow;
                 // The broker also fences a transaction that has timed out.
                 if after < flow.transaction_timeout
                     && let Some(times) = self.duplicates.fenced(fence, flow.twins)
@@ -137,8 +135,10 @@ impl Committer {
     ) -> Option<Resolution> {
         let open = self.open.take()?;
         let mut fates = Committed::default();
-        let (mut breaches, mut writable) = (Vec::new(), Vec::new());
-        let (mut started, mut accepted) = (Vec::new(), Vec::new());
+        let mut breaches = Vec::new();
+        let mut writable = Vec::new();
+        let mut started = Vec::new();
+        let mut accepted = Vec::new();
         let mut any_committed = false;
         for plan in &open.tasks {
             let partition = plan.partition;
@@ -273,7 +273,8 @@ impl Committer {
             &open.stored,
             &cx.policy.order,
         );
-        (task.deferral).unpark(|key| task.order.has_no_room_to_park(key, cx.policy));
+        task.deferral
+            .unpark(|key| task.order.has_no_room_to_park(key, cx.policy));
         source_index::drop_if_idle(&mut task.order, cx.now.mono);
         if !task.order.holds_records() {
             self.garbage.append(&mut committed);

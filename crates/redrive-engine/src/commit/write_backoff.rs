@@ -111,10 +111,8 @@ mod tests {
     use redrive_core::record::position::Epoch;
 
     fn blocked_on(target: Target) -> (UnwritableTasks, Task) {
-        let (mut blocked, mut task) = (
-            UnwritableTasks::default(),
-            Task::new(Partition(0), Epoch(1), 1, Default::default()),
-        );
+        let mut blocked = UnwritableTasks::default();
+        let mut task = Task::new(Partition(0), Epoch(1), 1, Default::default());
         blocked.block(&mut task, Part::Records, target, Monotonic::default());
         (blocked, task)
     }

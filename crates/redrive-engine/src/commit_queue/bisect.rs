@@ -202,7 +202,8 @@ mod tests {
     #[test]
     fn one_culprit_among_sixteen_is_isolated_in_four_transactions() {
         for culprit in (0..16).map(id) {
-            let (mut bisection, tasks) = (Bisection::default(), Tasks::default());
+            let mut bisection = Bisection::default();
+            let tasks = Tasks::default();
             bisection.on_batch_refused(&BTreeSet::new(), &(0..16).map(id).collect());
             for _ in 0..4 {
                 let batch = bisection.next_batch(&tasks);

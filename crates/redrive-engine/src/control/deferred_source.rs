@@ -41,7 +41,10 @@ pub(super) fn check_waiting(task: &Task, offset: Offset) -> Result<(), &'static 
         return Err("too late: it is being handled, or was handled or cancelled");
     }
     // After a rewind, the source lane would deliver it in spite of its dead letter.
-    if !(task.lane(Lane::Source)).is_some_and(|source| source.is_committed(offset)) {
+    if !task
+        .lane(Lane::Source)
+        .is_some_and(|source| source.is_committed(offset))
+    {
         return Err("the group's offset was set back: ask again when the task has passed it");
     }
     Ok(())

@@ -87,7 +87,7 @@ pub(super) fn pause_tenant(
             "task `{partition}` has reached its limit of paused tenants: resume one, or pause the pipeline"
         ));
     }
-    (task.deferral.pause_requests).insert(tenant.clone(), request);
+    task.deferral.pause_requests.insert(tenant.clone(), request);
     dispatcher
         .turns_mut()
         .pause_tenant(task.partition, tenant, cx.now.mono);

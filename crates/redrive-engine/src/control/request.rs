@@ -41,12 +41,14 @@ pub(crate) fn handle(
     {
         return None;
     }
-    let (mut trace, mut skip) = (Trace::Audit, None);
+    let mut trace = Trace::Audit;
+    let mut skip = None;
     let result = command.and_then(|command| {
         head.command = Some(command.describe(cx.policy));
         let applied = apply(task, origin.offset, &head, &command, dispatcher, cx);
         let (applied, change, skipped) = applied.map_err(|why| Refusal::Declined { why })?;
-        (trace, skip) = (change, skipped);
+        trace = change;
+        skip = skipped;
         Ok(applied)
     });
     let answer = Answer::new(result, cx.now.wall, cx.writer);

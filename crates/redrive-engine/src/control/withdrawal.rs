@@ -81,7 +81,9 @@ pub(super) fn awaits_lookup(
 ) -> bool {
     let at = if tier == DEFERRED_LANE {
         // A lookup in the held lane reads the state topic.
-        (task.deferral.find_waiting(offset)).map(|(_, body)| (Lane::Held, body))
+        task.deferral
+            .find_waiting(offset)
+            .map(|(_, body)| (Lane::Held, body))
     } else {
         let at = tier_named(tier, cx).map(|lane| (lane, offset));
         at.filter(|at| check_waiting(task, *at).is_ok())
@@ -89,7 +91,8 @@ pub(super) fn awaits_lookup(
     let Some((lane, offset)) = at else {
         return false;
     };
-    let (withdrawals, at) = (&mut task.control.withdrawals, (lane, offset));
+    let withdrawals = &mut task.control.withdrawals;
+    let at = (lane, offset);
     if withdrawals.has_result(at) {
         return false;
     }
@@ -175,10 +178,14 @@ fn withdraw_stored(
 
 /// Takes the result of the lookup of a stored record. Its offset is its position.
 fn find_stored(task: &mut Task, number: Offset) -> Result<(Record, Origin), String> {
-    let (position, at) = (task.deferral.find_waiting(number))
+    let (position, at) = task
+        .deferral
+        .find_waiting(number)
         .ok_or("too late: it is being handled, or was handled or cancelled")?;
     let found = task.control.withdrawals.take_result((Lane::Held, at));
-    let record = (found.and_then(read_body).filter(|it| it.offset == position))
+    let record = found
+        .and_then(read_body)
+        .filter(|it| it.offset == position)
         .ok_or_else(|| format!("the state topic does not have it at `{at}`"))?;
     let waiting = headers::read_held(&record)
         .map_err(|bad| format!("its {bad}: it is a dead letter when its tenant can take calls"))?;

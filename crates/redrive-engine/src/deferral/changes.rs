@@ -172,7 +172,9 @@ impl Deferral {
             .stored
             .summary_with(chunks, &written.collect(), committed);
         let needs_marker = !changes.bodies.is_empty()
-            || (changes.summary).is_some_and(|it| Some(it.first) < self.earlier_bases_end)
+            || changes
+                .summary
+                .is_some_and(|it| Some(it.first) < self.earlier_bases_end)
             || self.deleted_bodies(&changes).len() < self.stored.bodies().len()
             || self.journals.remain_after(&changes.writes);
         changes.marker = (needs_marker != self.has_marker).then_some(needs_marker);
@@ -208,7 +210,8 @@ impl Deferral {
         changes: &DeferralChanges,
         offsets: &BTreeMap<DeliveryId, Offset>,
     ) {
-        let (written, left) = (&changes.unwritten, &mut self.unwritten);
+        let written = &changes.unwritten;
+        let left = &mut self.unwritten;
         left.missing.drain(..written.missing.len());
         left.lost -= written.lost;
         left.pause_changes -= written.pause_changes;
@@ -217,7 +220,8 @@ impl Deferral {
         self.journals.on_committed(&changes.writes);
         self.has_marker = changes.marker.unwrap_or(self.has_marker);
 
-        let (mut gaps, mut reduced) = (Vec::new(), BTreeSet::new());
+        let mut gaps = Vec::new();
+        let mut reduced = BTreeSet::new();
         for (position, &(id, due)) in &changes.bodies {
             // Without its offset, the load misses the body, and a restore finds it.
             let at = offsets.get(&id).copied().unwrap_or(Offset(0));

@@ -59,7 +59,9 @@ impl Journals {
     /// Whether any journal is left after these writes.
     pub(super) fn remain_after(&self, writes: &BTreeMap<ChunkId, ChunkWrite>) -> bool {
         self.ids().any(|id| !writes.contains_key(&id))
-            || (writes.values()).any(|it| matches!(it, ChunkWrite::Journal(_)))
+            || writes
+                .values()
+                .any(|it| matches!(it, ChunkWrite::Journal(_)))
     }
 
     /// The keys and values of the state entries that turn a chunk from `old` into `new`.

@@ -60,11 +60,14 @@ impl Deferral {
 
     /// Returns the load that starts with this record, unless another load is pending.
     pub(crate) fn start_lookup(&mut self, offset: Offset) -> Option<(LoadFrom, Vec<Offset>)> {
-        let (stored, bodies) = (&self.stored, self.stored.bodies());
+        let stored = &self.stored;
+        let bodies = self.stored.bodies();
         let tenant = stored.get(offset).filter(|_| !self.is_loading)?.tenant;
         let of_tenant = std::iter::successors(Some(offset), |it| stored.next_of(tenant, it.next()));
         let of_any_tenant = stored.iter_from(offset).map(|it| it.offset);
-        let ahead = (of_tenant.take(OF_TENANT)).chain(of_any_tenant.take(OF_ANY_TENANT));
+        let ahead = of_tenant
+            .take(OF_TENANT)
+            .chain(of_any_tenant.take(OF_ANY_TENANT));
         // A tombstone is read from the state topic.
         let has_body = bodies.contains_key(&offset);
         let is_in_topic = |it: &Offset| bodies.contains_key(it) == has_body;
@@ -75,7 +78,8 @@ impl Deferral {
             .filter(|it| *it >= in_topic(offset))
             .collect();
         self.lookups.found.retain(|it, _| !is_in_topic(it));
-        (self.is_loading, self.lookups.pending) = (true, Some(offset));
+        self.is_loading = true;
+        self.lookups.pending = Some(offset);
         let from = if has_body {
             LoadFrom::State
         } else {

@@ -58,7 +58,8 @@ impl Deferral {
         budget: LoadBudget,
         mut end: Offset,
     ) -> Vec<Offset> {
-        let (most, mut found) = (self.wanted(budget).div_ceil(2), Vec::new());
+        let most = self.wanted(budget).div_ceil(2);
+        let mut found = Vec::new();
         for _ in 0..MAX_SEARCHED {
             let Some(offset) = self.next_unpicked(tenant, end) else {
                 break;
@@ -91,7 +92,8 @@ impl Deferral {
         let Some(backlog) = self.backlogs.get(tenant).filter(is_over) else {
             return true;
         };
-        let (mut followers, mut heads) = (Vec::new(), Vec::new());
+        let mut followers = Vec::new();
+        let mut heads = Vec::new();
         for (&offset, record) in backlog.loaded.iter().rev() {
             if self.is_next(offset) {
                 heads.extend(owned_key(&record.envelope).map(|key| (offset, Some(key))));

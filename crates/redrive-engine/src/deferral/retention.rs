@@ -20,7 +20,8 @@ impl Deferral {
             && self.retention_check_at <= now
             && self.stored.iter().next().is_some();
         if is_due {
-            (self.is_loading, self.is_checking_retention) = (true, true);
+            self.is_loading = true;
+            self.is_checking_retention = true;
         }
         is_due
     }
@@ -77,7 +78,8 @@ mod tests {
 
     #[test]
     fn a_slow_check_leaves_a_whole_interval_for_other_loads() {
-        let (mut found, mut chunk) = (RestoredDeferrals::default(), Chunk::default());
+        let mut found = RestoredDeferrals::default();
+        let mut chunk = Chunk::default();
         chunk.insert(Deferred {
             offset: Offset(0),
             tenant: &Tenant::from("acme"),

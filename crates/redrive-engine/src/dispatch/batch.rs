@@ -155,8 +155,10 @@ impl Batches {
         in_flight: usize,
         cx: &Context<'_>,
     ) -> Readiness {
-        let (limits, now) = (self.limits, cx.now.mono);
-        let (mut queued, mut due_at) = (0, now.plus(limits.max_wait));
+        let limits = self.limits;
+        let now = cx.now.mono;
+        let mut queued = 0;
+        let mut due_at = now.plus(limits.max_wait);
         for (partition, share) in scheduler.iter() {
             let first = tasks
                 .get(partition)
@@ -317,7 +319,9 @@ pub(super) fn is_split(
     limits: &WorkerLimits,
     cx: &Context<'_>,
 ) -> bool {
-    let (policy, life, now) = (cx.policy, &pending.envelope.life, cx.now.wall);
+    let policy = cx.policy;
+    let life = &pending.envelope.life;
+    let now = cx.now.wall;
     if batch::is_split_after(&policy.failure.rules, failure) {
         return true;
     }

@@ -231,7 +231,8 @@ impl Breaker {
         flood: Option<Rate>,
         now: Monotonic,
     ) {
-        (self.policy, self.flood) = (policy, flood);
+        self.policy = policy;
+        self.flood = flood;
         match self.phase {
             BreakerPhase::Open {
                 trip: Trip::Failing,
@@ -395,7 +396,8 @@ impl Breaker {
 
     pub(crate) fn open(&mut self, trip: Trip, now: Monotonic) {
         if self.state() != BreakerState::Open(trip) {
-            (self.opened, self.has_reopened) = (now, self.state() == BreakerState::Closing);
+            self.has_reopened = self.state() == BreakerState::Closing;
+            self.opened = now;
             self.enter(BreakerPhase::Open {
                 trip,
                 probe_at: self.next_probe(trip, now),

@@ -61,10 +61,8 @@ impl Dispatcher {
     ) -> Option<Completion> {
         let mut pending = self.end_call(task, id, cx)?;
         if cx.policy.jobs.is_some() {
-            let (slots, slot) = (
-                &mut task.dispatch.job_slots,
-                JobSlotId::of(&pending.envelope),
-            );
+            let slots = &mut task.dispatch.job_slots;
+            let slot = JobSlotId::of(&pending.envelope);
             match result {
                 VerifyResult::Pending => slots.mark_in_use(slot),
                 VerifyResult::Applied(_) | VerifyResult::NotApplied => slots.mark_unused(slot),
@@ -112,7 +110,7 @@ impl Dispatcher {
             } => {
                 task.dispatch.job_slots.mark_in_use(slot);
                 pending = self.end_accepted_call(task, id, cx)?;
-                next = (self.outcome_rules()).job_opened(
+                next = self.outcome_rules().job_opened(
                     id.lane,
                     &mut pending,
                     location,
@@ -123,7 +121,9 @@ impl Dispatcher {
             JobStatus::Lost { reason, detail } => {
                 pending = self.end_accepted_call(task, id, cx)?;
                 let reason = Reason::Named(reason);
-                next = (self.outcome_rules()).job_lost(id.lane, &mut pending, reason, detail, cx);
+                next = self
+                    .outcome_rules()
+                    .job_lost(id.lane, &mut pending, reason, detail, cx);
             }
         }
         self.proceed(task, id, pending, next, cx)
@@ -153,7 +153,8 @@ impl Dispatcher {
         let mut pending = self.end_call(task, id, cx)?;
         task.dispatch
             .clear_evidence(input::offset(&pending.envelope));
-        let (mut rules, lane) = (self.outcome_rules(), id.lane);
+        let mut rules = self.outcome_rules();
+        let lane = id.lane;
         let next = match status {
             JobStatus::Running { retry_after, .. } => {
                 rules.job_running(lane, &mut pending, retry_after, cx)
@@ -258,10 +259,8 @@ impl Dispatcher {
                 self.turns.keep_schedule(&pending.tenant, cx.now.mono);
                 // If the verification was a probe, the execution is part of that probe. The next
                 // call pays for its token.
-                let (is_probe, to) = (
-                    self.destinations.is_probe(pending.call),
-                    pending.destination,
-                );
+                let is_probe = self.destinations.is_probe(pending.call);
+                let to = pending.destination;
                 *task.stage_mut(id)? = DeliveryStage::Backoff(pending);
                 if is_probe && !self.turns.has_tenants() && self.can_call_directly(task, id, to, cx)
                 {
@@ -281,7 +280,8 @@ impl Dispatcher {
         load: Load,
         now: Monotonic,
     ) {
-        let (has_breaker, destination) = (self.has_breaker(), self.destinations.get_mut(to));
+        let has_breaker = self.has_breaker();
+        let destination = self.destinations.get_mut(to);
         let Some(limiter) = &mut destination.limiter else {
             return;
         };
@@ -319,7 +319,8 @@ impl Dispatcher {
         result: &mut BatchResult,
         cx: &mut Context<'_>,
     ) -> Vec<(DeliveryId, Outcome)> {
-        let (scope, mut outcomes) = (result.scope, std::mem::take(&mut result.outcomes));
+        let scope = result.scope;
+        let mut outcomes = std::mem::take(&mut result.outcomes);
         if let Some(batches) = &mut self.batches
             && let Some(permit) = batches.end(result.id)
             && scope != OutcomeScope::Cancelled

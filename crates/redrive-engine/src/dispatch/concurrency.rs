@@ -141,7 +141,8 @@ impl ConcurrencyLimiter {
     ) -> ConcurrencyPermit {
         let is_over_limit = self.is_full(in_flight);
         self.extra_calls += usize::from(is_over_limit);
-        (self.active_at, self.progressed_at) = (now, now);
+        self.active_at = now;
+        self.progressed_at = now;
         self.started += 1;
         ConcurrencyPermit {
             started: now,
@@ -172,8 +173,8 @@ impl ConcurrencyLimiter {
                     (typical_latency * 7 + latency.min(typical_latency * 4 + QUICK_EXTRA_INTERVAL))
                         / 8
                 });
-                (self.typical_latency, self.responsiveness) =
-                    (Some(typical_latency), Responsiveness::Undecided);
+                self.typical_latency = Some(typical_latency);
+                self.responsiveness = Responsiveness::Undecided;
                 self.throttle.record_success(
                     permit.ticket,
                     latency,

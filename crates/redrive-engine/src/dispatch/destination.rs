@@ -147,7 +147,8 @@ impl Destinations {
         purpose: Purpose,
         now: Monotonic,
     ) -> NextCall {
-        let (destination, breaker) = (self.get(id), self.breaker(id));
+        let destination = self.get(id);
+        let breaker = self.breaker(id);
         let ramp = breaker.ramp_step().map(|(calls, _)| calls);
         if destination
             .ceiling

@@ -55,7 +55,9 @@ impl HandlerCrashTracker {
         };
         matches!(id.lane, Lane::Tier(_) | Lane::Held)
             && !task.dispatch.is_isolated()
-            && (task.waiting(id)).is_some_and(|it| is_retry(id, it) && must_wait(it))
+            && task
+                .waiting(id)
+                .is_some_and(|it| is_retry(id, it) && must_wait(it))
     }
 
     pub(super) fn start(

@@ -121,8 +121,10 @@ pub(crate) fn leave(task: &mut Task, id: DeliveryId, cx: &mut Context<'_>) -> Op
 /// Gives the free slots to waiting records, and asks for their commit. Returns the records whose
 /// slots were committed.
 pub(super) fn update(task: &mut Task, limit: usize, cx: &mut Context<'_>) -> Vec<DeliveryId> {
-    let (can_call, is_running) = (task.can_call(), task.is_running());
-    let (slots, mut ready) = (&mut task.dispatch.job_slots, Vec::new());
+    let can_call = task.can_call();
+    let is_running = task.is_running();
+    let slots = &mut task.dispatch.job_slots;
+    let mut ready = Vec::new();
     slots.limit = limit;
     if std::mem::take(&mut slots.has_changed) {
         for request in std::mem::take(&mut slots.awaiting_commit) {
@@ -190,7 +192,8 @@ impl SlotChanges {
         taken: Option<impl Iterator<Item = &'a Settled>>,
         cx: &Context<'_>,
     ) -> Self {
-        let (slots, mut writes) = (&task.dispatch.job_slots, SlotWrites::new());
+        let slots = &task.dispatch.job_slots;
+        let mut writes = SlotWrites::new();
         if cx.policy.jobs.is_none() && slots.is_empty() {
             return Self::default();
         }

@@ -52,7 +52,8 @@ impl WorkerLimits {
         now: Monotonic,
     ) {
         let running = u32::try_from(running).unwrap_or(u32::MAX);
-        let (limits, counts) = (&self.limits, &self.partition_counts);
+        let limits = &self.limits;
+        let counts = &self.partition_counts;
         let total = |partitions: u32| partitions.max(running).max(1);
         let share =
             limits.site_share.as_f64() * f64::from(running) / f64::from(total(counts.group));

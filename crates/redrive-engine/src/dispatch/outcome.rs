@@ -168,10 +168,8 @@ impl<'a> OutcomeHandler<'a> {
     /// Whether a retry that fails now costs no attempt. While new records wait, the probes include
     /// them, so the breaker is not open merely for a few bad retries.
     fn preserves_attempts(&self, pending: &ActiveDelivery, now: Monotonic) -> bool {
-        let (breaker, destination) = (
-            self.breaker(pending),
-            self.destinations.get(pending.destination),
-        );
+        let breaker = self.breaker(pending);
+        let destination = self.destinations.get(pending.destination);
         breaker.preserves_attempts(now)
             || self.turns.preserves_attempts(&pending.tenant, now)
             || breaker.is_failing() && destination.scheduler.has_new_records()
@@ -207,7 +205,8 @@ impl<'a> OutcomeHandler<'a> {
         failure: Failure,
         cx: &Context<'_>,
     ) -> AfterCall {
-        let (policy, now) = (cx.policy, cx.now);
+        let policy = cx.policy;
+        let now = cx.now;
         if failure.cause == Cause::NoToken {
             self.await_token(&failure, cx);
             return requeue_uncounted(pending);
@@ -330,7 +329,8 @@ impl<'a> OutcomeHandler<'a> {
     ) -> AfterCall {
         let verification = pending.verification.get_or_insert_default();
         verification.not_applied = true;
-        let (after, most) = (verification.after.take(), cx.policy.in_place.executions);
+        let after = verification.after.take();
+        let most = cx.policy.in_place.executions;
         let in_place = pending.executions < most && self.fits_in_place(pending, Duration::ZERO, cx);
         if let Some(failure) = after.filter(|failure| !in_place || failure.retry_after.is_some()) {
             self.destinations.probe_again(pending.call, cx.now.mono);

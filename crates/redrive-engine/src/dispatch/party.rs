@@ -14,9 +14,14 @@ pub(super) fn parties_of(
     policy: &Policy,
 ) -> impl Iterator<Item = Party> + use<> {
     let server = (destinations.len() > 1).then_some(Party::Server(delivery.destination.0));
-    let topic =
-        (policy.sources.as_ref()).map(|_| Party::Topic(delivery.envelope.origin.topic.clone()));
-    let tenant = (policy.tenants.as_ref()).map(|_| Party::Tenant(delivery.tenant.clone()));
+    let topic = policy
+        .sources
+        .as_ref()
+        .map(|_| Party::Topic(delivery.envelope.origin.topic.clone()));
+    let tenant = policy
+        .tenants
+        .as_ref()
+        .map(|_| Party::Tenant(delivery.tenant.clone()));
     [server, topic, tenant].into_iter().flatten()
 }
 

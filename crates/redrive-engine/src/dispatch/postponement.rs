@@ -43,7 +43,8 @@ impl Postponements {
         wakeup: &mut Wakeup,
         cx: &mut Context<'_>,
     ) -> Option<Completion> {
-        let (breaker, now) = (destinations.breaker(to), cx.now.mono);
+        let breaker = destinations.breaker(to);
+        let now = cx.now.mono;
         let is_up = |other| !destinations.breaker(other).state().is_open();
         let can_pass = !matches!(cx.policy.order.key, OrderKey::Partition);
         if !breaker.is_failing() || !destinations.ids().any(is_up) || !can_pass {
@@ -56,7 +57,9 @@ impl Postponements {
             return None;
         }
         let allows_first_attempts = breaker.passes_first_attempts(now);
-        let (partition, share) = (destination.scheduler.iter())
+        let (partition, share) = destination
+            .scheduler
+            .iter()
             .filter(|(_, share)| !(allows_first_attempts && *share == Share::New))
             .find(|(partition, share)| {
                 tasks.get(*partition).is_some_and(|task| {
@@ -94,7 +97,8 @@ impl Postponements {
     ) {
         let now = cx.now.mono;
         self.0.retain(|&to, latest| {
-            let (breaker, destination) = (destinations.breaker(to), destinations.get(to));
+            let breaker = destinations.breaker(to);
+            let destination = destinations.get(to);
             if !breaker.is_failing() {
                 return recall_from_all(tasks, to, usize::MAX, cx);
             }

@@ -81,7 +81,8 @@ impl TokenBucket {
     }
 
     fn reaches(&self, tokens: f64, now: Monotonic) -> Option<Monotonic> {
-        let (rate, missing) = (self.rate?, tokens - self.tokens(now));
+        let rate = self.rate?;
+        let missing = tokens - self.tokens(now);
         let wait = || Duration::try_from_secs_f64(missing / rate).unwrap_or(Duration::MAX);
         // Rounded up, so that the token is there when the timer fires.
         (missing > 0.0).then(|| now.plus(wait()).plus(Duration::from_nanos(1)))
@@ -89,7 +90,8 @@ impl TokenBucket {
 
     pub(crate) fn take(&mut self, now: Monotonic) {
         if self.rate.is_some() {
-            (self.tokens, self.at) = (self.tokens(now) - 1.0, now);
+            self.tokens = self.tokens(now) - 1.0;
+            self.at = now;
         }
     }
 

@@ -24,7 +24,8 @@ impl RecentIds {
     /// Adds a source record whose idempotency key is a content id, and returns another one with that
     /// id. Returns `None` for a record that is only read again.
     pub(super) fn add(&mut self, record: &Envelope) -> Option<Origin> {
-        let (identity, origin) = (&record.identity, &record.origin);
+        let identity = &record.identity;
+        let origin = &record.origin;
         let id = identity.event_id.as_deref();
         let id = id.filter(|id| identity.operation_id.is_none() && is_content_id(id))?;
         let hash = fingerprint(Some(id));

@@ -45,7 +45,8 @@ pub(crate) fn info_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> Rec
     if state.crash_suspicion == CrashSuspicion::Clear
         || task.is_worker_shutting_down && ends_cleanly
     {
-        (info.starts, info.crash_evidence) = (0, None);
+        info.starts = 0;
+        info.crash_evidence = None;
     } else if has_claimed && !ends_cleanly {
         // An owner that crashes after it has reset the count leaves no trace.
         let earlier = info.starts.max(state.follows_owner.into());
@@ -141,7 +142,8 @@ pub(super) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
             });
         }
     }
-    (state.inherited, state.committed) = (inherited, previous);
+    state.inherited = inherited;
+    state.committed = previous;
 }
 
 /// Whether records of a task may go to the handler alongside others.
@@ -157,7 +159,8 @@ pub(super) fn update(task: &mut Task, cx: &mut Context<'_>) {
     if !task.commit.has_started() {
         return;
     }
-    let (partition, now) = (task.partition, cx.now.mono);
+    let partition = task.partition;
+    let now = cx.now.mono;
     if task.dispatch.recovery.crash_suspicion == CrashSuspicion::Unknown
         && task.dispatch.recovery.progressed_at.is_none()
         && has_committed_past_inherited(task, 1, now)

@@ -61,7 +61,9 @@ impl Scheduler {
     }
 
     pub(super) const fn end_probing(&mut self) {
-        (self.probes, self.has_probed_retry, self.healthy_probes) = (0, false, 0);
+        self.probes = 0;
+        self.has_probed_retry = false;
+        self.healthy_probes = 0;
     }
 
     /// Whether a healthy tenant may probe now: at once at first, and later in every second probe.
@@ -105,7 +107,8 @@ impl Scheduler {
         tasks: &Tasks,
         random: &mut Random,
     ) -> Option<QueuePosition> {
-        (self.probes, self.was_last_probe_healthy) = (self.probes.wrapping_add(1), false);
+        self.probes = self.probes.wrapping_add(1);
+        self.was_last_probe_healthy = false;
         let is_first_retry =
             self.probes > 1 && !self.has_probed_retry && !self.waiting.retry.is_empty();
         self.has_probed_retry |= is_first_retry;
@@ -201,7 +204,8 @@ impl Scheduler {
     }
 
     fn next_task(&mut self, share: Share) -> Option<(Partition, Share)> {
-        let (waiting, last) = (self.waiting.of(share), self.last_served.of_mut(share));
+        let waiting = self.waiting.of(share);
+        let last = self.last_served.of_mut(share);
         let after_last = (
             last.map_or(Bound::Unbounded, Bound::Excluded),
             Bound::Unbounded,

@@ -51,7 +51,8 @@ pub(super) fn reason(task: &Task, id: DeliveryId, cx: &Context<'_>) -> Option<(R
     let created = pending.envelope.origin_timestamp;
     let limit = expires_after.filter(|_| !verifies && created.as_millis() >= 0)?;
     (cx.now.wall.since(created) > limit).then(|| {
-        let (created, limit) = (created.to_rfc3339(), format_duration(limit));
+        let created = created.to_rfc3339();
+        let limit = format_duration(limit);
         let detail = format!("it is from {created}, and `expires-after` is `{limit}`");
         (Reason::Expired, detail)
     })
@@ -97,8 +98,10 @@ pub(super) fn defer(task: &mut Task, id: DeliveryId, cx: &Context<'_>) -> Option
         end_attempt(&mut pending, cx);
         let life = &mut Arc::make_mut(&mut pending.envelope).life;
         // The header parser reads the last failure only if `executions > 0`.
-        life.executions =
-            (life.executions.max(life.attempt)).max(life.last_failure.is_some().into());
+        life.executions = life
+            .executions
+            .max(life.attempt)
+            .max(life.last_failure.is_some().into());
     } else if id.lane == Lane::Source || from.deferred_at().is_some() {
         // It is unchanged, so it can be read again from where it is.
         let fate = Disposition::Defer;

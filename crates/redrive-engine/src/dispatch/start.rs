@@ -37,9 +37,12 @@ impl Dispatcher {
         tasks: &mut Tasks,
         cx: &mut Context<'_>,
     ) -> Option<Completion> {
-        let (now, breaker) = (cx.now.mono, self.destinations.breaker(to));
-        let (state, is_failing) = (breaker.state(), breaker.is_failing());
-        let (probe_at, follows_failures) = (breaker.blocked_until(now), breaker.follows_failures());
+        let now = cx.now.mono;
+        let breaker = self.destinations.breaker(to);
+        let state = breaker.state();
+        let is_failing = breaker.is_failing();
+        let probe_at = breaker.blocked_until(now);
+        let follows_failures = breaker.follows_failures();
         let allows_first_attempts = probe_at.is_some()
             && breaker.passes_first_attempts(now)
             && self.destinations.get(to).scheduler.has_new_records();
@@ -56,7 +59,9 @@ impl Dispatcher {
         }
         if next_call != NextCall::Now {
             let wakeup = &mut self.wakeup;
-            return (self.postponements).postpone(&self.destinations, to, tasks, wakeup, cx);
+            return self
+                .postponements
+                .postpone(&self.destinations, to, tasks, wakeup, cx);
         }
         self.last_served = to;
         // Probes and the steps after them test the handler with single records.
@@ -191,7 +196,8 @@ impl Dispatcher {
         id: DeliveryId,
         cx: &mut Context<'_>,
     ) -> Option<(CallKind, HandlerCall)> {
-        let (policy, now) = (cx.policy, cx.now);
+        let policy = cx.policy;
+        let now = cx.now;
         let stage = task.stage_mut(id)?;
         let mut pending = stage.take_waiting()?;
         let kind = match job::location(&pending.envelope) {
@@ -271,7 +277,8 @@ impl Dispatcher {
             }
             Readiness::NoWaitingRecord => {}
         }
-        let (mut deliveries, mut contents) = (Vec::new(), Contents::default());
+        let mut deliveries = Vec::new();
+        let mut contents = Contents::default();
         while deliveries.len() < limits.max_records
             && self.limits.bucket().empty_until(cx.now.mono).is_none()
         {

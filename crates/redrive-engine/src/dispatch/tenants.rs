@@ -191,7 +191,8 @@ impl Tenants {
         for tenant in self.active.keys().cloned().collect::<Vec<_>>() {
             let limit = self.limit_of(&tenant);
             self.update(&tenant, now, |activity| {
-                (activity.weight, activity.concurrency) = (limit.weight, limit.concurrency);
+                activity.weight = limit.weight;
+                activity.concurrency = limit.concurrency;
                 activity.bucket.set_rate(limit.rate, now);
             });
         }
@@ -559,7 +560,10 @@ impl Tenants {
             self.update(&tenant, now, |_| ());
         }
         while let Some(((_, (0, ..)), tenant)) = self.first(Group::Hanging)
-            && (self.active.get(tenant)).is_some_and(|it| !self.has_slot(it, capacity, now))
+            && self
+                .active
+                .get(tenant)
+                .is_some_and(|it| !self.has_slot(it, capacity, now))
         {
             let tenant = tenant.clone();
             let at = self.hanging.schedule(capacity, now);
@@ -586,7 +590,8 @@ impl Tenants {
         capacity: Capacity,
         now: Monotonic,
     ) -> bool {
-        let (waiting, waited) = (activity.waiting(), activity.waited(now));
+        let waiting = activity.waiting();
+        let waited = activity.waited(now);
         let is_limited = waiting + more > activity.calls_until(now, now.plus(MAX_WAIT));
         let is_burst =
             waited >= BURST_WAIT && waiting * 8 >= capacity.window && waiting * 4 >= self.waiting;
@@ -629,7 +634,8 @@ impl Tenants {
 
     /// Whether a tenant may hold another slot. Unless it hangs, it may always hold one.
     fn has_slot(&self, activity: &Activity, capacity: Capacity, now: Monotonic) -> bool {
-        let (more, weight) = (slots_of_next(activity, capacity), activity.weight);
+        let more = slots_of_next(activity, capacity);
+        let weight = activity.weight;
         let left = capacity.slots.saturating_sub(self.slots + more);
         let most = left
             .saturating_mul(weight.try_into().unwrap_or(1))
@@ -674,15 +680,14 @@ impl Tenants {
         if activity.listing.is_none() {
             activity.used = activity.used.max(self.used);
         }
-        (self.slots, self.waiting) = (
-            self.slots - activity.slots,
-            self.waiting - activity.waiting(),
-        );
+        self.slots -= activity.slots;
+        self.waiting -= activity.waiting();
         self.hanging.taken -= activity.hanging_slots();
         let result = change(activity);
         self.hanging.taken += activity.hanging_slots();
         let waiting = activity.waiting();
-        (self.slots, self.waiting) = (self.slots + activity.slots, self.waiting + waiting);
+        self.slots += activity.slots;
+        self.waiting += waiting;
         let listing = if waiting == 0 || activity.is_full() {
             None
         } else if let Some(at) = activity.blocked_until(now) {

@@ -190,11 +190,13 @@ impl Turns {
         if self.tenants.is_none() {
             return true;
         }
-        let (capacity, now) = (self.capacity(cx), cx.now.mono);
+        let capacity = self.capacity(cx);
+        let now = cx.now.mono;
         let is_next = !destinations.has_queued()
             && task.dispatch.queued.is_empty()
             && recovery::may_call(task, cx);
-        let (is_paused, is_isolated) = (is_paused_at(task, id), task.dispatch.is_isolated());
+        let is_paused = is_paused_at(task, id);
+        let is_isolated = task.dispatch.is_isolated();
         let pending = task.stage_mut(id).and_then(DeliveryStage::waiting_mut);
         let Some((tenants, pending)) = self.tenants.as_mut().zip(pending) else {
             return false;
@@ -231,10 +233,12 @@ impl Turns {
         lookahead: Lookahead,
         cx: &mut Context<'_>,
     ) -> Option<()> {
-        let (capacity, now) = (self.capacity(cx), cx.now.mono);
+        let capacity = self.capacity(cx);
+        let now = cx.now.mono;
         let tenants = self.tenants.as_mut()?;
         tenants.unblock(capacity, now);
-        let mut queued: usize = (destinations.ids())
+        let mut queued: usize = destinations
+            .ids()
             .flat_map(|to| {
                 let queues = destinations.get(to).scheduler.iter();
                 queues.map(move |(partition, share)| (partition, to, share))
@@ -244,7 +248,7 @@ impl Turns {
         if queued == 0 {
             tenants.on_queues_empty();
         }
-        let mut has_new = (destinations.iter()).any(|it| it.scheduler.has_new_records());
+        let mut has_new = destinations.iter().any(|it| it.scheduler.has_new_records());
         let wanted = |tenants: &mut Tenants, has_new: bool| match lookahead {
             // The best probes are those of healthy tenants, however many others are queued.
             Lookahead::Source if tenants.prefer_healthy() => usize::MAX,
@@ -301,7 +305,9 @@ impl Turns {
 
     /// What a call says about the load of the handler. One tenant's own failures say nothing.
     pub(super) fn load_for_all(&self, load: Load, tenant: &Tenant, now: Monotonic) -> Load {
-        (self.tenants.as_ref()).map_or(load, |it| it.load_for_all(load, tenant, now))
+        self.tenants
+            .as_ref()
+            .map_or(load, |it| it.load_for_all(load, tenant, now))
     }
 
     /// The newest record that is queued for a failing destination, and whose tenant is healthy.
@@ -446,11 +452,15 @@ impl Turns {
     }
 
     pub(super) fn preserves_attempts(&self, tenant: &Tenant, now: Monotonic) -> bool {
-        (self.tenants.as_ref()).is_some_and(|it| it.preserves_attempts(tenant, now))
+        self.tenants
+            .as_ref()
+            .is_some_and(|it| it.preserves_attempts(tenant, now))
     }
 
     pub(crate) fn is_stopped(&self, tenant: &Tenant, now: Monotonic) -> bool {
-        (self.tenants.as_ref()).is_some_and(|it| it.is_stopped(tenant, now))
+        self.tenants
+            .as_ref()
+            .is_some_and(|it| it.is_stopped(tenant, now))
     }
 
     /// Whether a tenant is stopped or hangs.
@@ -497,7 +507,8 @@ impl Turns {
     }
 
     fn capacity(&self, cx: &Context<'_>) -> Capacity {
-        let (per_call, window) = (cx.records_per_call, cx.policy.flow.window);
+        let per_call = cx.records_per_call;
+        let window = cx.policy.flow.window;
         // Without a concurrency limit, the windows limit the calls.
         let slots = self.ceiling.map(|calls| calls * per_call);
         Capacity {

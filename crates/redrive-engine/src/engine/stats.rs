@@ -48,7 +48,10 @@ impl Engine {
                 .top_tenants(self.assignment.tasks(), now.mono),
             is_deferral_full: !self.shared.memory.has_room_for_deferred(),
             waiting: self.count_waiting(now.mono),
-            tenant_pauses: (self.assignment.tasks().iter())
+            tenant_pauses: self
+                .assignment
+                .tasks()
+                .iter()
                 .flat_map(|task| task.deferral.pause_requests.clone())
                 .collect(),
         }

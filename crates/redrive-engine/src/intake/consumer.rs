@@ -113,8 +113,8 @@ fn match_failure(
         if let Some(stored) = &entry.history {
             history::apply(stored, envelope);
         }
-        (envelope.life.attempt, envelope.life.deadline_at) =
-            (entry.attempt, Some(entry.deadline_at));
+        envelope.life.attempt = entry.attempt;
+        envelope.life.deadline_at = Some(entry.deadline_at);
     }
     let fate = end_attempt(&mut envelope, report, cx);
     let is_first_retry = earlier.is_none() && matches!(fate, Disposition::Retry { .. });
@@ -128,10 +128,12 @@ fn end_attempt(
     report: &FailureReport,
     cx: &Context<'_>,
 ) -> Disposition {
-    let (policy, now) = (cx.policy, cx.now.wall);
+    let policy = cx.policy;
+    let now = cx.now.wall;
     let life = &mut Arc::make_mut(envelope).life;
     let attempt = life.attempt.saturating_add(1);
-    (life.attempt, life.executions) = (attempt, attempt);
+    life.attempt = attempt;
+    life.executions = attempt;
     life.first_attempt_at.get_or_insert(now);
     let deadline_at = *life.deadline_at.get_or_insert(now.plus(policy.deadline));
     let reported = Failure {

@@ -182,7 +182,8 @@ pub(super) fn decode_deferred(
     is_filtered: bool,
     cx: &Context<'_>,
 ) -> Admission {
-    let (decoding, bad_names) = (record.decoded.take(), record.unnamed_headers);
+    let decoding = record.decoded.take();
+    let bad_names = record.unnamed_headers;
     let origin = Origin {
         topic: cx.policy.source.clone(),
         partition: task.partition,
@@ -391,7 +392,8 @@ fn decode_retry(
         }
         None => {}
     }
-    let (policy, now) = (cx.policy, cx.now.wall);
+    let policy = cx.policy;
+    let now = cx.now.wall;
     let delay = policy.delay_of(lane).unwrap_or_default();
     // The deadline may have been shortened below a delay since the record was written.
     let longest = policy.deadline.max(delay);
@@ -510,7 +512,9 @@ pub(super) fn check_before_delivery(
         return Admission::Settle { envelope, fate };
     }
     if cx.policy.partial_rows {
-        (found.completeness).set(&mut Arc::make_mut(&mut envelope).foreign);
+        found
+            .completeness
+            .set(&mut Arc::make_mut(&mut envelope).foreign);
     }
     if !found.is_filtered {
         return read_order(lane, envelope, found.decoding, due, cx);

@@ -35,7 +35,8 @@ pub(super) fn check_source_record(
     else {
         return admission;
     };
-    let (deferral, offset) = (&task.deferral, input::offset(envelope));
+    let deferral = &task.deferral;
+    let offset = input::offset(envelope);
     let follows = |key| deferral.last_deferred_before(key, offset).is_some();
     let turns = dispatcher.turns();
     let queues = || {
@@ -65,7 +66,8 @@ pub(super) fn check_redelivery(
     let Admission::Deliver { envelope, due } = admission else {
         return admission;
     };
-    let (order, turns) = (&cx.policy.order, dispatcher.turns());
+    let order = &cx.policy.order;
+    let turns = dispatcher.turns();
     let follows = |key| task.deferral.has_key_in(key, Section::Front);
     let must_wait = order.key_of(&envelope).is_some_and(follows)
         || turns.defers(&task.deferral, tenant, || false, cx);
@@ -131,7 +133,8 @@ pub(super) fn release(
         return;
     }
     let end = loadable_end(task);
-    let (mut offsets, mut turns) = (Vec::new(), Vec::new());
+    let mut offsets = Vec::new();
+    let mut turns = Vec::new();
     for (tenant, may_pick) in task.deferral.take_tenants_to_check(&cx.policy.deferral) {
         let demand = dispatcher.turns().demand(task, &tenant, cx);
         if cx.policy.order.parks().is_some() {
@@ -350,7 +353,8 @@ fn next_ready(
 /// Whether the key of a loaded record is free, and no earlier record of it is uncommitted in the
 /// source lane. Otherwise a transaction could take this one and leave the earlier one.
 fn is_next_of_key(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool {
-    let (order, offset) = (&cx.policy.order, input::offset(envelope));
+    let order = &cx.policy.order;
+    let offset = input::offset(envelope);
     let Some(source) = task.lane(Lane::Source).filter(|it| it.is_committed(offset)) else {
         return false;
     };

@@ -46,7 +46,8 @@ pub(super) fn decode(
         Ok(copied) => copied,
         Err(bad) => return bad_control_header(Lane::Replay, record, replay_position, &bad, cx),
     };
-    let (mut order, mut follows) = (ReplayOrder::Guarded, None);
+    let mut order = ReplayOrder::Guarded;
+    let mut follows = None;
     if matches!(kind, ReplayKind::Replay | ReplayKind::Edit) {
         envelope.order_key = order_key_in(&record.decoded);
         input::join_key(&mut envelope, cx.policy);

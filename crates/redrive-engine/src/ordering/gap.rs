@@ -77,7 +77,8 @@ pub(super) fn expire(task: &mut Task, cx: &mut Context<'_>) {
     };
     let elapsed = store.clock.elapsed(cx.now.mono);
     for (key, position) in store.held.gaps.expire_up_to(read_to) {
-        let (state, newest) = (store.held.get(key), store.newest_version(key));
+        let state = store.held.get(key);
+        let newest = store.newest_version(key);
         if state.is_some_and(|state| state.gap_may_close(newest, Version(position))) {
             let timeout_at = elapsed.saturating_add(rules.gap_timeout);
             store.held.gaps.open((key, position), timeout_at);
@@ -97,7 +98,8 @@ pub(super) fn expire(task: &mut Task, cx: &mut Context<'_>) {
 
 /// Sets the timers for the first gap timeout and for saving the clock.
 fn set_timers(task: &mut Task, cx: &mut Context<'_>) {
-    let (partition, epoch) = (task.partition, task.epoch);
+    let partition = task.partition;
+    let epoch = task.epoch;
     let Some(store) = task
         .order
         .store

@@ -111,7 +111,11 @@ pub(super) fn evaluate(
     if let (Decision::Settle(Disposition::DeadLetter(verdict), _), Some(position)) =
         (&decision, pending.read_from.held_position())
         && verdict.reason == Reason::VersionGap
-        && (cx.policy.order.key_of(&pending.envelope)).is_some_and(|key| task.deferral.has_key(key))
+        && cx
+            .policy
+            .order
+            .key_of(&pending.envelope)
+            .is_some_and(|key| task.deferral.has_key(key))
     {
         // The missing version may be among the deferred records.
         decision = Decision::HoldAgain(position);
@@ -186,7 +190,8 @@ pub(crate) fn check_skip(
     to: Version,
     policy: &Policy,
 ) -> Result<String, String> {
-    let (partition, pipeline) = (task.partition, &policy.name);
+    let partition = task.partition;
+    let pipeline = &policy.name;
     if !matches!(policy.order.guard, Guard::Contiguous(_)) {
         return Err(format!(
             "pipeline `{pipeline}` counts no versions: its guard is not `contiguous`"
@@ -199,8 +204,10 @@ pub(crate) fn check_skip(
     }
     let shown = |version| shown_version(version, masks_versions(policy));
     let last = shown(to);
-    let next =
-        (to.next().map(shown)).ok_or_else(|| format!("behind version `{last}` there is none"))?;
+    let next = to
+        .next()
+        .map(shown)
+        .ok_or_else(|| format!("behind version `{last}` there is none"))?;
     let Some(store) = task.order.store.as_deref() else {
         return Err(format!("task `{partition}` does not know its keys"));
     };
@@ -372,7 +379,8 @@ fn decide_parking(
     if let Some(position) = pending.read_from.held_position() {
         return (!state.blockers.waiting.is_empty()).then_some(Decision::HoldAgain(position));
     }
-    let (envelope, uses_offsets) = (&pending.envelope, store.offsets.is_some());
+    let envelope = &pending.envelope;
+    let uses_offsets = store.offsets.is_some();
     // After a rewind, a source record can have the position of the retry.
     let is_source_record = pending.is_source_record(lane);
     let is_blocker =
@@ -410,7 +418,8 @@ fn decide_offset(
     staged: Option<Entry>,
     envelope: &Envelope,
 ) -> Decision {
-    let (version, staged) = (envelope.version, staged.map(|entry| entry.version));
+    let version = envelope.version;
+    let staged = staged.map(|entry| entry.version);
     if (staged.is_none() || staged < version) && is_current(store, key, lane, envelope) {
         Decision::Admit(version)
     } else if is_forced(envelope) {
@@ -430,7 +439,8 @@ fn reject_partial_row(
     pending: &ActiveDelivery,
     cx: &Context<'_>,
 ) -> Option<Decision> {
-    let (envelope, newest) = (&pending.envelope, newest.map(|entry| entry.version));
+    let envelope = &pending.envelope;
+    let newest = newest.map(|entry| entry.version);
     let failed = store.attempts.get(key)?.failure_before(
         newest,
         envelope.version?,

@@ -89,7 +89,11 @@ pub(crate) fn order_replay(
     let failure = envelope.life.first_failure.as_ref();
     let failed_at = failure.map_or(envelope.origin_timestamp, |first| first.at);
     let age = cx.now.wall.since(failed_at);
-    let offsets = (task.order.store.as_ref()).and_then(|store| store.offsets.as_ref());
+    let offsets = task
+        .order
+        .store
+        .as_ref()
+        .and_then(|store| store.offsets.as_ref());
     let may_have_expired =
         offsets.is_some_and(|it| it.forgotten.may_include(envelope, attempts, failed_at));
     if base.covers_dead_letter(envelope, attempts, (age, kind), order) && !may_have_expired {
@@ -126,8 +130,13 @@ pub(crate) fn order_replay(
         Some(source) if offset < source.first_unadmitted() => None,
         Some(_) | None => Some(SourceRank::Unknown),
     };
-    let is_parked = (task.order.store.as_ref()).is_some_and(|store| store.held.get(key).is_some())
-        || (order.key_of(envelope))
+    let is_parked = task
+        .order
+        .store
+        .as_ref()
+        .is_some_and(|store| store.held.get(key).is_some())
+        || order
+            .key_of(envelope)
             .is_some_and(|key| task.deferral.has_key_in(key, Section::Source));
     match rank {
         None => ReplayOrder::Undecided,
@@ -162,8 +171,10 @@ pub(crate) fn register(keys: &mut KeyOrder, envelope: &Envelope, cx: &Context<'_
         };
         let is_partial =
             cx.policy.partial_rows && Completeness::of(envelope) == Completeness::Partial;
-        let failed =
-            (store.attempts.get(key)).and_then(|it| it.failure_before(None, version, true));
+        let failed = store
+            .attempts
+            .get(key)
+            .and_then(|it| it.failure_before(None, version, true));
         if is_partial && failed.is_some() {
             // As the floor, it would make that failed record stale before the guard can reject it.
             store.attempts.add_outstanding(record);

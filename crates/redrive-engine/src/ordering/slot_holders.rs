@@ -26,8 +26,9 @@ pub(crate) fn unblock(task: &mut Task, dispatcher: &mut Dispatcher, cx: &mut Con
         write_ahead::on_yielded(task, key, owner, &cx.policy.order);
         let lane = task.lanes.get_mut(owner.lane.index());
         if let Some((queue, lane)) = task.order.active_keys.get_mut(&key).zip(lane) {
-            let (first, later): (Vec<_>, Vec<_>) =
-                (queue.drain(..=holder)).partition(|it| may_pass(it.0, owner.lane, parks));
+            let (first, later): (Vec<_>, Vec<_>) = queue
+                .drain(..=holder)
+                .partition(|it| may_pass(it.0, owner.lane, parks));
             let moved = first.into_iter().chain([(owner.lane, owner.offset)]);
             moved.chain(later).rev().for_each(|it| queue.push_front(it));
             lane.window.enter_key_queue();
@@ -46,7 +47,8 @@ fn find_blocked(task: &Task, cx: &Context<'_>) -> Option<(DeliveryId, KeyHash, u
         let mut queue = task.order.active_keys.get(&key)?.iter().enumerate();
         let (holder, (lane, _)) = queue.find(|&(_, &(lane, offset))| {
             (can_leave || may_pass(lane, owner.lane, parks))
-                && (task.waiting(task.delivery_id(lane, offset)))
+                && task
+                    .waiting(task.delivery_id(lane, offset))
                     .is_some_and(|it| task.dispatch.has_job_slot(&it.envelope))
         })?;
         Some((owner, key, holder, *lane))

@@ -36,7 +36,8 @@ pub(super) fn rank(
     offset: Offset,
     cx: &mut Context<'_>,
 ) -> Option<SourceRank> {
-    let (end, hasher) = (read_end(task)?, task.order.hasher());
+    let end = read_end(task)?;
+    let hasher = task.order.hasher();
     match slot(&mut task.order)? {
         Some(index) if !index.unscanned.is_empty() => None,
         Some(index) if index.section.contains(&offset) => {
@@ -90,7 +91,8 @@ pub(crate) fn on_scanned(task: &mut Task, scan: SourceScan, cx: &mut Context<'_>
     let end = read_end(task)?;
     let index = slot(&mut task.order)?.as_mut()?;
     if scan.offsets == index.section {
-        (index.last, index.unscanned.end) = (scan.last, end);
+        index.last = scan.last;
+        index.unscanned.end = end;
     } else if scan.is_truncated {
         // Any key may have had a later record among the deleted ones.
         index.last.clear();

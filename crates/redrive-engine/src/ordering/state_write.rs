@@ -51,7 +51,9 @@ impl KeyWrites {
         let mut lanes = task.lanes().zip(counts);
         let saves_attempts = !is_blocked
             || lanes.any(|((lane, _), count)| *count > 0 && lane.part() == Part::Records)
-            || (task.taken(Lane::Control, counts)).any(Settled::cancels_source_record);
+            || task
+                .taken(Lane::Control, counts)
+                .any(Settled::cancels_source_record);
         Self {
             saves_attempts,
             saves_base: task.order.has_new_base() && (saves_attempts || task.can_write_state()),
@@ -241,7 +243,11 @@ pub(crate) fn write_task(task: &Task, plan: KeyWrites, now: Now, writes: &mut Ve
     }
     let attempts = store.attempts.entries(now.wall);
     writes.extend(attempts.map(|(key, value)| entry(key, value)));
-    if let Some(offsets) = (store.offsets.as_ref()).filter(|_| task.order.has_tombstones()) {
+    if let Some(offsets) = store
+        .offsets
+        .as_ref()
+        .filter(|_| task.order.has_tombstones())
+    {
         writes.push(entry(FORGOTTEN_KEY.into(), offsets.forgotten.to_bytes()));
     }
     for name in task.order.tombstones() {
@@ -282,7 +288,8 @@ pub(crate) fn on_committed(
             && let Some(before) = store.apply((lane, offset), record, effect)
             && before.version > effect.newest.version
         {
-            let (before, after) = (before.version, effect.newest.version);
+            let before = before.version;
+            let after = effect.newest.version;
             let detail = format!(
                 "{lane:?} of task {partition}: {offset} takes its key from version {before} to \
                  {after}"

@@ -94,7 +94,9 @@ pub(super) fn may_be_deleted(
     };
     // A dead letter keeps its offset of the old cluster, and the tombstone has one of the mirror.
     let is_comparable = envelope.life.replay.is_none()
-        || (source.case_floor).is_none_or(|it| it.precedes(envelope.origin_timestamp));
+        || source
+            .case_floor
+            .is_none_or(|it| it.precedes(envelope.origin_timestamp));
     !is_in_source_order(lane, envelope)
         && envelope.value.is_some()
         && !is_forced(envelope)
@@ -112,7 +114,8 @@ pub(super) fn on_settled(
     policy: &OrderPolicy,
 ) -> Option<Arrival> {
     store.source_order.as_ref()?;
-    let (envelope, version) = (&settled.envelope, settled.envelope.version?);
+    let envelope = &settled.envelope;
+    let version = settled.envelope.version?;
     let key = settled
         .key
         .or_else(|| Some(store.applied.hash(policy.key_of(envelope)?)))?;

@@ -276,7 +276,10 @@ pub(super) fn dispatch(
             let can_await =
                 |at: &LaneOffset| store.waiting.reordered.is_empty() || task.is_committable(*at);
             store.attempts.awaits_commit(key)
-                || (store.offsets.as_ref()).is_some_and(OffsetVersions::awaits_commit)
+                || store
+                    .offsets
+                    .as_ref()
+                    .is_some_and(OffsetVersions::awaits_commit)
                 || store.waiting.predecessor(key).is_some_and(can_await)
         });
     match task.order.store.as_deref_mut() {
@@ -368,7 +371,8 @@ pub(crate) fn replay_wait(
 /// The source offset below which an earlier owner may have called the records of a lane without
 /// storing their versions.
 pub(super) fn possible_duplicates_end(task: &Task, lane: Lane, cx: &Context<'_>) -> Option<Offset> {
-    let (source, flow) = (task.lane(Lane::Source)?, &cx.policy.flow);
+    let source = task.lane(Lane::Source)?;
+    let flow = &cx.policy.flow;
     let most_uncommitted =
         MAX_RECORDS + flow.batch + 2 * flow.window + cx.policy.out_of_order.queued;
     let may_repeat = match lane {

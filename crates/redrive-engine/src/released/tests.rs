@@ -48,7 +48,8 @@ fn record(offset: i64, value: &'static str, header: &str) -> Record {
 
 /// Fails every call. Returns the offsets called.
 fn calls(records: &[Record]) -> Vec<i64> {
-    let (policy, (released, options)) = (policy(), split(policy()));
+    let (released, options) = split(policy());
+    let policy = policy();
     let mut processor = Processor::with_options(Arc::new(released), options, WriterId(7), 1);
     let mut events = VecDeque::from([Event::Assigned(vec![Partition(0)])]);
     let mut calls = Vec::new();

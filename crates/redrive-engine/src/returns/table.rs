@@ -47,11 +47,11 @@ impl Table {
 
     /// Whether this many entries with this fingerprint are open, and no failure has brought their tokens.
     pub(super) fn has_unconfirmed(&self, fingerprint: u64, count: usize) -> bool {
-        let open = (self
+        let open = self
             .by_content
-            .range((fingerprint, true, 0, 0, HistoryId(0))..))
-        .take_while(|it| it.0 == fingerprint)
-        .take(count);
+            .range((fingerprint, true, 0, 0, HistoryId(0))..)
+            .take_while(|it| it.0 == fingerprint)
+            .take(count);
         let entries = open.filter_map(|(.., id)| self.get(*id));
         entries.filter(|it| it.confirmed == 0).count() == count
     }

@@ -116,7 +116,8 @@ impl Control {
         staged: Option<&StagedCases>,
         outbox: &mut Outbox,
     ) {
-        (self.pause_is_committed, self.lost) = (mark.paused, mark.lost);
+        self.pause_is_committed = mark.paused;
+        self.lost = mark.lost;
         self.withdrawals.on_committed(lanes);
         let is_uncommitted = |(lane, at): LaneOffset| {
             lanes

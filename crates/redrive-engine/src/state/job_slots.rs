@@ -175,12 +175,16 @@ impl JobSlots {
 
     /// The handler may have opened a job for this slot.
     pub(crate) fn mark_in_use(&mut self, id: JobSlotId) {
-        (self.committed.entry(id)).and_modify(|slot| slot.is_in_use = true);
+        self.committed
+            .entry(id)
+            .and_modify(|slot| slot.is_in_use = true);
     }
 
     /// The handler is known to have no open job for this slot.
     pub(crate) fn mark_unused(&mut self, id: JobSlotId) {
-        (self.committed.entry(id)).and_modify(|slot| slot.is_in_use = false);
+        self.committed
+            .entry(id)
+            .and_modify(|slot| slot.is_in_use = false);
     }
 
     /// Marks the slots for deletion whose time has passed, except those in `kept`.

@@ -68,7 +68,8 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let (https, timeout) = (self.https.clone(), self.timeout);
+        let https = self.https.clone();
+        let timeout = self.timeout;
         Box::pin(async move {
             let connected = tokio::time::timeout(timeout, https.oneshot(uri)).await;
             let inner = connected.map_err(|_| format!("no connection within {timeout:?}"))??;
@@ -159,7 +160,8 @@ impl Evidence {
     pub(super) fn begin_request(&self) {
         let mut state = self.state();
         state.may_be_stale = state.has_sent_bytes;
-        (state.has_unsent_bytes, state.has_sent_bytes) = (true, false);
+        state.has_unsent_bytes = true;
+        state.has_sent_bytes = false;
     }
 
     /// Whether the transport has accepted any part of the current HTTP/1.1 request.
@@ -265,7 +267,8 @@ impl Write for Stream {
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let Self { inner, evidence } = self.get_mut();
-        let (mut state, length) = (evidence.state(), parts.iter().map(|part| part.len()).sum());
+        let mut state = evidence.state();
+        let length = parts.iter().map(|part| part.len()).sum();
         if state.is_closed {
             return Poll::Ready(Ok(length));
         }

@@ -35,7 +35,8 @@ struct Candidate {
 impl DeleteCheck {
     pub(super) fn new(config: &PipelineConfig) -> Self {
         let routes = &config.http.routes;
-        let (mut candidates, mut in_conditions) = (Vec::new(), BTreeSet::new());
+        let mut candidates = Vec::new();
+        let mut in_conditions = BTreeSet::new();
         let selected_by = |filter: &Option<Filter>| {
             let all = filter.iter().flat_map(parts);
             let outside_row = all.filter(|part| !matches!(part, RecordPart::Field(_)));
@@ -84,7 +85,9 @@ impl DeleteCheck {
             return;
         };
         // MongoDB's key has the one field `id`, which can be a document.
-        let in_id = (key.get("id").copied())
+        let in_id = key
+            .get("id")
+            .copied()
             .filter(|id| self.unwrap == Some(Unwrap::Debezium) && id.get().starts_with('{'))
             .and_then(|id| serde_json::from_str::<Members<'_>>(id.get()).ok())
             .unwrap_or_default();

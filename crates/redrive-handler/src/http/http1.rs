@@ -321,7 +321,8 @@ fn may_close_unannounced(response: &Response<Incoming>) -> bool {
 async fn close_idle(idle: Weak<Mutex<Idle>>) {
     let next_timeout = || {
         let idle = idle.upgrade()?;
-        let (mut idle, now) = (lock(&idle), Instant::now());
+        let mut idle = lock(&idle);
+        let now = Instant::now();
         idle.connections.retain(|(since, _)| now < *since + IDLE);
         idle.has_timer = !idle.connections.is_empty();
         idle.connections.front().map(|(since, _)| *since + IDLE)

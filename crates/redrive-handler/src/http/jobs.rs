@@ -107,7 +107,8 @@ impl Jobs {
         job: JobLocation,
     ) -> JobStatus {
         let lost = |reason, detail| JobStatus::Lost { reason, detail };
-        let (mut location, mut redirects) = (job.clone(), 0);
+        let mut location = job.clone();
+        let mut redirects = 0;
         loop {
             let Some((client, url)) = endpoint(http, &location) else {
                 let detail = "the job's location is invalid, or on a server that the handler's `url` and routes no longer name";
@@ -117,7 +118,8 @@ impl Jobs {
             let nonce = Nonce::random();
             let request = || {
                 let mut request =
-                    (http.template).verify_request(VerifyMethod::Get, url.clone(), delivery);
+                    http.template
+                        .verify_request(VerifyMethod::Get, url.clone(), delivery);
                 request.extensions_mut().insert(nonce);
                 request
             };
@@ -152,7 +154,8 @@ impl Jobs {
                 PollMeaning::SeeOther if redirects < MAX_REDIRECTS => {
                     match location_in(&response, &url) {
                         Ok(next) => {
-                            (location, redirects) = (next, redirects + 1);
+                            location = next;
+                            redirects += 1;
                             continue;
                         }
                         Err(detail) => lost(JOB_LOCATION, detail),

@@ -106,7 +106,8 @@ impl EndpointHandler {
         output_mode: OutputMode,
         recording: Option<Recording>,
     ) -> Result<Self, BuildHandlerError> {
-        let (pipeline, options) = (&config.pipeline, &config.http);
+        let pipeline = &config.pipeline;
+        let options = &config.http;
         let template = RequestTemplate::new(&config.app, pipeline, spec, options.cloudevents)?;
         let connect = |url: &_| client::new(spec, options, url, spec.timeout);
         let client = Arc::new(connect(template.url())?);
@@ -226,7 +227,8 @@ impl EndpointHandler {
 
     /// The outcome of a response whose status means that the work is done.
     fn result(&self, response: FullResponse, envelope: &Envelope) -> Outcome {
-        let (status, has_no_body) = (response.status.as_u16(), response.bytes().is_empty());
+        let status = response.status.as_u16();
+        let has_no_body = response.bytes().is_empty();
         let outcome = self.reader.result(response, envelope);
         // An empty value cannot be encoded, and that failure needs no warning.
         if has_no_body

@@ -52,10 +52,8 @@ impl ResponseReader {
         output_mode: OutputMode,
         output_headers: OutputHeaders,
     ) -> Self {
-        let (rules, encodes) = (
-            &pipeline.policy.failure.rules,
-            pipeline.payload.encode.is_some(),
-        );
+        let rules = &pipeline.policy.failure.rules;
+        let encodes = pipeline.payload.encode.is_some();
         let conditions = || rules.iter().map(|rule| &rule.when);
         let named = conditions()
             .flat_map(|when| &when.headers)
@@ -147,12 +145,10 @@ impl ResponseReader {
 
     /// Extracts the parts of a response that rules match on.
     pub(super) fn failure(&self, response: &FullResponse) -> Failure {
-        let (
-            FullResponse {
-                status, headers, ..
-            },
-            body,
-        ) = (response, response.bytes());
+        let FullResponse {
+            status, headers, ..
+        } = response;
+        let body = response.bytes();
         let reason = headers
             .get(REDRIVE_REASON)
             .and_then(|reason| reason.to_str().ok()?.parse().ok());

@@ -46,10 +46,8 @@ impl OutputFormat {
         response: &HeaderMap,
         envelope: &Envelope,
     ) -> Output {
-        let (mut headers, encodes) = (
-            envelope.foreign.clone(),
-            self.encodes && to == OutputName::Main,
-        );
+        let mut headers = envelope.foreign.clone();
+        let encodes = self.encodes && to == OutputName::Main;
         if self.headers == OutputHeaders::DescribeResponse {
             // A value that is returned unchanged may need its schema ID header to be decoded.
             let is_echo = envelope.value == value && !encodes && !response.contains_key("ce-id");

@@ -63,7 +63,8 @@ impl Recording {
         if let EndpointClient::Http1(client) = client {
             client.set_target(&mut request);
         }
-        let (body, (mut head, _)) = (body_of(&request), request.into_parts());
+        let body = body_of(&request);
+        let (mut head, _) = request.into_parts();
         if !body.is_empty() {
             // hyper adds this header as it writes the request.
             head.headers.insert(CONTENT_LENGTH, body.len().into());

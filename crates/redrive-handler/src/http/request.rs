@@ -95,7 +95,8 @@ impl RequestTemplate {
             value.set_sensitive(text.shown == Shown::Masked);
             headers.append(key, value);
         }
-        let (mut forward, mut forward_prefixes) = (Vec::new(), Vec::new());
+        let mut forward = Vec::new();
+        let mut forward_prefixes = Vec::new();
         for name in &spec.forward_headers {
             let key = own_name(name.as_str())?;
             if let Some(prefix) = key.as_str().strip_suffix('*') {
@@ -114,7 +115,11 @@ impl RequestTemplate {
             }
         }
         let event_source = value::text(&format!("/{app}/{}", pipeline.name).into());
-        let event_type = (pipeline.policy.sources.is_none()).then(|| type_of(&pipeline.source));
+        let event_type = pipeline
+            .policy
+            .sources
+            .is_none()
+            .then(|| type_of(&pipeline.source));
         let (url, uri) = url(&spec.url)?;
         Ok(Self {
             url,
@@ -183,7 +188,8 @@ impl RequestTemplate {
     fn head(&self, method: Method, url: Uri, delivery: &Delivery) -> HttpRequest {
         let envelope = &delivery.envelope;
         let mut request = HttpRequest::default();
-        (*request.method_mut(), *request.uri_mut()) = (method, url);
+        *request.method_mut() = method;
+        *request.uri_mut() = url;
         let headers = request.headers_mut();
         headers.reserve(self.headers.len() + self.forward.len() + PER_CALL_HEADERS);
         for (name, value) in &self.headers {

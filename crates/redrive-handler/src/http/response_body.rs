@@ -41,7 +41,8 @@ impl FullResponse {
             ResponseBody::Whole(Bytes::new())
         } else {
             let body = body(incoming, head.version, bounds.max_response_size);
-            (timeout_at(bounds.deadline, body).await)
+            timeout_at(bounds.deadline, body)
+                .await
                 .map_err(|_| bounds.timed_out())?
                 .map_err(|error| transport_failure(Cause::Cut, &*error))?
         };

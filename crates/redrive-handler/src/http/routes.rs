@@ -81,7 +81,8 @@ impl Routes {
 impl Endpoint {
     /// The error is the record's outcome. Its detail never quotes the record.
     pub(super) fn url(&self, delivery: &Delivery) -> Result<Uri, Outcome> {
-        let (envelope, view) = (&delivery.envelope, view(delivery));
+        let envelope = &delivery.envelope;
+        let view = view(delivery);
         let unroutable = |why: String| {
             let url = self.spec.url.split('?').next().unwrap_or_default();
             let detail = format!("cannot fill the URL of `{} {url}`: {why}", self.method);

@@ -57,7 +57,8 @@ impl Signer {
             reason = "the handler compares it with its own clock"
         )]
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let (timestamp, body) = (now.unwrap_or_default().as_secs(), body_of(request));
+        let timestamp = now.unwrap_or_default().as_secs();
+        let body = body_of(request);
         let id = message_id(request, &body);
         let signatures = self.0.current();
         let signatures = signatures.iter().map(|key| {

@@ -69,7 +69,8 @@ pub(super) struct OperationUrl {
 
 impl OperationUrl {
     pub(super) fn new(url: &str) -> Result<Self, BuildHandlerError> {
-        let (mut literals, mut is_topic) = (Vec::new(), Vec::new());
+        let mut literals = Vec::new();
+        let mut is_topic = Vec::new();
         for between_ids in url.split(Verify::PLACEHOLDER) {
             for (index, literal) in between_ids.split("{topic}").enumerate() {
                 is_topic.extend((!literals.is_empty()).then_some(index > 0));
@@ -92,7 +93,8 @@ impl OperationUrl {
 
     /// `None` if the URL cannot represent the ID.
     pub(super) fn fill(&self, envelope: &Envelope) -> Option<Uri> {
-        let (id, topic) = (envelope.operation_id(), envelope.origin.topic.as_str());
+        let id = envelope.operation_id();
+        let topic = envelope.origin.topic.as_str();
         let values = self.is_topic.iter().enumerate().map(|(index, is_topic)| {
             let value: &[u8] = if *is_topic { topic.as_bytes() } else { &id };
             self.template.encode(index, value)

@@ -102,7 +102,8 @@ impl Operation {
 impl Acl {
     /// Follows the rules in the documentation of `org.apache.kafka.common.acl.AclOperation`.
     fn implies(&self, other: &Self) -> bool {
-        let (own, wanted) = (&self.resource, &other.resource);
+        let own = &self.resource;
+        let wanted = &other.resource;
         let has_name = match own.pattern_type {
             PatternType::Literal => own == wanted || own.name == ANY_NAME,
             PatternType::Prefixed => wanted.name.starts_with(&own.name),
@@ -170,7 +171,8 @@ impl AclList<'_> {
             &[(Write, "replays and imports")],
         );
         for pipeline in &self.topology.pipelines {
-            let (control, replay) = (&pipeline.control.name, &pipeline.replay.name);
+            let control = &pipeline.control.name;
+            let replay = &pipeline.replay.name;
             self.sources(pipeline, &[(Read, "lag, trace and resend"), expiry]);
             self.topics(outputs(pipeline), &[(Read, "trace")]);
             self.consumer_group(pipeline);

@@ -186,11 +186,14 @@ impl Brokers {
             .fetch_metadata(None, REQUEST_TIMEOUT)
             .map_err(|error| self.unreachable(error))?;
         let all = metadata.topics().iter();
-        let wanted = (all.clone()).filter(|it| it.error().is_none() && is_wanted(it.name()));
+        let wanted = all
+            .clone()
+            .filter(|it| it.error().is_none() && is_wanted(it.name()));
         let mut described = TopicDescriptions::new();
         for batch in Vec::from_iter(wanted).chunks(TOPICS_PER_REQUEST) {
             let resources = Vec::from_iter(batch.iter().map(|it| Resource::Topic(it.name())));
-            let (client, request) = (self.client.inner(), ConfigRequest::Describe);
+            let client = self.client.inner();
+            let request = ConfigRequest::Describe;
             let responses = configs::request_all(client, &resources, request, REQUEST_TIMEOUT)
                 .map_err(|error| self.unreachable(error))?;
             for (topic, config) in batch.iter().zip(responses) {
@@ -265,7 +268,8 @@ impl Brokers {
         Raise { topic, to, .. }: &Raise,
         trial: ValidateOnly,
     ) -> ChangeResponse {
-        let (value, validate_only) = (to.to_string(), trial == ValidateOnly::Yes);
+        let value = to.to_string();
+        let validate_only = trial == ValidateOnly::Yes;
         let request = ConfigRequest::Set {
             name: MAX_MESSAGE_BYTES,
             value: &value,

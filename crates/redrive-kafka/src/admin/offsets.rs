@@ -293,7 +293,8 @@ impl OffsetFetcher {
         for ids in ids.chunks(CHUNK) {
             committed.extend(self.committed(ids, &mut reading)?);
         }
-        let (this, now) = (&*self, now());
+        let this = &*self;
+        let now = now();
         let all = |client, at| this.list_offsets(client, ids.iter().map(|id| (*id, at)));
         let [start, stable, high, waiting] = thread::scope(|scope| {
             [
@@ -304,7 +305,10 @@ impl OffsetFetcher {
             ]
             .map(|asked| asked.join().unwrap_or_else(|bug| panic::resume_unwind(bug)))
         });
-        let (start, stable, high, waiting) = (start?, stable?, high?, waiting?);
+        let start = start?;
+        let stable = stable?;
+        let high = high?;
+        let waiting = waiting?;
         let offsets = |id| {
             Some(Offsets {
                 start: *start.get(id)?,
@@ -375,7 +379,8 @@ impl OffsetFetcher {
             let Some(&lane) = lanes.get(found.topic()) else {
                 continue;
             };
-            let (partition, metadata) = (Partition(found.partition()), found.metadata());
+            let partition = Partition(found.partition());
+            let metadata = found.metadata();
             if lane == Lane::Source
                 && let Ok(mark) = metadata.parse::<CommitMark>()
             {

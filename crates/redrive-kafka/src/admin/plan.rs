@@ -202,7 +202,8 @@ impl TopicPlan {
         largest_source: impl Fn(&Pipeline) -> Option<usize>,
     ) -> Self {
         let specs = topic_spec::topics(topology, drained);
-        let (mut inputs, mut followed) = (BTreeMap::new(), found.clone());
+        let mut inputs = BTreeMap::new();
+        let mut followed = found.clone();
         for pipeline in &topology.pipelines {
             if let Some(size) =
                 input::InputSize::of(pipeline, &specs, found, largest_source(pipeline))
@@ -437,7 +438,9 @@ impl TopicPlan {
     ) {
         if pipeline.id_basis() == IdBasis::Content
             && let TopicDescription::Present { config, .. } = source
-            && (config.get(TIMESTAMP_TYPE)).is_some_and(|it| it == "LogAppendTime")
+            && config
+                .get(TIMESTAMP_TYPE)
+                .is_some_and(|it| it == "LogAppendTime")
         {
             let text = format!(
                 "`{TIMESTAMP_TYPE}` is `LogAppendTime`, so records that are mirrored into this topic get new content ids \

@@ -70,7 +70,8 @@ impl<'a> ClusterProbe<'a> {
             )
             .is_ok()
         };
-        let (mut reached, mut silent) = (Vec::new(), Vec::new());
+        let mut reached = Vec::new();
+        let mut silent = Vec::new();
         thread::scope(|scope| {
             let requests: Vec<_> = metadata
                 .brokers()

@@ -21,7 +21,8 @@ impl Subscription {
     /// Needs DESCRIBE on the group and the topic. `None` for other handlers.
     pub fn check(kafka: &Kafka, pipeline: &Pipeline) -> Option<Self> {
         let policy = &pipeline.policy;
-        let (group, topic) = (&policy.consumer.as_ref()?.group, policy.return_to()?);
+        let group = &policy.consumer.as_ref()?.group;
+        let topic = policy.return_to()?;
         Some(
             match request(kafka, pipeline, group, topic).and_then(|topics| topics.contain(topic)) {
                 Ok(true) => Self::Found(format!("group `{group}` reads `{topic}`")),

@@ -91,7 +91,8 @@ fn validate_raise(brokers: &Brokers, plan: &mut TopicPlan, raise: Raise) -> Resu
         }
         plan.add_raise(smaller);
     }
-    let (wanted, used) = (to.to_string(), least.max(*from).to_string());
+    let wanted = to.to_string();
+    let used = least.max(*from).to_string();
     let warning = fallback::warning(MAX_MESSAGE_BYTES, &wanted, Some(&used), &refusal);
     plan.add_warning(topic, warning);
     Ok(())

@@ -40,10 +40,8 @@ impl<Order: Send + 'static> BackgroundThread<Order> {
         name: String,
         work: impl FnOnce(Receiver<Order>, CancelFlag) + Send + 'static,
     ) -> io::Result<Self> {
-        let ((orders, inbox), (ends, ended)) = (
-            crossbeam_channel::unbounded(),
-            crossbeam_channel::bounded(0),
-        );
+        let (orders, inbox) = crossbeam_channel::unbounded();
+        let (ends, ended) = crossbeam_channel::bounded(0);
         let ending = CancelFlag::default();
         let told = ending.clone();
         thread::Builder::new().name(name.clone()).spawn(move || {
@@ -96,7 +94,8 @@ impl<Order: Send + 'static> OnDemandThread<Order> {
         let is_running = Arc::new(Mutex::new(false));
         let shared = Arc::clone(&is_running);
         let spawn = move || {
-            let (work, shared) = (work.clone(), Arc::clone(&shared));
+            let work = work.clone();
+            let shared = Arc::clone(&shared);
             BackgroundThread::start(name.clone(), move |inbox, ending| {
                 let has_work = || {
                     let mut is_running = shared.lock().unwrap_or_else(PoisonError::into_inner);

@@ -468,7 +468,10 @@ pub(crate) fn with_statistics(mut config: ClientConfig, kafka: &Kafka) -> Client
 }
 
 pub(crate) fn has_statistics(kafka: &Kafka) -> bool {
-    (kafka.properties.get(STATISTICS)).is_none_or(|interval| interval.plain != "0")
+    kafka
+        .properties
+        .get(STATISTICS)
+        .is_none_or(|interval| interval.plain != "0")
 }
 
 /// The delivery timeout of a transactional producer.

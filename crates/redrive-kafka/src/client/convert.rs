@@ -52,17 +52,23 @@ impl Converter {
     /// Copies one record. Null and empty, repeated headers and their order are kept; headers whose
     /// names are not UTF-8 are counted and left out.
     pub(crate) fn record(&mut self, from: &BorrowedMessage<'_>) -> Record {
-        let (key, value, given) = (from.key(), from.payload(), raw::headers(from));
+        let key = from.key();
+        let value = from.payload();
+        let given = raw::headers(from);
         let length = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
-        let (mut count, mut bytes) = (0, length(key) + length(value));
+        let mut count = 0;
+        let mut bytes = length(key) + length(value);
         for header in given.clone() {
-            (count, bytes) = (count + 1, bytes + length(header.value));
+            count += 1;
+            bytes += length(header.value);
         }
         if self.room.capacity() < bytes {
             self.room = BytesMut::with_capacity(bytes.max(self.piece));
         }
-        let (key, value) = (self.copy(key), self.copy(value));
-        let (mut headers, mut next) = (Vec::with_capacity(count), 0);
+        let key = self.copy(key);
+        let value = self.copy(value);
+        let mut headers = Vec::with_capacity(count);
+        let mut next = 0;
         for header in given {
             if let Some(name) = self.name(header.name, &mut next) {
                 headers.push(Header {

@@ -9,7 +9,8 @@ use crate::client::cause::is_cancelled_login;
 /// target, which users' log filters name.
 macro_rules! forward {
     ($client:expr, $level:ident, $facility:ident, $text:ident) => {{
-        let (client, facility) = ($client, $facility);
+        let client = $client;
+        let facility = $facility;
         match $crate::client::log::level_of($level, $text) {
             tracing::Level::WARN => tracing::warn!(client, facility, "{}", $text),
             tracing::Level::INFO => tracing::info!(client, facility, "{}", $text),

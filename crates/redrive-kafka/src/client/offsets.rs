@@ -120,7 +120,8 @@ fn each<T>(
     for chunk in places.chunks(CHUNK) {
         let mut list = TopicPartitionList::with_capacity(chunk.len());
         for (topic, partition) in chunk {
-            (list.add_partition(topic.as_str(), partition.0)).set_offset(given)?;
+            list.add_partition(topic.as_str(), partition.0)
+                .set_offset(given)?;
         }
         let response = request(list)?;
         for element in response.elements() {

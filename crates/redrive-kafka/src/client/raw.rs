@@ -74,8 +74,9 @@ unsafe fn header<'record>(
     list: *const bindings::rd_kafka_headers_t,
     index: usize,
 ) -> Option<RawHeader<'record>> {
-    let (mut name, mut value, mut length): (*const c_char, *const c_void, usize) =
-        (ptr::null(), ptr::null(), 0);
+    let mut name: *const c_char = ptr::null();
+    let mut value: *const c_void = ptr::null();
+    let mut length: usize = 0;
     // SAFETY: by the caller; an index behind the last is answered with an error.
     let found = unsafe {
         bindings::rd_kafka_header_get_all(

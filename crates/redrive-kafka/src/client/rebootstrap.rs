@@ -72,7 +72,8 @@ impl<C: AnyClient> WatchedClient<C> {
         bootstrap: &[String],
         token: Option<ClientToken>,
     ) -> io::Result<Self> {
-        let (client, bootstrap) = (Arc::new(client), CString::new(bootstrap.join(","))?);
+        let client = Arc::new(client);
+        let bootstrap = CString::new(bootstrap.join(","))?;
         let mut clients = clients();
         if clients.is_none() {
             thread::Builder::new()
@@ -91,7 +92,9 @@ impl<C: AnyClient> WatchedClient<C> {
 
     /// Offers these brokers to the clients that have the same bootstrap servers and reach none.
     pub(crate) fn share_brokers(&self, metadata: &Metadata) {
-        let addresses: Vec<String> = (metadata.brokers().iter())
+        let addresses: Vec<String> = metadata
+            .brokers()
+            .iter()
             .map(|broker| match (broker.host(), broker.port()) {
                 (host, port) if host.contains(':') => format!("[{host}]:{port}"),
                 (host, port) => format!("{host}:{port}"),
@@ -136,7 +139,9 @@ fn watch_clients() {
             // The backoff may have skipped the last report.
             mem::take(&mut outage_checks) > 2
         };
-        let shared: BTreeSet<(CString, CString)> = (clients().iter().flatten())
+        let shared: BTreeSet<(CString, CString)> = clients()
+            .iter()
+            .flatten()
             .filter_map(|watched| {
                 Some((watched.shared_brokers.clone()?, watched.bootstrap.clone()))
             })
@@ -225,10 +230,8 @@ mod tests {
 
     #[test]
     fn reconnects_back_off_during_an_outage() {
-        let (listener, timer) = (
-            TcpListener::bind("127.0.0.1:0").unwrap(),
-            MonotonicTimer::start(),
-        );
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let timer = MonotonicTimer::start();
         let _consumer = consumer(&listener.local_addr().unwrap().to_string());
         listener.incoming().take(6).for_each(drop);
         assert!(timer.elapsed() > Duration::from_millis(1_500));

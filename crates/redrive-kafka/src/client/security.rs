@@ -188,7 +188,8 @@ mod tests {
             .split(' ')
             .filter_map(|pair| pair.split_once('='))
         {
-            let (plain, shown) = (value.to_owned(), Shown::Plain);
+            let plain = value.to_owned();
+            let shown = Shown::Plain;
             kafka
                 .properties
                 .insert(name.to_owned(), Text { plain, shown });

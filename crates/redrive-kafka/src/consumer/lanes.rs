@@ -49,7 +49,8 @@ impl Lanes {
         prefetch: PrefetchLimit,
         wake: Arc<dyn Wake>,
     ) -> Result<Self, ClientError> {
-        let (bytes, partitions) = (prefetch.bytes / 2, prefetch.partitions);
+        let bytes = prefetch.bytes / 2;
+        let partitions = prefetch.partitions;
         Ok(Self {
             calm: Reader::new(
                 "lanes",
@@ -176,7 +177,8 @@ impl Lanes {
             wake,
             ..
         } = self;
-        let (client, config) = ("busy-lanes", config::backlog_lane_consumer(kafka, pipeline));
+        let client = "busy-lanes";
+        let config = config::backlog_lane_consumer(kafka, pipeline);
         let made = Reader::new(
             client,
             &config,

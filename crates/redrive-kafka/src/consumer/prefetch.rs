@@ -252,7 +252,8 @@ mod tests {
     ) -> [Option<usize>; 4] {
         let mut kafka = fixture::kafka("127.0.0.1:1");
         for (name, value) in properties {
-            let (plain, shown) = ((*value).to_owned(), Shown::Plain);
+            let plain = (*value).to_owned();
+            let shown = Shown::Plain;
             kafka
                 .properties
                 .insert((*name).to_owned(), Text { plain, shown });

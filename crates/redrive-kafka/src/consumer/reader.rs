@@ -240,7 +240,8 @@ impl Reader {
             return Fetch::Empty;
         };
         self.prefetch.before_read(&self.consumer, id);
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         while open.range == Range::Inside && records.len() < most && bytes < most_bytes {
             match queue.poll(Duration::ZERO) {
                 Some(Ok(found)) => {
@@ -259,8 +260,9 @@ impl Reader {
                 }
                 Some(Err(error)) if is_corrupt(&error) => {
                     open.range = Range::Corrupt;
-                    let (topic, partition, fetched) =
-                        (open.topic.clone(), id.partition, MonotonicTimer::start());
+                    let topic = open.topic.clone();
+                    let partition = id.partition;
+                    let fetched = MonotonicTimer::start();
                     self.corrupt.insert(
                         id,
                         Corrupt {
@@ -383,14 +385,12 @@ impl Reader {
         let Some(open) = self.open.get_mut(&id) else {
             return Ok(());
         };
-        let (queue, begin) = (
-            open.queue.take(),
-            Begin {
-                id,
-                topic: open.topic.clone(),
-                offset: open.next,
-            },
-        );
+        let queue = open.queue.take();
+        let begin = Begin {
+            id,
+            topic: open.topic.clone(),
+            offset: open.next,
+        };
         // The other reader finds a corrupt batch by itself.
         let range = if open.range == Range::Corrupt {
             Range::Inside

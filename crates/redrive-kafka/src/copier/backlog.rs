@@ -25,7 +25,8 @@ pub(super) struct Backlog {
 /// Follows the copier's positions, which must be committed. Reads the ends of the topics that are
 /// newly held, or with `refresh` of all that have a backlog.
 pub(super) fn track(context: &mut Context, copier: &Copier, logs: &mut LogLookup, refresh: bool) {
-    let (backlogs, mut places) = (&mut context.backlogs, Vec::new());
+    let backlogs = &mut context.backlogs;
+    let mut places = Vec::new();
     let is_new = |name: &&TopicName| {
         !backlogs.contains_key(*name) && copier.positions(name).next().is_some()
     };
@@ -46,7 +47,10 @@ pub(super) fn track(context: &mut Context, copier: &Copier, logs: &mut LogLookup
     }
     backlogs.retain(|name, backlog| {
         for (partition, next) in copier.positions(name) {
-            (backlog.left.entry(partition)).and_modify(|left| left.start = next);
+            backlog
+                .left
+                .entry(partition)
+                .and_modify(|left| left.start = next);
         }
         // A held topic has an uncopied record. In another, one last offset may be a transaction
         // marker.
@@ -64,7 +68,10 @@ pub(super) fn report_deleted(
     let mut deleted = Vec::new();
     for (name, backlog) in &context.backlogs {
         let is_deleted = match listed.get(name) {
-            Some(topic) => (topic.id.zip(backlog.id)).is_some_and(|(new, old)| new != old),
+            Some(topic) => topic
+                .id
+                .zip(backlog.id)
+                .is_some_and(|(new, old)| new != old),
             None => is_unknown(consumer, name)?,
         };
         deleted.extend(is_deleted.then(|| name.clone()));

@@ -23,7 +23,8 @@ struct Survey {
 
 impl Session<'_> {
     pub(super) fn discover(&mut self) -> Result<(), Failure> {
-        let (survey, now) = (self.survey()?, self.context.now());
+        let survey = self.survey()?;
+        let now = self.context.now();
         for (name, listed) in &survey.listed {
             // The consumer's state of a topic would be that of its predecessor.
             if *self.seen.entry(name.clone()).or_insert(listed.id) != listed.id {
@@ -31,7 +32,8 @@ impl Session<'_> {
             }
         }
         backlog::report_deleted(self.context, self.fetches.consumer(), &survey.listed)?;
-        let (log, named) = (&mut self.context.log, self.context.named.iter());
+        let log = &mut self.context.log;
+        let named = self.context.named.iter();
         for name in named.filter(|name| !survey.listed.contains_key(*name)) {
             log.trouble(name, &Trouble::Missing, now);
         }
@@ -61,7 +63,9 @@ impl Session<'_> {
             }
         }
         self.transact(None)?;
-        (self.context.adopted).retain(|name, _| survey.listed.contains_key(name));
+        self.context
+            .adopted
+            .retain(|name, _| survey.listed.contains_key(name));
         for plan in &adopted {
             let id = self.copier.id_of(&plan.topic);
             self.context.adopted.insert(plan.topic.clone(), id);
@@ -76,7 +80,8 @@ impl Session<'_> {
 
     fn survey(&mut self) -> Result<Survey, Failure> {
         let metadata = self.producer.client().fetch_metadata(None, TIMEOUT)?;
-        let (mut survey, mut names) = (Survey::default(), Vec::new());
+        let mut survey = Survey::default();
+        let mut names = Vec::new();
         let known = std::mem::take(&mut self.matches);
         for topic in metadata.topics() {
             let name = TopicName::new(topic.name());
@@ -87,13 +92,17 @@ impl Session<'_> {
                 continue;
             }
             let leaderless = topic.partitions().iter().filter(|it| it.leader() < 0);
-            (survey.leaderless).extend(leaderless.map(|it| (name.clone(), Partition(it.id()))));
+            survey
+                .leaderless
+                .extend(leaderless.map(|it| (name.clone(), Partition(it.id()))));
             names.push(name);
         }
         // The list of all topics has no ids.
         for (name, found) in names.iter().zip(self.describe(&Vec::from_iter(&names))?) {
             if let DescribedTopic::There { id, partitions } = found {
-                (survey.listed).insert(name.clone(), Listed { id, partitions });
+                survey
+                    .listed
+                    .insert(name.clone(), Listed { id, partitions });
             }
         }
         Ok(survey)
@@ -150,7 +159,7 @@ impl Session<'_> {
         while let Some(plans) = open.pop() {
             let mut list = TopicPartitionList::with_capacity(plans.len());
             for plan in plans {
-                (list.add_partition(plan.topic.as_str(), 0))
+                list.add_partition(plan.topic.as_str(), 0)
                     .set_offset(rdkafka::Offset::Offset(0))?;
             }
             match self.producer.validate_offsets(&list, &self.group, TIMEOUT) {

@@ -99,7 +99,8 @@ impl OriginReader {
     }
 
     fn clear_cache(&mut self) {
-        (self.cache, self.cached_bytes) = (BTreeMap::new(), 0);
+        self.cache = BTreeMap::new();
+        self.cached_bytes = 0;
     }
 
     fn fetch(
@@ -146,11 +147,9 @@ impl OriginReader {
             return Ok(Err("retention has deleted it"));
         }
         if offset.0 < end {
-            let (cache, bytes, mut converter) = (
-                &mut self.cache,
-                &mut self.cached_bytes,
-                Converter::default(),
-            );
+            let cache = &mut self.cache;
+            let bytes = &mut self.cached_bytes;
+            let mut converter = Converter::default();
             let end = Offset(end.min(offset.0.saturating_add(READ_AHEAD)));
             let reader = PartitionReader::assign(client, topic, *partition, *offset, left())?;
             let read = reader.read_to(

@@ -62,8 +62,10 @@ impl<'a> Session<'a> {
     }
 
     fn open(context: &'a mut Context, producer: Producer) -> Result<Self, Failure> {
-        let (settings, now) = (&context.settings, context.now());
-        let (pipeline, sources) = (&settings.pipeline, Arc::clone(&context.sources));
+        let settings = &context.settings;
+        let now = context.now();
+        let pipeline = &settings.pipeline;
+        let sources = Arc::clone(&context.sources);
         let topic = &pipeline.source;
         let count = match raw::topics_of(producer.client(), &[topic], TIMEOUT)?.first() {
             Some(DescribedTopic::There { partitions, .. }) => u32::try_from(*partitions).ok(),
@@ -79,7 +81,8 @@ impl<'a> Session<'a> {
         let input = Vec::from_iter(offsets::places(topic, count));
         let config = config::copier_consumer(&settings.kafka, pipeline, &sources, context.memory);
         let consumer = lookup::create(&config, settings)?;
-        let group = (consumer.group_metadata())
+        let group = consumer
+            .group_metadata()
             .ok_or_else(|| Failure::Other("the consumer has no group".to_owned()))?;
         let list = offsets::committed(&consumer, &[(topic.clone(), LIST_PARTITION)], TIMEOUT)?;
         let mut lookup = LogLookup::default();
@@ -134,7 +137,8 @@ impl<'a> Session<'a> {
     }
 
     pub(super) fn apply_fetch_changes(&mut self) -> Result<(), Failure> {
-        let (changes, consumer) = (self.copier.fetch_changes(), self.fetches.consumer());
+        let changes = self.copier.fetch_changes();
+        let consumer = self.fetches.consumer();
         for chunk in changes.close.chunks(offsets::CHUNK) {
             let mut list = TopicPartitionList::with_capacity(chunk.len());
             for (topic, partition) in chunk {
@@ -146,7 +150,7 @@ impl<'a> Session<'a> {
             let mut list = TopicPartitionList::with_capacity(chunk.len());
             for next in chunk {
                 self.fetches.attach(&next.topic, next.partition);
-                (list.add_partition(next.topic.as_str(), next.partition.0))
+                list.add_partition(next.topic.as_str(), next.partition.0)
                     .set_offset(ClientOffset::Offset(next.offset.0))?;
             }
             consumer.incremental_assign(&list)?;
@@ -157,7 +161,8 @@ impl<'a> Session<'a> {
 
 /// Ends the transaction of any other copier. Returns `None` if the ownership ends first.
 fn fence(context: &mut Context, ownership: &mut Ownership) -> Result<Option<Producer>, Failure> {
-    let (kafka, pipeline) = (&context.settings.kafka, &context.settings.pipeline);
+    let kafka = &context.settings.kafka;
+    let pipeline = &context.settings.pipeline;
     let id = format!("{}.copier", pipeline.group);
     let config = config::transactional_producer(kafka, pipeline, &id, context.settings.batch_bytes);
     let config = config::with_role(config, kafka, pipeline, "copier-producer");

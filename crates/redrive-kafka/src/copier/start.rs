@@ -65,7 +65,9 @@ fn try_resolve(
         Start::At(time) => {
             // If all records are older, start at the end.
             starts.offsets = at(ClientOffset::End)?;
-            (starts.offsets).extend(at(ClientOffset::Offset(time.as_millis()))?);
+            starts
+                .offsets
+                .extend(at(ClientOffset::Offset(time.as_millis()))?);
         }
         Start::Group(_) => return of_groups(settings, places),
     }
@@ -73,7 +75,8 @@ fn try_resolve(
 }
 
 fn of_groups(settings: &TransactorSettings, places: &[Place]) -> Result<Starts, Failure> {
-    let (mut starts, mut groups) = (Starts::default(), Vec::new());
+    let mut starts = Starts::default();
+    let mut groups = Vec::new();
     let sources = settings.pipeline.policy.sources.iter();
     for group in sources.flat_map(|it| &it.start_groups).map(String::as_str) {
         // Offsets that are read after the last member has left are final.
@@ -92,20 +95,28 @@ fn of_groups(settings: &TransactorSettings, places: &[Place]) -> Result<Starts, 
             AssignedTopics::Known(all) => read.contains(topic) || all.contains(topic.as_str()),
         };
         for topic in places.iter().map(|(topic, _)| topic).filter(is_active) {
-            (starts.refused).insert(topic.clone(), Trouble::GroupActive(group.to_owned()));
+            starts
+                .refused
+                .insert(topic.clone(), Trouble::GroupActive(group.to_owned()));
         }
-        let is_pipeline = (offsets.values()).any(|it| it.metadata.parse::<CommitMark>().is_ok());
+        let is_pipeline = offsets
+            .values()
+            .any(|it| it.metadata.parse::<CommitMark>().is_ok());
         if is_pipeline
             && matches!(members, AssignedTopics::NoMembers)
             && let Some(lane) = unread_lane(&client, group, &read)?
         {
             let trouble = Trouble::GroupRetries(group.to_owned(), lane);
-            (starts.refused).extend(read.iter().map(|it| ((*it).clone(), trouble.clone())));
+            starts
+                .refused
+                .extend(read.iter().map(|it| ((*it).clone(), trouble.clone())));
         }
         groups.push((group, offsets));
     }
     for place in places {
-        let offsets = (groups.iter()).filter_map(|(group, all)| Some((*group, all.get(place)?)));
+        let offsets = groups
+            .iter()
+            .filter_map(|(group, all)| Some((*group, all.get(place)?)));
         match group_start(offsets) {
             Ok(start) => starts.offsets.extend(start.map(|it| (place.clone(), it))),
             Err(trouble) => {
@@ -132,12 +143,14 @@ fn unread_lane(
     for (place, StoredOffset { next, .. }) in &lanes {
         let next = starts.get(place).map_or(next, |start| start.max(next));
         if ends.get(place).is_none_or(|end| next < end) {
-            (behind.add_partition(place.0.as_str(), place.1.0))
+            behind
+                .add_partition(place.0.as_str(), place.1.0)
                 .set_offset(ClientOffset::Offset(next.0))?;
         }
     }
     client.assign(&behind)?;
-    let (mut open, clock) = (behind.count(), MonotonicTimer::start());
+    let mut open = behind.count();
+    let clock = MonotonicTimer::start();
     while open > 0 {
         match client.poll(Duration::from_millis(100)) {
             Some(Ok(record)) => return Ok(Some(TopicName::new(record.topic()))),

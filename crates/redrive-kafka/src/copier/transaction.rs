@@ -53,7 +53,9 @@ impl Session<'_> {
         let context = &mut *self.context;
         context.refusals.on_committed(&copies.origins);
         let now = context.now();
-        (context.log).committed(copies.origins.len(), &copies.not_copied, now);
+        context
+            .log
+            .committed(copies.origins.len(), &copies.not_copied, now);
         Ok(())
     }
 
@@ -124,7 +126,8 @@ impl Session<'_> {
     ) -> Result<(), Failure> {
         let (mut key, mut value) = fetched.key_and_value();
         let length = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
-        let (mut given, mut not_copied) = (Vec::new(), None);
+        let mut given = Vec::new();
+        let mut not_copied = None;
         let mut bytes = length(key) + length(value);
         for header in fetched.headers() {
             bytes += header.name.len() + length(header.value);
@@ -155,8 +158,10 @@ impl Session<'_> {
         let admitted = match &failure {
             Some(failure) => {
                 let record = &failure.record;
-                (key, value) = (record.key.as_deref(), record.value.as_deref());
-                (given, not_copied) = (record.headers.clone(), failure.not_copied.clone());
+                key = record.key.as_deref();
+                value = record.value.as_deref();
+                given = record.headers.clone();
+                not_copied = failure.not_copied.clone();
                 bytes = bytes.max(length(key) + length(value));
                 self.copier.admit_failure(&origin, failure, bytes, now)
             }
@@ -192,12 +197,16 @@ impl Session<'_> {
             self.deliver(copies)?;
         }
         let problem = copied.not_copied.filter(|it| *it != OTHER_GROUP);
-        (copies.not_copied).extend(problem.map(|it| (copied.origin.clone(), it)));
+        copies
+            .not_copied
+            .extend(problem.map(|it| (copied.origin.clone(), it)));
         copies.origins.push(copied.origin);
         copies.bytes += bytes;
         let input = self.context.settings.pipeline.source.clone();
         let send = |session: &Self| {
-            (session.producer).send(input.as_str(), Some(partition), index, content)
+            session
+                .producer
+                .send(input.as_str(), Some(partition), index, content)
         };
         let mut sent = send(self);
         if sent == Err(SendError::QueueFull) {
@@ -216,7 +225,8 @@ impl Session<'_> {
 
     /// Normalises the failure at `origin`. With `None` it is discarded, and is fetched again later.
     fn normalise(&mut self, origin: &Origin, record: &Record) -> Option<FailureCopy> {
-        let (settings, now) = (&self.context.settings, self.context.now());
+        let settings = &self.context.settings;
+        let now = self.context.now();
         let mut failure = FailureCopy::of(record, &settings.pipeline.policy)?;
         let Some(wanted) = failure.wanted() else {
             return Some(failure);

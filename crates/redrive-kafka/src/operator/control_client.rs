@@ -216,15 +216,18 @@ impl<'a> ControlClient<'a> {
         let ends = tasks().map(|task| Ok((task, self.watermarks(task)?.1)));
         self.follow(&ends.collect::<Result<_, OpsError>>()?)?;
 
-        let (mut silent, mut next_check) = (MonotonicTimer::start(), RESPONSE_TIMEOUT);
-        let (mut silence, now) = (Silence::NoResponse, || at.plus(clock.elapsed()));
+        let mut silent = MonotonicTimer::start();
+        let mut next_check = RESPONSE_TIMEOUT;
+        let mut silence = Silence::NoResponse;
+        let now = || at.plus(clock.elapsed());
         while requests.has_unsent() || !requests.unanswered.is_empty() {
             self.write(&requests.take(actor, now(), |window| window.room(clock.elapsed())))?;
             let before = requests.unanswered.len();
             self.poll(|id, state| requests.on_response(&id, state, clock.elapsed()))?;
             progress(before - requests.unanswered.len());
             if requests.unanswered.len() < before {
-                (silent, next_check) = (MonotonicTimer::start(), RESPONSE_TIMEOUT);
+                silent = MonotonicTimer::start();
+                next_check = RESPONSE_TIMEOUT;
             } else if silent.elapsed() >= next_check {
                 silence = Silence::diagnose(self.topology, self.pipeline, now());
                 while silence == Silence::NoWorker && requests.has_unsent() {
@@ -256,7 +259,8 @@ impl<'a> ControlClient<'a> {
         }
         self.follow(&starts)?;
         let mut found: HashMap<_, _> = ids.iter().map(|id| (id.clone(), None)).collect();
-        let (clock, mut silence) = (MonotonicTimer::start(), Silence::NoResponse);
+        let clock = MonotonicTimer::start();
+        let mut silence = Silence::NoResponse;
         while found.values().any(Option::is_none) {
             if clock.elapsed() >= RESPONSE_TIMEOUT {
                 silence =
@@ -282,7 +286,8 @@ impl<'a> ControlClient<'a> {
             detail,
         };
         for (index, (partition, request)) in requests.iter().enumerate() {
-            let (key, value) = (request.key(), request.value());
+            let key = request.key();
+            let value = request.value();
             let content = RecordContent {
                 timestamp: Some(request.at),
                 key: Some(&key),
@@ -334,7 +339,8 @@ impl<'a> ControlClient<'a> {
 
     /// Passes the available responses to `each`, including those for other clients.
     fn poll(&self, mut each: impl FnMut(RequestId, RequestState)) -> Result<(), OpsError> {
-        let (clock, mut wait) = (MonotonicTimer::start(), POLL_INTERVAL);
+        let clock = MonotonicTimer::start();
+        let mut wait = POLL_INTERVAL;
         while clock.elapsed() < POLL_INTERVAL * 2
             && let Some(polled) = self.reader.poll(std::mem::take(&mut wait))
         {
@@ -411,7 +417,8 @@ struct Requests {
 
 impl Requests {
     fn new(commands: impl IntoIterator<Item = (Partition, Command)>, at: Timestamp) -> Self {
-        let (mut responses, mut unsent) = (Vec::new(), BTreeMap::<_, VecDeque<_>>::new());
+        let mut responses = Vec::new();
+        let mut unsent = BTreeMap::<_, VecDeque<_>>::new();
         for (index, (task, command)) in commands.into_iter().enumerate() {
             unsent.entry(task).or_default().push_back((index, command));
             responses.push((draw(task, at), RequestState::NotSent));
@@ -487,7 +494,8 @@ mod tests {
 
     #[test]
     fn a_silent_task_gets_no_more_requests_and_does_not_delay_another() {
-        let (at, now) = (Timestamp::from_millis(0), Duration::ZERO);
+        let at = Timestamp::from_millis(0);
+        let now = Duration::ZERO;
         let actor = Actor {
             by: "ada".to_owned(),
             ticket: None,
@@ -519,7 +527,8 @@ mod tests {
     #[test]
     fn request_ids_are_unique_and_encode_task_and_time() {
         let at = Timestamp::from_millis(1_700_000_000_000);
-        let (one, two) = (draw(Partition(7), at), draw(Partition(7), at));
+        let one = draw(Partition(7), at);
+        let two = draw(Partition(7), at);
         assert_ne!(one, two);
         assert_eq!(one.asked(), Some((Partition(7), at)));
     }

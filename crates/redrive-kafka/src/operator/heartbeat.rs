@@ -194,7 +194,8 @@ impl HeartbeatConsumer {
         let mut list = TopicPartitionList::new();
         list.add_partition_offset(topic, 0, Offset::Offset(end))?;
         self.consumer.assign(&list)?;
-        (self.next, self.is_behind) = (Some(end), false);
+        self.next = Some(end);
+        self.is_behind = false;
         // Otherwise librdkafka may take a second to look up the leader.
         self.consumer.fetch_metadata(Some(topic), WITHIN).map(drop)
     }
@@ -209,8 +210,11 @@ impl HeartbeatConsumer {
         {
             match polled {
                 Ok(record) => {
-                    (self.trouble, self.unanswered, self.is_silent) = (None, None, false);
-                    (self.next, self.is_behind) = (Some(record.offset().saturating_add(1)), false);
+                    self.trouble = None;
+                    self.unanswered = None;
+                    self.is_silent = false;
+                    self.next = Some(record.offset().saturating_add(1));
+                    self.is_behind = false;
                     each(record.key().unwrap_or_default(), record.payload());
                 }
                 Err(

@@ -268,7 +268,8 @@ mod tests {
 
     #[test]
     fn a_transaction_whose_records_have_timed_out_is_written_again() {
-        let (cluster, mut pipeline) = (MockCluster::new(1).unwrap(), fixture::pipeline("p"));
+        let cluster = MockCluster::new(1).unwrap();
+        let mut pipeline = fixture::pipeline("p");
         pipeline.policy.flow.transaction_timeout = Duration::from_secs(3);
         let topic = &pipeline.replay.name;
         cluster.create_topic(topic.as_str(), 1, 1).unwrap();

@@ -98,7 +98,8 @@ impl RangeReader {
         let ranges = self.committed_ranges(state, &wanted)?;
         self.read(&ranges, |partition, record| {
             let (finished, deferrals) = entries.entry(partition).or_default();
-            let (key, value) = (record.key.as_deref(), record.value.as_deref());
+            let key = record.key.as_deref();
+            let value = record.value.as_deref();
             finished.take(key, value);
             deferrals.take(record.offset, key, value);
             ControlFlow::Continue(())
@@ -122,7 +123,9 @@ fn read(
         topic: topic.clone(),
         detail: format!("partition `{partition}`: {bad}; a newer redrive may have written it"),
     };
-    let (mut all, mut incomplete, mut foreign) = (BTreeMap::new(), Vec::new(), Vec::new());
+    let mut all = BTreeMap::new();
+    let mut incomplete = Vec::new();
+    let mut foreign = Vec::new();
     if partitions.is_empty() {
         return Ok(all);
     }
@@ -133,7 +136,8 @@ fn read(
         foreign.extend(is_foreign.then_some(partition));
         incomplete
             .extend((is_foreign || has_deferred || !field.is_complete()).then_some(partition));
-        let (finished, deferred) = (field.listed, DeferredRecords::default());
+        let finished = field.listed;
+        let deferred = DeferredRecords::default();
         all.insert(
             partition,
             LaneProgress {

@@ -82,8 +82,10 @@ impl RangeReader {
         pipeline: &Pipeline,
         isolation: Isolation,
     ) -> Result<Self, OpsError> {
-        let (consumer, timeout) = (client(kafka, pipeline, isolation)?, WITHIN * 3);
-        let (kafka, pipeline) = (kafka.clone(), pipeline.clone());
+        let consumer = client(kafka, pipeline, isolation)?;
+        let timeout = WITHIN * 3;
+        let kafka = kafka.clone();
+        let pipeline = pipeline.clone();
         Ok(Self {
             consumer,
             isolation,
@@ -249,7 +251,8 @@ impl RangeReader {
         topic: &TopicName,
         partitions: impl Iterator<Item = Partition>,
     ) -> Result<GroupOffsets, OpsError> {
-        let (client, partitions) = (self.uncommitted()?, Vec::from_iter(partitions));
+        let client = self.uncommitted()?;
+        let partitions = Vec::from_iter(partitions);
         self.with_retries(topic, || {
             let at = partitions.iter().map(|it| (*it, ClientOffset::Invalid));
             let list = fetch_committed(client, &listed(topic, at)?, self.timeout)?;
@@ -298,15 +301,19 @@ impl RangeReader {
         let mut open: BTreeMap<Partition, Range<Offset>> = filled()
             .map(|range| (range.partition, range.from..range.to))
             .collect();
-        let (scan, mut read, mut records) = (self.scan(), 0_u64, 0_u64);
+        let scan = self.scan();
+        let mut read = 0_u64;
+        let mut records = 0_u64;
         scan.begin(topic, open.values().map(|it| it.end.since(it.start)).sum());
         scan.advance(read)?;
         self.follow(topic, open.iter().map(|(at, unread)| (*at, unread.start)))?;
-        let (mut converter, mut silent) = (Converter::passing(), None);
+        let mut converter = Converter::passing();
+        let mut silent = None;
         let result = loop {
             let ended = match self.next(topic, &mut converter, PAUSE * 5) {
                 Ok(Polled::Record(partition, record)) => {
-                    (silent, records) = (None, records + 1);
+                    silent = None;
+                    records += 1;
                     let Some(unread) = open.get_mut(&partition) else {
                         continue;
                     };
@@ -391,9 +398,11 @@ impl RangeReader {
             ranges = self.committed_ranges(topic, &partitions)?;
         }
         for (range, wanted) in ranges.iter_mut().zip(wanted.values()) {
-            (range.from, range.to) = (range.from.max(wanted.start), range.to.min(wanted.end));
+            range.from = range.from.max(wanted.start);
+            range.to = range.to.min(wanted.end);
         }
-        let (mut found, mut sizes) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, usize>::new());
+        let mut found = BTreeMap::<_, Vec<_>>::new();
+        let mut sizes = BTreeMap::<_, usize>::new();
         self.read_until(&ranges, |partition, record| {
             let headers = record.headers.iter().map(|header| &header.value);
             let parts = headers.chain([&record.key, &record.value]).flatten();
@@ -433,7 +442,8 @@ impl RangeReader {
         mut wait: Duration,
         mut each: impl FnMut(Record),
     ) -> Result<(), OpsError> {
-        let (mut converter, clock) = (Converter::default(), MonotonicTimer::start());
+        let mut converter = Converter::default();
+        let clock = MonotonicTimer::start();
         // Return to the caller even if records keep arriving.
         while clock.remaining_of(wait + PAUSE * 5).is_some() {
             match self.next(topic, &mut converter, std::mem::take(&mut wait))? {
@@ -529,10 +539,8 @@ impl RangeReader {
         let ends = partitions
             .iter()
             .map(|partition| (*partition, ClientOffset::End));
-        let (ends, clock) = (
-            self.offsets(self.uncommitted()?, topic, ends)?,
-            MonotonicTimer::start(),
-        );
+        let ends = self.offsets(self.uncommitted()?, topic, ends)?;
+        let clock = MonotonicTimer::start();
         let behind = |range: &OffsetRange| {
             let end = ends.get(&range.partition).filter(|end| **end > range.to)?;
             Some(OffsetRange {
@@ -563,7 +571,8 @@ impl RangeReader {
                 partitions.iter().map(move |partition| (*partition, at)),
             )
         };
-        let (starts, ends) = (all(ClientOffset::Beginning)?, all(ClientOffset::End)?);
+        let starts = all(ClientOffset::Beginning)?;
+        let ends = all(ClientOffset::End)?;
         let range = |partition: &Partition| {
             let (from, to) = starts
                 .get(partition)

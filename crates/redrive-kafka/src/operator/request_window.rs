@@ -60,7 +60,8 @@ mod tests {
     #[test]
     fn a_worker_of_any_speed_stays_busy_and_has_little_more_than_a_second_of_requests() {
         for per_second in [60, 1_000, 20_000] {
-            let (mut window, mut answered) = (RequestWindow::new(1), 0);
+            let mut window = RequestWindow::new(1);
+            let mut answered = 0;
             for now in (0..200).map(|commit| Duration::from_millis(50) * commit) {
                 let count = window.unanswered.min(per_second / 20);
                 (0..count).for_each(|_| window.on_response(now));

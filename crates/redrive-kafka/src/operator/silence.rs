@@ -58,7 +58,8 @@ fn has_heartbeat(
     let reader = RangeReader::open(&topology.kafka, pipeline, Isolation::Uncommitted)?;
     let all = reader.bounds(&topology.bulletins.name)?;
     let recent = reader.since(all, |_| now.minus(RESPONSE_TIMEOUT))?;
-    let (prefix, mut is_running) = (format!("{}/", pipeline.name), BTreeMap::new());
+    let prefix = format!("{}/", pipeline.name);
+    let mut is_running = BTreeMap::new();
     reader.read(&recent, |_, record| {
         if let Some(worker) = record.key.filter(|key| key.starts_with(prefix.as_bytes())) {
             // A worker writes a tombstone when it shuts down.

@@ -147,7 +147,8 @@ impl<'a> StateLog<'a> {
                 .map(|(next, end)| end.since(*next))
                 .sum::<u64>()
         };
-        let (total, mut polls) = (unread(&ends), 0_u64);
+        let total = unread(&ends);
+        let mut polls = 0_u64;
         self.scan.begin(self.topic, total);
         let mut waited = MonotonicTimer::start();
         while !ends.is_empty() {
@@ -162,8 +163,8 @@ impl<'a> StateLog<'a> {
             match polled {
                 Some(Ok(found)) => {
                     waited = MonotonicTimer::start();
-                    let (partition, offset) =
-                        (Partition(found.partition()), Offset(found.offset()));
+                    let partition = Partition(found.partition());
+                    let offset = Offset(found.offset());
                     let Some((next, end)) = ends.get_mut(&partition) else {
                         continue;
                     };

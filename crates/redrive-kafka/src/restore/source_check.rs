@@ -105,7 +105,8 @@ impl SourceCheck {
         self.client
             .take_if(|(client, used)| client.is_expired() || used.elapsed() >= CLOSE_AFTER);
         if self.sources == Sources::Unknown && self.undescribed.elapsed() >= UNCHECKED_AFTER {
-            let (pipeline, detail) = (self.pipeline.name.as_str(), "the requests keep failing");
+            let pipeline = self.pipeline.name.as_str();
+            let detail = "the requests keep failing";
             SourcesUnchecked { pipeline, detail }.tell();
             self.sources = Sources::Same;
             return Ok(true);
@@ -181,7 +182,8 @@ impl SourceCheck {
                 | Code::BadMessage),
             ) => {
                 if self.sources != Sources::Same {
-                    let (pipeline, detail) = (&self.pipeline.name, &code.to_string());
+                    let pipeline = &self.pipeline.name;
+                    let detail = &code.to_string();
                     SourcesUnchecked { pipeline, detail }.tell();
                 }
                 Sources::Same

@@ -212,7 +212,8 @@ fn group_offsets(
         list.add_partition(topic, partition);
     }
     let committed = fetch_committed(consumer, &list, timeout)?;
-    let (mut missing, mut founded) = (Vec::new(), None);
+    let mut missing = Vec::new();
+    let mut founded = None;
     for element in committed.elements() {
         if let ClientOffset::Offset(_) = element.offset() {
             let mark = element.metadata().parse::<CommitMark>().ok();

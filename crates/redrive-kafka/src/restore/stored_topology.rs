@@ -55,7 +55,8 @@ pub(crate) struct Settings(BTreeMap<Setting, String>);
 impl StoredTopology {
     pub fn of(pipeline: &Pipeline, unwrap: Option<Unwrap>) -> Self {
         let location = |source| location(source, unwrap);
-        let (policy, order) = (&pipeline.policy, &pipeline.policy.order);
+        let policy = &pipeline.policy;
+        let order = &pipeline.policy.order;
         let stores = [&pipeline.state, &pipeline.cases, &pipeline.dead_letter];
         // These texts are stored, so they must not change.
         let placement = policy.sources.as_ref().map(|it| match it.placement {
@@ -210,7 +211,8 @@ impl Settings {
     /// Describes the change of a setting, if both sides have it. Lists that share an item count as
     /// unchanged, which lets a version move to another location. Its precision can only become finer.
     pub(crate) fn change_to(&self, new: &Self, setting: Setting) -> Option<String> {
-        let (old, new) = (self.0.get(&setting)?, new.0.get(&setting)?);
+        let old = self.0.get(&setting)?;
+        let new = new.0.get(&setting)?;
         let continues =
             |old, new: &str| matches!(new.strip_prefix(old), Some("" | IN_MICROSECONDS));
         let overlaps = old
@@ -338,7 +340,8 @@ mod tests {
     #[test]
     fn the_stored_forms_do_not_change() {
         let scope = "t.p".to_owned();
-        let (mut pipeline, id) = (fixture::pipeline("p"), DefaultId::Unique { scope });
+        let mut pipeline = fixture::pipeline("p");
+        let id = DefaultId::Unique { scope };
         pipeline.policy.default_id = id;
         let stored = StoredTopology::of(&pipeline, None);
         let metadata = stored.add_hashes("");

@@ -71,7 +71,8 @@ impl CaseLoader {
         epochs: Arc<Epochs>,
         answer: impl Fn(BackgroundResult) + Clone + Send + 'static,
     ) -> Self {
-        let (kafka, pipeline) = (kafka.clone(), Arc::clone(pipeline));
+        let kafka = kafka.clone();
+        let pipeline = Arc::clone(pipeline);
         let name = format!("{}-cases", pipeline.name);
         Self(OnDemandThread::new(name, move |inbox, ending| {
             let work = CaseLoaderLoop {
@@ -238,10 +239,12 @@ fn scan_source(
     pipeline: &Pipeline,
     mut scan: SourceScan,
 ) -> Result<SourceScan, OpsError> {
-    let (topic, partition) = (&pipeline.source, [scan.partition]);
+    let topic = &pipeline.source;
+    let partition = [scan.partition];
     let mut ranges = logs.ranges_of(topic, &partition)?;
     for range in &mut ranges {
-        (range.from, range.to) = (range.from.max(scan.offsets.start), scan.offsets.end);
+        range.from = range.from.max(scan.offsets.start);
+        range.to = scan.offsets.end;
     }
     logs.read(&ranges, |_, record| {
         scan.take(&pipeline.policy, &record);

@@ -45,7 +45,8 @@ impl ExpiryScanner {
         epochs: Arc<Epochs>,
         answer: impl Fn(BackgroundResult) + Send + 'static,
     ) -> Result<Self, ClientError> {
-        let (kafka, pipeline) = (kafka.clone(), Arc::clone(pipeline));
+        let kafka = kafka.clone();
+        let pipeline = Arc::clone(pipeline);
         let started =
             BackgroundThread::start(format!("{}-expiry", pipeline.name), move |inbox, ending| {
                 for scan in inbox {
@@ -97,10 +98,8 @@ impl<'a> Pass<'a> {
     ) -> Result<ExpiryScanResult, String> {
         let client =
             |config| RestoreConsumer::new(&config, kafka).map_err(|error| error.to_string());
-        let (reader, partition) = (
-            client(config::state_consumer(kafka, pipeline))?,
-            scan.partition,
-        );
+        let reader = client(config::state_consumer(kafka, pipeline))?;
+        let partition = scan.partition;
         let pass = Self {
             reader,
             uncommitted: client(config::uncommitted_consumer(kafka, pipeline))?,
@@ -118,8 +117,8 @@ impl<'a> Pass<'a> {
             });
             read.map_err(|error| failed(topic, error))?;
         }
-        let (mut expiry_filter, topic) =
-            (scan.filter(&backlog, MAX_KEY_BYTES), &pipeline.state.name);
+        let mut expiry_filter = scan.filter(&backlog, MAX_KEY_BYTES);
+        let topic = &pipeline.state.name;
         let read = pass.read(topic, scan.from, |entry| {
             expiry_filter.take(Offset(entry.offset()), entry.key(), entry.payload());
             ControlFlow::Continue(())
@@ -130,7 +129,8 @@ impl<'a> Pass<'a> {
 
     /// Retries a request without a response, since the client may still be connecting.
     fn watermarks(&self, topic: &TopicName) -> KafkaResult<(i64, i64)> {
-        let (RestoreConsumer(client), clock) = (&self.uncommitted, MonotonicTimer::start());
+        let RestoreConsumer(client) = &self.uncommitted;
+        let clock = MonotonicTimer::start();
         loop {
             match client.fetch_watermarks(topic.as_str(), self.partition.0, REQUEST_TIMEOUT) {
                 Err(error)
@@ -152,7 +152,8 @@ impl<'a> Pass<'a> {
         each: impl FnMut(&BorrowedMessage<'_>) -> ControlFlow<()>,
     ) -> KafkaResult<()> {
         let (start, end) = self.watermarks(topic)?;
-        let (from, end) = (from.max(Offset(start)), Offset(end));
+        let from = from.max(Offset(start));
+        let end = Offset(end);
         if from >= end {
             return Ok(());
         }

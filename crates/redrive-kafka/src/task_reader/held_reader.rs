@@ -319,8 +319,8 @@ mod tests {
             None,
             &(0..=last).map(|_| (None, None)).collect::<Vec<_>>(),
         );
-        let (epochs, (answers, inbox)) =
-            (Arc::new(Epochs::default()), crossbeam_channel::unbounded());
+        let epochs = Arc::new(Epochs::default());
+        let (answers, inbox) = crossbeam_channel::unbounded();
         epochs.set(Partition(0), Epoch(1));
         let mut reader = HeldReader::new(&topology.kafka, &pipeline, epochs, move |found| {
             answers.send(found).unwrap()
@@ -331,7 +331,8 @@ mod tests {
             ([0, 3 * FAR, 4 * FAR], 1),
             ([0, 1, 2], 3),
         ] {
-            let (offsets, clock) = (offsets.map(Offset), MonotonicTimer::start());
+            let offsets = offsets.map(Offset);
+            let clock = MonotonicTimer::start();
             reader
                 .load_held(HeldLoad {
                     partition: Partition(0),

@@ -106,7 +106,8 @@ impl<'a> PartitionReader<'a> {
         mut may_wait: impl FnMut() -> bool,
         mut each: impl FnMut(Found<'_>) -> Option<Offset>,
     ) -> KafkaResult<()> {
-        let (mut at, mut wanted) = (self.from, Some(self.from));
+        let mut at = self.from;
+        let mut wanted = Some(self.from);
         while wanted.is_some_and(|wanted| wanted.0.saturating_sub(at.0) < max_gap) {
             match self.poll() {
                 Ok(record) => {
@@ -116,7 +117,8 @@ impl<'a> PartitionReader<'a> {
                 Err(error) if is_corrupt(&error) => return Err(error),
                 Err(error) => {
                     if ends_reading(&error) || matches!(error, KafkaError::PartitionEOF(_)) {
-                        let (log, position) = (self.log()?, self.position()?);
+                        let log = self.log()?;
+                        let position = self.position()?;
                         if each(Found::NoRecord { log, position }) != wanted {
                             return Ok(());
                         }
@@ -143,7 +145,8 @@ impl<'a> PartitionReader<'a> {
     }
 
     fn log(&self) -> KafkaResult<Range<Offset>> {
-        let (RestoreConsumer(consumer), topic) = (self.consumer, self.topic.as_str());
+        let RestoreConsumer(consumer) = self.consumer;
+        let topic = self.topic.as_str();
         let (start, end) =
             consumer.fetch_watermarks(topic, self.partition.0, self.record_timeout)?;
         Ok(Offset(start)..Offset(end))

@@ -169,7 +169,10 @@ impl OutputCompression {
 /// Leaves out redrive's own headers. They compress so well that they would decide for every small
 /// record.
 fn append(sample: &mut Vec<u8>, write: &Write) {
-    let headers = (write.headers.iter()).filter(|(name, _)| !name.starts_with(PREFIX));
+    let headers = write
+        .headers
+        .iter()
+        .filter(|(name, _)| !name.starts_with(PREFIX));
     let fields = [write.key.as_deref(), write.value.as_deref()]
         .into_iter()
         .chain(headers.flat_map(|(name, value)| [Some(name.as_bytes()), value]));
@@ -203,7 +206,8 @@ mod tests {
     #[test]
     fn only_the_bytes_of_the_user_decide() {
         let level = |names: [&str; 2]| {
-            let (mut random, mut sample) = (Random::new(1), Vec::new());
+            let mut random = Random::new(1);
+            let mut sample = Vec::new();
             for offset in 0..1_000 {
                 let id = format!("shop.orders/3/{offset}-{:016x}", random.next());
                 let headers = names.map(|name| Header {

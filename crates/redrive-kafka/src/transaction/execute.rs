@@ -93,7 +93,9 @@ impl TransactorLoop {
             return fault;
         };
         // A broker may close the connection instead of rejecting a very large request.
-        let mut targets: Vec<Target> = (transaction.writes.iter())
+        let mut targets: Vec<Target> = transaction
+            .writes
+            .iter()
             .filter(|write| bytes_of(write) > self.settings.batch_bytes)
             .map(|write| write.target)
             .collect();
@@ -124,7 +126,10 @@ impl TransactorLoop {
         group: &GroupMetadata,
         clock: MonotonicTimer,
     ) -> Result<WriteLogs, Fault> {
-        let logs = || (self.write_logs).after(transaction, &producer.placed(), &self.settings);
+        let logs = || {
+            self.write_logs
+                .after(transaction, &producer.placed(), &self.settings)
+        };
         producer.begin()?;
         fail_point!(AfterBegin);
         self.produce(producer, transaction)?;
@@ -314,7 +319,8 @@ impl TransactorLoop {
         (place, write): (usize, &Write),
         code: RDKafkaErrorCode,
     ) -> AbortCause {
-        let (target, detail) = (write.target, code.to_string());
+        let target = write.target;
+        let detail = code.to_string();
         match fault::classify_delivery_error(code) {
             ErrorScope::Record(defect) => {
                 let mut places = producer.refused(code);
@@ -418,7 +424,8 @@ impl TransactorLoop {
         for task in &transaction.tasks {
             // The commit has the source and, apart from rare refreshes, only lanes that move. Each
             // needs the log, because a mirror copies the metadata only when its offset moves.
-            let log = (logs.word(task.partition))
+            let log = logs
+                .word(task.partition)
                 .filter(|_| !self.omits_write_logs.get())
                 .map(|word| format!(" {word}"));
             for (lane, offset) in &task.offsets {

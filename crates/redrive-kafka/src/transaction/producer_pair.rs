@@ -125,8 +125,9 @@ impl ProducerPair {
         if !self.load.is_high() {
             return;
         }
-        let with_topics =
-            (writes.iter()).filter_map(|write| Some((self.settings.topic(write.target)?, write)));
+        let with_topics = writes
+            .iter()
+            .filter_map(|write| Some((self.settings.topic(write.target)?, write)));
         self.compression.observe(with_topics);
         if matches!(self.second, SlotState::Closed) {
             self.open(Slot::Second);
@@ -300,7 +301,8 @@ fn transactional_id(settings: &TransactorSettings, slot: Slot) -> String {
 }
 
 fn create(settings: &TransactorSettings, slot: Slot) -> Result<Producer, SettingsError> {
-    let (kafka, id) = (&settings.kafka, transactional_id(settings, slot));
+    let kafka = &settings.kafka;
+    let id = transactional_id(settings, slot);
     let config =
         config::transactional_producer(kafka, &settings.pipeline, &id, settings.batch_bytes);
     Producer::make(&config::with_statistics(config, kafka), kafka)

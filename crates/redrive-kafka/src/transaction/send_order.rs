@@ -11,7 +11,8 @@ pub(super) fn first_of_each_group_first<T, K: Ord + Copy>(
     items: &[T],
     group: impl Fn(&T) -> K,
 ) -> impl Iterator<Item = (usize, &T)> {
-    let (mut seen, mut previous) = (BTreeSet::new(), None);
+    let mut seen = BTreeSet::new();
+    let mut previous = None;
     let (firsts, rest): (Vec<_>, Vec<_>) = items.iter().enumerate().partition(|(_, item)| {
         let group = group(item);
         previous.replace(group) != Some(group) && seen.insert(group)

@@ -165,7 +165,8 @@ fn start(
     metrics: &Metrics,
 ) -> (Transactor, Receiver<TransactorEvent>) {
     let (sender, answers) = channel();
-    let (settings, telemetry) = (settings_of(kafka, pipeline), telemetry(metrics, pipeline));
+    let settings = settings_of(kafka, pipeline);
+    let telemetry = telemetry(metrics, pipeline);
     let transactor = Transactor::start(
         settings,
         Arc::clone(epochs),

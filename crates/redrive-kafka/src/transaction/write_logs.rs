@@ -29,7 +29,8 @@ impl WriteLogs {
         settings: &TransactorSettings,
     ) -> Self {
         let mut last: BTreeMap<Partition, Vec<LastWrite>> = BTreeMap::new();
-        let (mut seen, mut targets) = (BTreeSet::new(), BTreeSet::new());
+        let mut seen = BTreeSet::new();
+        let mut targets = BTreeSet::new();
         for (index, write) in transaction.writes.iter().enumerate().rev() {
             let (partition, kind): (_, fn(Destination, Digest) -> LastWrite) = match write.target {
                 Target::Output | Target::Named(_) | Target::StaleOutput => {
@@ -49,7 +50,9 @@ impl WriteLogs {
             // Two targets can have one topic.
             let topic = settings.topic(write.target);
             if seen.insert((write.partition, partition, topic)) {
-                let to = (topic.zip(partition)).map(|(topic, at)| Destination::new(topic, at));
+                let to = topic
+                    .zip(partition)
+                    .map(|(topic, at)| Destination::new(topic, at));
                 let found = to.map_or(LastWrite::Unplaced, |to| kind(to, digest(write)));
                 last.entry(write.partition).or_default().push(found);
             }
@@ -90,7 +93,10 @@ fn is_checkpoint(write: &Write) -> bool {
 }
 
 fn digest(write: &Write) -> Digest {
-    let event_id = (write.headers.iter()).find(|(it, _)| *it == name::EVENT_ID.as_str());
+    let event_id = write
+        .headers
+        .iter()
+        .find(|(it, _)| *it == name::EVENT_ID.as_str());
     let event_id = event_id.and_then(|(_, value)| value);
     Digest::of(write.key.as_deref(), write.value.as_deref(), event_id)
 }

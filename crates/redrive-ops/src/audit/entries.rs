@@ -60,7 +60,8 @@ pub(crate) fn newest(
     if let Some(since) = since {
         ranges = client.logs.since(ranges, |_| since)?;
     }
-    let (mut entries, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut entries = Vec::new();
+    let mut seen = BTreeSet::new();
     for mut range in ranges {
         while range.from < range.to && entries.len() < limit {
             let from = range.from.max(Offset(range.to.0.saturating_sub(WINDOW)));
@@ -71,7 +72,9 @@ pub(crate) fn newest(
             let mut stored = Vec::<StoredEntry>::new();
             client.logs.read(&[window], |_, record| {
                 stored.extend(
-                    (record.value).and_then(|it| serde_json::from_slice::<StoredEntry>(&it).ok()),
+                    record
+                        .value
+                        .and_then(|it| serde_json::from_slice::<StoredEntry>(&it).ok()),
                 );
                 ControlFlow::Continue(())
             })?;
@@ -99,7 +102,9 @@ impl StoredEntry {
 
     /// What the records of all tasks have in common, so that one pause is one entry.
     fn shared_request(&self) -> Option<(i64, Option<String>, Option<String>, String)> {
-        let at = (self.asked_at).filter(|_| TO_EVERY_TASK.contains(&self.action().0))?;
+        let at = self
+            .asked_at
+            .filter(|_| TO_EVERY_TASK.contains(&self.action().0))?;
         Some((at, self.by.clone(), self.what.clone(), self.result.clone()))
     }
 

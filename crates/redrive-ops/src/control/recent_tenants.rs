@@ -22,7 +22,8 @@ pub(super) fn warning(client: &PipelineClient, wanted: &Tenant) -> Option<Warnin
             .from
             .max(Offset(range.to.0.saturating_sub(each.max(1))));
     }
-    let (mut others, mut may_exist) = (BTreeSet::new(), false);
+    let mut others = BTreeSet::new();
+    let mut may_exist = false;
     let read = client.logs.read(&ranges, |_, record| {
         // The first call fails if it has only just fetched the schema.
         let tenant_of = || client.codec().tenant_of(&record);

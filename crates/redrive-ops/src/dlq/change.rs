@@ -173,7 +173,8 @@ fn prepare(
         Change::Close(..) => &[State::Open, State::Claimed, State::EvidenceLost],
         Change::Reopen => &[State::Compensated, State::WontFix, State::Cancelled],
     };
-    let (now, policy) = (client.now(), &client.pipeline.policy);
+    let now = client.now();
+    let policy = &client.pipeline.policy;
     let filter = terms.read(default_states, now)?;
     let prepared = |task, id: &CaseId, case: &Case| PreparedRequest {
         subject: id.to_string(),
@@ -198,7 +199,8 @@ fn prepare(
     } else {
         Versions::empty(client)
     };
-    let (mut requests, mut named) = (Vec::new(), NamedCases::default());
+    let mut requests = Vec::new();
+    let mut named = NamedCases::default();
     CaseReader::new(client).scan(&DlqSource::Own, &filter, |letter| {
         let task = letter.place.partition;
         named.add(&filter, task, &letter.id);

@@ -44,10 +44,8 @@ impl DeadLetter {
         };
         let origin = || {
             let topic = TopicName::new(text(&record, &name::ORIGIN_TOPIC)?);
-            let (partition, offset) = (
-                parsed(&record, &name::ORIGIN_PARTITION)?,
-                parsed(&record, &name::ORIGIN_OFFSET)?,
-            );
+            let partition = parsed(&record, &name::ORIGIN_PARTITION)?;
+            let offset = parsed(&record, &name::ORIGIN_OFFSET)?;
             Some(Origin {
                 topic,
                 partition: Partition(partition),

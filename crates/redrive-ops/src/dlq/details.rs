@@ -181,15 +181,13 @@ impl CaseReader<'_> {
         };
         let jobs: BTreeMap<&str, _> = jobs.iter().map(|job| (job.id.as_str(), job)).collect();
         let entry = |step: &Step| {
-            let (
-                CaseChangeInfo {
-                    what,
-                    by,
-                    ticket,
-                    note,
-                },
-                case,
-            ) = (step.story(), &step.case);
+            let CaseChangeInfo {
+                what,
+                by,
+                ticket,
+                note,
+            } = step.story();
+            let case = &step.case;
             let job = case.replay().and_then(|id| jobs.get(id));
             let by = by
                 .or(job.map(|job| job.by.clone()))

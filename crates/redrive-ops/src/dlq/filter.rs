@@ -186,7 +186,8 @@ impl FilterArgs {
 
     /// The name and the value of each condition, with the cases first.
     pub(crate) fn conditions(&self) -> Vec<(String, String)> {
-        let (all, mut conditions) = (json!(self), Vec::new());
+        let all = json!(self);
+        let mut conditions = Vec::new();
         for (name, value) in all.as_object().into_iter().flatten() {
             let values = value
                 .as_array()
@@ -254,7 +255,11 @@ impl FilterArgs {
                 .map(|id| id.parse())
                 .collect::<Result<_, _>>()
                 .map_err(|error| DlqError::Input(format!("{error}")))?,
-            records: (self.records.iter().map(|id| record_id(id))).collect::<Result<_, _>>()?,
+            records: self
+                .records
+                .iter()
+                .map(|id| record_id(id))
+                .collect::<Result<_, _>>()?,
             states,
             exact_reason: false,
             groups,
@@ -334,17 +339,15 @@ impl Filter {
         mask: &Mask,
         is_decoded_key: impl FnOnce(&[u8]) -> bool,
     ) -> bool {
-        let (
-            FilterArgs {
-                reason,
-                event_id,
-                operation_id,
-                version,
-                schema_id,
-                ..
-            },
-            record,
-        ) = (&self.terms, &letter.record);
+        let FilterArgs {
+            reason,
+            event_id,
+            operation_id,
+            version,
+            schema_id,
+            ..
+        } = &self.terms;
+        let record = &letter.record;
         let is = |wanted: &Option<String>, name: &HeaderName| {
             wanted
                 .as_deref()
@@ -427,7 +430,10 @@ impl Filter {
                 .origin
                 .as_ref()
                 .is_none_or(|origins| origins.holds(&id.origin))
-            && (self.source_topic.iter()).all(|it| it.matches(id.origin.topic.as_str()))
+            && self
+                .source_topic
+                .iter()
+                .all(|it| it.matches(id.origin.topic.as_str()))
     }
 
     /// The conditions on the source topic.
@@ -514,10 +520,8 @@ impl Filter {
             return self.terms.clone();
         }
         let text = |time: Timestamp| time.clamp(Timestamp::from_millis(0), self.now).to_rfc3339();
-        let (since, until) = (
-            self.since.map(text),
-            Some(text(self.until.unwrap_or(self.now))),
-        );
+        let since = self.since.map(text);
+        let until = Some(text(self.until.unwrap_or(self.now)));
         FilterArgs {
             since,
             until,

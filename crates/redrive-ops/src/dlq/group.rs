@@ -225,7 +225,8 @@ impl Counts {
     }
 
     fn add_to(&mut self, kind: GroupKind, name: &str, case: &CaseId, at: Timestamp) {
-        let (groups, at) = (self.by.entry(kind).or_default(), at.as_millis());
+        let groups = self.by.entry(kind).or_default();
+        let at = at.as_millis();
         let id = Some(GroupId::of(kind, name))
             .filter(|id| groups.len() < MOST_GROUPS || groups.contains_key(&Some(*id)));
         let group = groups.entry(id).or_insert_with(|| Group {
@@ -236,8 +237,9 @@ impl Counts {
             last: at,
             example: case.to_string(),
         });
-        (group.count, group.first, group.last) =
-            (group.count + 1, group.first.min(at), group.last.max(at));
+        group.count += 1;
+        group.first = group.first.min(at);
+        group.last = group.last.max(at);
     }
 
     fn sorted(mut self) -> Groups {

@@ -150,15 +150,13 @@ impl<'a> Importer<'a> {
             &CaseReader::new(self.client).case_ends()?,
             None,
         )?;
-        let (mut batch, mut bytes) = (
-            vec![AuditLog::new(self.client).record(
-                action,
-                RequestStatus::Obeyed,
-                id.as_str(),
-                json!(preview),
-            )],
-            0,
-        );
+        let mut batch = vec![AuditLog::new(self.client).record(
+            action,
+            RequestStatus::Obeyed,
+            id.as_str(),
+            json!(preview),
+        )];
+        let mut bytes = 0;
         let mut counts = self.assign_tasks(source, |location, task, letter| {
             let line = self.copy_to_import(&id, task, letter);
             let size = weight(&line.2);
@@ -283,10 +281,8 @@ impl<'a> Importer<'a> {
         task: Partition,
         letter: DeadLetter,
     ) -> OutgoingRecord<'a> {
-        let (replays, attempts) = (
-            letter.replays(),
-            letter.parsed::<u32>(&name::ATTEMPT).unwrap_or(0),
-        );
+        let replays = letter.replays();
+        let attempts = letter.parsed::<u32>(&name::ATTEMPT).unwrap_or(0);
         let class = letter.parsed(&name::CLASS).unwrap_or(Class::Permanent);
         let reason = letter
             .parsed(&name::REASON)

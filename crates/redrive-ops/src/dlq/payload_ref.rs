@@ -41,10 +41,8 @@ impl<'a> PayloadRefChecker<'a> {
             offset,
         } = &letter.id.origin;
         if !self.starts.contains_key(topic) {
-            let (logs, starts) = (
-                &self.client.logs,
-                self.starts.entry(topic.clone()).or_default(),
-            );
+            let logs = &self.client.logs;
+            let starts = self.starts.entry(topic.clone()).or_default();
             let ranges = if logs.partitions(topic)?.is_some() {
                 logs.bounds(topic)?
             } else {
@@ -93,7 +91,8 @@ impl RecordReader<'_> {
         let Some(found) = self.original_of(&letter, found)? else {
             return Ok(None);
         };
-        (letter.record.key, letter.record.value) = (found.key, found.value);
+        letter.record.key = found.key;
+        letter.record.value = found.value;
         letter
             .record
             .headers
@@ -103,10 +102,8 @@ impl RecordReader<'_> {
     }
 
     fn record_at(&self, origin: &Origin) -> Result<Option<Record>, DlqError> {
-        let (logs, number) = (
-            &self.client.logs,
-            usize::try_from(origin.partition.0).unwrap_or(usize::MAX),
-        );
+        let logs = &self.client.logs;
+        let number = usize::try_from(origin.partition.0).unwrap_or(usize::MAX);
         if logs
             .partitions(&origin.topic)?
             .is_none_or(|count| number >= count)
@@ -137,13 +134,16 @@ impl RecordReader<'_> {
     /// On a mirror, an offset of the old cluster can have another record of the same millisecond. A
     /// dead letter from before a failover therefore needs a record with its event id.
     fn is_same_on_mirror(&self, letter: &DeadLetter, found: &Record) -> Result<bool, DlqError> {
-        let (client, origin) = (self.client, &letter.id.origin);
+        let client = self.client;
+        let origin = &letter.id.origin;
         let Some(failover) = LastFailover::of(client)?.filter(|it| it.follows(&letter.id)) else {
             return Ok(true);
         };
         let policy = &client.pipeline.policy;
         let found = DeadLetter::at_origin(policy, &origin.topic, origin.partition, found.clone());
         let of_found = failover.of_source(&found, &mut Versions::empty(client));
-        Ok((failover.of_copy(&letter.record)).is_some_and(|own| of_found.contains(&own)))
+        Ok(failover
+            .of_copy(&letter.record)
+            .is_some_and(|own| of_found.contains(&own)))
     }
 }

@@ -25,7 +25,10 @@ impl<'a> RecordReader<'a> {
     /// [`Filter::matches_record`] with this pipeline's mask, schemas and tenants.
     pub(crate) fn matches_record(&self, filter: &Filter, letter: &DeadLetter) -> bool {
         self.matches_apart_from_tenant(filter, letter)
-            && (filter.tenant.as_ref()).is_none_or(|tenant| self.has_tenant(letter, tenant))
+            && filter
+                .tenant
+                .as_ref()
+                .is_none_or(|tenant| self.has_tenant(letter, tenant))
             && filter.matches_tenant_groups(|| self.shown_tenant(letter, Redaction::Hidden))
     }
 
@@ -43,7 +46,8 @@ impl<'a> RecordReader<'a> {
         letter: &DeadLetter,
         redaction: Redaction,
     ) -> Option<Redacted> {
-        let (tenant, policy) = (self.tenant(letter)?, &self.client.pipeline.policy);
+        let tenant = self.tenant(letter)?;
+        let policy = &self.client.pipeline.policy;
         let mask = &policy.dead_letters.mask;
         let rendered = &if mask.is_empty() {
             Rendered::default()

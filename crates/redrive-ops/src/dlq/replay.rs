@@ -161,7 +161,9 @@ impl ReplayOptions {
         let stops = [
             self.canary.map(|_| "canary"),
             self.stop_after_failures.map(|_| "stop-after-failures"),
-            (self.stop_at_failure_rate.as_ref()).map(|_| "stop-at-failure-rate"),
+            self.stop_at_failure_rate
+                .as_ref()
+                .map(|_| "stop-at-failure-rate"),
         ];
         if pipeline.policy.consumer.is_some()
             && let Some(flag) = stops.into_iter().flatten().next()
@@ -294,7 +296,8 @@ fn per_second(text: &str) -> Result<f64, DlqError> {
 
 fn replay_share(pipeline: &Pipeline) -> Option<f64> {
     let limits = &pipeline.policy.limits;
-    let (rate, weight) = (limits.rate?, |share| f64::from(*limits.shares.0.of(share)));
+    let rate = limits.rate?;
+    let weight = |share| f64::from(*limits.shares.0.of(share));
     let part = weight(Share::Replay) / Share::ALL.into_iter().map(weight).sum::<f64>();
     Some(f64::from(rate.count) / rate.per.as_secs_f64() * limits.site_share.as_f64() * part)
 }

@@ -85,7 +85,8 @@ impl<'a> CaseReader<'a> {
             .collect::<BTreeSet<_>>()
             .len()
             < 2;
-        let (mut found, mut named) = (None, NamedCases::default());
+        let mut found = None;
+        let mut named = NamedCases::default();
         self.scan_in(dlq_source, ranges, filter, |letter| {
             named.add(filter, letter.task, &letter.id);
             found.get_or_insert(letter);
@@ -166,7 +167,9 @@ impl<'a> CaseReader<'a> {
             self.case_ranges(&DlqSource::Own)?
         };
         for range in &ranges {
-            let (task, mut first, mut index) = (range.partition, None, CaseIndex::default());
+            let task = range.partition;
+            let mut first = None;
+            let mut index = CaseIndex::default();
             self.client
                 .logs
                 .read(std::slice::from_ref(range), |_, record| {
@@ -210,11 +213,9 @@ impl<'a> CaseReader<'a> {
             .into_iter()
             .map(|range| (range.partition, range))
             .collect();
-        let (mut rest, mut flow, mut payload_refs) = (
-            ranges.as_slice(),
-            ControlFlow::Continue(()),
-            PayloadRefChecker::new(self.client),
-        );
+        let mut rest = ranges.as_slice();
+        let mut flow = ControlFlow::Continue(());
+        let mut payload_refs = PayloadRefChecker::new(self.client);
         while !rest.is_empty() && flow.is_continue() {
             let mut steps = 0;
             let fits = |range: &&OffsetRange| {
@@ -222,7 +223,8 @@ impl<'a> CaseReader<'a> {
                 steps <= STEPS_AT_ONCE
             };
             let (together, later) = rest.split_at(rest.iter().take_while(fits).count().max(1));
-            let (mut changed, mut seen) = (CaseChanges::default(), SeenCases::default());
+            let mut changed = CaseChanges::default();
+            let mut seen = SeenCases::default();
             let of_them: Vec<OffsetRange> = together
                 .iter()
                 .filter_map(|range| cases.get(&range.partition).cloned())
@@ -414,7 +416,8 @@ impl<'a> CaseReader<'a> {
         filter: &Filter,
         payload_refs: &mut PayloadRefChecker<'_>,
     ) -> Option<DeadLetter> {
-        let (task, written) = (letter.place.partition, letter.record.timestamp);
+        let task = letter.place.partition;
+        let written = letter.record.timestamp;
         if let Some(case) = changed.case(&letter) {
             letter.case = Case {
                 opened: letter.case.opened,

@@ -14,7 +14,10 @@ impl DeadLetter {
     /// Reads a record of the topic that the tasks read. A copy in the input topic gets the origin and
     /// the timestamp of its source record.
     pub(crate) fn of_source(policy: &Policy, task: Partition, record: Record) -> Self {
-        let copied = (policy.sources.as_ref()).and_then(|_| Copied::read(&record.headers).ok());
+        let copied = policy
+            .sources
+            .as_ref()
+            .and_then(|_| Copied::read(&record.headers).ok());
         let Some(copied) = copied else {
             return Self::of_producer(policy, &policy.source, task, record);
         };

@@ -55,7 +55,8 @@ pub(super) enum OffsetOrder {
 impl<'a> Versions<'a> {
     /// Reads the state topic if the pipeline has a guard.
     pub(super) fn read(client: &'a PipelineClient) -> Result<Self, DlqError> {
-        let (order, mut versions) = (&client.pipeline.policy.order, Self::empty(client));
+        let order = &client.pipeline.policy.order;
+        let mut versions = Self::empty(client);
         if order.is_guarded() {
             client.logs.read(
                 &client.logs.ranges(&client.pipeline.state.name)?,
@@ -132,14 +133,17 @@ impl Versions<'_> {
             return Some(false);
         }
         let mut records = [letter.record.clone()];
-        let decoded = (self.codec).decode_lane(Lane::Source, &mut records, &mut Awaited::one_try());
+        let decoded = self
+            .codec
+            .decode_lane(Lane::Source, &mut records, &mut Awaited::one_try());
         (decoded > 0).then(|| !self.codec.take_filtered().is_empty())
     }
 
     /// The envelope that a worker would build. A version header takes precedence. The value is
     /// decoded as for the lane `read_as`.
     fn envelope(&mut self, letter: &DeadLetter, read_as: Option<Lane>) -> Envelope {
-        let (policy, mut records) = (&self.pipeline.policy, [letter.record.clone()]);
+        let policy = &self.pipeline.policy;
+        let mut records = [letter.record.clone()];
         let mut awaited = Awaited::one_try();
         if let Some(lane) = read_as.filter(|_| self.registry_error.is_none())
             && self.codec.decode_lane(lane, &mut records, &mut awaited) == 0
@@ -259,7 +263,8 @@ impl Versions<'_> {
                     version: version.map(|it| self.precision.align(it, highest)),
                     ..self.envelope(letter, None)
                 };
-                let is_rejected = (record.version)
+                let is_rejected = record
+                    .version
                     .is_some_and(|it| self.rejects_partial_row((task, key), applied, it, letter));
                 if is_rejected {
                     return Some(ReplayResult::Failed);
@@ -267,7 +272,8 @@ impl Versions<'_> {
                 predict_latest(rules, self.of_task(task), hash, &record)
             }
             Guard::Contiguous(rules) => {
-                let (table, version) = (&mut self.of_task(task).versions, version?);
+                let table = &mut self.of_task(task).versions;
+                let version = version?;
                 let applied = table.get(hash);
                 match judge::contiguous(rules.first, applied, version) {
                     Counted::Duplicate => Some(ReplayResult::Duplicate),
@@ -322,7 +328,8 @@ impl Versions<'_> {
         version: Version,
         letter: &DeadLetter,
     ) -> bool {
-        let (policy, hash) = (&self.pipeline.policy, self.hasher.hash(key));
+        let policy = &self.pipeline.policy;
+        let hash = self.hasher.hash(key);
         let keys = &*self.of_task(task);
         // It would be held until that retry has ended.
         let is_parked = policy.order.parks().is_some()
@@ -346,16 +353,16 @@ impl Versions<'_> {
         is_sought: bool,
         now: Timestamp,
     ) -> Option<OffsetOrder> {
-        let (policy, task) = (&self.pipeline.policy, letter.task);
-        let (record, hash) = (
-            policy
-                .order
-                .uses_offsets()
-                .then(|| self.envelope(letter, None))?,
-            self.hasher.hash(key),
-        );
+        let policy = &self.pipeline.policy;
+        let task = letter.task;
+        let record = policy
+            .order
+            .uses_offsets()
+            .then(|| self.envelope(letter, None))?;
+        let hash = self.hasher.hash(key);
         let keys = &*self.of_task(task);
-        let (state, attempts) = (keys.offsets.as_ref()?, attempts(keys, hash));
+        let state = keys.offsets.as_ref()?;
+        let attempts = attempts(keys, hash);
         let failed_at = letter
             .parsed(&name::FIRST_FAILED_AT)
             .map_or(letter.case.born, Timestamp::from_millis);
@@ -390,7 +397,11 @@ impl Versions<'_> {
 
     /// The offset of a mirror's source before which keys may have moved to other partitions.
     pub(super) fn grown_on_mirror_at(&mut self, task: Partition) -> Offset {
-        let state = (self.of_task(task).offsets.as_ref()).filter(|it| !it.has_grown);
+        let state = self
+            .of_task(task)
+            .offsets
+            .as_ref()
+            .filter(|it| !it.has_grown);
         let base = state.and_then(|it| it.stored);
         base.map_or(Offset(i64::MAX), OffsetBase::grown_on_mirror_at)
     }
@@ -413,7 +424,8 @@ fn predict_latest(
     key: KeyHash,
     record: &Envelope,
 ) -> Option<ReplayResult> {
-    let (value, own) = (record.value.as_deref(), SourcePosition::of(record));
+    let value = record.value.as_deref();
+    let own = SourcePosition::of(record);
     let applied = keys.versions.get(key);
     let floor = attempts(keys, key).and_then(|attempts| attempts.floor);
     // Source positions matter only with `tombstone-without-version = "next"`.

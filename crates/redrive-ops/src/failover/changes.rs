@@ -58,9 +58,11 @@ impl Changes {
         mut missing: BTreeMap<Partition, Vec<SourceRecord>>,
         report: &mut FailoverReport,
     ) -> Result<Self, DlqError> {
-        let (since, now) = (request.since, mirror.client.now());
+        let since = request.since;
+        let now = mirror.client.now();
         let policy = &mirror.client.pipeline.policy;
-        let (mut waiting, mut oldest_waiting) = (BTreeSet::new(), BTreeMap::new());
+        let mut waiting = BTreeSet::new();
+        let mut oldest_waiting = BTreeMap::new();
         copies::each(mirror, since, |task, copy| {
             if let Some(written) =
                 copies::origin_timestamp(&copy).filter(|_| !copies::is_replay(&copy))
@@ -109,14 +111,16 @@ impl Changes {
             );
         }
         let new_ids = why_ids_differ(mirror, group, topics, &results, matches);
-        (report.warnings)
+        report
+            .warnings
             .extend(new_ids.map(|why| format!("all repeats count as new keys: {why}")));
 
         let floor = CaseFloor::at(now);
         let mut changes = Self {
             plans: BTreeMap::new(),
             orphans: Vec::new(),
-            floor: (results.floor)
+            floor: results
+                .floor
                 .map_or(floor, |old| floor.max(CaseFloor(old.0.saturating_add(1)))),
             now,
         };
@@ -182,7 +186,8 @@ impl Changes {
         mirror: &Mirror<'a>,
         group: &FailoverClient<'_>,
     ) -> Result<Writes<'a>, OpsError> {
-        let (pipeline, now) = (&mirror.client.pipeline, self.now);
+        let pipeline = &mirror.client.pipeline;
+        let now = self.now;
         let count = u32::try_from(self.plans.len()).unwrap_or(u32::MAX);
         let founding = InitialPartitionCount(count);
         let mut state: BTreeMap<Partition, Entries> = BTreeMap::new();
@@ -263,8 +268,10 @@ fn plan_task(
     since: Option<Timestamp>,
     report: &mut FailoverReport,
 ) -> TaskPlan {
-    let (partition, counts) = (task.log.partition, &mut report.counts);
-    let (mut applied, mut attempts) = (BTreeMap::new(), BTreeMap::new());
+    let partition = task.log.partition;
+    let counts = &mut report.counts;
+    let mut applied = BTreeMap::new();
+    let mut attempts = BTreeMap::new();
     for (entry, record) in mirror.entries(partition) {
         if let StateEntry::Attempts(key) = entry {
             attempts.extend(record.value.as_deref().map(|value| (key, value)));
@@ -290,7 +297,8 @@ fn plan_task(
     };
     let mut plan = mirrored.plan(&mirror.client.pipeline.policy.order, mirror.client.now());
     // The offsets of the records that an input topic still lacks are only estimates.
-    let (end, finished) = (task.log.to, plan.finished.ranges().iter());
+    let end = task.log.to;
+    let finished = plan.finished.ranges().iter();
     plan.finished = finished.map(|it| it.start..it.end.min(end)).collect();
     plan.resume = plan.resume.filter(|it| *it < end);
     counts.versions += stored
@@ -333,7 +341,9 @@ fn why_ids_differ(
     let policy = &pipeline.policy;
     let has_default_keys = policy.identity.operation_id.is_none();
     let is_source = |topic: &str| topic == pipeline.source.as_str() || mirror.is_copied(topic);
-    let has_new_timestamps = (topics.warnings().iter())
+    let has_new_timestamps = topics
+        .warnings()
+        .iter()
         .any(|it| is_source(&it.topic) && it.text.contains("LogAppendTime"));
     if committed.any(|(_, metadata)| group.has_other_ids(metadata, unwrap))
         || has_default_keys && policy.default_id.is_content() && results.has_offsets_in_ids()
@@ -400,7 +410,11 @@ fn entries_of(mirror: &Mirror<'_>, task: Partition, plan: &TaskPlan) -> Entries 
     let mut entries: Entries = obsolete
         .filter_map(|(_, it)| Some((it.key.clone()?, None)))
         .collect();
-    entries.extend((plan.applied.iter()).map(|(key, value)| (applied_key(key), value.clone())));
+    entries.extend(
+        plan.applied
+            .iter()
+            .map(|(key, value)| (applied_key(key), value.clone())),
+    );
     for (key, value) in &plan.attempts {
         entries.insert(GuardKey::Attempts(key).to_bytes(), Some(value.clone()));
     }

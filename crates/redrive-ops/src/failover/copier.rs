@@ -78,7 +78,8 @@ impl<'a> Copier<'a> {
         request: &FailoverRequest,
         report: &mut FailoverReport,
     ) -> Result<Option<Self>, DlqError> {
-        let (client, pipeline) = (mirror.client, &mirror.client.pipeline);
+        let client = mirror.client;
+        let pipeline = &mirror.client.pipeline;
         let partitions = u32::try_from(mirror.source().len()).ok();
         let (Some(sources), Some(partitions)) = (
             &pipeline.policy.sources,
@@ -94,7 +95,8 @@ impl<'a> Copier<'a> {
             copies: Vec::new(),
             missing: BTreeMap::new(),
         };
-        let (mut versions, mut unclear) = (Versions::empty(client), None);
+        let mut versions = Versions::empty(client);
+        let mut unclear = None;
         // The copier would read the records that failures name at offsets of the old cluster.
         let has_old_origins = pipeline.policy.consumer.is_some() && !request.offsets_preserved;
         for (topic, logs) in mirror.copied_logs() {
@@ -103,7 +105,8 @@ impl<'a> Copier<'a> {
             let logs = unassumed(mirror, logs, &mirrored, request.since)?;
             let mut seen = input.match_with(mirror, &logs, first_count)?;
             let waiting = new_partitions(&logs, &mirrored);
-            let (id, mut gaps) = (copier.group.topic_id(topic)?, BTreeMap::new());
+            let id = copier.group.topic_id(topic)?;
+            let mut gaps = BTreeMap::new();
             for log in &logs {
                 let seen = seen.remove(&log.partition).unwrap_or_default();
                 let missing = input.missing(&seen);
@@ -140,11 +143,14 @@ impl<'a> Copier<'a> {
                     ..log.clone()
                 })
             };
-            let (new, old): (Vec<_>, Vec<_>) =
-                (logs.iter().filter_map(from_gap)).partition(|it| waiting.contains(&it.partition));
+            let (new, old): (Vec<_>, Vec<_>) = logs
+                .iter()
+                .filter_map(from_gap)
+                .partition(|it| waiting.contains(&it.partition));
             for logs in [old, new] {
                 client.logs.read(&logs, |partition, record| {
-                    let (offset, gap) = (record.offset, gaps.get(&partition));
+                    let offset = record.offset;
+                    let gap = gaps.get(&partition);
                     if let Some((_, next)) = gap.filter(|(missing, _)| missing.contains(&offset)) {
                         let origin = origin_of(topic, partition, &record);
                         let (task, copy) = match FailureCopy::of(&record, &pipeline.policy) {
@@ -167,13 +173,17 @@ impl<'a> Copier<'a> {
                     ControlFlow::Continue(())
                 })?;
             }
-            (copier.mirrored).insert(topic.clone(), (logs.len(), mirrored));
+            copier
+                .mirrored
+                .insert(topic.clone(), (logs.len(), mirrored));
         }
         // Without the list, a topic that is created before the next start would wait for offsets.
         let exists = |name: &str| copier.offsets.contains_key(&TopicName::new(name));
         let end = mirror.source().first().map_or(Offset(0), |log| log.to);
         let list = (end, complete_list_mark(&sources.list, exists));
-        (copier.offsets).insert(pipeline.source.clone(), [(LIST_PARTITION, list)].into());
+        copier
+            .offsets
+            .insert(pipeline.source.clone(), [(LIST_PARTITION, list)].into());
         let moved = input.moved;
         versions.check_decoded()?;
         report.counts.copied_again_at_most = Some(copier.missing.values().map(Vec::len).sum());
@@ -258,10 +268,8 @@ impl Input {
                     .copies
                     .insert((id, it.origin.offset), record.timestamp);
                 input.reached.insert(task, record.timestamp);
-                let (of_topic, now) = (
-                    input.placed.entry(it.origin.topic),
-                    (record.timestamp, task),
-                );
+                let of_topic = input.placed.entry(it.origin.topic);
+                let now = (record.timestamp, task);
                 let newest = of_topic
                     .or_default()
                     .entry(it.origin.partition)
@@ -295,17 +303,21 @@ impl Input {
     fn first_count(&self, topic: &TopicName, count: usize, mirrored: &TopicOffsets) -> NonZeroU32 {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         let explains = |first_count: &NonZeroU32| {
-            (self.placed.get(topic).into_iter().flatten()).all(|(partition, (_, task))| {
-                let origin = Origin {
-                    topic: topic.clone(),
-                    partition: *partition,
-                    offset: Offset(0),
-                };
-                self.place(&origin, None, *first_count) == *task
-            })
+            self.placed
+                .get(topic)
+                .into_iter()
+                .flatten()
+                .all(|(partition, (_, task))| {
+                    let origin = Origin {
+                        topic: topic.clone(),
+                        partition: *partition,
+                        offset: Offset(0),
+                    };
+                    self.place(&origin, None, *first_count) == *task
+                })
         };
         let mark = mirrored.values().find_map(|it| CopyMark::read(&it.1));
-        (mark.map(|it| it.first_count))
+        mark.map(|it| it.first_count)
             .or_else(|| (1..=count).rev().filter_map(NonZeroU32::new).find(explains))
             .or(NonZeroU32::new(count))
             .unwrap_or(NonZeroU32::MIN)
@@ -355,7 +367,9 @@ impl Input {
     /// The records of a source partition that the input topic is not known to have passed. It has
     /// passed one whose task has a later record of the partition, or is past the time of its copy.
     fn missing(&self, seen: &[Seen]) -> BTreeSet<Offset> {
-        let (mut missing, mut passed, mut copied_by) = (BTreeSet::new(), BTreeSet::new(), None);
+        let mut missing = BTreeSet::new();
+        let mut passed = BTreeSet::new();
+        let mut copied_by = None;
         for it in seen.iter().rev() {
             if let Some(copied) = it.copied {
                 passed.extend((it.task != UNKNOWN_TASK).then_some(it.task));
@@ -377,7 +391,8 @@ impl Input {
         missing: &BTreeSet<Offset>,
         committed: Option<Offset>,
     ) -> bool {
-        let (newest, mut begun) = (self.reached.values().max(), BTreeSet::new());
+        let newest = self.reached.values().max();
+        let mut begun = BTreeSet::new();
         seen.iter().any(|it| {
             begun.extend(it.copied.map(|_| it.task));
             let reached = self.reached.get(&it.task).or(newest);
@@ -442,7 +457,8 @@ fn identity(origin: &Origin, written: Timestamp, record: &Record, has_value: boo
 /// Replaces the content of a failure with the origin that it names. Its copy may have another payload.
 fn by_named_origin(mut record: Record, named: Option<&Origin>) -> Record {
     if let Some(named) = named {
-        (record.key, record.value) = (Some(named.to_string().into()), None);
+        record.key = Some(named.to_string().into());
+        record.value = None;
     }
     record
 }

@@ -38,8 +38,10 @@ pub(super) fn each(
                 .cut(task)
                 .filter(|_| since.is_some() || with_cut.contains(&task));
             let due = parsed(&record, &name::DUE).map_or(record.timestamp, Timestamp::from_millis);
-            let is_unread =
-                (lane.offsets.get(&task)).is_some_and(|(next, _)| record.offset >= *next);
+            let is_unread = lane
+                .offsets
+                .get(&task)
+                .is_some_and(|(next, _)| record.offset >= *next);
             let is_recent = |from| due.max(record.timestamp) >= from;
             if is_unread || cut.is_none_or(|cut| cut.due.is_some_and(is_recent)) {
                 take(task, record);
@@ -81,8 +83,12 @@ pub(super) fn origin_offset(copy: &Record) -> Option<Offset> {
 /// Matches a copy with its source record, whatever their ids are.
 pub(super) fn content(policy: &Policy, record: &Record, written: Timestamp) -> u128 {
     let time = written.as_millis().to_be_bytes();
-    let topic = (policy.sources.as_ref()).and_then(|_| input::topic_in(&record.headers));
-    let (key, value) = (record.key.as_deref(), record.value.as_deref());
+    let topic = policy
+        .sources
+        .as_ref()
+        .and_then(|_| input::topic_in(&record.headers));
+    let key = record.key.as_deref();
+    let value = record.value.as_deref();
     hash(&[topic.map(str::as_bytes), Some(&time), key, value])
 }
 
@@ -120,7 +126,7 @@ pub(super) fn import(mut copy: Record, now: Timestamp) -> Record {
         header(name::DETAIL, detail),
     ];
     let dropped = [name::DUE, name::GAP_DUE, name::CASE, name::FORCED];
-    (copy.headers)
+    copy.headers
         .retain(|it| !dropped.contains(&it.name) && own.iter().all(|own| own.name != it.name));
     copy.headers.extend(own);
     Record {

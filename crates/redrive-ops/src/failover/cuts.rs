@@ -16,13 +16,17 @@ use redrive_topology::model::{Cleanup, OwnTopic};
 
 /// The cuts of the tasks whose commits account for all of their source records.
 pub(super) fn read(mirror: &Mirror<'_>) -> Result<BTreeMap<Partition, Cut>, OpsError> {
-    let (pipeline, now) = (&mirror.client.pipeline, mirror.client.now());
+    let pipeline = &mirror.client.pipeline;
+    let now = mirror.client.now();
     // No commit before this time has finished a record that the source still has.
     let mut starts = BTreeMap::new();
-    (mirror.client.logs).read_until(mirror.source(), |task, record| {
-        starts.insert(task, record.timestamp.minus(CLOCK_SKEW));
-        ControlFlow::Break(Stop::Partition)
-    })?;
+    mirror
+        .client
+        .logs
+        .read_until(mirror.source(), |task, record| {
+            starts.insert(task, record.timestamp.minus(CLOCK_SKEW));
+            ControlFlow::Break(Stop::Partition)
+        })?;
     let logs = BTreeMap::from_iter(starts.iter().filter_map(|(task, start)| {
         let log = mirror.write_log(*task)?;
         (log.unknown_before() < Some(*start)).then_some((*task, log))
@@ -42,7 +46,8 @@ pub(super) fn read(mirror: &Mirror<'_>) -> Result<BTreeMap<Partition, Cut>, OpsE
     // take as long as its transaction.
     let margin = CLOCK_SKEW.saturating_add(pipeline.policy.flow.transaction_timeout);
     let shows_progress = mirror.shows_progress();
-    let (mut passed, mut named) = (BTreeMap::new(), BTreeMap::new());
+    let mut passed = BTreeMap::new();
+    let mut named = BTreeMap::new();
     for (topic, expired) in own.chain(mirror.outputs.keys().map(|topic| (topic, None))) {
         let is_shared = mirror.outputs.contains_key(topic) || *topic == pipeline.replay.name;
         let mut newest = BTreeMap::new();
@@ -51,7 +56,8 @@ pub(super) fn read(mirror: &Mirror<'_>) -> Result<BTreeMap<Partition, Cut>, OpsE
                 newest.insert(partition, record.timestamp.minus(margin));
             }
             let to = Destination::new(topic, partition);
-            let (key, value) = (record.key.as_deref(), record.value.as_deref());
+            let key = record.key.as_deref();
+            let value = record.value.as_deref();
             let digest = || Digest::of(key, value, event_id(&record));
             for (task, log) in &logs {
                 if let Some(reached) = log.reached_with(to, record.timestamp, digest) {
@@ -69,7 +75,9 @@ pub(super) fn read(mirror: &Mirror<'_>) -> Result<BTreeMap<Partition, Cut>, OpsE
     let outputs = mirror.outputs.values().flatten();
     let outputs = Vec::from_iter(outputs.map(|log| Destination::new(&log.topic, log.partition)));
     // Before this time, the copy of a retry that was waiting may have expired since.
-    let has_retries_from: Option<Timestamp> = (pipeline.tiers.iter())
+    let has_retries_from: Option<Timestamp> = pipeline
+        .tiers
+        .iter()
         .filter_map(|tier| Some(expired_before(&tier.topic)?.plus(tier.delay)))
         .max();
     let cut = |(task, log): (&Partition, &WriteLog)| {

@@ -122,7 +122,8 @@ impl<'a> Mirror<'a> {
             let old = apply(entries, record, since);
             released.entry(task).or_default().extend(old);
         })?;
-        (self.state, self.released) = (state, released);
+        self.state = state;
+        self.released = released;
         Ok(compacted)
     }
 
@@ -141,7 +142,9 @@ impl<'a> Mirror<'a> {
 
     /// Whether every task with source records has a cut.
     pub(super) fn has_all_cuts(&self) -> bool {
-        (self.source().iter()).all(|log| log.from == log.to || self.cut(log.partition).is_some())
+        self.source()
+            .iter()
+            .all(|log| log.from == log.to || self.cut(log.partition).is_some())
     }
 
     /// The newest log of a task, which covers the offsets of all lanes that have one.
@@ -162,7 +165,10 @@ impl<'a> Mirror<'a> {
     /// Tells the records whose timestamps show how far the mirror has copied a topic that others
     /// write to. They may use any timestamp, and may already be running on this cluster.
     pub(super) fn shows_progress(&self) -> impl Fn(&Record) -> bool {
-        let logs = (self.source().iter()).filter_map(|it| self.write_log(it.partition));
+        let logs = self
+            .source()
+            .iter()
+            .filter_map(|it| self.write_log(it.partition));
         let until = logs.map(|it| it.at().minus(CLOCK_SKEW)).max();
         move |record| {
             until.is_none_or(|until| record.timestamp <= until)
@@ -179,7 +185,9 @@ impl<'a> Mirror<'a> {
             |it: &&MirroredLane| !["source", "control", "replay"].contains(&it.name.as_str());
         self.lanes.iter().filter(is_tier).any(|lane| {
             let next = lane.offsets.get(&task).map_or(Offset(0), |(next, _)| *next);
-            (self.log(&lane.topic).iter()).any(|log| log.partition == task && next < log.from)
+            self.log(&lane.topic)
+                .iter()
+                .any(|log| log.partition == task && next < log.from)
         })
     }
 
@@ -195,12 +203,19 @@ impl<'a> Mirror<'a> {
 
     /// Whether the topic is one of the pipeline's `sources`.
     pub(super) fn is_copied(&self, topic: &str) -> bool {
-        (self.client.pipeline.policy.sources.as_ref()).is_some_and(|it| it.matches(topic))
+        self.client
+            .pipeline
+            .policy
+            .sources
+            .as_ref()
+            .is_some_and(|it| it.matches(topic))
     }
 
     /// The ranges of the topics that `sources` matches.
     pub(super) fn copied_logs(&self) -> impl Iterator<Item = (&TopicName, &Vec<OffsetRange>)> {
-        (self.logs.iter()).filter(|(topic, _)| self.is_copied(topic.as_str()))
+        self.logs
+            .iter()
+            .filter(|(topic, _)| self.is_copied(topic.as_str()))
     }
 
     /// Passes the records of a topic of the pipeline to `take`, from the first one of `since` or later.
@@ -258,7 +273,8 @@ impl<'a> Mirror<'a> {
     /// The pipeline is from another cluster if any of its tasks is.
     pub(super) fn provenance(&self) -> Provenance {
         let of_task = |task: Partition| {
-            let (mut offsets, mut checkpoints) = (IdMatches::default(), IdMatches::default());
+            let mut offsets = IdMatches::default();
+            let mut checkpoints = IdMatches::default();
             for lane in &self.lanes {
                 let (kind, committed) = if lane.name == "source" {
                     (Lane::Source, self.mark(task).and_then(|mark| mark.topic))
@@ -286,7 +302,8 @@ impl<'a> Mirror<'a> {
 
         let mut suffixes = vec![format!(".{}", pipeline.state.name)];
         suffixes.extend(
-            (self.source().iter())
+            self.source()
+                .iter()
                 .all(|log| log.to == Offset(0))
                 .then(|| format!(".{}", pipeline.source)),
         );
@@ -378,7 +395,8 @@ fn apply(
     record: Record,
     since: Option<Timestamp>,
 ) -> Option<Record> {
-    let (key, replaced_at) = (record.key.clone()?, record.timestamp);
+    let key = record.key.clone()?;
+    let replaced_at = record.timestamp;
     let old = match record.value {
         Some(_) => entries.insert(key, record),
         None => entries.remove(&key),
@@ -395,7 +413,10 @@ fn apply(
 /// Whether the record deletes a held record that `entries` lacks.
 fn is_lone_release(entries: &BTreeMap<Bytes, Record>, record: &Record) -> bool {
     matches!(entry_of(record), Some(StateEntry::Held { held: None, .. }))
-        && (record.key.as_ref()).is_some_and(|key| !entries.contains_key(key))
+        && record
+            .key
+            .as_ref()
+            .is_some_and(|key| !entries.contains_key(key))
 }
 
 fn entry_of(record: &Record) -> Option<StateEntry<'_>> {
@@ -417,7 +438,8 @@ mod tests {
     #[test]
     fn a_deferred_entry_is_kept_only_if_it_was_live_at_since() {
         let is_kept = |written, deleted| {
-            let (mut entries, since) = (BTreeMap::new(), Some(Timestamp::from_millis(50)));
+            let mut entries = BTreeMap::new();
+            let since = Some(Timestamp::from_millis(50));
             let mut write = |millis, (key, value)| {
                 let at = Timestamp::from_millis(millis);
                 apply(

@@ -94,10 +94,14 @@ impl Results {
         since: Option<Timestamp>,
         counts: &mut FailoverCounts,
     ) -> Result<Self, OpsError> {
-        let (pipeline, policy) = (&mirror.client.pipeline, &mirror.client.pipeline.policy);
+        let pipeline = &mirror.client.pipeline;
+        let policy = &mirror.client.pipeline.policy;
         let has_origin_ids = policy.default_id == DefaultId::Origin;
         let has_reusable_ids = has_origin_ids || policy.identity.event_id.is_some();
-        let mut logs = (mirror.source().iter()).filter_map(|it| mirror.write_log(it.partition));
+        let mut logs = mirror
+            .source()
+            .iter()
+            .filter_map(|it| mirror.write_log(it.partition));
         let mut results = Self {
             has_several_outputs: !pipeline.outputs.is_empty()
                 || logs.any(|it| it.has_several_outputs()),
@@ -111,7 +115,8 @@ impl Results {
             let mut others = mirror.client.topology.pipelines.iter();
             has_reusable_ids && others.any(|it| it.name != pipeline.name && writes_to(it, topic))
         };
-        let (mut reached, shows_progress) = (Vec::new(), mirror.shows_progress());
+        let mut reached = Vec::new();
+        let shows_progress = mirror.shows_progress();
         for topic in pipeline.output.iter().chain(pipeline.outputs.values()) {
             let mut newest = BTreeMap::new();
             if !is_ambiguous(topic) {
@@ -147,7 +152,8 @@ impl Results {
                 results.recently_ended.remove(&id);
             }
         })?;
-        let (mut letters, mut ended) = (BTreeSet::<CaseId>::new(), BTreeMap::new());
+        let mut letters = BTreeSet::<CaseId>::new();
+        let mut ended = BTreeMap::new();
         mirror.each(&pipeline.dead_letter.name, None, |task, record| {
             results.take(&record, Proof::Failed);
             let case = parsed::<CaseId>(&record, &name::CASE);
@@ -288,12 +294,16 @@ impl Results {
 
     /// Returns the case if the record changes it.
     fn take_case(&mut self, record: &Record) -> Option<(CaseId, Case)> {
-        let (key, value) = (record.key.as_deref(), record.value.as_ref());
+        let key = record.key.as_deref();
+        let value = record.value.as_ref();
         self.floor = self
             .floor
             .max(CaseFloor::read(key, record.value.as_deref()));
         if let Some(Step { id, case, .. }) = key.and_then(|key| Step::read(key, value))
-            && (self.cases.get(&id)).is_none_or(|known| known.version < case.version)
+            && self
+                .cases
+                .get(&id)
+                .is_none_or(|known| known.version < case.version)
         {
             self.cases.insert(id.clone(), case.clone());
             return Some((id, case));
@@ -304,7 +314,9 @@ impl Results {
 
 fn writes_to(pipeline: &Pipeline, topic: &TopicName) -> bool {
     let outputs = pipeline.output.iter().chain(pipeline.outputs.values());
-    (outputs.chain(pipeline.policy.order.stale_output())).any(|it| it == topic)
+    outputs
+        .chain(pipeline.policy.order.stale_output())
+        .any(|it| it == topic)
 }
 
 pub(super) fn key_hash(record: &Record) -> u64 {
@@ -387,7 +399,8 @@ mod tests {
 
     #[test]
     fn only_a_later_result_of_a_replay_ends_a_dead_letter() {
-        let (mut results, mut letter) = (Results::default(), result(OLD, "failed"));
+        let mut results = Results::default();
+        let mut letter = result(OLD, "failed");
         letter.headers.push(header(name::REPLAY_ID, "first"));
         results.take(&letter, Proof::Failed);
         assert!(!results.has_replay_after(&letter));
@@ -443,7 +456,8 @@ mod tests {
             has_origin_ids: true,
             ..Results::default()
         };
-        let (output, id) = (result("in/0/17", "paid"), Id::of(b"in/0/17").portable);
+        let output = result("in/0/17", "paid");
+        let id = Id::of(b"in/0/17").portable;
         results.take(&output, Proof::Output);
         assert!(results.proof(id, 0, key_hash(&output)).is_some());
         assert!(results.proof(id, 0, 0).is_none());

@@ -68,14 +68,18 @@ pub(super) fn read(
     since: Option<Timestamp>,
     oldest_waiting: &BTreeMap<Partition, Timestamp>,
 ) -> Result<BTreeMap<Partition, SourcePartition>, DlqError> {
-    let (client, policy) = (mirror.client, &mirror.client.pipeline.policy);
+    let client = mirror.client;
+    let policy = &mirror.client.pipeline.policy;
     let due = |task| match mirror.cut(task) {
         Some(cut) => cut.due.unwrap_or(cut.written),
         None => Timestamp::from_millis(0),
     };
     let recent = client.logs.since(mirror.source().to_vec(), due)?;
     // A record of an input topic has the copier's time, and a waiting copy the producer's.
-    let skew = (policy.sources.as_ref()).map_or(Duration::ZERO, |_| CLOCK_SKEW);
+    let skew = policy
+        .sources
+        .as_ref()
+        .map_or(Duration::ZERO, |_| CLOCK_SKEW);
     let oldest = |task| {
         oldest_waiting
             .get(&task)
@@ -88,7 +92,9 @@ pub(super) fn read(
     for ((whole, recent), waiting) in mirror.source().iter().zip(recent).zip(waiting) {
         let deferred = DeferredReferences::read(mirror, whole.partition);
         // A search by time does not find a record without a timestamp.
-        let cut = (mirror.cut(whole.partition)).filter(|_| due(whole.partition).as_millis() > 0);
+        let cut = mirror
+            .cut(whole.partition)
+            .filter(|_| due(whole.partition).as_millis() > 0);
         let committed = mirror.committed(whole.partition).map(|(offset, _)| *offset);
         let finished_before = match (cut, committed) {
             (None, _) => whole.from,
@@ -134,7 +140,8 @@ impl SourceRecord {
         partition: Partition,
         record: &Record,
     ) -> Self {
-        let (policy, default_id) = (&pipeline.policy, &pipeline.policy.default_id);
+        let policy = &pipeline.policy;
+        let default_id = &pipeline.policy.default_id;
         let letter = DeadLetter::of_source(policy, partition, record.clone());
         let (envelope, is_filtered) = versions.source_envelope(&letter);
         let id = default_id

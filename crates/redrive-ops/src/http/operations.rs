@@ -332,10 +332,13 @@ async fn operate(
     path: Result<Path<BTreeMap<String, String>>, PathRejection>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let ((head, body), OperationsInner { auth, executor }) = (request.into_parts(), &*shared);
+    let (head, body) = request.into_parts();
+    let OperationsInner { auth, executor } = &*shared;
     let caller = auth.admit(&head.method, &head.headers).await;
     let user = caller.map(|caller| caller.user);
-    let is_permitted = (user.as_ref()).is_ok_and(|user| user.role >= route.permission.role);
+    let is_permitted = user
+        .as_ref()
+        .is_ok_and(|user| user.role >= route.permission.role);
     // Read the body of a rejected request too. Closing with unread bytes resets the connection, and
     // the response is lost.
     let body = read(
@@ -363,7 +366,8 @@ async fn operate(
         // Do not reveal the pipelines to an unauthenticated caller.
         (Err(problem), Err(_)) | (Ok(_), Err(problem)) => return Err(problem),
     };
-    let (call, scan) = (target.route.parse(&body?)?, Scan::default());
+    let call = target.route.parse(&body?)?;
+    let scan = Scan::default();
     let is_scan = target.route.queue == Queue::Scan;
     let result = Arc::clone(executor).execute(target, user, call, scan.clone());
     Ok(if is_scan {

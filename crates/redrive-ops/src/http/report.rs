@@ -34,7 +34,8 @@ async fn lag(State(feed): State<Feed>) -> Result<Response, ApiError> {
 /// Its error is plain text.
 async fn released_lag(feed: State<Feed>) -> Response {
     let not_ready = "the first lag report is not ready yet: retry in a few seconds\n";
-    (lag(feed).await)
+    lag(feed)
+        .await
         .unwrap_or_else(|_| (StatusCode::SERVICE_UNAVAILABLE, not_ready).into_response())
 }
 
@@ -42,7 +43,8 @@ async fn history(
     State(feed): State<Feed>,
     pipeline: Result<Path<String>, PathRejection>,
 ) -> Result<Response, ApiError> {
-    let (Path(name), lag) = (pipeline?, feed.latest().ok_or_else(ApiError::not_ready)?);
+    let Path(name) = pipeline?;
+    let lag = feed.latest().ok_or_else(ApiError::not_ready)?;
     let history = feed.history(&name).ok_or_else(|| {
         let known = lag.pipelines.iter().map(|it| it.pipeline.as_str());
         ApiError::no_pipeline(&name, &Vec::from_iter(known))

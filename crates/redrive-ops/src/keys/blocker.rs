@@ -59,8 +59,10 @@ impl KeyBlockers {
             let keys = keys.iter().filter(|key| key.waiting.is_empty() == is_dead);
             keys.filter_map(address).collect()
         };
-        let (waiting, dead) = (wanted(false), wanted(true));
-        let (records, reader) = (PendingRecords::new(client), RecordReader::new(client));
+        let waiting = wanted(false);
+        let dead = wanted(true);
+        let records = PendingRecords::new(client);
+        let reader = RecordReader::new(client);
         if !waiting.is_empty() {
             records.scan(&PendingSelection::default(), None, |pending| {
                 if let Some(address) = address_in(&waiting, &pending.letter) {

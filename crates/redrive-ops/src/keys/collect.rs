@@ -165,7 +165,8 @@ impl StateCollector {
 
     /// Applies one state topic record.
     pub fn take(&mut self, logged: &StateRecord<'_>) {
-        let (entry_key, partition) = (logged.key.unwrap_or_default(), logged.partition);
+        let entry_key = logged.key.unwrap_or_default();
+        let partition = logged.partition;
         let entry = StateEntry::read(logged.key, logged.value);
         if let Ok(StateEntry::Clock(clock)) = entry {
             self.clocks.insert(
@@ -230,8 +231,10 @@ impl StateCollector {
                 });
                 let stored = logged.value.filter(|_| self.uses_offsets);
                 let stored = stored.and_then(StoredAttempts::read);
-                of_key.unresolved =
-                    (stored.iter().flat_map(|it| it.attempts.outstanding())).collect();
+                of_key.unresolved = stored
+                    .iter()
+                    .flat_map(|it| it.attempts.outstanding())
+                    .collect();
             }
             // `key_of` has no key for the other kinds.
             Ok(_) => {}

@@ -33,7 +33,8 @@ pub(super) fn skips_to(order: &OrderPolicy, of_key: &CollectedKey) -> Option<Ver
     let Guard::Contiguous(rules) = &order.guard else {
         return None;
     };
-    let (first, next) = (*of_key.held.first_key_value()?.0, next(rules, of_key)?);
+    let first = *of_key.held.first_key_value()?.0;
+    let next = next(rules, of_key)?;
     // Versions put aside in a tier have arrived and must not be skipped.
     let first = of_key
         .blockers
@@ -282,7 +283,8 @@ mod tests {
 
     #[test]
     fn versions_put_aside_are_named_and_not_skipped() {
-        let (any, mut of_key) = (counting(First::Any), key(Some(10), &[15]));
+        let any = counting(First::Any);
+        let mut of_key = key(Some(10), &[15]);
         of_key.blockers.aside.insert(13..=14);
         assert_eq!(
             held(&any, &of_key, 15),

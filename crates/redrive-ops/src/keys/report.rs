@@ -210,7 +210,9 @@ impl KeyReport {
                 .collect(),
             held_count: of_key.held.len(),
             tenant: of_key.tenant.clone(),
-            unreadable: (of_key.unreadable.values())
+            unreadable: of_key
+                .unreadable
+                .values()
                 .map(|problem| redactor.quoting_key(problem, key))
                 .collect(),
             skip_to: hold_reason::skips_to(order, of_key).map(|to| to.0),

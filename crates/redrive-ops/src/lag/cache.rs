@@ -91,7 +91,10 @@ impl HeartbeatCache {
                 match last {
                     Some(last) => self.depart(key, &last, true),
                     // A slow shutdown can outlast the timeout.
-                    None => (self.departures().get_mut(key).into_iter())
+                    None => self
+                        .departures()
+                        .get_mut(key)
+                        .into_iter()
                         .for_each(|(_, it)| it.graceful = true),
                 }
             }
@@ -126,7 +129,8 @@ impl HeartbeatCache {
 
     /// The workers of a pipeline that [`Self::live`] no longer returns.
     pub(super) fn departed(&self, pipeline: &str, now: Monotonic) -> Vec<DepartedWorker> {
-        let (board, mut departed) = (self.lock(), self.departures());
+        let board = self.lock();
+        let mut departed = self.departures();
         departed.retain(|key, (heard, _)| {
             now.since(*heard) < DEPARTURE_SHOWN && !board.contains_key(key)
         });

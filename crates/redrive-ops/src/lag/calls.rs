@@ -115,7 +115,9 @@ impl CallHistory {
             failures: failures.collect(),
             bursts: self.bursts.summary(url, now),
             success_age: self.succeeded_at.map(age),
-            rejection: (self.rejection.as_ref())
+            rejection: self
+                .rejection
+                .as_ref()
                 .map(|(at, kind, it)| summarise(kind, &it.detail, it.count, age(*at), url)),
         }
     }

@@ -23,9 +23,8 @@ pub(super) fn of(
         .tasks()
         .map(|task| live_workers.owner(task)?.1.cases.as_ref())
         .collect::<Option<_>>()?;
-    let (policy, age) = (&pipeline.policy.dead_letters, |since| {
-        now.since(Timestamp::from_millis(since)).as_secs_f64()
-    });
+    let policy = &pipeline.policy.dead_letters;
+    let age = |since| now.since(Timestamp::from_millis(since)).as_secs_f64();
     let source_kept = match reading.retention.get(&Lane::Source) {
         Some(Retention::Age(kept)) => Some(kept.as_secs_f64()),
         Some(Retention::Size | Retention::Never) | None => None,
@@ -105,7 +104,8 @@ fn without_source(news: &CaseSummary, is_gone: impl Fn(i64) -> bool) -> Cow<'_, 
         let (sum, oldest) = states
             .entry(State::EvidenceLost.as_str().to_owned())
             .or_insert((0, opened));
-        (*sum, *oldest) = (sum.saturating_add(cases), opened.min(*oldest));
+        *sum = sum.saturating_add(cases);
+        *oldest = opened.min(*oldest);
     }
     Cow::Owned(CaseSummary { states, references })
 }

@@ -162,7 +162,9 @@ impl Collector {
             .iter()
             .map(|it| {
                 let sources = it.sources.as_ref().map_or(0, |sources| sources.partitions);
-                (it.tasks.saturating_mul(it.lanes.len())).saturating_add(sources)
+                it.tasks
+                    .saturating_mul(it.lanes.len())
+                    .saturating_add(sources)
             })
             .sum();
         let workers = pipelines
@@ -180,9 +182,10 @@ impl Collector {
     fn count_waiting(&mut self, reports: &mut [PipelineLag]) {
         let scan = Scan::default().limited_to(waiting::TIME_LIMIT);
         for ((fetcher, tracker), lag) in self.pipelines.iter().zip(reports) {
-            let ranges =
-                (tracker.waiting()).map(|(id, spans, _)| (id, spans.due_end..spans.stable));
-            (self.waiting).count(
+            let ranges = tracker
+                .waiting()
+                .map(|(id, spans, _)| (id, spans.due_end..spans.stable));
+            self.waiting.count(
                 (&self.kafka, fetcher.pipeline()),
                 &ranges.collect(),
                 &scan,
@@ -236,7 +239,9 @@ impl Refresh<'_> {
             live_workers: LiveWorkers::of(&live).with_departed(departed),
             trouble,
         };
-        (tracker.sources).follow(&sample, |wanted| gauge.source_details(wanted));
+        tracker
+            .sources
+            .follow(&sample, |wanted| gauge.source_details(wanted));
         let mut lag = tracker.assess(&sample, |wanted| {
             gauge.peek(wanted, sample.reading.tasks().count())
         });

@@ -280,10 +280,17 @@ pub(super) struct Exposition<'a> {
 
 impl fmt::Display for Exposition<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (mut pipelines, mut partitions, mut compat, mut tasks, mut states) =
-            (Vec::new(), Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        let (mut cases, mut incidents, mut tenants) = (Vec::new(), Vec::new(), Vec::new());
-        let (mut sources, mut topics, mut troubles) = (Vec::new(), Vec::new(), Vec::new());
+        let mut pipelines = Vec::new();
+        let mut partitions = Vec::new();
+        let mut compat = Vec::new();
+        let mut tasks = Vec::new();
+        let mut states = Vec::new();
+        let mut cases = Vec::new();
+        let mut incidents = Vec::new();
+        let mut tenants = Vec::new();
+        let mut sources = Vec::new();
+        let mut topics = Vec::new();
+        let mut troubles = Vec::new();
         let mut problems = BTreeMap::new();
         for it in &self.lag.pipelines {
             let of = format!(r#"app="{}",pipeline="{}""#, self.lag.app, it.pipeline);
@@ -291,7 +298,9 @@ impl fmt::Display for Exposition<'_> {
             let is_shown = |task| own.as_ref().is_none_or(|own| own.contains(&task));
             for lane in &it.lanes {
                 for one in lane.partitions.iter().filter(|one| is_shown(one.partition)) {
-                    let (group, topic, number) = (&it.group, &lane.topic, one.partition);
+                    let group = &it.group;
+                    let topic = &lane.topic;
+                    let number = one.partition;
                     partitions.push((
                         format!(r#"{of},lane="{}",partition="{number}""#, lane.lane),
                         &one.numbers,
@@ -368,9 +377,14 @@ impl fmt::Display for Exposition<'_> {
                     .map_or_else(|| format!("#{rank}"), |name| escaped(name.as_str()));
                 tenants.push((format!(r#"{of},tenant="{name}""#), tenant));
             }
-            let found = (self.lag.problems.iter()).filter(|one| one.affects(&it.pipeline));
+            let found = self
+                .lag
+                .problems
+                .iter()
+                .filter(|one| one.affects(&it.pipeline));
             for one in found.take(MAX_PROBLEMS) {
-                let (kind, party_kind) = (one.kind.as_str(), one.party.kind.as_str());
+                let kind = one.kind.as_str();
+                let party_kind = one.party.kind.as_str();
                 let party = escaped(one.party.name.as_deref().unwrap_or("(hidden)"));
                 let labels =
                     format!(r#"{of},kind="{kind}",party_kind="{party_kind}",party="{party}""#);
@@ -396,7 +410,10 @@ impl fmt::Display for Exposition<'_> {
 
 /// The worst topics, and the sum of the others under a name that no topic can have.
 fn compat_series(sources: &SourcesLag) -> impl Iterator<Item = (String, Cow<'_, LagNumbers>)> {
-    let all = (sources.topics.iter()).map(|it| (it.topic.as_str(), it.uncopied));
+    let all = sources
+        .topics
+        .iter()
+        .map(|it| (it.topic.as_str(), it.uncopied));
     let others = all.clone().skip(MAX_TOPICS).map(|(_, numbers)| numbers);
     let others = others.reduce(LagNumbers::and).map(|sum| ("(others)", sum));
     all.take(MAX_TOPICS).chain(others).map(|(topic, numbers)| {

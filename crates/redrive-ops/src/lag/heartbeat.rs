@@ -181,7 +181,8 @@ impl From<&Stats> for Heartbeat {
     fn from(stats: &Stats) -> Self {
         let status = &stats.worker;
         let used = |share: Share| {
-            let (calls, per_second) = (*status.calls.of(share), *status.recent.of(share));
+            let calls = *status.calls.of(share);
+            let per_second = *status.recent.of(share);
             (share.as_str().to_owned(), ShareUsage { calls, per_second })
         };
         Self {

@@ -69,8 +69,8 @@ impl Histories {
             };
             let recorder = all.entry(report.pipeline.clone()).or_insert_with(new);
             let sample = recorder.sampler.sample(report);
-            let (History { hour, day }, [of_hour, of_day]) =
-                (&mut recorder.history, &mut recorder.intervals);
+            let History { hour, day } = &mut recorder.history;
+            let [of_hour, of_day] = &mut recorder.intervals;
             hour.add(&sample, of_hour);
             day.add(&sample, of_day);
             day.average_rates_of(hour);

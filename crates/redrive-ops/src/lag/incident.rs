@@ -81,7 +81,8 @@ pub(super) fn assess(lag: &mut PipelineLag) {
     if lag.state > PipelineState::Behind {
         lag.reason = format!("{}; {}", lag.reason, incident.reason);
         if let Some(finding) = lag.findings.first_mut() {
-            (finding.reason, finding.next) = (lag.reason.clone(), lag.next.clone());
+            finding.reason = lag.reason.clone();
+            finding.next = lag.next.clone();
         }
     }
 }

@@ -60,7 +60,8 @@ impl JobTracker {
         sample: &PipelineSample<'_>,
         lanes: &mut [(Lane, LaneLag)],
     ) -> Option<OpenJobs> {
-        let (policy, now) = (&sample.pipeline.policy, sample.now.mono);
+        let policy = &sample.pipeline.policy;
+        let now = sample.now.mono;
         let before = std::mem::take(&mut self.0);
         if policy.jobs.is_none() && sample.reading.marks.values().all(|it| it.jobs.is_none()) {
             return None;
@@ -75,10 +76,13 @@ impl JobTracker {
             let mut open = u64::try_from(open).unwrap_or(u64::MAX);
             jobs.in_progress = jobs.in_progress.saturating_add(open);
             jobs.tasks.extend((open > 0).then_some(task.0));
-            let mut own: Vec<_> = (lanes.iter_mut())
+            let mut own: Vec<_> = lanes
+                .iter_mut()
                 .filter(|(lane, _)| *lane != Lane::Control)
                 .filter_map(|(lane, lag)| {
-                    let at = (lag.partitions).binary_search_by_key(&task.0, |it| it.partition);
+                    let at = lag
+                        .partitions
+                        .binary_search_by_key(&task.0, |it| it.partition);
                     Some((*lane, &mut lag.partitions.get_mut(at.ok()?)?.numbers))
                 })
                 .collect();
@@ -86,7 +90,8 @@ impl JobTracker {
             // The mark does not say in which tiers they are. Most are in the shortest.
             for (_, numbers) in &mut own {
                 let polls = open.min(numbers.waiting);
-                (open, numbers.waiting) = (open - polls, numbers.waiting - polls);
+                open -= polls;
+                numbers.waiting -= polls;
             }
             let share = policy.jobs.map(|it| it.share(*task, partitions));
             // If jobs end in every commit, no mark shows all slots taken.

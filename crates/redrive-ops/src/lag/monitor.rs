@@ -72,7 +72,8 @@ impl Feed {
     fn update(&self, lag: Lag, now: Monotonic) {
         self.histories.record(&lag, now);
         let failure = |it: &PipelineLag| Some((it.pipeline.clone(), it.failure.clone()?));
-        (self.failures).send_replace(lag.pipelines.iter().filter_map(failure).collect());
+        self.failures
+            .send_replace(lag.pipelines.iter().filter_map(failure).collect());
         let problems = lag.problems.clone();
         let public = lag.redacted();
         let private = Lag {
@@ -124,8 +125,8 @@ impl Monitor {
         feed: Feed,
         producer: Option<Arc<HeartbeatProducer>>,
     ) -> io::Result<Self> {
-        let ((stop, stopped), (ends, ended)) =
-            (crossbeam_channel::bounded(0), crossbeam_channel::bounded(0));
+        let (stop, stopped) = crossbeam_channel::bounded(0);
+        let (ends, ended) = crossbeam_channel::bounded(0);
         collector.histories = feed.histories.clone();
         let clocks = Arc::clone(&collector.clocks);
         let exchange = Exchange::new(

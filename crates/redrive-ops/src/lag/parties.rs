@@ -97,11 +97,14 @@ impl PartySummary {
         }
         self.succeeded = self.succeeded.saturating_add(other.succeeded);
         self.failed = self.failed.saturating_add(other.failed);
-        self.consecutive_failures =
-            (self.consecutive_failures).saturating_add(other.consecutive_failures);
+        self.consecutive_failures = self
+            .consecutive_failures
+            .saturating_add(other.consecutive_failures);
         // A success in any worker shows that the party is not down.
-        self.failing_for =
-            (self.failing_for.zip(other.failing_for)).map(|(one, other)| one.max(other));
+        self.failing_for = self
+            .failing_for
+            .zip(other.failing_for)
+            .map(|(one, other)| one.max(other));
         self.hung = self.hung.saturating_add(other.hung);
         self.hung_for = self.hung_for.max(other.hung_for);
     }
@@ -158,8 +161,12 @@ impl Evidence {
             parties
                 .filter(|it| it.is_suspect() && discriminant(&it.subject) == discriminant(subject))
         };
-        let succeeded = (all.succeeded).saturating_sub(sum(suspects().map(|it| it.succeeded)));
-        let failed = (all.failed).saturating_sub(sum(suspects().map(|it| it.failed)));
+        let succeeded = all
+            .succeeded
+            .saturating_sub(sum(suspects().map(|it| it.succeeded)));
+        let failed = all
+            .failed
+            .saturating_sub(sum(suspects().map(|it| it.failed)));
         succeeded > failed.saturating_mul(SUCCESSES_PER_FAILURE)
     }
 }
@@ -172,9 +179,12 @@ pub(super) fn failing(lag: &PipelineLag) -> Vec<&PartySummary> {
     };
     let fails_alone = |it: &&PartySummary| {
         let others_succeed =
-            (it.failing_for.zip(evidence.success_age)).is_some_and(|(failing, success)| {
-                failing >= MIN_FAILING_MILLIS && success.saturating_add(MAX_SKEW_MILLIS) < failing
-            });
+            it.failing_for
+                .zip(evidence.success_age)
+                .is_some_and(|(failing, success)| {
+                    failing >= MIN_FAILING_MILLIS
+                        && success.saturating_add(MAX_SKEW_MILLIS) < failing
+                });
         let has_backlog = deferred(lag, &it.subject) > Some(0);
         // One hung call can be one bad record, and old failures can be all that the party ever sent.
         let is_current =

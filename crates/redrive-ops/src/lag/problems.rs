@@ -139,7 +139,7 @@ impl Problem {
     /// Compares the ends of the ids, which differ even if the names are hidden.
     fn has_party_of(&self, other: &Self) -> bool {
         self.party.kind == other.party.kind
-            && (self.id.split('/').skip(2)).eq(other.id.split('/').skip(2))
+            && self.id.split('/').skip(2).eq(other.id.split('/').skip(2))
     }
 
     pub(super) fn affects(&self, pipeline: &str) -> bool {

@@ -56,7 +56,8 @@ impl SourceTopicLag {
         };
         let age = |it: &Self| it.uncopied.due_lag_seconds.unwrap_or_default();
         let size = |it: &Self| (it.uncopied.due, it.uncopied.classic, it.trouble.is_some());
-        (class(self).cmp(&class(other)))
+        class(self)
+            .cmp(&class(other))
             .then(age(other).total_cmp(&age(self)))
             .then(size(other).cmp(&size(self)))
     }

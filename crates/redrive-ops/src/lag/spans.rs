@@ -27,7 +27,8 @@ pub(super) struct Spans {
 impl Spans {
     /// `unread` is the position of a lane that has no committed offset.
     pub(super) fn of(offsets: &Offsets, finished: &FinishedField, unread: Offset) -> Self {
-        let (start, stable) = (offsets.start, offsets.stable.max(offsets.start));
+        let start = offsets.start;
+        let stable = offsets.stable.max(offsets.start);
         let committed = offsets.committed.unwrap_or(unread).min(stable);
         let FinishedField { count, listed } = finished;
         let next = listed.next_unfinished(committed.max(start)).min(stable);
@@ -199,7 +200,8 @@ mod tests {
 
         #[test]
         fn the_counts_match_the_formulas(s in 0..10_i64, c in 0..20_i64, d in 0..30_i64, l in 20..25_i64, h in 25..30_i64) {
-            let (it, next) = (numbers([s, c, d, l, h]).1, c.max(s));
+            let it = numbers([s, c, d, l, h]).1;
+            let next = c.max(s);
             let expected = [s - c, d.min(l) - next, l - d.max(next), h - l, h - c].map(|span| span.max(0).unsigned_abs());
             prop_assert_eq!([it.lost, it.due, it.waiting, it.uncommitted, it.classic], expected);
         }

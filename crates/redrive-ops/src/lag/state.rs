@@ -158,12 +158,10 @@ pub(super) fn judge(lag: &mut PipelineLag, inputs: &StateInputs) {
         .findings
         .get(1)
         .filter(|second| !lag.losses.is_empty() && second.state < PipelineState::Behind);
-    (lag.state, lag.reason, lag.next, lag.exit_code) = (
-        first.state,
-        first.reason,
-        urgent.map_or(first.next, |second| second.next.clone()),
-        u8::from(lag.findings.iter().any(|finding| finding.needs_person)),
-    );
+    lag.next = urgent.map_or(first.next, |second| second.next.clone());
+    lag.state = first.state;
+    lag.reason = first.reason;
+    lag.exit_code = u8::from(lag.findings.iter().any(|finding| finding.needs_person));
     incident::assess(lag);
     warning::assess(lag, inputs);
 }
@@ -251,7 +249,8 @@ fn blocked(lag: &PipelineLag, inputs: &StateInputs) -> Option<Finding> {
         .blocked
         .iter()
         .filter(|blocked| blocked.by != NO_WORKER || inputs.unknown.is_none());
-    let (first, name) = (certain.next()?, &lag.pipeline);
+    let first = certain.next()?;
+    let name = &lag.pipeline;
     // The text gets pasted into a shell, and comes from any client that may write heartbeats.
     let is_shell_safe = |text: &str| {
         text.chars()
@@ -313,7 +312,8 @@ fn breaker(lag: &PipelineLag) -> Option<Finding> {
     };
     // This finding takes the place of the pause's.
     let pause = paused_by(lag).map_or_else(String::new, |by| {
-        let (paused, all) = (lag.paused_tasks(), lag.tasks);
+        let paused = lag.paused_tasks();
+        let all = lag.tasks;
         format!("; {paused} of {all} tasks are also paused by {by}")
     });
     let reason = format!(
@@ -333,8 +333,10 @@ fn paused_by(lag: &PipelineLag) -> Option<&str> {
 }
 
 fn paused(lag: &PipelineLag) -> Option<Finding> {
-    let (by, name) = (paused_by(lag)?, &lag.pipeline);
-    let (paused, all) = (lag.paused_tasks(), lag.tasks);
+    let by = paused_by(lag)?;
+    let name = &lag.pipeline;
+    let paused = lag.paused_tasks();
+    let all = lag.tasks;
     if paused == all {
         return Some(Finding {
             needs_person: false,

@@ -62,7 +62,9 @@ impl TenantSummary {
             names: names.unwrap_or_default(),
             top: stats.tenants.iter().map(row).collect(),
             is_full: stats.is_deferral_full,
-            pauses: (stats.tenants.iter())
+            pauses: stats
+                .tenants
+                .iter()
                 .filter_map(|(name, _)| {
                     Some((
                         name.to_string(),
@@ -128,7 +130,9 @@ impl Tenants {
             state: status.state.as_str(),
             deferred: status.deferred,
             failures: status.failures,
-            pause: (workers.clone()).find_map(|it| it.pauses.get(name.as_str()).cloned()),
+            pause: workers
+                .clone()
+                .find_map(|it| it.pauses.get(name.as_str()).cloned()),
             tenant: name,
         };
         let mut tenants = Self {
@@ -167,7 +171,9 @@ impl Tenants {
 
     /// The listed tenants that are paused and have deferred records, the largest backlog first.
     pub fn paused(&self) -> impl Iterator<Item = &TenantReport> {
-        (self.top.iter()).filter(|it| it.state == TenantState::Paused.as_str() && it.deferred > 0)
+        self.top
+            .iter()
+            .filter(|it| it.state == TenantState::Paused.as_str() && it.deferred > 0)
     }
 
     /// Removes the names that must not be served without a login.

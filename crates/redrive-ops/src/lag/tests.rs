@@ -34,12 +34,14 @@ fn after(steps: &str) -> World {
 
 #[test]
 fn every_timeline_has_its_states() {
-    let (mut count, mut wrong) = (0, Vec::new());
+    let mut count = 0;
+    let mut wrong = Vec::new();
     for timeline in include_str!("../../../../tests/cases/lag-timelines.txt")
         .split("\n\n")
         .filter(|text| !text.starts_with('#'))
     {
-        let ((name, lines), mut world) = (timeline.split_once('\n').unwrap(), World::new());
+        let (name, lines) = timeline.split_once('\n').unwrap();
+        let mut world = World::new();
         for (steps, expected) in lines.lines().map(|line| line.split_once(" => ").unwrap()) {
             world.play(steps);
             let lag = &world.lag;
@@ -48,10 +50,8 @@ fn every_timeline_has_its_states() {
                 .iter()
                 .map(|finding| finding.state.as_str())
                 .collect();
-            let (states, words) = (
-                format!("{} {}", states.join("+"), lag.exit_code),
-                format!("{}. {}", lag.reason, lag.next),
-            );
+            let states = format!("{} {}", states.join("+"), lag.exit_code);
+            let words = format!("{}. {}", lag.reason, lag.next);
             let (expected, said) = expected.split_once(": ").unwrap_or((expected, ""));
             wrong.extend(
                 (states != expected || !words.contains(said))
@@ -175,7 +175,8 @@ fn retention_risk_matches_the_test_vectors() {
     {
         let [late, age, kept] =
             ["due_lag_s", "oldest_age_s", "retention_s"].map(|name| case[name].as_f64().unwrap());
-        let (due, waiting) = (u64::from(late > 0.0), case["waiting"].as_u64().unwrap_or(0));
+        let due = u64::from(late > 0.0);
+        let waiting = case["waiting"].as_u64().unwrap_or(0);
         let numbers = LagNumbers {
             due,
             waiting,
@@ -184,7 +185,8 @@ fn retention_risk_matches_the_test_vectors() {
             ..LagNumbers::default()
         };
         let mut lag = after("wait 2").lag;
-        (lag.total, lag.lanes[0].partitions[0].numbers) = (Some(numbers), numbers);
+        lag.total = Some(numbers);
+        lag.lanes[0].partitions[0].numbers = numbers;
         lag.forecast = Some(Forecast {
             drain_seconds: case["drain_s"].as_u64(),
             ..Forecast::default()
@@ -208,10 +210,8 @@ fn a_revoked_task_loses_its_series_before_the_next_refresh() {
         2.0,
         vec![after("stop, write source 7 0, wait 2").lag],
     );
-    let (board, tasks) = (
-        HeartbeatCache::default(),
-        [(0, TaskHeartbeat::default())].into(),
-    );
+    let board = HeartbeatCache::default();
+    let tasks = [(0, TaskHeartbeat::default())].into();
     board.post(
         "pay/0/0",
         Arc::new(Heartbeat {
@@ -247,7 +247,8 @@ fn a_revoked_task_loses_its_series_before_the_next_refresh() {
 
 #[test]
 fn heartbeats_of_other_versions_are_read_and_invalid_ones_are_ignored() {
-    let (board, now) = (HeartbeatCache::default(), Monotonic::default());
+    let board = HeartbeatCache::default();
+    let now = Monotonic::default();
     board.ingest(
         b"pay/7/0",
         Some(br#"{"later":1,"tasks":{"3":{"restoring":true,"later":[]}}}"#),

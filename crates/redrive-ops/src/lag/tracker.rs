@@ -125,8 +125,10 @@ impl Tracker {
             ..
         } = sample;
         let mut lag = live_workers.report(pipeline, reading, now.wall);
-        (lag.pipeline, lag.group) = (pipeline.name.clone(), pipeline.group.clone());
-        (lag.at, lag.tasks) = (now.wall.as_millis(), reading.tasks().count());
+        lag.pipeline = pipeline.name.clone();
+        lag.group = pipeline.group.clone();
+        lag.at = now.wall.as_millis();
+        lag.tasks = reading.tasks().count();
         lag.return_to = pipeline.policy.return_to().map(ToString::to_string);
         let mut inputs = StateInputs {
             missing_subscription: self.subscription.missing.clone(),
@@ -168,7 +170,10 @@ impl Tracker {
             // One full partition of the input topic can hold up every source topic.
             let has_room = !inputs.is_halted
                 && reading.deferred.is_empty()
-                && (self.lanes.iter()).all(|(id, it)| id.lane != Lane::Source || !it.has_backlog);
+                && self
+                    .lanes
+                    .iter()
+                    .all(|(id, it)| id.lane != Lane::Source || !it.has_backlog);
             let (sources, uncopied) = self.sources.report(sample, has_room, &mut inputs).unzip();
             lag.sources = sources;
             if let Some((jobs, sources)) = lag.jobs.as_mut().zip(lag.sources.as_ref())
@@ -375,12 +380,14 @@ impl Tracker {
         let label = sample.pipeline.label_of(lane);
         let mut partitions = Vec::with_capacity(sample.reading.tasks().count());
         for (id, followed) in self.lanes.iter_mut().filter(|(id, _)| id.lane == lane) {
-            let (mut numbers, spans) = (followed.numbers(sample, *id), followed.spans);
+            let mut numbers = followed.numbers(sample, *id);
+            let spans = followed.spans;
             let backlog = backlogs.entry(id.partition).or_default();
             backlog.is_behind |= followed.has_backlog && numbers.due > 0 && lane != Lane::Control;
             match lane {
                 Lane::Source => {
-                    (backlog.source_end, backlog.source_due) = (Some(spans.stable), numbers.due);
+                    backlog.source_end = Some(spans.stable);
+                    backlog.source_due = numbers.due;
                     backlog.source_progress = Some(spans.progress());
                     backlog.is_out_of_order = sample.reading.format_2.contains(&id.partition);
                 }
@@ -475,7 +482,9 @@ impl Tracker {
 
 impl TrackedPartition {
     fn numbers(&mut self, sample: &PipelineSample<'_>, id: LaneId) -> LagNumbers {
-        let (now, head, first) = (sample.now, sample.head(id), self.first(sample, id));
+        let now = sample.now;
+        let head = sample.head(id);
+        let first = self.first(sample, id);
         self.first_due = first.as_ref().map(|first| first.due);
         // Only transaction markers and aborted records can precede a waiting record. They count as
         // waiting too.

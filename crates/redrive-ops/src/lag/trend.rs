@@ -95,7 +95,8 @@ impl Trend {
             .collect();
         let copying = uncopied.map(|it| (it, remember(&mut self.uncopied, (now, it), RATE_WINDOW)));
         let mut in_lanes = 0_u64;
-        let (mut all, mut behind) = (Forecast::default(), Vec::new());
+        let mut all = Forecast::default();
+        let mut behind = Vec::new();
         let mut calls = BTreeMap::new();
         for (pace, due) in paces.into_iter().zip(tasks.values()) {
             let Pace {
@@ -165,7 +166,8 @@ impl Trend {
         let (worker, news) = live_workers
             .owner(task)
             .filter(|(_, news)| !news.restoring)?;
-        let (reported_at, progress) = (Timestamp::from_millis(worker.at), news.progress);
+        let reported_at = Timestamp::from_millis(worker.at);
+        let progress = news.progress;
         let point = Point {
             source_end: due.source_end?,
             source_progress: due.source_progress?,

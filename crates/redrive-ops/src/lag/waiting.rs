@@ -84,7 +84,8 @@ impl WaitingCounter {
         scan: &Scan,
     ) -> Option<Vec<Timestamp>> {
         let topic = pipeline.topic_of(lane);
-        let (mut own, mut unread) = (BTreeMap::new(), Vec::new());
+        let mut own = BTreeMap::new();
+        let mut unread = Vec::new();
         for (LaneId { partition, .. }, range) in waiting.iter().filter(|(id, _)| id.lane == lane) {
             let known = self.partitions.remove(&(topic.clone(), *partition));
             let mut counted = known
@@ -127,7 +128,8 @@ impl WaitingCounter {
         let records = own.values().flat_map(|counted| &counted.records);
         let stamps = records.map(|(_, stamp)| *stamp).collect();
         self.partitions.retain(|(other, _), _| other != topic);
-        (self.partitions).extend(own.into_iter().map(|(at, it)| ((topic.clone(), at), it)));
+        self.partitions
+            .extend(own.into_iter().map(|(at, it)| ((topic.clone(), at), it)));
         is_read.then_some(stamps)
     }
 }

@@ -169,7 +169,9 @@ fn key_blocked(lag: &PipelineLag) -> Option<Warning> {
 fn source_trouble(lag: &PipelineLag) -> Option<Warning> {
     let sources = lag.sources.as_ref()?;
     let none = (sources.matched == 0).then(|| "no topic matches `sources`".to_owned());
-    let named = (sources.in_trouble().take(MAX_NAMED_TOPICS))
+    let named = sources
+        .in_trouble()
+        .take(MAX_NAMED_TOPICS)
         .map(|(topic, trouble)| format!("`{topic}` {}", trouble.text()));
     let more = sources.in_trouble().skip(MAX_NAMED_TOPICS).count();
     let more = (more > 0).then(|| format!("and {more} more"));

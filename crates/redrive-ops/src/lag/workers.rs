@@ -141,7 +141,9 @@ impl<'a> LiveWorkers<'a> {
         PipelineLag {
             evidence: Evidence::of(self.workers.values().copied()),
             departed_workers: self.departed.clone(),
-            rate_per_second: (self.workers.values())
+            rate_per_second: self
+                .workers
+                .values()
                 .map(|it| {
                     it.calls
                         .shares
@@ -273,10 +275,8 @@ impl<'a> LiveWorkers<'a> {
         reading: &OffsetSnapshot,
         id: LaneId,
     ) -> Option<(BlockedBy, String)> {
-        let (topic, tasks) = (
-            pipeline.topic_of(id.lane),
-            reading.partitions.get(&Lane::Source)?,
-        );
+        let topic = pipeline.topic_of(id.lane);
+        let tasks = reading.partitions.get(&Lane::Source)?;
         let by = unread(&pipeline.policy, id.lane);
         match (reading.partitions.get(&id.lane), reading.offsets.get(&id)) {
             (None, _) => Some((by?, format!("there is no topic `{topic}`"))),
@@ -299,10 +299,8 @@ impl<'a> LiveWorkers<'a> {
 fn together(mut all: Calls, one: Calls) -> Calls {
     for (share, used) in one.shares {
         let sum = all.shares.entry(share).or_default();
-        (sum.calls, sum.per_second) = (
-            sum.calls.saturating_add(used.calls),
-            sum.per_second + used.per_second,
-        );
+        sum.calls = sum.calls.saturating_add(used.calls);
+        sum.per_second += used.per_second;
     }
     Calls {
         rate: [all.rate, one.rate].into_iter().sum(),

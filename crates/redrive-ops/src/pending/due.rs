@@ -19,7 +19,8 @@ impl PendingRecords<'_> {
         filter: &Filter,
         limit: usize,
     ) -> Result<Vec<DeadLetter>, DlqError> {
-        let (source, policy) = (&self.client.pipeline.source, &self.client.pipeline.policy);
+        let source = &self.client.pipeline.source;
+        let policy = &self.client.pipeline.policy;
         let mut ranges = self.client.logs.ranges(source)?;
         let partitions: Vec<_> = ranges.iter().map(|range| range.partition).collect();
         let lane = policy.name_of(Lane::Source);
@@ -33,9 +34,13 @@ impl PendingRecords<'_> {
             let of_task = progress.get(&range.partition);
             range.from = of_task.map_or(range.from, |it| it.first_uncommitted().max(range.from));
         }
-        let (mut first, mut found) = (BTreeMap::new(), BTreeMap::<_, usize>::new());
+        let mut first = BTreeMap::new();
+        let mut found = BTreeMap::<_, usize>::new();
         self.client.logs.read_until(&ranges, |task, record| {
-            if (progress.get(&task)).is_none_or(|it| !it.is_committed(record.offset)) {
+            if progress
+                .get(&task)
+                .is_none_or(|it| !it.is_committed(record.offset))
+            {
                 let letter = DeadLetter::of_source(policy, task, record);
                 if !RecordReader::new(self.client).matches_record(filter, &letter) {
                     return ControlFlow::Continue(());

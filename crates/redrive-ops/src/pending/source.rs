@@ -52,28 +52,38 @@ impl<'a> DeferredSource<'a> {
         is_wanted: impl Fn(Partition, Offset) -> bool,
         mut each: impl FnMut(PendingRetry),
     ) -> Result<(), DlqError> {
-        let (client, source) = (self.client, &self.client.pipeline.source);
+        let client = self.client;
+        let source = &self.client.pipeline.source;
         let in_source = |task: Partition| {
             let bodies = self.tasks.get(&task).map(|it| it.deferred().bodies());
             let has_body = move |at: &Offset| bodies.is_some_and(|it| it.contains_key(at));
             let is_wanted = &is_wanted;
-            (self.offsets(task)).filter(move |at| !has_body(at) && is_wanted(task, *at))
+            self.offsets(task)
+                .filter(move |at| !has_body(at) && is_wanted(task, *at))
         };
-        if (self.tasks.keys()).all(|task| in_source(*task).next().is_none()) {
+        if self
+            .tasks
+            .keys()
+            .all(|task| in_source(*task).next().is_none())
+        {
             return Ok(());
         }
-        let (mut ranges, mut left) = (client.logs.ranges(source)?, BTreeMap::new());
+        let mut ranges = client.logs.ranges(source)?;
+        let mut left = BTreeMap::new();
         for range in &mut ranges {
             // Those outside the log are lost.
-            let (task, log) = (range.partition, range.from..range.to);
+            let task = range.partition;
+            let log = range.from..range.to;
             let offsets = in_source(task).filter(move |at| log.contains(at));
-            let (mut offsets, last) = (offsets.clone().peekable(), offsets.last());
+            let last = offsets.clone().last();
+            let mut offsets = offsets.peekable();
             range.from = offsets.peek().copied().unwrap_or(range.to);
             range.to = last.map_or(range.to, Offset::next);
             left.insert(task, offsets);
         }
         let config = PipelineConfig::of(&client.topology, &client.pipeline);
-        let (lane, mut versions) = (TopicName::new(SOURCE_LANE), Versions::empty(client));
+        let lane = TopicName::new(SOURCE_LANE);
+        let mut versions = Versions::empty(client);
         let mut pass_on = |task, record: Record, kind| {
             let mut letter = DeadLetter::of_source(&client.pipeline.policy, task, record);
             if kind == PendingKind::Deferred {
@@ -81,9 +91,9 @@ impl<'a> DeferredSource<'a> {
                 let ([event, ..], operation) =
                     versions.ids(&letter, &config.pipeline.policy.default_id);
                 let operation = operation.unwrap_or_else(|| event.clone());
-                (letter.record.headers).retain(|it| it.name != name::EVENT_ID);
+                letter.record.headers.retain(|it| it.name != name::EVENT_ID);
                 let ids = [(name::EVENT_ID, event), (name::OPERATION_ID, operation)];
-                (letter.record.headers).extend(ids.map(|(name, id)| Header {
+                letter.record.headers.extend(ids.map(|(name, id)| Header {
                     name,
                     value: Some(id),
                 }));
@@ -126,7 +136,11 @@ impl<'a> DeferredSource<'a> {
 
     /// The list has a record's tenant, so no record is decoded for it.
     fn offsets(&self, task: Partition) -> impl Iterator<Item = Offset> + Clone {
-        let records = (self.tasks.get(&task).into_iter()).flat_map(|it| it.deferred().iter());
+        let records = self
+            .tasks
+            .get(&task)
+            .into_iter()
+            .flat_map(|it| it.deferred().iter());
         records
             .filter(|it| self.tenant.is_none_or(|tenant| tenant == it.tenant))
             .map(|it| it.offset)

@@ -40,7 +40,8 @@ pub(super) fn scan(
     let tasks: BTreeSet<_> = last.keys().map(|(task, _)| *task).collect();
     ranges.retain(|range| tasks.contains(&range.partition));
     client.logs.read(&ranges, |task, entry| {
-        let (offset, stored_at) = (entry.offset, entry.timestamp);
+        let offset = entry.offset;
+        let stored_at = entry.timestamp;
         if let Some(position) = position_of(task, &entry)
             && last.get(&(task, position)) == Some(&offset)
             && let Some(record) = read_body(entry)
@@ -57,7 +58,9 @@ pub(super) fn scan(
                     offset: Section::number(position),
                 },
                 kind: PendingKind::Deferred,
-                due: (letter.parsed(&name::DUE)).map_or(stored_at, Timestamp::from_millis),
+                due: letter
+                    .parsed(&name::DUE)
+                    .map_or(stored_at, Timestamp::from_millis),
                 letter,
             });
         }

@@ -44,7 +44,10 @@ pub(super) fn refusal(snapshot: &StateSnapshot, pipeline: &Pipeline) -> Option<S
         )
     };
     let listed: String = tenants.iter().take(TOP_TENANTS).map(line).collect();
-    let more = (tenants.len().checked_sub(TOP_TENANTS).filter(|it| *it > 0))
+    let more = tenants
+        .len()
+        .checked_sub(TOP_TENANTS)
+        .filter(|it| *it > 0)
         .map(|more| format!("\n  and {more} more"))
         .unwrap_or_default();
     let tenant = format!("--pipeline {name} --tenant NAME");

@@ -145,7 +145,8 @@ impl Evidence {
         let attempt = copy.parsed::<u32>(&name::ATTEMPT).filter(|it| *it > 0);
         let failure = [
             attempt.map(|attempt| format!(" after attempt {attempt}")),
-            (copy.text(&name::REASON)).map(|reason| format!(": {} {reason}", copy.class())),
+            copy.text(&name::REASON)
+                .map(|reason| format!(": {} {reason}", copy.class())),
         ];
         let failure: String = failure.into_iter().flatten().collect();
         let what = match place {
@@ -155,7 +156,8 @@ impl Evidence {
                 self.retries.extend((!is_finished).then_some((at, due)));
                 if copy.text(&job::JOB).is_some() {
                     // The rest of the detail is the handler's text, which needs the masks.
-                    let failed = (copy.text(&name::DETAIL))
+                    let failed = copy
+                        .text(&name::DETAIL)
                         .filter(|it| it.starts_with(POLL_FAILED))
                         .and_then(|it| Some(format!("; {}", it.split_once(':')?.0)));
                     let what = format!("{IN_PROGRESS}{}", failed.unwrap_or_default());
@@ -261,7 +263,7 @@ impl Evidence {
         });
         self.timeline.sort_by_key(|entry| entry.at);
         // Every poll writes another copy.
-        (self.timeline)
+        self.timeline
             .dedup_by(|next, first| next.what.starts_with(IN_PROGRESS) && next.what == first.what);
         // The source timestamp is arbitrary, so that entry comes first.
         let written = id.origin.as_ref().map(|origin| TimelineEntry {
@@ -271,7 +273,11 @@ impl Evidence {
             detail: None,
         });
         TracedRecord {
-            source_topic: (id.origin.as_ref().map(|it| it.topic.to_string())).unwrap_or_default(),
+            source_topic: id
+                .origin
+                .as_ref()
+                .map(|it| it.topic.to_string())
+                .unwrap_or_default(),
             tenant: self.tenant,
             origin: id.origin.map(|origin| origin.to_string()),
             timeline: written.into_iter().chain(self.timeline).collect(),
@@ -281,7 +287,10 @@ impl Evidence {
     }
 
     fn unfinished(&self, now: Timestamp) -> Option<(Verdict, String)> {
-        let retries = (self.retries.iter()).filter(|(at, _)| Some(*at) > self.withdrawn);
+        let retries = self
+            .retries
+            .iter()
+            .filter(|(at, _)| Some(*at) > self.withdrawn);
         if let Some(blocker) = &self.held_behind {
             Some((Verdict::Held, format!("held behind {blocker}")))
         } else if let Some((at, due)) = retries.max() {
@@ -314,7 +323,9 @@ impl Evidence {
         now: Timestamp,
     ) -> Option<(Verdict, String)> {
         let dropped = |why: &str| Some((Verdict::Dropped, format!("dropped {why}")));
-        let is_open = (self.case.as_ref())
+        let is_open = self
+            .case
+            .as_ref()
             .is_some_and(|(_, case, _)| case.state.awaits_person() && !self.lacks_history);
         if self.output > self.dead && !is_open {
             return Some((success, word.to_owned()));
@@ -350,7 +361,8 @@ impl Evidence {
             | State::Cancelled
             | State::EvidenceLost => {
                 let note = note.as_ref().map(|note| format!(": {note}"));
-                let (state, note) = (case.in_words(now), note.unwrap_or_default());
+                let state = case.in_words(now);
+                let note = note.unwrap_or_default();
                 Some((Verdict::Dead, format!("dead letter {id}, {state}{note}")))
             }
         }
@@ -358,7 +370,10 @@ impl Evidence {
 
     /// Returns whether this is the latest known state.
     fn set_case(&mut self, id: &CaseId, case: &Case, note: Option<String>) -> bool {
-        let known = (self.case.as_ref()).map(|(id, case, _)| (id.number, case.version));
+        let known = self
+            .case
+            .as_ref()
+            .map(|(id, case, _)| (id.number, case.version));
         let is_latest = known <= Some((id.number, case.version));
         if is_latest {
             self.case = Some((id.clone(), case.clone(), note));

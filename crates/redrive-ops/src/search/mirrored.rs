@@ -24,7 +24,9 @@ pub(super) fn written_at(
     written: Timestamp,
 ) -> impl Iterator<Item = (&RecordId, &Evidence)> {
     let first = RecordId::without_origin(written);
-    (found.range(first..)).take_while(move |(id, _)| id.written == written)
+    found
+        .range(first..)
+        .take_while(move |(id, _)| id.written == written)
 }
 
 impl<'a> Mirrored<'a> {
@@ -46,7 +48,8 @@ impl<'a> Mirrored<'a> {
 
     /// The record of a wanted copy. Marks the other source records that it may belong to.
     pub(super) fn assign(&self, found: &mut Found, copy: &DeadLetter) -> RecordId {
-        let (owner, mut others) = (self.owner(found, copy), self.sources(found, &copy.record));
+        let owner = self.owner(found, copy);
+        let mut others = self.sources(found, &copy.record);
         if self.failover.trusts_origin(copy) {
             return owner;
         }
@@ -85,12 +88,16 @@ impl<'a> Mirrored<'a> {
             return id.is_named_in(step);
         }
         evidence.may_have_old_copy |= id.written == step.case.born
-            && (id.origin.iter()).any(|it| it.partition == step.id.origin.partition);
+            && id
+                .origin
+                .iter()
+                .any(|it| it.partition == step.id.origin.partition);
         false
     }
 
     fn owner(&self, found: &Found, copy: &DeadLetter) -> RecordId {
-        let (stored, sources) = (RecordId::of(copy), self.sources(found, &copy.record));
+        let stored = RecordId::of(copy);
+        let sources = self.sources(found, &copy.record);
         match sources.as_slice() {
             _ if self.failover.trusts_origin(copy) || sources.contains(&stored) => stored,
             [only] => only.clone(),

@@ -59,10 +59,16 @@ impl Progress {
 
 impl Snapshot {
     pub(super) fn take(client: &PipelineClient) -> Result<Self, DlqError> {
-        let (pipeline, policy, logs) = (&client.pipeline, &client.pipeline.policy, &client.logs);
+        let pipeline = &client.pipeline;
+        let policy = &client.pipeline.policy;
+        let logs = &client.logs;
         // A task commits offsets no later than its first state entry.
         let states = logs.bounds(&pipeline.state.name)?;
-        let has_run = |task| (states.iter()).any(|it| it.partition == task && it.to > Offset(0));
+        let has_run = |task| {
+            states
+                .iter()
+                .any(|it| it.partition == task && it.to > Offset(0))
+        };
         let source = Progress::of(client, &policy.name_of(Lane::Source), &pipeline.source)?;
         let replays = Progress::of(client, &policy.name_of(Lane::Replay), &pipeline.replay.name)?;
         let mut tiers = Vec::new();
@@ -73,15 +79,20 @@ impl Snapshot {
         let unusable = source
             .positions()
             .filter(|(range, next)| next.map_or(has_run(range.partition), |it| it > range.to));
-        let deleted = (tiers.iter().flat_map(|(_, progress)| progress.positions()))
+        let deleted = tiers
+            .iter()
+            .flat_map(|(_, progress)| progress.positions())
             .filter(|(range, next)| next.is_some_and(|next| next < range.from));
         let marks = logs.committed(&pipeline.source, source.committed.keys().copied())?;
         // Without a mark, another client has overwritten the count.
-        let may_have_deferred =
-            (marks.values()).any(|(_, mark)| mark.is_none_or(|it| it.deferred.is_some()));
-        let reported = (marks.into_iter())
+        let may_have_deferred = marks
+            .values()
+            .any(|(_, mark)| mark.is_none_or(|it| it.deferred.is_some()));
+        let reported = marks
+            .into_iter()
             .filter(|(_, (_, mark))| mark.is_some_and(|mark| mark.lost.is_some()));
-        let lossy = (deleted.map(|(range, _)| range.partition))
+        let lossy = deleted
+            .map(|(range, _)| range.partition)
             .chain(reported.map(|(partition, _)| partition));
         Ok(Self {
             unusable: unusable.map(|(range, _)| range.partition).collect(),
@@ -102,7 +113,8 @@ impl Snapshot {
         evidence: &Evidence,
         since: Option<Timestamp>,
     ) -> Option<Vec<&'static str>> {
-        let (pipeline, policy) = (&client.pipeline, &client.pipeline.policy);
+        let pipeline = &client.pipeline;
+        let policy = &client.pipeline.policy;
         let is_in = |tasks: &BTreeSet<_>| match (&policy.sources, evidence.task) {
             (None, _) => id.origin.iter().any(|it| tasks.contains(&it.partition)),
             (Some(_), Some(task)) => tasks.contains(&task),
@@ -160,7 +172,11 @@ impl Snapshot {
             ),
             (is_in(&self.lossy), "it is among the lost records"),
             (
-                (client.logs.hidden().iter()).any(|range| is_internal(&range.topic)),
+                client
+                    .logs
+                    .hidden()
+                    .iter()
+                    .any(|range| is_internal(&range.topic)),
                 "an open transaction hides its outcome",
             ),
         ];

@@ -55,7 +55,8 @@ impl Search<'_> {
         let original = original.map(|letter| {
             let mut offsets = names.iter().zip(&copier);
             let of_topic = offsets.find(|(name, _)| **name == letter.place.topic);
-            let is_ahead = (of_topic.and_then(|(_, it)| it.as_ref().ok()))
+            let is_ahead = of_topic
+                .and_then(|(_, it)| it.as_ref().ok())
                 .is_some_and(|it| !it.has_passed(letter.place.partition, letter.place.offset));
             (letter, is_ahead)
         });
@@ -139,7 +140,8 @@ impl Search<'_> {
 
     /// Reads the topic that the tasks read. `named` is the origin of a wanted copy.
     fn scan_source(&mut self, named: Option<&Origin>, progress: &Progress) -> Result<(), DlqError> {
-        let (client, compares_ids) = (self.client, self.compares_ids());
+        let client = self.client;
+        let compares_ids = self.compares_ids();
         each_record(
             client,
             &client.pipeline.source,
@@ -161,7 +163,8 @@ impl Search<'_> {
         sources: &Sources,
         progress: &Progress,
     ) -> Result<(), DlqError> {
-        let (client, origin) = (self.client, &original.place);
+        let client = self.client;
+        let origin = &original.place;
         let mut ranges = client.logs.ranges(&client.pipeline.source)?;
         let tasks = u32::try_from(ranges.len()).ok().and_then(NonZeroU32::new);
         let key = original.record.key.as_deref();
@@ -184,7 +187,8 @@ impl Search<'_> {
         topic: &TopicName,
         copier: &CopierOffsets,
     ) -> Result<(), DlqError> {
-        let (logs, compares_ids) = (&self.client.logs, self.compares_ids());
+        let logs = &self.client.logs;
+        let compares_ids = self.compares_ids();
         let mut ranges = logs.bounds(topic)?;
         if let Some(since) = self.since {
             ranges = logs.since(ranges, |_| since)?;
@@ -215,7 +219,8 @@ impl Search<'_> {
     }
 
     fn take_source(&mut self, task: Partition, record: Record, progress: &Progress) {
-        let (policy, written) = (&self.client.pipeline.policy, record.timestamp);
+        let policy = &self.client.pipeline.policy;
+        let written = record.timestamp;
         let letter = DeadLetter::of_source(policy, task, record);
         let Some(event_ids) = self.ids_if_wanted(&letter) else {
             return;
@@ -261,7 +266,9 @@ impl Search<'_> {
     }
 
     fn add_source(&mut self, letter: &DeadLetter, state: SourceState, event_ids: [Bytes; 3]) {
-        let fingerprints = (self.failover).map(|it| it.of_source(letter, &mut self.versions));
+        let fingerprints = self
+            .failover
+            .map(|it| it.of_source(letter, &mut self.versions));
         self.add_record(RecordId::of(letter), letter, |evidence| {
             if let Some(fingerprints) = fingerprints {
                 evidence.key = letter.record.key.as_deref().map(Bytes::copy_from_slice);

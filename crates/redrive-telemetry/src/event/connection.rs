@@ -14,7 +14,8 @@ pub struct OutsideGroup<'a> {
 
 impl TelemetryEvent for OutsideGroup<'_> {
     fn tell(self, t: &Telemetry) {
-        let (pipeline, worker) = (&t.pipeline, t.worker);
+        let pipeline = &t.pipeline;
+        let worker = t.worker;
         match self.detail {
             Some(detail) => error!(pipeline, worker, detail, "worker is not in its group"),
             None => info!(pipeline, worker, "worker is joining its group again"),

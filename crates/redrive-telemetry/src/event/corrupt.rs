@@ -30,7 +30,10 @@ impl TelemetryEvent for CorruptBatch<'_> {
             now,
         } = self;
         t.advance(now);
-        let (pipeline, worker, part, lane) = (&t.pipeline, t.worker, lane.part(), t.label_of(lane));
+        let pipeline = &t.pipeline;
+        let worker = t.worker;
+        let part = lane.part();
+        let lane = t.label_of(lane);
         if let Some(detail) = detail {
             t.blocked_clock().block(part, by, &[partition]);
             error!(pipeline, worker, %partition, lane, detail, "corrupt record batch; the partition is not read further");

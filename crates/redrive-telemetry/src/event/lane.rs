@@ -24,7 +24,9 @@ pub struct LaneTopicDeleted {
 impl TelemetryEvent for LaneTopicDeleted {
     fn tell(self, t: &Telemetry) {
         t.advance(self.now);
-        let (pipeline, worker, lane) = (&t.pipeline, t.worker, t.label_of(self.lane));
+        let pipeline = &t.pipeline;
+        let worker = t.worker;
+        let lane = t.label_of(self.lane);
         let Some(by) = self.blocks else {
             info!(
                 pipeline,

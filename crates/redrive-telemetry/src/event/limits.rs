@@ -25,7 +25,9 @@ pub struct StatsSampled<'a> {
 
 impl TelemetryEvent for StatsSampled<'_> {
     fn tell(self, t: &Telemetry) {
-        let (stats, families, worker) = (self.stats, t.metrics.families(), t.worker.to_string());
+        let stats = self.stats;
+        let families = t.metrics.families();
+        let worker = t.worker.to_string();
         let labels @ [pipeline, worker] = [t.pipeline.as_str(), &worker];
         for (definition, family) in GAUGES.iter().zip(&families.gauges) {
             if let Some(value) = (definition.value)(&stats.gauges) {
@@ -53,7 +55,9 @@ pub struct WorkerSampled<'a>(pub &'a WorkerStatus);
 
 impl TelemetryEvent for WorkerSampled<'_> {
     fn tell(self, t: &Telemetry) {
-        let (Self(status), families, worker) = (self, t.metrics.families(), t.worker.to_string());
+        let Self(status) = self;
+        let families = t.metrics.families();
+        let worker = t.worker.to_string();
         let labels @ [pipeline, worker] = [t.pipeline.as_str(), &worker];
         for state in BreakerState::ALL {
             let gauge = families
@@ -192,8 +196,9 @@ mod tests {
         };
         status.calls.retry = 4;
         assert_eq!(after(&status), "1 0 4 2.5 3");
-        (status.breaker, status.calls.retry, status.rate) =
-            (BreakerState::Open(Trip::Flood), 9, None);
+        status.breaker = BreakerState::Open(Trip::Flood);
+        status.calls.retry = 9;
+        status.rate = None;
         assert_eq!(after(&status), "0 1 9 - 3");
     }
 }

@@ -60,7 +60,9 @@ impl TelemetryEvent for PartitionsAdded {
         t.advance(self.now);
         t.blocked_clock()
             .unblock(Part::Records, BlockedBy::Partitions, &[self.partition]);
-        let (pipeline, worker, partition) = (&t.pipeline, t.worker, self.partition);
+        let pipeline = &t.pipeline;
+        let worker = t.worker;
+        let partition = self.partition;
         info!(pipeline, worker, %partition, "the internal topics have as many partitions as the source: task resumed");
     }
 }

@@ -30,7 +30,9 @@ impl TelemetryEvent for SchemasAwaited<'_> {
         t.advance(now);
         t.blocked_clock()
             .block(Part::Records, BlockedBy::Registry, partitions);
-        let (pipeline, worker, partitions) = (&t.pipeline, t.worker, super::Partitions(partitions));
+        let pipeline = &t.pipeline;
+        let worker = t.worker;
+        let partitions = super::Partitions(partitions);
         warn!(pipeline, worker, %partitions, detail, "tasks wait for the schema registry; retrying");
     }
 }
@@ -49,8 +51,9 @@ impl TelemetryEvent for SchemasResolved<'_> {
         t.advance(self.now);
         t.blocked_clock()
             .unblock(Part::Records, BlockedBy::Registry, self.partitions);
-        let (pipeline, worker, partitions) =
-            (&t.pipeline, t.worker, super::Partitions(self.partitions));
+        let pipeline = &t.pipeline;
+        let worker = t.worker;
+        let partitions = super::Partitions(self.partitions);
         info!(pipeline, worker, %partitions, "tasks no longer wait for the schema registry");
     }
 }

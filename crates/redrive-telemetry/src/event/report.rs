@@ -313,7 +313,8 @@ fn log_reply(t: &Telemetry, partition: Partition, reply: &Reply, now: Monotonic)
     } = reply;
     // A bulk request has one of these for each record, and the audit topic has them all.
     if matches!(trace, Trace::Case(_) | Trace::Withdrawn(_)) {
-        let (pipeline, detail) = (&t.pipeline, &answer.message);
+        let pipeline = &t.pipeline;
+        let detail = &answer.message;
         let excess = t
             .changes
             .lock()

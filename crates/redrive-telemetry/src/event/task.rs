@@ -50,7 +50,8 @@ impl TelemetryEvent for RebalanceSeen<'_> {
             .rebalances
             .with_label_values(&[&t.pipeline, self.kind.as_str()])
             .inc();
-        let (kind, partitions) = (self.kind.as_str(), Partitions(self.partitions));
+        let kind = self.kind.as_str();
+        let partitions = Partitions(self.partitions);
         match self.kind {
             Rebalance::Assigned | Rebalance::Revoked => {
                 info!(pipeline = t.pipeline, worker = t.worker, kind, %partitions, "rebalance");

@@ -23,7 +23,8 @@ impl TelemetryEvent for TransactionEnded<'_> {
     fn tell(self, t: &Telemetry) {
         let series = &t.series.transactions;
         series.seconds.observe(self.took.as_secs_f64());
-        let (records, took) = (self.records, self.took);
+        let records = self.records;
+        let took = self.took;
         match self.result {
             TransactionResult::Committed => {
                 series.committed.inc();

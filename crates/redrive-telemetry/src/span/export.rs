@@ -145,7 +145,8 @@ struct CountingExporter<E> {
 
 impl<E: SpanExporter> SpanExporter for CountingExporter<E> {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
-        let (stats, count) = (&self.stats, batch.len());
+        let stats = &self.stats;
+        let count = batch.len();
         let result = self.exporter.export(batch).await;
         stats.waiting.fetch_sub(count, Relaxed);
         stats.failing.store(result.is_err(), Relaxed);
@@ -162,10 +163,8 @@ impl<E: SpanExporter> SpanExporter for CountingExporter<E> {
 
 impl<E> CountingExporter<E> {
     fn warn_of_loss(&self, result: &OTelSdkResult) {
-        let (now, lost) = (
-            (self.now)(),
-            self.stats.failed.get() + self.stats.dropped.get(),
-        );
+        let now = (self.now)();
+        let lost = self.stats.failed.get() + self.stats.dropped.get();
         let mut warned_at = self
             .warned_at
             .lock()

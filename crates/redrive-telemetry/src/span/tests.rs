@@ -36,9 +36,8 @@ fn rig(keys: &str, (sender, spans): (Sender<SpanData>, Receiver<SpanData>)) -> R
         include_str!("../../../../topology/minimal.toml")
     );
     let mut topology = Topology::compile(&text, "f", &Process).unwrap();
-    let (metrics, now) = (Metrics::new("shop"), || {
-        UNIX_EPOCH + Duration::from_secs(1_700_000_000)
-    });
+    let metrics = Metrics::new("shop");
+    let now = || UNIX_EPOCH + Duration::from_secs(1_700_000_000);
     let export = SpanExport::start(
         ChannelExporter(sender),
         &topology.tracing.unwrap(),
@@ -55,7 +54,9 @@ fn rig(keys: &str, (sender, spans): (Sender<SpanData>, Receiver<SpanData>)) -> R
 
 /// Builds a delivery whose trace context has `flags`, or that has no trace context.
 fn delivery(offset: i64, flags: Option<u8>) -> HandlerCall {
-    let (partition, offset, mut foreign) = (Partition(0), Offset(offset), Vec::new());
+    let partition = Partition(0);
+    let offset = Offset(offset);
+    let mut foreign = Vec::new();
     if let Some(flags) = flags {
         TraceContext {
             trace_id: 7,
@@ -158,7 +159,8 @@ fn an_abandoned_call_has_a_span_that_is_flushed_on_shutdown() {
 #[test]
 fn a_span_marks_a_tombstone_and_has_the_offset_under_both_names() {
     for value in [None, Some(""), Some("v")] {
-        let (rig, mut call) = (rig("", unbounded()), delivery(42, None));
+        let rig = rig("", unbounded());
+        let mut call = delivery(42, None);
         Arc::make_mut(&mut call.envelope).value = value.map(Into::into);
         drop(rig.tracer.begin(CallKind::Execution, &mut call));
         drop(rig.export);

@@ -28,7 +28,11 @@ impl Rules {
         for (place, placed) in self.list.iter().enumerate() {
             let has_no_code =
                 matches!(&pipeline.handler, HandlerSpec::Http(http) if http.code.is_none());
-            let mut codes = (placed.rule.when.code.iter())
+            let mut codes = placed
+                .rule
+                .when
+                .code
+                .iter()
                 .filter(|_| pipeline.policy.consumer.is_some() && !self.inherited)
                 .filter(|code| code.parse::<ReasonName>().is_err());
             if let Some((code, reason)) = codes.find_map(|it| Some((it, reason_for(it)?))) {
@@ -62,7 +66,8 @@ impl Rules {
         place: usize,
         rule: &Rule,
     ) -> Option<(String, &'static str)> {
-        let (mut absent, mut lines) = (None, BTreeSet::new());
+        let mut absent = None;
+        let mut lines = BTreeSet::new();
         for sample in samples(&rule.when) {
             if let Some(hint) = cannot_happen(pipeline, rule, &sample) {
                 absent = Some(hint);

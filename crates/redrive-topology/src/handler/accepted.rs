@@ -46,7 +46,9 @@ pub(crate) fn read(
     }
     let section = http.section_unless_off(parser, "accepted", ACCEPTED)?;
     let waits = "an open job waits in the first tier for its next poll";
-    (context.retry).need_tier(parser, Code::NeedsTiers, "accepted", waits);
+    context
+        .retry
+        .need_tier(parser, Code::NeedsTiers, "accepted", waits);
 
     let workers = pipeline.open_section(parser, "workers");
     let is_in_partition_order = workers.field(COMMIT_ORDER.name()).is_some()
@@ -118,7 +120,8 @@ fn poll(
     if resolved.text.trim().eq_ignore_ascii_case("location") {
         return Ok(None);
     }
-    let (own, is_path) = (origin(&context.handler.url), resolved.text.starts_with('/'));
+    let own = origin(&context.handler.url);
+    let is_path = resolved.text.starts_with('/');
     if is_path {
         resolved.text.insert_str(0, own);
     } else if nearest(&resolved.text.to_ascii_lowercase(), ["location"]).is_some() {

@@ -92,7 +92,9 @@ fn template(
         let hint = "a record can fill only the path and the query";
         return Err(refuse("a placeholder in its host", hint));
     }
-    let (mut literals, mut placeholders, mut rest) = (Vec::new(), Vec::new(), url.text.as_str());
+    let mut literals = Vec::new();
+    let mut placeholders = Vec::new();
+    let mut rest = url.text.as_str();
     while let Some((literal, after)) = rest.split_once('{') {
         let (name, after) = after
             .split_once('}')

@@ -78,7 +78,8 @@ fn statuses(
     section: &Section<'_>,
     setting: &NumberKey<&[u16]>,
 ) -> Vec<ListedStatus> {
-    let (list, default) = (setting.name(), setting.default_in(parser.edition));
+    let list = setting.name();
+    let default = setting.default_in(parser.edition);
     let Some(field) = section.field(list) else {
         return default
             .iter()

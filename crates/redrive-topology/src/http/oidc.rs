@@ -23,7 +23,8 @@ pub(super) fn read(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Oidc> 
         let given = section.field(key).map(|field| field.string(parser));
         given.unwrap_or_else(|| Ok(default.to_owned()))
     };
-    let (name_claim, role_claim) = (claim("name-claim", "email"), claim("role-claim", "groups"));
+    let name_claim = claim("name-claim", "email");
+    let role_claim = claim("role-claim", "groups");
     let roles = section
         .required(parser, "roles", ROLES_EXAMPLE)
         .and_then(|field| roles(parser, &field));

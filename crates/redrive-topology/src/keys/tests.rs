@@ -125,7 +125,8 @@ fn render_table(table: TableKeys, header: &str, anchors: &Anchors<'_>) -> String
 }
 
 fn render_page(page: &str) -> String {
-    let (tables, anchors) = (all_tables(), anchors(page));
+    let tables = all_tables();
+    let anchors = anchors(page);
     let mut text = String::new();
     let mut lines = page.lines().peekable();
     while let Some(line) = lines.next() {
@@ -192,7 +193,8 @@ fn the_defaults_of_the_core_types_are_those_of_edition_1() {
     use crate::holding::{HELD_BYTES, HELD_PER_KEY};
 
     let one = crate::model::Edition::One;
-    let (policy, held) = (DeadLetterPolicy::default(), HeldBounds::default());
+    let policy = DeadLetterPolicy::default();
+    let held = HeldBounds::default();
     assert_eq!(RETENTION.default_in(one), policy.retention);
     assert_eq!(ALLOW_EDIT.default_in(one), policy.allow_edit);
     assert_eq!(MAX_REPLAYS.default_in(one), policy.max_replays);

@@ -26,7 +26,8 @@ impl LostSetting {
 
 /// Builds the topology that runs, in which each pipeline has its settings from the file.
 pub fn reconcile(topology: &Topology) -> Result<model::Topology, LostSetting> {
-    let (mut removed, mut added) = (topology.settings.clone(), Vec::new());
+    let mut removed = topology.settings.clone();
+    let mut added = Vec::new();
     for pipeline in &topology.pipelines {
         match compiled(topology, pipeline) {
             Some(compiled) => drop(removed.remove(&compiled.pipeline.name)),
@@ -111,7 +112,8 @@ pub fn config_of(topology: &Topology, pipeline: &Pipeline) -> PipelineConfig {
         follow_url(&mut config, &compiled.pipeline, topology);
         // Only an HTTP handler can open a job.
         if !matches!(config.pipeline.handler, HandlerSpec::Http(_)) {
-            (config.accepted, config.pipeline.policy.jobs) = (None, None);
+            config.accepted = None;
+            config.pipeline.policy.jobs = None;
         }
         // Copies of one pipeline must not share idempotency keys.
         if let DefaultId::Unique { scope } | DefaultId::Content { scope } =
@@ -202,7 +204,8 @@ fn follow_url(config: &mut PipelineConfig, compiled: &model::Pipeline, topology:
     else {
         return;
     };
-    let (old, new) = (origin(&old.url), origin(&new.url));
+    let old = origin(&old.url);
+    let new = origin(&new.url);
     for route in config
         .http
         .routes

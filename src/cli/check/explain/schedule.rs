@@ -60,7 +60,8 @@ impl FailurePath {
             call: &query.call,
             results,
         };
-        let (mut attempt, mut at) = (query.attempt, query.elapsed);
+        let mut attempt = query.attempt;
+        let mut at = query.elapsed;
         let (first, _) = scenario.run(attempt, at)?;
         let in_place = &config.pipeline.policy.in_place;
         let calls = in_place
@@ -158,10 +159,12 @@ impl FailurePath {
 /// Returns the first positive number for which `holds` is false, by exponential search. A step can
 /// repeat too often to simulate each one.
 fn count_while(mut holds: impl FnMut(u32) -> Result<bool>) -> Result<u32> {
-    let (mut last, mut stride) = (0, 1);
+    let mut last = 0;
+    let mut stride = 1;
     while stride > 0 && last < u32::MAX / 4 {
         if holds(last + stride)? {
-            (last, stride) = (last + stride, stride * 2);
+            last += stride;
+            stride *= 2;
         } else {
             stride /= 2;
         }
@@ -223,7 +226,8 @@ impl Scenario<'_> {
 
     /// A retry copy that is due for `attempt`.
     fn record(&self, attempt: u32, now: Timestamp) -> Record {
-        let (class, reason) = (Class::Transient, Reason::Connect);
+        let class = Class::Transient;
+        let reason = Reason::Connect;
         let mut envelope = Arc::unwrap_or_clone(Delivery::builder().build().envelope);
         envelope.life = RetryState {
             attempt: attempt - 1,

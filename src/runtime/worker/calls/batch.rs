@@ -33,7 +33,10 @@ pub(super) struct RunningBatch {
 impl Execution {
     fn redactor(&self, mask: &Mask) -> Redactor {
         let envelope = &self.delivery.envelope;
-        let decoded = (self.encoder.as_ref()).and_then(|it| it.redactor(&envelope.foreign));
+        let decoded = self
+            .encoder
+            .as_ref()
+            .and_then(|it| it.redactor(&envelope.foreign));
         decoded.unwrap_or_else(|| Redactor::for_envelope(envelope, mask))
     }
 }
@@ -45,7 +48,8 @@ impl HandlerCalls {
             .iter()
             .map(|(delivery, _)| delivery.id.partition)
             .collect();
-        let (mut members, mut outcomes) = (Vec::new(), Vec::with_capacity(records.len()));
+        let mut members = Vec::new();
+        let mut outcomes = Vec::with_capacity(records.len());
         let mut excluded = Vec::new();
         let began = self.recorder.clock.mono();
         for (delivery, prepared) in records {
@@ -57,8 +61,10 @@ impl HandlerCalls {
                 }
             }
         }
-        let (handler, messages) = (self.handler.clone(), self.messages.clone());
-        let (recorder, mask) = (self.recorder.clone(), Arc::clone(&self.mask));
+        let handler = self.handler.clone();
+        let messages = self.messages.clone();
+        let recorder = self.recorder.clone();
+        let mask = Arc::clone(&self.mask);
         let (cancel, cancelled) = oneshot::channel();
         self.runtime.spawn(async move {
             let _abort = AbortOnPanic;

@@ -103,7 +103,8 @@ impl HttpThread {
     }
 
     pub(super) fn cancel(&mut self, partition: Partition) {
-        (self.queued).retain(|execution| execution.delivery.id.partition != partition);
+        self.queued
+            .retain(|execution| execution.delivery.id.partition != partition);
         self.send(Command::Cancel(partition));
     }
 
@@ -174,7 +175,8 @@ impl Calls {
                 Some(Command::Stop) | None => return Poll::Ready(ControlFlow::Break(())),
             }
         }
-        let (mut outcomes, now) = (Vec::new(), self.recorder.clock.mono());
+        let mut outcomes = Vec::new();
+        let now = self.recorder.clock.mono();
         for execution in self.waiting.drain(..self.waiting.len().min(GROUP)) {
             // The process was frozen since the worker checked that it owns the task.
             if now.since(execution.began) > self.timeout {
@@ -204,7 +206,9 @@ impl Calls {
         let stays = |it: &Execution| it.delivery.id.partition != partition;
         self.waiting.retain(stays);
         let all = std::mem::take(&mut self.running).into_iter();
-        self.running = (all.filter(|call| call.execution.as_ref().is_some_and(stays))).collect();
+        self.running = all
+            .filter(|call| call.execution.as_ref().is_some_and(stays))
+            .collect();
     }
 }
 

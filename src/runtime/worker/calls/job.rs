@@ -23,8 +23,11 @@ impl HandlerCalls {
         poll: Option<JobLocation>,
         encoder: Option<Box<OutputEncoder>>,
     ) {
-        let (id, clock, is_poll) = (delivery.id, self.recorder.clock, poll.is_some());
-        let (messages, telemetry) = (self.messages.clone(), Arc::clone(&self.recorder.telemetry));
+        let id = delivery.id;
+        let clock = self.recorder.clock;
+        let is_poll = poll.is_some();
+        let messages = self.messages.clone();
+        let telemetry = Arc::clone(&self.recorder.telemetry);
         let span = if is_poll {
             self.span(CallKind::Verification, &mut delivery)
         } else {

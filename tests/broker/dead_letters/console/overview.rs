@@ -59,8 +59,9 @@ fn start_traffic(source: String) -> Sender<()> {
                 let is_noise = number.is_multiple_of(50);
                 order(number, tenant, if is_noise { "noise" } else { "plain" })
             });
-            let records =
-                (orders.iter()).map(|(key, value)| (Some(key.as_bytes()), Some(value.as_bytes())));
+            let records = orders
+                .iter()
+                .map(|(key, value)| (Some(key.as_bytes()), Some(value.as_bytes())));
             Kafka::shared().produce(&source, None, &Vec::from_iter(records));
         }
     });
@@ -80,7 +81,9 @@ struct Shop {
 
 impl Shop {
     fn open() -> Self {
-        let (kafka, port, handler) = (Kafka::shared(), AdminPort::new(), serve(respond));
+        let kafka = Kafka::shared();
+        let port = AdminPort::new();
+        let handler = serve(respond);
         let draft = TopologyBuilder::new(kafka, 2)
             .http_with(&handler.url, "30s", &[])
             .tiers(&["1s", "2s", "30m"])
@@ -274,7 +277,8 @@ fn a_killed_worker_is_named_and_shown_with_its_last_heartbeat() {
     let mut shop = Shop::open();
     eventually("the first worker has tasks", || shop.workers().len() == 1);
     shop.capture("empty", &[]);
-    let (first, second) = (shop.workers(), Binary::run(&shop.text, 1));
+    let first = shop.workers();
+    let second = Binary::run(&shop.text, 1);
     let mut name = None;
     eventually("the second worker has a task", || {
         name = shop.workers().difference(&first).next().cloned();

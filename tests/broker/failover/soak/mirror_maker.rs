@@ -42,7 +42,8 @@ impl MirrorMaker {
     }
 
     pub(super) fn only(lagging: Lagging, from: &Site, to: &Site) -> Self {
-        let (properties, topics) = (documented(from, to), lagging.pattern());
+        let properties = documented(from, to);
+        let topics = lagging.pattern();
         let properties = format!("{properties}main->standby.topics = {topics}\n");
         // Under the same name for the first cluster, both processes would share one configuration.
         Self::start(&properties.replace("main", "lagging"))

@@ -92,7 +92,9 @@ impl Call {
             pipeline: pipeline.to_owned(),
             order: Order::read(&request.body),
             idempotency_key: request.header("idempotency-key").unwrap().to_owned(),
-            guard_version: (request.header("redrive-version")).map(|it| it.parse().unwrap()),
+            guard_version: request
+                .header("redrive-version")
+                .map(|it| it.parse().unwrap()),
             // One call in five fails, but never the last attempt.
             succeeds: attempt > 2 || !hasher.finish().is_multiple_of(5),
         }
@@ -119,7 +121,8 @@ impl Site {
                 (false, _) => answer(500, &[], &output),
             })
         }));
-        let (bootstrap, url) = (kafka.bootstrap(), &handler.url);
+        let bootstrap = kafka.bootstrap();
+        let url = &handler.url;
         let mut text = format!(
             r#"edition = 2
                app = "shop"

@@ -22,7 +22,8 @@ pub(super) struct Database {
 
 impl Database {
     pub(super) fn empty(kind: &'static str) -> Self {
-        let (mut server, mut port) = (Script::run("debezium", ["serve", kind]), String::new());
+        let mut server = Script::run("debezium", ["serve", kind]);
+        let mut port = String::new();
         BufReader::new(server.child.stdout.take().unwrap())
             .read_line(&mut port)
             .unwrap();
@@ -114,7 +115,8 @@ impl<'a> Connector<'a> {
 
     /// `db` at the start of a value stands for the replica's prefix.
     pub(super) fn with_settings(database: &'a Database, replica: &Replica, settings: &str) -> Self {
-        let (kafka, offsets) = (Kafka::shared(), TempDir::new().unwrap());
+        let kafka = Kafka::shared();
+        let offsets = TempDir::new().unwrap();
         let signals = format!("{}.public.signals", replica.prefix);
         kafka.create(&signals, 1, &[]);
         let settings = settings.replace("=db", &format!("={}", replica.prefix));

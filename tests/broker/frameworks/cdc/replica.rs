@@ -55,7 +55,8 @@ impl Replica {
     }
 
     fn run(pipelines: &str, tiers: &str, partitions: i32) -> Self {
-        let (kafka, probes) = (Kafka::shared(), Probes::on_free_port());
+        let kafka = Kafka::shared();
+        let probes = Probes::on_free_port();
         let prefix = kafka.name("db").replace('-', "");
         let mut service = App::new(Framework::ExpressRest, Duration::from_millis(5));
         service.start();
@@ -133,7 +134,8 @@ impl Replica {
                     &[&pipeline, "result=\"stale\""],
                 )
             };
-            let (before, mut records) = (stale(), Kafka::shared().read(source.as_str()));
+            let before = stale();
+            let mut records = Kafka::shared().read(source.as_str());
             records.retain(|record| record.partition == partition);
             let range = format!("{source}/{partition}/0-{}", records.len() / 2);
             let arguments = [

@@ -124,7 +124,8 @@ fn three_tables_on_one_topic_end_equal() {
     let _connector = repeat_changes(&database, connector);
     replica.await_rows("a kill of the connector", &database.rows());
 
-    let (changes, rows) = (replica.changes(), database.rows());
+    let changes = replica.changes();
+    let rows = database.rows();
     assert_every_situation(&changes);
     replica.finish(&rows);
     #[expect(clippy::disallowed_methods, reason = "a switch of this test")]
@@ -166,7 +167,8 @@ fn write_during_the_snapshot<'a>(
         ))
     };
     let commit = |id| database.query(&format!("COMMIT PREPARED '{id}'"));
-    let (mut open, mut next) = (1, 2);
+    let mut open = 1;
+    let mut next = 2;
     begin(open);
     let connector = Connector::start(database, replica, layout);
     eventually("the replication slot exists", || {
@@ -175,7 +177,7 @@ fn write_during_the_snapshot<'a>(
         {
             begin(next);
             commit(open);
-            (open, next) = (next, open);
+            std::mem::swap(&mut open, &mut next);
         }
         database.has("pg_replication_slots WHERE confirmed_flush_lsn IS NOT NULL")
     });

@@ -50,7 +50,8 @@ pub(super) struct Recording {
 impl Recording {
     pub(super) fn load() -> Self {
         let text = fs::read_to_string(repository_path(RECORDING)).unwrap();
-        let (mut recording, mut schemas) = (Self::default(), Vec::new());
+        let mut recording = Self::default();
+        let mut schemas = Vec::new();
         for line in text.lines() {
             let expand = |part: &str| {
                 let (index, payload) = part.split_once(' ').unwrap();
@@ -75,10 +76,12 @@ impl Recording {
     }
 
     pub(super) fn save(&self) {
-        let (mut lines, mut schemas) = (Vec::new(), BTreeMap::new());
+        let mut lines = Vec::new();
+        let mut schemas = BTreeMap::new();
         for change in &self.changes {
             let mut shorten = |part| {
-                let ((schema, payload), next) = (split(part), schemas.len());
+                let (schema, payload) = split(part);
+                let next = schemas.len();
                 let index = schemas.entry(schema).or_insert_with(|| {
                     lines.push(format!("schema\t{schema}\n"));
                     next
@@ -114,10 +117,12 @@ fn count_situations(changes: &[Change]) -> BTreeMap<&'static str, usize> {
     let events: Vec<_> = changes.iter().map(Change::event).collect();
     let deletes = events.iter().filter(|event| event["op"] == "d");
     let deletes: BTreeSet<_> = deletes.map(lsn).collect();
-    let (mut counts, mut by_key) = (BTreeMap::new(), BTreeMap::<_, Vec<&Value>>::new());
+    let mut counts = BTreeMap::new();
+    let mut by_key = BTreeMap::<_, Vec<&Value>>::new();
     for (change, event) in changes.iter().zip(&events) {
         let earlier = by_key.entry(&change.key).or_default();
-        let (is_insert, is_update) = (event["op"] == "c", event["op"] == "u");
+        let is_insert = event["op"] == "c";
+        let is_update = event["op"] == "u";
         let is_deleted = earlier.last().is_some_and(|last| last.is_null());
         let is_repeat = lsn(event).is_some()
             && earlier.iter().any(|other| {

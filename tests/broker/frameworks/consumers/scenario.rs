@@ -107,8 +107,10 @@ impl Shop {
         for topic in consumer.failure_topics() {
             kafka.create(topic, consumer.failure_partitions(), &append_time);
         }
-        let (bootstrap, sources) = (kafka.bootstrap(), consumer.failure_topics());
-        let (group, tiers) = (consumer.group(), TIERS_MS.map(|delay| format!("{delay}ms")));
+        let bootstrap = kafka.bootstrap();
+        let sources = consumer.failure_topics();
+        let group = consumer.group();
+        let tiers = TIERS_MS.map(|delay| format!("{delay}ms"));
         let text = format!(
             r#"edition = 2
 app = "shop"
@@ -138,7 +140,8 @@ handler.consumer = {{ group = "{group}", return-to = "{RETURNS}" }}
 
     /// Kills redrive on either side of a commit, also of one that returns records.
     fn send_under_kills(&mut self) {
-        let (mut rounds, mut has_aborted_a_return) = (0, false);
+        let mut rounds = 0;
+        let mut has_aborted_a_return = false;
         while rounds < 2 * size::repetitions() || !has_aborted_a_return {
             assert!(rounds < 10, "no kill has interrupted a return");
             let before = self.uncommitted_returns();
@@ -210,7 +213,8 @@ handler.consumer = {{ group = "{group}", return-to = "{RETURNS}" }}
         let topics = self.consumer.failure_topics().iter();
         let failures: Vec<_> = topics.flat_map(|topic| self.kafka.read(topic)).collect();
         for number in 0..self.sent {
-            let (failures, returns) = (of_order(&failures, number), of_order(&returns, number));
+            let failures = of_order(&failures, number);
+            let returns = of_order(&returns, number);
             let expected = match Plan::of(number) {
                 Plan::Good => (0, 0),
                 Plan::Flaky => (1, 1),
@@ -250,7 +254,8 @@ handler.consumer = {{ group = "{group}", return-to = "{RETURNS}" }}
         config.set("auto.offset.reset", "earliest");
         let shipping: BaseConsumer = config.create().unwrap();
         shipping.subscribe(&[ORDERS]).unwrap();
-        let (mut keys, mut ends) = (Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut ends = 0;
         // A poll that serves a rebalance returns nothing.
         eventually("the other group has read every partition", || {
             for polled in std::iter::from_fn(|| shipping.poll(Duration::from_millis(100))) {

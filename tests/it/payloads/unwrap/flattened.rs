@@ -61,10 +61,8 @@ fn a_row_that_is_not_deleted_is_unchanged() {
 #[test]
 fn a_rewritten_delete_in_avro_is_delivered_as_a_tombstone() {
     for (kind, flag) in [("string", counted("true")), ("boolean", vec![1])] {
-        let (registry, fields) = (
-            Stub::start(),
-            json!([{"name": "__deleted", "type": ["null", kind]}]),
-        );
+        let registry = Stub::start();
+        let fields = json!([{"name": "__deleted", "type": ["null", kind]}]);
         let value = json!(["null", {"type": "record", "name": "Value", "fields": fields}]);
         registry.has(1, &value.to_string());
         let keys = format!("decode = 'avro'\n{HTTP}{DELETE_ROUTE}");

@@ -134,7 +134,8 @@ fn an_event_and_a_tombstone_have_the_same_plain_id() {
 
 #[test]
 fn a_relational_key_keeps_its_quotes() {
-    let (mut lab, key) = (debezium(""), json!({"id": r#""abc""#}));
+    let mut lab = debezium("");
+    let key = json!({"id": r#""abc""#});
     let delete = json!({"op": "d", "source": {"schema": "public", "table": "orders"}});
     for record in [keyed(r#""abc""#, &delete), tombstone(key.clone())] {
         assert_eq!(seen(&mut lab, record)[0], key.to_string());
@@ -188,10 +189,8 @@ fn a_malformed_document_or_id_is_a_dead_letter() {
 fn a_mask_covers_the_document_its_updated_fields_and_errors() {
     let key = "dead-letter.mask = ['/owner']";
     let topology = compile(&format!("[pipeline.p]\nsource = 's'\n{key}")).unwrap();
-    let (mask, mut lab) = (
-        &topology.pipelines[0].policy.dead_letters.mask,
-        debezium(key),
-    );
+    let mask = &topology.pipelines[0].policy.dead_letters.mask;
+    let mut lab = debezium(key);
     let mut update = change("u", Some(r#"{"owner": {"born": {"$date": 448243200000}}}"#));
     update["updateDescription"] = json!({"updatedFields": r#"{"owner.name": "Zelda"}"#});
     let record = keyed("1", &update);

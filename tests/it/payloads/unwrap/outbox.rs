@@ -37,10 +37,8 @@ fn the_body_is_the_json_of_the_payload_column() {
 
 #[test]
 fn the_body_is_the_json_of_an_avro_payload_column() {
-    let (registry, text) = (
-        Stub::start(),
-        json!({"type": "string", "connect.name": JSON}),
-    );
+    let registry = Stub::start();
+    let text = json!({"type": "string", "connect.name": JSON});
     registry.has(1, &text.to_string());
     registry.has(2, &json!(["null", text]).to_string());
     let mut lab = Lab::new("decode = 'avro'\nunwrap = 'connect'", &[&registry.url], "");

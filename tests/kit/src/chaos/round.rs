@@ -102,7 +102,8 @@ impl Outcome {
 impl Round<'_> {
     pub fn play(&self) -> Result<Outcome> {
         let runtime = Runtime::new().context("starting a runtime")?;
-        let (drawn, journal) = (self.mode.drawn(), Journal::default());
+        let drawn = self.mode.drawn();
+        let journal = Journal::default();
         let handler = match &drawn {
             Some(drawn) => runtime.block_on(journal.handler(drawn, self.size.records))?,
             None => runtime.block_on(load::handler(self.mode, self.seed))?,
@@ -134,9 +135,11 @@ impl Round<'_> {
             fleet: Fleet::start(program, PROCESSES, self.folder)?,
             nodes: Nodes::of(self.cluster, groups),
             planned: schedule(self.seed, number, &self.size, RoundPipeline::SESSION).into(),
-            operator: (drawn.as_ref())
+            operator: drawn
+                .as_ref()
                 .map(|it| Operator::new(it, &stage, self.redrive, self.size.records)),
-            rest: (drawn.as_ref())
+            rest: drawn
+                .as_ref()
                 .map(|it| Rest::new(it, &stage, &journal, self.redrive, self.folder))
                 .transpose()?,
             consumer: drawn
@@ -217,9 +220,11 @@ struct RunningRound<'a> {
 impl RunningRound<'_> {
     /// Runs until every sent record has a fate and all processes and nodes are up.
     fn go(&mut self, round: &Round<'_>, handler: &HttpHandler) -> Result<()> {
-        let (begun, mut next_line) = (Instant::now(), Instant::now() + EVERY);
+        let begun = Instant::now();
+        let mut next_line = Instant::now() + EVERY;
         let whole = self.planned.len();
-        let (mut fated, mut last) = (0, Instant::now());
+        let mut fated = 0;
+        let mut last = Instant::now();
         let mut has_rested = self.rest.is_none();
         loop {
             let enough = (round.enough)();
@@ -236,7 +241,8 @@ impl RunningRound<'_> {
                 let is_due = |next: &Planned| next.after <= self.fates.seen();
                 if !has_rested && injected >= whole / 2 && self.planned.front().is_none_or(is_due) {
                     self.rest_in_the_middle(round, round.size.sent_after(injected + 1))?;
-                    (has_rested, last) = (true, Instant::now());
+                    has_rested = true;
+                    last = Instant::now();
                 }
                 if has_rested || injected < whole / 2 {
                     self.inject_due_fault(round, self.fates.seen())?;
@@ -249,7 +255,8 @@ impl RunningRound<'_> {
             }
             self.fates.count(POLL_INTERVAL)?;
             if self.fates.seen() > fated {
-                (fated, last) = (self.fates.seen(), Instant::now());
+                fated = self.fates.seen();
+                last = Instant::now();
             }
             let sent = self.sender.sent();
             let all = self.planned.is_empty() && (enough || sent == round.size.records);

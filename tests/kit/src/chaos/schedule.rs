@@ -47,7 +47,8 @@ pub(super) fn schedule(seed: u64, round: usize, size: &Size, session: Duration) 
     let mut random = Random::new(seed ^ u64::try_from(round).unwrap_or(u64::MAX).rotate_left(32));
     let mut pick =
         |low: Duration, high: Duration| (random.index(usize::MAX), random.time(low, high));
-    let (none, second) = (Duration::ZERO, Duration::from_secs(1));
+    let none = Duration::ZERO;
+    let second = Duration::from_secs(1);
     let mut faults = Vec::new();
     for _ in 0..size.kills {
         let (pick, away) = pick(none, second * 2);

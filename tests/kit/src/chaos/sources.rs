@@ -51,7 +51,9 @@ impl SourceTopics {
         }
         // An attempt that failed may have taken effect.
         if !readback::exists(&self.bootstrap, topic)? {
-            let (admin, names, options) = (admin(&self.bootstrap)?, [topic], options());
+            let admin = admin(&self.bootstrap)?;
+            let names = [topic];
+            let options = options();
             let create = create_topics(&admin, &names, PARTITIONS, DEFAULT_REPLICATION, &options);
             self.runtime.block_on(create)?;
         }
@@ -75,10 +77,13 @@ impl SourceTopics {
         if !readback::behind(&offsets.ends()?, &offsets.commits()?).is_empty() {
             return Ok(None);
         }
-        let (records, admin) = (self.read(&topic)?, admin(&self.bootstrap)?);
+        let records = self.read(&topic)?;
+        let admin = admin(&self.bootstrap)?;
         self.deleted.insert(topic.clone(), records);
         self.existing.remove(&topic);
-        let results = (self.runtime).block_on(admin.delete_topics(&[&topic], &options()))?;
+        let results = self
+            .runtime
+            .block_on(admin.delete_topics(&[&topic], &options()))?;
         for result in results {
             result.map_err(|(_, error)| error)?;
         }

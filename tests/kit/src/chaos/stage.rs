@@ -112,7 +112,9 @@ impl RoundPipeline {
             return vec![self.source().to_owned()];
         }
         let name = self.pipeline.name.as_str();
-        (Workload::topics(number).map(|suffix| format!("{name}.in.{suffix}"))).into()
+        Workload::topics(number)
+            .map(|suffix| format!("{name}.in.{suffix}"))
+            .into()
     }
 
     pub fn output(&self) -> Result<&str> {
@@ -184,10 +186,8 @@ fn stale_topic(name: &str, mode: Mode) -> Option<String> {
 }
 
 pub(super) fn topology(name: &str, mode: Mode, bootstrap: &str, handler: &str) -> String {
-    let (session, drain) = (
-        RoundPipeline::SESSION.as_secs(),
-        RoundPipeline::DRAIN.as_secs(),
-    );
+    let session = RoundPipeline::SESSION.as_secs();
+    let drain = RoundPipeline::DRAIN.as_secs();
     let settings = mode.settings();
     let source = if mode.has_sources() {
         format!("sources = [\"{name}.in.*\"]\ntopics.partitions = {PARTITIONS}")

@@ -39,7 +39,8 @@ impl Subject {
     pub fn program(&self, stage: &RoundPipeline, redrive: &Path, handler: &str) -> Result<Program> {
         match self {
             Self::Redrive => {
-                let (redrive, file) = (redrive.to_owned(), stage.file().to_owned());
+                let redrive = redrive.to_owned();
+                let file = stage.file().to_owned();
                 let addresses = stage.admin_addresses;
                 Ok(Box::new(move |instance| {
                     let mut command = Command::new(&redrive);
@@ -59,7 +60,8 @@ impl Subject {
                 }))
             }
             Self::Naive { soak } => {
-                let (soak, work) = (soak.clone(), Work::of(stage, self.group(stage), handler)?);
+                let soak = soak.clone();
+                let work = Work::of(stage, self.group(stage), handler)?;
                 Ok(Box::new(move |instance| work.command(&soak, instance)))
             }
         }

@@ -282,7 +282,8 @@ fn steer_job(scenario: &Scenario, admin: &Probes) {
 }
 
 fn query(scenario: &Scenario, worker: &Worker, release: Release, released: Option<&Facts>) {
-    let (mut queries, mut admin) = (QUERIES.to_vec(), ADMIN.to_vec());
+    let mut queries = QUERIES.to_vec();
+    let mut admin = ADMIN.to_vec();
     if release >= Release::V0_2 {
         queries.extend(QUERIES_SINCE_0_2);
         admin.extend(ADMIN_SINCE_0_2);

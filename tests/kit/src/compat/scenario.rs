@@ -88,11 +88,9 @@ impl Scenario {
     /// As [`Self::new`], with changes to the text of the topology.
     pub fn edited(binary: &Path, app: &str, tier: &str, edit: impl FnOnce(&str) -> String) -> Self {
         HANDLER_FIXED.store(false, Ordering::SeqCst);
-        let (kafka, runtime, directory) = (
-            Kafka::shared(),
-            Runtime::new().unwrap(),
-            TempDir::new().unwrap(),
-        );
+        let kafka = Kafka::shared();
+        let runtime = Runtime::new().unwrap();
+        let directory = TempDir::new().unwrap();
         let text =
             fs::read_to_string(Release::V0_1.baseline().join("topology/scenario.toml")).unwrap();
         let text = edit(&text)
@@ -116,7 +114,8 @@ impl Scenario {
             }
         }
         let handler = runtime.block_on(HttpHandler::start("/", answer)).unwrap();
-        let (binary, facts) = (binary.to_owned(), Mutex::default());
+        let binary = binary.to_owned();
+        let facts = Mutex::default();
         let scenario = Self {
             kafka,
             topology,
@@ -215,7 +214,8 @@ impl Scenario {
     }
 
     pub fn start_worker(&self, instance: u32) -> Worker {
-        let (public, admin) = (Probes::on_free_port(), Probes::on_free_port());
+        let public = Probes::on_free_port();
+        let admin = Probes::on_free_port();
         let mut command = self.command(&format!("run --log-level error --instance {instance}"));
         command
             .env("COMPAT_LISTEN", public.address())

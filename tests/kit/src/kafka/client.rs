@@ -182,7 +182,8 @@ impl Kafka {
 
     /// Sets one setting of a topic, and resets the others.
     pub fn alter(&self, topic: &str, name: &str, value: &str) {
-        let (admin, resource) = (self.admin(), ResourceSpecifier::Topic(topic));
+        let admin = self.admin();
+        let resource = ResourceSpecifier::Topic(topic);
         let config = AlterConfig::new(resource).set(name, value);
         let altered = block_on(admin.alter_configs([&config], &options())).expect("alter");
         assert!(altered.iter().all(Result::is_ok), "{altered:?}");

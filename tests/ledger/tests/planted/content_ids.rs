@@ -24,7 +24,11 @@ fn example() -> Run {
     run.output(0, 0, (0, 0), WRITTEN + 5_110);
     run.commit(Role::Source, 0, 1);
     run.commit(Role::Tier(0), 0, 2);
-    let headers = (run.history.records.iter_mut()).flat_map(|record| &mut record.headers);
+    let headers = run
+        .history
+        .records
+        .iter_mut()
+        .flat_map(|record| &mut record.headers);
     for (_, id) in headers.filter(|(name, _)| name == "redrive-event-id") {
         *id = Some(ID.into());
     }

@@ -25,7 +25,8 @@ fn guarded(records: &[(i64, Fate)]) -> Run {
     run.rules.guard = Guard::Latest("rev".to_owned());
     run.history.starts = None;
     for (offset, (version, fate)) in (1..).zip(records) {
-        let (origin, version) = ((0, offset), version.to_string());
+        let origin = (0, offset);
+        let version = version.to_string();
         run.source(0, offset, "k", &version);
         let source = run.history.records.last_mut().unwrap();
         source.headers.push(header("rev", &version));

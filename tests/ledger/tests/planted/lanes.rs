@@ -72,7 +72,8 @@ fn a_lane_without_a_committed_offset_is_lag_unless_it_is_empty() {
     assert_eq!(after(|run| ends(run, Role::Tier(1), 1).end = 0), []);
     let only_a_marker = |run: &mut Run| {
         let ends = ends(run, Role::Tier(1), 1);
-        (ends.stable, ends.end) = (1, 1);
+        ends.stable = 1;
+        ends.end = 1;
     };
     assert_eq!(after(only_a_marker), [Kind::Lag]);
 }
@@ -99,7 +100,8 @@ fn what_was_deleted_before_it_was_consumed_is_told() {
         // All that it wrote of them is gone too: only the offsets tell.
         ends(run, Role::Tier(1), 0).start = 5;
         let ends = ends(run, Role::Tier(1), 0);
-        (ends.stable, ends.end) = (5, 5);
+        ends.stable = 5;
+        ends.end = 5;
     });
     assert_eq!(kinds, [Kind::Deleted]);
 }

@@ -206,7 +206,8 @@ fn a_call_before_the_due_header_is_early() {
 fn a_call_before_the_tiers_delay_is_early_whatever_the_due_header_says() {
     let kinds = planted(|run| {
         let call = run.call(run::FAILS_ONCE, 2);
-        (call.due, call.at) = (Some(5_000), 5_099);
+        call.due = Some(5_000);
+        call.at = 5_099;
     });
     assert_eq!(kinds, [Kind::Early]);
 }

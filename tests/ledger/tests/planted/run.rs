@@ -98,7 +98,8 @@ impl Run {
 
     pub(super) fn source(&mut self, partition: i32, offset: i64, key: &str, value: &str) {
         let headers = vec![header("trace", ""), header("trace", "x")];
-        let (key, value) = (Some(key.into()), Some(value.into()));
+        let key = Some(key.into());
+        let value = Some(value.into());
         self.history.records.push(Seen {
             role: Role::Source,
             partition,

@@ -62,7 +62,9 @@ impl Film {
     fn ends(&self, at: i64) -> Vec<Ends> {
         let mut ends: Vec<Ends> = Vec::new();
         for seen in self.records.iter().filter(|seen| seen.timestamp <= at) {
-            let (role, partition, end) = (seen.role, seen.partition, seen.offset + 2);
+            let role = seen.role;
+            let partition = seen.partition;
+            let end = seen.offset + 2;
             ends.retain(|ends| (ends.role, ends.partition) != (role, partition));
             ends.push(Ends {
                 role,

@@ -29,7 +29,8 @@ pub enum Action {
 }
 
 pub(super) fn draw(plan: &Plan, swarm: &Swarm, random: &mut Random) -> Vec<(Duration, Action)> {
-    let (mut actions, end) = (Vec::new(), plan.faults_end);
+    let mut actions = Vec::new();
+    let end = plan.faults_end;
     // Longer than the short deadline, `forget-after`, `expires-after` and most gap timeouts.
     let stretched = end + Duration::from_secs(150);
     if let Some(tenants) = &swarm.tenants {

@@ -25,23 +25,29 @@ impl Plan {
         if !Random::new(self.seed ^ 0xc0_25e2).chance(20) {
             return None;
         }
-        (swarm.tenants, swarm.forgets) = (None, false);
-        (swarm.actions).retain(|(_, it)| {
+        swarm.tenants = None;
+        swarm.forgets = false;
+        swarm.actions.retain(|(_, it)| {
             matches!(
                 it,
                 Action::Resend(_) | Action::Rewind(_) | Action::Retention
             )
         });
         let features = &mut plan.features;
-        (features.batches, features.routes, features.poison_pills) = (false, false, false);
+        features.batches = false;
+        features.routes = false;
+        features.poison_pills = false;
         // Each record fails several times.
         plan.records = plan.records.min(20);
         let policy = Arc::make_mut(&mut plan.policy);
         let group = GROUP.to_owned();
         policy.consumer = Some(OwnConsumer { group });
         policy.sources = self.sources(Placement::Failure);
-        (policy.tenants, policy.due, policy.batch) = (None, None, None);
-        (policy.order, policy.in_place.executions) = (OrderPolicy::default(), 1);
+        policy.tenants = None;
+        policy.due = None;
+        policy.batch = None;
+        policy.order = OrderPolicy::default();
+        policy.in_place.executions = 1;
         if policy.verifies() {
             policy.unknown = UnknownOutcome::Retry;
         }
@@ -51,7 +57,8 @@ impl Plan {
 
     /// The same plan with `handler.http.accepted`, for some swarm seeds.
     pub fn with_jobs(&self) -> Option<Self> {
-        let (mut random, order) = (Random::new(self.seed ^ 0x10_b5), &self.policy.order);
+        let mut random = Random::new(self.seed ^ 0x10_b5);
+        let order = &self.policy.order;
         let is_allowed = match order.guard {
             Guard::None => true,
             Guard::Latest(_) => order.parks().is_some(),
@@ -66,7 +73,8 @@ impl Plan {
         plan.out_of_order.as_mut()?.orders = CommitOrders::All(CommitOrder::Key);
         let policy = Arc::make_mut(&mut plan.policy);
         let max_open = self.partitions as u32 + *random.pick(&[0, 1, 4, 10, 1_000]);
-        (policy.jobs, policy.batch) = (Some(JobLimits { max_open }), None);
+        policy.jobs = Some(JobLimits { max_open });
+        policy.batch = None;
         // An endless job and the slot of a lost record last this long.
         policy.deadline = policy.deadline.min(Duration::from_secs(200));
         plan.redraw_update();

@@ -29,17 +29,16 @@ pub struct Interruption {
 impl Interruption {
     /// Uses its own random stream, so the rest of the plan does not change.
     pub fn draw(plan: &Plan) -> Option<Self> {
-        let (random, order) = (
-            &mut Random::new(plan.seed ^ 0xfa11_07e2),
-            &plan.policy.order,
-        );
+        let random = &mut Random::new(plan.seed ^ 0xfa11_07e2);
+        let order = &plan.policy.order;
         // A guard that has forgotten a key rightly accepts its old versions.
         let forgets_versions = plan.forgets() && !order.uses_offsets();
         if plan.is_calm() || forgets_versions || !random.chance(40) {
             return None;
         }
         let keeps_state = order.keeps_state() || plan.policy.consumer.is_some();
-        let (placement, mut plan) = (plan.placement(), plan.clone());
+        let placement = plan.placement();
+        let mut plan = plan.clone();
         let swarm = plan.swarm.as_mut()?;
         let event = match random.below(5) {
             0 if keeps_state => Event::StateLoss,
@@ -59,11 +58,13 @@ impl Interruption {
 
     /// The plan of the second phase: the same faults and actions again, with new records.
     pub fn next_plan(&self, stopped_at: Duration) -> Plan {
-        let (mut plan, start) = (self.plan.clone(), stopped_at + self.downtime);
+        let mut plan = self.plan.clone();
+        let start = stopped_at + self.downtime;
         if let Event::Growth(added) = self.event {
             plan.partitions += added;
         }
-        (plan.update, plan.has_history) = (None, false);
+        plan.update = None;
+        plan.has_history = false;
         plan.faults_end += start;
         plan.faults.iter_mut().for_each(|it| it.0 += start);
         plan.requests.iter_mut().for_each(|it| it.0 += start);

@@ -94,7 +94,9 @@ pub fn add(mut plan: Plan) -> Plan {
         leave_capacity(&mut plan, &mut policy, random);
     }
     swarm.actions = actions::draw(&plan, &swarm, random);
-    plan.update = (plan.update.take())
+    plan.update = plan
+        .update
+        .take()
         .filter(|_| !is_calm)
         .and_then(|_| Update::draw(plan.seed, &policy, plan.faults_end));
     let removal = swarm.tenants.as_ref().and_then(|it| it.removed_at);
@@ -135,8 +137,8 @@ fn draw_policy(plan: &Plan, random: &mut Random) -> Policy {
     }
     if random.chance(60) {
         policy.limits.breaker = DEFAULTS.limits.breaker;
-        (policy.breaker_counts, policy.breaker_rule) =
-            (DEFAULTS.breaker_counts, DEFAULTS.breaker_rule);
+        policy.breaker_counts = DEFAULTS.breaker_counts;
+        policy.breaker_rule = DEFAULTS.breaker_rule;
     }
     if policy.limits.breaker.is_none() {
         policy.breaker_counts = BreakerCounts::Failures;
@@ -168,7 +170,8 @@ fn draw_workload(plan: &mut Plan, random: &mut Random) {
 
 /// Keeps some kinds of faults, and a part of the faults of those kinds.
 fn thin_out_faults(plan: &mut Plan, random: &mut Random) {
-    let (percent, mut kinds) = (*random.pick(&[0, 20, 50, 100]), HashMap::new());
+    let percent = *random.pick(&[0, 20, 50, 100]);
+    let mut kinds = HashMap::new();
     plan.faults.retain(|(_, fault)| {
         let kind = kinds.entry(std::mem::discriminant(fault));
         let is_rare = matches!(fault, Fault::OffsetsExpire(_) | Fault::Retention);
@@ -183,7 +186,8 @@ fn draw_expiry(policy: &mut Policy, random: &mut Random) -> bool {
         .is_some_and(|rules| rules.tombstone == TombstoneVersion::DeadLetter);
     let forgets = can_forget && random.chance(50);
     if forgets {
-        (policy.deadline, policy.due) = (SHORT_DEADLINE, None);
+        policy.deadline = SHORT_DEADLINE;
+        policy.due = None;
         policy.order.forget_after = Some(SHORT_DEADLINE + SHORT_RETENTION * 2);
     }
     forgets
@@ -192,17 +196,22 @@ fn draw_expiry(policy: &mut Policy, random: &mut Random) -> bool {
 /// Removes everything that makes a fate depend on time or on luck.
 fn remove_chance(plan: &mut Plan, policy: &mut Policy) {
     plan.faults.clear();
-    (plan.slow, plan.external_records) = (0, 0);
-    (plan.features.operators, plan.features.poison_pills) = (false, false);
+    plan.slow = 0;
+    plan.external_records = 0;
+    plan.features.operators = false;
+    plan.features.poison_pills = false;
     let calls = plan.out_of_order.as_mut().expect("a feature of every seed");
-    (calls.slow_calls, calls.undisturbed) = (SlowCalls::Percent(0), true);
+    calls.slow_calls = SlowCalls::Percent(0);
+    calls.undisturbed = true;
     if !matches!(calls.orders, CommitOrders::All(_)) {
         calls.orders = CommitOrders::All(DEFAULTS.commit_order);
     }
     // The workers have joined by then.
     calls.first_arrival = Duration::from_secs(10);
-    (policy.deadline, policy.unknown) = (DEFAULTS.deadline, UnknownOutcome::Retry);
-    (policy.due, policy.failure.expires_after) = (None, None);
+    policy.deadline = DEFAULTS.deadline;
+    policy.unknown = UnknownOutcome::Retry;
+    policy.due = None;
+    policy.failure.expires_after = None;
 }
 
 /// Removes the limits that all tenants share, so that the isolation can be checked. Backlogs and
@@ -214,7 +223,9 @@ fn leave_capacity(plan: &mut Plan, policy: &mut Policy, random: &mut Random) {
         .as_mut()
         .expect("a feature of every seed")
         .memory_bytes = None;
-    (policy.limits.rate, policy.limits.flood, policy.batch) = (None, None, None);
+    policy.limits.rate = None;
+    policy.limits.flood = None;
+    policy.batch = None;
     (policy.flow.window, policy.concurrency) = *random.pick(&[(256, Some(64)), (16, Some(12))]);
     policy.deferral.tenants = DEFAULTS.deferral.tenants;
     if let Some(limits) = &mut policy.tenants {

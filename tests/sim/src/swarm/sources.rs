@@ -36,7 +36,9 @@ impl Plan {
             false => Placement::Key,
         });
         if policy.order.uses_offsets() {
-            plan.records = (plan.records).min(MOST_WITH_OFFSETS / plan.partitions as usize);
+            plan.records = plan
+                .records
+                .min(MOST_WITH_OFFSETS / plan.partitions as usize);
         } else if random.chance(15) {
             // A backlog that exceeds the copier's lead.
             plan.records = 240 / plan.partitions as usize;

@@ -54,7 +54,8 @@ impl Tenants {
             return None;
         }
         plan.out_of_order.as_mut()?.orders = CommitOrders::All(CommitOrder::Key);
-        let (count, end) = (*random.pick(&[2, 5, 5, 40]), plan.faults_end);
+        let count = *random.pick(&[2, 5, 5, 40]);
+        let end = plan.faults_end;
         plan.keys = plan.keys.max(count);
         policy.tenants = Some(draw_limits(random));
         policy.deferral = super::lowered_thresholds(random);

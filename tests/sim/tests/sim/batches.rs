@@ -122,7 +122,8 @@ impl World {
     }
 
     fn note_batch(&mut self, result: &BatchResult, max_records: usize) {
-        let (records, order) = (&result.outcomes, &self.plan.policy.order);
+        let records = &result.outcomes;
+        let order = &self.plan.policy.order;
         let tasks: BTreeSet<_> = records.iter().map(|(id, _)| id.partition).collect();
         let failed = records.iter().filter(|(_, it)| cause(it).is_some()).count();
         let reached = [

@@ -176,13 +176,11 @@ impl World {
         self.reached.insert(Situation::Found(word));
         self.checker
             .verified(self.slots[slot].process(), delivery, root, &finding);
-        let (takes, event) = (
-            self.delay(1, 200),
-            Input::Verified {
-                delivery: delivery.id,
-                finding,
-            },
-        );
+        let takes = self.delay(1, 200);
+        let event = Input::Verified {
+            delivery: delivery.id,
+            finding,
+        };
         self.worker_after(slot, takes, WorkerStep::Deliver(Box::new(event)));
     }
 

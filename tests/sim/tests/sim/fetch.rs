@@ -129,7 +129,8 @@ impl World {
     ) {
         let lanes = lanes.iter().map(|lane| {
             let place = TopicPartition::lane(*lane, partition);
-            let (committed, log) = (self.cluster.committed(place), self.cluster.log(place));
+            let committed = self.cluster.committed(place);
+            let log = self.cluster.log(place);
             StoredLane {
                 lane: *lane,
                 committed: committed.map(|at| (at.offset, at.metadata.as_str())),
@@ -180,14 +181,12 @@ impl World {
                 cases.set(&step.id, &step.case);
             }
         }
-        let (wait, event) = (
-            self.latency(),
-            Input::CasesLoaded(LoadedCases {
-                partition,
-                epoch,
-                cases,
-            }),
-        );
+        let wait = self.latency();
+        let event = Input::CasesLoaded(LoadedCases {
+            partition,
+            epoch,
+            cases,
+        });
         self.worker_after(slot, wait, WorkerStep::Deliver(Box::new(event)));
     }
 
@@ -300,7 +299,8 @@ impl World {
     /// Starts to respond to every fetch for which records are available.
     pub(crate) fn pump(&mut self, slot: usize) {
         let isolation = self.isolation();
-        let (mut ready, mut idle) = (Vec::new(), Vec::new());
+        let mut ready = Vec::new();
+        let mut idle = Vec::new();
         for ((partition, lane), reader) in &mut self.slots[slot].readers {
             if reader.asked.is_none() || reader.answering {
                 continue;

@@ -68,7 +68,8 @@ impl World {
     }
 
     fn stored_entries(&self, partition: i32) -> FinishedEntries {
-        let (topic, mut entries) = (Topic::State, FinishedEntries::default());
+        let topic = Topic::State;
+        let mut entries = FinishedEntries::default();
         let place = TopicPartition { topic, partition };
         for record in self
             .cluster

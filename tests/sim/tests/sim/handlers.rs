@@ -27,12 +27,9 @@ impl World {
         let id = delivery.id;
         if self.bug == Some(Bug::CallNotPassedOn) && id.lane == Lane::Source && id.offset.0 % 7 == 0
         {
-            let started = (self.checker).handler_starts(
-                &self.cluster,
-                &self.slots[slot],
-                &delivery,
-                self.now,
-            );
+            let started =
+                self.checker
+                    .handler_starts(&self.cluster, &self.slots[slot], &delivery, self.now);
             self.check(started);
             let outcome = Box::new(source::failed(Cause::status(500), None));
             return self.worker_after(slot, Duration::ZERO, WorkerStep::HandlerEnds(id, outcome));

@@ -33,8 +33,10 @@ fn plan(number: u64, order: CommitOrder) -> Plan {
         limits: Default::default(),
         ..Policy::clone(&plan.policy)
     };
-    (policy.flow.window, policy.in_place.executions) = (16, 1);
-    (policy.order.key, policy.order.held) = (OrderKey::Record, HeldBounds::default());
+    policy.flow.window = 16;
+    policy.in_place.executions = 1;
+    policy.order.key = OrderKey::Record;
+    policy.order.held = HeldBounds::default();
     let out_of_order = plan.out_of_order.clone().map(|drawn| OutOfOrder {
         orders: CommitOrders::All(order),
         limits: OutOfOrderLimits::default(),
@@ -69,11 +71,14 @@ fn interrupted(fault: Fault) -> Plan {
     let mut plan = plan(1, CommitOrder::Key);
     let policy = Arc::make_mut(&mut plan.policy);
     (policy.order, policy.identity, policy.due) = Default::default();
-    (policy.handler_timeout, policy.failure.expires_after) = (Duration::from_secs(120), None);
+    policy.handler_timeout = Duration::from_secs(120);
+    policy.failure.expires_after = None;
     policy.flow.window = 8;
     let calls = plan.out_of_order.as_mut().unwrap();
-    (calls.slow_calls, calls.tail) = (SlowCalls::Percent(100), Duration::from_secs(120));
-    (calls.burst_period, calls.max_delay) = (plan.faults_end, None);
+    calls.slow_calls = SlowCalls::Percent(100);
+    calls.tail = Duration::from_secs(120);
+    calls.burst_period = plan.faults_end;
+    calls.max_delay = None;
     calls.hot = 90;
     plan.faults = vec![(calls.first_arrival + Duration::from_millis(400), fault)];
     plan
@@ -103,8 +108,9 @@ fn released_records_above_the_committed_offset_are_verified_after_a_crash() {
         policy.handler_timeout = Duration::from_secs(2);
         let calls = plan.out_of_order.as_mut().unwrap();
         // Records arrive throughout, so that some are parked while a slow call keeps the offset back.
-        (calls.hot, calls.slow_calls, calls.burst_period) =
-            (0, SlowCalls::Percent(10), Duration::from_secs(1));
+        calls.hot = 0;
+        calls.slow_calls = SlowCalls::Percent(10);
+        calls.burst_period = Duration::from_secs(1);
         plan.keys = 8;
         plan.faults[0].0 += Duration::from_secs(seconds);
         plan
@@ -133,7 +139,8 @@ fn records_deleted_above_an_unfinished_one_are_counted_once() {
     // The reader stays close to the committed offset.
     Arc::make_mut(&mut plan.policy).flow.window = 4;
     let calls = plan.out_of_order.as_mut().unwrap();
-    (calls.hot, calls.limits.queued) = (20, 1);
+    calls.hot = 20;
+    calls.limits.queued = 1;
     let (first, fault) = plan.faults[0];
     plan.faults = (0..12)
         .map(|number| (first + Duration::from_secs(150) * number, fault))

@@ -147,7 +147,9 @@ pub(crate) fn is_uncopied(original: &Record) -> bool {
 
 /// Whether a header is there that handlers and outputs must not get.
 pub(crate) fn has_position(headers: &[Header]) -> bool {
-    (headers.iter()).any(|it| matches!(it.name.as_str(), "redrive-input" | "redrive-order-key"))
+    headers
+        .iter()
+        .any(|it| matches!(it.name.as_str(), "redrive-input" | "redrive-order-key"))
 }
 
 /// The value of a header that occurs exactly once.

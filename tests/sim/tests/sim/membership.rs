@@ -43,7 +43,8 @@ impl World {
         let members: Vec<_> = self.cluster.group.members().collect();
         for (member, process) in members {
             let wait = self.delay(1, 400);
-            let (slot, life) = (process.slot, process.life);
+            let slot = process.slot;
+            let life = process.life;
             self.after(
                 wait,
                 Step::Worker {
@@ -102,7 +103,8 @@ impl World {
         let members: Vec<_> = self.cluster.group.members().collect();
         for (member, process) in members {
             let wait = self.delay(0, 50);
-            let (slot, life) = (process.slot, process.life);
+            let slot = process.slot;
+            let life = process.life;
             self.after(
                 wait,
                 Step::Worker {
@@ -253,7 +255,8 @@ impl World {
     pub(crate) fn evict(&mut self, member: MemberId, notice: Duration) {
         let found = self.cluster.group.members().find(|(id, _)| *id == member);
         let Some((_, process)) = found else { return };
-        let (slot, life) = (process.slot, process.life);
+        let slot = process.slot;
+        let life = process.life;
         self.after(
             notice,
             Step::Worker {

@@ -241,7 +241,8 @@ impl Journal {
 
 /// Records that do not fail reach the handler in the order of the source, or of their resend.
 fn check_order<'a>(endings: impl Iterator<Item = &'a Ending>) -> Result<(), Finding> {
-    let (mut first, mut resent) = (BTreeMap::new(), BTreeMap::new());
+    let mut first = BTreeMap::new();
+    let mut resent = BTreeMap::new();
     for ending in endings.filter(|it| it.fate == Fate::Handled) {
         match (ending.pass, ending.call) {
             (Pass::First, Some(call)) => first.insert(call, (ending.root.offset, ending.root)),

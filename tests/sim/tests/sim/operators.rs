@@ -73,7 +73,8 @@ impl World {
                 self.random.chance(60).then_some(aim)
             }
             OperatorTarget::Waiting(tier, partition, offset) => {
-                let (lane, offset) = (self.plan.policy.name_of(Lane::Tier(tier)), Offset(offset));
+                let lane = self.plan.policy.name_of(Lane::Tier(tier));
+                let offset = Offset(offset);
                 let cancels = self.random.chance(30);
                 let command = if cancels {
                     Command::Cancel { lane, offset }
@@ -133,7 +134,11 @@ impl World {
         let Some(case) = self.checker.case(&id).cloned() else {
             return;
         };
-        if (self.sources.as_mut()).is_some_and(|it| !it.reserve(&id.origin)) {
+        if self
+            .sources
+            .as_mut()
+            .is_some_and(|it| !it.reserve(&id.origin))
+        {
             return;
         }
         let is_whole = text("redrive-payload-ref").is_none()
@@ -202,10 +207,8 @@ impl World {
     }
 
     pub(crate) fn ask(&mut self, partition: i32, command: Command) {
-        let (by, id) = (
-            *self.random.pick(&["ada", "bob"]),
-            format!("{:x}", self.random.next()),
-        );
+        let by = *self.random.pick(&["ada", "bob"]);
+        let id = format!("{:x}", self.random.next());
         self.log_line(format_args!("{by} asks task {partition} to {command}"));
         self.write_request(
             TopicPartition::lane(Lane::Control, partition),

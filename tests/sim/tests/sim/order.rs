@@ -19,7 +19,8 @@ fn plans(has_mode: fn(&OrderPolicy) -> bool) -> impl Iterator<Item = Plan> {
         .filter(move |it| has_mode(&it.policy.order));
     plans.zip([1, 3, 1, 3]).map(|(mut plan, per_key)| {
         let policy = Arc::make_mut(&mut plan.policy);
-        (policy.flow.window, policy.order.held.per_key) = (2, per_key);
+        policy.flow.window = 2;
+        policy.order.held.per_key = per_key;
         Plan {
             keys: 3,
             records: 20,

@@ -17,7 +17,8 @@ pub(crate) fn assert_revealed<T: Debug>(
     let records = std::env::var("REDRIVE_SIM_RECORD").is_ok();
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("pinned/{name}.txt"));
     let recorded = fs::read_to_string(&file).unwrap();
-    let (mut lines, mut problems) = (String::new(), String::new());
+    let mut lines = String::new();
+    let mut problems = String::new();
     for (target, seeds) in targets {
         let prefix = format!("{target:?} ");
         let pinned = recorded.lines().find_map(|line| line.strip_prefix(&prefix));

@@ -26,10 +26,12 @@ pub(crate) fn restore<'a>(
     state: impl Iterator<Item = &'a Record>,
     found: &mut Restored,
 ) {
-    let (mut entries, mut checkpoints) = (FinishedEntries::default(), BTreeMap::new());
+    let mut entries = FinishedEntries::default();
+    let mut checkpoints = BTreeMap::new();
     let mut deferrals = StoredDeferrals::default();
     for record in state {
-        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        let key = record.key.as_deref();
+        let value = record.value.as_deref();
         entries.take(key, value);
         deferrals.take(record.offset, key, value);
         match StateEntry::read(key, value).expect("a readable entry") {
@@ -44,7 +46,8 @@ pub(crate) fn restore<'a>(
         .mark
         .is_some_and(|mark| mark.resume == ResumeState::Stale);
     found.is_mark_missing = found.mark.is_none() && !checkpoints.is_empty();
-    (found.lanes, found.ends) = (Vec::new(), Vec::new());
+    found.lanes = Vec::new();
+    found.ends = Vec::new();
     found.finished.entries = entries.lanes();
     let counted = found.mark.and_then(|mark| mark.deferred);
     *found.finished.deferrals = deferrals.restore(SourceId::new(&policy.source, None), counted);
@@ -54,7 +57,9 @@ pub(crate) fn restore<'a>(
         log,
     } in lanes
     {
-        let (name, start, end) = (policy.name_of(lane), Offset(log.start), Offset(log.end));
+        let name = policy.name_of(lane);
+        let start = Offset(log.start);
+        let end = Offset(log.end);
         if let (Lane::Source, Some((_, metadata))) = (lane, committed) {
             found.finished.deferrals.backlogged = BackloggedTopics::read(metadata);
         }
@@ -74,7 +79,8 @@ pub(crate) fn restore<'a>(
                 Ok(Default::default()),
             ),
         };
-        let (done, from) = (done.expect("readable finished offsets"), offset.max(start));
+        let done = done.expect("readable finished offsets");
+        let from = offset.max(start);
         if offset < start {
             let lost = start.since(offset) - done.count_in(offset..start);
             *found.deleted.get_or_insert(0) += lost;

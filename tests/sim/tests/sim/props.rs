@@ -227,7 +227,8 @@ proptest! {
     ) {
         let mark = LaneMark(TopicId(id));
         prop_assert_eq!(mark.to_string().parse(), Ok(mark));
-        let (partition, to) = (Partition(partition), Offset(from.saturating_add(more)));
+        let partition = Partition(partition);
+        let to = Offset(from.saturating_add(more));
         let range = OffsetRange { topic: TopicName::new(&topic), partition, from: Offset(from), to };
         prop_assert_eq!(range.to_string().parse(), Ok(range));
     }
@@ -295,7 +296,8 @@ proptest! {
         prop_assert!(size <= 4096, "control headers of {} bytes", size);
         own.sort_unstable();
         prop_assert!(own.windows(2).all(|pair| pair[0] != pair[1]), "each header must occur once: {:?}", own);
-        let (key, value) = (envelope.key.clone(), envelope.value.clone());
+        let key = envelope.key.clone();
+        let value = envelope.value.clone();
         let copy = Record { offset: Offset(0), timestamp: written, key, value, headers, unnamed_headers: 0, decoded: None };
         let read = read_tier_record(&copy, &TopicName::new("orders"), DAY).unwrap();
         prop_assert_eq!(read.due, due);

@@ -78,7 +78,10 @@ impl World {
                 RejectedWrites::of(self.plan.seed, root)
             });
         let always = self.refused.contains_key(&write.target)
-            || (self.script.as_ref()).is_some_and(|it| it.borrow().is_refused(write));
+            || self
+                .script
+                .as_ref()
+                .is_some_and(|it| it.borrow().is_refused(write));
         if !always && !bulk.refuses(write.target, record, self.faults) {
             return None;
         }
@@ -119,10 +122,8 @@ impl World {
             .iter()
             .position(|place| *place == index)
             .expect("it goes there itself");
-        let (first, last) = (
-            self.random.index(at + 1),
-            at + self.random.index(there.len() - at),
-        );
+        let first = self.random.index(at + 1);
+        let last = at + self.random.index(there.len() - at);
         there[first..=last].to_vec()
     }
 }

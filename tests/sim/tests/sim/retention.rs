@@ -35,7 +35,8 @@ impl World {
             return false;
         };
         let offsets = Offset(reader.position)..Offset(start);
-        (reader.position, reader.answering) = (start, false);
+        reader.position = start;
+        reader.answering = false;
         let event = Input::Deleted {
             partition,
             epoch,

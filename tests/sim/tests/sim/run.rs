@@ -161,7 +161,8 @@ pub(crate) fn run_world(
     let ended = catch_unwind(AssertUnwindSafe(|| steps(world)));
     let (kind, detail) = match ended {
         Ok(Ok(())) => {
-            let (hash, steps) = (world.trace.hash(), world.trace.steps());
+            let hash = world.trace.hash();
+            let steps = world.trace.steps();
             for (root, times) in world.checker.suspects() {
                 let is_lethal = super::source::is_lethal(&world.plan, root);
                 world.counts.lethal += usize::from(is_lethal && times > 1);

@@ -92,8 +92,9 @@ impl World {
         let mut reads = Vec::new();
         for (&(partition, lane), reader) in &mut self.slots[slot].readers {
             let place = TopicPartition::lane(lane, partition);
-            let (log, partition, epoch) =
-                (self.cluster.log(place), Partition(partition), reader.epoch);
+            let log = self.cluster.log(place);
+            let partition = Partition(partition);
+            let epoch = reader.epoch;
             let can_read = self.plan.features.runtime_inputs
                 && (log.start()..log.last_stable()).contains(&reader.position);
             let Some(most) = reader.asked.take_if(|_| can_read) else {
@@ -165,8 +166,8 @@ impl World {
 
     pub(crate) fn scan_source(&mut self, slot: usize, mut scan: Box<SourceScan>) {
         let place = TopicPartition::lane(Lane::Source, scan.partition.0);
-        let (start, Range { start: from, end }) =
-            (self.cluster.log(place).start(), scan.offsets.clone());
+        let start = self.cluster.log(place).start();
+        let Range { start: from, end } = scan.offsets.clone();
         scan.is_truncated = from.0 < start;
         let records = self
             .cluster

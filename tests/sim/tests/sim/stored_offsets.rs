@@ -60,7 +60,9 @@ pub(crate) fn body_position(key: &[u8]) -> Option<i64> {
 
 fn decode(text: &str) -> OffsetSet {
     const DIGITS: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let (mut bounds, mut bound, mut shift) = (Vec::new(), 0, 0);
+    let mut bounds = Vec::new();
+    let mut bound = 0;
+    let mut shift = 0;
     for digit in text.chars().map(|c| DIGITS.find(c).expect("a digit")) {
         bound += (digit as i64 % 32) << shift;
         shift += 5;

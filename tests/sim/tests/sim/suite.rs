@@ -92,10 +92,8 @@ pub(crate) const OFFSETS_AS_VERSIONS: Suite = Suite {
 
 /// The seeds that the environment selects from a kind, counted from 0.
 pub(crate) fn selected(divisor: u64) -> Option<Range<u64>> {
-    let (from, seeds) = (
-        number_from("REDRIVE_SIM_FROM"),
-        number_from("REDRIVE_SIM_SEEDS"),
-    );
+    let from = number_from("REDRIVE_SIM_FROM");
+    let seeds = number_from("REDRIVE_SIM_SEEDS");
     from.or(seeds)?;
     let start = from.unwrap_or(1) - 1;
     Some(start..start + seeds.unwrap_or(SEEDS) / divisor)

@@ -340,7 +340,8 @@ impl World {
                 ));
             }
         }
-        let (turn, stale) = (job.turn, job.stale);
+        let turn = job.turn;
+        let stale = job.stale;
         let tasks: Vec<i32> = job
             .transaction
             .tasks
@@ -442,7 +443,8 @@ impl World {
         }
         self.log_line(format_args!("w{slot} sends its commit, {lost:?}"));
         for (wait, reply) in sent {
-            let (tasks, policy) = (tasks.clone(), Arc::clone(&policy));
+            let tasks = tasks.clone();
+            let policy = Arc::clone(&policy);
             let commit = SentCommit {
                 process,
                 turn,

@@ -87,7 +87,8 @@ impl Loop {
             .as_ref()
             .map(|_| self.tier_consumer())
             .transpose()?;
-        let (mut head, mut look_at) = (None, 0);
+        let mut head = None;
+        let mut look_at = 0;
         for sender in senders.iter().cycle() {
             let mut open = Open::default();
             while f64::from(open.emitted + open.retried) < self.batch {
@@ -134,12 +135,11 @@ impl Loop {
             sender.producer().begin_transaction().context("beginning")?;
             open.since = Some(now());
         }
-        let (partition, offset) = (record.partition(), record.offset());
+        let partition = record.partition();
+        let offset = record.offset();
         open.next.insert((partition, from), offset + 1);
-        let (key, value) = (
-            record.key().unwrap_or_default(),
-            record.payload().unwrap_or_default(),
-        );
+        let key = record.key().unwrap_or_default();
+        let value = record.payload().unwrap_or_default();
         let to = |topic| BaseRecord::to(topic).key(key).payload(value);
         if self
             .failing
@@ -161,7 +161,8 @@ impl Loop {
         let Some(state) = &self.state else {
             return Ok(());
         };
-        let (key, value) = (applied_key(key), writes::applied(record)?);
+        let key = applied_key(key);
+        let value = writes::applied(record)?;
         sender.send(
             BaseRecord::to(state)
                 .partition(partition)
@@ -199,7 +200,8 @@ impl Loop {
     }
 
     fn tier_consumer(&self) -> Result<BaseConsumer> {
-        let (consumer, mut all) = (self.consumer()?, TopicPartitionList::new());
+        let consumer = self.consumer()?;
+        let mut all = TopicPartitionList::new();
         all.add_partition_range(&self.tier, 0, PARTITIONS - 1);
         all.set_all_offsets(Offset::Offset(0))?;
         consumer.assign(&all).context("assigning the tier")?;

@@ -85,10 +85,8 @@ pub(crate) fn of_copy(
         fingerprint(Some(value))
     );
     let history = ["source transient", REASON, "1", &at, &at].join(" ");
-    let (class, detail) = (
-        "transient",
-        "a rule of handler.passthrough.fail asks for it",
-    );
+    let class = "transient";
+    let detail = "a rule of handler.passthrough.fail asks for it";
     let values: [&str; COPY.len()] = [
         &id, &id, topic, &partition, &offset, &at, &at, &at, class, REASON, "source", &deadline,
         detail, &history, "1", "1", class, REASON, &due,

@@ -60,7 +60,8 @@ pub(super) fn run(stage: &Bench, url: &str, source: &str, seconds: u32) -> Resul
 
 /// Lua that sets the body and the headers of one record's call, so that nginx does the same work.
 fn request(source: &str) -> Result<String> {
-    let (tenant, number) = (17, 123_417);
+    let tenant = 17;
+    let number = 123_417;
     let id = format!("{source}/3/20569-9f86d081884c7d65");
     let headers = [
         ("idempotency-key", id.as_str()),

@@ -105,8 +105,10 @@ impl Callgrind {
 
 fn read(profile: &Path, records: u32) -> Result<Run> {
     let profile = fs::read(profile).context("reading callgrind's profile")?;
-    let (mut instructions, mut allocations) = (None, 0.0);
-    let (mut is_in_allocator, mut is_allocation) = (false, false);
+    let mut instructions = None;
+    let mut allocations = 0.0;
+    let mut is_in_allocator = false;
+    let mut is_allocation = false;
     let number = |text: &str| text.split_whitespace().next()?.parse::<f64>().ok();
     for line in String::from_utf8_lossy(&profile).lines() {
         if let Some(caller) = line.strip_prefix("fn=") {

@@ -232,7 +232,8 @@ impl Worker {
     }
 
     fn new_task(&self) -> Restored {
-        let (policy, mut restored) = (&self.engine.config().policy, Restored::default());
+        let policy = &self.engine.config().policy;
+        let mut restored = Restored::default();
         restored.lanes = vec![LaneStart::Committed(Offset(0)); policy.topic_lanes().count()];
         if policy.order.keeps_state() {
             let keys = Keys::for_order(KeyHasher::new(1), &policy.order);

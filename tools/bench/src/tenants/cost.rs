@@ -60,7 +60,8 @@ pub(crate) fn memory(stage: &Bench) -> Result<Table> {
     let budget = f64::from(BUDGET_MIB * 1024 * 1024) / 1e6;
     table.add(BUDGET, Run::from([(PeakRssMb, budget)]));
     for backlog in [distinct / 10, distinct] {
-        let (name, records) = (format!("a backlog of {backlog}"), distinct + backlog);
+        let name = format!("a backlog of {backlog}");
+        let records = distinct + backlog;
         let every = records / backlog;
         let source = source(stage, records, |number| {
             if number.is_multiple_of(every) {

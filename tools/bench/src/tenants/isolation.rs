@@ -49,9 +49,11 @@ pub(crate) fn latency(stage: &Bench) -> Result<Table> {
 
 fn run(stage: &Bench, table: &mut Table, name: &str, behavior: Behavior) -> Result<()> {
     let backlog = if name == BACKLOG { stage.records } else { 0 };
-    let (source, output) = (source(stage, backlog, |_| 0)?, stage.topic(PARTITIONS)?);
+    let source = source(stage, backlog, |_| 0)?;
+    let output = stage.topic(PARTITIONS)?;
     if backlog > 0 {
-        let (output, keys) = (stage.topic(PARTITIONS)?, DECODE.to_owned());
+        let output = stage.topic(PARTITIONS)?;
+        let keys = DECODE.to_owned();
         stage.declare(
             &source,
             &output,

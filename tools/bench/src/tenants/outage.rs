@@ -71,7 +71,8 @@ pub(crate) fn latency(stage: &Bench) -> Result<Table> {
 }
 
 fn run(stage: &Bench, outage: Outage) -> Result<Run> {
-    let (source, output) = (stage.topic(PARTITIONS)?, stage.topic(PARTITIONS)?);
+    let source = stage.topic(PARTITIONS)?;
+    let output = stage.topic(PARTITIONS)?;
     let handler = Handler::start(stage, Vec::new())?;
     let shape = Shape {
         timeout: Some(CALL_TIMEOUT.1),

@@ -32,12 +32,14 @@ pub(crate) fn of_backlogs(stage: &Bench) -> Result<Table> {
         ("three processes, spread", None),
         ("three processes, one partition", Some(0)),
     ] {
-        let (source, output) = (stage.topic(PARTITIONS)?, stage.topic(PARTITIONS)?);
+        let source = stage.topic(PARTITIONS)?;
+        let output = stage.topic(PARTITIONS)?;
         let handler = Handler::start(stage, Vec::new())?;
         let keys = format!("{rate}\ntenants.partitioned = {}", partition.is_some());
         stage.declare(&source, &output, &shape(Some(&handler.url), &keys))?;
         let processes = (0..3).map(|number| stage.instance(&output, number));
-        let (mut processes, begun) = (processes.collect::<Result<Vec<_>>>()?, now());
+        let mut processes = processes.collect::<Result<Vec<_>>>()?;
+        let begun = now();
         for process in &mut processes {
             while process.sample()?.sum(TASKS).total_cmp(&2.0).is_ne() {
                 ensure!(begun.elapsed() < TIMEOUT, "the tasks are not balanced");

@@ -52,14 +52,16 @@ pub(crate) fn memory(stage: &Bench) -> Result<Table> {
     let mut table = Table::new(format!("Tenants: a budget of {BUDGET_MIB} MiB, and {name}"));
     let budget = f64::from(BUDGET_MIB * 1024 * 1024) / 1e6;
     table.add(BUDGET, Run::from([(PeakRssMb, budget)]));
-    let (source, output) = (stage.topic(PARTITIONS)?, stage.topic(PARTITIONS)?);
+    let source = stage.topic(PARTITIONS)?;
+    let output = stage.topic(PARTITIONS)?;
     let handler = Handler::start(stage, vec![DOWN])?;
     let shape = Shape {
         memory_budget_mib: Some(BUDGET_MIB),
         ..shape(Some(&handler.url), "")
     };
     stage.declare(&source, &output, &shape)?;
-    let (count, all_due) = (with_healthy(stage.records), wall_millis());
+    let count = with_healthy(stage.records);
+    let all_due = wall_millis();
     write_retries((stage, &source), &output, count, |_| all_due)?;
     let mut process = stage.redrive(&output)?;
     table.add(&name, process.read_past(count)?);
@@ -70,7 +72,8 @@ pub(crate) fn memory(stage: &Bench) -> Result<Table> {
 }
 
 fn run(stage: &Bench, stopped: u32, is_paused: bool) -> Result<Run> {
-    let (source, output) = (stage.topic(PARTITIONS)?, stage.topic(PARTITIONS)?);
+    let source = stage.topic(PARTITIONS)?;
+    let output = stage.topic(PARTITIONS)?;
     let handler = Handler::start(stage, vec![DOWN])?;
     stage.declare(&source, &output, &shape(Some(&handler.url), ""))?;
     let mut process = stage.redrive(&output)?;
@@ -78,7 +81,8 @@ fn run(stage: &Bench, stopped: u32, is_paused: bool) -> Result<Run> {
     if is_paused {
         pause(stage, &output)?;
     }
-    let (count, first_due) = (with_healthy(stopped), now() + LEAD);
+    let count = with_healthy(stopped);
+    let first_due = now() + LEAD;
     let wall = wall_millis() + i64::try_from(LEAD.as_millis())?;
     let millis = |number: u32| number / DUE_PER_MILLISECOND;
     write_retries((stage, &source), &output, count, |number| {
@@ -107,11 +111,10 @@ fn write_retries(
     let tier = output.tier(TIER.0);
     for (number, partition) in (0..count).zip((0..PARTITIONS).cycle()) {
         let tenant = tenant(number);
-        let (key, value) = (load::key(number), Order { tenant, number }.value());
-        let (origin, failed_at) = (
-            (&*source.name, partition, number.into()),
-            due(number) - TIER.1,
-        );
+        let key = load::key(number);
+        let value = Order { tenant, number }.value();
+        let origin = (&*source.name, partition, number.into());
+        let failed_at = due(number) - TIER.1;
         sender.send(
             BaseRecord::to(&tier)
                 .partition(partition)

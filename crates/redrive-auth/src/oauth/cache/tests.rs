@@ -43,7 +43,8 @@ impl Client {
     /// Returns the number of records that failed or found no token. `accepts` gets the second in
     /// which the record arrived, and the token's number.
     fn run(&mut self, seconds: u32, accepts: impl Fn(u32, u32) -> bool) -> usize {
-        let (mut waiting, mut failed) = (Vec::new(), 0);
+        let mut waiting = Vec::new();
+        let mut failed = 0;
         for second in 0..seconds {
             self.now += Duration::from_secs(1);
             if second % self.gap == 0 {
@@ -155,7 +156,8 @@ fn many_rejected_records_shorten_the_wait_for_a_renewal() {
 #[test]
 fn a_slow_call_from_before_a_revocation_does_not_keep_the_token() {
     let mut client = Client::new();
-    let (header, later) = (client.fetch().unwrap(), client.now + MIN_BACKOFF);
+    let header = client.fetch().unwrap();
+    let later = client.now + MIN_BACKOFF;
     let [call, slow] = [1, 2].map(|record| CallId::new((), record));
     client.cache.renewal(call, &header, client.rejection, later);
     client.cache.on_accepted(slow, &header, client.now, later);
@@ -178,7 +180,8 @@ fn renewals_that_do_not_help_back_off_to_five_minutes() {
 fn failed_requests_back_off_and_honour_retry_after_for_up_to_an_hour() {
     for (retry_after, requests) in [(None, 903), (Some(600), 12), (Some(u64::MAX), 2)] {
         let mut client = Client::new();
-        (client.quota, client.retry_after) = (0, retry_after.map(Duration::from_secs));
+        client.quota = 0;
+        client.retry_after = retry_after.map(Duration::from_secs);
         client.run(2 * HOUR, |_, _| true);
         assert_eq!(client.requests, requests);
     }
@@ -188,7 +191,8 @@ fn failed_requests_back_off_and_honour_retry_after_for_up_to_an_hour() {
 fn a_token_that_cannot_be_refreshed_is_used_until_its_stated_expiry() {
     for (lifetime, failed) in [(Some(Duration::from_secs(10_000)), 1_000), (None, 0)] {
         let mut client = Client::new();
-        (client.quota, client.lifetime) = (1, lifetime);
+        client.quota = 1;
+        client.lifetime = lifetime;
         assert_eq!(client.run(10_000, |_, _| true), failed);
     }
 }
@@ -197,7 +201,8 @@ fn a_token_that_cannot_be_refreshed_is_used_until_its_stated_expiry() {
 fn a_failed_request_revives_no_expired_token_and_is_soon_repeated() {
     for (idle, failed) in [(2_000, 0), (7_200, 2)] {
         let mut client = Client::new();
-        (client.quota, client.lifetime) = (1, None);
+        client.quota = 1;
+        client.lifetime = None;
         client.fetch();
         client.now += Duration::from_secs(idle);
         assert_eq!((client.run(2, |_, _| true), client.requests), (failed, 3));

@@ -53,10 +53,8 @@ pub fn policy(tiers: &[u64]) -> Policy {
 
 /// Like [`policy`], for the consumer group `billing`. Records return through `orders.done`.
 pub fn with_consumer(tiers: &[u64]) -> Policy {
-    let (group, sources) = (
-        "billing".to_owned(),
-        Sources::new(Default::default(), "shop.orders.sources"),
-    );
+    let group = "billing".to_owned();
+    let sources = Sources::new(Default::default(), "shop.orders.sources");
     Policy {
         consumer: Some(OwnConsumer { group }),
         sources: Some(sources.into()),

@@ -69,10 +69,8 @@ fn a_missing_payload_is_wanted_only_for_the_own_group_and_from_a_topic_of_the_us
 
 #[test]
 fn the_record_in_the_return_topic_supplies_the_payload_and_the_task() {
-    let (mut copy, token) = (
-        of_share_group("billing", "orders.done"),
-        token("orders.done"),
-    );
+    let mut copy = of_share_group("billing", "orders.done");
+    let token = token("orders.done");
     copy.complete(Ok(failure(
         Some("v"),
         &[("redrive-return", &token.to_string())],

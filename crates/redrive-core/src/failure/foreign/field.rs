@@ -91,7 +91,8 @@ pub(super) fn origin(topic: &[u8], partition: Partition, offset: Offset) -> Opti
 /// An origin whose numbers are binary and big-endian. `part` returns the header for `topic`,
 /// `partition` or `offset`.
 pub(super) fn binary_origin<'a>(part: impl Fn(&str) -> Option<&'a [u8]>) -> Option<Origin> {
-    let (partition, offset) = (int(part("partition")?)?, long(part("offset")?)?);
+    let partition = int(part("partition")?)?;
+    let offset = long(part("offset")?)?;
     origin(part("topic")?, Partition(partition), Offset(offset))
 }
 

@@ -55,7 +55,8 @@ fn with_headers_named(names: &[&str]) -> Record {
 #[test]
 fn every_test_vector_is_parsed_as_expected() {
     for case in cases() {
-        let (name, expect) = (&case["name"], &case["expect"]);
+        let name = &case["name"];
+        let expect = &case["expect"];
         let metadata = system(&case).read(&record(&case));
         for (field, found) in [
             (
@@ -115,7 +116,8 @@ fn every_system_has_vectors_and_no_other_word_is_a_system() {
 
 #[test]
 fn of_two_systems_the_one_that_wrote_last_is_recognised() {
-    let (spring, connect) = ("kafka_dlt-original-topic", "__connect.errors.topic");
+    let spring = "kafka_dlt-original-topic";
+    let connect = "__connect.errors.topic";
     assert_eq!(
         ForeignSystem::of(&with_headers_named(&[spring, connect])),
         Some(ForeignSystem::Connect)

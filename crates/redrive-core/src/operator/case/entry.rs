@@ -134,7 +134,8 @@ impl Step {
         let mut rest = PartReader(key);
         rest.part().filter(|kind| *kind == STEP)?;
         let id = str::from_utf8(rest.part()?).ok()?.parse().ok()?;
-        let (version, value) = (u32::from_be_bytes(rest.part()?.try_into().ok()?), value?);
+        let version = u32::from_be_bytes(rest.part()?.try_into().ok()?);
+        let value = value?;
         let (case, story) = decode_case(value, version).unwrap_or_else(|| {
             let holder = Some(Holder {
                 name: UNREADABLE.into(),
@@ -166,7 +167,9 @@ fn decode_case(value: &[u8], version: u32) -> Option<(Case, &[u8])> {
     };
     let state = *State::ALL.get(usize::from(state))?;
     let mut time = || Some(Timestamp::from_millis(i64::from_be_bytes(rest.array()?)));
-    let (opened, changed, born) = (time()?, time()?, time()?);
+    let opened = time()?;
+    let changed = time()?;
+    let born = time()?;
     let lease = Duration::from_secs(u64::from_be_bytes(rest.array()?));
     let name = str::from_utf8(rest.part()?).ok()?;
     let holder = (!name.is_empty()).then(|| Holder {

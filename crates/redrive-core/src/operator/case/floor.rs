@@ -67,14 +67,16 @@ mod tests {
         assert_eq!(value[..], [1, 0x6b, 0x49, 0xd2, 0]);
         assert!(Step::read(&key, Some(&value)).is_none());
 
-        let (mut index, other) = (CaseIndex::default(), Origin::read("in/0/9").unwrap());
+        let mut index = CaseIndex::default();
+        let other = Origin::read("in/0/9").unwrap();
         raise_floor(
             &mut index,
             CaseFloor::read(Some(&key), Some(&value)).unwrap(),
         );
         assert_eq!(index.highest(&other), 1_800_000_000);
 
-        let (mut index, id) = (CaseIndex::default(), "in/0/7#1800000001".parse::<CaseId>());
+        let mut index = CaseIndex::default();
+        let id = "in/0/7#1800000001".parse::<CaseId>();
         index.set(&id.unwrap(), &Case::open(now, now));
         assert_eq!(index.highest(&other), 1_800_000_000);
     }

@@ -138,7 +138,8 @@ impl CaseIndex {
             // The entry of the floor expires before the cases that follow it.
             raise_floor(self, CaseFloor(id.number - 1));
         }
-        let topic_partition_index = *(self.indexes)
+        let topic_partition_index = *self
+            .indexes
             .entry((id.origin.topic.clone(), id.origin.partition))
             .or_insert_with_key(|new| {
                 let index = u32::try_from(self.topic_partitions.len()).unwrap_or(u32::MAX);
@@ -171,7 +172,8 @@ impl CaseIndex {
             .kinds
             .entry(self.kind(&slot))
             .or_insert((0, slot.opened));
-        (*count, *first) = (count.saturating_add(1), slot.opened.min(*first));
+        *count = count.saturating_add(1);
+        *first = slot.opened.min(*first);
     }
 
     /// Removes the cases last changed before `before`, mirroring the topic's retention.

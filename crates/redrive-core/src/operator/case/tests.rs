@@ -89,10 +89,8 @@ fn each_state_allows_its_changes_and_no_others() {
 
 #[test]
 fn a_claim_ends_with_its_lease_and_a_replay_is_lost_once_it_is_overdue() {
-    let (claimed, replaying) = (
-        case(State::Claimed, Some("bob")),
-        case(State::Replaying, Some("fix")),
-    );
+    let claimed = case(State::Claimed, Some("bob"));
+    let replaying = case(State::Replaying, Some("fix"));
     assert_eq!(
         (claimed.owner(at(62)), claimed.owner(at(63))),
         (Some("bob"), None)
@@ -202,7 +200,8 @@ fn a_receipt_is_read_by_its_own_replay_only() {
         .into_iter()
         .zip([true, false].into_iter().cycle())
     {
-        let (subject, words) = ("orders/3/17#1".to_owned(), "why".to_owned());
+        let subject = "orders/3/17#1".to_owned();
+        let words = "why".to_owned();
         let receipt = Receipt {
             replay: replay("fix"),
             subject,
@@ -210,7 +209,8 @@ fn a_receipt_is_read_by_its_own_replay_only() {
             is_first,
             words,
         };
-        let (key, value) = (receipt.key(), receipt.to_bytes());
+        let key = receipt.key();
+        let value = receipt.to_bytes();
         assert_eq!(
             Receipt::read(&replay("fix"), &key, Some(&value)),
             Some(receipt)

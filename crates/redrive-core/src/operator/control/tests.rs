@@ -93,7 +93,8 @@ fn commands_about_cases_tenants_and_waiting_records_are_read_back() {
         opened,
         change,
     });
-    let (lane, offset) = ("retry.5s".to_owned(), Offset(9));
+    let lane = "retry.5s".to_owned();
+    let offset = Offset(9);
     let of_tiers = [
         Command::Expedite {
             lane: lane.clone(),

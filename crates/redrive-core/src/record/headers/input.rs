@@ -60,7 +60,10 @@ impl Copied {
     pub fn headers(&self, given: &[Header], packer: &mut Packer) -> Packed {
         packer.begin();
         let kept = |header: &&Header| is_foreign(header) || header.name == name::EVENT_ID;
-        (given.iter().filter(kept)).for_each(|header| packer.header(header));
+        given
+            .iter()
+            .filter(kept)
+            .for_each(|header| packer.header(header));
         packer.origin(&self.origin, self.timestamp);
         if let Some(reason) = &self.not_copied {
             packer.text(&name::REASON, reason);
@@ -155,7 +158,9 @@ pub fn set_key(envelope: &mut Envelope, key: Option<Bytes>) {
 fn set(envelope: &mut Envelope, key: Option<Bytes>, position: Bytes) {
     envelope.foreign.retain(|header| !is_hidden(header));
     let headers = [(ORDER_KEY, key), (POSITION, Some(position))];
-    (envelope.foreign).extend(headers.map(|(name, value)| Header { name, value }));
+    envelope
+        .foreign
+        .extend(headers.map(|(name, value)| Header { name, value }));
 }
 
 /// Computes the joined order key of an envelope of a pipeline with `sources`.

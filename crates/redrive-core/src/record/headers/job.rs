@@ -48,7 +48,8 @@ pub fn location(envelope: &Envelope) -> Option<JobLocation> {
 
 pub fn open(envelope: &mut Arc<Envelope>, location: JobLocation) {
     if !is_open(envelope) {
-        let (name, value) = (JOB, Some(location.0));
+        let name = JOB;
+        let value = Some(location.0);
         Arc::make_mut(envelope)
             .foreign
             .insert(0, Header { name, value });
@@ -64,7 +65,8 @@ pub fn close(envelope: &mut Arc<Envelope>) {
 /// Masks the query of a location, which may be a credential.
 pub fn with_masked_query(location: &[u8]) -> Vec<u8> {
     let mut parts = location.split_inclusive(|byte| *byte == b'?');
-    let (path, query) = (parts.next(), parts.next().map(|_| MASKED.as_bytes()));
+    let path = parts.next();
+    let query = parts.next().map(|_| MASKED.as_bytes());
     path.into_iter().chain(query).flatten().copied().collect()
 }
 

@@ -307,15 +307,13 @@ pub fn salvage_envelope(record: Record, here: Origin) -> Envelope {
     } = record;
     let mut foreign = foreign(headers);
     foreign.extend(position);
-    let (version, gap_due, order_key, life) = (
-        None,
-        None,
-        None,
-        RetryState {
-            replay,
-            ..RetryState::default()
-        },
-    );
+    let version = None;
+    let gap_due = None;
+    let order_key = None;
+    let life = RetryState {
+        replay,
+        ..RetryState::default()
+    };
     Envelope {
         key,
         value,

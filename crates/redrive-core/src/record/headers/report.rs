@@ -105,10 +105,8 @@ impl fmt::Display for ReturnToken {
 impl Returned {
     /// Reads the untrusted headers of a record that the consumer has read at `origin`.
     pub fn of(headers: &[Header], origin: Option<&Origin>, return_to: &TopicName) -> Self {
-        let (scope, named) = (
-            ReturnToken::scope_of(return_to),
-            headers.iter().filter(|it| it.name == RETURN),
-        );
+        let scope = ReturnToken::scope_of(return_to);
+        let named = headers.iter().filter(|it| it.name == RETURN);
         let mut tokens = named.map(|it| ReturnToken::read(it.value.as_ref()?));
         if let Some(token) = tokens.clone().flatten().rfind(|it| it.scope == scope) {
             Self::As(token)

@@ -30,10 +30,8 @@ fn header(name: &str, value: Option<&[u8]>) -> Header {
 }
 
 fn record(headers: Vec<Header>) -> Record {
-    let (key, value) = (
-        Some(Bytes::from_static(b"k1")),
-        Some(Bytes::from_static(b"v")),
-    );
+    let key = Some(Bytes::from_static(b"k1"));
+    let value = Some(Bytes::from_static(b"v"));
     let timestamp = Timestamp::from_millis(1_000_000);
     Record {
         offset: Offset(42),
@@ -64,7 +62,8 @@ fn failed(record: Record) -> Envelope {
     };
     let at = Timestamp::from_millis(1_000_100);
     let life = &mut envelope.life;
-    (life.attempt, life.executions) = (1, 2);
+    life.attempt = 1;
+    life.executions = 2;
     life.first_attempt_at = Some(Timestamp::from_millis(1_000_050));
     life.deadline_at = Some(Timestamp::from_millis(2_000_050));
     let Verdict { class, reason } = verdict.clone();

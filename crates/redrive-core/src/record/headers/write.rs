@@ -75,7 +75,8 @@ impl Packer {
         for (name, id) in [name::EVENT_ID, name::OPERATION_ID].iter().zip(ids) {
             match id {
                 Some(id) => self.add(name, id),
-                None => (envelope.origin)
+                None => envelope
+                    .origin
                     .with_text_parts(|origin| self.joined(name, &origin.map(str::as_bytes))),
             }
         }

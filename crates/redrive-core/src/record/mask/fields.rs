@@ -49,8 +49,8 @@ pub(super) fn is_name(step: &str) -> bool {
 
 /// Whether a name occurs anywhere in a text.
 pub(super) fn occurs_in(name: &str, text: &[u8]) -> bool {
-    let (name, text): (Vec<u8>, Vec<u8>) =
-        (letters(name.as_bytes()).collect(), letters(text).collect());
+    let name: Vec<u8> = letters(name.as_bytes()).collect();
+    let text: Vec<u8> = letters(text).collect();
     !name.is_empty() && text.windows(name.len()).any(|part| part == name)
 }
 

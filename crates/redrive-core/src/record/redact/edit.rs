@@ -194,7 +194,8 @@ impl Restorer<'_> {
         let parse = |item: &&RawValue| serde_json::from_str(item.get()).unwrap_or_default();
         let shown_values: Vec<Value> = shown.iter().map(parse).collect();
         let edited_values: Vec<Value> = edited.iter().map(parse).collect();
-        let (mut restored, mut taken) = (Vec::new(), BTreeSet::new());
+        let mut restored = Vec::new();
+        let mut taken = BTreeSet::new();
         for (index, item) in edited.iter().enumerate() {
             let before = earlier_index(&shown_values, &edited_values, index)
                 .filter(|earlier| taken.insert(*earlier))

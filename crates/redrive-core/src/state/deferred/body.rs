@@ -67,7 +67,8 @@ pub fn read_body(entry: Record) -> Option<Record> {
 
 pub(super) fn parse(value: &[u8]) -> Option<(Tenant, Option<KeyDigest>, Held<'_>)> {
     let mut rest = PartReader(value.strip_prefix(&[NEW_FORMAT])?);
-    let (tenant, key) = (Tenant::new(rest.part()?), rest.array()?);
+    let tenant = Tenant::new(rest.part()?);
+    let key = rest.array()?;
     let key = (key != [0; 6]).then_some(KeyDigest(key));
     Some((tenant, key, Held::read(rest.0)?))
 }

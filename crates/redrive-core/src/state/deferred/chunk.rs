@@ -191,7 +191,8 @@ impl Chunk {
         let mut records: Vec<Listed> = Vec::with_capacity(rest.0.len() / size_of::<Listed>());
         while !rest.0.is_empty() {
             let at = u16::from_be_bytes(rest.array()?);
-            let (tenant, key) = (u16::from_be_bytes(rest.array()?), rest.array()?);
+            let tenant = u16::from_be_bytes(rest.array()?);
+            let key = rest.array()?;
             let is_next = records.last().is_none_or(|last| last.at < at);
             if !is_next || i64::from(at) >= SPAN || tenant >= count {
                 return None;
@@ -202,7 +203,9 @@ impl Chunk {
     }
 
     fn missing_in<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Listed> {
-        (self.records.iter()).filter(|it| other.search(Offset(it.at.into())).is_err())
+        self.records
+            .iter()
+            .filter(|it| other.search(Offset(it.at.into())).is_err())
     }
 
     fn search(&self, offset: Offset) -> Result<usize, usize> {

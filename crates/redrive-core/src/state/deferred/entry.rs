@@ -272,7 +272,9 @@ pub(crate) fn entry_of(key: &[u8]) -> Option<StateEntry<'static>> {
         Some(PAUSED) => return Some(StateEntry::PausedTenants),
         Some(MARKER) => DeferredEntry::Marker,
         Some(id) => DeferredEntry::Chunk(ChunkId(id)),
-        None => (body_position(key).map(DeferredEntry::Body)).or_else(|| journal_in(key))?,
+        None => body_position(key)
+            .map(DeferredEntry::Body)
+            .or_else(|| journal_in(key))?,
     };
     Some(StateEntry::Deferred(entry))
 }

@@ -92,7 +92,8 @@ fn the_stored_format_does_not_change() {
 
 #[test]
 fn the_last_entry_of_each_chunk_counts() {
-    let (first, second) = (entry(&[(1, "a", None)]), entry(&[(600, "a", None)]));
+    let first = entry(&[(1, "a", None)]);
+    let second = entry(&[(600, "a", None)]);
     let later = entry(&[(601, "b", None), (700, "a", None)]);
     let paused = paused_entry(&["a".into(), "".into()].into());
     let found = stored(&[first.clone(), second, later, (first.0, None), paused]);
@@ -148,10 +149,8 @@ fn the_largest_entry_fits_into_every_state_topic() {
 
 #[test]
 fn a_journal_changes_its_chunk_until_the_chunk_is_written_again() {
-    let (old, new) = (
-        [(1, "a", None), (2, "a", None)],
-        [(2, "a", None), (3, "b", None)],
-    );
+    let old = [(1, "a", None), (2, "a", None)];
+    let new = [(2, "a", None), (3, "b", None)];
     let journal = journal_entry(ChunkId::of(Offset(0)), 0, &chunk(&old), &chunk(&new));
     assert_eq!(journal.0, b"\0\0\0\x01j\0\0\0\x0a\0\0\0\0\0\0\0\0\0\0"[..]);
     let value = b"\x03\0\x01\0\x01\0\x01\0\0\0\x01b\0\x03\0\0\0\0\0\0\0\0";
@@ -181,7 +180,8 @@ fn a_body_lists_its_record_and_is_read_back() {
 
     let found = stored(&[marker_entry(true), body(position), body(Offset(5))]);
     let found = found.restore(source(1), DeferredSummary::read("2 deferred=2@9"));
-    let (at, due) = (Offset(1), Timestamp::from_millis(9));
+    let at = Offset(1);
+    let due = Timestamp::from_millis(9);
     assert_eq!(
         *found.records.bodies(),
         [(position, Body { at, due })].into()
@@ -224,7 +224,8 @@ fn a_stored_tombstone_is_due_since_its_timestamp_if_it_has_one() {
 /// Version 0.3.0 stops at any value under this name that does not start with 2.
 #[test]
 fn the_marker_has_the_key_of_a_chunk_and_another_format() {
-    let ((key, value), (of_chunk, _)) = (marker_entry(true), entry(&[(1, "a", None)]));
+    let (key, value) = marker_entry(true);
+    let (of_chunk, _) = entry(&[(1, "a", None)]);
     assert_eq!(key[..key.len() - 8], of_chunk[..key.len() - 8]);
     assert_eq!(value.unwrap(), [3][..]);
 }

@@ -168,7 +168,8 @@ proptest! {
 
     #[test]
     fn an_entry_and_what_was_added_give_the_whole_set(old in ranges(), new in ranges()) {
-        let (stored, all) = (set(&old), set(&[old, new].concat()));
+        let stored = set(&old);
+        let all = set(&[old, new].concat());
         let field = FinishedField { count: all.count(), listed: all.added_to(&stored) };
         let found = entries(&stored).at_commit("source", Offset(0), &format!("2 {field}"));
         prop_assert_eq!(found, Ok(all));

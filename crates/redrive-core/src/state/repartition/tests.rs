@@ -24,7 +24,9 @@ fn put(on: i32, key: Bytes, value: Option<Bytes>) -> Put {
 }
 
 fn applied(version: i64) -> Applied<'static> {
-    let (at, partition, offset) = (Timestamp::from_millis(3), Partition(4), Offset(5));
+    let at = Timestamp::from_millis(3);
+    let partition = Partition(4);
+    let offset = Offset(5);
     Applied {
         version: Version(version),
         first: None,
@@ -248,11 +250,9 @@ fn a_pending_retry_on_the_target_partition_still_blocks_the_key() {
 #[test]
 fn new_partitions_of_a_paused_pipeline_are_paused() {
     let policy = crate::config::policy::fixture::policy(&[5]);
-    let (at, founding, topic) = (
-        Timestamp::from_millis(0),
-        crate::record::position::InitialPartitionCount(2),
-        policy.source.clone(),
-    );
+    let at = Timestamp::from_millis(0);
+    let founding = crate::record::position::InitialPartitionCount(2);
+    let topic = policy.source.clone();
     let noted = LanePosition {
         offset: Offset(9),
         standing: PositionAccuracy::Exact,
@@ -261,7 +261,8 @@ fn new_partitions_of_a_paused_pipeline_are_paused() {
         topic,
         id: None,
     };
-    let (mut snapshot, pause) = (StateSnapshot::default(), Pause::default().to_bytes());
+    let mut snapshot = StateSnapshot::default();
+    let pause = Pause::default().to_bytes();
     snapshot.take(
         Partition(0),
         &position_key("source"),

@@ -24,16 +24,20 @@ type StoredFailure = (i64, String, String, String);
 type StoredReplay = (String, u32, Option<u32>);
 
 pub fn encode(envelope: &Envelope) -> Option<Bytes> {
-    let (life, ids) = (&envelope.life, &envelope.identity);
+    let life = &envelope.life;
+    let ids = &envelope.identity;
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-    let operation_id = (ids.operation_id.as_ref()).filter(|_| ids.operation_id != ids.event_id);
+    let operation_id = ids
+        .operation_id
+        .as_ref()
+        .filter(|_| ids.operation_id != ids.event_id);
     let stored: Stored = (
         envelope.origin.to_string(),
         envelope.origin_timestamp.as_millis(),
         ids.event_id.as_ref().map(text),
         operation_id.map(text),
         life.first_attempt_at.map(Timestamp::as_millis),
-        (life.first_failure.as_ref()).map(|it| {
+        life.first_failure.as_ref().map(|it| {
             (
                 it.at.as_millis(),
                 it.class.to_string(),
@@ -42,7 +46,9 @@ pub fn encode(envelope: &Envelope) -> Option<Bytes> {
             )
         }),
         life.history.to_string(),
-        (life.replay.as_ref()).map(|it| (it.id.to_string(), it.count, it.case)),
+        life.replay
+            .as_ref()
+            .map(|it| (it.id.to_string(), it.count, it.case)),
     );
     serde_json::to_vec(&stored).ok().map(Bytes::from)
 }

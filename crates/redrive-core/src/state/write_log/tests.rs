@@ -27,7 +27,8 @@ struct Commit {
 }
 
 fn commit(at: i64, partitions: &[i32]) -> Commit {
-    let (age, partitions) = (1, partitions.to_vec());
+    let age = 1;
+    let partitions = partitions.to_vec();
     Commit {
         at,
         age,
@@ -88,7 +89,8 @@ fn missing_writes_after_a_long_pause_cost_only_the_time_since() {
 
 #[test]
 fn a_named_write_does_not_prove_an_unplaced_one_of_its_commit() {
-    let (mut log, to) = (WriteLog::EMPTY, destination(0));
+    let mut log = WriteLog::EMPTY;
+    let to = destination(0);
     let summary = CommitSummary {
         at: time(0),
         oldest_due: Some(time(-1)),

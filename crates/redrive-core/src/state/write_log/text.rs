@@ -21,7 +21,10 @@ impl WriteLog {
             | (u64::from(self.has_several_outputs) * HAS_SEVERAL_OUTPUTS);
         let mut head = vec![at.unsigned_abs(), flags, age(self.began?)];
         head.extend(self.unlisted.iter().flat_map(|it| [age(it.0), age(it.1)]));
-        let steps = (self.steps.iter()).map(|it| vec![age(it.until), age(it.oldest_due)]);
+        let steps = self
+            .steps
+            .iter()
+            .map(|it| vec![age(it.until), age(it.oldest_due)]);
         let partitions = self.partitions.iter().map(|(to, it)| {
             let mut numbers = vec![to.0, to.1.0.unsigned_abs().into(), age(it.resumed)];
             let named = [Some(it.last), it.before_pause].into_iter().flatten();

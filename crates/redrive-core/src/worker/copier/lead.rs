@@ -115,10 +115,8 @@ impl Backlog {
                 self.polled.pop_front();
                 continue;
             }
-            let (part, whole) = (
-                progress.done.since(range.start),
-                range.end.since(range.start),
-            );
+            let part = progress.done.since(range.start);
+            let whole = range.end.since(range.start);
             for (name, left) in topics.iter_mut().filter(|_| part > 0) {
                 let amount = left.times(part, whole);
                 left.remove(amount);
@@ -200,7 +198,9 @@ impl Lead {
     }
 
     pub(super) fn end_of(&self, partition: Partition) -> Offset {
-        let backlog = (usize::try_from(partition.0).ok()).and_then(|it| self.partitions.get(it));
+        let backlog = usize::try_from(partition.0)
+            .ok()
+            .and_then(|it| self.partitions.get(it));
         backlog.map_or(Offset(0), |it| it.progress.end)
     }
 
@@ -247,7 +247,10 @@ impl Lead {
         // The size of inherited copies is unknown. They are taken to be like the others.
         let records = self.own.records.saturating_add(self.inherited);
         let average = self.own.bytes / self.own.records.max(MIN_SAMPLE);
-        let bytes = (self.own.bytes).saturating_add(average.saturating_mul(self.inherited));
+        let bytes = self
+            .own
+            .bytes
+            .saturating_add(average.saturating_mul(self.inherited));
         Amount { records, bytes }.reaches(HARD_LIMIT)
     }
 }

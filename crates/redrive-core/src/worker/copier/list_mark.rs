@@ -66,7 +66,8 @@ impl IdleTopics {
 
     /// Returns whether that is a change.
     pub(super) fn set(&mut self, topic: &TopicName, id: Option<TopicId>, is_idle: bool) -> bool {
-        let (key, before) = (Self::key(topic, id), self.0.len());
+        let key = Self::key(topic, id);
+        let before = self.0.len();
         if !is_idle {
             self.0.retain(|it| Some(it) != key.as_ref());
         } else if !self.contains(topic, id) {
@@ -128,7 +129,10 @@ pub(super) fn write<'a>(
     let all = joined(list.names().map(hash));
     let missing = joined(list.names().filter(|name| !exists(name)).map(hash));
     let forms = [all, missing].map(|names| format!("{patterns} names={names}"));
-    (forms.into_iter().chain([short])).find(|text| text.len() <= limit)
+    forms
+        .into_iter()
+        .chain([short])
+        .find(|text| text.len() <= limit)
 }
 
 /// A stored list, in its short form if it exceeds `limit`.
@@ -172,7 +176,8 @@ pub(super) fn reader<'a>(
 
 fn digest(list: &TopicList) -> String {
     let sorted = |patterns: &[TopicPattern]| joined(BTreeSet::from_iter(patterns).into_iter());
-    let (include, exclude) = (sorted(&list.include), sorted(&list.exclude));
+    let include = sorted(&list.include);
+    let exclude = sorted(&list.exclude);
     hash(&format!("{include} {exclude}"))
 }
 

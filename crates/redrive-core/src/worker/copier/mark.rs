@@ -40,7 +40,8 @@ impl fmt::Display for CopyMark {
         if let Some(id) = self.topic {
             write!(f, " id={id}")?;
         }
-        (self.until).map_or(Ok(()), |until| write!(f, " until={until}"))
+        self.until
+            .map_or(Ok(()), |until| write!(f, " until={until}"))
     }
 }
 

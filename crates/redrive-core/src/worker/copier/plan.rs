@@ -130,7 +130,9 @@ impl Unfinished {
             ResumeState::Stale => Some(Self::Stale),
             ResumeState::Holding(1..) => Some(Self::Held),
             // A pipeline that can hold records always writes their count.
-            ResumeState::Holding(0) | ResumeState::On => (mark.deferred.map(|_| Self::Deferred))
+            ResumeState::Holding(0) | ResumeState::On => mark
+                .deferred
+                .map(|_| Self::Deferred)
                 .or_else(|| (mark.recovery.starts > 0).then_some(Self::Crashed))
                 .or_else(|| (mark.recovery.in_doubt_count > 0).then_some(Self::InDoubt)),
         }
@@ -210,8 +212,10 @@ impl Plan {
         let mark = |it: &PartitionFacts| CopyMark::read(&it.stored.as_ref()?.metadata);
         let is_current = |mark: &CopyMark| mark.topic.zip(id).is_none_or(|(old, new)| old == new);
         let stored = |it: &PartitionFacts| {
-            let (next, mark) = (it.stored.as_ref()?.next, mark(it));
-            (mark.as_ref().is_none_or(is_current))
+            let next = it.stored.as_ref()?.next;
+            let mark = mark(it);
+            mark.as_ref()
+                .is_none_or(is_current)
                 .then(|| Cursor::at(next, mark.and_then(|it| it.until), mark.is_none()))
         };
         let stored: Vec<_> = facts.iter().map(stored).collect();
@@ -220,12 +224,18 @@ impl Plan {
         let is_growing = stored.iter().flatten().any(|it| it.until.is_some());
         let is_online = facts.iter().all(|it| it.log.is_some());
         // New partitions wait until the ends of all old ones can be stored.
-        let count = (known.filter(|_| is_growing || !is_online)).unwrap_or(facts.len());
+        let count = known
+            .filter(|_| is_growing || !is_online)
+            .unwrap_or(facts.len());
         let grown_to = known.is_some_and(|known| known < count).then_some(count);
-        let first_count = (facts.iter().filter_map(mark).find(is_current))
+        let first_count = facts
+            .iter()
+            .filter_map(mark)
+            .find(is_current)
             .map(|mark| mark.first_count)
             .or_else(|| NonZeroU32::new(u32::try_from(known.unwrap_or(count)).ok()?));
-        let (mut cursors, mut lost) = (Vec::new(), Vec::new());
+        let mut cursors = Vec::new();
+        let mut lost = Vec::new();
         let partitions = (0..).map(Partition).zip(facts.iter().zip(stored));
         for (index, (partition, (facts, stored))) in partitions.take(count).enumerate() {
             let mut cursor = match (stored, &facts.log) {

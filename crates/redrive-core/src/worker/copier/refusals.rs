@@ -61,7 +61,8 @@ impl Refusals {
     pub fn on_discovered(&mut self, listed: &BTreeMap<TopicName, Listed>) {
         let ids = listed.iter().map(|(name, it)| (name.clone(), it.id));
         let before = std::mem::replace(&mut self.ids, ids.collect());
-        (self.forms).retain(|it, _| before.get(&it.topic) == self.ids.get(&it.topic));
+        self.forms
+            .retain(|it, _| before.get(&it.topic) == self.ids.get(&it.topic));
     }
 
     pub fn on_committed(&mut self, origins: &[Origin]) {

@@ -71,9 +71,13 @@ impl World {
     }
 
     fn discover(&mut self, copier: &mut Copier) {
-        let matching = (self.logs.iter()).filter(|(name, _)| self.list.contains(name.as_str()));
+        let matching = self
+            .logs
+            .iter()
+            .filter(|(name, _)| self.list.contains(name.as_str()));
         let listed = matching.map(|(name, (id, ends))| {
-            let (id, partitions) = (Some(TopicId([*id; 16])), ends.len());
+            let id = Some(TopicId([*id; 16]));
+            let partitions = ends.len();
             (name.clone(), Listed { id, partitions })
         });
         for topic in copier.discover(listed.collect(), self.now) {
@@ -126,7 +130,8 @@ impl World {
             self.input.extend(copies);
             for (it, metadata) in offsets {
                 let next = it.offset;
-                (self.offsets).insert((it.topic, it.partition), StoredOffset { next, metadata });
+                self.offsets
+                    .insert((it.topic, it.partition), StoredOffset { next, metadata });
             }
             self.copier = Some(copier);
         }
@@ -328,7 +333,9 @@ fn drain(per_second: i64) -> (Vec<i64>, i64) {
     let mut now = Monotonic::default();
     let mut lead = Lead::new(LEAD_RECORDS, &input, now);
     let topic = name("busy");
-    let (mut finished, mut most, mut copies) = (Vec::new(), 0, 0);
+    let mut finished = Vec::new();
+    let mut most = 0;
+    let mut copies = 0;
     let mut done = 0;
     for _ in 0..100 {
         let step = (per_second / 10).min(copies - done);
@@ -373,7 +380,8 @@ fn deleted_records_are_reported_as_lost() {
 #[test]
 fn a_start_group_with_finished_offsets_is_refused() {
     let start = |metadata: &str| {
-        let (next, metadata) = (Offset(3), metadata.to_owned());
+        let next = Offset(3);
+        let metadata = metadata.to_owned();
         group_start([("old", &StoredOffset { next, metadata })].into_iter())
     };
     assert_eq!(start(""), Ok(Some(Offset(3))));
@@ -409,7 +417,8 @@ fn only_a_record_that_is_refused_alone_loses_its_value() {
 fn a_record_of_a_recreated_topic_keeps_its_value_at_a_refused_origin() {
     let origin = Origin::read("a/0/0").unwrap();
     let listed = |id| {
-        let (id, partitions) = (Some(TopicId([id; 16])), 1);
+        let id = Some(TopicId([id; 16]));
+        let partitions = 1;
         BTreeMap::from([(origin.topic.clone(), Listed { id, partitions })])
     };
     let mut refusals = Refusals::default();

@@ -176,7 +176,8 @@ impl Streak {
     /// Drops the oldest calls. Returns how many first attempts of them have failed, and how many are
     /// in flight.
     fn forget(&mut self, count: usize) -> (usize, usize) {
-        let (mut failed, mut in_flight) = (0, 0);
+        let mut failed = 0;
+        let mut in_flight = 0;
         for (attempt, state) in self.calls.drain(..count) {
             failed += usize::from(attempt != CallKind::Retry && state == CallState::Failed);
             in_flight += usize::from(attempt != CallKind::Retry && state == CallState::InFlight);

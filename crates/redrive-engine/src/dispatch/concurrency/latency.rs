@@ -143,7 +143,8 @@ impl LatencyLimit {
         let round = &mut self.round;
         let has_room = round.started < round.size;
         if has_room {
-            (round.started, round.last_start) = (round.started + 1, now);
+            round.started += 1;
+            round.last_start = now;
         }
         has_room.then_some(round.id)
     }
@@ -290,7 +291,8 @@ impl LatencyLimit {
             let has_not_helped = latency >= first.latency.mul_f64(0.85);
             if has_not_helped || self.limit == 1 {
                 self.set_target_above(latency);
-                (self.threshold, self.first_late) = (self.ceiling, None);
+                self.threshold = self.ceiling;
+                self.first_late = None;
                 return;
             }
             self.first_late = Some(this);
@@ -335,7 +337,8 @@ impl LatencyLimit {
         } else {
             self.limit
         };
-        (self.credit, self.grows_from) = (0.0, now);
+        self.credit = 0.0;
+        self.grows_from = now;
     }
 
     fn next_round(&mut self) {

@@ -122,7 +122,8 @@ impl OverloadDetector {
     }
 
     pub(super) fn record_success(&mut self, kind: CallKind, latency: Duration, now: Monotonic) {
-        (self.busy, self.succeeded_at) = (self.busy + latency, now);
+        self.busy += latency;
+        self.succeeded_at = now;
         self.average(kind, 0.0);
         if kind != CallKind::First {
             self.retries_succeed_until = now.plus(OBSERVATION_TTL);
@@ -140,13 +141,15 @@ impl OverloadDetector {
     pub(super) fn record_rejection(&mut self, kind: CallKind, now: Monotonic) {
         self.average(kind, 1.0);
         if kind == CallKind::Retry {
-            (self.retries_fail_until, self.successful_retries) = (now.plus(OBSERVATION_TTL), 0);
+            self.retries_fail_until = now.plus(OBSERVATION_TTL);
+            self.successful_retries = 0;
         }
     }
 
     /// A limit has left this share of the calls rejected.
     pub(super) fn record_futile_limit(&mut self, ratio: f64, now: Monotonic) {
-        (self.baseline, self.baseline_until) = (ratio, now.plus(OBSERVATION_TTL));
+        self.baseline = ratio;
+        self.baseline_until = now.plus(OBSERVATION_TTL);
     }
 
     /// Counts a call that was rejected while there is no limit. `typical_latency` is the latency of
@@ -157,7 +160,8 @@ impl OverloadDetector {
         typical_latency: Duration,
         now: Monotonic,
     ) -> Option<Overload> {
-        let (last, last_at) = (self.last_rejected_seq, self.last_rejected_at);
+        let last = self.last_rejected_seq;
+        let last_at = self.last_rejected_at;
         self.last_rejected_seq = number.max(last);
         self.last_rejected_at = now;
         let calls = float(number.saturating_sub(last));
@@ -169,7 +173,9 @@ impl OverloadDetector {
         self.mild_excess -=
             (MILD_REJECTION_RATIO * calls).max(rate * now.since(last_at).as_secs_f64());
         if self.mild_excess <= 0.0 || now < self.baseline_until {
-            (self.mild_excess, self.mild_since, self.busy) = (0.0, now, Duration::ZERO);
+            self.mild_excess = 0.0;
+            self.mild_since = now;
+            self.busy = Duration::ZERO;
             (self.first_attempts, self.retries) = Default::default();
         }
         self.mild_excess += 1.0;
@@ -198,7 +204,8 @@ impl OverloadDetector {
         } else {
             return None;
         };
-        (self.severe_excess, self.mild_excess) = (0.0, 0.0);
+        self.severe_excess = 0.0;
+        self.mild_excess = 0.0;
         Some(overload)
     }
 
@@ -210,7 +217,8 @@ impl OverloadDetector {
     /// Whether retries are rejected about as often as first attempts. If one customer exceeds its own
     /// quota, all retries are its records, and only some of the first attempts.
     fn hits_all_records(&self) -> bool {
-        let (first, retries) = (self.first_attempts, self.retries);
+        let first = self.first_attempts;
+        let retries = self.retries;
         retries.calls >= COMPARED_RETRIES
             && retries.rejected * first.calls
                 <= first.rejected * retries.calls * MAX_RETRY_REJECTION_FACTOR
@@ -223,10 +231,12 @@ impl OverloadDetector {
             &mut self.rejected_again
         };
         *ratio += (rejected - *ratio) / 32.0;
-        let (first, retries) = (&mut self.first_attempts, &mut self.retries);
+        let first = &mut self.first_attempts;
+        let retries = &mut self.retries;
         if retries.calls >= COMPARED_RETRIES * 16.0 {
             for tally in [&mut *first, &mut *retries] {
-                (tally.calls, tally.rejected) = (tally.calls / 2.0, tally.rejected / 2.0);
+                tally.calls /= 2.0;
+                tally.rejected /= 2.0;
             }
         }
         if kind == CallKind::Retry || retries.calls > 0.0 {
@@ -235,7 +245,8 @@ impl OverloadDetector {
             } else {
                 first
             };
-            (tally.calls, tally.rejected) = (tally.calls + 1.0, tally.rejected + rejected);
+            tally.calls += 1.0;
+            tally.rejected += rejected;
         }
     }
 }

@@ -26,11 +26,15 @@ impl Run {
             )
         };
         let mut clients: Vec<_> = (0..clients).map(limiter).collect();
-        let (mut in_flight, mut ended, mut now, mut number) = (BTreeMap::new(), Vec::new(), 0, 0);
+        let mut in_flight = BTreeMap::new();
+        let mut ended = Vec::new();
+        let mut now = 0;
+        let mut number = 0;
         while now < seconds * 1_000 {
             for (client, (limiter, running)) in clients.iter_mut().enumerate() {
                 while limiter.next_call(*running, Purpose::Work, at(now)) == NextCall::Now {
-                    (*running, number) = (*running + 1, number + 1);
+                    *running += 1;
+                    number += 1;
                     let (end, load) = handler(now);
                     let load = if end > now + TIMEOUT_MS {
                         Load::TimedOut
@@ -53,7 +57,8 @@ impl Run {
             }
             let ((end, _), (client, permit, load)) = in_flight.pop_first().unwrap();
             let (limiter, running) = &mut clients[client];
-            (now, *running) = (end, *running - 1);
+            now = end;
+            *running -= 1;
             limiter.end(permit, load, *running, at(now));
             assert!((1..=CEILING).contains(&limiter.limit()));
             ended.push((now, load));
@@ -112,7 +117,8 @@ fn a_handler_with_a_queue_is_kept_busy_and_no_call_times_out() {
 #[test]
 fn a_handler_that_cannot_take_two_calls_within_the_timeout_is_rarely_given_two() {
     let run = Run::of(1, 3_600, queueing(1, |_| 1_200));
-    let (succeeded, timed_out) = (run.count(Load::Success, 0), run.count(Load::TimedOut, 0));
+    let succeeded = run.count(Load::Success, 0);
+    let timed_out = run.count(Load::TimedOut, 0);
     assert!(
         succeeded >= 2_700 && timed_out * 20 < succeeded,
         "{succeeded} and {timed_out} timeouts"

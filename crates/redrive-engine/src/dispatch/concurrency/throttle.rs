@@ -247,8 +247,10 @@ impl LoadLimit {
 
     fn record_rejection(&mut self, used_slots: usize) {
         self.is_confirmed |= self.is_measured && self.successes_in_a_row > FIRST_CLEAN_RUN * 2;
-        (self.calls, self.rejected) = (self.calls + 1, self.rejected + 1);
-        (self.rejections_in_a_row, self.successes_in_a_row) = (self.rejections_in_a_row + 1, 0);
+        self.calls += 1;
+        self.rejected += 1;
+        self.rejections_in_a_row += 1;
+        self.successes_in_a_row = 0;
         if self.rejections_in_a_row <= MAX_STEPS || self.unclamped_load > self.accepted.max(1.0) {
             self.unclamped_load = self
                 .unclamped_load
@@ -259,7 +261,8 @@ impl LoadLimit {
 
     fn record_success(&mut self, target_ratio: f64) {
         self.calls += 1;
-        (self.rejections_in_a_row, self.successes_in_a_row) = (0, self.successes_in_a_row + 1);
+        self.rejections_in_a_row = 0;
+        self.successes_in_a_row += 1;
         let clean_run = if self.is_confirmed {
             CLEAN_RUN
         } else {
@@ -275,14 +278,16 @@ impl LoadLimit {
 
     fn measure(&mut self, latency: Duration, typical_latency: Duration, now: Monotonic) {
         let sample = &mut self.sample;
-        (sample.succeeded, sample.busy) = (sample.succeeded + 1, sample.busy + latency);
+        sample.succeeded += 1;
+        sample.busy += latency;
         let elapsed = now.since(sample.since);
         if sample.succeeded < SAMPLE_SUCCESSES || elapsed < SAMPLE_TIME.max(typical_latency * 4) {
             return;
         }
         self.accepted = self.accepted.max(sample.busy.div_duration_f64(elapsed));
         if !std::mem::replace(&mut self.is_measured, true) {
-            (self.calls, self.rejected) = (0, 0);
+            self.calls = 0;
+            self.rejected = 0;
             self.unclamped_load = self.unclamped_load.max(self.accepted);
         }
         let calls = self.calls - self.calls_at_last_check;

@@ -101,7 +101,8 @@ impl OutcomeHandler<'_> {
                 reason,
                 status,
             };
-            (self.counts).add_record_failure(kind, &detail, &pending.envelope.origin);
+            self.counts
+                .add_record_failure(kind, &detail, &pending.envelope.origin);
             self.counts.failed_polls += 1;
         }
         let detail = format!("the job did not end before its deadline; {detail}");
@@ -146,7 +147,8 @@ impl OutcomeHandler<'_> {
         detail: String,
         cx: &Context<'_>,
     ) -> AfterCall {
-        let (class, step) = (Class::Unknown, Step::DeadLetter(reason.clone()));
+        let class = Class::Unknown;
+        let step = Step::DeadLetter(reason.clone());
         let verdict = Verdict { class, reason };
         failure::record_masked(&mut pending.envelope, lane, &verdict, detail, cx);
         self.count_failure(pending, None, cx);

@@ -174,7 +174,7 @@ impl Activity {
             let ending = time
                 .as_nanos()
                 .div_ceil(self.latency.max(MIN_LATENCY).as_nanos());
-            (most.saturating_sub(self.calls))
+            most.saturating_sub(self.calls)
                 .saturating_add(ending.try_into().unwrap_or(usize::MAX))
         });
         most.min(fitting).min(self.bucket.available(now, within))
@@ -190,9 +190,11 @@ impl Activity {
     pub(super) fn record_call(&mut self, signal: Signal, started: Monotonic, now: Monotonic) {
         if signal != Signal::Success {
             let earlier = self.status(now).failures;
-            (self.failures, self.failed_at) = (earlier + 1, now);
+            self.failures = earlier + 1;
+            self.failed_at = now;
         }
-        (self.is_suspect, self.latency) = (signal.is_failure(), now.since(started));
+        self.is_suspect = signal.is_failure();
+        self.latency = now.since(started);
     }
 
     pub(super) fn record_response(&mut self, started: Monotonic) {
@@ -215,7 +217,8 @@ impl Activity {
             self.failing_from = call.started;
         }
         self.consecutive_failures = self.consecutive_failures.saturating_add(1);
-        (self.is_healthy, self.is_alone) = (false, call.responded_from > self.failing_from);
+        self.is_healthy = false;
+        self.is_alone = call.responded_from > self.failing_from;
         self.hangs = call.has_hung && self.is_alone;
         self.scheduled_at.take_if(|_| !self.hangs);
         if self.consecutive_failures >= FAILURES_TO_OPEN
@@ -274,7 +277,9 @@ impl Activity {
     }
 
     const fn close(&mut self) {
-        (self.consecutive_failures, self.breaker) = (0, None);
-        (self.hangs, self.scheduled_at) = (false, None);
+        self.consecutive_failures = 0;
+        self.breaker = None;
+        self.hangs = false;
+        self.scheduled_at = None;
     }
 }

@@ -237,7 +237,8 @@ fn a_source_record_is_stale_after_a_crash_if_only_the_next_attempt_was_committed
         key: Some(key.into()),
         ..versioned(offset, 1, Some("other"))
     };
-    let (one, two) = (versioned(2, 1, Some("one")), versioned(3, 2, Some("two")));
+    let one = versioned(2, 1, Some("one"));
+    let two = versioned(3, 2, Some("two"));
     let records = vec![other(0, "a"), other(1, "b"), one.clone(), two.clone()];
     fixture.worker.fetch(Lane::Source, records);
     for outcome in [done(), done(), fails(Class::Transient)] {

@@ -172,7 +172,8 @@ fn each_record_of_a_batch_gets_its_own_fate_in_one_transaction() {
 fn a_refused_batch_is_halved_until_the_bad_record_is_alone() {
     let mut worker = batching(once(policy(&[5])), LIMITS);
     worker.fetch(Lane::Source, records(0..8));
-    let (mut open, mut calls) = (VecDeque::from(worker.batches()), Vec::new());
+    let mut open = VecDeque::from(worker.batches());
+    let mut calls = Vec::new();
     while let Some(batch) = open.pop_front() {
         assert!(
             batch

@@ -6,7 +6,8 @@ use redrive_core::worker::read::RestoredTask;
 /// Acts as a broker that refuses a whole batch (one per target) if it has a write that `is_bad`.
 /// Returns the committed writes except cases, and how many transactions were aborted.
 fn settle_all(worker: &mut Worker, is_bad: fn(&Write) -> bool) -> (Vec<Write>, usize) {
-    let (mut committed, mut aborts) = (Vec::new(), 0);
+    let mut committed = Vec::new();
+    let mut aborts = 0;
     while let Some(transaction) = worker.transactions.first().cloned() {
         assert!(aborts < 100, "the search does not end");
         match refusal(&transaction, is_bad) {

@@ -13,7 +13,8 @@ use redrive_core::worker::breaker::Trip;
 
 fn breaking() -> Policy {
     let mut policy = once(policy(&[5]));
-    let (over, probe_every) = (Duration::from_secs(10), Duration::from_secs(1));
+    let over = Duration::from_secs(10);
+    let probe_every = Duration::from_secs(1);
     policy.limits.breaker = Some(BreakerPolicy {
         failing: Fraction::new(0.5).unwrap(),
         over,

@@ -23,10 +23,8 @@ pub(super) fn change(seen: u32, change: Change) -> Command {
 }
 
 pub(super) fn request(offset: i64, by: &str, command: Command) -> Record {
-    let (id, at) = (
-        offset.to_string().parse().unwrap(),
-        Timestamp::from_millis(WALL),
-    );
+    let id = offset.to_string().parse().unwrap();
+    let at = Timestamp::from_millis(WALL);
     let request = Request {
         id,
         by: by.to_owned(),
@@ -95,7 +93,8 @@ pub(super) fn with_uncommitted_dead_letter(cases: Option<CaseIndex>) -> Worker {
 
 /// Loads the cases of the task: one case, in this state.
 pub(super) fn load_case(worker: &mut Worker, state: State) {
-    let (mut cases, at) = (Box::<CaseIndex>::default(), Timestamp::from_millis(WALL));
+    let mut cases = Box::<CaseIndex>::default();
+    let at = Timestamp::from_millis(WALL);
     cases.set(
         &"orders/0/0#1".parse().unwrap(),
         &Case {
@@ -151,11 +150,9 @@ fn a_success_does_not_wait_for_the_cases_unless_its_output_is_refused() {
     let mut worker = Worker::with_cases(policy(&[]), None);
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(done());
-    let (defect, suspects, detail) = (
-        RecordDefect::TooLarge,
-        Suspects::Each(vec![0]),
-        String::new(),
-    );
+    let defect = RecordDefect::TooLarge;
+    let suspects = Suspects::Each(vec![0]);
+    let detail = String::new();
     let cause = AbortCause::Refused {
         target: Target::Output,
         partition: P,
@@ -265,10 +262,8 @@ fn a_case_without_entries_is_open() {
 #[test]
 fn a_request_that_overtakes_the_commit_result_of_its_dead_letter_changes_the_written_case() {
     let mut worker = with_uncommitted_dead_letter(Some(CaseIndex::default()));
-    let (id, opened) = (
-        "orders/0/0#1".parse().unwrap(),
-        Timestamp::from_millis(WALL + 5_000),
-    );
+    let id = "orders/0/0#1".parse().unwrap();
+    let opened = Timestamp::from_millis(WALL + 5_000);
     worker.fetch(
         Lane::Control,
         vec![request(
@@ -295,10 +290,8 @@ fn masked_fields_appear_in_no_detail_and_stay_in_the_record() {
     let mut policy = once(policy(&[5]));
     policy.dead_letters.mask.pointers = vec!["/how".parse().unwrap()];
     for class in [Class::Transient, Class::Permanent] {
-        let (mut worker, value) = (
-            Worker::running(policy.clone()),
-            Bytes::from_static(br#"{"how":"broke"}"#),
-        );
+        let mut worker = Worker::running(policy.clone());
+        let value = Bytes::from_static(br#"{"how":"broke"}"#);
         worker.fetch(
             Lane::Source,
             vec![Record {

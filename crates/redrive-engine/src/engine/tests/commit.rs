@@ -205,7 +205,8 @@ fn a_blocked_task_commits_its_offsets_again_and_stays_blocked() {
     let mut worker = Worker::running(policy);
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(fails(Class::Permanent));
-    let (target, detail) = (Target::DeadLetter, "unknown topic".to_owned());
+    let target = Target::DeadLetter;
+    let detail = "unknown topic".to_owned();
     worker.end(TransactionResult::Aborted(AbortCause::Unwritable {
         target,
         detail,
@@ -579,7 +580,8 @@ fn a_timed_out_transaction_does_not_indicate_a_duplicate_instance() {
     worker.answer(done());
     for _ in 0..5 {
         worker.wait(5_000);
-        let (after, generation) = (Duration::from_secs(10), Generation(1));
+        let after = Duration::from_secs(10);
+        let generation = Generation(1);
         worker.end(TransactionResult::Fenced {
             slot: Slot::First,
             after,
@@ -728,7 +730,8 @@ fn a_failed_probe_lets_other_tasks_commit_before_the_next_one() {
     let mut worker = Worker::running(once(policy(&[5])));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(fails(Class::Permanent));
-    let (target, detail) = (Target::DeadLetter, "unknown topic".to_owned());
+    let target = Target::DeadLetter;
+    let detail = "unknown topic".to_owned();
     worker.end(TransactionResult::Aborted(AbortCause::Unwritable {
         target,
         detail,

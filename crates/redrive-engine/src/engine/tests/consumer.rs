@@ -34,7 +34,10 @@ impl Pipeline {
             ..Worker::new(self.policy.clone())
         };
         worker.handle(Input::Assigned(vec![P]));
-        let lanes = (self.policy.topic_lanes()).map(|_| LaneStart::Committed(Offset(0)));
+        let lanes = self
+            .policy
+            .topic_lanes()
+            .map(|_| LaneStart::Committed(Offset(0)));
         let found = Box::new(Restored {
             lanes: lanes.collect(),
             returns: self.stored.clone(),

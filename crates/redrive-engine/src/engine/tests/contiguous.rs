@@ -266,7 +266,8 @@ fn a_gap_does_not_expire_before_the_source_is_read_to_its_end_offset() {
         )
     };
     assert_eq!(fixture.worker.others.extract_if(.., asked).count(), 1);
-    let (epoch, end) = (fixture.worker.epoch(), Offset(5));
+    let epoch = fixture.worker.epoch();
+    let end = Offset(5);
     fixture.worker.handle(Input::EndOffset(FoundEnd {
         partition: P,
         epoch,
@@ -287,7 +288,8 @@ fn the_gap_clock_stops_while_a_topic_is_unwritable() {
     fixture.arrives(11, Some("eleven"));
     fixture.worker.answer(fails(Class::Permanent));
     let unwritable = || {
-        let (target, detail) = (Target::DeadLetter, "gone".to_owned());
+        let target = Target::DeadLetter;
+        let detail = "gone".to_owned();
         TransactionResult::Aborted(AbortCause::Unwritable { target, detail })
     };
     fixture.worker.end(unwritable());

@@ -57,7 +57,8 @@ fn only_the_record_that_crashes_the_process_is_dead_lettered() {
 fn with_defaults(order: CommitOrder) -> Deployment {
     let mut policy = once(policy(&[5]));
     policy.failure.crash_limit = Some(5);
-    (policy.flow.window, policy.flow.batch) = (256, 5_000);
+    policy.flow.window = 256;
+    policy.flow.batch = 5_000;
     policy.concurrency = Some(64);
     policy.commit_order = order;
     let mut deployment = Deployment::new(policy, 3);
@@ -127,7 +128,8 @@ fn kills_that_follow_progress_isolate_nothing_and_a_longer_run_resets_the_count(
 
 #[test]
 fn a_poison_pill_that_waits_for_its_schema_in_every_process_is_found() {
-    let (mut deployment, is_known) = (crashing(1, |_| false), std::cell::Cell::new(false));
+    let mut deployment = crashing(1, |_| false);
+    let is_known = std::cell::Cell::new(false);
     deployment.handler = Box::new(move |delivery| match delivery.envelope.origin.offset.0 {
         7 if is_known.replace(!is_known.get()) => None,
         7 => Some(Outcome::Failed(failure(Cause::NoSchema))),
@@ -308,7 +310,8 @@ fn isolation_waits_for_the_lock_and_releases_it_when_paused() {
 
 #[test]
 fn the_lock_is_granted_once_every_other_worker_is_idle_or_has_stopped() {
-    let (mut lock, [one, two, three]) = (IsolationLock::default(), [1, 2, 3].map(WriterId));
+    let mut lock = IsolationLock::default();
+    let [one, two, three] = [1, 2, 3].map(WriterId);
     let stance = |wants, rests| IsolationRequest { wants, rests };
     assert_eq!(
         [two, three].map(|worker| lock.update(worker, stance(false, false))),

@@ -49,7 +49,8 @@ fn identified() -> Policy {
 
 fn guarded(version: Vec<Source>) -> Policy {
     let mut policy = once(policy(&[5]));
-    let (equal, tombstone) = (Equal::Conflict, TombstoneVersion::DeadLetter);
+    let equal = Equal::Conflict;
+    let tombstone = TombstoneVersion::DeadLetter;
     policy.order.guard = Guard::Latest(Latest {
         version: VersionSource::Fields(version),
         equal,
@@ -97,7 +98,8 @@ fn worker(policy: Policy) -> Worker {
 
 /// The reason, class and detail of the dead letter for a record that reaches no handler.
 fn dead(policy: Policy, record: Record) -> [String; 3] {
-    let (mut worker, value) = (worker(policy), record.value.clone());
+    let mut worker = worker(policy);
+    let value = record.value.clone();
     worker.fetch(Lane::Source, vec![record]);
     assert!(worker.deliveries.is_empty(), "no handler sees it");
     let letter = worker.transactions.remove(0).writes.remove(0);

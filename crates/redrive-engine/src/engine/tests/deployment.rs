@@ -114,7 +114,8 @@ impl Deployment {
                     .iter()
                     .filter(|write| write.partition == partition)
             };
-            let (mut cases, mut withdrawn) = (CaseIndex::default(), Withdrawn::default());
+            let mut cases = CaseIndex::default();
+            let mut withdrawn = Withdrawn::default();
             cases::steps(own())
                 .iter()
                 .for_each(|step| cases.set(&step.id, &step.case));
@@ -212,7 +213,8 @@ impl Deployment {
     }
 
     pub(super) fn ask(&mut self, command: Command) {
-        let (id, at) = ("1".parse().unwrap(), self.worker.now().wall);
+        let id = "1".parse().unwrap();
+        let at = self.worker.now().wall;
         let request = Request {
             id,
             by: "ada".to_owned(),
@@ -260,7 +262,8 @@ impl Deployment {
     /// Runs for this many ms, waking the worker only at its timeouts. Returns the calls that
     /// started.
     pub(super) fn run(&mut self, millis: u64) -> Vec<Call> {
-        let (until, before) = (self.worker.millis + millis, self.calls.len());
+        let until = self.worker.millis + millis;
+        let before = self.calls.len();
         loop {
             while self.serve() {}
             assert_eq!(self.worker.breaches(), Vec::<&Output>::new());

@@ -343,7 +343,8 @@ impl GuardFixture {
             )
         };
         if self.worker.others.extract_if(.., asked).count() > 0 {
-            let (epoch, end) = (self.worker.epoch(), self.offsets[&Lane::Source]);
+            let epoch = self.worker.epoch();
+            let end = self.offsets[&Lane::Source];
             self.worker.handle(Input::EndOffset(FoundEnd {
                 partition: P,
                 epoch,
@@ -550,7 +551,8 @@ pub(super) fn play(case: &serde_json::Value, lives: Owners) {
     if let Some(start) = case["start"].as_i64() {
         fixture.apply(start);
     }
-    let (mut verdicts, mut origins) = (Vec::new(), BTreeMap::new());
+    let mut verdicts = Vec::new();
+    let mut origins = BTreeMap::new();
     let begun = fixture.worker.millis;
     for arrival in case["arrivals"].as_array().unwrap() {
         let at = begun + arrival["at"].as_u64().unwrap() * 1_000;

@@ -55,7 +55,8 @@ fn r2_a_task_released_during_its_transaction_is_reported() {
         (TransactionResult::Committed, 2),
     ] {
         let mut worker = Worker::in_transaction();
-        let (now, engine) = (worker.now(), &mut worker.engine);
+        let now = worker.now();
+        let engine = &mut worker.engine;
         let cx = &mut Context::new(&engine.config, &mut engine.shared, now);
         engine
             .assignment
@@ -129,7 +130,8 @@ fn r4_a_retry_after_the_last_attempt_is_reported() {
         due: Timestamp::from_millis(WALL),
         verdict,
     };
-    let (id, now) = (worker.deliveries[0].id, worker.now());
+    let id = worker.deliveries[0].id;
+    let now = worker.now();
     let engine = &mut worker.engine;
     let cx = &mut Context::new(&engine.config, &mut engine.shared, now);
     let task = engine.assignment.tasks_mut().get_mut(P).unwrap();

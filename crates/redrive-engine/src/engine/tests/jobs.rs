@@ -186,7 +186,8 @@ fn crashes_and_waiting_records_neither_exceed_the_limit_nor_stop_the_polls() {
         let fails = call.attempt == 1 && origin.offset.0 % 3 == 0;
         JobStatus::Ended(if fails { status(500) } else { done() })
     });
-    (deployment.takes, deployment.commit_takes) = (300, 200);
+    deployment.takes = 300;
+    deployment.commit_takes = 200;
     for number in 0..120 {
         let key = (number % 3).to_string();
         deployment.append(Partition(number % 2), Lane::Source, record(0, &key));
@@ -306,7 +307,8 @@ fn an_open_job_parks_its_key() {
     let [Output::Job { call, poll: None }] = jobs.as_slice() else {
         panic!("{jobs:?}")
     };
-    let (delivery, status) = (call.id, running());
+    let delivery = call.id;
+    let status = running();
     fixture
         .worker
         .handle(Input::JobAnswered { delivery, status });
@@ -444,8 +446,11 @@ fn end_jobs(fixture: &mut GuardFixture, outcome: &Outcome) -> Vec<i64> {
     let mut offsets = Vec::new();
     while let [call] = &posted(fixture)[..] {
         offsets.push(call.envelope.origin.offset.0);
-        let (delivery, status) = (call.id, outcome.clone().into());
-        (fixture.worker).handle(Input::JobAnswered { delivery, status });
+        let delivery = call.id;
+        let status = outcome.clone().into();
+        fixture
+            .worker
+            .handle(Input::JobAnswered { delivery, status });
     }
     offsets
 }
@@ -490,7 +495,8 @@ fn under_park_a_replay_and_a_source_record_leave_their_key_to_the_one_with_the_o
 fn a_record_that_has_left_its_key_does_not_make_the_job_before_it_stale() {
     let mut policy = with_jobs(1, parking(OnExhausted::Continue));
     policy.order.guard = Guard::Latest(latest());
-    (policy.tenants, policy.order.held.per_key) = (Some(Arc::default()), 1);
+    policy.tenants = Some(Arc::default());
+    policy.order.held.per_key = 1;
     let mut fixture = GuardFixture::new(policy);
     fixture.arrives(0, Some("first"));
     end_jobs(&mut fixture, &status(422));
@@ -502,8 +508,11 @@ fn a_record_that_has_left_its_key_does_not_make_the_job_before_it_stale() {
     fixture.reassign();
     fixture.arrives(1, Some("second"));
     fixture.fetch(Lane::Replay, replay);
-    let (delivery, status) = (posted(&mut fixture)[0].id, running());
-    (fixture.worker).handle(Input::JobAnswered { delivery, status });
+    let delivery = posted(&mut fixture)[0].id;
+    let status = running();
+    fixture
+        .worker
+        .handle(Input::JobAnswered { delivery, status });
     fixture.commit_all();
     assert!(fixture.fates.contains(&Fate::Defer), "{:?}", fixture.fates);
 

@@ -415,13 +415,12 @@ fn the_fingerprint_of_a_value_is_kept_with_its_version() {
 #[test]
 fn a_null_header_falls_through_to_the_next_location_and_an_invalid_one_does_not() {
     for (value, applied) in [(None, Some(7)), (Some("soon".into()), None)] {
-        let (name, mut rules) = (HeaderName::from_static("first"), latest());
+        let name = HeaderName::from_static("first");
+        let mut rules = latest();
         let first = [redrive_core::config::policy::Source::Header(name.clone())];
         rules.version = VersionSource::Fields([&first, rules.version.fields()].concat());
-        let (mut fixture, mut record) = (
-            GuardFixture::new(guarded(rules)),
-            versioned(0, 7, Some("v")),
-        );
+        let mut fixture = GuardFixture::new(guarded(rules));
+        let mut record = versioned(0, 7, Some("v"));
         record.headers.push(Header { name, value });
         fixture.fetch(Lane::Source, record);
         fixture.run(|_| done());

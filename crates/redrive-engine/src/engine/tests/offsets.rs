@@ -53,7 +53,8 @@ impl Scene {
 
     fn resend(&mut self, index: usize, more: &[(&str, &str)]) {
         let mut copy = self.source[index].clone();
-        let (offset, time) = (copy.offset.to_string(), copy.timestamp.to_string());
+        let offset = copy.offset.to_string();
+        let time = copy.timestamp.to_string();
         let own = [
             ("origin-topic", self.task.policy.source.as_str()),
             ("origin-partition", "0"),
@@ -377,7 +378,11 @@ fn a_resent_partial_row_does_not_supersede_a_dead_letter() {
     for is_filtered in [false, true] {
         let mut scene = Scene::new(false);
         scene.sends("insert", fails(Class::Permanent));
-        (scene.task.worker.excluded).extend(is_filtered.then_some(Offset(1)));
+        scene
+            .task
+            .worker
+            .excluded
+            .extend(is_filtered.then_some(Offset(1)));
         assert_eq!(scene.sends(PARTIAL, done()), NONE);
         scene.resend(1, &[]);
         assert_eq!(scene.calls(done()), NONE, "{is_filtered}");

@@ -15,7 +15,8 @@ fn counting_outages(tiers: &[u64]) -> Deployment {
         concurrency: Some(64),
         ..once(policy(tiers))
     };
-    let (over, probe_every) = (Duration::from_secs(30), Duration::from_secs(5));
+    let over = Duration::from_secs(30);
+    let probe_every = Duration::from_secs(5);
     policy.limits.breaker = Some(BreakerPolicy {
         failing: Fraction::new(0.5).unwrap(),
         over,
@@ -371,7 +372,12 @@ fn equal_records_share_a_content_id_but_not_a_case() {
         let case = format!("{}#1", envelope.origin);
         assert_eq!(envelope.operation_id(), of_case[&case]);
     }
-    let equal = (deployment.worker.engine.dispatcher.take_call_counts()).equal_ids;
+    let equal = deployment
+        .worker
+        .engine
+        .dispatcher
+        .take_call_counts()
+        .equal_ids;
     let example = equal.example.unwrap().map(|origin| origin.offset.0);
     assert_eq!((equal.count, example), (1, [0, 2]));
 }

@@ -39,7 +39,8 @@ impl Worker {
         });
         let mut worker = Self::new(policy);
         worker.handle(Input::Assigned(vec![P]));
-        let (partition, epoch) = (P, worker.epoch());
+        let partition = P;
+        let epoch = worker.epoch();
         found.finished = RestoredFinished {
             deferrals: Box::default(),
             entries: (!finished.is_empty())

@@ -363,7 +363,8 @@ fn records_parked_after_a_dead_letter_do_not_follow_it() {
 #[test]
 fn parked_records_are_incompatible_with_an_order_that_would_not_release_them_in_turn() {
     let mut fixture = parked(OnExhausted::Continue);
-    let (mut by_partition, mut with_versions) = (fixture.policy.clone(), fixture.policy.clone());
+    let mut by_partition = fixture.policy.clone();
+    let mut with_versions = fixture.policy.clone();
     by_partition.order.key = OrderKey::Partition;
     with_versions.order.guard = guarded(latest()).order.guard;
     for policy in [
@@ -387,10 +388,8 @@ fn a_task_has_room_again_when_the_one_that_filled_the_worker_leaves() {
         fixture.policy.order.held.per_worker = 3;
         fixture.policy.deferral.is_supported = false;
         fixture.reassign();
-        let (partition, found) = (
-            Partition(1),
-            GuardFixture::new(fixture.policy.clone()).restored(),
-        );
+        let partition = Partition(1);
+        let found = GuardFixture::new(fixture.policy.clone()).restored();
         fixture.worker.handle(Input::Assigned(vec![partition]));
         fixture.worker.handle(Input::Restored(RestoredTask {
             partition,

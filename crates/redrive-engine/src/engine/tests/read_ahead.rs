@@ -69,7 +69,8 @@ fn the_first_owner_of_a_task_fills_its_transactions_at_once() {
     });
     let mut worker = Worker::new(policy);
     worker.handle(Input::Assigned(vec![P]));
-    let (partition, epoch) = (P, worker.epoch());
+    let partition = P;
+    let epoch = worker.epoch();
     worker.handle(Input::Restored(RestoredTask {
         partition,
         epoch,
@@ -128,7 +129,8 @@ fn large_outputs_limit_a_transaction_by_bytes() {
 fn large_records_without_output_limit_a_transaction_by_bytes() {
     let mut policy = policy(&[5]);
     policy.flow.batch = BATCH;
-    let (mut worker, value) = (Worker::running(policy), Some(Bytes::from(vec![0; 1 << 20])));
+    let mut worker = Worker::running(policy);
+    let value = Some(Bytes::from(vec![0; 1 << 20]));
     worker.fetch(
         Lane::Source,
         (0..1_000)
@@ -155,10 +157,8 @@ fn soon_commits(worker: &mut Worker, lane: Lane, max_bytes: usize) -> bool {
 
 #[test]
 fn a_retry_is_committed_while_a_backlog_fills_every_transaction() {
-    let (mut worker, tier) = (
-        behind(|policy| policy.flow.batch = 0),
-        Lane::Tier(TierIndex(0)),
-    );
+    let mut worker = behind(|policy| policy.flow.batch = 0);
+    let tier = Lane::Tier(TierIndex(0));
     worker.fetch(tier, vec![waiting(0, 5_000)]);
     worker.wait(5_000);
     assert!(soon_commits(&mut worker, tier, 1));
@@ -210,7 +210,8 @@ fn a_retried_transaction_allows_no_read_ahead() {
 #[test]
 fn batched_outcomes_produce_the_same_transaction_as_single_ones() {
     let strict = |policy: &mut Policy| policy.flow.batch = 0;
-    let (mut alone, mut together) = (behind(strict), behind(strict));
+    let mut alone = behind(strict);
+    let mut together = behind(strict);
     complete_calls(&mut alone, &done());
     let now = together.now();
     together.engine.handle(

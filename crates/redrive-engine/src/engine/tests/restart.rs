@@ -49,7 +49,8 @@ fn a_recreated_topic_restarts_tasks() {
 #[test]
 fn shutdown_commits_the_last_positions_and_starts_no_fetched_record() {
     let mut worker = Worker::running(policy(&[5]));
-    let (partition, epoch) = (P, worker.epoch());
+    let partition = P;
+    let epoch = worker.epoch();
     let last_reads = vec![
         Input::Fetched {
             partition,

@@ -49,9 +49,8 @@ fn wait_for(millis: u64) -> Outcome {
 
 #[test]
 fn a_rule_matches_if_all_its_conditions_hold() {
-    let (any, pair) = (Condition::default, |name: &str, value: &str| {
-        vec![(name.to_owned(), value.to_owned())]
-    });
+    let any = Condition::default;
+    let pair = |name: &str, value: &str| vec![(name.to_owned(), value.to_owned())];
     let coded = |status| Cause::Status {
         status,
         reason: None,
@@ -233,7 +232,8 @@ fn a_tier_is_used_only_if_wait_and_timeout_end_by_the_deadline() {
         (22_000, 0, wait_for(20_000), vec![0, 20_000], "exhausted"),
         (22_000, 0, wait_for(20_001), vec![0], "deadline"),
     ] {
-        let (deadline, handler_timeout) = (Duration::from_millis(deadline), Duration::from_secs(2));
+        let deadline = Duration::from_millis(deadline);
+        let handler_timeout = Duration::from_secs(2);
         assert_eq!(
             life(
                 Policy {
@@ -258,8 +258,8 @@ fn executions_in_place_begin_within_budget_and_deadline() {
             deadline: Duration::from_millis(deadline),
             ..policy(&[])
         };
-        (policy.in_place.cap, policy.in_place.budget) =
-            (Duration::ZERO, Duration::from_millis(budget));
+        policy.in_place.cap = Duration::ZERO;
+        policy.in_place.budget = Duration::from_millis(budget);
         assert_eq!(
             life(policy, 100, status(500)).0.len(),
             executions,
@@ -283,7 +283,8 @@ fn retry_after_is_honoured_whatever_the_class() {
 #[test]
 fn waits_in_place_are_uniform_up_to_the_cap() {
     let mut policy = policy(&[]);
-    (policy.in_place.executions, policy.in_place.budget) = (5_001, Duration::MAX);
+    policy.in_place.executions = 5_001;
+    policy.in_place.budget = Duration::MAX;
     policy.in_place.cap = policy.in_place.base;
     let mut tenths = [0; 10];
     for pair in life(policy, 0, status(500)).0.windows(2) {

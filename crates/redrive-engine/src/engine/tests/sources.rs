@@ -161,7 +161,9 @@ fn a_replay_is_ordered_only_by_its_position() {
         assert_eq!(position, format!("{}/0/0", task.policy.source));
         let more = [("input", position.as_str())];
         let mut record = copy_of(&task.letters[0], "r", &more[..usize::from(is_known)]);
-        (record.headers).retain(|it| it.name.as_str() != "redrive-case");
+        record
+            .headers
+            .retain(|it| it.name.as_str() != "redrive-case");
         task.fetch(Lane::Replay, record);
         assert_eq!(calls(&mut task, done()).len(), usize::from(is_known));
         assert_eq!(task.dead().last().unwrap().0 == "no-version", !is_known);

@@ -51,7 +51,8 @@ fn stale() -> Worker {
 }
 
 fn accept(worker: &mut Worker, ranges: &[OffsetRange]) -> Result<(), NotAccepted> {
-    let (now, engine) = (worker.now(), &mut worker.engine);
+    let now = worker.now();
+    let engine = &mut worker.engine;
     let cx = &mut Context::new(&engine.config, &mut engine.shared, now);
     let task = engine.assignment.tasks_mut().get_mut(P).unwrap();
     let accepted = crate::control::lost_offsets::accept_repeats(task, ranges, cx);

@@ -32,7 +32,8 @@ fn a_record_is_the_head_of_its_lane_until_its_fate_is_committed() {
 
 #[test]
 fn the_head_of_a_tier_has_one_due_time_while_it_waits_and_while_it_is_handled() {
-    let (mut worker, tier) = (Worker::running(policy(&[5])), Lane::Tier(TierIndex(0)));
+    let mut worker = Worker::running(policy(&[5]));
+    let tier = Lane::Tier(TierIndex(0));
     worker.fetch(
         tier,
         vec![Record {
@@ -70,7 +71,8 @@ fn the_oldest_held_record_is_known_across_owners_until_it_is_released() {
 
 #[test]
 fn a_retry_behind_its_busy_key_is_queued_and_the_call_that_owns_the_key_is_not() {
-    let (mut worker, retry) = (Worker::running(policy(&[5])), waiting(0, 5_000));
+    let mut worker = Worker::running(policy(&[5]));
+    let retry = waiting(0, 5_000);
     worker.fetch(
         Lane::Source,
         vec![Record {

@@ -38,10 +38,8 @@ fn asked(calls: &[Call]) -> Vec<i64> {
 
 #[test]
 fn every_verify_result_has_its_next_step() {
-    let (applied, silent) = (
-        || VerifyResult::Applied(done()),
-        || VerifyResult::NoAnswer(failure(Cause::status(400))),
-    );
+    let applied = || VerifyResult::Applied(done());
+    let silent = || VerifyResult::NoAnswer(failure(Cause::status(400)));
     for (executions, findings, calls, dead) in [
         (1, vec![applied()], "x1 ?1", ""),
         (2, vec![NotApplied, applied()], "x1 ?1 x1 ?1", ""),
@@ -122,7 +120,8 @@ fn everything_executed_while_commits_failed_is_verified_whatever_the_window_size
         .iter()
         .map(|call| call.delivery.id.offset.0)
         .collect();
-    (deployment.aborts, deployment.policy.flow.window) = (false, 4);
+    deployment.aborts = false;
+    deployment.policy.flow.window = 4;
     deployment.restart();
     assert_eq!(asked(&deployment.run(60_000)), executed);
 }
@@ -178,7 +177,8 @@ fn a_held_record_is_verified_wherever_its_origin_is() {
             fixture.sends(version, done());
         }
         assert_eq!(fixture.held(), [3]);
-        (fixture.source_end, fixture.is_reset) = (source_end, true);
+        fixture.source_end = source_end;
+        fixture.is_reset = true;
         fixture.offsets.insert(Lane::Source, Offset(0));
         fixture.reassign();
         fixture.arrives(2, Some("two"));
@@ -191,7 +191,8 @@ fn a_held_record_is_verified_wherever_its_origin_is() {
             });
             let call = call.unwrap();
             assert_eq!(call.envelope.version.map(|it| it.0), Some(version));
-            let (delivery, finding) = (call.id, NotApplied);
+            let delivery = call.id;
+            let finding = NotApplied;
             fixture.worker.handle(Input::Verified { delivery, finding });
         }
     }
@@ -223,7 +224,8 @@ fn a_worker_that_was_frozen_calls_only_once_it_has_committed_again() {
     deployment.restart();
     deployment.send(9);
     deployment.run(0);
-    let (delivery, outcome) = (deployment.calls[0].delivery.id, done());
+    let delivery = deployment.calls[0].delivery.id;
+    let outcome = done();
     deployment.worker.millis += 20_000;
     deployment
         .worker

@@ -115,7 +115,8 @@ fn a_withdrawn_in_flight_or_missing_record_cannot_be_withdrawn() {
 
 #[test]
 fn a_tier_does_not_skip_a_record_for_an_uncommitted_request() {
-    let (mut worker, tier) = (Worker::running(policy(&[60])), Lane::Tier(TierIndex(0)));
+    let mut worker = Worker::running(policy(&[60]));
+    let tier = Lane::Tier(TierIndex(0));
     worker.checkpoint_only = EndedBy::Fixture;
     worker.fetch(tier, vec![waiting(0, 60_000)]);
     worker.wait(59_900);
@@ -262,7 +263,8 @@ fn queued_expedite_requests_share_transactions() {
     deployment.run(1_000);
     let before = deployment.marks[&P].sequence.0;
 
-    (deployment.commit_takes, deployment.lookup_ahead) = (10, 400);
+    deployment.commit_takes = 10;
+    deployment.lookup_ahead = 400;
     for offset in 0..400 {
         deployment.append(P, Lane::Control, request(offset, "ada", expedite(offset)));
     }

@@ -166,7 +166,8 @@ impl Control {
             version: seen,
             opened,
         } = seen;
-        let (cases, now) = (&mut self.cases, cx.now.wall);
+        let cases = &mut self.cases;
+        let now = cx.now.wall;
         if cases.replaying.contains_key(id) {
             return Err(format!("case `{id}` is being replayed"));
         }
@@ -175,7 +176,8 @@ impl Control {
             .or_else(|| cases.index.as_ref()?.case(id))
             .unwrap_or(Case::open(opened, opened));
         if case.version != seen {
-            let (version, is) = (case.version, case.in_words(now));
+            let version = case.version;
+            let is = case.in_words(now);
             return Err(format!(
                 "case `{id}` has changed: its claim-version is `{version}`, not `{seen}`, and it \
                  is {is}"

@@ -108,7 +108,8 @@ impl Withdrawals {
 impl Control {
     /// `None` if this record of a lane was not withdrawn.
     pub(crate) fn withdrawal(&self, lane: Lane, record: &Record) -> Option<WithdrawalState> {
-        let (withdrawals, at) = (&self.withdrawals, (lane, record.offset));
+        let withdrawals = &self.withdrawals;
+        let at = (lane, record.offset);
         let (origin, state) = match withdrawals.committed.get(&at) {
             Some(origin) => (origin, WithdrawalState::Committed),
             None => (

@@ -294,7 +294,8 @@ impl KeyStore {
         let Disposition::DeadLetter(verdict) = &settled.fate else {
             return None;
         };
-        let (key, origin) = (settled.key?, &settled.envelope.origin);
+        let key = settled.key?;
+        let origin = &settled.envelope.origin;
         let marker = |followed_to| {
             Box::new(DeadPredecessor {
                 origin: origin.clone(),
@@ -323,7 +324,8 @@ impl KeyStore {
 
     /// How a settled record changes the version of its key once it is committed.
     fn effect_of(&self, settled: &Settled, order: &OrderPolicy) -> Option<Effect> {
-        let (key, envelope) = (settled.key?, &settled.envelope);
+        let key = settled.key?;
+        let envelope = &settled.envelope;
         let version = envelope.version?;
         let newest = match &order.guard {
             Guard::None => return None,

@@ -88,7 +88,8 @@ impl RequestTemplate {
     /// It has no `Idempotency-Key`: the same records never form the same batch twice.
     pub(in crate::http) fn batch_request(&self, body: &BatchBody) -> HttpRequest {
         let mut request = HttpRequest::default();
-        (*request.method_mut(), *request.uri_mut()) = (Method::POST, self.uri.clone());
+        *request.method_mut() = Method::POST;
+        *request.uri_mut() = self.uri.clone();
         let headers = request.headers_mut();
         headers.clone_from(&self.headers);
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(BATCH_MEDIA_TYPE));
@@ -150,7 +151,8 @@ impl RequestTemplate {
     /// The attributes that not every record has. All are strings, because an integer of CloudEvents
     /// has only 32 bits.
     fn other_attributes(&self, delivery: &Delivery) -> BTreeMap<String, String> {
-        let (envelope, mut attributes) = (&*delivery.envelope, BTreeMap::new());
+        let envelope = &*delivery.envelope;
+        let mut attributes = BTreeMap::new();
         let lossy = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let mut forwarded = HeaderMap::new();
         self.forward(&envelope.foreign, &mut forwarded);
@@ -176,7 +178,8 @@ impl RequestTemplate {
         let trace = self
             .trace_context
             .then(|| TraceContext::of(&envelope.foreign));
-        let (trace, json) = (trace.flatten(), delivery.json.as_deref());
+        let trace = trace.flatten();
+        let json = delivery.json.as_deref();
         let replay = envelope.life.replay.as_ref();
         let own = [
             (

@@ -29,7 +29,9 @@ impl UncountedDeferrals {
         kafka: &Kafka,
         pipeline: &Pipeline,
     ) -> Result<(), AdminError> {
-        let mut foreign: Vec<_> = (reading.offsets.iter())
+        let mut foreign: Vec<_> = reading
+            .offsets
+            .iter()
             .filter(|(id, _)| id.lane == Lane::Source && !reading.marks.contains_key(&id.partition))
             .filter_map(|(id, offsets)| Some((id.partition, offsets.committed?)))
             .collect();

@@ -70,7 +70,8 @@ impl PeekClients {
 impl OffsetFetcher {
     /// Returns the results that arrive in time. `tasks` is the pipeline's partition count.
     pub fn peek(&self, mut wanted: Vec<Peek>, tasks: usize) -> BTreeMap<Peek, Peeked> {
-        let (mut left, mut found) = (WITHIN, BTreeMap::new());
+        let mut left = WITHIN;
+        let mut found = BTreeMap::new();
         let mut open = self.peek_clients.lock();
         // librdkafka's partition EOF does not name the topic.
         let kind = |peek: &Peek| (peek.id.lane, peek.isolation);

@@ -50,7 +50,8 @@ impl OffsetFetcher {
         if wanted.records.is_empty() {
             return details;
         }
-        let (mut open, isolation) = (self.peek_clients.lock(), Isolation::Committed);
+        let mut open = self.peek_clients.lock();
+        let isolation = Isolation::Committed;
         let kept = open.remove(&isolation).map(|(client, _)| client);
         let input = self.pipeline.source.as_str();
         if let Some(client) = kept.or_else(|| self.connect(isolation, input)) {
@@ -70,7 +71,8 @@ fn fetch(
     details: &mut SourceDetails,
 ) -> KafkaResult<()> {
     let clock = MonotonicTimer::start();
-    let starts = (open.iter())
+    let starts = open
+        .iter()
         .map(|((topic, number), range)| (topic, *number, ClientOffset::Offset(range.start.0)));
     client.incremental_assign(&listed(starts)?)?;
     // Otherwise librdkafka may take a second to look up the leaders.

@@ -198,7 +198,10 @@ fn log_offsets(
         let list = client.offsets_for_times(list, WITHIN)?;
         // After an internal retry, librdkafka reports success with the errors of the first attempt.
         let moved = Some(RDKafkaErrorCode::NotLeaderForPartition);
-        let mut errors = (list.elements().into_iter()).filter_map(|it| it.error().err());
+        let mut errors = list
+            .elements()
+            .into_iter()
+            .filter_map(|it| it.error().err());
         let error = errors.find(|error| error.rdkafka_error_code() == moved);
         error.map_or_else(|| Ok(offsets_in(&list)), Err)
     })?;

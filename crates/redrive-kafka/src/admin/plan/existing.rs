@@ -78,10 +78,8 @@ pub(super) fn raise(
     source: Source<'_>,
     here: &TopicDescription,
 ) -> Option<Raise> {
-    let (from, to) = (
-        here.max_message_bytes()?,
-        spec.size_limit(source_limit(spec, source).ok()?)?,
-    );
+    let from = here.max_message_bytes()?;
+    let to = spec.size_limit(source_limit(spec, source).ok()?)?;
     (from < to).then(|| Raise {
         topic: topic.to_string(),
         from,

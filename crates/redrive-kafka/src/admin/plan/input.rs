@@ -91,7 +91,8 @@ pub(super) fn inspect(
     pipeline: &Pipeline,
     found: &TopicDescriptions,
 ) -> (Vec<MatchedSource>, Vec<SettingWarning>) {
-    let (mut matched, mut warnings) = (Vec::new(), Vec::new());
+    let mut matched = Vec::new();
+    let mut warnings = Vec::new();
     let Some(sources) = &pipeline.policy.sources else {
         return (matched, warnings);
     };
@@ -141,7 +142,8 @@ fn partition_warning(
     found: &TopicDescriptions,
 ) -> Option<String> {
     let count = |topic: &TopicName| found.get(topic).map_or(0, TopicDescription::partitions);
-    let (input, state) = (count(&pipeline.source), count(&pipeline.state.name));
+    let input = count(&pipeline.source);
+    let state = count(&pipeline.state.name);
     if input == 0 {
         (state != 0 && state != configured).then(|| format!(
             "`topics.partitions` is {configured}, but the pipeline's existing topics have {}; set it to {state}", counted(state, "partition")

@@ -339,7 +339,9 @@ fn a_source_with_append_times_is_a_warning_only_with_content_ids() {
         let found = BTreeMap::from([(pipeline.source.clone(), source)]);
         let topology = fixture::topology("unused", pipeline);
         let plan = TopicPlan::of(&topology, &Drained::default(), &found);
-        (plan.warnings.iter()).any(|it| it.text.contains("content ids"))
+        plan.warnings
+            .iter()
+            .any(|it| it.text.contains("content ids"))
     };
     let scope = "t.p".to_owned();
     let content = DefaultId::Content { scope };

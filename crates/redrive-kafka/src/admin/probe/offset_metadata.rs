@@ -74,7 +74,8 @@ impl ClusterProbe<'_> {
         pipeline: &Pipeline,
         bytes: usize,
     ) -> Result<(), TransactionCallError> {
-        let (kafka, broken) = (&self.topology.kafka, TransactionCallError::Broken);
+        let kafka = &self.topology.kafka;
+        let broken = TransactionCallError::Broken;
         let config = config::uncommitted_consumer(kafka, pipeline);
         let consumer: WatchedClient<BaseConsumer<_>> =
             config::create(&config, ErrorContext::default(), kafka)

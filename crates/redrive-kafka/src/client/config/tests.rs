@@ -28,7 +28,8 @@ fn with(property: &str, value: &str, shown: Shown) -> Kafka {
 
 #[test]
 fn librdkafka_accepts_each_configuration() {
-    let (kafka, pipeline) = (fixture::kafka("127.0.0.1:1"), fixture::pipeline("p"));
+    let kafka = fixture::kafka("127.0.0.1:1");
+    let pipeline = fixture::pipeline("p");
     for config in [
         source_consumer(&kafka, &pipeline, "t.p.0.0", 1),
         lane_consumer(&kafka, &pipeline),
@@ -89,7 +90,8 @@ fn user_properties_override_defaults_but_not_enforced_properties() {
 
 #[test]
 fn even_without_tenants_the_producer_reports_where_it_has_stored_a_record() {
-    let (kafka, pipeline) = (fixture::kafka("localhost:9092"), fixture::pipeline("p"));
+    let kafka = fixture::kafka("localhost:9092");
+    let pipeline = fixture::pipeline("p");
     let config = transactional_producer(&kafka, &pipeline, "id", 1000);
     assert_eq!(config.get("delivery.report.only.error"), Some("false"));
 }
@@ -180,11 +182,10 @@ fn a_configured_client_id_is_used_unchanged_by_every_client() {
 
 #[test]
 fn only_auxiliary_clients_push_no_metrics_by_default() {
-    let (push, pipeline) = ("enable.metrics.push", &fixture::pipeline("p"));
-    let (unset, set) = (
-        fixture::kafka("127.0.0.1:1"),
-        with(push, "true", Shown::Plain),
-    );
+    let push = "enable.metrics.push";
+    let pipeline = &fixture::pipeline("p");
+    let unset = fixture::kafka("127.0.0.1:1");
+    let set = with(push, "true", Shown::Plain);
     assert_eq!(source_consumer(&unset, pipeline, "0", 1).get(push), None);
     for consumer in [state_consumer, backlog_lane_consumer] {
         assert_eq!(consumer(&unset, pipeline).get(push), Some("false"));
@@ -194,7 +195,8 @@ fn only_auxiliary_clients_push_no_metrics_by_default() {
 
 #[test]
 fn the_users_codec_reaches_producers_but_not_consumers() {
-    let (codec, pipeline) = ("compression.type", &fixture::pipeline("p"));
+    let codec = "compression.type";
+    let pipeline = &fixture::pipeline("p");
     let kafka = &with(codec, "lz4", Shown::Plain);
     let producer = transactional_producer(kafka, pipeline, "id", 1000);
     assert_eq!(producer.get(codec), Some("lz4"));
@@ -203,10 +205,8 @@ fn the_users_codec_reaches_producers_but_not_consumers() {
 
 #[test]
 fn an_alias_cannot_override_an_enforced_property() {
-    let (kafka, pipeline) = (
-        with("queue.buffering.max.ms", "500", Shown::Plain),
-        fixture::pipeline("p"),
-    );
+    let kafka = with("queue.buffering.max.ms", "500", Shown::Plain);
+    let pipeline = fixture::pipeline("p");
     let config = transactional_producer(&kafka, &pipeline, "id", 1000);
     let native = config.create_native_config().unwrap();
     assert_eq!(
@@ -242,7 +242,8 @@ fn an_unknown_property_is_named_and_a_secret_is_hidden() {
 
 #[test]
 fn the_message_timeout_is_below_the_configured_transaction_timeout() {
-    let (kafka, mut pipeline) = (fixture::kafka("127.0.0.1:1"), fixture::pipeline("p"));
+    let kafka = fixture::kafka("127.0.0.1:1");
+    let mut pipeline = fixture::pipeline("p");
     pipeline.policy.flow.transaction_timeout = Duration::from_secs(40);
     let config = transactional_producer(&kafka, &pipeline, "id", 1000);
     assert_eq!(config.get("transaction.timeout.ms"), Some("40000"));
@@ -251,7 +252,8 @@ fn the_message_timeout_is_below_the_configured_transaction_timeout() {
 
 #[test]
 fn librdkafka_accepts_the_longest_session_timeout() {
-    let (kafka, mut pipeline) = (fixture::kafka("127.0.0.1:1"), fixture::pipeline("p"));
+    let kafka = fixture::kafka("127.0.0.1:1");
+    let mut pipeline = fixture::pipeline("p");
     pipeline.workers.session_timeout = Duration::from_secs(30 * 60);
     let made: Result<WatchedClient<BaseConsumer<_>>, _> = create(
         &source_consumer(&kafka, &pipeline, "t.p.0.0", 1),
@@ -265,8 +267,10 @@ fn librdkafka_accepts_the_longest_session_timeout() {
 fn librdkafka_accepts_every_protocol_and_membership() {
     for protocol in [Protocol::Classic, Protocol::Consumer] {
         for membership in [Membership::Dynamic, Membership::Static] {
-            let (mut kafka, mut pipeline) = (fixture::kafka("127.0.0.1:1"), fixture::pipeline("p"));
-            (kafka.protocol, pipeline.workers.membership) = (protocol, membership);
+            let mut kafka = fixture::kafka("127.0.0.1:1");
+            let mut pipeline = fixture::pipeline("p");
+            kafka.protocol = protocol;
+            pipeline.workers.membership = membership;
             let config = source_consumer(&kafka, &pipeline, "t.p.0.0", 1);
             let made: Result<WatchedClient<BaseConsumer<_>>, _> =
                 create(&config, DefaultConsumerContext, &kafka);
@@ -279,7 +283,8 @@ fn librdkafka_accepts_every_protocol_and_membership() {
 
 #[test]
 fn sending_offsets_recovers_from_failed_coordinator_lookups() {
-    let (mut pipeline, unused) = (fixture::pipeline("mock"), fixture::kafka("127.0.0.1:1"));
+    let mut pipeline = fixture::pipeline("mock");
+    let unused = fixture::kafka("127.0.0.1:1");
     pipeline.policy.flow.transaction_timeout = Duration::from_millis(2_500);
     let mut config = lane_consumer(&unused, &pipeline);
     config.set("test.mock.num.brokers", "1");
@@ -305,7 +310,8 @@ fn sending_offsets_recovers_from_failed_coordinator_lookups() {
     // One more error than librdkafka retries.
     let nowhere = RDKafkaRespErr::RD_KAFKA_RESP_ERR_COORDINATOR_NOT_AVAILABLE;
     cluster.request_errors(RDKafkaApiKey::FindCoordinator, &[nowhere; 3]);
-    let (group, (sender, receiver)) = (consumer.group_metadata().unwrap(), channel());
+    let group = consumer.group_metadata().unwrap();
+    let (sender, receiver) = channel();
     thread::spawn(move || {
         let sent = producer.send_offsets_to_transaction(&offsets, &group, Duration::from_secs(5));
         sender.send(sent).unwrap();

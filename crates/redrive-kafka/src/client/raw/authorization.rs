@@ -90,7 +90,8 @@ unsafe fn read(
         if failure != RDKafkaErrorCode::NoError {
             return classify(failure, None);
         }
-        let (mut described, mut count) = (0, 0);
+        let mut described = 0;
+        let mut count = 0;
         let (error, operations) = match resource {
             Resource::Topic(_) => {
                 let result = c::rd_kafka_event_DescribeTopics_result(event);

@@ -88,14 +88,13 @@ pub(crate) fn request_all<C: ClientContext>(
             c_int::from(validate_only),
         )),
     };
-    let (client, millis) = (
-        client.native_ptr(),
-        c_int::try_from(within.as_millis()).unwrap_or(c_int::MAX),
-    );
+    let client = client.native_ptr();
+    let millis = c_int::try_from(within.as_millis()).unwrap_or(c_int::MAX);
     // SAFETY: the client is borrowed and copies the strings. Every object that is created here is
     // destroyed here, once, after its last use. The response is read while its event lives.
     unsafe {
-        let mut resources: Vec<_> = (names.iter())
+        let mut resources: Vec<_> = names
+            .iter()
             .map(|(kind, name)| c::rd_kafka_ConfigResource_new(*kind, name.as_ptr()))
             .filter(|resource| !resource.is_null())
             .collect();
@@ -157,7 +156,8 @@ unsafe fn responses(
     // SAFETY: by the caller; everything that is read belongs to the event.
     unsafe {
         check_event(event)?;
-        let (described, mut count) = (c::rd_kafka_event_DescribeConfigs_result(event), 0);
+        let described = c::rd_kafka_event_DescribeConfigs_result(event);
+        let mut count = 0;
         let resources = if described.is_null() {
             let altered = c::rd_kafka_event_IncrementalAlterConfigs_result(event);
             c::rd_kafka_IncrementalAlterConfigs_result_resources(altered, &raw mut count)

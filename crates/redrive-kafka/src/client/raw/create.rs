@@ -86,7 +86,8 @@ pub(crate) fn request<C: ClientContext>(
     let client = client.native_ptr();
     let millis = c_int::try_from(within.as_millis()).unwrap_or(c_int::MAX);
     let mut problem: [c_char; 256] = [0; 256];
-    let (problem_size, problem) = (problem.len(), problem.as_mut_ptr());
+    let problem_size = problem.len();
+    let problem = problem.as_mut_ptr();
     // SAFETY: the client is borrowed and copies the strings and the requests. Every object that is
     // created here is destroyed here, once, after its last use. `problem` stays terminated.
     unsafe {
@@ -156,7 +157,8 @@ unsafe fn response(
     // SAFETY: by the caller; everything that is read belongs to the event.
     unsafe {
         super::response::check_event(event)?;
-        let (created, mut count) = (c::rd_kafka_event_CreateTopics_result(event), 0);
+        let created = c::rd_kafka_event_CreateTopics_result(event);
+        let mut count = 0;
         let topics = if created.is_null() {
             let grown = c::rd_kafka_event_CreatePartitions_result(event);
             c::rd_kafka_CreatePartitions_result_topics(grown, &raw mut count)

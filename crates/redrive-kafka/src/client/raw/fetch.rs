@@ -37,7 +37,8 @@ pub(crate) fn high_watermark<C: ConsumerContext>(
     topic: &CStr,
     partition: Partition,
 ) -> Option<Offset> {
-    let (mut low, mut high) = (0, 0);
+    let mut low = 0;
+    let mut high = 0;
     // SAFETY: the client and the name are borrowed, and the call writes only the two integers.
     let answer = unsafe {
         bindings::rd_kafka_get_watermark_offsets(

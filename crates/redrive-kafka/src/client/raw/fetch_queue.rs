@@ -83,7 +83,8 @@ impl Fetched<'_> {
         unsafe {
             let topic = NonNull::new((*message).rkt)?;
             let name = CStr::from_ptr(c::rd_kafka_topic_name(topic.as_ptr()));
-            let (partition, offset) = ((*message).partition, (*message).offset);
+            let partition = (*message).partition;
+            let offset = (*message).offset;
             Some((name.to_str().ok()?, Partition(partition), Offset(offset)))
         }
     }

@@ -140,7 +140,8 @@ impl GroupDescriber {
                     ptr::null_mut(),
                     0,
                 );
-                let (mut name, queue) = (self.group.as_ptr(), request.responses);
+                let mut name = self.group.as_ptr();
+                let queue = request.responses;
                 c::rd_kafka_DescribeConsumerGroups(client, &raw mut name, 1, options, queue);
                 c::rd_kafka_AdminOptions_destroy(options);
             }
@@ -168,7 +169,8 @@ unsafe fn read(event: *mut c::rd_kafka_event_t) -> Result<AssignedTopics, RDKafk
     // SAFETY: by the caller; everything that is read belongs to the event.
     unsafe {
         check(code::of_event(event).known())?;
-        let (result, mut count) = (c::rd_kafka_event_DescribeConsumerGroups_result(event), 0);
+        let result = c::rd_kafka_event_DescribeConsumerGroups_result(event);
+        let mut count = 0;
         let groups = c::rd_kafka_DescribeConsumerGroups_result_groups(result, &raw mut count);
         if count == 0 {
             return Err(RDKafkaErrorCode::GroupIdNotFound);

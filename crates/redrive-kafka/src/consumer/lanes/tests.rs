@@ -57,7 +57,8 @@ fn take(lanes: &mut Lanes, mut offsets: Range<i64>) -> bool {
 #[test]
 fn a_lane_returns_each_record_once_across_consumer_changes() {
     let broker = broker::Kafka::shared();
-    let (topic, value) = (broker.topic("lanes", 1), [0; 1024]);
+    let topic = broker.topic("lanes", 1);
+    let value = [0; 1024];
     broker.produce(&topic, None, &vec![(None, Some(value.as_slice())); 20_000]);
     let pipeline = Arc::new(fixture::pipeline(&topic));
     let mut lanes = Lanes::new(

@@ -115,7 +115,8 @@ impl FetchSize {
         // Follows larger records at once, and smaller ones gradually.
         lane.record_bytes = mean.max(mean.midpoint(lane.record_bytes));
         let arrived = (read.records + read.queued).saturating_sub(lane.left);
-        (lane.left, lane.queued) = (read.queued, read.queued);
+        lane.left = read.queued;
+        lane.queued = read.queued;
         if arrived == 0 {
             return;
         }
@@ -152,7 +153,8 @@ impl FetchSize {
             self.samples_without_backlog + 1
         };
         if self.samples_without_backlog == SAMPLES_PER_DECAY {
-            (self.current, self.samples_without_backlog) = (self.current / 2, 0);
+            self.current /= 2;
+            self.samples_without_backlog = 0;
         }
         self.choose();
     }
@@ -165,7 +167,8 @@ impl FetchSize {
 
     /// The size after a full fetch that returned `arrived` records of one lane.
     fn next_size(&self, arrived: usize, record_bytes: usize) -> usize {
-        let (target, fetched) = (self.target(), arrived.saturating_mul(record_bytes));
+        let target = self.target();
+        let fetched = arrived.saturating_mul(record_bytes);
         if fetched > target {
             return self.current.saturating_mul(target) / fetched;
         }

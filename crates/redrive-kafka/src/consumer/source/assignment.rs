@@ -48,7 +48,8 @@ impl AssignmentCheck {
         partitions: usize,
     ) -> Result<Self, ClientError> {
         let client = RestoreConsumer::new(&config::admin(kafka, &pipeline.group), kafka)?;
-        let (group, flow) = (pipeline.group.clone(), &pipeline.policy.flow);
+        let group = pipeline.group.clone();
+        let flow = &pipeline.policy.flow;
         // Partitions are also unassigned while a live member completes a revocation.
         let revocation = flow.drain.max(flow.revoke) + flow.transaction_timeout;
         let incomplete = Arc::new(AtomicBool::new(false));
@@ -56,7 +57,8 @@ impl AssignmentCheck {
         let thread = BackgroundThread::start(
             format!("{}-assignment", pipeline.name),
             move |dropped, _| {
-                let (mut described, mut unassigned_since) = (MonotonicTimer::start(), None);
+                let mut described = MonotonicTimer::start();
+                let mut unassigned_since = None;
                 while dropped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
                     match assigned(&client, &group) {
                         Some(count) if count >= partitions => return,

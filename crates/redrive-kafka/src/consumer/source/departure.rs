@@ -38,7 +38,8 @@ impl Departure {
         protocol: Protocol,
         pipeline: &Pipeline,
     ) -> Result<Self, ClientError> {
-        let ((closing, closed), (cancel, cancelled)) = (bounded(0), bounded(0));
+        let (closing, closed) = bounded(0);
+        let (cancel, cancelled) = bounded(0);
         // No transaction has offsets for this topic, so a request for them never waits.
         let topic = pipeline.state.name.clone();
         let leave = move || {
@@ -99,7 +100,8 @@ pub(super) fn await_member_id(reader: &mut Reader, timeout: Duration) {
 /// Closes an unsubscribed client once it has left the group, or after `timeout`.
 pub(super) fn close(mut reader: Reader, timeout: Duration) {
     reader.begin_close();
-    let (consumer, begun) = (reader.consumer(), MonotonicTimer::start());
+    let consumer = reader.consumer();
+    let begun = MonotonicTimer::start();
     // librdkafka leaves some time after the last rebalance is served, and a static member does not
     // leave once it is closing.
     while raw::membership(consumer) != GroupMembership::Outside && begun.elapsed() < timeout {

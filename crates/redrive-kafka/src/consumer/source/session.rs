@@ -42,7 +42,8 @@ impl SessionMonitor {
         let duration = lease_duration(kafka.protocol, pipeline.workers.session_timeout);
         let interval = (duration / 10).min(MAX_INTERVAL);
         let current = Arc::new(Mutex::new(Lease::new(duration, MonotonicTimer::start())));
-        let (shared, topic) = (Arc::clone(&current), pipeline.source.clone());
+        let shared = Arc::clone(&current);
+        let topic = pipeline.source.clone();
         let name = format!("{}-{CLIENT}", pipeline.name);
         let thread = BackgroundThread::start(name, move |wakes, _| {
             while wakes.recv_timeout(interval) != Err(RecvTimeoutError::Disconnected) {

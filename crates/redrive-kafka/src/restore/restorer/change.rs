@@ -34,7 +34,8 @@ impl RestoreLoop {
         committed: &Committed,
         state: &RestoredState,
     ) -> Result<(), NotRead> {
-        let (policy, mut checkpoints) = (&self.pipeline.policy, IdMatches::default());
+        let policy = &self.pipeline.policy;
+        let mut checkpoints = IdMatches::default();
         for (lane, topic) in topics {
             let noted = state.positions.get(&policy.name_of(*lane));
             let noted = noted.filter(|noted| noted.topic == *policy.topic_of(*lane));
@@ -68,8 +69,9 @@ impl RestoreLoop {
         let all = group_info::listed(&self.pipeline.source, partitions);
         let all = fetch_committed(&self.session, &all, self.timeout.get())?;
         let elements = all.elements();
-        let mut marked =
-            (elements.iter()).filter_map(|it| it.metadata().parse::<CommitMark>().ok()?.topic);
+        let mut marked = elements
+            .iter()
+            .filter_map(|it| it.metadata().parse::<CommitMark>().ok()?.topic);
         Ok(marked.any(|marked| marked != id))
     }
 
@@ -113,7 +115,8 @@ impl RestoreLoop {
     }
 
     fn check_names(&self, committed: &Committed, state: &RestoredState) -> Result<(), NotRead> {
-        let (now, group) = (&self.topology, &self.pipeline.group);
+        let now = &self.topology;
+        let group = &self.pipeline.group;
         let mut hashes = committed.hashes.values();
         if hashes.any(|hashes| hashes.stores != now.hashes.stores) {
             return refuse(&format!(
@@ -140,7 +143,9 @@ impl RestoreLoop {
         let policy = &self.pipeline.policy;
         let noted = state.positions.get(&policy.name_of(Lane::Source));
         let has_other_source = noted.is_some_and(|it| it.topic != policy.source);
-        let change = (state.settings).sources_change_to(&self.topology.settings, has_other_source);
+        let change = state
+            .settings
+            .sources_change_to(&self.topology.settings, has_other_source);
         change.map_or(Ok(()), |change| {
             Err(NotRead::Unusable(format!(
                 "{change}, but the stored state, retries and dead letters depend on it; revert the \
@@ -263,7 +268,8 @@ impl RestoreLoop {
     /// Counts the uncommitted offsets of a checkpointed topic. A topic that an operator has deleted,
     /// or withdrawn access to, has none.
     fn unread(&self, partition: Partition, position: &LanePosition) -> Result<u64, KafkaError> {
-        let (topic, timeout) = (&position.topic, self.timeout.get());
+        let topic = &position.topic;
+        let timeout = self.timeout.get();
         let exists = |it: &DescribedTopic| {
             *it != DescribedTopic::Missing
                 && it

@@ -133,7 +133,8 @@ impl Entries {
 
     /// Applies one record.
     pub(super) fn take(&mut self, found: &BorrowedMessage<'_>) {
-        let (key, value) = (found.key(), found.payload());
+        let key = found.key();
+        let value = found.payload();
         let entry = self
             .keys
             .take_record(Offset(found.offset()), key, value, || {

@@ -215,7 +215,8 @@ impl RestoreLoop {
             returns,
             ..Restored::default()
         };
-        let (mut losses, mut recreated) = (Vec::new(), Vec::new());
+        let mut losses = Vec::new();
+        let mut recreated = Vec::new();
         let source = SourceId::new(&policy.source, ids.first().copied().flatten());
         let mut deferrals = deferrals.restore(source, mark.and_then(|mark| mark.deferred));
         deferrals.backlogged.clone_from(&committed.backlogged);
@@ -339,7 +340,8 @@ impl RestoreLoop {
             PositionOrigin::Noted(standing) => entries.at_position(&name, stood.offset, *standing),
         };
         found.map_err(|bad| {
-            let (topic, group) = (self.pipeline.topic_of(lane), &self.pipeline.group);
+            let topic = self.pipeline.topic_of(lane);
+            let group = &self.pipeline.group;
             NotRead::Unusable(format!(
                 "`{topic}/{partition}`: {bad}; restore the state topic, or reset the offset of group \
                  `{group}` to {} to accept that later records are handled again",

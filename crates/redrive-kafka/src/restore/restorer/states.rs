@@ -274,7 +274,8 @@ impl StateReader {
         timeout: Duration,
     ) -> Result<RestoredState, NotRead> {
         let topic = pipeline.state.name.as_str();
-        let (is_reading, is_serial) = (self.is_reading(), self.saw_corruption);
+        let is_reading = self.is_reading();
+        let is_serial = self.saw_corruption;
         let clients = self.clients(kafka, pipeline)?;
         let stable = clients.reader.end(topic, partition, timeout)?;
         let Some(reading) = self.readings.get_mut(&partition) else {

@@ -99,7 +99,8 @@ fn mostly_random() -> Vec<Bytes> {
 
 #[test]
 fn the_second_producer_is_open_only_under_load() {
-    let (rig, values) = (Rig::new(), [Bytes::from_static(b"value")]);
+    let rig = Rig::new();
+    let values = [Bytes::from_static(b"value")];
     let first = rig.output(&values).producer;
     assert_eq!(rig.output(&values).producer, first);
 
@@ -115,7 +116,8 @@ fn the_second_producer_is_open_only_under_load() {
 
 #[test]
 fn compression_stops_if_it_saves_little_and_returns_for_a_record_that_needs_it() {
-    let (rig, values) = (Rig::new(), mostly_random());
+    let rig = Rig::new();
+    let values = mostly_random();
     assert!(rig.output(&values).is_compressed);
     rig.output_until(&values, |batch| !batch.is_compressed);
 

@@ -29,10 +29,8 @@ fn letter() -> DeadLetter {
         header(name::ATTEMPT, 4),
         header(name::VERSION, -7),
     ];
-    let (key, value) = (
-        Bytes::from_static(b"\x00\xff\x01"),
-        Bytes::from_static(b"\0\0\0\0\x09{}"),
-    );
+    let key = Bytes::from_static(b"\x00\xff\x01");
+    let value = Bytes::from_static(b"\0\0\0\0\x09{}");
     let record = record(
         NOW.minus(Duration::from_secs(3_600)),
         Some(key),
@@ -95,7 +93,8 @@ fn each_condition_matches_only_its_own_value() {
 
 #[test]
 fn a_detail_pattern_cannot_reveal_masked_data() {
-    let (mut letter, mut mask) = (letter(), Mask::default());
+    let mut letter = letter();
+    let mut mask = Mask::default();
     letter
         .record
         .headers

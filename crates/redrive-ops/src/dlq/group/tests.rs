@@ -72,7 +72,8 @@ fn any_letter() -> impl Strategy<Value = DeadLetter> {
             ]);
             headers.extend(schema.map(|id| header(name::SCHEMA_ID, id)));
             letter.id.origin.partition = Partition(partition);
-            (letter.case.state, letter.is_lost) = (state, is_lost && state.awaits_person());
+            letter.case.state = state;
+            letter.is_lost = is_lost && state.awaits_person();
             letter
         },
     )
@@ -119,7 +120,8 @@ proptest! {
 
 #[test]
 fn dead_letters_beyond_the_group_limit_are_counted_without_an_id() {
-    let (mut counts, case) = (Counts::default(), letter("", "", "").id);
+    let mut counts = Counts::default();
+    let case = letter("", "", "").id;
     for name in (0..MOST_GROUPS + 3).chain([0]) {
         counts.add_to(GroupKind::Detail, &name.to_string(), &case, NOW);
     }

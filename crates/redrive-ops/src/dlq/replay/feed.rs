@@ -76,7 +76,8 @@ impl PlanReader {
     /// The records in [`Self::ranges`] that are sent already.
     pub(super) fn sent_ahead(&mut self, ranges: &[OffsetRange]) -> Vec<(i32, i64)> {
         let starts: BTreeMap<_, _> = ranges.iter().map(|it| (it.partition, it.from)).collect();
-        (self.reordered).retain(|(task, offset)| starts.get(task).is_some_and(|it| it <= offset));
+        self.reordered
+            .retain(|(task, offset)| starts.get(task).is_some_and(|it| it <= offset));
         if self.reordered.is_empty() {
             return Vec::new();
         }
@@ -124,7 +125,8 @@ impl PlanReader {
         if self.ready.is_empty() {
             self.read_ahead(client)?;
         }
-        let (mut letters, mut bytes) = (Vec::new(), 0);
+        let mut letters = Vec::new();
+        let mut bytes = 0;
         for _ in 0..most {
             let Some(letter) = (bytes < BATCH_BYTES).then(|| self.next()).flatten() else {
                 break;
@@ -186,7 +188,8 @@ impl PlanReader {
                 to: last.next(),
             })
         };
-        let (ranges, mut bytes): (Vec<_>, _) = (self.unread.iter().filter_map(range).collect(), 0);
+        let ranges: Vec<_> = self.unread.iter().filter_map(range).collect();
+        let mut bytes: _ = 0;
         client.logs.read(&ranges, |task, record| {
             let Some(offsets) = self.unread.get_mut(&task) else {
                 return ControlFlow::Continue(());
@@ -197,7 +200,8 @@ impl PlanReader {
                 == Some(record.offset)
             {
                 bytes += weight(&record);
-                let (policy, record) = (&client.pipeline.policy, detach(record));
+                let policy = &client.pipeline.policy;
+                let record = detach(record);
                 let letter = if self.kind == ReplayMode::Resend {
                     self.positions.letter(policy, (&self.topic, task), record)
                 } else {
@@ -222,7 +226,8 @@ impl PlanReader {
             sort_by_version(letters, &client.pipeline.policy);
             if !letters.iter().is_sorted_by_key(|it| it.place.offset) {
                 let places = letters.iter().map(|letter| &letter.place);
-                (self.reordered).extend(places.map(|at| (at.partition, at.offset)));
+                self.reordered
+                    .extend(places.map(|at| (at.partition, at.offset)));
             }
         }
         Ok(())
@@ -236,10 +241,16 @@ fn sort_by_version(letters: &mut VecDeque<DeadLetter>, policy: &Policy) {
     let mut keys = BTreeMap::<_, Vec<(i64, usize)>>::new();
     for (index, letter) in letters.iter().enumerate() {
         let topic = policy.sources.as_ref().map(|_| &letter.id.origin.topic);
-        let key = (letter.record.key.as_deref()).filter(|_| policy.order.key == OrderKey::Record);
+        let key = letter
+            .record
+            .key
+            .as_deref()
+            .filter(|_| policy.order.key == OrderKey::Record);
         let key = key.map(|key| (topic, key));
         let version = letter.parsed(&name::VERSION);
-        (keys.entry(key).or_default()).extend(version.map(|version| (version, index)));
+        keys.entry(key)
+            .or_default()
+            .extend(version.map(|version| (version, index)));
     }
     let mut moves = BTreeMap::new();
     for of_key in keys.values() {
@@ -247,7 +258,9 @@ fn sort_by_version(letters: &mut VecDeque<DeadLetter>, policy: &Policy) {
         sorted.sort_unstable();
         moves.extend(sorted.iter().zip(of_key).map(|(from, to)| (from.1, to.1)));
     }
-    let moved = (letters.drain(..).enumerate())
+    let moved = letters
+        .drain(..)
+        .enumerate()
         .map(|(index, letter)| (moves.get(&index).copied().unwrap_or(index), letter));
     let moved: BTreeMap<_, _> = moved.collect();
     letters.extend(moved.into_values());

@@ -403,10 +403,8 @@ impl<'a> JobStore<'a> {
 impl JobTable {
     pub(super) fn take(&mut self, record: Record) {
         // Copy the bytes, or each entry keeps the buffer of its whole fetch alive.
-        let (key, value) = (
-            Bytes::copy_from_slice(&record.key.unwrap_or_default()),
-            record.value,
-        );
+        let key = Bytes::copy_from_slice(&record.key.unwrap_or_default());
+        let value = record.value;
         match value {
             Some(value) => self.entries.insert(key, Bytes::copy_from_slice(&value)),
             None => self.entries.remove(&key),

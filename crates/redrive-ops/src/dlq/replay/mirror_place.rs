@@ -81,7 +81,8 @@ impl PlaceSearch {
         let Some(failover) = LastFailover::of(client)? else {
             return Ok(Places::new());
         };
-        let (source, policy) = (&client.pipeline.source, &client.pipeline.policy);
+        let source = &client.pipeline.source;
+        let policy = &client.pipeline.policy;
         let ranges = client.logs.since(client.logs.ranges(source)?, |_| oldest)?;
         client.logs.read(&ranges, |partition, record| {
             let key = scanned(policy, &record).map(|(key, _)| self.hasher.hash(&key));

@@ -219,10 +219,8 @@ impl<'a> Replayer<'a> {
         at: Timestamp,
         resumed: Option<&Job>,
     ) -> Result<ReplayPlan, DlqError> {
-        let (rules, mut filter) = (
-            order.options.read(&self.client.pipeline)?,
-            order.filter.read(AWAITING, at)?,
-        );
+        let rules = order.options.read(&self.client.pipeline)?;
+        let mut filter = order.filter.read(AWAITING, at)?;
         filter.exact_reason = resumed.is_some_and(|job| !job.matches_last_failure);
         let left = resumed.map(Job::ranges);
         let mut planner = Planner {
@@ -263,10 +261,8 @@ impl<'a> Replayer<'a> {
             named.check()?;
             return planner.finish(&rules, at, &self.client.pipeline.dead_letter.name);
         }
-        let (topic, source) = (
-            &self.client.pipeline.source,
-            self.client.logs.ranges(&self.client.pipeline.source)?,
-        );
+        let topic = &self.client.pipeline.source;
+        let source = self.client.logs.ranges(&self.client.pipeline.source)?;
         // Read this first, so that the scan below finds the dead letter of every committed record.
         let partitions: Vec<_> = source.iter().map(|range| range.partition).collect();
         let policy = &self.client.pipeline.policy;
@@ -287,11 +283,15 @@ impl<'a> Replayer<'a> {
         })?;
         let source = ResendSource::choose(self.client, &filter, source, left, |origin| {
             planner.preview.matched += 1;
-            (planner.preview).leave_out(NOT_READ_YET, || origin.to_string());
+            planner
+                .preview
+                .leave_out(NOT_READ_YET, || origin.to_string());
         })?;
         planner.preview.refusal = source.refusal;
         self.client.logs.read(&source.ranges, |partition, record| {
-            let letter = (source.positions).letter(policy, (&source.topic, partition), record);
+            let letter = source
+                .positions
+                .letter(policy, (&source.topic, partition), record);
             if RecordReader::new(self.client).matches_record(&filter, &letter) {
                 planner.take(letter)
             } else {
@@ -371,7 +371,8 @@ impl Planner<'_> {
             let headers = &mut letter.record.headers;
             headers.retain(|header| is_kept || header.name != name::VERSION);
         }
-        let (task, keyed) = (letter.task, self.versions.key_of(&letter));
+        let task = letter.task;
+        let keyed = self.versions.key_of(&letter);
         let key = keyed.as_ref().map(|(key, _)| key);
         let known_to = key.and_then(|key| self.versions.task_of(key, task));
         let has_moved = known_to.is_some_and(|known_to| known_to != task);
@@ -379,8 +380,9 @@ impl Planner<'_> {
             ReplayMode::Edit => ReplayKind::Edit,
             ReplayMode::Replay | ReplayMode::Resend => ReplayKind::Replay,
         };
-        let failover =
-            (self.failover).filter(|it| self.committed.is_none() && !it.trusts_origin(&letter));
+        let failover = self
+            .failover
+            .filter(|it| self.committed.is_none() && !it.trusts_origin(&letter));
         let by_offset = key
             .filter(|_| !self.order.options.force_version)
             .and_then(|key| {
@@ -454,17 +456,16 @@ impl Planner<'_> {
 
     /// The operator may have copied the edit from a view of `letter`, with the stars of its mask.
     fn restore(&mut self, letter: &DeadLetter, edited: &[u8]) -> Result<(), DlqError> {
-        let (record, mask) = (
-            &letter.record,
-            &self.client.pipeline.policy.dead_letters.mask,
-        );
+        let record = &letter.record;
+        let mask = &self.client.pipeline.policy.dead_letters.mask;
         let rendered = (!mask.is_empty()).then(|| self.client.codec().render(record));
         let rendered = rendered.unwrap_or_default();
         let original = rendered.value.as_deref().or(record.value.as_deref());
         let restored = Redactor::new(record, (&rendered).into(), mask, Redaction::Masked)
             .restore(original, edited)
             .map_err(|error| DlqError::Input(error.to_string()))?;
-        (self.value, self.preview.kept_masked) = (Some(restored.value.into()), restored.kept);
+        self.value = Some(restored.value.into());
+        self.preview.kept_masked = restored.kept;
         Ok(())
     }
 
@@ -500,13 +501,15 @@ impl Planner<'_> {
     }
 
     fn obstacle(&self, letter: &DeadLetter, is_dead: bool) -> Option<&'static str> {
-        let (case, is_edit) = (&letter.case, self.order.kind == ReplayMode::Edit);
+        let case = &letter.case;
+        let is_edit = self.order.kind == ReplayMode::Edit;
 
         let obstacles = [
             (
                 NOT_READ_YET,
                 self.committed.as_ref().is_some_and(|committed| {
-                    let (position, progress) = (letter.position(), committed.get(&letter.task));
+                    let position = letter.position();
+                    let progress = committed.get(&letter.task);
                     // No task will read a record that has no copy in the input topic.
                     position.topic == self.client.pipeline.source
                         && progress.is_none_or(|it| !it.is_committed(position.offset))
@@ -566,7 +569,8 @@ impl Planner<'_> {
             mut preview,
             ..
         } = self;
-        let (predictions, mut index) = (self.unranked.predict(client, &places)?, 0..);
+        let predictions = self.unranked.predict(client, &places)?;
+        let mut index = 0..;
         candidates.retain_mut(|candidate| {
             match index.next().and_then(|index| predictions.get(&index)) {
                 Some(Prediction::Unordered(origin)) => {
@@ -595,11 +599,9 @@ impl Planner<'_> {
                 .left_out
                 .insert("limit", u64::try_from(beyond).unwrap_or(u64::MAX));
         }
-        let (mut chosen, mut counts, mut unknown) = (
-            BTreeMap::<_, VecDeque<_>>::new(),
-            BTreeMap::<u32, u64>::new(),
-            0_u64,
-        );
+        let mut chosen = BTreeMap::<_, VecDeque<_>>::new();
+        let mut counts = BTreeMap::<u32, u64>::new();
+        let mut unknown = 0_u64;
         for Candidate {
             offset,
             partition,
@@ -623,19 +625,15 @@ impl Planner<'_> {
             .into_iter()
             .filter_map(|(name, group)| Some((name, *counts.get(&group)?)))
             .collect();
-        let (policy, tier) = (
-            &client.pipeline.policy,
-            order
-                .options
-                .to
-                .as_ref()
-                .map(|tier| format!(", then {tier}")),
-        );
+        let policy = &client.pipeline.policy;
+        let tier = order
+            .options
+            .to
+            .as_ref()
+            .map(|tier| format!(", then {tier}"));
         preview.destination = format!("{}{}", policy.replay, tier.unwrap_or_default());
-        (preview.rate, preview.seconds) = (
-            rules.rate,
-            rules.rate.map(|rate| approximate(preview.to_send) / rate),
-        );
+        preview.rate = rules.rate;
+        preview.seconds = rules.rate.map(|rate| approximate(preview.to_send) / rate);
         preview.overwrite_warning = overwrite::warning(
             &policy.order,
             order.options.force_version,

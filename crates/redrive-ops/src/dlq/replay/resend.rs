@@ -59,8 +59,9 @@ impl ResendSource {
         if let Some(sources) = &policy.sources {
             return Self::among(client, sources, filter, not_copied);
         }
-        if let Some(other) =
-            (filter.topics()).find(|pattern| !pattern.matches(policy.source.as_str()))
+        if let Some(other) = filter
+            .topics()
+            .find(|pattern| !pattern.matches(policy.source.as_str()))
         {
             return Err(DlqError::Input(format!(
                 "`{other}` is not the source, which is `{}`",
@@ -92,10 +93,8 @@ impl ResendSource {
                 "`{other}` is not one of the pipeline's `sources`\nhint: `redrive topics plan` lists them"
             )));
         }
-        let (topics, input) = (
-            SourceTopics::open(client, sources)?,
-            &client.pipeline.source,
-        );
+        let topics = SourceTopics::open(client, sources)?;
+        let input = &client.pipeline.source;
         let mut selected = Vec::new();
         for topic in topics.names(|name| filter.has_topic(name))? {
             selected.push((topics.offsets(&topic)?, topic));
@@ -138,7 +137,10 @@ impl ResendSource {
             let lacking = lacks_copies.then(|| format!(
                 "the input topic has no copies of some selected records of `{topic}`\nhint: resend one topic at a time, like --source-topic {topic}"
             ));
-            of_input.refusal = (of_input.refusal.or(lacking)).or(cut.filter(|_| is_input_cut));
+            of_input.refusal = of_input
+                .refusal
+                .or(lacking)
+                .or(cut.filter(|_| is_input_cut));
         }
         Ok(of_input)
     }
@@ -211,7 +213,8 @@ fn narrow(
     for (kept, range) in ranges.iter().zip(&mut later) {
         let is_cut = match origin.and_then(|origin| origin.offsets.as_ref()) {
             Some(offsets) => {
-                (range.from, range.to) = (range.from.max(offsets.start), range.to.min(offsets.end));
+                range.from = range.from.max(offsets.start);
+                range.to = range.to.min(offsets.end);
                 offsets.start < kept.from
             }
             // No retained record is older than the range, so deleted records may have been in it.

@@ -64,10 +64,8 @@ impl ReplayResults {
         from: &[i64],
         failures_in_100: Option<usize>,
     ) -> Result<Self, DlqError> {
-        let (logs, topic) = (
-            client.reader(Isolation::Committed)?,
-            client.pipeline.cases.name.clone(),
-        );
+        let logs = client.reader(Isolation::Committed)?;
+        let topic = client.pipeline.cases.name.clone();
         logs.follow(
             &topic,
             (0..).map(Partition).zip(from.iter().copied().map(Offset)),
@@ -80,7 +78,8 @@ impl ReplayResults {
 
     /// Reads new receipts, waiting up to `wait`. Returns whether there were any.
     pub(crate) fn poll_receipts(&mut self, wait: Duration) -> Result<bool, DlqError> {
-        let (before, followed) = (self.taken + self.ended(), self.followed.take());
+        let before = self.taken + self.ended();
+        let followed = self.followed.take();
         let heard = followed
             .iter()
             .try_for_each(|(logs, topic)| logs.hear(topic, wait, |record| self.take(&record)));

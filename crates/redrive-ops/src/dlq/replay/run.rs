@@ -96,10 +96,8 @@ impl<'a> Replayer<'a> {
         let (job, feed) = match found {
             None => self.new_job(id, order, &action)?,
             Some(mut job) => {
-                (action.what, action.filter) = (
-                    format!("go-on {id}"),
-                    job.order.filter.words(&self.client.redactor()),
-                );
+                action.what = format!("go-on {id}");
+                action.filter = job.order.filter.words(&self.client.redactor());
                 job.order.value.clone_from(&order.value);
                 let plan = self.plan_in(
                     &job.order,
@@ -117,17 +115,17 @@ impl<'a> Replayer<'a> {
                 "`--key` or `--tenant` cannot be matched, so the replay would miss records: {error}\nhint: try again when that is fixed"
             )));
         }
-        let (rules, commands) = (
-            job.order.options.read(&self.client.pipeline)?,
-            self.client.reader(Isolation::Uncommitted)?,
-        );
+        let rules = job.order.options.read(&self.client.pipeline)?;
+        let commands = self.client.reader(Isolation::Uncommitted)?;
         commands.follow(
             &self.client.topology.jobs.name,
             [(Partition(0), table.next.unwrap_or(Offset(0)))].into_iter(),
         )?;
         let results =
             ReplayResults::follow(self.client, id, &job.receipts_from, rules.failures_in_100)?;
-        let (actor, id, written) = (actor.clone(), id.clone(), self.client.monotonic());
+        let actor = actor.clone();
+        let id = id.clone();
+        let written = self.client.monotonic();
         let transaction_size = u64::MAX;
         let mut runner = Runner {
             client: self.client,
@@ -275,7 +273,8 @@ impl<'a> Runner<'a> {
     }
 
     fn send(&mut self, most: u64) -> Result<u64, DlqError> {
-        let (client, now) = (self.client, self.client.now());
+        let client = self.client;
+        let now = self.client.now();
         let replay = &client.pipeline.replay.name;
         let letters = self.feed.take(client, most.min(self.transaction_size))?;
         let copy = |letter: &DeadLetter| {
@@ -326,7 +325,8 @@ impl<'a> Runner<'a> {
 
     /// Records that the replay topic refuses a record. Its case does not change.
     fn leave_out(&mut self, letter: &DeadLetter, detail: &str) {
-        let (job, topic) = (&mut self.job, &self.client.pipeline.replay.name);
+        let job = &mut self.job;
+        let topic = &self.client.pipeline.replay.name;
         job.lost += 1;
         *job.left_out.entry(REFUSED.to_owned()).or_default() += 1;
         if job.refused.len() < MAX_LISTED {
@@ -343,8 +343,10 @@ impl<'a> Runner<'a> {
 
     /// Ends the job if it is complete or a threshold is reached.
     fn check_end(&mut self) {
-        let (job, results) = (&mut self.job, &self.results);
-        let (options, failed) = (&job.order.options, results.count(ReplayResult::Failed));
+        let job = &mut self.job;
+        let results = &self.results;
+        let options = &job.order.options;
+        let failed = results.count(ReplayResult::Failed);
         let why = if options.canary.is_some_and(|canary| job.sent <= canary) && failed > 0 {
             Some("the canary has failed".to_owned())
         } else if options
@@ -361,12 +363,14 @@ impl<'a> Runner<'a> {
         };
         let is_all_sent = self.feed.is_empty() || job.sent >= job.planned;
         if is_all_sent && results.ended() >= job.sent {
-            (job.state, job.why) = (JobState::Done, None);
+            job.state = JobState::Done;
+            job.why = None;
             let passed_over = job.planned.saturating_sub(job.sent + job.lost);
             job.left_out
                 .extend((passed_over > 0).then(|| (CHANGED.to_owned(), passed_over)));
         } else if !is_all_sent && why.is_some() {
-            (job.state, job.why) = (JobState::Stopped, why);
+            job.state = JobState::Stopped;
+            job.why = why;
         }
         job.note(results, &self.rules.expect, self.client.wording());
     }

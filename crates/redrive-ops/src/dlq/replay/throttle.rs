@@ -86,14 +86,16 @@ mod tests {
     #[test]
     fn a_job_sends_at_its_rate_follows_a_change_and_sends_nothing_while_paused() {
         const BATCH: u64 = 500;
-        let (mut pace, mut now) = (Throttle::new(Monotonic::default()), Duration::ZERO);
+        let mut pace = Throttle::new(Monotonic::default());
+        let mut now = Duration::ZERO;
         let mut sent_in = |seconds, state, rate| {
             let job = Job {
                 state,
                 rate: Some(rate),
                 ..Job::default()
             };
-            let (until, mut sent) = (now + Duration::from_secs(seconds), 0);
+            let until = now + Duration::from_secs(seconds);
+            let mut sent = 0;
             while now < until {
                 let count = pace.next_batch(&job, BATCH, BATCH, Monotonic::from_start(now));
                 pace.took(count);

@@ -133,7 +133,8 @@ impl Search<'_> {
     /// Adds the dead letters whose cases are known, and returns the others. Stops when those are too
     /// many, and leaves the unread rest in `window`.
     fn read_letters(&mut self, window: &mut Vec<OffsetRange>) -> Result<Vec<DeadLetter>, DlqError> {
-        let (mut waiting, mut next) = (Vec::new(), BTreeMap::new());
+        let mut waiting = Vec::new();
+        let mut next = BTreeMap::new();
         CaseReader::new(self.client).letters(self.dlq_source, window, |letter| {
             next.insert(letter.place.partition, letter.place.offset.next());
             keep_oldest(&mut self.reached, &letter);
@@ -212,7 +213,8 @@ impl Search<'_> {
         ) else {
             return;
         };
-        let (place, after) = (Cursor::of(&letter), self.after);
+        let place = Cursor::of(&letter);
+        let after = self.after;
         let is_listed = |place: Cursor| after.is_none_or(|after| place < after);
         if let Some(offset) = self.seen.insert(self.dlq_source, &letter) {
             let copy = Cursor(place.0, offset, place.2);

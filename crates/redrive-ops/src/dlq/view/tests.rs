@@ -78,7 +78,8 @@ fn masked_fields_stay_hidden_with_or_without_the_schema_registry() {
         Some("\0\0\0\0\u{7}\u{8}4111".into()),
         headers,
     );
-    let (key, value) = (Some(r#""4111""#.into()), Some(r#"{"card":"4111"}"#.into()));
+    let key = Some(r#""4111""#.into());
+    let value = Some(r#"{"card":"4111"}"#.into());
     let away = Rendered {
         key: key.clone(),
         why_not: Some("away".to_owned()),
@@ -109,7 +110,8 @@ proptest! {
     fn any_record_round_trips_through_its_line(key in part(), value in part(), headers in vec(("[a-cé ]{0,2}", part()), 0..4)) {
         let headers = headers.into_iter().map(|(name, value)| Header { name: HeaderName::new(&name), value });
         let shown = (letter(key, value, headers.collect()), Mask::default());
-        let (back, given) = (imported(&printed(&shown, Redaction::Masked)).unwrap().record, shown.0.record);
+        let back = imported(&printed(&shown, Redaction::Masked)).unwrap().record;
+        let given = shown.0.record;
         prop_assert_eq!((back.key, back.value, back.headers), (given.key, given.value, given.headers));
     }
 }

@@ -73,7 +73,9 @@ impl Context<'_> {
         if self.role >= *role {
             return Ok(());
         }
-        let (by, has, least) = (&self.action.actor.by, self.role.as_str(), role.as_str());
+        let by = &self.action.actor.by;
+        let has = self.role.as_str();
+        let least = role.as_str();
         let why = format!(
             "{action} requires the role `{least}`, and `{by}` is `{has}`\nhint: roles are given in `http.tokens-file` or `http.oidc.roles`"
         );

@@ -181,7 +181,8 @@ impl Executor {
         if !self.may_audit_unauthenticated() {
             return unaudited("too many unauthenticated requests");
         }
-        let (what, why) = (target.action(), words.clone());
+        let what = target.action();
+        let why = words.clone();
         let permit = acquire(&self.unauthenticated_permit).await;
         let noted = self.with_client(permit, target.pool, move |_, client| {
             let actor = Actor {
@@ -241,7 +242,8 @@ impl Executor {
     }
 
     fn may_audit_unauthenticated(&self) -> bool {
-        let (now, mut counted) = ((self.clocks)().mono, locked(&self.unauthenticated));
+        let now = (self.clocks)().mono;
+        let mut counted = locked(&self.unauthenticated);
         let (since, count) = if now.since(counted.0) < MINUTE {
             *counted
         } else {

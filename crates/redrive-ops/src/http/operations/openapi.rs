@@ -32,7 +32,8 @@ pub(super) fn describe<T: ToSchema>(schemas: &mut Schemas) -> String {
 }
 
 pub(super) fn document() -> Value {
-    let (mut schemas, mut paths) = (Schemas::new(), BTreeMap::new());
+    let mut schemas = Schemas::new();
+    let mut paths = BTreeMap::new();
     let further: [Describe; 3] = [
         describe::<ErrorBody>,
         describe::<DescribedWarning>,

@@ -212,7 +212,9 @@ impl IntoResponse for ApiResponse {
         let mut response = (self.0, json, self.text() + "\n").into_response();
         if self.0 == StatusCode::UNAUTHORIZED {
             let scheme = HeaderValue::from_static("Bearer");
-            (response.headers_mut()).insert(header::WWW_AUTHENTICATE, scheme);
+            response
+                .headers_mut()
+                .insert(header::WWW_AUTHENTICATE, scheme);
         }
         response
     }

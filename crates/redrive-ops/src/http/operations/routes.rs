@@ -157,8 +157,11 @@ impl Route {
 
     /// The highest role that any part of a request needs.
     pub(super) fn permission_for(&self, call: &Call, mask: &Mask) -> Permission {
-        let further =
-            (call.permission.clone().into_iter()).chain(roles::to_filter_by(&call.filter, mask));
+        let further = call
+            .permission
+            .clone()
+            .into_iter()
+            .chain(roles::to_filter_by(&call.filter, mask));
         further.fold(self.permission.clone(), |most, next| {
             if next.role > most.role { next } else { most }
         })

@@ -102,8 +102,8 @@ impl Tokens {
 
     pub fn read(text: &str) -> Result<Self, String> {
         toml_size::check(text).map_err(|error| format!("cannot be read: {error}"))?;
-        let (mut tokens, mut mistakes) =
-            (BTreeMap::<Hash, User>::new(), Vec::<TokensProblem>::new());
+        let mut tokens = BTreeMap::<Hash, User>::new();
+        let mut mistakes = Vec::<TokensProblem>::new();
         match DeTable::parse(text) {
             // The parser's full message would quote the line.
             Err(error) => {
@@ -193,7 +193,8 @@ fn entry(
             "use the name that should appear in audit records",
         ));
     }
-    let (mut role, mut hashes) = (None, Vec::new());
+    let mut role = None;
+    let mut hashes = Vec::new();
     for (key, value) in keys {
         let wrong = |what: &str, hint| (key.span(), format!("`{name}` has {what}"), hint);
         let text = value.get_ref().as_str().unwrap_or_default();

@@ -9,7 +9,8 @@ fn at(seconds: u64) -> Monotonic {
 /// Two workers started at 100 s. The first has its producers and an assignment.
 fn two() -> (Health, WorkerHealth, WorkerHealth) {
     let health = Health::new(["payments/0", "payments/1"].map(str::to_owned), at(100));
-    let (first, second) = (health.worker(0).unwrap(), health.worker(1).unwrap());
+    let first = health.worker(0).unwrap();
+    let second = health.worker(1).unwrap();
     first.producers_ready();
     first.assigned(3);
     (health, first, second)

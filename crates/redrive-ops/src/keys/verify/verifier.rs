@@ -298,7 +298,8 @@ impl StateVerifier {
         logged: &StateRecord<'_>,
         is_write: bool,
     ) -> &mut PartitionKeyState {
-        let (hash, partition) = (self.hasher.hash(key), logged.partition);
+        let hash = self.hasher.hash(key);
+        let partition = logged.partition;
         let none = PartitionKeyState {
             partition,
             held: 0,
@@ -351,7 +352,8 @@ impl StateVerifier {
                 .map(|place| (*place, StateProblem::Foreign { place: *place })),
         );
         for ((key, partition, version), offset) in self.held.iter().filter(|_| self.counts) {
-            let (key, version) = (*key, Version(*version));
+            let key = *key;
+            let version = Version(*version);
             let place = EntryPosition {
                 partition: *partition,
                 offset: *offset,

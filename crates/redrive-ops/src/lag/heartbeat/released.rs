@@ -67,7 +67,8 @@ fn a_released_history_fills_that_of_a_new_process() {
         ..PipelineLag::default()
     };
     let lag = Lag::new("shop".to_owned(), 2.0, vec![report]);
-    let (histories, now) = (Histories::default(), Monotonic::default());
+    let histories = Histories::default();
+    let now = Monotonic::default();
     histories.record(&lag, now);
     assert!(histories.ingest(key.as_bytes(), Some(value.as_bytes()), now));
     // `to_value` would add digits when it widens an `f32`.

@@ -52,7 +52,10 @@ impl Exchange {
         if self.is_refilled.load(Ordering::Relaxed) {
             return self.publish(Some(now));
         }
-        let mut refill_at = (self.refill_at.lock()).unwrap_or_else(PoisonError::into_inner);
+        let mut refill_at = self
+            .refill_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if now >= *refill_at {
             *refill_at = now.plus(REFILL_INTERVAL);
             let this = Arc::clone(self);

@@ -43,7 +43,8 @@ pub(super) fn refill(
             from: Offset(unread.to.0.saturating_sub(size)).max(unread.from),
             ..unread.clone()
         };
-        (unread.to, size) = (window.from, size.saturating_mul(GROWTH));
+        unread.to = window.from;
+        size = size.saturating_mul(GROWTH);
         // An earlier history has incomplete rates for its last steps.
         let mut latest = BTreeMap::new();
         let read = reader.read(&[window], |_, record| {

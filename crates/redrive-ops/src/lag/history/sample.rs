@@ -48,10 +48,13 @@ impl Sampler {
     pub(super) fn sample(&mut self, lag: &PipelineLag) -> Sample {
         let previous = self.at.replace(lag.at);
         let since = previous.filter(|at| (0..=MAX_DISTANCE).contains(&lag.at.saturating_sub(*at)));
-        let totals =
-            (lag.workers.iter()).filter_map(|it| Some((it.name.clone(), it.totals.clone()?)));
+        let totals = lag
+            .workers
+            .iter()
+            .filter_map(|it| Some((it.name.clone(), it.totals.clone()?)));
         let before = std::mem::replace(&mut self.totals, totals.collect());
-        let (mut rates, mut durations) = (None, Durations::default());
+        let mut rates = None;
+        let mut durations = Durations::default();
         for (worker, (at, now)) in &self.totals {
             let start = (now.since, Totals::default());
             let known = before.get(worker).filter(|(_, it)| it.since == now.since);
@@ -86,9 +89,14 @@ impl Sampler {
 fn gauges(lag: &PipelineLag) -> [Option<f64>; GAUGES] {
     let is_known = lag.total.is_some() || !lag.workers.is_empty();
     let flag = |is_set: bool| is_known.then_some(f64::from(is_set));
-    let replay_calls = (lag.together.as_ref()).and_then(|it| it.shares.get(Share::Replay.as_str()));
-    let replayed_cases =
-        (lag.cases.as_ref()).and_then(|it| it.states.get(State::Replaying.as_str()));
+    let replay_calls = lag
+        .together
+        .as_ref()
+        .and_then(|it| it.shares.get(Share::Replay.as_str()));
+    let replayed_cases = lag
+        .cases
+        .as_ref()
+        .and_then(|it| it.states.get(State::Replaying.as_str()));
     let held = u64::try_from(lag.held_records()).unwrap_or(u64::MAX);
     [
         lag.total.map(|total| approximate(total.due)),

@@ -73,7 +73,8 @@ impl Series {
 
     /// Adds a sample to the steps that it covers, and makes the last of them the end of the series.
     pub(super) fn add(&mut self, sample: &Sample, interval: &mut Interval) {
-        let (step, steps) = (self.step(), self.due.len());
+        let step = self.step();
+        let steps = self.due.len();
         let last = sample.at.div_euclid(step);
         for number in (sample.since.div_euclid(step) + 1).min(last)..=last {
             let start = number * step;
@@ -87,7 +88,10 @@ impl Series {
                 };
             }
             interval.add(sample);
-            let mut cells = (self.columns_mut().into_iter()).filter_map(|column| column.last_mut());
+            let mut cells = self
+                .columns_mut()
+                .into_iter()
+                .filter_map(|column| column.last_mut());
             for (gauge, cell) in sample.gauges.into_iter().zip(&mut cells) {
                 *cell = gauge
                     .and_then(rounded)
@@ -209,7 +213,8 @@ impl Interval {
             if rank <= count {
                 return Some(lower + (upper - lower) * rank / count);
             }
-            (lower, rank) = (upper, rank - count);
+            lower = upper;
+            rank -= count;
         }
         Some(lower)
     }

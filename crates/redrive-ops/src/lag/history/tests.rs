@@ -148,7 +148,8 @@ fn a_malformed_history_changes_nothing() {
         ("step_seconds", 0),
     ] {
         let mut other = json!(expected);
-        (other["hour"][field], other["hour"]["due"]) = (json!(value), json!(vec![1; 1000]));
+        other["hour"][field] = json!(value);
+        other["hour"]["due"] = json!(vec![1; 1000]);
         let bytes = other.to_string().into_bytes();
         histories.ingest(b"#history/orders", Some(&bytes), mono(0));
     }

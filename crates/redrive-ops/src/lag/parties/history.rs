@@ -59,7 +59,8 @@ impl PartyHistory {
                 trouble.last_failure = Some((now, example.clone()));
             }
             if let Some(trouble) = self.troubled.get_mut(party).filter(|_| calls.succeeded > 0) {
-                (trouble.failing_since, trouble.consecutive_failures) = (None, 0);
+                trouble.failing_since = None;
+                trouble.consecutive_failures = 0;
             }
         }
         keep_highest(&mut self.troubled, |it| {
@@ -108,8 +109,11 @@ impl PartyHistory {
             summarise(&it.kind, &it.detail, 1, millis(now.since(at)), url)
         };
         let of_party = |(party, trouble): (&Party, &Trouble)| {
-            let calls =
-                || (self.samples.iter()).filter_map(|(at, all)| Some((*at, all.get(party)?)));
+            let calls = || {
+                self.samples
+                    .iter()
+                    .filter_map(|(at, all)| Some((*at, all.get(party)?)))
+            };
             // An unrelated failure may be the latest one.
             let mut kinds = BTreeMap::new();
             for (at, it) in calls().rev() {
@@ -130,7 +134,9 @@ impl PartyHistory {
                 hung: trouble.hung.len(),
                 hung_for: trouble.hung.iter().copied().max().map_or(0, millis),
                 held: 0,
-                example: (usual.map(|(_, at, it)| (at, it)).or(last))
+                example: usual
+                    .map(|(_, at, it)| (at, it))
+                    .or(last)
                     .map(|(at, it)| example(at, it)),
             }
         };

@@ -53,8 +53,8 @@ impl Action {
     pub(super) fn for_party(lag: &PipelineLag, kind: ActionKind, party: &Party) -> Option<Self> {
         let mut action = Self::new(lag, kind);
         let name_of = |kind| party.name.clone().filter(|_| party.kind == kind);
-        (action.tenant, action.source_topic) =
-            (name_of(PartyKind::Tenant), name_of(PartyKind::Topic));
+        action.tenant = name_of(PartyKind::Tenant);
+        action.source_topic = name_of(PartyKind::Topic);
         let is_change = matches!(kind, ActionKind::Pause | ActionKind::Resume);
         if is_change {
             action.label.push_str(" tenant");

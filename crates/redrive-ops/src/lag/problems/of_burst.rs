@@ -46,7 +46,8 @@ pub(super) fn find(lag: &PipelineLag, open: u64, oldest: i64) -> Vec<Problem> {
         if !may_be_open || count < MIN_RECORDS.min(open) {
             return None;
         }
-        let (records, who) = (plural(count, "record"), described(&party));
+        let records = plural(count, "record");
+        let who = described(&party);
         let mut actions = actions(lag, &[ActionKind::DeadLetters], &party);
         actions.extend(Action::runbook(lag));
         let title = format!("{records} of {who} became dead letters");
@@ -79,7 +80,10 @@ pub(super) fn merge(burst: &Problem, of_parties: &mut [Problem]) -> bool {
     };
     cause.since = cause.since.into_iter().chain(burst.since).min();
     cause.records = cause.records.filter(|it| *it > 0).or(burst.records);
-    cause.explanation = (cause.explanation.take()).map(|it| format!("{it}; {}", burst.title));
+    cause.explanation = cause
+        .explanation
+        .take()
+        .map(|it| format!("{it}; {}", burst.title));
     let runbook = burst
         .actions
         .iter()

@@ -29,7 +29,9 @@ pub(in crate::lag) fn lost_workers(lag: &PipelineLag) -> impl Iterator<Item = &D
             .findings
             .iter()
             .all(|it| it.state != PipelineState::Unknown);
-    (lag.departed_workers.iter()).filter(move |it| is_known && !it.graceful)
+    lag.departed_workers
+        .iter()
+        .filter(move |it| is_known && !it.graceful)
 }
 
 pub(super) fn has_recent_loss(lag: &PipelineLag) -> bool {

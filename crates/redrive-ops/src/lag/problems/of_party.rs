@@ -67,10 +67,8 @@ fn failing(lag: &PipelineLag, it: &PartySummary) -> Option<Problem> {
         }
         Subject::Key | Subject::Unknown => return None,
     };
-    let (who, example) = (
-        described(&party),
-        it.example.as_ref().map(|it| Example::of(lag, it)),
-    );
+    let who = described(&party);
+    let example = it.example.as_ref().map(|it| Example::of(lag, it));
     let is_hanging = it.hung > 0 && !it.mostly_fails();
     let hung = u64::try_from(it.hung).unwrap_or(u64::MAX);
     let (title, explanation, example) = if is_hanging {
@@ -123,7 +121,9 @@ fn failing(lag: &PipelineLag, it: &PartySummary) -> Option<Problem> {
         .into_iter()
         .chain(in_calls);
     let problem = Problem {
-        since: (it.failing_for).map(|age| lag.at.saturating_sub_unsigned(age.max(it.hung_for))),
+        since: it
+            .failing_for
+            .map(|age| lag.at.saturating_sub_unsigned(age.max(it.hung_for))),
         records: backlog.reduce(u64::saturating_add),
         explanation: Some(explanation),
         example,
@@ -172,7 +172,11 @@ fn blocked_key(lag: &PipelineLag) -> Option<Problem> {
         .iter()
         .find(|it| it.kind == WarningKind::KeyBlocked);
     let key = lag.evidence.key.as_ref();
-    let seconds = (lag.held.iter().filter_map(|it| it.blocked_seconds)).reduce(f64::max);
+    let seconds = lag
+        .held
+        .iter()
+        .filter_map(|it| it.blocked_seconds)
+        .reduce(f64::max);
     let needs_attention =
         warning.is_some() || key.is_some_and(|it| it.consecutive_failures >= MANY_ATTEMPTS);
     if !needs_attention && (key.is_none() || seconds < Some(LISTED_HOLD_SECONDS)) {

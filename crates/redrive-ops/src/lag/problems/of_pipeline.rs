@@ -185,8 +185,10 @@ fn calls_hung(lag: &PipelineLag) -> Option<Problem> {
         .warnings
         .iter()
         .find(|it| it.kind == WarningKind::CallsHung);
-    let is_silent =
-        (lag.evidence.success_age).is_some_and(|age| u128::from(age) >= HUNG_AFTER.as_millis());
+    let is_silent = lag
+        .evidence
+        .success_age
+        .is_some_and(|age| u128::from(age) >= HUNG_AFTER.as_millis());
     let reason = match warning {
         Some(warning) => warning.reason.as_str(),
         None if is_silent && hung().map(|it| it.calls).fold(0, usize::saturating_add) > 1 => {

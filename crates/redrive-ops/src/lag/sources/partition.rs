@@ -45,7 +45,9 @@ impl CopiedPartition {
             (first.stamp.is_some() || first.until == spans.stable)
                 .then_some(FirstRecord { as_of, ..first })
         });
-        let seen = (kept.and_then(|it| it.seen)).filter(|(end, _)| spans.next < *end);
+        let seen = kept
+            .and_then(|it| it.seen)
+            .filter(|(end, _)| spans.next < *end);
         let same_end = before.filter(|it| it.spans.stable == spans.stable);
         let pinned = same_end.and_then(|it| it.pinned).unwrap_or(now.mono);
         let mut this = Self {
@@ -56,7 +58,9 @@ impl CopiedPartition {
             seen: None,
             pinned: (spans.stable < spans.high).then_some(pinned),
         };
-        this.seen = (this.has_records()).then(|| seen.unwrap_or((spans.stable, now.mono)));
+        this.seen = this
+            .has_records()
+            .then(|| seen.unwrap_or((spans.stable, now.mono)));
         this
     }
 

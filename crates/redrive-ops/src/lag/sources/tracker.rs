@@ -87,11 +87,18 @@ impl SourceTracker {
         has_room: bool,
         inputs: &mut StateInputs,
     ) -> Option<(SourcesLag, Uncopied)> {
-        let (snapshot, now) = (sample.reading.sources.as_ref()?, sample.now);
+        let snapshot = sample.reading.sources.as_ref()?;
+        let now = sample.now;
         let sources = sample.pipeline.policy.sources.as_ref()?;
         // The topics with a backlog take turns.
-        let is_busy = (self.topics.values()).any(|it| it.has_advanced && it.has_backlog());
-        let owners = (sample.reading.tasks()).filter_map(|task| sample.live_workers.owner(task));
+        let is_busy = self
+            .topics
+            .values()
+            .any(|it| it.has_advanced && it.has_backlog());
+        let owners = sample
+            .reading
+            .tasks()
+            .filter_map(|task| sample.live_workers.owner(task));
         let idle = Duration::from_millis(owners.map(|(_, task)| task.stood).min().unwrap_or(0));
         let mut topics = BTreeMap::new();
         for (name, topic) in &mut self.topics {
@@ -116,8 +123,9 @@ impl SourceTracker {
         let mut topics: Vec<_> = topics.into_values().collect();
         topics.sort_by(SourceTopicLag::worst_first);
         let total = sum(topics.iter().map(|it| it.uncopied));
-        let notable =
-            (topics.iter()).rposition(|it| it.trouble.is_some() || it.uncopied.classic > 0);
+        let notable = topics
+            .iter()
+            .rposition(|it| it.trouble.is_some() || it.uncopied.classic > 0);
         topics.truncate(notable.map_or(0, |last| last + 1).max(MIN_LISTED));
         let lag = SourcesLag {
             group: sources.group.clone(),
@@ -142,10 +150,12 @@ impl SourceTracker {
         for name in snapshot.partitions.keys() {
             self.topics.entry(name.clone()).or_default().listed = now.mono;
         }
-        (self.topics).retain(|_, topic| now.mono.since(topic.listed) < DELETION_SHOWN);
+        self.topics
+            .retain(|_, topic| now.mono.since(topic.listed) < DELETION_SHOWN);
         for (name, topic) in &mut self.topics {
             let earlier = std::mem::take(&mut topic.partitions);
-            (topic.has_advanced, topic.lacks_offsets) = (false, false);
+            topic.has_advanced = false;
+            topic.lacks_offsets = false;
             let all = (name.clone(), Partition(0))..=(name.clone(), Partition(i32::MAX));
             for ((_, number), offsets) in snapshot.offsets.range(all) {
                 let unread = if skips { offsets.stable } else { offsets.start };
@@ -162,7 +172,9 @@ impl SourceTracker {
                 if spans.numbers().lost > 0 {
                     topic.lost = Some(now.mono);
                 }
-                (topic.partitions).insert(*number, CopiedPartition::follow(before, spans, now));
+                topic
+                    .partitions
+                    .insert(*number, CopiedPartition::follow(before, spans, now));
             }
             if topic.has_advanced || !topic.has_backlog() {
                 topic.forbidden = None;
@@ -173,7 +185,8 @@ impl SourceTracker {
     /// Only topics with a backlog cost requests. They take turns, the largest first.
     fn wanted(&self, now: Monotonic) -> DetailsRequest {
         let is_due = |last: Option<Monotonic>, every| last.is_none_or(|at| now.since(at) >= every);
-        let (mut records, mut configs) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut configs = Vec::new();
         for (name, topic) in self.topics.iter().filter(|(_, it)| it.has_backlog()) {
             if is_due(topic.described, RETENTION_REFRESH) {
                 let due = topic.partitions.values().map(|it| it.spans.numbers().due);
@@ -235,7 +248,9 @@ impl TrackedTopic {
             let age = uncopied.due_lag_seconds.unwrap_or_default();
             uncopied.stalled_seconds = stood.as_secs_f64().min(age);
         }
-        let has_lost = (self.lost).is_some_and(|at| now.mono.since(at) < DELETION_SHOWN);
+        let has_lost = self
+            .lost
+            .is_some_and(|at| now.mono.since(at) < DELETION_SHOWN);
         let lacks_leaders = count > Some(self.partitions.len());
         let troubles = [
             has_lost.then_some(SourceTrouble::RecordsDeleted),
@@ -267,7 +282,8 @@ fn add_absent<'a>(
             None => continue,
         };
         let topic = topics.entry(name).or_default();
-        (topic.topic, topic.trouble) = (name.to_owned(), Some(trouble));
+        topic.topic = name.to_owned();
+        topic.trouble = Some(trouble);
     }
 }
 

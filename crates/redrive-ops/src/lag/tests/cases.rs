@@ -103,10 +103,8 @@ fn scraped(workers: &[Value]) -> Vec<String> {
 
 #[test]
 fn tasks_add_up_and_every_state_has_a_count() {
-    let (first, second) = (
-        task(&[("open", 3, 50), ("recovered", 7, 900)]),
-        task(&[("open", 2, 80)]),
-    );
+    let first = task(&[("open", 3, 50), ("recovered", 7, 900)]);
+    let second = task(&[("open", 2, 80)]);
     let Cases {
         mut states,
         owner,
@@ -164,7 +162,8 @@ fn cases_are_reported_only_after_every_task_has_loaded_them() {
 
 #[test]
 fn a_task_that_two_workers_name_counts_once() {
-    let (before, after) = (task(&[("open", 3, 50)]), task(&[("open", 4, 50)]));
+    let before = task(&[("open", 3, 50)]);
+    let after = task(&[("open", 4, 50)]);
     let workers = [
         json!({ "0": task(&[]), "1": before }),
         json!({ "1": after }),

@@ -54,7 +54,8 @@ fn the_forecast_is_steady_while_the_offset_stands_and_when_it_jumps() {
     let mut world = after("hang source, write source 20000 0, arrive 50, wait 60");
     for steps in ["wait 2", "unhang source, wait 2", "wait 4", "wait 10"] {
         world.play(steps);
-        let (forecast, due) = (world.lag.forecast.unwrap(), world.lag.total.unwrap().due);
+        let forecast = world.lag.forecast.unwrap();
+        let due = world.lag.total.unwrap().due;
         assert!(
             (forecast.arrivals_per_second - 50.0).abs() < 1.0,
             "{steps}: {forecast:?}"

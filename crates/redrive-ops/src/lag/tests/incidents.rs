@@ -41,7 +41,8 @@ const fn idle(seconds: u64) -> Phase {
 
 /// What a worker reports after these phases.
 fn worker(phases: &[Phase]) -> CallSummary {
-    let (mut history, mut now) = (CallHistory::default(), Monotonic::default());
+    let mut history = CallHistory::default();
+    let mut now = Monotonic::default();
     for (seconds, succeeded, count, kind) in phases {
         for _ in 0..*seconds {
             now = now.plus(Duration::from_secs(1));
@@ -69,8 +70,10 @@ fn worker(phases: &[Phase]) -> CallSummary {
 
 /// The report after the `steps` of a timeline, with these workers and this many open dead letters.
 fn report(steps: &str, workers: &[CallSummary], open: u64) -> PipelineLag {
-    let (mut lag, workers) = (after(steps).lag, Vec::from_iter(workers));
-    (lag.recent_calls, lag.failure) = (total(&workers), most_frequent(&workers));
+    let mut lag = after(steps).lag;
+    let workers = Vec::from_iter(workers);
+    lag.recent_calls = total(&workers);
+    lag.failure = most_frequent(&workers);
     lag.cases = Some(Cases {
         states: [("open", open), ("recovered", 5)].into(),
         ..Cases::default()
@@ -95,7 +98,8 @@ fn scrape(lag: PipelineLag) -> String {
 
 #[test]
 fn the_failure_of_a_route_to_another_server_names_that_server() {
-    let (mut history, now) = (CallHistory::default(), Monotonic::default());
+    let mut history = CallHistory::default();
+    let now = Monotonic::default();
     let failures = Failures {
         count: 9,
         detail: "route to stock:8081: tcp connect error: refused".to_owned(),
@@ -235,10 +239,8 @@ fn the_old_failures_of_an_idle_worker_do_not_outweigh_the_calls_of_another() {
 
 #[test]
 fn the_most_frequent_failure_is_that_of_all_workers_together() {
-    let (both, one) = (
-        worker(&[(1, 0, 5, DOWN), (1, 0, 4, REJECTED)]),
-        worker(&[(1, 0, 3, REJECTED)]),
-    );
+    let both = worker(&[(1, 0, 5, DOWN), (1, 0, 4, REJECTED)]);
+    let one = worker(&[(1, 0, 3, REJECTED)]);
     let failure = most_frequent(&[&both, &one]).unwrap();
     assert_eq!((failure.reason.as_str(), failure.count), ("http-422", 7));
 }

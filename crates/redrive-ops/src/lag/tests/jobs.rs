@@ -72,7 +72,8 @@ fn a_key_behind_a_job_is_not_blocked() {
 
 #[test]
 fn running_polls_make_up_for_failed_polls_but_not_for_failed_requests() {
-    let (mut history, mut time) = (CallHistory::default(), Duration::ZERO);
+    let mut history = CallHistory::default();
+    let mut time = Duration::ZERO;
     let mut failures_after = |running, polls, requests| {
         let mut counts = CallCounts {
             running_polls: running,

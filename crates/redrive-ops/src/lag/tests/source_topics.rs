@@ -65,7 +65,11 @@ impl SourceTopics {
         self.most_fetched.0 = self.most_fetched.0.max(wanted.records.len());
         self.most_fetched.1 = self.most_fetched.1.max(wanted.retention.len());
         let mut details = SourceDetails {
-            retention: (wanted.retention.iter().map(|it| (it.clone(), kept))).collect(),
+            retention: wanted
+                .retention
+                .iter()
+                .map(|it| (it.clone(), kept))
+                .collect(),
             ..SourceDetails::default()
         };
         for (id, range) in &wanted.records {

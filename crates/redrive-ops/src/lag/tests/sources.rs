@@ -51,7 +51,9 @@ fn a_thousand_lagging_topics_have_bounded_requests_and_series() {
     let text = metrics(&world);
     let values = |prefix: &str| -> Vec<u64> {
         let lines = text.lines().filter(|line| line.starts_with(prefix));
-        (lines.map(|line| line.rsplit_once(' ').unwrap().1.parse().unwrap())).collect()
+        lines
+            .map(|line| line.rsplit_once(' ').unwrap().1.parse().unwrap())
+            .collect()
     };
     assert_eq!(values("redrive_source_uncopied_records{"), [3; 10]);
     assert_eq!(values("redrive_due_records{").iter().sum::<u64>(), 3000);

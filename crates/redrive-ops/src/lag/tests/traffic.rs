@@ -98,7 +98,9 @@ impl Traffic {
 
     /// Knuth's linear congruential generator.
     fn below(&mut self, end: u64) -> u64 {
-        self.random = (self.random.wrapping_mul(6_364_136_223_846_793_005))
+        self.random = self
+            .random
+            .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1_442_695_040_888_963_407);
         (self.random >> 33) % end
     }

@@ -166,7 +166,8 @@ impl World {
     /// Runs timeline steps, which `tests/cases/lag-timelines.txt` documents.
     pub(super) fn play(&mut self, steps: &str) {
         for step in steps.split(',') {
-            let (now, count) = (self.now(), |word: &str| word.parse::<usize>().unwrap());
+            let now = self.now();
+            let count = |word: &str| word.parse::<usize>().unwrap();
             let ago = |word: &str| {
                 Timestamp::from_millis(now.wall.as_millis() - 1000 * word.parse::<i64>().unwrap())
             };
@@ -233,7 +234,8 @@ impl World {
                     self.pipeline.policy.handler_timeout = now.wall.since(ago(seconds))
                 }
                 ["consumer"] => {
-                    let (policy, group) = (&mut self.pipeline.policy, "billing".to_owned());
+                    let policy = &mut self.pipeline.policy;
+                    let group = "billing".to_owned();
                     policy.consumer = Some(OwnConsumer { group });
                     policy.outputs.main = Some(TopicName::new("billing.retry"));
                 }
@@ -271,11 +273,8 @@ impl World {
                 ["peer"] => {
                     let heartbeat =
                         serde_json::json!({ "at": now.wall.as_millis(), "host": "shop-1" });
-                    (self.board).ingest(
-                        b"pay/1/0",
-                        Some(heartbeat.to_string().as_bytes()),
-                        now.mono,
-                    );
+                    self.board
+                        .ingest(b"pay/1/0", Some(heartbeat.to_string().as_bytes()), now.mono);
                 }
                 ["peer-stops"] => self.board.ingest(b"pay/1/0", None, now.mono),
                 ["ack"] => self.mark.lost = None,
@@ -355,15 +354,13 @@ impl World {
     }
 
     fn work(&mut self, now: Timestamp) {
-        (self.worker.at, self.worker.saw_growth) =
-            (now.as_millis(), self.board.saw_growth("pay/0/0"));
+        self.worker.at = now.as_millis();
+        self.worker.saw_growth = self.board.saw_growth("pay/0/0");
         let works =
             self.worker.works_on(&self.worker.tasks[&0]) && !self.worker.tasks[&0].restoring;
-        let (succeeds, queued, fetches) = (
-            !self.is("failing"),
-            self.is("limited"),
-            works && !self.is("unfetched"),
-        );
+        let succeeds = !self.is("failing");
+        let queued = self.is("limited");
+        let fetches = works && !self.is("unfetched");
         let task = self.worker.tasks.get_mut(&0).unwrap();
         task.heads.clear();
         for (lane, log) in self.logs.iter_mut().filter(|_| fetches) {
@@ -400,8 +397,8 @@ impl World {
                         .insert(self.pipeline.label_of(*lane).to_owned(), head);
                     break;
                 }
-                (log.committed, self.mark.sequence) =
-                    (at.next().0.try_into().unwrap(), self.mark.sequence.next());
+                log.committed = at.next().0.try_into().unwrap();
+                self.mark.sequence = self.mark.sequence.next();
                 if log.hanging.map(offset) == Some(at) {
                     continue;
                 }
@@ -410,10 +407,8 @@ impl World {
                     u64::from(log.committed.is_multiple_of(self.call_every));
                 task.progress.completed += u64::from(succeeds);
                 if *lane == Lane::Source {
-                    (task.progress.offset, task.progress.taken) = (
-                        log.hanging.map_or(at.next(), offset).0,
-                        task.progress.taken + 1,
-                    );
+                    task.progress.offset = log.hanging.map_or(at.next(), offset).0;
+                    task.progress.taken += 1;
                 }
             }
             if let Some((at, stamp)) = log.hanging.and_then(|at| log.first(at)) {
@@ -434,7 +429,12 @@ impl World {
         let mut reading = OffsetSnapshot {
             marks: [(Partition(0), self.mark)].into(),
             deferred: self.deferred.iter().map(|it| (Partition(0), *it)).collect(),
-            sources: (self.pipeline.policy.sources.as_ref()).map(|_| self.topics.snapshot()),
+            sources: self
+                .pipeline
+                .policy
+                .sources
+                .as_ref()
+                .map(|_| self.topics.snapshot()),
             ..OffsetSnapshot::default()
         };
         for (&lane, log) in &self.logs {
@@ -499,7 +499,7 @@ impl World {
                 .with_departed(self.board.departed("pay", now.mono)),
             trouble,
         };
-        (self.tracker.sources).follow(&sample, |wanted| {
+        self.tracker.sources.follow(&sample, |wanted| {
             self.topics.details(wanted, self.retention)
         });
         let fetch = |peek: Peek| {

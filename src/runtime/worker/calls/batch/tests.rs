@@ -89,7 +89,8 @@ impl Fixture {
 
 #[test]
 fn a_batch_ages_as_one_call_until_it_ends() {
-    let (mut fixture, minute) = (Fixture::new(), Duration::from_secs(60));
+    let mut fixture = Fixture::new();
+    let minute = Duration::from_secs(60);
     fixture.begin(BatchId(1), [0, 1]);
     let later = fixture.calls.recorder.clock.mono().plus(minute);
 

@@ -40,7 +40,8 @@ impl Fixture {
             telemetry: Telemetry::for_worker(&Metrics::new("shop"), &pipelines[0], 0).into(),
             clock: Clock::start(),
         };
-        let ((starts, started), (sender, messages)) = (channel(), channel());
+        let (starts, started) = channel();
+        let (sender, messages) = channel();
         let permits = Arc::new(Semaphore::new(0));
         let handler = AnyHandler::new(Waits(starts, Arc::clone(&permits)));
         Self {
@@ -84,10 +85,14 @@ impl Fixture {
 
 #[test]
 fn calls_that_end_together_wake_the_worker_once() {
-    let (mut fixture, partitions) = (Fixture::new(TIMEOUT), Vec::from_iter(0..300));
+    let mut fixture = Fixture::new(TIMEOUT);
+    let partitions = Vec::from_iter(0..300);
     fixture.start(&partitions);
     let permits = Arc::clone(&fixture.permits);
-    (fixture.thread.runtime()).spawn(async move { permits.add_permits(300) });
+    fixture
+        .thread
+        .runtime()
+        .spawn(async move { permits.add_permits(300) });
     assert_eq!(fixture.next_group(), partitions);
 }
 

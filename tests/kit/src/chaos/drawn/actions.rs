@@ -26,7 +26,8 @@ pub(super) enum Action {
 impl Drawn {
     /// The actions in order. Each is due once its number of records has a fate.
     pub(super) fn actions(&self, records: usize) -> Vec<(usize, Action)> {
-        let (mut actions, mut paused_at) = (Vec::new(), Duration::ZERO);
+        let mut actions = Vec::new();
+        let mut paused_at = Duration::ZERO;
         let pause = |tenant, from: Duration, until: Duration| {
             let lasts = (until.saturating_sub(from) / SPEED).min(LONGEST_PAUSE);
             (from, Action::Pause(tenant, lasts))

@@ -30,7 +30,8 @@ impl Journal {
         drawn: &Drawn,
         records: usize,
     ) -> Result<HttpHandler> {
-        let (journal, mut script) = (self.clone(), workload::script(drawn, records));
+        let journal = self.clone();
+        let mut script = workload::script(drawn, records);
         HttpHandler::scripted(move |value| {
             let Some(number) = number_in(value) else {
                 return Behaviour::Refuse(StatusCode::BAD_REQUEST);

@@ -113,10 +113,8 @@ impl<'a> Operator<'a> {
         Ok(match self.planned.pop_front() {
             None => None,
             Some((_, Action::Reload(limits))) => {
-                let (old, new) = (
-                    self.drawn.settings(None),
-                    self.drawn.settings(Some(&limits)),
-                );
+                let old = self.drawn.settings(None);
+                let new = self.drawn.settings(Some(&limits));
                 self.stage.replace_settings(&old, &new)?;
                 fleet.reload()?;
                 Some("reload of the tenants' limits".to_owned())

@@ -68,7 +68,8 @@ pub(super) struct Allowed {
 /// paused tenant.
 pub(super) fn lag(report: &Value, records: &[Known], allowed: Allowed) -> Vec<String> {
     let open = || records.iter().filter(|it| it.fate().is_none());
-    let (count, keys) = (open().count(), open().map(|it| &it.key));
+    let count = open().count();
+    let keys = open().map(|it| &it.key);
     let number = |value: &Value| usize::try_from(value.as_u64()?).ok();
     let list = |name: &str| report.get(name).and_then(Value::as_array);
     let sum = |name| -> Option<usize> {
@@ -101,7 +102,8 @@ pub(super) fn trace(lines: &[Value], records: &[&Known], allowed: Allowed) -> Ve
     fn text<'a>(line: &'a Value, name: &str) -> Option<&'a str> {
         line.get(name)?.as_str()
     }
-    let mut last_lines: BTreeMap<_, _> = (lines.iter())
+    let mut last_lines: BTreeMap<_, _> = lines
+        .iter()
         .filter(|line| text(line, "verdict").is_some())
         .map(|line| (text(line, "origin").unwrap_or_default(), line))
         .collect();

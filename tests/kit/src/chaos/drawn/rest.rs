@@ -72,14 +72,16 @@ impl<'a> Rest<'a> {
         (sent, paused): (usize, Option<&Tenant>),
         mut tick: impl FnMut() -> Result<()>,
     ) -> Result<(Mismatches, String)> {
-        let (mut fewest_open, mut since) = (usize::MAX, Instant::now());
+        let mut fewest_open = usize::MAX;
+        let mut since = Instant::now();
         loop {
             tick()?;
             // The reader can report the outage of a node afterwards.
             let records = self.records(sent, paused);
             let open = records.iter().flatten().filter(|it| it.committed.is_none());
             if records.is_ok() && open.clone().count() < fewest_open {
-                (fewest_open, since) = (open.count(), Instant::now());
+                fewest_open = open.count();
+                since = Instant::now();
             }
             let records = match records.and_then(at_rest) {
                 Ok(records) => records,
@@ -140,10 +142,8 @@ impl<'a> Rest<'a> {
                 // The ledger checks these headers against the source topics.
                 let [topic, partition, offset] = ["topic", "partition", "offset"]
                     .map(|part| record.text(&format!("redrive-origin-{part}")));
-                (origin, key) = (
-                    format!("{topic}/{partition}/{offset}"),
-                    format!("{topic}/{key}"),
-                );
+                origin = format!("{topic}/{partition}/{offset}");
+                key = format!("{topic}/{key}");
             }
             Some(Known {
                 origin,
@@ -168,11 +168,14 @@ impl<'a> Rest<'a> {
             Some(Fate::DeadLetter | Fate::Stale) => (it.fate(), false, false),
         };
         let by_kind: BTreeMap<_, _> = records.iter().map(|it| (kind(it), &it.key)).collect();
-        let (mut found, mut traced) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut traced = 0;
         let limit = SHOWN.to_string();
         let searches = thread::scope(|scope| {
             let keys: BTreeSet<_> = by_kind.into_values().collect();
-            let (cli, folder, limit) = (&self.cli, &self.folder, &limit);
+            let cli = &self.cli;
+            let folder = &self.folder;
+            let limit = &limit;
             let start = |key| {
                 let mut arguments = vec!["trace", "--limit", limit];
                 match String::as_str(key).split_once('/') {

@@ -66,7 +66,8 @@ impl Keys {
 impl Drawn {
     /// The keys of the pipeline's table. `reloaded` replaces the limits of the tenants.
     pub(in crate::chaos) fn settings(&self, reloaded: Option<&TenantLimits>) -> String {
-        let (policy, mut keys) = (self.policy(), Keys::default());
+        let policy = self.policy();
+        let mut keys = Keys::default();
         handler(policy, &mut keys);
         identity(policy, &mut keys);
         order(&policy.order, &mut keys);
@@ -251,7 +252,8 @@ mod tests {
     #[test]
     fn every_seed_gives_a_valid_topology_with_the_drawn_order_tenants_and_batches() {
         for seed in FIRST_SEED..FIRST_SEED + 300 {
-            let (mode, url) = (Mode::Drawn(seed), "http://127.0.0.1:8080");
+            let mode = Mode::Drawn(seed);
+            let url = "http://127.0.0.1:8080";
             let text = topology("orders", mode, "127.0.0.1:9092", url);
             let compiled = Topology::compile(&text, "soak.toml", &Process)
                 .unwrap_or_else(|problems| panic!("seed {seed}: {problems}\n{text}"));

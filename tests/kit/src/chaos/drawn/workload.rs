@@ -36,7 +36,8 @@ pub(in crate::chaos) struct Workload {
 
 impl Workload {
     pub(super) fn of(drawn: &Drawn) -> Self {
-        let (order, tenants) = (&drawn.policy().order, drawn.plan.tenants());
+        let order = &drawn.policy().order;
+        let tenants = drawn.plan.tenants();
         // A version beyond `held-per-key` returns to the first tier until there is room. Behind
         // another tenant's pause, it would keep the pipeline from coming to rest.
         let may_circle = drawn.holds_few() && order.gap_timeout().is_some();
@@ -105,8 +106,10 @@ pub(super) fn script(
     drawn: &Drawn,
     records: usize,
 ) -> impl FnMut(usize) -> Behaviour + Send + use<> {
-    let (drawn, workload) = (drawn.clone(), drawn.workload());
-    let (mut random, mut outage_began) = (Random::new(drawn.plan.seed), None);
+    let workload = drawn.workload();
+    let drawn = drawn.clone();
+    let mut random = Random::new(drawn.plan.seed);
+    let mut outage_began = None;
     // Under `park`, every failure and every job stops the whole partition.
     let is_serial = workload.is_ordered_by_partition && drawn.policy().order.holds();
     let calls = if is_serial { 1_000 } else { 100 };

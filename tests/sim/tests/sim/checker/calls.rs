@@ -221,7 +221,8 @@ impl Checker {
         delivery: &HandlerCall,
         is_reevaluated: impl Fn(&Self) -> bool,
     ) -> Result<(), Breach> {
-        let (id, process) = (delivery.id, slot.process());
+        let id = delivery.id;
+        let process = slot.process();
         let formed = self.formed.get(&(holding, id.lane)).copied().unwrap_or(0);
         let first = self
             .calls
@@ -259,7 +260,8 @@ impl Checker {
             && delivery.execution == 1
             && !call.is_running;
         if again && Exemption::SuccessUndone.covers(may_be_undone) {
-            (call.executions, call.answer) = (0, None);
+            call.executions = 0;
+            call.answer = None;
         }
         if call.is_running {
             return broken(

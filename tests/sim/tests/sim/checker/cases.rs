@@ -104,10 +104,8 @@ impl Checker {
             }
             return Ok(is_taken);
         }
-        let ((replay, id), offset) = (
-            replay_of(copy).expect("a replay has its headers"),
-            copy.record.offset.0,
-        );
+        let (replay, id) = replay_of(copy).expect("a replay has its headers");
+        let offset = copy.record.offset.0;
         if receipts(cluster, serial, &replay).any(|receipt| receipt.result == ReplayResult::Dropped)
         {
             self.cases.dropped.push((replay, id, place, offset));
@@ -211,7 +209,8 @@ impl Checker {
         }
         self.cases.requests.clear();
         let mut results = self.results(cluster, consumed, &mut expected);
-        let (mut found, mut asked) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut asked = Vec::new();
         let mut entries = 0;
         for (place, _, stored) in cluster
             .written(serial, Topic::Cases)
@@ -223,7 +222,8 @@ impl Checker {
                 entries += usize::from(!Exemption::ResendReceipt.covers(is_resend));
                 continue;
             };
-            let (what, replay) = (step.story().what, step.case.replay().map(str::to_owned));
+            let what = step.story().what;
+            let replay = step.case.replay().map(str::to_owned);
             self.take_step(
                 &step,
                 &what,
@@ -296,9 +296,8 @@ impl Checker {
         serial: TxnNumber,
     ) -> Result<Vec<CaseStepSummary>, Breach> {
         let opened = |(.., letter): (TopicPartition, i64, &Stored)| {
-            let (root, text) = (letter.origin.expect("it is judged"), |name| {
-                lineage::text(&letter.record.headers, name)
-            });
+            let root = letter.origin.expect("it is judged");
+            let text = |name| lineage::text(&letter.record.headers, name);
             let history = &self.histories[&root];
             let (origin, _) = lineage::origin_text(&letter.record.headers).expect("it is judged");
             let id = format!("{origin}#{}", history.ends.dead + history.skipped_cases);

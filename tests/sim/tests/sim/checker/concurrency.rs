@@ -63,7 +63,8 @@ impl TenantCalls {
         let Some(first) = machine.and_then(|it| it.policy().tenants.as_ref()) else {
             return Ok(());
         };
-        let (partitions, worker) = (self.partitions, self.of(slot.process()));
+        let partitions = self.partitions;
+        let worker = self.of(slot.process());
         let tenant = tenant_in(&call.envelope.foreign);
         let part = |limits: &Arc<TenantLimits>| match limits.of(&tenant).concurrency {
             None => usize::MAX,

@@ -68,10 +68,8 @@ impl Checker {
         for (source, history) in &self.histories {
             let is_in = self.is_committed(source.place, source.offset);
             let mut found = found.get(source).copied().unwrap_or_default();
-            (found.dead, found.stale) = (
-                found.dead - history.earlier.dead,
-                found.stale - history.earlier.stale,
-            );
+            found.dead -= history.earlier.dead;
+            found.stale -= history.earlier.stale;
             found.outputs -= history.earlier.outputs;
             let aside = found.stale == 0 || found.stale == 1 && history.state == State::Dropped;
             let holds = aside

@@ -165,7 +165,8 @@ impl Checker {
         (place, offset): (TopicPartition, i64),
         by: &CommitAuthor<'_>,
     ) -> Result<(), Breach> {
-        let (source, skew) = (consumed.source, by.skew);
+        let source = consumed.source;
+        let skew = by.skew;
         let Some(copy) = cluster.log(place).at(offset) else {
             return Ok(());
         };

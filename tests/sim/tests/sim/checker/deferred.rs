@@ -101,7 +101,8 @@ impl Checker {
         } = &mut self.deferrals;
         let mut changed = BTreeSet::new();
         for (place, offset, entry) in cluster.written(serial, Topic::State) {
-            let (key, value) = (entry.record.key.as_deref(), entry.record.value.as_deref());
+            let key = entry.record.key.as_deref();
+            let value = entry.record.value.as_deref();
             stored
                 .entry(place.partition)
                 .or_default()
@@ -176,7 +177,8 @@ impl Checker {
                 let detail = format!("{root:?} leaves the deferred records, but is {state:?}");
                 return broken(Invariant::ONE_FATE_PER_RECORD, detail);
             }
-            let (log, holding) = (cluster.log(place), by.holding(place.partition));
+            let log = cluster.log(place);
+            let holding = by.holding(place.partition);
             let call = self
                 .holds
                 .calls

@@ -92,7 +92,9 @@ impl Checker {
         let offsets = &cluster.transactions.of(serial).offsets;
         let mut newly = Vec::new();
         for (place, new, metadata) in offsets {
-            let (place, new, end) = (*place, *new, cluster.log(*place).end());
+            let place = *place;
+            let new = *new;
+            let end = cluster.log(place).end();
             let old = self.committed.insert(place, new).unwrap_or(0);
             self.finished.metadata.insert(place, metadata.clone());
             let after = self.read_finished(place)?;
@@ -221,7 +223,8 @@ impl Checker {
         match (0..cluster.partitions()).find(stops) {
             None => Ok(()),
             Some(partition) => {
-                let (mark, entries) = (self.finished.mark(partition), &self.finished.entries);
+                let mark = self.finished.mark(partition);
+                let entries = &self.finished.entries;
                 let detail = format!("task {partition} is at rest with `{mark}` and {entries:?}");
                 broken(Invariant::ONE_FATE_PER_RECORD, detail)
             }
@@ -230,7 +233,8 @@ impl Checker {
 
     fn take_entries(&mut self, cluster: &Cluster, serial: TxnNumber) -> Result<(), Breach> {
         for (state, _, stored) in cluster.written(serial, Topic::State) {
-            let (key, value) = (stored.record.key.as_deref(), &stored.record.value);
+            let key = stored.record.key.as_deref();
+            let value = &stored.record.value;
             let Some(name) = key.and_then(stored_offsets::position_name) else {
                 continue;
             };
@@ -261,7 +265,8 @@ impl Checker {
     }
 
     fn read_finished(&self, place: TopicPartition) -> Result<OffsetSet, Breach> {
-        let (offset, metadata) = (self.committed[&place], &self.finished.metadata[&place]);
+        let offset = self.committed[&place];
+        let metadata = &self.finished.metadata[&place];
         let entry = self.finished.entries.get(&place);
         stored_offsets::at_commit(offset, metadata, entry).ok_or_else(|| Breach {
             id: Invariant::ONE_FATE_PER_RECORD,
@@ -276,7 +281,8 @@ impl Checker {
             .map(|at| TopicPartition::lane(at, partition));
         let mut has_finished = false;
         for place in places.filter(|place| self.finished.metadata.contains_key(place)) {
-            let (known, found) = (&self.finished.offsets[&place], self.read_finished(place)?);
+            let known = &self.finished.offsets[&place];
+            let found = self.read_finished(place)?;
             if *known != found {
                 let detail = format!("the entry of {place:?} turns {known:?} into {found:?}");
                 return broken(Invariant::ONE_FATE_PER_RECORD, detail);
@@ -290,7 +296,8 @@ impl Checker {
             || self.deferrals.has_entries(partition)
             || self.job_slots.iter().any(|(task, _)| *task == partition);
         if mark != position || has_finished && !mark {
-            let (mark, entries) = (self.finished.mark(partition), &self.finished.entries);
+            let mark = self.finished.mark(partition);
+            let entries = &self.finished.entries;
             let detail = format!(
                 "version 0.1.0 would not stop at task {partition} with `{mark}` and {entries:?}"
             );

@@ -113,7 +113,8 @@ impl Checker {
         delivery: &HandlerCall,
         outcome: &Outcome,
     ) -> Result<(), Breach> {
-        let (order, envelope) = (&self.policy.order, &delivery.envelope);
+        let order = &self.policy.order;
+        let envelope = &delivery.envelope;
         let is_owner = self.is_owner(caller);
         // `park` alone orders by arrival, and a replay or a scheduled record arrives late.
         let mut names = envelope.foreign.iter().map(|header| Some(&header.name));

@@ -369,10 +369,8 @@ impl Checker {
 
     /// Whether a record has its own due time. It joins the order of its key at that time.
     pub(super) fn is_scheduled(&self, cluster: &Cluster, root: RecordOrigin) -> bool {
-        let (original, due) = (
-            cluster.log(root.place).at(root.offset),
-            self.policy.due.as_ref(),
-        );
+        let original = cluster.log(root.place).at(root.offset);
+        let due = self.policy.due.as_ref();
         original.zip(due).is_some_and(|(original, due)| {
             lineage::text(&original.record.headers, due.as_str()).is_some()
         })

@@ -30,7 +30,8 @@ impl Checker {
         call: &HandlerCall,
         now: Duration,
     ) -> Result<(), Breach> {
-        let (id, root) = (call.id, RecordOrigin::of(&call.envelope));
+        let id = call.id;
+        let root = RecordOrigin::of(&call.envelope);
         self.unverified.remove(&root);
         self.verified(slot.process(), call, root, &VerifyResult::Pending);
         let Lane::Tier(_) = id.lane else {
@@ -74,7 +75,8 @@ impl Checker {
 
     pub(super) fn take_job_slots(&mut self, cluster: &Cluster, serial: TxnNumber) {
         for (place, _, stored) in cluster.written(serial, Topic::State) {
-            let (key, value) = (stored.record.key.as_deref(), stored.record.value.as_deref());
+            let key = stored.record.key.as_deref();
+            let value = stored.record.value.as_deref();
             if let Ok(StateEntry::JobSlot(id)) = StateEntry::read(key, value) {
                 match value {
                     Some(_) => self.job_slots.insert((place.partition, id)),

@@ -90,7 +90,9 @@ impl Checker {
 
     pub(crate) fn count(&self, cluster: &Cluster, partition: i32) -> Counts {
         let source = TopicPartition::lane(Lane::Source, partition);
-        let (mut deferred, mut deleted, mut held) = (0, 0, 0);
+        let mut deferred = 0;
+        let mut deleted = 0;
+        let mut held = 0;
         let mut first_waiting = BTreeMap::new();
         let histories = self.histories.iter();
         for (root, history) in histories.filter(|(it, _)| it.place.partition == partition) {
@@ -115,7 +117,8 @@ impl Checker {
             }
         }
         let stored = self.holds.stored(partition);
-        (held, deferred) = (held - stored, deferred + stored);
+        held -= stored;
+        deferred += stored;
         let lost = self.loss.count(cluster, source);
         Counts {
             deferred: deferred - deleted..=deferred,

@@ -73,7 +73,8 @@ impl Checker {
         by: &CommitAuthor<'_>,
     ) -> Result<(), Breach> {
         for (place, offsets) in newly {
-            let (place, log) = (*place, cluster.log(*place));
+            let place = *place;
+            let log = cluster.log(place);
             if place.topic != Topic::Source || log.start() == 0 {
                 continue;
             }

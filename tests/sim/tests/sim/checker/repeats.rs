@@ -95,10 +95,15 @@ impl Checker {
     /// Starts a new retry history for a record that has ended.
     pub(super) fn repeat(&mut self, root: RecordOrigin, pass: Pass, state: State) {
         let history = self.histories.get_mut(&root).expect("it has ended");
-        (history.pass, history.state, history.earlier) = (pass, state, history.ends);
-        (history.attempt, history.deadline_at, history.due) = (0, None, 0);
+        history.pass = pass;
+        history.state = state;
+        history.earlier = history.ends;
+        history.attempt = 0;
+        history.deadline_at = None;
+        history.due = 0;
         if pass != Pass::Replayed {
-            (history.first_attempt_at, history.arrived) = (None, None);
+            history.first_attempt_at = None;
+            history.arrived = None;
             history.was_repeated = true;
         }
         self.unverified.remove(&root);

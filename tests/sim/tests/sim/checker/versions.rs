@@ -328,10 +328,8 @@ impl Checker {
     }
 
     fn has_later_record(&self, cluster: &Cluster, record: &Consumed) -> bool {
-        let (key, log) = (
-            self.known_of(cluster, record).key.1,
-            cluster.log(record.source.place),
-        );
+        let key = self.known_of(cluster, record).key.1;
+        let log = cluster.log(record.source.place);
         log.data(record.source.offset + 1, log.end())
             .any(|(_, it)| {
                 cluster.counts(it.by)
@@ -345,10 +343,8 @@ impl Checker {
         if rules(order).is_none_or(|rules| rules.tombstone != TombstoneVersion::Next) {
             return Vec::new();
         }
-        let (key, log) = (
-            self.known_of(cluster, record).key.1,
-            cluster.log(record.source.place),
-        );
+        let key = self.known_of(cluster, record).key.1;
+        let log = cluster.log(record.source.place);
         log.data(0, log.end())
             .filter(|(_, stored)| cluster.counts(stored.by))
             .map(|(offset, stored)| (offset, &stored.record))
@@ -367,10 +363,8 @@ impl Checker {
     /// Whether a tombstone is replayed or overtaken, or its key has had a failure or versions that do
     /// not rise faster than tombstones take them.
     fn is_unplaceable_tombstone(&self, cluster: &Cluster, record: &Consumed) -> bool {
-        let (known, all) = (
-            self.known_of(cluster, record),
-            self.neighbours(cluster, record),
-        );
+        let known = self.known_of(cluster, record);
+        let all = self.neighbours(cluster, record);
         let mut newest = None;
         // A scheduled tombstone also follows the records that were dropped while it waited.
         let has_waited =
@@ -477,7 +471,8 @@ impl Checker {
             let OrderingInfo {
                 key, fingerprint, ..
             } = self.known_of(cluster, record);
-            let (origin, version) = (record.source, record.source.offset);
+            let origin = record.source;
+            let version = record.source.offset;
             let was = self.versions.newest.get(&key).copied();
             if self.histories[&origin].state == State::Emitted
                 && was.is_none_or(|it| it.version < version)

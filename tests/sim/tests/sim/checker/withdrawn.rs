@@ -32,7 +32,8 @@ impl Checker {
         cluster: &Cluster,
         serial: TxnNumber,
     ) -> Result<(), Breach> {
-        let (mut asked, mut deferred) = (Vec::new(), BTreeSet::new());
+        let mut asked = Vec::new();
+        let mut deferred = BTreeSet::new();
         for (partition, command) in self.applied_commands(cluster, serial) {
             if let Command::Cancel { lane, offset } = &command
                 && lane == SOURCE_LANE
@@ -80,7 +81,8 @@ impl Checker {
             self.kept(cluster, root, place, copy)?;
             self.withdrawn.insert((tier, at));
             let history = self.histories.get_mut(&root).expect("it waited");
-            (history.state, history.due) = (State::Waiting(place, offset), 0);
+            history.state = State::Waiting(place, offset);
+            history.due = 0;
         }
         deferred.retain(|root| {
             !Exemption::CancelledAndCompacted
@@ -114,10 +116,8 @@ impl Checker {
         (place, offset): (TopicPartition, i64),
         copy: &Stored,
     ) -> Result<(), Breach> {
-        let (state, is_listed) = (
-            self.histories[&root].state,
-            self.deferrals.listed.contains(&root),
-        );
+        let state = self.histories[&root].state;
+        let is_listed = self.deferrals.listed.contains(&root);
         if state != State::Deferred || is_listed || !is_cancelled(copy) {
             let detail = format!("{root:?} is cancelled and {state:?}, still listed: {is_listed}");
             return broken(Invariant::ONE_FATE_PER_RECORD, detail);
@@ -126,7 +126,8 @@ impl Checker {
         self.reached
             .insert(Situation::Swarm("deferred and cancelled"));
         let history = self.histories.get_mut(&root).expect("it was deferred");
-        (history.state, history.due) = (State::Waiting(place, offset), 0);
+        history.state = State::Waiting(place, offset);
+        history.due = 0;
         Ok(())
     }
 

@@ -112,7 +112,8 @@ impl Group {
     pub(crate) fn enter(&mut self, process: Process) -> MemberId {
         let id = MemberId(self.next_member);
         self.next_member += 1;
-        let (holds, assigned) = (BTreeSet::new(), BTreeSet::new());
+        let holds = BTreeSet::new();
+        let assigned = BTreeSet::new();
         self.members.insert(
             id,
             Member {

@@ -243,7 +243,9 @@ impl Cluster {
     pub(crate) fn settle_offsets(&mut self, serial: TxnNumber) {
         let txn = &mut self.transactions.all[serial.0];
         if std::mem::take(&mut txn.offsets_pending) {
-            let (ending, order, offsets) = (txn.ending, txn.order, txn.offsets.clone());
+            let ending = txn.ending;
+            let order = txn.order;
+            let offsets = txn.offsets.clone();
             for (place, offset, metadata) in offsets {
                 if let Some(count) = self.pending.get_mut(&place) {
                     *count -= 1;
@@ -311,7 +313,8 @@ impl Cluster {
     ) -> TxnNumber {
         let serial = self.begin_foreign(writes);
         let txn = &mut self.transactions.all[serial.0];
-        (txn.offsets, txn.offsets_pending) = (offsets, true);
+        txn.offsets = offsets;
+        txn.offsets_pending = true;
         self.end_foreign(serial, TxnEnd::Committed);
         self.settle_offsets(serial);
         serial

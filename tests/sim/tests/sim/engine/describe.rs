@@ -98,7 +98,9 @@ fn write_event(f: &mut Formatter<'_>, event: &Input) -> fmt::Result {
         }
         Input::DeferredLoaded(load) => {
             let read: Vec<_> = load.records.iter().map(|it| it.offset.0).collect();
-            let (partition, compacted, start) = (load.partition, &load.compacted, load.log_start);
+            let partition = load.partition;
+            let compacted = &load.compacted;
+            let start = load.log_start;
             write!(
                 f,
                 "DeferredLoaded p{partition} {read:?}, compacted {compacted:?}, log start {start:?}"

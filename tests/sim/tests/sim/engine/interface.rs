@@ -37,7 +37,8 @@ impl Interface {
         router: Option<(usize, Router)>,
     ) -> Self {
         // The released types lack these settings.
-        let (deferral, jobs) = (policy.deferral, policy.jobs);
+        let deferral = policy.deferral;
+        let jobs = policy.jobs;
         let tenants = policy.tenants.clone().filter(|_| options.tenants.is_some());
         let default_id = Some(policy.default_id.clone())
             .filter(|id| id.is_content())

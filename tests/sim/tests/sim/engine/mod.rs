@@ -93,7 +93,8 @@ impl SimEngine {
         routing: Option<(usize, Router)>,
         bug: Option<Bug>,
     ) -> Self {
-        let (seed, mut given) = (plan.seed, Arc::clone(&policy));
+        let seed = plan.seed;
+        let mut given = Arc::clone(&policy);
         if bug == Some(Bug::OverriddenConcurrencyIgnored)
             && let Some(limits) = &mut Arc::make_mut(&mut given).tenants
         {

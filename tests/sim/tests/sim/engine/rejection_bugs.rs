@@ -56,10 +56,8 @@ pub(super) fn forgets(bug: Bug, cause: &AbortCause) -> bool {
 pub(super) fn omit_value(write: &mut Write) {
     let headers = write.headers.to_vec();
     let text = |name| lineage::text(&headers, name).unwrap_or_default();
-    let (topic, partition) = (
-        text("redrive-origin-topic"),
-        text("redrive-origin-partition"),
-    );
+    let topic = text("redrive-origin-topic");
+    let partition = text("redrive-origin-partition");
     let origin = format!("{topic}/{partition}/{}", text("redrive-origin-offset"));
     let name = HeaderName::from_static("redrive-payload-ref");
     write.headers = [

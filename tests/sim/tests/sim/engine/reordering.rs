@@ -131,7 +131,8 @@ impl Reordering {
                     if task.offsets.iter().all(|(lane, _)| *lane != left.lane) {
                         task.offsets.push((left.lane, left.to));
                     }
-                    (left.stage, left.mark) = (PostponedStage::Coming, task.mark);
+                    left.stage = PostponedStage::Coming;
+                    left.mark = task.mark;
                     self.places = Some((0..transaction.writes.len()).collect());
                     transaction.writes.extend(left.writes.clone());
                 }
@@ -153,7 +154,9 @@ impl Reordering {
             let Some(lane) = self.followed(task, &transaction.writes) else {
                 continue;
             };
-            let (partition, epoch, mark) = (task.partition, task.epoch, task.mark);
+            let partition = task.partition;
+            let epoch = task.epoch;
+            let mark = task.mark;
             let writes = std::mem::take(&mut transaction.writes);
             let of_lane: Vec<bool> = writes
                 .iter()
@@ -161,7 +164,8 @@ impl Reordering {
                 .collect();
             let kept = of_lane.iter().enumerate().filter(|(_, leaves)| !**leaves);
             self.places = Some(kept.map(|(place, _)| place).collect());
-            let (mut left, mut kept) = (Vec::new(), Vec::new());
+            let mut left = Vec::new();
+            let mut kept = Vec::new();
             for (write, leaves) in writes.into_iter().zip(of_lane) {
                 if leaves {
                     left.push(write)

@@ -47,7 +47,8 @@ fn compile(topology: &str) -> Policy {
     let topology = topology.unwrap_or_else(|problems| panic!("{problems}"));
     let mut policy = topology.pipelines[0].policy.clone();
     let name = |topic| TopicName::new(&topic_name(topic));
-    (policy.control, policy.replay) = (name(Topic::Control), name(Topic::Replay));
+    policy.control = name(Topic::Control);
+    policy.replay = name(Topic::Replay);
     for (index, tier) in policy.tiers.iter_mut().enumerate() {
         *tier = name(Topic::Tier(TierIndex::at(index)));
     }

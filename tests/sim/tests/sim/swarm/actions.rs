@@ -75,7 +75,8 @@ impl World {
             let stored = self.cluster.log(place).at(offset).expect("a source record");
             let own = tenants::tenant_in(&stored.record.headers);
             if tenant.as_ref().is_none_or(|it| *it == own) && self.random.chance(percent) {
-                let (lane, offset) = (SOURCE_LANE.to_owned(), Offset(offset));
+                let lane = SOURCE_LANE.to_owned();
+                let offset = Offset(offset);
                 self.ask(place.partition, Command::Cancel { lane, offset });
             }
         }
@@ -112,7 +113,10 @@ impl World {
             ),
             ("redrive-replays", "1".to_owned()),
         ];
-        let position = (self.sources.as_ref()).map(|_| ("redrive-input", root.to_string()));
+        let position = self
+            .sources
+            .as_ref()
+            .map(|_| ("redrive-input", root.to_string()));
         let own = own.into_iter().chain(position).map(|(name, value)| Header {
             name: HeaderName::from_static(name),
             value: Some(Bytes::from(value)),

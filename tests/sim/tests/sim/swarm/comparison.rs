@@ -71,7 +71,8 @@ impl Setting {
                 had_pauses
             }
             Self::Breaker => {
-                (policy.limits.flood, policy.breaker_counts) = (None, BreakerCounts::Failures);
+                policy.limits.flood = None;
+                policy.breaker_counts = BreakerCounts::Failures;
                 policy.limits.breaker.take().is_some()
             }
             Self::Memory => plan.out_of_order.as_mut()?.memory_bytes.take().is_some(),
@@ -138,8 +139,10 @@ pub(crate) fn check_beside_jobs(
     without: &Journal,
 ) -> Result<(), Failure> {
     let with = &passed.journal;
-    let has_slots =
-        (plan.policy.jobs).is_some_and(|it| it.max_open as usize > with.records.len() * 3);
+    let has_slots = plan
+        .policy
+        .jobs
+        .is_some_and(|it| it.max_open as usize > with.records.len() * 3);
     let first_arrival = plan.out_of_order.as_ref().map(|it| it.first_arrival);
     let is_comparable = with.records == without.records && Some(with.last_opened) < first_arrival;
     if !plan.is_calm()
@@ -173,7 +176,8 @@ fn check_same_result(plan: &Plan, with: &Journal, without: &Journal) -> Result<(
     for line in with.lines(&plan.policy.order) {
         let determined = determined(plan, &line, without);
         for &(root, _) in &line {
-            let (with, without) = (fate(with, root), fate(without, root));
+            let with = fate(with, root);
+            let without = fate(without, root);
             if with != without && !Exemption::FateOfRace.covers(!determined.contains(&root)) {
                 return found(
                     "scheduling",
@@ -236,10 +240,8 @@ fn determined(plan: &Plan, line: &Line<'_>, without: &Journal) -> Vec<RecordOrig
 
 /// Whether the handler's capacity and the limits in `tenants.md` leave room for every healthy key.
 fn is_below_saturation(plan: &Plan) -> bool {
-    let (policy, calls) = (
-        &plan.policy,
-        plan.out_of_order.as_ref().expect("a swarm seed"),
-    );
+    let policy = &plan.policy;
+    let calls = plan.out_of_order.as_ref().expect("a swarm seed");
     let outage = plan.tenants().and_then(|it| it.outage.as_ref());
     let hangs = outage.is_some_and(|it| it.cause == Cause::TimedOut);
     let has_slots = policy
@@ -262,7 +264,8 @@ fn check_isolation(plan: &Plan, with: &Journal, without: &Journal) -> Result<(),
         let calls = journal.calls.iter().rev();
         calls.map(|it| ((it.root, it.attempt), it.at)).collect()
     };
-    let (times, usual) = (first_calls(with), first_calls(without));
+    let times = first_calls(with);
+    let usual = first_calls(without);
     let saturated = saturated_by_new_hangs(plan, with);
     for line in with.lines(&plan.policy.order) {
         let is_troubled = line
@@ -284,8 +287,9 @@ fn check_isolation(plan: &Plan, with: &Journal, without: &Journal) -> Result<(),
         for (root, record) in &line {
             for (call, at) in times.range((*root, 0)..=(*root, 2)) {
                 let is_late = |usual: &&Duration| {
-                    let had_no_slot =
-                        (saturated.iter()).any(|it| *usual <= it.end() && at >= it.start());
+                    let had_no_slot = saturated
+                        .iter()
+                        .any(|it| *usual <= it.end() && at >= it.start());
                     *at > **usual + MAX_DELAY
                         && !Exemption::TroubledTenant.covers(is_troubled)
                         && !Exemption::DelayBehindRetry.covers(has_failure && *root != line[0].0)
@@ -375,10 +379,8 @@ fn overflows_behind_gap(
 
 /// The tenants that are limited, paused or failing.
 fn troubled_tenants(plan: &Plan, journal: &Journal) -> BTreeSet<Tenant> {
-    let (limits, tenants) = (
-        plan.policy.tenants.as_ref().unwrap(),
-        plan.tenants().unwrap(),
-    );
+    let limits = plan.policy.tenants.as_ref().unwrap();
+    let tenants = plan.tenants().unwrap();
     let all = journal.records.values().map(|it| tenant_in(&it.headers));
     let mut troubled: BTreeSet<_> = all
         .filter(|it| {

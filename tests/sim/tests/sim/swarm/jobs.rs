@@ -99,7 +99,9 @@ impl World {
     pub(crate) fn poll_job(&mut self, slot: usize, call: HandlerCall, location: &JobLocation) {
         let root = RecordOrigin::of(&call.envelope);
         self.called(slot, &call);
-        let started = (self.checker).poll_starts(&self.cluster, &self.slots[slot], &call, self.now);
+        let started = self
+            .checker
+            .poll_starts(&self.cluster, &self.slots[slot], &call, self.now);
         self.check(started);
         let index: usize = location.as_str()[1..].parse().expect("a location");
         let checked = self.check_poll(&call, index);
@@ -121,8 +123,11 @@ impl World {
         } else {
             job.is_open = false;
             self.reached.insert(Situation::Swarm("job ended"));
-            let (reason, detail) = (JOB_VANISHED, root.to_string());
-            (job.outcome.clone()).map_or(JobStatus::Lost { reason, detail }, JobStatus::Ended)
+            let reason = JOB_VANISHED;
+            let detail = root.to_string();
+            job.outcome
+                .clone()
+                .map_or(JobStatus::Lost { reason, detail }, JobStatus::Ended)
         };
         let takes = self.delay(1, 50);
         let step = WorkerStep::JobCallEnds(Box::new(JobCall { call, status }));
@@ -130,7 +135,8 @@ impl World {
     }
 
     pub(crate) fn job_call_ends(&mut self, slot: usize, JobCall { call, status }: JobCall) {
-        let (process, delivery) = (self.slots[slot].process(), call.id);
+        let process = self.slots[slot].process();
+        let delivery = call.id;
         let outcome = match &status {
             JobStatus::Ended(outcome) => Some(outcome.clone()),
             JobStatus::Lost { .. } => Some(source::failed(Cause::Cut, None)),
@@ -138,7 +144,8 @@ impl World {
         };
         if !matches!(status, JobStatus::Ended(_)) {
             let root = RecordOrigin::of(&call.envelope);
-            (self.checker).verified(process, &call, root, &VerifyResult::Pending);
+            self.checker
+                .verified(process, &call, root, &VerifyResult::Pending);
         }
         if let Some(outcome) = outcome {
             self.checker
@@ -170,7 +177,8 @@ impl World {
 
     fn is_by_owner(&self, slot: usize, call: &HandlerCall) -> bool {
         let process = self.slots[slot].process();
-        (self.checker).is_owner((process, call.id.partition.0, call.id.epoch))
+        self.checker
+            .is_owner((process, call.id.partition.0, call.id.epoch))
     }
 
     /// Opens a job that ends with `outcome`, or finds the open one and takes its outcome. With `None`,
@@ -199,7 +207,8 @@ impl World {
             return None;
         }
         let index = self.open_job(call, outcome.clone());
-        let (reason, detail) = (JOB_LOCATION, root.to_string());
+        let reason = JOB_LOCATION;
+        let detail = root.to_string();
         Some(match !self.plan.is_calm() && self.random.chance(2) {
             true => JobStatus::Lost { reason, detail },
             false => self.service.running(index),
@@ -207,8 +216,10 @@ impl World {
     }
 
     fn open_job(&mut self, call: &HandlerCall, outcome: Outcome) -> usize {
-        let (root, random) = (RecordOrigin::of(&call.envelope), &mut self.random);
-        let (policy, index) = (&self.plan.policy, self.service.jobs.len());
+        let root = RecordOrigin::of(&call.envelope);
+        let random = &mut self.random;
+        let policy = &self.plan.policy;
+        let index = self.service.jobs.len();
         let (lasts, retry_after) = match random.below(50) {
             0 => (policy.deadline * 2, Some(policy.deadline / 5)),
             1..=5 => (random.millis(0, 20_000), Some(random.millis(2_000, 30_000))),
@@ -232,9 +243,12 @@ impl World {
 
     /// The key of a record under `park`. A replay and a scheduled record join their key late.
     fn parked_key(&self, call: &HandlerCall) -> Option<Vec<u8>> {
-        let (policy, envelope) = (&self.plan.policy, &call.envelope);
-        let is_scheduled =
-            (envelope.foreign.iter()).any(|it| Some(&it.name) == policy.due.as_ref());
+        let policy = &self.plan.policy;
+        let envelope = &call.envelope;
+        let is_scheduled = envelope
+            .foreign
+            .iter()
+            .any(|it| Some(&it.name) == policy.due.as_ref());
         policy.order.parks()?;
         let key = policy.order.key_of(envelope)?;
         (!Exemption::JoinsKeyLate.covers(envelope.life.replay.is_some() || is_scheduled))
@@ -242,7 +256,8 @@ impl World {
     }
 
     fn check_post(&self, call: &HandlerCall) -> Result<(), Finding> {
-        let (root, key) = (RecordOrigin::of(&call.envelope), self.parked_key(call));
+        let root = RecordOrigin::of(&call.envelope);
+        let key = self.parked_key(call);
         if let Some(job) = self
             .service
             .current
@@ -263,7 +278,8 @@ impl World {
     }
 
     fn check_poll(&self, call: &HandlerCall, index: usize) -> Result<(), Finding> {
-        let (root, job) = (RecordOrigin::of(&call.envelope), &self.service.jobs[index]);
+        let root = RecordOrigin::of(&call.envelope);
+        let job = &self.service.jobs[index];
         if job.root != root {
             return found("poll", format!("{root:?} polls the job of {:?}", job.root));
         }
@@ -281,9 +297,15 @@ impl World {
     fn check_open_jobs(&mut self) -> Result<(), Finding> {
         let policy = &self.plan.policy;
         // Each task has a slot, also after a growth.
-        let most = (policy.jobs.expect("it has jobs").max_open).max(self.plan.partitions as u32);
-        let open =
-            (self.service.open()).filter(|(_, it)| self.now < it.posted_at + policy.deadline);
+        let most = policy
+            .jobs
+            .expect("it has jobs")
+            .max_open
+            .max(self.plan.partitions as u32);
+        let open = self
+            .service
+            .open()
+            .filter(|(_, it)| self.now < it.posted_at + policy.deadline);
         let open: Vec<_> = open.map(|(_, it)| it.root).collect();
         if open.len() == most as usize {
             self.reached.insert(Situation::Swarm("max-open reached"));

@@ -78,7 +78,8 @@ impl World {
         };
         let holding = (self.slots[slot].process(), load.partition.0, load.epoch);
         let is_disturbed = !self.plan.is_calm() && self.random.chance(10);
-        let (mut bytes, most) = (0, if is_disturbed { 3 } else { usize::MAX });
+        let mut bytes = 0;
+        let most = if is_disturbed { 3 } else { usize::MAX };
         if load.offsets.is_empty() && self.bug != Some(Bug::DeferredLossUnreported) {
             load.log_start = Some(Offset(self.cluster.log(place).start()));
         }

@@ -22,7 +22,8 @@ fn key(table: &VersionTable, number: u64) -> KeyHash {
 #[test]
 fn an_entry_stays_until_it_is_replaced_or_removed() {
     let mut table = table();
-    let (one, two) = (key(&table, 1), key(&table, 2));
+    let one = key(&table, 1);
+    let two = key(&table, 2);
     assert_eq!(
         (
             table.get(one),
@@ -48,7 +49,8 @@ fn an_entry_stays_until_it_is_replaced_or_removed() {
 
 /// Randomly sets and removes up to `keys` keys, comparing with a map at every step.
 fn compare(keys: u64, steps: u64, seed: u64) {
-    let (mut table, mut map) = (table(), BTreeMap::new());
+    let mut table = table();
+    let mut map = BTreeMap::new();
     let draws = KeyHasher::new(seed);
     for step in 0..steps {
         let drawn = u64::try_from(draws.hash(&step.to_be_bytes()).first_bits(60)).unwrap();
@@ -110,7 +112,8 @@ fn removing_keys_frees_memory() {
 
 #[test]
 fn equality_ignores_capacity_and_insertion_order() {
-    let (mut left, mut right) = (table(), table());
+    let mut left = table();
+    let mut right = table();
     for number in 0..5_000 {
         left.set(key(&left, number), entry(number));
         right.set(key(&right, 4_999 - number), entry(4_999 - number));

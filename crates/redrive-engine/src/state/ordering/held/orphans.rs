@@ -57,7 +57,8 @@ impl HeldRecords {
             .iter()
             .filter(|(_, state)| state.committed.in_tiers() && !has_stored(&state.name))
         {
-            let (check, listed) = (self.orphan_check.get_or_insert_default(), &state.committed);
+            let check = self.orphan_check.get_or_insert_default();
+            let listed = &state.committed;
             check.waiting.extend(
                 listed
                     .waiting

@@ -48,7 +48,8 @@ fn every_field_of_a_released_job_is_read() {
 
 #[test]
 fn released_pause_resume_rate_and_cancel_entries_steer_a_job() {
-    let (mut table, mut steps) = (JobTable::default(), Vec::new());
+    let mut table = JobTable::default();
+    let mut steps = Vec::new();
     for (key, value) in entries() {
         table.entries.insert(key.into(), value.into());
         let job = table.job("unfinished", Timestamp::from_millis(0));

@@ -29,12 +29,16 @@ pub(in crate::http::operations) fn list(
     request: AuditRequest,
     context: &Context<'_>,
 ) -> Result<AuditEntries, ApiError> {
-    let (client, limit) = (context.client, request.limit.unwrap_or(DEFAULT_ROWS));
+    let client = context.client;
+    let limit = request.limit.unwrap_or(DEFAULT_ROWS);
     if !(1..=MAX_ROWS).contains(&limit) {
         let why = format!("`limit`: `{limit}` is not from 1 to {MAX_ROWS}");
         return Err(ApiError::input(why));
     }
-    let since = (request.since.as_deref()).map(|text| time_of("since", text, client.now()));
+    let since = request
+        .since
+        .as_deref()
+        .map(|text| time_of("since", text, client.now()));
     let is_masked = !context.mask().is_empty() || context.role < keys::role_to_see_keys(context);
     let redactor = Redactor::for_names(is_masked, Redaction::Masked);
     Ok(AuditEntries {

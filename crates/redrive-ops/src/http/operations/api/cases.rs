@@ -157,7 +157,8 @@ impl From<InvalidChange> for ApiError {
 
 impl ChangeRequest {
     fn run(self, change: &CaseChange, context: &Context<'_>) -> Result<ChangeReply, ApiError> {
-        let (client, action) = (context.client, &context.action);
+        let client = context.client;
+        let action = &context.action;
         let selection = CaseSelection {
             terms: &context.terms(&self.filter)?,
             all: false,
@@ -210,6 +211,7 @@ impl Request for CloseRequest {
     }
 
     fn permission(&self) -> Option<Permission> {
-        (self.skip_version).then(|| Role::Admin.to("skipping a version"))
+        self.skip_version
+            .then(|| Role::Admin.to("skipping a version"))
     }
 }

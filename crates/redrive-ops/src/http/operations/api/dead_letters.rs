@@ -99,7 +99,8 @@ pub(in crate::http::operations) fn list(
     request: ListRequest,
     context: &Context<'_>,
 ) -> Result<DeadLetterPage, ApiError> {
-    let (client, rows) = (context.client, rows(request.rows)?);
+    let client = context.client;
+    let rows = rows(request.rows)?;
     let cursor = |text: &String| {
         Cursor::parse(text).ok_or_else(|| {
             ApiError::input("`after` is not a cursor\nhint: pass the `next` of the previous page")
@@ -121,7 +122,11 @@ pub(in crate::http::operations) fn list(
     let unlisted = u64::try_from(lost.len().saturating_sub(rows)).unwrap_or(u64::MAX);
     Ok(DeadLetterPage {
         letters,
-        without_evidence: (lost.iter().take(rows).map(|(_, id, _)| id.to_string())).collect(),
+        without_evidence: lost
+            .iter()
+            .take(rows)
+            .map(|(_, id, _)| id.to_string())
+            .collect(),
         more: page.more.saturating_add(unlisted),
         unread: page.unread,
         next: page.next().map(|cursor| cursor.to_string()),
@@ -144,7 +149,8 @@ pub(in crate::http::operations) fn select(
     request: FilterRequest,
     context: &Context<'_>,
 ) -> Result<Selection, ApiError> {
-    let (client, pinned) = (context.client, parse(&request.filter, context)?.pinned());
+    let client = context.client;
+    let pinned = parse(&request.filter, context)?.pinned();
     let filter = pinned.read(AWAITING, client.now())?;
     let mut groups = CaseReader::new(client).groups(&DlqSource::Own, &filter)?;
     let by_detail = groups.by.remove(GroupKind::Detail.as_str());

@@ -133,7 +133,8 @@ pub(in crate::http::operations) fn list(
         let mut blockers = KeyBlockers::default();
         let blockers_error = blockers.read(context.client, &reports).err();
         let masked = context.role < to_see_keys.role || reader.redactor().hides_names();
-        let (wanted, mut keys) = (request.tenant.as_deref().map(Tenant::from), Vec::new());
+        let wanted = request.tenant.as_deref().map(Tenant::from);
+        let mut keys = Vec::new();
         for report in reports {
             let blocker = blockers.of(&report).cloned();
             let of_held = Some(&report.tenant).filter(|it| **it != Tenant::default());
@@ -150,7 +151,8 @@ pub(in crate::http::operations) fn list(
         if request.key.is_none() {
             more += keys.drain(rows(request.rows)?.min(keys.len())..).count();
         }
-        let (count, blockers_error) = (keys.len(), blockers_error.map(|it| it.to_string()));
+        let count = keys.len();
+        let blockers_error = blockers_error.map(|it| it.to_string());
         Ok((
             Keys {
                 keys,
@@ -209,9 +211,13 @@ pub(in crate::http::operations) fn skip(
     request: SkipRequest,
     context: &Context<'_>,
 ) -> Result<SkipReply, ApiError> {
-    let to = (request.to.parse().map(Version))
+    let to = request
+        .to
+        .parse()
+        .map(Version)
         .map_err(|_| ApiError::input("`to` is not an integer of 64 bits"))?;
-    let (client, key) = (context.client, typed(&request.key)?);
+    let client = context.client;
+    let key = typed(&request.key)?;
     let mut reader = open(context, request.source_topic.as_deref(), Redaction::Masked)?;
     reader.check_skippable()?;
     let control = ControlClient::open(client.topology(), client.pipeline())?;

@@ -59,7 +59,9 @@ pub(in crate::http::operations) fn acknowledge(
     request: AcknowledgeRequest,
     context: &Context<'_>,
 ) -> Result<AcknowledgeReply, ApiError> {
-    let (client, action, lag) = (context.client, &context.action, latest_report(context)?);
+    let client = context.client;
+    let action = &context.action;
+    let lag = latest_report(context)?;
     match control::check_losses_are_known(&lag) {
         Err(error) if request.yes => {
             return Err(AuditLog::new(client)
@@ -96,8 +98,10 @@ pub(in crate::http::operations) fn acknowledge(
 
 impl PauseRequest {
     fn run(self, change: PauseChange, context: &Context<'_>) -> Result<PauseReply, ApiError> {
-        let (client, actor) = (context.client, context.action.actor);
-        let (topology, pipeline) = (client.topology(), client.pipeline());
+        let client = context.client;
+        let actor = context.action.actor;
+        let topology = client.topology();
+        let pipeline = client.pipeline();
         let operation =
             PauseOperation::prepare(topology, pipeline, change, self.tenant.as_deref())?;
         if !self.yes {

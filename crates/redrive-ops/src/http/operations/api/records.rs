@@ -149,7 +149,10 @@ pub(in crate::http::operations) fn search(
     request: SearchRequest,
     context: &Context<'_>,
 ) -> Result<Trace, ApiError> {
-    let since = (request.since.as_deref()).map(|text| time_of("since", text, context.client.now()));
+    let since = request
+        .since
+        .as_deref()
+        .map(|text| time_of("since", text, context.client.now()));
     let subject = match (request.text, request.origin) {
         (Some(text), None) => match text.parse::<CaseId>() {
             Ok(case) if search::is_source(context.client, case.origin.topic.as_str()) => {
@@ -246,12 +249,14 @@ pub(in crate::http::operations) fn cancel(
 
 impl WithdrawRequest {
     fn run(self, action: PendingAction, context: &Context<'_>) -> Result<WithdrawReply, ApiError> {
-        let (client, records) = (context.client, PendingRecords::new(context.client));
+        let client = context.client;
+        let records = PendingRecords::new(context.client);
         let mut selection = PendingSelection {
             terms: self.filter,
             lane: self.lane,
         };
-        (selection.check_for_change(self.all))
+        selection
+            .check_for_change(self.all)
             .map_err(|error| not_prepared(error, "set one, or `all`"))?;
         if self.yes {
             let names = records.names(&selection, action)?.waiting;

@@ -163,7 +163,8 @@ pub(in crate::http::operations) fn show(
     context: &Context<'_>,
 ) -> Result<JobView, ApiError> {
     let id = job_id(context)?;
-    let job = (JobStore::new(context.client).job(&id)?)
+    let job = JobStore::new(context.client)
+        .job(&id)?
         .ok_or_else(|| DlqError::NotFound(format!("there is no job `{id}`")))?;
     Ok(JobView::of(job, context))
 }
@@ -200,9 +201,11 @@ pub(in crate::http::operations) fn take_over(
     _: EmptyRequest,
     context: &Context<'_>,
 ) -> Result<StartedJob, ApiError> {
-    let (client, id) = (context.client, job_id(context)?);
+    let client = context.client;
+    let id = job_id(context)?;
     let refuse = |why: String| AuditLog::new(client).refuse(&context.action, &why);
-    let job = (JobStore::new(client).job(&id)?)
+    let job = JobStore::new(client)
+        .job(&id)?
         .ok_or_else(|| refuse(format!("there is no job `{id}`")))?;
     if job.order.kind == ReplayMode::Edit {
         context.allow(&Role::Admin.to("editing"))?;
@@ -251,7 +254,8 @@ impl ReplayRequest {
 }
 
 fn start(id: ReplayId, spec: ReplaySpec, context: &Context<'_>) -> Result<JobView, DlqError> {
-    let (executor, action) = (context.executor, &context.action);
+    let executor = context.executor;
+    let action = &context.action;
     let own = executor.open(context.client.pipeline())?;
     let started = executor.replays.start(own, id, spec, action.actor.clone());
     let job = started.map_err(|why| AuditLog::new(context.client).refuse(action, &why))??;
@@ -273,7 +277,9 @@ fn job_id(context: &Context<'_>) -> Result<ReplayId, ApiError> {
 }
 
 fn to_force(options: &ReplayOptions) -> Option<Permission> {
-    (options.force_version).then(|| Role::Admin.to("forcing a version"))
+    options
+        .force_version
+        .then(|| Role::Admin.to("forcing a version"))
 }
 
 impl JobView {

@@ -43,7 +43,8 @@ async fn rejection(path: &str, body: &str) -> ApiError {
         Feed::default(),
         Arc::new(move || now),
     ));
-    let (pool, id) = (executor.pool("orders").unwrap(), None);
+    let pool = executor.pool("orders").unwrap();
+    let id = None;
     let user = User {
         name: "ada".to_owned(),
         role: Admin,

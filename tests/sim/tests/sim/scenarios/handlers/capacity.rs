@@ -133,7 +133,8 @@ fn a_handler_with_a_capacity_is_kept_busy_with_batches() {
         ..Scenario::new(Who::Capacity(2), How::Status(429), Backlog)
     };
     let run = run_for(row, 120);
-    let (calls, rejected) = (run.successful_calls(), run.failed_percent_from(30 * SECOND));
+    let calls = run.successful_calls();
+    let rejected = run.failed_percent_from(30 * SECOND);
     assert!(
         calls * 10 >= 2 * 120 * 9 && rejected < 10.0,
         "{calls} calls, {rejected:.1} % rejected"

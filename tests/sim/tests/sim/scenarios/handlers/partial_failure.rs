@@ -9,8 +9,10 @@ use crate::scenarios::MS;
 /// The circuit breaker and adaptive concurrency add at most this many seconds to the p99 delay.
 fn adds_at_most(seconds: f64) -> impl Fn(Scenario) -> (bool, String) {
     move |row| {
-        let (on, off) = (run(row), run(row.unprotected()));
-        let (added, dead) = (on.delay(99) - off.delay(99), on.good_dead_letters());
+        let on = run(row);
+        let off = run(row.unprotected());
+        let added = on.delay(99) - off.delay(99);
+        let dead = on.good_dead_letters();
         let figures = format!(
             "p99 {added:+7.2} s over {:7.2}, failed calls {} ({} off), good dead letters {dead} ({} off)",
             off.delay(99),
@@ -28,7 +30,8 @@ fn adds_at_most(seconds: f64) -> impl Fn(Scenario) -> (bool, String) {
 fn all_succeed_within(seconds: f64) -> impl Fn(Scenario) -> (bool, String) {
     move |row| {
         let run = run(row);
-        let (delay, dead) = (run.delay(100), run.good_dead_letters());
+        let delay = run.delay(100);
+        let dead = run.good_dead_letters();
         let figures = format!(
             "longest delay {delay:.2} s, failed calls {}, good dead letters {dead}",
             run.failed_calls()
@@ -161,7 +164,9 @@ fn check_waiting_routes(part: Part) {
                 .max()
                 .unwrap()
                 / MS;
-            let (copies, failed, all) = (run.retry_copies, run.failed_calls(), run.delay(100));
+            let copies = run.retry_copies;
+            let failed = run.failed_calls();
+            let all = run.delay(100);
             let holds = delay < 1_000
                 && failed < 200
                 && copies <= failed
@@ -387,7 +392,8 @@ mod soak {
         for who in [Who::Keys(33), Who::Keys(60), Who::Runs(10), Who::Runs(60)] {
             for traffic in [PerSecond(5), PerSecond(20), PerSecond(100), Backlog] {
                 for (latency, failure) in [(2, 2), (200, 2), (200, 200)] {
-                    let (latency, failure_latency) = (latency * MS, failure * MS);
+                    let latency = latency * MS;
+                    let failure_latency = failure * MS;
                     rows.push(Scenario {
                         latency,
                         failure_latency,

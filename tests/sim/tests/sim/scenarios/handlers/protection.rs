@@ -30,12 +30,11 @@ fn check_outages(part: Part) {
             },
             _ => row,
         };
-        let (run, start) = (run(row), row.outage_start());
+        let run = run(row);
+        let start = row.outage_start();
         let rate = run.calls_per_second(start + 30 * SECOND..start + 60 * SECOND);
-        let (resumed, dead) = (
-            run.time_for(50, start + 120 * SECOND),
-            run.good_dead_letters(),
-        );
+        let resumed = run.time_for(50, start + 120 * SECOND);
+        let dead = run.good_dead_letters();
         let figures = format!(
             "{rate:.2} calls/s, 50 results after {resumed:.2} s, failed calls {}, dead letters {dead}",
             run.failed_calls()
@@ -94,8 +93,10 @@ fn check_quotas(part: Part) {
     let is_in_gate = |index| [0, 2, 5, 19, 21, 22].contains(&index);
     let mut before = part.of(REJECTED_BEFORE, is_in_gate).into_iter();
     check(part.of(rows, is_in_gate), |row| {
-        let (run, before) = (run_for(row, 300), before.next().unwrap());
-        let (rejected, accepted) = (run.failed_calls(), run.successful_calls());
+        let run = run_for(row, 300);
+        let before = before.next().unwrap();
+        let rejected = run.failed_calls();
+        let accepted = run.successful_calls();
         (
             rejected <= before && accepted * 100 >= row.records / 2 * 85,
             format!(

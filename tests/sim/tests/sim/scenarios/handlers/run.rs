@@ -56,7 +56,8 @@ fn measure(scenario: Scenario, until: u64, is_done: impl Fn(&Measured) -> bool) 
     );
     let is_done = |_: &_| is_done(&script.borrow());
     for number in 0..scenario.records {
-        let (at, key) = (scenario.produced_at(number), scenario.key(number));
+        let at = scenario.produced_at(number);
+        let key = scenario.key(number);
         if at > until || at > micros(world.now) && !run_until(&mut world, at, is_done) {
             break;
         }

@@ -125,7 +125,9 @@ impl Scenario {
     }
 
     pub(crate) fn topology(&self) -> String {
-        let (edition, tiers, settings) = (self.edition, self.tiers, self.settings);
+        let edition = self.edition;
+        let tiers = self.tiers;
+        let settings = self.settings;
         let batch = match self.calls {
             Calls::Single => "",
             Calls::Batched | Calls::AllOrNothing => "handler.http.batch = { max-records = 100 }",
@@ -184,7 +186,8 @@ impl Scenario {
 
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (latency, failure) = (self.latency / MS, self.failure_latency / MS);
+        let latency = self.latency / MS;
+        let failure = self.failure_latency / MS;
         let keys = if self.keys < self.records {
             format!("{} keys ", self.keys)
         } else {

@@ -48,7 +48,9 @@ fn the_backlogs_of_tenants_at_their_concurrency_do_not_delay_another() {
     let plan = plan(records(backlogs.chain(steady)), "concurrency = 3");
     let history = run(&plan);
     for (record, seen) in plan.records.iter().zip(&history.records) {
-        let is_prompt = (seen.succeeded_at).is_some_and(|at| at < record.at + 2 * LATENCY);
+        let is_prompt = seen
+            .succeeded_at
+            .is_some_and(|at| at < record.at + 2 * LATENCY);
         assert!(record.tenant != Some(0) || is_prompt, "{record:?}");
     }
 }

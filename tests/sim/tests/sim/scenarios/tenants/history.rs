@@ -71,7 +71,9 @@ impl Handler {
     /// The checker orders a key within each lane. This holds across them.
     fn assert_has_turn(&self, number: usize) {
         let record = &self.plan.records[number];
-        let before = (record.key).and_then(|key| self.by_version.get(&(key, record.version - 1)));
+        let before = record
+            .key
+            .and_then(|key| self.by_version.get(&(key, record.version - 1)));
         let has_turn = before
             .map(|it| &self.history.records[*it])
             .is_none_or(|it| it.succeeded_at.is_some() || it.calls > 0 && !self.awaits_success);
@@ -82,7 +84,8 @@ impl Handler {
 impl Script for Handler {
     /// A batch takes as long as its slowest record, and times out whole.
     fn respond(&mut self, records: &[HandlerCall], now: Duration) -> script::Response {
-        let (now, timeout) = (micros(now), self.timeout);
+        let now = micros(now);
+        let timeout = self.timeout;
         let number = |it: &HandlerCall| lineage::number(&it.envelope.foreign, NUMBER).unwrap();
         let numbers: Vec<_> = records.iter().map(|it| number(it) as usize).collect();
         let respond = |n: &usize| (self.plan.handler)(&self.plan.records[*n], now);
@@ -98,7 +101,8 @@ impl Script for Handler {
         for ((call, number), response) in records.iter().zip(numbers).zip(&responses) {
             self.assert_has_turn(number);
             let seen = &mut self.history.records[number];
-            (seen.calls, seen.last_attempt) = (seen.calls + 1, call.attempt);
+            seen.calls += 1;
+            seen.last_attempt = call.attempt;
             seen.last_class = call.envelope.life.last_failure.as_ref().map(|it| it.class);
             if let Response::Success(_) = response {
                 seen.succeeded_at.get_or_insert(now + takes);

@@ -246,7 +246,9 @@ fn a_backlog_with_few_keys_does_not_stop_the_source() {
     ] {
         let mut all = records(traffic().take(1_000).chain(backlog(0, 25_000)));
         for (record, version) in all.iter_mut().filter(|it| it.tenant == Some(0)).zip(1..) {
-            (record.partition, record.key, record.version) = (0, Some(1_000_002), version);
+            record.partition = 0;
+            record.key = Some(1_000_002);
+            record.version = version;
         }
         let mut plan = Plan::new(all, first_tenant(how));
         plan.settings = settings.to_owned();
@@ -272,7 +274,8 @@ fn with_verify_a_backlog_keeps_its_rate_after_a_graceful_handover() {
     plan.settings = "handler.http.verify.url = 'http://localhost:8080/{operation-id}'".to_owned();
     plan.incidents = vec![(0, Incident::Pause(0)), (6 * SECOND, Incident::Resume(0))];
     plan.incidents.push((5 * SECOND, Incident::Revoke));
-    (plan.tenants, plan.until) = (Some("rate = '60/s'".to_owned()), 20 * SECOND);
+    plan.tenants = Some("rate = '60/s'".to_owned());
+    plan.until = 20 * SECOND;
     let found = rate(&run(&plan), 0, 8..20);
     assert!(found >= 55.0, "{found}");
 }
@@ -288,7 +291,8 @@ fn slots_are_shared_by_time_and_weight() {
         })
     });
     plan.settings = "handler.http.concurrency = 32".to_owned();
-    (plan.tenants, plan.until) = (Some("overrides.t2.weight = 2".to_owned()), 30 * SECOND);
+    plan.tenants = Some("overrides.t2.weight = 2".to_owned());
+    plan.until = 30 * SECOND;
     let history = run(&plan);
     let slots =
         [(0, 1.0), (1, 0.2), (2, 0.2)].map(|(tenant, time)| rate(&history, tenant, 10..30) * time);
@@ -304,7 +308,8 @@ fn a_tenant_that_recovers_drains_at_its_rate_while_another_stays_down() {
         Some(1) if now > 20 * SECOND => Response::USUAL,
         _ => Response::Status(503),
     });
-    (plan.tenants, plan.until) = (Some("rate = '100/s'".to_owned()), 50 * SECOND);
+    plan.tenants = Some("rate = '100/s'".to_owned());
+    plan.until = 50 * SECOND;
     let history = run(&plan);
     assert!(
         rate(&history, 1, 30..50) >= 80.0,
@@ -324,7 +329,9 @@ fn a_rate_holds_over_three_workers_for_a_spread_and_for_a_partitioned_tenant() {
         for record in plan.records.iter_mut().filter(|_| is_partitioned) {
             record.partition = 1;
         }
-        (plan.tenants, plan.workers, plan.until) = (Some(keys.to_owned()), 3, 20 * SECOND);
+        plan.tenants = Some(keys.to_owned());
+        plan.workers = 3;
+        plan.until = 20 * SECOND;
         let found = rate(&run(&plan), 0, 2..20);
         assert!((57.0..=61.0).contains(&found), "{keys}: {found}");
     }
@@ -333,7 +340,8 @@ fn a_rate_holds_over_three_workers_for_a_spread_and_for_a_partitioned_tenant() {
 #[test]
 fn a_reloaded_rate_applies_to_a_backlog() {
     let mut plan = Plan::new(records(backlog(0, 2_000)), |_, _| Response::USUAL);
-    (plan.tenants, plan.until) = (Some("rate = '30/s'".to_owned()), 20 * SECOND);
+    plan.tenants = Some("rate = '30/s'".to_owned());
+    plan.until = 20 * SECOND;
     plan.incidents = vec![(10 * SECOND, Incident::Reload("rate = '90/s'"))];
     let history = run(&plan);
     for (seconds, limit) in [(2..10, 30.0), (12..20, 90.0)] {
@@ -391,7 +399,8 @@ fn only_a_total_outage_opens_the_breaker_of_the_pipeline() {
 fn the_list_of_deferred_records_stays_within_its_memory() {
     let mut plan = Plan::new(records(backlog(0, 30_000)), |_, _| Response::USUAL);
     plan.incidents = vec![(0, Incident::Pause(0)), (10 * SECOND, Incident::Resume(0))];
-    (plan.memory, plan.until) = (200_000, 200 * SECOND);
+    plan.memory = 200_000;
+    plan.until = 200 * SECOND;
     let history = run(&plan);
     assert!(
         (300_000..420_000).contains(&history.most_held_bytes),

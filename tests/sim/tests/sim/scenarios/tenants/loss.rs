@@ -35,9 +35,11 @@ fn deleted_records_of_a_failing_tenant_are_reported_at_once_and_together() {
     for (second, in_memory) in [(30, 1), (31, 0)] {
         let mut plan = plan(5_000, vec![(second * SECOND, Incident::Retention)]);
         // Another tenant's response shows that the handler is up.
-        (plan.records[0].tenant, plan.until) = (Some(1), 45 * SECOND);
+        plan.records[0].tenant = Some(1);
+        plan.until = 45 * SECOND;
         let world = Run::new(&plan);
-        let (lost, reports) = (world.history.lost, &world.history.loss_reports);
+        let lost = world.history.lost;
+        let reports = &world.history.loss_reports;
         assert!(
             lost > 4_900 && reports[0] + in_memory >= lost,
             "{lost}: {reports:?}"

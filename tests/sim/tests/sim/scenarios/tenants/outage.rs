@@ -118,8 +118,10 @@ fn tenants_that_are_known_to_hang_leave_most_slots_and_are_called_again() {
             ..Plan::new(records(traffic(100)), handler)
         }
     };
-    let (usual, plan) = (plan(0), plan(200));
-    let (usual, history) = (p99(&usual, &run(&usual), 0, START..100), run(&plan));
+    let usual = plan(0);
+    let plan = plan(200);
+    let usual = p99(&usual, &run(&usual), 0, START..100);
+    let history = run(&plan);
     let found: Vec<_> = (START + 25..100)
         .step_by(5)
         .map(|from| p99(&plan, &history, 200, from..from + 5))

@@ -50,14 +50,18 @@ impl Run {
         let mut world = start(empty, handler.clone(), plan.records.len(), latency_seed());
         let mut originals = write_originals(&mut world, plan).into_iter();
 
-        let incidents = (plan.incidents.iter()).map(|(at, it)| (*at, Event::Incident(*it)));
+        let incidents = plan
+            .incidents
+            .iter()
+            .map(|(at, it)| (*at, Event::Incident(*it)));
         let records = plan.records.iter().enumerate();
         let records = records.map(|(number, it)| (it.at, Event::Produce(number)));
         let seconds = (1..=plan.until / SECOND).map(|it| (it * SECOND, Event::Sample));
         let mut events: Vec<_> = incidents.chain(records).chain(seconds).collect();
         events.push((plan.until, Event::Sample));
         events.sort_by_key(|(at, _)| *at);
-        let (mut unwritten, mut most_held_bytes) = (plan.records.len(), 0);
+        let mut unwritten = plan.records.len();
+        let mut most_held_bytes = 0;
         for (at, event) in events.into_iter().take_while(|(at, _)| *at <= plan.until) {
             if Duration::from_micros(at) > world.now {
                 run_until(&mut world, at, |_| false);
@@ -98,7 +102,9 @@ impl Run {
 
     pub(super) fn tier_copies(&self) -> usize {
         let tiers = self.world.plan.policy.schedule.tiers();
-        (tiers.map(|(tier, _)| self.log(Topic::Tier(tier)).len())).sum()
+        tiers
+            .map(|(tier, _)| self.log(Topic::Tier(tier)).len())
+            .sum()
     }
 
     /// What the offset metadata says about deferred records.
@@ -142,7 +148,9 @@ fn write_originals(world: &mut World, plan: &Plan) -> Vec<Record> {
         let offset = world.cluster.log(place).end();
         let original = record_of(world, number, &Produced { at: 0, ..*produced });
         world.write_source(place, original);
-        (world.cluster).commit_as_another_client(place.partition, offset + 1);
+        world
+            .cluster
+            .commit_as_another_client(place.partition, offset + 1);
         let root = RecordOrigin { place, offset };
         world.checker.skip(root);
         assert!(world.checker.begin_resend(root));
@@ -197,7 +205,9 @@ fn apply(world: &mut World, plan: &Plan, incident: Incident) {
         Incident::ForeignCommit => {
             for place in places {
                 let offset = committed(world, place);
-                (world.cluster).commit_as_another_client(place.partition, offset);
+                world
+                    .cluster
+                    .commit_as_another_client(place.partition, offset);
             }
         }
         Incident::Compaction => {
@@ -210,7 +220,8 @@ fn apply(world: &mut World, plan: &Plan, incident: Incident) {
         }
         Incident::CancelStored => {
             for position in restore(world, 0).records.bodies().keys() {
-                let (lane, offset) = (DEFERRED_LANE.to_owned(), Section::number(*position));
+                let lane = DEFERRED_LANE.to_owned();
+                let offset = Section::number(*position);
                 world.ask_all_tasks(&Command::Cancel { lane, offset });
             }
         }
@@ -229,7 +240,8 @@ fn add_endings(world: &World, history: &mut History) {
     {
         let number = lineage::number(&journal.records[&ending.root].headers, NUMBER).unwrap();
         let seen = &mut history.records[number as usize];
-        (seen.has_ended, seen.is_dead) = (true, matches!(ending.fate, Fate::Dead(_)));
+        seen.has_ended = true;
+        seen.is_dead = matches!(ending.fate, Fate::Dead(_));
     }
     let losses = (0..world.plan.partitions).filter_map(|it| world.mark(it)?.lost);
     history.lost = losses.map(|it| it.records).sum();
@@ -237,7 +249,9 @@ fn add_endings(world: &World, history: &mut History) {
 
 fn read(world: &World, topic: Topic, partition: i32) -> Vec<Record> {
     let place = TopicPartition { topic, partition };
-    (world.cluster).read(place, 0, usize::MAX, Isolation::Committed)
+    world
+        .cluster
+        .read(place, 0, usize::MAX, Isolation::Committed)
 }
 
 fn summary(world: &World, partition: i32) -> Option<DeferredSummary> {

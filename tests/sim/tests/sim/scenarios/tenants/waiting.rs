@@ -175,7 +175,8 @@ fn a_reference_costs_at_most_200_bytes_of_state_at_any_rate() {
         let mut plan = Plan::new(records.collect(), |_, _| Response::USUAL);
         let resumed = plan.until;
         plan.incidents = vec![(0, Incident::Pause(0)), (resumed, Incident::Resume(0))];
-        (plan.tenants, plan.until) = (Some(format!("rate = '{rate}'")), 3 * resumed);
+        plan.tenants = Some(format!("rate = '{rate}'"));
+        plan.until = 3 * resumed;
         let size = |it: &Record| [&it.key, &it.value].into_iter().flatten().flatten().count();
         let world = run_to_success(&plan);
         let bytes: usize = world.log(Topic::State).iter().map(size).sum();
@@ -267,7 +268,8 @@ fn a_resend_keeps_its_order_across_kills_aborts_and_the_removal_of_the_table() {
     let latest = "order = { guard = 'latest', version = { header = 'rev' } }";
     for (seed, settings) in (0..12).zip(["", PARK, latest, verify].into_iter().cycle()) {
         let mut plan = resend();
-        (plan.seed, plan.settings) = (seed, settings.to_owned());
+        plan.seed = seed;
+        plan.settings = settings.to_owned();
         plan.memory = [20_000, 1 << 30, 1 << 30][seed as usize % 3];
         let kills = (1..8).map(|n| (n * SECOND + seed * 7 * MS, Incident::Kill(0)));
         // About every fifth transaction.
@@ -302,7 +304,8 @@ fn the_backlog_of_one_key_does_not_delay_another_key_of_its_tenant() {
         let records = busy.chain([record(SECOND, 1, 1, 0)]).collect();
         let mut plan = Plan::new(records, |_, _| Response::Success(50 * MS));
         plan.incidents = vec![(0, Incident::Pause(0)), (10 * SECOND, Incident::Resume(0))];
-        (plan.memory, plan.until) = (memory, 100 * SECOND);
+        plan.memory = memory;
+        plan.until = 100 * SECOND;
         let seen = Run::new(&plan).history.records;
         assert!(seen.iter().all(|it| it.succeeded_at.is_some()));
         let at = seen.last().unwrap().succeeded_at.unwrap();

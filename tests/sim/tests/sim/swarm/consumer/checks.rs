@@ -19,8 +19,10 @@ use crate::world::World;
 impl World {
     /// The built-in handler is called.
     pub(crate) fn begin_return(&mut self, call: &HandlerCall) -> Result<(), Finding> {
-        let (envelope, root) = (&call.envelope, RecordOrigin::of(&call.envelope));
-        let (life, skew) = (&envelope.life, self.widest_skew());
+        let envelope = &call.envelope;
+        let root = RecordOrigin::of(&call.envelope);
+        let life = &envelope.life;
+        let skew = self.widest_skew();
         let replay = life.replay.as_ref();
         let returned = Return {
             origin: envelope.origin.to_string(),
@@ -35,7 +37,11 @@ impl World {
         self.consumer.calls.insert(root, returned);
 
         let delay = self.plan.policy.delay_of(call.id.lane);
-        let report = (self.consumer.roots.get(&root)).map(|it| &self.consumer.reports[*it]);
+        let report = self
+            .consumer
+            .roots
+            .get(&root)
+            .map(|it| &self.consumer.reports[*it]);
         if let Some(report) = report.filter(|_| delay.is_some() && life.attempt > 0)
             && let wait = report.retry_after.max(self.plan.policy.schedule.delays[0])
             && self.now + skew < report.at + wait
@@ -70,13 +76,16 @@ impl World {
             .iter()
             .filter(|it| it.fate == Fate::Dropped);
         let dropped: Vec<_> = dropped.map(|it| it.root).collect();
-        (dropped.into_iter()).try_for_each(|root| self.check_failure(root, None))
+        dropped
+            .into_iter()
+            .try_for_each(|root| self.check_failure(root, None))
     }
 
     fn check_return(&mut self, root: RecordOrigin, record: Record) -> Result<(), Finding> {
         let index = message_in(&record.headers)?;
         let message = &self.consumer.messages[index];
-        let (original, headers) = (&message.record, &record.headers);
+        let original = &message.record;
+        let headers = &record.headers;
         let is_faithful = (&record.key, &record.value) == (&original.key, &original.value)
             && lineage::foreign(headers)
                 .filter(|it| it.name.as_str() != STAMP)
@@ -119,7 +128,8 @@ impl World {
         root: RecordOrigin,
         written: Option<(Topic, &[Header])>,
     ) -> Result<(), Finding> {
-        let (skew, consumer) = (self.widest_skew(), &mut self.consumer);
+        let skew = self.widest_skew();
+        let consumer = &mut self.consumer;
         let Some(&index) = consumer.roots.get(&root) else {
             return Ok(());
         };

@@ -136,7 +136,8 @@ impl Consumer {
 impl World {
     /// The consumer fails on a new record.
     pub(crate) fn fail_first(&mut self, mut record: Record) {
-        let (random, index) = (&mut self.random, self.consumer.messages.len());
+        let random = &mut self.random;
+        let index = self.consumer.messages.len();
         set_header(&mut record, MESSAGE, index.to_string());
         let is_unique = random.chance(85);
         if is_unique {
@@ -180,7 +181,9 @@ impl World {
     fn report_failure(&mut self, index: usize, record: Record, after: Option<Return>) {
         let consumer = &mut self.consumer;
         let message = &mut consumer.messages[index];
-        let quirk = (message.quirk).and_then(|(at, it)| (at == message.returns).then_some(it));
+        let quirk = message
+            .quirk
+            .and_then(|(at, it)| (at == message.returns).then_some(it));
         let topic = after.as_ref().map(|_| topic_name(Topic::Output));
         let origin = Origin {
             topic: TopicName::new(topic.as_deref().unwrap_or(EVENTS)),
@@ -224,9 +227,13 @@ impl World {
     }
 
     fn publish(&mut self, report: Report, failure: Record) {
-        let (index, copies) = (self.consumer.reports.len(), 1 + report.duplicates);
-        self.reached
-            .extend((report.is_invalid).then_some(Situation::Swarm("invalid failure")));
+        let index = self.consumer.reports.len();
+        let copies = 1 + report.duplicates;
+        self.reached.extend(
+            report
+                .is_invalid
+                .then_some(Situation::Swarm("invalid failure")),
+        );
         self.log_line(format_args!("the consumer reports {report:?}"));
         self.consumer.reports.push(report);
         for _ in 0..copies {

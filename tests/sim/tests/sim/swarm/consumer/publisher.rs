@@ -50,8 +50,10 @@ impl Publisher {
             Self::Plain | Self::PlainWithoutToken => return record,
             Self::Karafka | Self::KarafkaWithoutToken => ("source_", "attempts", "consumer_group"),
             Self::ShareGroup => {
-                (record.key, record.value) = (None, None);
-                (record.headers, record.unnamed_headers) = (Vec::new(), 0);
+                record.key = None;
+                record.value = None;
+                record.headers = Vec::new();
+                record.unnamed_headers = 0;
                 ("__dlq.errors.", "delivery.count", "group")
             }
         };

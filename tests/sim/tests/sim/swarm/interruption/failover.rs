@@ -33,7 +33,8 @@ pub(super) fn plan(mirror: &Mirror, new: &mut World) -> (State, Offsets) {
     for (root, it) in &mirror.source {
         new.cluster.append_plain(root.place, it.record.clone());
     }
-    let (policy, now) = (new.plan.policy.clone(), new.wall(0));
+    let policy = new.plan.policy.clone();
+    let now = new.wall(0);
     let tasks = 0..new.plan.partitions;
     let plans: Vec<_> = tasks.map(|it| plan_task(mirror, new, it)).collect();
     let mut state = State(mirror.state.0.clone());
@@ -106,7 +107,8 @@ pub(super) fn plan(mirror: &Mirror, new: &mut World) -> (State, Offsets) {
 }
 
 fn plan_task(mirror: &Mirror, new: &World, task: i32) -> TaskPlan {
-    let (policy, place) = (&new.plan.policy, TopicPartition::lane(Lane::Source, task));
+    let policy = &new.plan.policy;
+    let place = TopicPartition::lane(Lane::Source, task);
     let has_versions = policy.order.is_guarded() && !policy.order.uses_offsets();
     let records = mirror.source.iter().filter(|(root, _)| root.place == place);
     let records = records.map(|(root, it)| {

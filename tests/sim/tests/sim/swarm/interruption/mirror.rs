@@ -47,7 +47,8 @@ pub(super) struct Mirrored {
 impl Mirror {
     pub(super) fn of(old: &World) -> Self {
         let mut random = Random::new(old.plan.seed ^ 0x3177_0e02);
-        let (mut mirror, mut reached) = (Self::default(), Vec::new());
+        let mut mirror = Self::default();
+        let mut reached = Vec::new();
         for partition in 0..old.plan.partitions {
             let mut copy = |topic| {
                 let mut records = committed(old, topic, partition);
@@ -104,7 +105,8 @@ impl Mirror {
 
     /// Checks every mirrored record against both phases. The second has given each repeat a fate.
     pub(super) fn check(&self, old: &World, new: &World) -> Result<(), Finding> {
-        let (policy, order) = (&new.plan.policy, &new.plan.policy.order);
+        let policy = &new.plan.policy;
+        let order = &new.plan.policy.order;
         let before = old.checker.journal(&old.cluster);
         let after = new.checker.journal(&new.cluster);
         let has_output = |it: &Mirrored| self.outputs.contains_key(&it.origin);
@@ -135,9 +137,14 @@ impl Mirror {
                 (at == root || order.is_guarded() && is_of_key(at, other) && !is_older(other))
                     && fates(&after, *at).any(|fate| *fate != Fate::Dropped)
             });
-            let mut of_key = (self.source.iter()).filter(|(at, it)| is_of_key(at, &it.record));
+            let mut of_key = self
+                .source
+                .iter()
+                .filter(|(at, it)| is_of_key(at, &it.record));
             let is_superseded = order.is_guarded()
-                && (of_key.clone()).any(|(_, other)| has_output(other) && !is_older(&other.record));
+                && of_key
+                    .clone()
+                    .any(|(_, other)| has_output(other) && !is_older(&other.record));
             let has_result = has_output(it) || self.failed.contains(origin);
             let first = self.first_version(policy, root.place.partition, key.as_deref());
             let is_early = version_of(record).is_some_and(|version| Some(version) < first);
@@ -146,7 +153,8 @@ impl Mirror {
                 || is_passed_on
                 || Exemption::SupersededOnMirror.covers(is_superseded || is_early || is_duplicate))
             {
-                let (was, is) = (fates(&before, *origin).last(), fates(&after, *root).last());
+                let was = fates(&before, *origin).last();
+                let is = fates(&after, *root).last();
                 let detail = format!("{root:?} was {was:?} as {origin:?}, and is {is:?}");
                 return found("lost in failover", detail);
             }

@@ -85,7 +85,8 @@ pub(crate) fn run(
 
 /// Commits the state and the offsets that the second phase begins with.
 fn start(old: &World, new: &mut World, state: State, offsets: Offsets) -> Result<(), End> {
-    let (topic, timestamp) = (Topic::State, new.wall(0));
+    let topic = Topic::State;
+    let timestamp = new.wall(0);
     let writes = state.0.into_iter().map(|(partition, key, value)| {
         let record = Record {
             offset: Offset(0),
@@ -112,7 +113,8 @@ fn grown_state(old: &World, new: &World) -> Result<State, Finding> {
     }
     // These refer to cases and to records in tiers.
     state.retain(|_, it| !matches!(it, StateEntry::Blockers { .. } | StateEntry::Withdrawn(..)));
-    let (snapshot, policy) = (state.snapshot(), &new.plan.policy);
+    let snapshot = state.snapshot();
+    let policy = &new.plan.policy;
     let partitions = NonZeroU32::new(new.plan.partitions as u32).unwrap();
     let layout = Layout {
         partitioner: new.plan.partitioner().expect("keys are placed"),
@@ -159,7 +161,8 @@ fn check_versions_moved(before: &State, after: &State, plan: &Plan) -> Result<()
 }
 
 fn committed(world: &World, topic: Topic, partition: i32) -> Vec<Record> {
-    let (cluster, place) = (&world.cluster, TopicPartition { topic, partition });
+    let cluster = &world.cluster;
+    let place = TopicPartition { topic, partition };
     let start = cluster.log(place).start();
     cluster.read(place, start, usize::MAX, Isolation::Committed)
 }

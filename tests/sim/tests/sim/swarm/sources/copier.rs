@@ -77,7 +77,12 @@ struct Transaction {
 impl Sources {
     pub(super) fn run_copiers(&mut self, world: &mut World) -> Result<(), Finding> {
         let timeout = world.plan.policy.flow.transaction_timeout;
-        if (self.copiers.open.as_ref()).is_some_and(|it| world.now > it.begun + timeout) {
+        if self
+            .copiers
+            .open
+            .as_ref()
+            .is_some_and(|it| world.now > it.begun + timeout)
+        {
             self.fence(world)?;
         }
         for slot in 0..world.slots.len() {
@@ -93,7 +98,8 @@ impl Sources {
             if worker.machine.is_none() || !is_owner {
                 continue;
             }
-            let (life, epoch) = (worker.life, self.copiers.epoch);
+            let life = worker.life;
+            let epoch = self.copiers.epoch;
             let is_updated = world.faults != Faults::Strike || self.random.chance(10);
             let list = self.topics.lists.of(slot, is_updated).clone();
             let is_same = |it: &Process| (it.life, it.epoch) == (life, epoch) && it.list == list;
@@ -118,7 +124,8 @@ impl Sources {
 
     fn start(&mut self, world: &mut World, life: u32, list: TopicList) -> Result<Process, Finding> {
         self.fence(world)?;
-        let (policy, progress) = (&world.plan.policy, progress(world));
+        let policy = &world.plan.policy;
+        let progress = progress(world);
         let mut sources = policy.sources.clone().expect("the plan has sources");
         Arc::make_mut(&mut sources).list = list.clone();
         let settings = CopierSettings {
@@ -132,7 +139,10 @@ impl Sources {
             recommit: policy.flow.recommit,
             list_bytes: LIST_BYTES,
         };
-        let mark = (self.topics.offsets).get(&(policy.source.clone(), LIST_PARTITION));
+        let mark = self
+            .topics
+            .offsets
+            .get(&(policy.source.clone(), LIST_PARTITION));
         let mark = mark.map(|it| match world.bug {
             Some(Bug::ListChangeMissed) => complete_list_mark(&list, |_| true),
             Some(_) | None => it.metadata.clone(),
@@ -176,7 +186,9 @@ impl Sources {
 
     fn begin(&mut self, process: &mut Process, world: &mut World) {
         let now = Monotonic::from_start(world.now);
-        let (mut writes, mut origins, mut refused) = (Vec::new(), Vec::new(), Vec::new());
+        let mut writes = Vec::new();
+        let mut origins = Vec::new();
+        let mut refused = Vec::new();
         for (origin, source) in process.fetch(&self.topics, world.now, &mut self.random) {
             let Some(source) = source else {
                 process.copier.passed(&origin, now);
@@ -216,7 +228,10 @@ impl Sources {
                 serial: world.cluster.begin_foreign(writes),
                 begun: world.now,
                 start: process.start.take(),
-                topics: (origins.iter().map(|it| process.adopted[&it.topic])).collect(),
+                topics: origins
+                    .iter()
+                    .map(|it| process.adopted[&it.topic])
+                    .collect(),
                 origins,
                 refused,
                 offsets,
@@ -274,7 +289,8 @@ impl Process {
         let now = Monotonic::from_start(world.now);
         let matching = topics.on(&self.list);
         let listed = matching.iter().map(|(_, it)| {
-            let (id, partitions) = (Some(it.id), it.logs.len());
+            let id = Some(it.id);
+            let partitions = it.logs.len();
             (it.name.clone(), Listed { id, partitions })
         });
         let listed = listed.collect();
@@ -409,10 +425,10 @@ fn copy_of_failure(
 
 fn copy_of(source: &SourceRecord, origin: &Origin, form: Option<Form>, now: Timestamp) -> Record {
     let record = &source.record;
-    let not_copied = (form
+    let not_copied = form
         .filter(|it| *it != Form::Alone)
-        .map(|_| Reason::TooLarge))
-    .or((record.unnamed_headers > 0).then_some(Reason::BadHeaderName));
+        .map(|_| Reason::TooLarge)
+        .or((record.unnamed_headers > 0).then_some(Reason::BadHeaderName));
     let copied = Copied {
         origin: origin.clone(),
         timestamp: record.timestamp,

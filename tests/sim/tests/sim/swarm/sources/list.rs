@@ -52,12 +52,17 @@ impl Lists {
         if is_updated {
             self.by_slot.remove(&slot);
         }
-        (self.by_slot.entry(slot)).or_insert_with(|| self.current.clone())
+        self.by_slot
+            .entry(slot)
+            .or_insert_with(|| self.current.clone())
     }
 
     /// Whether a topic without offsets loses its records to `start`, if a copier finds it at once.
     pub(super) fn skips(&self, topic: &TopicName) -> bool {
-        let is_older = (self.committed.as_ref()).is_none_or(|it| !it.contains(topic.as_str()));
+        let is_older = self
+            .committed
+            .as_ref()
+            .is_none_or(|it| !it.contains(topic.as_str()));
         self.starts_at_end && is_older
     }
 }

@@ -113,7 +113,10 @@ impl World {
         if matches!(self.plan.policy.order.key, OrderKey::Value(_)) {
             value_keys::move_key(&mut record, is_too_large, random);
         }
-        if (sources.topics).append(topic, (key, record, report), is_too_large, random) {
+        if sources
+            .topics
+            .append(topic, (key, record, report), is_too_large, random)
+        {
             self.reached.insert(Situation::Swarm("origin reused"));
         }
         self.counts.records += 1;

@@ -114,7 +114,7 @@ impl Topics {
     }
 
     pub(super) fn live(&self) -> impl Iterator<Item = (usize, &Topic)> {
-        (self.all.iter().enumerate()).filter(|(_, it)| !it.is_deleted)
+        self.all.iter().enumerate().filter(|(_, it)| !it.is_deleted)
     }
 
     pub(super) fn on(&self, list: &TopicList) -> Vec<(usize, &Topic)> {
@@ -331,7 +331,8 @@ impl Topics {
         if source.report.is_some() {
             return Ok(source.report);
         }
-        let (record, serial) = (&source.record, source.serial);
+        let record = &source.record;
+        let serial = source.serial;
         let is_whole = !source.is_too_large && record.unnamed_headers == 0;
         let own = copy.headers.len() - lineage::foreign(&copy.headers).count();
         let is_faithful = copy.key == record.key

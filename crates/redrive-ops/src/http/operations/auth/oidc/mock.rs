@@ -73,10 +73,8 @@ impl Key {
     }
 
     pub(super) fn new_ec() -> Self {
-        let (curve, random) = (
-            &signature::ECDSA_P256_SHA256_FIXED_SIGNING,
-            SystemRandom::new(),
-        );
+        let curve = &signature::ECDSA_P256_SHA256_FIXED_SIGNING;
+        let random = SystemRandom::new();
         let key = EcdsaKeyPair::generate_pkcs8(curve, &random).unwrap();
         Self::Ec(Box::new(
             EcdsaKeyPair::from_pkcs8(curve, key.as_ref(), &random).unwrap(),

@@ -162,7 +162,8 @@ fn an_invalid_token_gets_401_from_every_route_that_needs_a_role() {
     let claims = port.claims(json!({}));
     let secret = hmac::Key::new(hmac::HMAC_SHA256, Key::rsa().public());
     let with_public_key = |message: &[u8]| hmac::sign(&secret, message).as_ref().to_vec();
-    let (valid, other) = (port.token(json!({})), port.token(json!({ "sub": "u-2" })));
+    let valid = port.token(json!({}));
+    let other = port.token(json!({ "sub": "u-2" }));
     let swapped = [
         valid.rsplit_once('.').unwrap().0,
         other.rsplit_once('.').unwrap().1,
@@ -208,10 +209,8 @@ fn an_invalid_token_gets_401_from_every_route_that_needs_a_role() {
 #[test]
 fn every_route_needs_a_token_with_a_role_even_on_loopback() {
     let port = Port::open("");
-    let (admin, guest) = (
-        port.token(json!({})),
-        port.token(json!({ "realm": { "roles": "guest" } })),
-    );
+    let admin = port.token(json!({}));
+    let guest = port.token(json!({ "realm": { "roles": "guest" } }));
     let plain = [
         ("x-forwarded-email", "ada@shop.example"),
         ("x-forwarded-groups", "sre"),
@@ -269,11 +268,10 @@ fn a_token_that_a_proxy_adds_does_not_admit_a_cross_site_request() {
 
 #[test]
 fn new_keys_are_fetched_at_a_limited_rate_and_withdrawn_keys_expire() {
-    let (port, next) = (Port::open(""), Key::new_ec());
-    let (old, new) = (
-        port.token(json!({})),
-        next.sign("next", &port.claims(json!({}))),
-    );
+    let port = Port::open("");
+    let next = Key::new_ec();
+    let old = port.token(json!({}));
+    let new = next.sign("next", &port.claims(json!({})));
     assert_eq!(port.session(&old).0, 200);
     port.issuer().keys.push(next.jwk("next"));
     assert_eq!(port.session(&new).0, 401);
