@@ -391,7 +391,7 @@ impl Deferral {
         &mut self,
         tenant: &Tenant,
         budget: LoadBudget,
-        end: Offset,
+        mut end: Offset,
         offsets: &mut Vec<Offset>,
     ) {
         let max_bytes = self.share_of(budget.bytes);
@@ -405,7 +405,6 @@ impl Deferral {
             .to_revisit
             .extend(std::mem::take(&mut backlog.passed_over));
         let start = offsets.len();
-        let mut end = end;
         let most = start + wanted - backlog.loaded.len();
         while offsets.len() < most
             && let Some(offset) = self.next_unpicked(tenant, end)
