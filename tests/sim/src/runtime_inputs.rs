@@ -45,9 +45,11 @@ pub fn add(mut plan: Plan) -> Plan {
 }
 
 impl Plan {
-    /// Whether the filter excludes a record. The checks of the guards expect every version.
+    /// Whether the filter excludes a record. The checks of the guards expect every version, and the
+    /// offset of a copy differs between compared runs.
     pub fn excludes(&self, topic: Topic, offset: i64) -> bool {
         self.features.runtime_inputs
+            && !(self.is_calm() && self.policy.sources.is_some())
             && !self.policy.order.is_guarded()
             && topic == Topic::Source
             && offset % 5 == 2

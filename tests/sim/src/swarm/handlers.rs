@@ -75,8 +75,10 @@ impl Plan {
         let max_open = self.partitions as u32 + *random.pick(&[0, 1, 4, 10, 1_000]);
         policy.jobs = Some(JobLimits { max_open });
         policy.batch = None;
-        // An endless job and the slot of a lost record last this long.
-        policy.deadline = policy.deadline.min(Duration::from_secs(200));
+        if !self.is_calm() {
+            // An endless job and the slot of a lost record last this long.
+            policy.deadline = policy.deadline.min(Duration::from_secs(200));
+        }
         plan.redraw_update();
         Some(plan)
     }

@@ -5,6 +5,7 @@
 //! and expiry, so that short runs reach every limit.
 
 pub mod actions;
+pub mod burst;
 pub mod handlers;
 pub mod interruption;
 pub mod sources;
@@ -22,6 +23,7 @@ use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 
 use self::actions::Action;
+use self::burst::Burst;
 use self::tenants::Tenants;
 use super::out_of_order::{CommitOrders, SlowCalls};
 use super::plan::{Fault, Plan, Update};
@@ -46,6 +48,7 @@ pub struct Swarm {
     pub forgets: bool,
     pub tenants: Option<Tenants>,
     pub actions: Vec<(Duration, Action)>,
+    pub burst: Option<Burst>,
     /// Places the keys if the source grows. Otherwise each partition has keys of its own.
     pub partitioner: Option<Partitioner>,
     pub starts_at: Duration,
@@ -74,6 +77,7 @@ pub fn add(mut plan: Plan) -> Plan {
         forgets: false,
         tenants: None,
         actions: Vec::new(),
+        burst: None,
         partitioner: None,
         starts_at: Duration::ZERO,
     };

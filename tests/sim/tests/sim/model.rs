@@ -119,6 +119,54 @@ impl Journal {
         lines.into_values()
     }
 
+    /// Names the records of a run with `sources` as another run does, whose copier has placed them
+    /// at other positions. Leaves out those without a key, and the keys that have other records there.
+    pub(crate) fn at_positions_of(&self, other: &Self, order: &OrderPolicy) -> Self {
+        let key = |line: &Line<'_>| order_key(order, line[0].1);
+        let lines: BTreeMap<_, _> = other.lines(order).map(|line| (key(&line), line)).collect();
+        let mut positions = BTreeMap::new();
+        for line in self.lines(order) {
+            if let Some(same) = lines
+                .get(&key(&line))
+                .filter(|same| same.len() == line.len())
+            {
+                positions.extend(line.iter().zip(same).map(|(own, same)| (own.0, same.0)));
+            }
+        }
+        fn moved<T: Clone>(
+            values: &BTreeMap<RecordOrigin, T>,
+            positions: &BTreeMap<RecordOrigin, RecordOrigin>,
+        ) -> BTreeMap<RecordOrigin, T> {
+            values
+                .iter()
+                .filter_map(|(root, value)| Some((*positions.get(root)?, value.clone())))
+                .collect()
+        }
+        let call = |call: &Call| {
+            Some(Call {
+                root: *positions.get(&call.root)?,
+                ..*call
+            })
+        };
+        let ending = |ending: &Ending| {
+            Some(Ending {
+                root: *positions.get(&ending.root)?,
+                call: None,
+                ..ending.clone()
+            })
+        };
+        Self {
+            records: moved(&self.records, &positions),
+            calls: self.calls.iter().filter_map(call).collect(),
+            endings: self.endings.iter().filter_map(ending).collect(),
+            put_aside: moved(&self.put_aside, &positions),
+            held: moved(&self.held, &positions),
+            held_beyond_limit: self.held_beyond_limit.clone(),
+            last_opened: self.last_opened,
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn endings_of(&self, line: &Line<'_>) -> Vec<&Ending> {
         let is_in = |it: &&Ending| {
             line.binary_search_by_key(&it.root, |(root, _)| *root)

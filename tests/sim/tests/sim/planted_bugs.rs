@@ -5,6 +5,7 @@ use redrive_core::worker::event::{Target, Write};
 use redrive_core::worker::invariant::InvariantId::{
     self, R1, R2, R3, R4, R5, R6, R7, R8, R9, R10, R11, R12, R13, R14, R15,
 };
+use redrive_sim::swarm::burst::Burst;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Bug {
@@ -194,6 +195,10 @@ pub(crate) enum Bug {
     CopyOffsetsOutside,
     /// The copier does not wait for the tasks.
     LeadUnbounded,
+    /// The copier stops before a task has read enough of a hot key to defer it.
+    LeadBelowReadAhead,
+    /// Beside this burst, the source topics do not take turns.
+    TopicsMerged(Burst),
     /// The copier takes an older topic that a changed list takes in for a new one.
     ListChangeMissed,
     /// A new owner restores no records of returns.
@@ -274,7 +279,7 @@ impl Bug {
     ];
 
     /// The bugs that need a swarm seed, each with the check that must fail.
-    pub(crate) const IN_SWARM: [(Self, &'static str); 28] = [
+    pub(crate) const IN_SWARM: [(Self, &'static str); 31] = [
         (Self::DeferralNotWritten, "R1"),
         (Self::DeferralNotRemoved, "R1"),
         (Self::DeferredKeysForgotten, "R9"),
@@ -303,6 +308,9 @@ impl Bug {
         (Self::ReturnsForgotten, "history"),
         (Self::MaxOpenNotDivided, "max-open"),
         (Self::ListChangeMissed, "copied once"),
+        (Self::LeadBelowReadAhead, "isolation"),
+        (Self::TopicsMerged(Burst::Import), "isolation"),
+        (Self::TopicsMerged(Burst::Hanging), "isolation"),
     ];
 
     /// The first seed of the range that can reveal the bug.

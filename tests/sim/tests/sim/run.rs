@@ -18,6 +18,7 @@ use super::exemption::Uses;
 use super::model::{Finding, Journal};
 use super::plan::Plan;
 use super::planted_bugs::Bug;
+use super::swarm::sources::burst;
 use super::swarm::{comparison, interruption};
 use super::world::{LagUnit, World};
 
@@ -55,6 +56,16 @@ pub(crate) struct Failure {
     pub(crate) kind: FailureKind,
     pub(crate) detail: String,
     pub(crate) trace: String,
+}
+
+impl Failure {
+    /// Says which of a seed's runs has failed.
+    pub(crate) fn named(self, run: &str) -> Self {
+        Self {
+            detail: format!("{run}: {}", self.detail),
+            ..self
+        }
+    }
 }
 
 impl fmt::Display for Failure {
@@ -101,6 +112,18 @@ pub(crate) struct Passed {
     pub(crate) trace: String,
 }
 
+impl Passed {
+    /// The failure of a later check of this run.
+    pub(crate) fn failure(&self, seed: u64, finding: Finding) -> Failure {
+        Failure {
+            seed,
+            kind: FailureKind::Wrong(finding.check),
+            detail: finding.detail,
+            trace: self.trace.clone(),
+        }
+    }
+}
+
 /// Runs one seed. `lines` is how much of its trace a failure shows.
 pub(crate) fn run(seed: u64, bug: Option<Bug>, lines: Option<usize>) -> Result<Passed, Failure> {
     let plan = Plan::new(seed);
@@ -120,12 +143,13 @@ pub(crate) fn run(seed: u64, bug: Option<Bug>, lines: Option<usize>) -> Result<P
         ("jobs", jobs),
     ] {
         let Some(plan) = other else { continue };
-        let named = |failure: Failure| Failure {
-            detail: format!("with {name}: {}", failure.detail),
-            ..failure
-        };
+        let named = |failure: Failure| failure.named(&format!("with {name}"));
         let interrupted = interrupt(&plan, bug, lines);
-        let whole = drive_plan(plan.clone(), bug, lines).map_err(named)?;
+        let mut whole = drive_plan(plan.clone(), bug, lines).map_err(named)?;
+        if plan.is_calm() && plan.policy.consumer.is_none() {
+            comparison::check(&plan, &mut whole, bug, lines).map_err(named)?;
+            burst::check(&plan, &mut whole, bug, lines).map_err(named)?;
+        }
         if name == "jobs" {
             comparison::check_beside_jobs(&plan, &whole, &passed.journal).map_err(named)?;
         }

@@ -8,14 +8,17 @@ use redrive_core::failure::class::Class;
 use redrive_core::failure::outcome::{Cause, Failure, Outcome, Output, OutputName};
 use redrive_core::record::position::Offset;
 use redrive_core::record::{Header, HeaderName, Record};
+use redrive_core::state::guard::fingerprint;
 use redrive_core::time::Timestamp;
 use redrive_core::worker::event::HandlerCall;
+use redrive_sim::swarm::burst::Burst;
 
-use super::lineage::RecordOrigin;
+use super::lineage::{self, RecordOrigin};
 use super::out_of_order::HOT_KEY;
 use super::plan::{EVENT_ID, OPERATION_ID, Plan};
 use super::random::{Random, mix};
 use super::slot::true_millis;
+use super::swarm::sources::burst::is_in_burst;
 use super::swarm::tenants::tenant_in;
 use super::versions;
 
@@ -134,6 +137,26 @@ pub(crate) fn temper(seed: u64, source: RecordOrigin, salt: u64) -> u64 {
     mix(seed ^ mix(source.place.partition as u64 ^ mix(source.offset as u64 ^ (salt << 48))))
 }
 
+/// Tells a source record from the others wherever it is copied to.
+pub(crate) fn identity(headers: &[Header], written: Timestamp) -> u64 {
+    lineage::foreign(headers).fold(written.as_millis() as u64, |hash, header| {
+        mix(hash ^ fingerprint(header.value.as_deref()))
+    })
+}
+
+/// Like [`temper`], and the same in all compared runs of a calm plan.
+pub(crate) fn calm_temper(
+    plan: &Plan,
+    source: RecordOrigin,
+    (headers, written): (&[Header], Timestamp),
+    salt: u64,
+) -> u64 {
+    match plan.policy.sources {
+        Some(_) => mix(plan.seed ^ identity(headers, written) ^ (salt << 48)),
+        None => temper(plan.seed, source, salt),
+    }
+}
+
 /// The current health of the handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HandlerHealth {
@@ -207,7 +230,7 @@ pub(crate) fn answer(
         };
         return (failed(outage.cause.clone(), outage.retry_after), takes);
     }
-    if !may_fail(plan, source) {
+    if !may_fail(plan, temper(plan.seed, source, 7)) {
         return (done(plan, source, delivery), quick);
     }
     let attempt = delivery.attempt;
@@ -260,9 +283,9 @@ pub(crate) fn answer(
     (outcome, quick)
 }
 
-fn may_fail(plan: &Plan, source: RecordOrigin) -> bool {
+fn may_fail(plan: &Plan, draw: u64) -> bool {
     let percent = plan.swarm.as_ref().map_or(100, |it| it.failing);
-    temper(plan.seed, source, 7) % 100 < percent
+    draw % 100 < percent
 }
 
 /// How an attempt fails in a calm plan, and its `Retry-After`. A tenant's outage fails the first
@@ -273,6 +296,11 @@ pub(crate) fn planned_failure(
     (headers, written): (&[Header], Timestamp),
     attempt: u32,
 ) -> Option<(Cause, Option<Duration>)> {
+    if is_in_burst(headers) {
+        return (plan.burst() == Some(Burst::Hanging) && attempt == 1)
+            .then_some((Cause::TimedOut, None));
+    }
+    let draw = |salt| calm_temper(plan, source, (headers, written), salt);
     let written = Duration::from_millis(true_millis(written.as_millis(), 0) as u64);
     let outage = plan
         .tenants()
@@ -280,8 +308,8 @@ pub(crate) fn planned_failure(
     if let Some(outage) = outage.filter(|it| it.during.contains(&written)) {
         return (attempt == 1).then(|| (outage.cause.clone(), outage.retry_after));
     }
-    let status = match temper(plan.seed, source, 2) % 10 {
-        _ if !may_fail(plan, source) => return None,
+    let status = match draw(2) % 10 {
+        _ if !may_fail(plan, draw(7)) => return None,
         0 => 422,
         1 => 500,
         2..=6 if attempt == 1 => 500,

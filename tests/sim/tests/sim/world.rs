@@ -259,6 +259,7 @@ impl World {
                 self.schedule(at, Step::SourceRecord(place, Box::new(record)));
             }
         }
+        self.schedule_burst();
         for (at, partition, record) in self.plan.requests.clone() {
             self.schedule(
                 at,

@@ -106,8 +106,17 @@ impl SimEngine {
         {
             limits.max_open *= plan.partitions as u32;
         }
+        let mut given_options = options.clone();
+        if plan
+            .burst()
+            .is_some_and(|burst| bug == Some(Bug::TopicsMerged(burst)))
+        {
+            // No record names a tenant.
+            Arc::make_mut(&mut given).tenants = Some(Arc::default());
+            given_options.tenants = Some(Arc::default());
+        }
         Self {
-            engine: Interface::new(plan, given, options.clone(), writer, routing),
+            engine: Interface::new(plan, given, given_options, writer, routing),
             options,
             bug,
             policy,

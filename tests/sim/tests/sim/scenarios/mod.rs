@@ -96,6 +96,7 @@ fn empty_plan(policy: Policy, seed: u64, workers: usize, partitions: i32) -> Pla
             forgets: policy.order.forget_after.is_some(),
             tenants: None,
             actions: Vec::new(),
+            burst: None,
             partitioner: None,
             starts_at: Duration::ZERO,
         }),

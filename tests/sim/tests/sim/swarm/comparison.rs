@@ -22,7 +22,7 @@ use crate::lineage::RecordOrigin;
 use crate::model::{Fate, Finding, Journal, Line, found};
 use crate::plan::Plan;
 use crate::planted_bugs::Bug;
-use crate::run::{Failure, FailureKind, Passed, drive_plan};
+use crate::run::{Failure, Passed, drive_plan};
 use crate::source::planned_failure;
 use crate::versions::{rules, version_of};
 
@@ -97,10 +97,13 @@ pub(crate) fn check(
         let Some(other) = setting.removed_from(plan) else {
             continue;
         };
-        let without = drive_plan(other, bug, lines).map_err(|failure| Failure {
-            detail: format!("without {setting:?}: {}", failure.detail),
-            ..failure
-        })?;
+        let mut without = drive_plan(other, bug, lines)
+            .map_err(|failure| failure.named(&format!("without {setting:?}")))?;
+        if plan.policy.sources.is_some() {
+            without.journal = without
+                .journal
+                .at_positions_of(&passed.journal, &plan.policy.order);
+        }
         let mut checked = check_same_result(plan, &passed.journal, &without.journal);
         // A late rebalance delays the records of one run only.
         let first_arrival = plan.out_of_order.as_ref().map(|it| it.first_arrival);
@@ -108,17 +111,16 @@ pub(crate) fn check(
             Some(passed.journal.last_opened.max(without.journal.last_opened)) < first_arrival;
         if setting == Setting::Tenants
             && !Exemption::RunsNotComparable.covers(!is_settled)
-            && !Exemption::Saturated.covers(!is_below_saturation(plan))
+            && !Exemption::Saturated.covers(!is_below_saturation(plan) || !has_job_slots(plan))
         {
             passed.reached.insert(Situation::Swarm("isolation"));
             checked =
                 checked.and_then(|()| check_isolation(plan, &passed.journal, &without.journal));
         }
-        checked.map_err(|Finding { check, detail }| Failure {
-            seed: plan.seed,
-            kind: FailureKind::Wrong(check),
-            detail: format!("with and without {setting:?}: {detail}"),
-            trace: passed.trace.clone(),
+        checked.map_err(|finding| {
+            passed
+                .failure(plan.seed, finding)
+                .named(&format!("with and without {setting:?}"))
         })?;
     }
     Ok(())
@@ -139,36 +141,54 @@ pub(crate) fn check_beside_jobs(
     without: &Journal,
 ) -> Result<(), Failure> {
     let with = &passed.journal;
-    let has_slots = plan
-        .policy
-        .jobs
-        .is_some_and(|it| it.max_open as usize > with.records.len() * 3);
+
     let first_arrival = plan.out_of_order.as_ref().map(|it| it.first_arrival);
     let is_comparable = with.records == without.records && Some(with.last_opened) < first_arrival;
     if !plan.is_calm()
-        || Exemption::Saturated.covers(!has_slots || !is_unhindered(plan))
+        || Exemption::Saturated.covers(!is_unhindered(plan) || !has_job_slots(plan))
         || Exemption::RunsNotComparable.covers(!is_comparable)
     {
         return Ok(());
     }
+    check_first_calls(plan, with, without).map_err(|finding| passed.failure(plan.seed, finding))
+}
+
+/// The first record of each key is called about as early as in the other run.
+pub(crate) fn check_first_calls(
+    plan: &Plan,
+    with: &Journal,
+    without: &Journal,
+) -> Result<(), Finding> {
     for (root, _) in with.lines(&plan.policy.order).map(|line| line[0]) {
-        let called = |journal: &Journal| Some(journal.calls.iter().find(|it| it.root == root)?.at);
+        let called =
+            |journal: &Journal| Some(journal.calls.iter().find(|call| call.root == root)?.at);
         if let Some((at, usual)) = called(with).zip(called(without))
             && at > usual + MAX_DELAY
         {
-            return Err(Failure {
-                seed: plan.seed,
-                kind: FailureKind::Wrong("isolation"),
-                detail: format!("{root:?} is called at {at:?} and {usual:?}"),
-                trace: passed.trace.clone(),
-            });
+            return found(
+                "isolation",
+                format!("{root:?} is called at {at:?} and {usual:?}"),
+            );
         }
     }
     Ok(())
 }
 
 fn check_same_result(plan: &Plan, with: &Journal, without: &Journal) -> Result<(), Finding> {
-    assert!(with.records == without.records, "the sources differ");
+    let contents = |journal: &Journal| -> Vec<_> {
+        let records = journal.lines(&plan.policy.order).flatten();
+        records
+            .map(|(root, record)| {
+                (
+                    root,
+                    record.timestamp,
+                    record.key.clone(),
+                    record.value.clone(),
+                )
+            })
+            .collect()
+    };
+    assert!(contents(with) == contents(without), "the sources differ");
     let fate = |journal: &Journal, root: RecordOrigin| {
         let ending = journal.endings.iter().find(|it| it.root == root);
         ending.map(|it| it.fate.clone())
@@ -258,6 +278,14 @@ fn is_below_saturation(plan: &Plan) -> bool {
         && (!hangs || has_slots && !plan.features.routes)
 }
 
+/// Whether each task has a slot for every record.
+fn has_job_slots(plan: &Plan) -> bool {
+    let records = plan.records * plan.partitions as usize;
+    plan.policy
+        .jobs
+        .is_none_or(|jobs| jobs.max_open as usize > records * 3)
+}
+
 fn check_isolation(plan: &Plan, with: &Journal, without: &Journal) -> Result<(), Finding> {
     let troubled = troubled_tenants(plan, with);
     let first_calls = |journal: &Journal| -> BTreeMap<_, _> {
@@ -271,7 +299,9 @@ fn check_isolation(plan: &Plan, with: &Journal, without: &Journal) -> Result<(),
         let is_troubled = line
             .iter()
             .any(|(_, it)| troubled.contains(&tenant_in(&it.headers)));
-        let has_failure = line.iter().any(|(root, _)| with.failed.contains(root));
+        // A job waits in a tier as a retry does.
+        let has_failure =
+            plan.policy.jobs.is_some() || line.iter().any(|(root, _)| with.failed.contains(root));
         // Versions without room to be held pass through the first tier even without tenants. The
         // number of rounds depends on which of them finds room, and all higher versions wait.
         let is_contiguous = plan.policy.order.gap_timeout().is_some();

@@ -20,6 +20,7 @@ use crate::coverage::Situation;
 use crate::exemption::Exemption;
 use crate::lineage::{self, RecordOrigin};
 use crate::model::{Finding, found};
+use crate::random::Random;
 use crate::source;
 use crate::world::{WorkerStep, World};
 
@@ -185,6 +186,16 @@ impl World {
     /// `outcome` is the response to the request.
     fn accept(&mut self, call: &HandlerCall, outcome: &mut Outcome) -> Option<JobStatus> {
         let root = RecordOrigin::of(&call.envelope);
+        if self.plan.is_calm() {
+            // Its job must be the same in all compared runs.
+            let record = (&call.envelope.foreign[..], call.envelope.origin_timestamp);
+            self.random = Random::new(source::calm_temper(
+                &self.plan,
+                root,
+                record,
+                10 + u64::from(call.attempt),
+            ));
+        }
         let existing = self.service.open().find(|(_, it)| it.root == root);
         match outcome {
             Outcome::Failed(it) if it.cause == Cause::NotSent => return None,
@@ -221,7 +232,7 @@ impl World {
         let policy = &self.plan.policy;
         let index = self.service.jobs.len();
         let (lasts, retry_after) = match random.below(50) {
-            0 => (policy.deadline * 2, Some(policy.deadline / 5)),
+            0 if !self.plan.is_calm() => (policy.deadline * 2, Some(policy.deadline / 5)),
             1..=5 => (random.millis(0, 20_000), Some(random.millis(2_000, 30_000))),
             _ => (policy.schedule.delays[0] * random.below(5) as u32, None),
         };
@@ -233,7 +244,7 @@ impl World {
             posted_at: self.now,
             ends_at: self.now + lasts,
             retry_after,
-            outcome: self.random.chance(97).then_some(outcome),
+            outcome: (self.plan.is_calm() || self.random.chance(97)).then_some(outcome),
             is_stored: false,
             is_open: true,
         });

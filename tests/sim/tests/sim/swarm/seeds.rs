@@ -16,7 +16,7 @@ use crate::{SEEDS, number_from, pinned};
 
 const IN_GATE: u64 = 120;
 
-const SITUATIONS: [&str; 38] = [
+const SITUATIONS: [&str; 41] = [
     "deferred",
     "deferred at rest",
     "stored",
@@ -46,6 +46,9 @@ const SITUATIONS: [&str; 38] = [
     "copier held",
     "schema awaited",
     "topic backlogged",
+    "beside a hot key",
+    "beside an import",
+    "beside a hanging topic",
     "returned",
     "invalid failure",
     "second report",

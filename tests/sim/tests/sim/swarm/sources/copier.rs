@@ -17,6 +17,8 @@ use redrive_core::worker::copier::{
     LIST_PARTITION, Listed, PartitionFacts, Refusals, StoredOffset, complete_list_mark,
 };
 
+use redrive_sim::swarm::burst;
+
 use super::Sources;
 use super::topics::{SourceRecord, Start, Topics};
 use crate::cluster::TopicPartition;
@@ -27,7 +29,7 @@ use crate::model::{Finding, found};
 use crate::planted_bugs::Bug;
 use crate::random::Random;
 use crate::swarm::consumer::set_header;
-use crate::world::{Faults, World};
+use crate::world::World;
 
 /// The processes that share the copier's transactional id.
 #[derive(Default)]
@@ -100,7 +102,7 @@ impl Sources {
             }
             let life = worker.life;
             let epoch = self.copiers.epoch;
-            let is_updated = world.faults != Faults::Strike || self.random.chance(10);
+            let is_updated = !world.has_copier_faults() || self.random.chance(10);
             let list = self.topics.lists.of(slot, is_updated).clone();
             let is_same = |it: &Process| (it.life, it.epoch) == (life, epoch) && it.list == list;
             let mut process = match process.filter(is_same) {
@@ -134,6 +136,11 @@ impl Sources {
             partitions: (world.plan.partitions as u32).try_into().unwrap(),
             lead_records: match world.bug {
                 Some(Bug::LeadUnbounded) => u64::MAX,
+                Some(Bug::LeadBelowReadAhead)
+                    if world.plan.burst() == Some(burst::Burst::HotKey) =>
+                {
+                    8
+                }
                 Some(_) | None => lead_records(world),
             },
             recommit: policy.flow.recommit,
@@ -175,11 +182,11 @@ impl Sources {
             self.copiers.refusals.on_refused(&open.refused);
             return self.end(world, TxnEnd::Aborted).map(|()| false);
         }
-        match (world.faults, self.random.below(30)) {
-            (Faults::Strike, 0) => Ok(false),
-            (Faults::Strike, 1) => self.end(world, TxnEnd::Aborted).map(|()| false),
+        match (world.has_copier_faults(), self.random.below(30)) {
+            (true, 0) => Ok(false),
+            (true, 1) => self.end(world, TxnEnd::Aborted).map(|()| false),
             // The response is lost.
-            (Faults::Strike, 2) => self.end(world, TxnEnd::Committed).map(|()| false),
+            (true, 2) => self.end(world, TxnEnd::Committed).map(|()| false),
             _ => self.end(world, TxnEnd::Committed).map(|()| true),
         }
     }
@@ -388,6 +395,8 @@ impl Process {
 fn lead_records(world: &World) -> u64 {
     if world.script.is_some() {
         LEAD_RECORDS
+    } else if world.plan.is_calm() {
+        burst::LEAD_RECORDS
     } else {
         40
     }

@@ -3,6 +3,7 @@
 //! The checker knows only that lane, and names each record by its position there. The checks here
 //! tie each position to one source record.
 
+pub(crate) mod burst;
 mod copier;
 mod list;
 mod schemas;
@@ -13,15 +14,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use redrive_core::config::policy::OrderKey;
+use redrive_core::config::sources::Placement;
 use redrive_core::record::position::Origin;
 use redrive_core::record::{Header, HeaderName, Record};
 
 use self::copier::Copiers;
-use self::topics::Topics;
+use self::topics::{NAMES, Topics};
 use crate::coverage::Situation;
 use crate::held_records::count;
 use crate::plan::Plan;
 use crate::random::Random;
+use crate::source;
 use crate::world::{Faults, Step, World};
 
 /// What a producer may write to look like the copier or the engine.
@@ -46,8 +49,14 @@ pub(crate) struct Sources {
 impl Sources {
     pub(crate) fn new(plan: &Plan) -> Option<Box<Self>> {
         let mut random = Random::new(plan.seed ^ 0xc0_91e2 ^ plan.starts_at().as_micros() as u64);
+        let placement = plan.placement()?;
+        let topics = if plan.is_calm() {
+            Topics::all_listed(NAMES as i32 + 1, placement, &mut random)
+        } else {
+            Topics::new(placement, &mut random)
+        };
         Some(Box::new(Self {
-            topics: Topics::new(plan.placement()?, &mut random),
+            topics,
             copiers: Copiers::default(),
             is_running: false,
             random,
@@ -58,7 +67,7 @@ impl Sources {
     pub(crate) fn with_topics(count: i32, seed: u64) -> Box<Self> {
         let mut random = Random::new(seed);
         Box::new(Self {
-            topics: Topics::all_listed(count, &mut random),
+            topics: Topics::all_listed(count, Placement::Key, &mut random),
             copiers: Copiers::default(),
             is_running: false,
             random,
@@ -85,7 +94,20 @@ impl World {
     /// Writes a record to one of the source topics. A consumer's failure has the index of its report.
     pub(crate) fn write_to_sources(&mut self, record: Record, report: Option<usize>) {
         let sources = self.sources.as_mut().expect("the plan has sources");
-        let topic = sources.topics.pick(&mut sources.random);
+        if self.plan.is_calm() {
+            // Compared runs must have the same records, whatever their copiers have drawn.
+            let seed = self.plan.seed ^ source::identity(&record.headers, record.timestamp);
+            sources.random = Random::new(seed);
+            self.counters.1 = Random::new(!seed);
+        }
+        let topic = match self
+            .plan
+            .burst()
+            .filter(|_| burst::is_in_burst(&record.headers))
+        {
+            Some(burst) => burst::topic_of(burst),
+            None => sources.topics.pick(&mut sources.random),
+        };
         self.write_to_topic(topic, record, report);
     }
 
@@ -128,7 +150,7 @@ impl World {
     /// Gives each copier a turn, and now and then changes the source topics.
     pub(crate) fn copy(&mut self) {
         let mut sources = self.sources.take().expect("the plan has sources");
-        let has_faults = self.faults == Faults::Strike;
+        let has_faults = self.has_copier_faults();
         if has_faults && sources.random.chance(2) {
             let changed = sources.topics.change(self.now, &mut sources.random);
             self.note_sources(changed);
@@ -141,13 +163,18 @@ impl World {
         self.judge(checked);
         sources.is_running = has_faults || !sources.is_copied();
         if sources.is_running {
-            let wait = match self.script {
-                Some(_) => sources.random.millis(1, 5),
-                None => sources.random.millis(10, 300),
+            let wait = if self.plan.is_calm() {
+                sources.random.millis(1, 5)
+            } else {
+                sources.random.millis(10, 300)
             };
             self.after(wait, Step::Copy);
         }
         self.sources = Some(sources);
+    }
+
+    fn has_copier_faults(&self) -> bool {
+        self.faults == Faults::Strike && !self.plan.is_calm()
     }
 
     fn note_sources(&mut self, situation: &'static str) {

@@ -102,8 +102,8 @@ impl Topics {
         topics
     }
 
-    pub(super) fn all_listed(count: i32, random: &mut Random) -> Self {
-        let mut topics = Self::new(Placement::Key, random);
+    pub(super) fn all_listed(count: i32, placement: Placement, random: &mut Random) -> Self {
+        let mut topics = Self::new(placement, random);
         (topics.all.len() as i32..count).for_each(|number| topics.create(number, random));
         topics.lists.starts_at_end = false;
         topics.lists.current = TopicList {
@@ -246,6 +246,7 @@ impl Topics {
         if live.is_empty() || random.chance(30) {
             live = self.live().collect();
         }
+        live.retain(|(_, topic)| topic.number < NAMES as i32);
         match random.chance(self.hot) {
             true => live[0].0,
             false => random.pick(&live).0,
