@@ -81,8 +81,7 @@ impl Baseline {
     /// A worker that derives other values from the same topology would stop every task after an upgrade.
     fn assert_same_topology(self, pipeline: &str) {
         let config = self.config(pipeline);
-        let has_routes = !config.http.routes.is_empty();
-        let stored = StoredTopology::of(&config.pipeline, config.unwrap, has_routes);
+        let stored = StoredTopology::of(&config.pipeline, config.unwrap);
         // The type has no public reader, so this looks for the values in its `Debug` output.
         let current = format!("{stored:?}");
         let mut entries = self.topic(config.pipeline.state.name.as_str());
