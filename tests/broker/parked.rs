@@ -209,3 +209,43 @@ fn held_records_deleted_with_the_state_topic_are_counted_as_lost() {
             .is_some_and(|response| response.text.lines().any(counts))
     });
 }
+
+mod soak {
+    use redrive_testkit::process::status_kib;
+
+    use super::*;
+
+    #[test]
+    fn a_million_waiting_records_stay_within_the_memory_budget_and_hold_up_no_other_key() {
+        const BUDGET_MIB: u32 = 192;
+        const CHUNK: usize = 100_000;
+        let value = |number: usize| format!("{number:<500}");
+        let parking = with_a_retry("");
+        let text = format!("memory-budget = \"{BUDGET_MIB}MiB\"\n{}", parking.text);
+        let stop_within_budget = |process: Binary| {
+            let mib = |field| status_kib(process.id(), field).unwrap().expect(field) >> 10;
+            // The code of a debug build alone is larger than the budget's reserve.
+            let peak_mib = mib("VmHWM:") - mib("RssFile:");
+            println!("peak RSS {peak_mib} MiB with a budget of {BUDGET_MIB} MiB");
+            assert!(peak_mib <= BUDGET_MIB, "peak RSS {peak_mib} MiB");
+            assert_eq!(process.end().code(), Some(0));
+        };
+        for first in (0..10 * CHUNK).step_by(CHUNK) {
+            let values = Vec::from_iter((first..first + CHUNK).map(value));
+            send(&parking, "k", &values);
+        }
+        send(&parking, "other", &["continues"]);
+        let process = Binary::run(&text, 0);
+        for chunks in 1..=10 {
+            wait_for_source_offset(&parking, (chunks * CHUNK).try_into().unwrap());
+        }
+        assert_eq!(output_values(&parking, 1), ["continues"]);
+        stop_within_budget(process);
+
+        // The next process restores all of them, and the retry is due.
+        let process = Binary::run_with_clock_skew(&text, 0, AHEAD);
+        let outputs = output_values(&parking, 20_002);
+        assert!(outputs[2..20_002] == Vec::from_iter((0..20_000).map(value)));
+        stop_within_budget(process);
+    }
+}
