@@ -14,7 +14,7 @@ pub mod core {
         };
     }
     pub mod class {
-        pub use redrive_core::failure::class::{Class, Reason, ReasonName, UnknownWord};
+        pub use redrive_core::record::class::{Class, Reason, ReasonName, UnknownWord};
     }
     pub mod classify {
         pub use redrive_core::failure::classify::{
@@ -76,10 +76,10 @@ pub mod core {
         }
     }
     pub mod headers {
+        pub use redrive_core::ingest::{NoOperationId, ReplayRecord as Copied, from_source};
         pub use redrive_core::record::headers::{
-            BadControlHeader, LONGEST_DETAIL, LONGEST_ID, NoOperationId, PREFIX, Packed, Packer,
-            Payload, ReplayRecord as Copied, TierRecord as Waiting, cut_detail, foreign,
-            from_source, read_held, read_source_due_time as due_of,
+            BadControlHeader, LONGEST_DETAIL, LONGEST_ID, PREFIX, Packed, Packer, Payload,
+            TierRecord as Waiting, cut_detail, foreign, read_held, read_source_due_time as due_of,
             read_tier_record as read_waiting, salvage_envelope as lenient, stripped,
             with_replay_kind as with_errand,
         };
@@ -95,7 +95,7 @@ pub mod core {
         }
     }
     pub mod history {
-        pub use redrive_core::failure::history::{BadHistory, Entry, History, LONGEST};
+        pub use redrive_core::record::history::{BadHistory, Entry, History, LONGEST};
     }
     pub mod invariant {
         pub use redrive_core::worker::invariant::{Breach, InvariantId};
@@ -114,8 +114,9 @@ pub mod core {
     }
     pub mod outcome {
         pub use redrive_core::failure::outcome::{
-            Cause, Failure, Outcome, Output, OutputName, Verdict, VerifyResult as Finding,
+            Cause, Failure, Outcome, Output, OutputName, VerifyResult as Finding,
         };
+        pub use redrive_core::record::class::Verdict;
     }
     pub mod pointer {
         pub use redrive_core::record::pointer::{BadPointer, Notation, Pointer, Step};
@@ -131,11 +132,11 @@ pub mod core {
     }
     pub mod position {
         pub use redrive_core::record::position::{
-            BadCommitMark, BadOffsetRange, Epoch, InitialPartitionCount as Founding, LaneMark,
-            Offset, OffsetRange, Origin, Partition, ResumeState as Going, Sequence, TierIndex,
-            TopicId, TopicName, WriterId,
+            BadOffsetRange, Epoch, InitialPartitionCount as Founding, Offset, OffsetRange, Origin,
+            Partition, Sequence, TierIndex, TopicId, TopicName, WriterId,
         };
         pub use redrive_core::released::position::{CommitMark, Lane};
+        pub use redrive_core::state::commit_mark::{BadCommitMark, LaneMark, ResumeState as Going};
     }
     pub mod processor {
         pub use redrive_engine::released::{NotAccepted, Processor};
@@ -144,15 +145,15 @@ pub mod core {
         pub use redrive_core::record::{Header, HeaderName, Record};
     }
     pub mod replay {
-        pub use redrive_core::operator::replay::{
+        pub use redrive_core::record::replay::{
             Replay, ReplayId, ReplayKind as Errand, ReplayResult,
         };
     }
     pub mod route {
-        pub use redrive_core::failure::retry::{Next, Step, fits_in_place, hop, longest_wait};
         pub use redrive_core::released::policy::{
             after_attempt, after_execution, after_pending, most_attempts,
         };
+        pub use redrive_core::retry::{Next, Step, fits_in_place, hop, longest_wait};
     }
     pub mod rule {
         pub use redrive_core::failure::rule::{Condition, Rule, Stage};
@@ -180,7 +181,8 @@ pub mod core {
         };
     }
     pub mod trace {
-        pub use redrive_core::record::trace::{TRACEPARENT, TRACESTATE, TraceContext, pass_on};
+        pub use redrive_core::failure::outcome::pass_on_trace as pass_on;
+        pub use redrive_core::record::trace::{TRACEPARENT, TRACESTATE, TraceContext};
     }
 }
 

@@ -73,12 +73,12 @@
 pub use bytes::Bytes;
 #[doc(inline)]
 pub use redrive_core::{
-    failure::class::{Class, Reason, ReasonName},
     failure::outcome::{Cause, Failure, Outcome, Output, OutputName, VerifyResult},
-    operator::replay::ReplayId,
+    record::class::{Class, Reason, ReasonName},
     record::decoded::AsJson,
     record::envelope::{Envelope, RetryState},
     record::position::{Offset, Origin, Partition, TopicName},
+    record::replay::ReplayId,
     record::trace::TraceContext,
     record::{Header, HeaderName},
     released::event::{Delivery, DeliveryBuilder},

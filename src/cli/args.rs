@@ -13,7 +13,7 @@ use crate::cli::response;
 use crate::runtime::clock::Clock;
 use redrive_core::operator::control::{Command, is_name};
 use redrive_core::record::position::Partition;
-use redrive_core::record::redact::{Redacted, Redaction};
+use redrive_core::redact::{Redacted, Redaction};
 use redrive_ops::audit::{Actor, AuditLog};
 use redrive_ops::client::Clocks;
 use redrive_ops::control;

@@ -14,7 +14,7 @@ use crate::cli::file_flag::{FileFlag, quoted};
 use crate::cli::pipeline_of;
 use crate::runtime::clock::Clock;
 use redrive_core::operator::control::Decision;
-use redrive_core::record::redact::{Redaction, Redactor};
+use redrive_core::redact::{Redaction, Redactor};
 use redrive_core::text::count::counted;
 use redrive_ops::client::PipelineClient;
 use redrive_ops::control::{

@@ -16,7 +16,7 @@ use crate::cli::file_flag::FileFlag;
 use crate::cli::print_stderr;
 use crate::cli::table::{self, row};
 use redrive_core::record::position::Origin;
-use redrive_core::record::redact::Redaction;
+use redrive_core::redact::Redaction;
 use redrive_core::state::deferred::DEFERRED_LANE;
 use redrive_core::time::lasting;
 use redrive_ops::audit::AuditAction;

@@ -4,7 +4,7 @@ use crate::cli::file_flag::quoted;
 use crate::cli::table::escape_control;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::mask::MASKED;
-use redrive_core::record::redact::Redacted;
+use redrive_core::redact::Redacted;
 use redrive_ops::lag::tenants::{TenantReport, resume_arguments};
 
 pub(super) fn summary(tenant: &TenantReport) -> String {

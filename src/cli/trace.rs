@@ -19,7 +19,7 @@ use crate::cli::try_record::topic::reads;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::position::Origin;
-use redrive_core::record::redact::Redacted;
+use redrive_core::redact::Redacted;
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::details::TimelineEntry;
 use redrive_ops::dlq::filter::{parse_source_topic, time_of};

@@ -13,7 +13,7 @@ use crate::cli::context::json_line;
 use crate::cli::{pipeline_of, print_stderr};
 use crate::runtime::clock::Clock;
 use redrive_core::failure::outcome::{Cause, Outcome};
-use redrive_core::record::redact::{Redaction, Redactor};
+use redrive_core::redact::{Redaction, Redactor};
 use redrive_core::worker::data_warning::DataWarning;
 use redrive_ops::dlq::DlqError;
 use redrive_topology::config::PipelineConfig;

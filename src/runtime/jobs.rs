@@ -3,10 +3,9 @@
 use crate::runtime::error::{Ended, RunError};
 use redrive_codec::OutputEncoder;
 use redrive_core::config::policy::Policy;
-use redrive_core::failure::job::JobStatus;
-use redrive_core::failure::outcome::Failure;
+use redrive_core::failure::outcome::{self, Failure};
 use redrive_core::record::envelope::Envelope;
-use redrive_core::record::trace;
+use redrive_core::retry::job::JobStatus;
 
 /// Refuses a `max-open` that leaves a partition without a slot.
 pub(super) fn check_limit(policy: &Policy, partitions: usize) -> Result<(), RunError> {
@@ -29,7 +28,7 @@ pub(crate) fn finish(status: &mut JobStatus, encoder: Option<&OutputEncoder>, re
         JobStatus::Running { .. } => {}
         JobStatus::Ended(outcome) => {
             encoder.iter().for_each(|it| it.handled(outcome));
-            trace::pass_on(&record.foreign, outcome);
+            outcome::pass_on_trace(&record.foreign, outcome);
         }
         JobStatus::NoAnswer(failure) => scrub(failure),
         JobStatus::Lost { reason, detail } => {

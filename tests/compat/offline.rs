@@ -18,7 +18,8 @@ use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use redrive_core::record::position::{CommitMark, Offset};
+use redrive_core::record::position::Offset;
+use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::state::finished::{FinishedEntries, FinishedField};
 use redrive_testkit::compat::facts::{self, Facts, assert_kept};
 use redrive_testkit::compat::release::Release;

@@ -13,8 +13,8 @@ use redrive::core::position::Lane;
 use redrive::telemetry::event::{
     ExecutionEnded, ExecutionStarted, RecordsFetched, RecordsLost, Reported, TransactionEnded,
 };
-use redrive_core::failure::class::{Class, Reason};
-use redrive_core::failure::outcome::{Outcome, Verdict};
+use redrive_core::failure::outcome::Outcome;
+use redrive_core::record::class::{Class, Reason, Verdict};
 use redrive_core::record::position::{Offset, Partition, TierIndex};
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_core::worker::invariant::{Breach, InvariantId};

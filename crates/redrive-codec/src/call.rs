@@ -11,17 +11,17 @@ use crate::registry::Awaited;
 use crate::tenant::NameCheck;
 use crate::unwrap::Unwrapped;
 use crate::{Codec, filter};
-use redrive_core::failure::class::Class;
 use redrive_core::failure::outcome::{
     Cause, ENCODE_FAILED, Failure, Outcome, Output, OutputName, VerifyResult,
 };
 use redrive_core::record::Header;
+use redrive_core::record::class::Class;
 use redrive_core::record::decoded::AsJson;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::filter::DECODED_KEY;
 use redrive_core::record::mask::{Mask, Secrets};
 use redrive_core::record::position::Lane;
-use redrive_core::record::redact::Redactor;
+use redrive_core::redact::Redactor;
 use redrive_core::worker::event::HandlerCall;
 use redrive_topology::model::{Body, RootBytes};
 

@@ -8,8 +8,8 @@ use redrive_core::config::tenant::TENANT_HEADER;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::filter::{RecordPart, RecordView, ValueView};
 use redrive_core::record::mask::Mask;
-use redrive_core::record::redact::Redactor;
 use redrive_core::record::{Header, Record};
+use redrive_core::redact::Redactor;
 use redrive_core::worker::data_warning::{DataWarningKind, DataWarnings};
 use redrive_topology::config::PipelineConfig;
 

@@ -1,10 +1,15 @@
 //! The types, rules and stored formats that all of redrive shares. No clock, IO or threads.
+//!
+//! The modules depend one way. `docs/architecture.md` lists them in that order.
 
 pub mod config;
 pub mod failure;
+pub mod ingest;
 pub mod operator;
 pub mod record;
+pub mod redact;
 pub mod released;
+pub mod retry;
 pub mod state;
 pub mod text;
 pub mod time;

@@ -1,6 +1,5 @@
-//! What operators ask for: control requests, case changes and replays.
+//! What operators ask for: control requests and case changes.
 
 pub mod case;
 pub mod control;
-pub mod replay;
 pub mod wording;

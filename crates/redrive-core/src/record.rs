@@ -10,20 +10,24 @@ use crate::record::decoded::Decoding;
 use crate::record::position::Offset;
 use crate::time::Timestamp;
 
+pub(crate) mod case_id;
 pub mod cdc;
+pub mod class;
 pub mod completeness;
 pub mod content_id;
 pub mod decoded;
 pub mod envelope;
 pub mod filter;
 pub mod headers;
+pub mod history;
 pub mod mask;
 pub mod pointer;
 pub mod position;
-pub mod redact;
+pub mod replay;
 pub mod source_key;
 pub mod trace;
 pub mod unique_id;
+pub(crate) mod version;
 
 /// A header name. Always UTF-8, because the Kafka client supports nothing else. Comparison is
 /// case-sensitive.

@@ -19,6 +19,8 @@ pub use pause::{PAUSE_KEY, Pause};
 pub use setting::Setting;
 pub use withdrawn::{Withdrawn, withdrawn_key, withdrawn_value};
 
+pub(crate) mod case_floor;
+pub mod commit_mark;
 pub mod deferred;
 pub mod expiry;
 pub mod failover;
@@ -29,6 +31,7 @@ pub mod loss;
 pub mod provenance;
 pub mod recovery;
 pub mod repartition;
+pub(crate) mod restored;
 pub mod returns;
 pub mod source_scan;
 pub mod write_log;
@@ -46,6 +49,7 @@ mod pause;
 mod setting;
 mod withdrawn;
 
+use crate::record::headers::report::HistoryId;
 use crate::record::position::{InitialPartitionCount, Offset, TopicId, TopicName};
 use crate::state::deferred::DeferredEntry;
 use crate::state::guard::MICROSECONDS_KEY;
@@ -116,7 +120,7 @@ pub enum StateEntry<'a> {
     /// The record at this offset of the named tier was withdrawn.
     Withdrawn(&'a str, Offset),
     /// The [record of the returns](returns::ReturnEntry) of this history.
-    Return(returns::HistoryId),
+    Return(HistoryId),
     /// A part of the list of deferred records.
     Deferred(DeferredEntry),
     /// The slot of a job that may be open.

@@ -1,7 +1,9 @@
 //! What the engine and the runtime of a worker exchange and report.
 
+pub mod batch;
 pub mod breaker;
 pub mod calls;
+pub mod consumer;
 pub mod copier;
 pub mod data_warning;
 pub mod event;

@@ -7,18 +7,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::failure::class::Reason;
-use redrive_core::failure::outcome::Verdict;
 use redrive_core::operator::case::{
     Case, CaseChangeInfo, CaseId, CaseIndex, Holder, Receipt, State, Step,
 };
 use redrive_core::operator::control::Trace;
-use redrive_core::operator::replay::{Replay, ReplayKind, ReplayResult};
 use redrive_core::operator::wording::Wording;
+use redrive_core::record::class::{Reason, Verdict};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::filter::FILTERED_NOTE;
 use redrive_core::record::headers::Payload;
 use redrive_core::record::position::{Lane, Origin, Partition};
+use redrive_core::record::replay::{Replay, ReplayKind, ReplayResult};
 use redrive_core::time::Timestamp;
 use redrive_core::worker::event::{Dropped, Report, Target, Write};
 

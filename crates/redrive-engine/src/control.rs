@@ -1,7 +1,8 @@
 //! What operators control in a task: its pause, its cases, withdrawn retries, and what they must
 //! acknowledge.
 
-use redrive_core::record::position::{CommitMark, Lane};
+use redrive_core::record::position::Lane;
+use redrive_core::state::commit_mark::CommitMark;
 
 use crate::case_writer::StagedCases;
 use crate::context::Context;

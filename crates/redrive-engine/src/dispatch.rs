@@ -8,14 +8,15 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use redrive_core::config::batch::Batch;
 use redrive_core::config::limits::{Limits, PartitionCounts, Share};
 use redrive_core::config::options::BreakerRule;
 use redrive_core::config::policy::Policy;
-use redrive_core::failure::class::Reason;
+use redrive_core::record::class::Reason;
 use redrive_core::record::envelope::{DeliveryId, Envelope};
-use redrive_core::record::position::{CommitMark, Epoch, Partition};
+use redrive_core::record::position::{Epoch, Partition};
+use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::batch::Batch;
 use redrive_core::worker::calls::CallCounts;
 use redrive_core::worker::event::Restored;
 use redrive_core::worker::isolation::{IsolationGrant, IsolationRequest};

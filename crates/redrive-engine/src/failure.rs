@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use redrive_core::failure::class::{Class, Reason};
-use redrive_core::failure::outcome::Verdict;
+use redrive_core::record::class::{Class, Reason, Verdict};
 use redrive_core::record::envelope::{Envelope, FirstFailure, LastFailure};
 use redrive_core::record::headers::{self, job};
 use redrive_core::record::position::Lane;
-use redrive_core::record::redact::Redactor;
+use redrive_core::redact::Redactor;
 
 use crate::context::Context;
 

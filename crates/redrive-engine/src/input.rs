@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
-use redrive_core::config::batch::BatchResult;
 use redrive_core::config::limits::{Limits, PartitionCounts};
 use redrive_core::config::options::BreakerRule;
 use redrive_core::config::tenant::TenantLimits;
-use redrive_core::failure::job::JobStatus;
 use redrive_core::failure::outcome::{Outcome, VerifyResult};
 use redrive_core::record::Record;
 use redrive_core::record::envelope::DeliveryId;
-use redrive_core::record::position::{CommitMark, Epoch, Lane, Offset, Partition};
+use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
+use redrive_core::retry::job::JobStatus;
+use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::state::deferred::DeferredLoad;
 use redrive_core::state::source_scan::SourceScan;
+use redrive_core::worker::batch::BatchResult;
 use redrive_core::worker::event::{TransactionId, TransactionResult};
 use redrive_core::worker::isolation::IsolationGrant;
 use redrive_core::worker::read::{

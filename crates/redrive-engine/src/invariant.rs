@@ -1,6 +1,6 @@
 //! Checks, at run time, the invariants that cost nothing per record.
 
-use redrive_core::failure::class::Reason;
+use redrive_core::record::class::Reason;
 use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::time::Monotonic;
 use redrive_core::worker::invariant::Invariant;

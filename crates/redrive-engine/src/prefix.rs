@@ -105,9 +105,9 @@ mod tests {
     use crate::delivery::{ActiveDelivery, CopyForm, DeliveryStage, Disposition, Settled};
     use crate::window::WindowEntry;
     use redrive_core::config::policy::IdentityPolicy;
+    use redrive_core::ingest::from_source;
     use redrive_core::record::Record;
     use redrive_core::record::envelope::{DeliveryId, Envelope};
-    use redrive_core::record::headers::from_source;
     use redrive_core::record::position::{Epoch, Origin, Partition, TierIndex, TopicName};
     use redrive_core::time::{Monotonic, Timestamp};
 

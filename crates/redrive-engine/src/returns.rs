@@ -8,16 +8,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use redrive_core::config::policy::Policy;
-use redrive_core::failure::class::Reason;
 use redrive_core::failure::outcome::{Output, OutputName};
+use redrive_core::record::class::Reason;
 use redrive_core::record::envelope::{DeliveryId, Envelope};
-use redrive_core::record::headers::{
-    self,
-    report::{FailureReport, ReturnToken, Returned},
-};
+use redrive_core::record::headers;
+use redrive_core::record::headers::report::{FailureReport, HistoryId, ReturnToken, Returned};
 use redrive_core::record::position::{Origin, Partition};
 use redrive_core::state::returns::{
-    HistoryId, PlacementHash, ReturnEntry, StoredReturns, content_hash, history, origin_hash,
+    PlacementHash, ReturnEntry, StoredReturns, content_hash, history, origin_hash,
 };
 use redrive_core::time::Timestamp;
 use redrive_core::worker::event::Write;

@@ -11,8 +11,8 @@ use std::task::{Context, Poll, Waker};
 
 use futures_util::future::{BoxFuture, join_all};
 
-use redrive_core::failure::class::Class;
 use redrive_core::failure::outcome::{Cause, Failure, NO_RESULT, Outcome, VerifyResult};
+use redrive_core::record::class::Class;
 
 mod build;
 pub mod http;
@@ -38,7 +38,7 @@ pub use registry::Handlers;
 /// retry tiers or a dead letter.
 ///
 /// ```
-/// # use redrive_core::failure::class::{Class, ReasonName};
+/// # use redrive_core::record::class::{Class, ReasonName};
 /// # use redrive_core::failure::outcome::Outcome;
 /// # use redrive_handler::{Delivery, Handler, Handlers};
 /// # /*

@@ -10,7 +10,7 @@ use crate::dlq::DlqError;
 use crate::dlq::dead_letter::record;
 use redrive_core::operator::control::RequestStatus;
 use redrive_core::record::position::Partition;
-use redrive_core::record::redact::{Redacted, Redaction};
+use redrive_core::redact::{Redacted, Redaction};
 use redrive_kafka::operator::producer::{OpsProducer, OutgoingRecord};
 use redrive_topology::model::{Pipeline, Topology};
 

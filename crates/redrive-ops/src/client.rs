@@ -12,7 +12,7 @@ use redrive_codec::Codec;
 use redrive_core::operator::case::CaseFloor;
 use redrive_core::operator::wording::Wording;
 use redrive_core::record::position::TopicName;
-use redrive_core::record::redact::{Redaction, Redactor};
+use redrive_core::redact::{Redaction, Redactor};
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::operator::control_client::OpsError;

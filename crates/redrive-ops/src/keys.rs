@@ -32,7 +32,7 @@ use collect::{KeySelection, StateCollector};
 use decoder::KeyDecoder;
 use key_format::{KeyEncoding, KeyTopics};
 use list::HeldKeyList;
-use redrive_core::record::redact::{Redaction, Redactor};
+use redrive_core::redact::{Redaction, Redactor};
 use report::KeysReport;
 use skip::Skip;
 

@@ -17,11 +17,10 @@ use redrive_core::config::policy::Guard;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::control::Command;
 use redrive_core::record::headers::{job, name};
-use redrive_core::record::position::{
-    CommitMark, Offset, OffsetRange, Origin, Partition, TopicName,
-};
-use redrive_core::record::redact::{Redacted, Redaction, Redactor};
+use redrive_core::record::position::{Offset, OffsetRange, Origin, Partition, TopicName};
+use redrive_core::redact::{Redacted, Redaction, Redactor};
 use redrive_core::state::Withdrawn;
+use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::state::deferred::{DEFERRED_LANE, SOURCE_LANE, Section};
 use redrive_core::time::Timestamp;
 use redrive_topology::model::Tier;

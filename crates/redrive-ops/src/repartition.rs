@@ -20,14 +20,14 @@ use redrive_core::config::policy::OrderKey;
 use redrive_core::config::sources::Placement;
 use redrive_core::record::headers::input::Copied;
 use redrive_core::record::position::{Partition, TopicName};
-use redrive_core::record::redact::{Redaction, Redactor};
-use redrive_core::record::source_key;
+use redrive_core::redact::{Redaction, Redactor};
 use redrive_core::state::repartition::{
     KEYS_MOVED, KEYS_MOVED_KEY, Layout, Move, Partitioner, Put, STAGE_KEY, Stage, StateSnapshot,
     bases_above_all_tasks, return_copies,
 };
 use redrive_core::text::count::{agreeing, counted};
 use redrive_core::time::Timestamp;
+use redrive_core::worker::copier;
 use redrive_kafka::admin::group_info::{GroupInfo, retry_request};
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::admin::plan::{PlanVerdict, TopicAction, TopicPlan};
@@ -449,9 +449,8 @@ impl Repartitioning<'_> {
                 from(it.partition).is_some()
             } else if let Some(sources) = sources {
                 let count = self.layout.partitions;
-                let place = |copy: Copied| {
-                    source_key::place(sources.placement, &copy.origin, it.key, count)
-                };
+                let place =
+                    |copy: Copied| copier::place(sources.placement, &copy.origin, it.key, count);
                 // Placement by source partition also depends on how the source has grown.
                 sources.placement != Placement::Key
                     || Copied::read(&(it.headers)()).ok().map(place) != Some(it.partition)

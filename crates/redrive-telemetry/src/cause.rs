@@ -1,7 +1,7 @@
 //! Describes a kind of failure, in the same words for the log, the command line and the web UI.
 
-use redrive_core::failure::class::Reason;
 use redrive_core::failure::outcome::{NO_RESULT, ROUTE_TO};
+use redrive_core::record::class::Reason;
 
 /// `http-404 (permanent)`, or `no-tax-rate (permanent, HTTP 422)` where the reason does not name
 /// the status.
@@ -84,7 +84,7 @@ mod tests {
     #[test]
     fn a_record_that_is_rejected_before_a_call_is_no_handler_failure() {
         let named =
-            |name| Reason::Named(redrive_core::failure::class::ReasonName::from_static(name));
+            |name| Reason::Named(redrive_core::record::class::ReasonName::from_static(name));
         assert!(!is_from_handler(&named("cdc-truncate")));
         assert!(is_from_handler(&named("card-declined")));
     }

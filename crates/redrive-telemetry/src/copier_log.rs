@@ -9,7 +9,7 @@ use std::time::Duration;
 use tracing::{error, info, warn};
 
 use crate::Telemetry;
-use redrive_core::failure::class::Reason;
+use redrive_core::record::class::Reason;
 use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
 use redrive_core::time::Monotonic;
 use redrive_core::worker::copier::{Plan, Trouble};

@@ -159,7 +159,7 @@ impl FailureEpisode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redrive_core::failure::class::{Class, Reason};
+    use redrive_core::record::class::{Class, Reason};
 
     fn counts(succeeded: u64, failed: &[(u16, u64)]) -> CallCounts {
         let entry = |&(status, count): &(u16, u64)| {

@@ -5,7 +5,7 @@ use prometheus::IntCounter;
 
 use crate::metrics::Metrics;
 use redrive_core::config::policy::Guard;
-use redrive_core::failure::class::Reason;
+use redrive_core::record::class::Reason;
 use redrive_core::worker::event::Dropped;
 use redrive_core::worker::fate::Fate;
 use redrive_topology::model::Pipeline;

@@ -13,7 +13,7 @@ use prometheus::{
 };
 
 use crate::client::ClientFamilies;
-use redrive_core::failure::class::Reason;
+use redrive_core::record::class::Reason;
 use redrive_core::worker::gauge::GAUGES;
 use redrive_topology::model::Topology;
 

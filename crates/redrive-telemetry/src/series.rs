@@ -8,10 +8,10 @@ use prometheus::{Counter, Histogram, IntCounter, IntCounterVec, IntGauge};
 use crate::blocked::BlockedBy;
 use crate::event::{Rebalance, RecreateCause, TaskState};
 use crate::metrics::{CALL_SECONDS, Metrics};
-use redrive_core::failure::class::Class;
 use redrive_core::failure::outcome::{Cause, Outcome};
-use redrive_core::operator::replay::ReplayResult;
 use redrive_core::operator::wording::Wording;
+use redrive_core::record::class::Class;
+use redrive_core::record::replay::ReplayResult;
 use redrive_core::worker::event::Dropped;
 use redrive_core::worker::invariant::Invariant;
 

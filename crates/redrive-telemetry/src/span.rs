@@ -16,7 +16,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed, xxh3_128_with_seed};
 
 use redrive_core::config::limits::Fraction;
 use redrive_core::failure::classify::{classify, classify_unverified};
-use redrive_core::failure::outcome::{Outcome, Verdict, VerifyResult};
+use redrive_core::failure::outcome::{Outcome, VerifyResult};
+use redrive_core::record::class::Verdict;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::input;
 use redrive_core::record::trace::TraceContext;

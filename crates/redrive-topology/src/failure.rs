@@ -12,8 +12,8 @@ use crate::section::{Field, Section};
 use crate::setting::{Numbers, Setting, number};
 use crate::shape::{Shape, TableKeys, key, required};
 use crate::value::or;
-use redrive_core::failure::class::Class;
 use redrive_core::failure::rule::{Condition, Rule, Stage};
+use redrive_core::record::class::Class;
 use redrive_core::record::position::TierIndex;
 use redrive_core::time::format_duration;
 

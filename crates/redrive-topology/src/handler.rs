@@ -14,8 +14,8 @@ use crate::setting::{DurationKey, Numbers, Setting, WordKey, duration, number, w
 use crate::shape::{Shape, TableKeys, key, required};
 use crate::value::or;
 use redrive_core::config::batch::BatchLimits;
-use redrive_core::failure::class::{Class, Reason, ReasonName};
 use redrive_core::failure::outcome::AFTER_SUCCESS;
+use redrive_core::record::class::{Class, Reason, ReasonName};
 
 pub(crate) mod accepted;
 mod batch;

@@ -366,9 +366,9 @@ pub struct FailRule {
     /// The last attempt that fails, or `None` to fail every attempt.
     pub attempts: Option<u32>,
     /// The class of the failure.
-    pub class: redrive_core::failure::class::Class,
+    pub class: redrive_core::record::class::Class,
     /// The reason of the failure.
-    pub reason: redrive_core::failure::class::ReasonName,
+    pub reason: redrive_core::record::class::ReasonName,
     /// The delay before the failure.
     pub after: Duration,
 }

@@ -8,8 +8,8 @@ use crate::section::{Field, Section};
 use crate::setting::{DurationKey, Durations, NumberKey, Setting, WordKey, duration, number, word};
 use crate::shape::{OFF, Shape, TableKeys, key};
 use redrive_core::config::policy::{Guard, InPlace, RetrySchedule, UnknownOutcome};
-use redrive_core::failure::class::Class;
 use redrive_core::failure::rule::{Condition, Rule};
+use redrive_core::record::class::Class;
 use redrive_core::time::format_duration;
 
 /// The maximum tier delay and deadline. Control headers with longer values are rejected.

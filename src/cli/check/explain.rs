@@ -13,15 +13,15 @@ use crate::cli::check::{OutputFormat, format_all_units, redact_query};
 use crate::cli::try_record::simulation::FixedResults;
 pub(super) use question::ExplainQuery;
 use question::ExplainedCall;
-use redrive_core::config::batch;
-use redrive_core::failure::class::{Class, Reason};
 use redrive_core::failure::classify::{
     Classified, classify, classify_undecodable, classify_unverified,
 };
-use redrive_core::failure::outcome::{Cause, Failure, Outcome, Verdict, VerifyResult};
-use redrive_core::failure::retry::Step;
+use redrive_core::failure::outcome::{Cause, Failure, Outcome, VerifyResult};
+use redrive_core::record::class::{Class, Reason, Verdict};
 use redrive_core::record::position::Lane;
+use redrive_core::retry::Step;
 use redrive_core::time::format_duration;
+use redrive_core::worker::batch;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{
     Accepted, HandlerSpec, Pipeline, PollMeaning, Topology, VerifyStatus,

@@ -14,7 +14,7 @@ use crate::cli::dlq::show::print_fields;
 use crate::cli::print_stderr;
 use redrive_core::failure::foreign::ForeignSystem;
 use redrive_core::record::position::TopicName;
-use redrive_core::record::redact::Redacted;
+use redrive_core::redact::Redacted;
 use redrive_ops::audit::AuditAction;
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::filter::{AWAITING, FilterArgs};

@@ -10,7 +10,7 @@ use crate::cli::args::ActorArgs;
 use crate::cli::context::{DlqContext, counts, pipeline_name, time};
 use crate::cli::dlq::show::print_fields;
 use crate::cli::table::{self, row};
-use redrive_core::operator::replay::ReplayId;
+use redrive_core::record::replay::ReplayId;
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::replay::job::{Job, JobCommand, JobState, JobStore};
 use redrive_ops::dlq::replay::plan::describe_skip_reason;

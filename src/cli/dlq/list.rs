@@ -14,7 +14,7 @@ use redrive_core::failure::foreign::ForeignSystem;
 use redrive_core::operator::case::State;
 use redrive_core::record::mask::Mask;
 use redrive_core::record::position::TopicName;
-use redrive_core::record::redact::{BytesView, Redacted, Redaction};
+use redrive_core::redact::{BytesView, Redacted, Redaction};
 use redrive_ops::dlq::filter::{AWAITING, FilterArgs};
 use redrive_ops::dlq::group::{Group, GroupKind};
 use redrive_ops::dlq::record_reader::RecordReader;

@@ -10,7 +10,7 @@ use crate::cli::dlq::list::{DlqSourceArgs, RedactionArgs};
 use crate::cli::table;
 use redrive_core::record::cdc::PARTIAL_ROW;
 use redrive_core::record::headers::PREFIX;
-use redrive_core::record::redact::{BytesView, Redacted, Redaction};
+use redrive_core::redact::{BytesView, Redacted, Redaction};
 use redrive_ops::dlq::details::{CaseDetails, TimelineEntry};
 use redrive_ops::dlq::filter::FilterArgs;
 use redrive_ops::dlq::select::CaseReader;

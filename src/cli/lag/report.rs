@@ -16,7 +16,7 @@ use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::{pipeline_of, tenants};
 use crate::runtime::clock::Clock;
-use redrive_core::record::redact::Redacted;
+use redrive_core::redact::Redacted;
 use redrive_core::time::Timestamp;
 use redrive_ops::lag::cache::HeartbeatCache;
 use redrive_ops::lag::collector::{Collector, Detail};

@@ -14,13 +14,12 @@ use crate::runtime::clock::Clock;
 use crate::runtime::{RunError, jobs};
 use redrive_codec::{Awaited, Codec, NoCall, OutputEncoder, Rendered};
 use redrive_core::config::tenant::Tenant;
-use redrive_core::failure::job::JobStatus;
-use redrive_core::failure::outcome::{Outcome, VerifyResult};
+use redrive_core::failure::outcome::{self, Outcome, VerifyResult};
 use redrive_core::record::headers::job::JobLocation;
 use redrive_core::record::headers::name;
 use redrive_core::record::position::{Lane, Offset, TopicName};
-use redrive_core::record::trace;
 use redrive_core::record::{Header, Record};
+use redrive_core::retry::job::JobStatus;
 use redrive_core::worker::event::HandlerCall;
 use redrive_handler::http::call_job;
 use redrive_handler::http::recording::{Exchange, Recording};
@@ -257,7 +256,7 @@ impl Responder for Caller {
         if let Some(encoder) = encoder {
             encoder.handled(&mut outcome);
         }
-        trace::pass_on(&delivery.envelope.foreign, &mut outcome);
+        outcome::pass_on_trace(&delivery.envelope.foreign, &mut outcome);
         let took = clock.mono().since(began);
         self.record(CallResult::Handled(outcome.clone()), took);
         Some((outcome, took))
@@ -321,7 +320,7 @@ impl Responder for Caller {
             encoder.verified(&mut result);
         }
         if let VerifyResult::Applied(outcome) = &mut result {
-            trace::pass_on(&delivery.envelope.foreign, outcome);
+            outcome::pass_on_trace(&delivery.envelope.foreign, outcome);
         }
         let took = clock.mono().since(began);
         self.record(CallResult::Verified(result.clone()), took);

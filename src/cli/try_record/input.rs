@@ -9,13 +9,13 @@ use bytes::Bytes;
 
 use super::topic;
 use crate::runtime::clock::Clock;
-use redrive_core::failure::class::Reason;
-use redrive_core::failure::consumer::FailureCopy;
 use redrive_core::operator::case::CaseId;
+use redrive_core::record::class::Reason;
 use redrive_core::record::headers::Packer;
 use redrive_core::record::headers::input::{Copied, POSITION};
 use redrive_core::record::position::{Lane, Offset, Origin, Partition, TopicName};
 use redrive_core::record::{Header, HeaderName, Record};
+use redrive_core::worker::consumer::FailureCopy;
 use redrive_ops::client::PipelineClient;
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::replay::plan::Replayer;

@@ -9,8 +9,8 @@ use hyper::header::HeaderValue;
 use super::caller::Call;
 use redrive_core::record::headers::{PREFIX, job};
 use redrive_core::record::mask::MASKED;
-use redrive_core::record::redact::{BytesView, Redacted, Redactor};
 use redrive_core::record::{HeaderName, Record};
+use redrive_core::redact::{BytesView, Redacted, Redactor};
 use redrive_handler::http::recording::{BodyFormat, percent_decoded};
 use redrive_topology::model::{HandlerSpec, Pipeline, Route};
 

@@ -9,7 +9,7 @@ use super::report::{CallView, ExchangeView, FailureView, Headers, Next, Report, 
 use crate::cli::dlq::show::{Fact, print_fields};
 use crate::cli::table::escape_control;
 use crate::cli::tenants::shown_name;
-use redrive_core::record::redact::BytesView;
+use redrive_core::redact::BytesView;
 use redrive_core::time::{format_duration, lasting};
 
 pub(super) fn print(out: &mut dyn Write, report: &Report) -> io::Result<()> {

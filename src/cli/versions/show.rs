@@ -12,7 +12,7 @@ use crate::cli::args::UnmaskArgs;
 use crate::cli::check::OutputFormat;
 use crate::cli::context::time;
 use crate::cli::file_flag::FileFlag;
-use redrive_core::record::redact::{Redaction, Redactor, masks_versions};
+use redrive_core::redact::{Redaction, Redactor, masks_versions};
 use redrive_core::time::{Timestamp, lasting};
 use redrive_ops::keys::report::{AppliedReport, KeyReport, KeysReport, OriginReport, UnknownKey};
 use redrive_ops::keys::{KeyReader, hold_reason};

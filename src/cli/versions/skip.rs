@@ -12,7 +12,7 @@ use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
 use redrive_core::record::mask::MASKED;
 use redrive_core::record::position::Partition;
-use redrive_core::record::redact::{Redaction, masks_versions};
+use redrive_core::redact::{Redaction, masks_versions};
 use redrive_core::state::guard::Version;
 use redrive_ops::keys::KeyReader;
 use redrive_ops::keys::skip::Skip;

@@ -11,7 +11,7 @@ use super::VersionsCommonArgs;
 use crate::cli::args::UnmaskArgs;
 use crate::cli::check::OutputFormat;
 use redrive_core::record::position::{Offset, Partition};
-use redrive_core::record::redact::{Redactor, masks_versions, shown_version};
+use redrive_core::redact::{Redactor, masks_versions, shown_version};
 use redrive_core::state::guard::{KeyHash, Version};
 use redrive_ops::keys::key_format;
 use redrive_ops::keys::verify::{EntryPosition, KeyNames, StateCheck, StateProblem, StateReport};

@@ -14,13 +14,12 @@ use crate::runtime::clock::Clock;
 use crate::runtime::panic::AbortOnPanic;
 use crate::runtime::worker::mailbox::WorkerMessage;
 use redrive_codec::OutputEncoder;
-use redrive_core::config::batch::BatchId;
-use redrive_core::failure::outcome::{Outcome, VerifyResult};
+use redrive_core::failure::outcome::{self, Outcome, VerifyResult};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::mask::Mask;
 use redrive_core::record::position::Partition;
-use redrive_core::record::trace;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::batch::BatchId;
 use redrive_core::worker::event::HandlerCall;
 use redrive_handler::{AnyHandler, Caller, StartedCall};
 use redrive_telemetry::Telemetry;
@@ -201,7 +200,7 @@ impl HandlerCalls {
                 span.verified(&result);
             }
             if let VerifyResult::Applied(outcome) = &mut result {
-                trace::pass_on(&delivery.envelope.foreign, outcome);
+                outcome::pass_on_trace(&delivery.envelope.foreign, outcome);
             }
             // Fails only if the worker has stopped.
             let _ = messages.send(WorkerMessage::Verified(id, result));

@@ -253,6 +253,7 @@ fn topic_at(records: &[Record], index: usize) -> Option<&str> {
 mod tests {
     use std::time::Duration;
 
+    use redrive_core::ingest;
     use redrive_core::record::Header;
     use redrive_core::record::completeness::Completeness;
     use redrive_core::record::headers::{self, Packer};
@@ -294,7 +295,7 @@ mod tests {
         let entry = |value| {
             let origin = Origin::read("orders/0/7").unwrap();
             let identity = Policy::default().identity;
-            let (envelope, _) = headers::from_source(record(value), None, origin, &identity);
+            let (envelope, _) = ingest::from_source(record(value), None, origin, &identity);
             Record {
                 value: Some(Held::of(&envelope, Duration::ZERO).to_bytes()),
                 headers: Packer::default().of_held(&envelope).to_vec(),

@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use redrive_core::config::batch::BatchResult;
 use redrive_core::config::limits::{Limits, PartitionCounts};
 use redrive_core::config::options::BreakerRule;
 use redrive_core::config::tenant::TenantLimits;
-use redrive_core::failure::job::JobStatus;
 use redrive_core::failure::outcome::{Outcome, VerifyResult};
 use redrive_core::record::envelope::DeliveryId;
+use redrive_core::retry::job::JobStatus;
+use redrive_core::worker::batch::BatchResult;
 use redrive_kafka::consumer::reader::{LaneId, Wake};
 use redrive_kafka::restore::restorer::BackgroundResult;
 use redrive_kafka::transaction::TransactorEvent;

@@ -2,12 +2,12 @@
 
 use crate::runtime::worker::{LoopControl, WorkerError, WorkerLoop};
 use redrive_codec::NoCall;
-use redrive_core::config::batch::Batch;
-use redrive_core::failure::job::JobStatus;
 use redrive_core::failure::outcome::{Outcome, VerifyResult};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::headers::job::JobLocation;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
+use redrive_core::retry::job::JobStatus;
+use redrive_core::worker::batch::Batch;
 use redrive_core::worker::event::HandlerCall;
 use redrive_engine::{Input, Output};
 use redrive_kafka::consumer::reader::LaneId;

@@ -1,7 +1,7 @@
 //! Finding dead letters and changing their cases.
 
 use rdkafka::message::{Header, OwnedHeaders};
-use redrive_core::failure::class::Class;
+use redrive_core::record::class::Class;
 use serde_json::json;
 
 use super::incident::{Incident, NONE_FAILS, assert_contains, file};

@@ -4,7 +4,7 @@ mod overview;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use redrive_core::failure::class::Class;
+use redrive_core::record::class::Class;
 
 use super::incident::{Incident, NONE_FAILS};
 use crate::admin_api::{AdminPort, token};

@@ -7,8 +7,8 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
 use redrive::Delivery;
-use redrive_core::failure::class::{Class, ReasonName};
 use redrive_core::failure::outcome::Outcome;
+use redrive_core::record::class::{Class, ReasonName};
 use redrive_handler::{Handler, Handlers};
 use serde_json::Value;
 use tempfile::NamedTempFile;

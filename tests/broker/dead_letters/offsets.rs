@@ -1,6 +1,6 @@
 //! Replays and resends with `version = "offset"`, also after offsets have stopped being comparable.
 
-use redrive_core::failure::class::Class;
+use redrive_core::record::class::Class;
 use redrive_topology::model::Pipeline;
 use serde_json::{Value, json};
 

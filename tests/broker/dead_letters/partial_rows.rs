@@ -1,6 +1,6 @@
 //! Debezium's rows behind a dead letter of their key.
 
-use redrive_core::failure::class::Class;
+use redrive_core::record::class::Class;
 use serde_json::{Value, json};
 
 use super::incident::{Incident, NONE_FAILS};

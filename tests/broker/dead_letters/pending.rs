@@ -1,6 +1,6 @@
 //! Expediting and cancelling records that wait in a tier. Each record still has exactly one fate.
 
-use redrive_core::failure::class::Class;
+use redrive_core::record::class::Class;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 

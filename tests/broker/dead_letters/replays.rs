@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use rdkafka::message::{Header, OwnedHeaders};
-use redrive_core::failure::class::Class;
+use redrive_core::record::class::Class;
 use serde_json::{Value, json};
 
 use super::incident::{Incident, NONE_FAILS, assert_contains, spawn};

@@ -2,8 +2,8 @@
 
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
-use redrive_core::failure::class::Class;
 use redrive_core::operator::case::{Case, CaseChangeInfo, State, Step};
+use redrive_core::record::class::Class;
 use redrive_core::time::Timestamp;
 use serde_json::{Value, json};
 

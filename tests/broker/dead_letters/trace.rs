@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use redrive_core::failure::class::Class;
+use redrive_core::record::class::Class;
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_kafka::operator::scan::Scan;
 use redrive_ops::client::PipelineClient;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseProducer, Producer};
 use rdkafka::{TopicPartitionList, bindings as c};
-use redrive_core::record::position::CommitMark;
+use redrive_core::state::commit_mark::CommitMark;
 use redrive_kafka::admin::group_info::retry_request;
 
 use crate::support::{BROKER_TIMEOUT, Kafka};

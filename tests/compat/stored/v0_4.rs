@@ -1,18 +1,20 @@
 //! The state that 0.4.0 introduced. The expected values follow from `open_work::leave_state`.
 
 use bytes::Bytes;
+use redrive_core::ingest;
 use redrive_core::record::envelope::Envelope;
-use redrive_core::record::headers::report::{FailureReport, Returned};
+use redrive_core::record::headers::report::{FailureReport, HistoryId, Returned};
 use redrive_core::record::headers::{input, job, read_held};
-use redrive_core::record::position::{CommitMark, Offset, Origin, Partition, TopicName};
+use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
 use redrive_core::record::source_key;
+use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::state::deferred::{DeferredSummary, SourceId, read_body};
 use redrive_core::state::job_slots::{JobSlotId, StoredJobSlots};
-use redrive_core::state::returns::{HistoryId, StoredReturns, content_hash, history};
+use redrive_core::state::returns::{StoredReturns, content_hash, history};
 use redrive_core::state::write_log::{Destination, Digest, WriteLog};
 use redrive_core::state::{Held, StateEntry};
 use redrive_core::time::Timestamp;
-use redrive_core::worker::copier::{CopyMark, StartProgress};
+use redrive_core::worker::copier::{self, CopyMark, StartProgress};
 use redrive_testkit::compat::release::Release;
 
 use super::Baseline;
@@ -54,7 +56,7 @@ fn consumed(pipeline: &str, value: &str) -> Envelope {
         offset: Offset(record.offset),
     };
     let (envelope, result) =
-        input::envelope(decode::record(&record), None, position, &pipeline.policy);
+        ingest::envelope(decode::record(&record), None, position, &pipeline.policy);
     assert!(result.is_ok());
     envelope
 }
@@ -70,7 +72,7 @@ fn released_copies_keep_their_origins_and_their_input_partitions() {
     ] {
         let copy = consumed("tables", value);
         assert_eq!(copy.origin.to_string(), origin);
-        let placed = source_key::place(
+        let placed = copier::place(
             sources.placement,
             &copy.origin,
             Some(b"row"),

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use redrive::Delivery;
-use redrive_core::failure::class::Class;
 use redrive_core::failure::classify::classify;
 use redrive_core::failure::outcome::{Cause, Failure, Outcome};
+use redrive_core::record::class::Class;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::state::guard::Version;
 use redrive_handler::{AnyHandler, Handler};

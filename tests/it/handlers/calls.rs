@@ -1,9 +1,9 @@
 //! The request that a call sends, and the output of a successful response.
 
 use bytes::Bytes;
-use redrive_core::failure::class::{Class, ReasonName};
 use redrive_core::failure::outcome::{Cause, Outcome, Output, OutputName};
 use redrive_core::record::HeaderName;
+use redrive_core::record::class::{Class, ReasonName};
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{HttpHandler, Shown, Text};
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use redrive_core::failure::classify::classify;
-use redrive_core::failure::job::JobStatus;
 use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::headers::job::JobLocation;
+use redrive_core::retry::job::JobStatus;
 use redrive_handler::AnyHandler;
 use redrive_handler::http::call_job;
 

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use redrive::Delivery;
 use redrive::handler::build;
-use redrive_core::failure::class::Class;
 use redrive_core::failure::outcome::{Cause, Outcome, Output, OutputName};
+use redrive_core::record::class::Class;
 use redrive_handler::{Handler, Handlers};
 use redrive_topology::model::{FailRule, HandlerSpec, Passthrough, Pipeline};
 

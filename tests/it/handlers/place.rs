@@ -13,8 +13,8 @@ use redrive_core::config::policy::{
     DuplicateInstances, Flow, IdentityPolicy, InPlace, OrderPolicy, Outputs, Policy, RetrySchedule,
     UnknownOutcome,
 };
-use redrive_core::failure::class::Class;
 use redrive_core::failure::outcome::{Cause, Failure, Outcome};
+use redrive_core::record::class::Class;
 use redrive_core::record::envelope::{Envelope, Identity, RetryState};
 use redrive_core::record::position::{Epoch, Offset, Origin, Partition, TopicName};
 use redrive_core::record::{Header, HeaderName};

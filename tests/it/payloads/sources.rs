@@ -5,7 +5,7 @@ use std::sync::Arc;
 use redrive::Delivery;
 use redrive_codec::{Awaited, build_all};
 use redrive_core::config::sources::{Sources, TopicList};
-use redrive_core::failure::class::Reason;
+use redrive_core::record::class::Reason;
 use redrive_core::record::headers::Packer;
 use redrive_core::record::headers::input::{Copied, POSITION};
 use redrive_core::record::position::Origin;

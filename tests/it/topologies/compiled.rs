@@ -6,8 +6,8 @@ use redrive_core::config::policy::{
     DuplicateInstances, Equal, Flow, Guard, InPlace, Latest, OrderKey, OrderPolicy, Policy,
     RetrySchedule, Source, TombstoneVersion, UnknownOutcome, VersionSource,
 };
-use redrive_core::failure::class::Class;
 use redrive_core::record::HeaderName;
+use redrive_core::record::class::Class;
 use redrive_core::record::position::{Lane, TierIndex, TopicName};
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{

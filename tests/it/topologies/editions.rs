@@ -1,9 +1,9 @@
 //! Editions only select defaults.
 
-use redrive_core::failure::class::Class;
 use redrive_core::failure::classify::classify;
 use redrive_core::failure::outcome::{Cause, Failure};
-use redrive_core::failure::retry::{Step, after_attempt};
+use redrive_core::record::class::Class;
+use redrive_core::retry::{Step, after_attempt};
 use redrive_core::time::Timestamp;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{Membership, Topology};

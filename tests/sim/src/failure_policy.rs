@@ -7,10 +7,10 @@ use std::time::Duration;
 use redrive_core::config::limits::{BreakerPolicy, Fraction, Limits, Rate};
 use redrive_core::config::options::{BreakerCounts, BreakerRule};
 use redrive_core::config::policy::{FailurePolicy, Policy, UnknownOutcome};
-use redrive_core::failure::class::Class;
 use redrive_core::failure::rule::{Condition, Rule};
 use redrive_core::operator::control::Command;
 use redrive_core::record::HeaderName;
+use redrive_core::record::class::Class;
 use redrive_core::record::position::TierIndex;
 use redrive_core::released::policy::Options;
 

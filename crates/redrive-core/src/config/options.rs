@@ -1,5 +1,11 @@
 //! The values of some settings of a [`Policy`](crate::config::policy::Policy).
 
+use bytes::Bytes;
+
+use crate::record::envelope::Envelope;
+use crate::record::headers::input;
+use crate::record::{content_id, unique_id};
+
 /// Which earlier records of its lane a finished record waits for before it is committed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CommitOrder {
@@ -117,4 +123,38 @@ pub enum DefaultId {
         /// As in [`Self::Unique`].
         scope: String,
     },
+}
+
+impl DefaultId {
+    /// Returns the default id of an unmodified source record. Returns `None` if it has an event id
+    /// or its origin serves as one.
+    pub fn of(&self, envelope: &Envelope) -> Option<Bytes> {
+        match self {
+            _ if envelope.identity.event_id.is_some() => None,
+            Self::Origin => None,
+            // Without their values, different records could have the same content.
+            Self::Content { scope } if !envelope.life.is_by_reference => {
+                let topic = &envelope.origin.topic;
+                let of_topic = input::is_copy(envelope).then(|| format!("{scope}/{topic}"));
+                Some(content_id::of(envelope, of_topic.as_ref().unwrap_or(scope)))
+            }
+            Self::Unique { scope } | Self::Content { scope } => {
+                Some(unique_id::of(envelope, scope))
+            }
+        }
+    }
+
+    /// The id that a record had before its pipeline changed to content ids, if it was a unique one.
+    pub fn before_content(&self, envelope: &Envelope) -> Option<Bytes> {
+        let Self::Content { scope } = self else {
+            return None;
+        };
+        let has_default = envelope.identity.event_id.is_none();
+        has_default.then(|| unique_id::of(envelope, scope))
+    }
+
+    /// Whether ids are hashes of the content, which several records can share.
+    pub const fn is_content(&self) -> bool {
+        matches!(self, Self::Content { .. })
+    }
 }

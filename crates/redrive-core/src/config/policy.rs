@@ -12,15 +12,13 @@ use crate::config::options::{
 };
 use crate::config::sources::Sources;
 use crate::config::tenant::TenantLimits;
-use crate::failure::outcome::OutputName;
 use crate::record::HeaderName;
 use crate::record::envelope::Envelope;
 use crate::record::headers::input;
 use crate::record::pointer::Pointer;
 use crate::record::position::{Lane, TierIndex, TopicName};
-use crate::state::guard::{Precision, Version};
+use crate::record::version::{Precision, Version};
 use crate::time::format_duration;
-use crate::worker::event::Target;
 
 pub use dead_letter::DeadLetterPolicy;
 pub use failure::{FailurePolicy, InPlace, RetrySchedule, UnknownOutcome};
@@ -292,27 +290,6 @@ pub struct Outputs {
     pub named: Vec<(String, TopicName)>,
 }
 
-impl Outputs {
-    /// Resolves an output name. Returns `None` if the topology has no such output.
-    pub fn target_of(&self, name: &OutputName) -> Option<Target> {
-        match name {
-            OutputName::Main => self.main.as_ref().map(|_| Target::Output),
-            OutputName::Named(name) => {
-                let place = self.named.iter().position(|(named, _)| named == name)?;
-                u16::try_from(place).ok().map(Target::Named)
-            }
-        }
-    }
-
-    /// Returns the topic of a target, or `None` if the target is not an output.
-    pub fn topic_of(&self, target: Target) -> Option<&TopicName> {
-        if let Target::Named(place) = target {
-            return self.named.get(usize::from(place)).map(|(_, topic)| topic);
-        }
-        self.main.as_ref().filter(|_| target == Target::Output)
-    }
-}
-
 /// Where event id and operation id are read from.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IdentityPolicy {
@@ -413,7 +390,7 @@ impl OrderPolicy {
     }
 
     /// Returns a record's order key, if it has one. With `sources`, it is
-    /// [joined](input::join_key) with the topic.
+    /// [joined](crate::ingest::join_key) with the topic.
     pub fn key_of<'a>(&self, envelope: &'a Envelope) -> Option<&'a [u8]> {
         if let Some(joined) = input::joined_key(envelope) {
             return joined.value.as_deref();

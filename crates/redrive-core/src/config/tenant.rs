@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 use std::sync::Arc;
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use crate::config::limits::Rate;
 use crate::record::headers::Packed;
 use crate::record::{Header, HeaderName};
-use crate::state::guard::fingerprint;
 
 /// The header in which the codec passes a record's tenant to the engine. Held records keep it.
 pub const TENANT_HEADER: HeaderName = HeaderName::from_static("redrive-tenant");
@@ -42,7 +43,7 @@ impl Tenant {
         let start = (0..=LONGEST_TENANT - 17)
             .rev()
             .find_map(|end| text.get(..end));
-        let hash = fingerprint(Some(text.as_bytes()));
+        let hash = xxh3_64(text.as_bytes());
         Self(Some(
             format!("{}~{hash:016x}", start.unwrap_or_default()).into(),
         ))

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::failure::class::{Class, Reason, ReasonName};
-use crate::failure::outcome::{Cause, Failure, Verdict};
+use crate::failure::outcome::{Cause, Failure};
 use crate::failure::rule::{Rule, Stage};
+use crate::record::class::{Class, Reason, ReasonName, Verdict};
 
 /// A classified failure: the input to retry routing.
 #[derive(Clone, Debug, PartialEq, Eq)]

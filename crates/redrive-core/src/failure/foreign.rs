@@ -15,7 +15,7 @@ mod wolverine;
 
 use std::str::FromStr;
 
-use crate::failure::class::{Class, Reason, ReasonName, UnknownWord};
+use crate::record::class::{Class, Reason, ReasonName, UnknownWord};
 use crate::record::position::Origin;
 use crate::record::{Header, Record};
 use crate::time::Timestamp;

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::failure::class::{Class, Reason, ReasonName};
 use crate::failure::classify::classify;
 use crate::record::Header;
+use crate::record::class::{Class, Reason, ReasonName};
+use crate::record::decoded::Undecodable;
 use crate::record::envelope::Envelope;
+use crate::record::trace::{TRACEPARENT, TraceContext};
 
 /// The result of one handler call.
 ///
@@ -16,7 +18,7 @@ use crate::record::envelope::Envelope;
 /// directly to write several records or to set [`Failure::retry_after`].
 ///
 /// ```
-/// # mod redrive { pub use redrive_core::{failure::class::*, failure::outcome::*, released::event::Delivery}; }
+/// # mod redrive { pub use redrive_core::{failure::outcome::*, record::class::*, released::event::Delivery}; }
 /// use redrive::{Class, Delivery, Outcome, ReasonName};
 ///
 /// const NO_VALUE: ReasonName = ReasonName::from_static("no-value");
@@ -267,11 +269,29 @@ pub enum VerifyResult {
     NoAnswer(Failure),
 }
 
-/// The class and reason of a failed call.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Verdict {
-    /// The class.
-    pub class: Class,
-    /// The reason.
-    pub reason: Reason,
+impl From<Undecodable> for Failure {
+    fn from(Undecodable { detail, reason, .. }: Undecodable) -> Self {
+        Self {
+            cause: Cause::Undecodable(reason),
+            detail,
+            retry_after: None,
+        }
+    }
+}
+
+/// Copies the trace context in `headers` to every output that has no `traceparent`.
+pub fn pass_on_trace(headers: &[Header], outcome: &mut Outcome) {
+    let Outcome::Done(outputs) = outcome else {
+        return;
+    };
+    for output in outputs {
+        if !output
+            .headers
+            .iter()
+            .any(|header| header.name.as_str() == TRACEPARENT)
+            && let Some(context) = TraceContext::of(headers)
+        {
+            context.put(&mut output.headers);
+        }
+    }
 }

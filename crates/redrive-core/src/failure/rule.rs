@@ -2,8 +2,8 @@
 
 use std::ops::RangeInclusive;
 
-use crate::failure::class::{Class, ReasonName};
 use crate::failure::outcome::Cause;
+use crate::record::class::{Class, ReasonName};
 use crate::record::position::TierIndex;
 
 /// One `[[pipeline.X.failure]]`.

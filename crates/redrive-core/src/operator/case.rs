@@ -9,53 +9,19 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::failure::class::UnknownWord;
-use crate::record::position::Origin;
+use crate::record::class::UnknownWord;
 use crate::time::Timestamp;
 
 mod change;
 mod entry;
-mod floor;
 mod index;
 
 pub use change::Change;
 pub use entry::{CaseChangeInfo, Receipt, Step};
-pub use floor::CaseFloor;
 pub use index::{CaseIndex, Count, Tally, raise_floor};
 
-/// Identifies a case. Text form: `topic/partition/offset#n`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct CaseId {
-    /// The source record.
-    pub origin: Origin,
-    /// Numbers the dead letters of that source record, from 1.
-    pub number: u32,
-}
-
-impl fmt::Display for CaseId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}#{}", self.origin, self.number)
-    }
-}
-
-impl FromStr for CaseId {
-    type Err = UnknownWord;
-
-    fn from_str(text: &str) -> Result<Self, UnknownWord> {
-        let read = || {
-            let (origin, number) = text.rsplit_once('#')?;
-            let number = number.parse().ok().filter(|number| *number > 0)?;
-            Some(Self {
-                origin: Origin::read(origin)?,
-                number,
-            })
-        };
-        read().ok_or_else(|| UnknownWord {
-            kind: "case, like `orders/3/17#1`",
-            word: format!("{text:.300}"),
-        })
-    }
-}
+pub use crate::record::case_id::CaseId;
+pub use crate::state::case_floor::CaseFloor;
 
 /// The state of a case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

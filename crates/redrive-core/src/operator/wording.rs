@@ -58,7 +58,7 @@ impl Wording {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::operator::replay::ReplayResult;
+    use crate::record::replay::ReplayResult;
 
     #[test]
     fn only_recovered_is_shown_as_returned_and_every_name_reads_back() {

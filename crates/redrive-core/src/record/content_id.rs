@@ -61,7 +61,7 @@ pub fn is_content_id(id: &[u8]) -> bool {
 }
 
 /// The id of an unmodified source record.
-pub(super) fn of(envelope: &Envelope, scope: &str) -> Bytes {
+pub(crate) fn of(envelope: &Envelope, scope: &str) -> Bytes {
     let mut hash = Sha256::new();
     hash.update(envelope.origin_timestamp.as_millis().to_be_bytes());
     let mut add = |part: Option<&[u8]>| {
@@ -104,11 +104,11 @@ mod tests {
     use super::*;
     use crate::config::options::DefaultId;
     use crate::config::policy::IdentityPolicy;
-    use crate::record::headers::from_source;
+    use crate::ingest::from_source;
     use crate::record::mask::{MASKED, Mask};
     use crate::record::position::{Offset, Origin};
-    use crate::record::redact::Redactor;
     use crate::record::{HeaderName, Record};
+    use crate::redact::Redactor;
     use crate::time::Timestamp;
 
     type Part = Option<&'static str>;

@@ -7,9 +7,8 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::failure::class::{Reason, ReasonName};
-use crate::failure::outcome::{Cause, Failure};
-use crate::state::guard::Version;
+use crate::record::class::{Reason, ReasonName};
+use crate::record::version::Version;
 
 /// The result of decoding a value. `None` for a tombstone, or if the pipeline uses no field of the
 /// value. Boxed, so that an undecoded record only pays for one pointer.
@@ -131,16 +130,6 @@ impl fmt::Display for Found {
             .take(LONGEST_SHOWN)
             .collect();
         write!(f, "{kind}`{}`", shown.escape_debug())
-    }
-}
-
-impl From<Undecodable> for Failure {
-    fn from(Undecodable { detail, reason, .. }: Undecodable) -> Self {
-        Self {
-            cause: Cause::Undecodable(reason),
-            detail,
-            retry_after: None,
-        }
     }
 }
 

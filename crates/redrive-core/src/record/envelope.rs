@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::failure::class::{Class, Reason};
-use crate::failure::history::History;
-use crate::operator::replay::Replay;
 use crate::record::Header;
+use crate::record::class::{Class, Reason};
 use crate::record::headers::input;
+use crate::record::history::History;
 use crate::record::position::{Lane, Origin};
-use crate::state::guard::Version;
+use crate::record::replay::Replay;
+use crate::record::version::Version;
 use crate::time::Timestamp;
 
 /// A record as a handler sees it: the payload, plus its identity, origin and retry state.

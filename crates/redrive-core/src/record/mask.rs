@@ -153,7 +153,7 @@ impl Mask {
 
 impl Secrets {
     /// A text that is secret as a whole.
-    pub(super) fn of_text(text: &[u8]) -> Self {
+    pub(crate) fn of_text(text: &[u8]) -> Self {
         let text = String::from_utf8_lossy(text).into_owned();
         let mut texts = forms::escaped(&text).to_vec();
         texts.push(text);
@@ -164,7 +164,7 @@ impl Secrets {
     }
 
     /// Whether `name` is a secret, has one among its words, or is among the words of one.
-    pub(super) fn overlap(&self, name: &str) -> bool {
+    pub(crate) fn overlap(&self, name: &str) -> bool {
         self.texts
             .iter()
             .any(|secret| has_words(secret, name) || has_words(name, secret))

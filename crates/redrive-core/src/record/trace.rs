@@ -8,7 +8,6 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::failure::outcome::Outcome;
 use crate::record::{Header, HeaderName};
 
 /// The Kafka and HTTP header with the trace id and span id.
@@ -119,23 +118,6 @@ impl fmt::Display for TraceContext {
             "00-{:032x}-{:016x}-{:02x}",
             self.trace_id, self.span_id, self.flags
         )
-    }
-}
-
-/// Copies the trace context in `headers` to every output that has no `traceparent`.
-pub fn pass_on(headers: &[Header], outcome: &mut Outcome) {
-    let Outcome::Done(outputs) = outcome else {
-        return;
-    };
-    for output in outputs {
-        if !output
-            .headers
-            .iter()
-            .any(|header| header.name.as_str() == TRACEPARENT)
-            && let Some(context) = TraceContext::of(headers)
-        {
-            context.put(&mut output.headers);
-        }
     }
 }
 

@@ -7,42 +7,7 @@
 use bytes::Bytes;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
-use crate::config::options::DefaultId;
-use crate::record::content_id;
 use crate::record::envelope::Envelope;
-use crate::record::headers::input;
-
-impl DefaultId {
-    /// Returns the default id of an unmodified source record. Returns `None` if it has an event id
-    /// or its origin serves as one.
-    pub fn of(&self, envelope: &Envelope) -> Option<Bytes> {
-        match self {
-            _ if envelope.identity.event_id.is_some() => None,
-            Self::Origin => None,
-            // Without their values, different records could have the same content.
-            Self::Content { scope } if !envelope.life.is_by_reference => {
-                let topic = &envelope.origin.topic;
-                let of_topic = input::is_copy(envelope).then(|| format!("{scope}/{topic}"));
-                Some(content_id::of(envelope, of_topic.as_ref().unwrap_or(scope)))
-            }
-            Self::Unique { scope } | Self::Content { scope } => Some(unique(envelope, scope)),
-        }
-    }
-
-    /// The id that a record had before its pipeline changed to content ids, if it was a unique one.
-    pub fn before_content(&self, envelope: &Envelope) -> Option<Bytes> {
-        let Self::Content { scope } = self else {
-            return None;
-        };
-        let has_default = envelope.identity.event_id.is_none();
-        has_default.then(|| unique(envelope, scope))
-    }
-
-    /// Whether ids are hashes of the content, which several records can share.
-    pub const fn is_content(&self) -> bool {
-        matches!(self, Self::Content { .. })
-    }
-}
 
 /// The origin in a default id that has one.
 pub fn origin_in(id: &str) -> Option<crate::record::position::Origin> {
@@ -63,7 +28,7 @@ pub fn is_named_by(id: &str, typed: &str) -> bool {
 }
 
 /// Handlers store these ids: the hash and its input must never change.
-fn unique(envelope: &Envelope, scope: &str) -> Bytes {
+pub(crate) fn of(envelope: &Envelope, scope: &str) -> Bytes {
     let [scope, key, value] = [
         Some(scope.as_bytes()),
         envelope.key.as_deref(),

@@ -4,8 +4,9 @@ use super::envelope::DeliveryId;
 use super::event::Delivery;
 use super::filter::{exclusion, is_exclusion};
 use super::{each, keys};
-use crate::config::batch::{self as internal, BatchId, OutcomeScope};
 use crate::failure::outcome::Outcome;
+use crate::worker::batch as internal;
+use crate::worker::batch::{BatchId, OutcomeScope};
 
 /// The records of one handler call. They may belong to different tasks.
 #[derive(Clone, Debug, PartialEq, Eq)]

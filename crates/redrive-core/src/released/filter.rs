@@ -1,7 +1,7 @@
 //! The released form of a call that the filter has prevented.
 
-use crate::failure::class::{Reason, ReasonName};
 use crate::failure::outcome::{Cause, Failure, Outcome};
+use crate::record::class::{Reason, ReasonName};
 
 /// The released `Codec` fails with this cause, and the released `Processor` accepts it.
 pub const FILTERED_OUT: Cause =

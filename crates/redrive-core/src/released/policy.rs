@@ -16,14 +16,15 @@ use crate::config::policy::{
     self as internal, DeadLetterPolicy, FailurePolicy, Flow, IdentityPolicy, InPlace,
     RetrySchedule, UnknownOutcome,
 };
-use crate::failure::class::Class;
 use crate::failure::classify::Classified;
 use crate::failure::outcome::OutputName;
-use crate::failure::retry::{self, Next, Step};
+use crate::ingest::{self, ReplayRecord};
+use crate::record::class::Class;
 use crate::record::envelope::Envelope;
-use crate::record::headers::{self, BadControlHeader, ReplayRecord};
+use crate::record::headers::BadControlHeader;
 use crate::record::position::TopicName;
 use crate::record::{HeaderName, Record};
+use crate::retry::{self, Next, Step};
 use crate::state::guard::Precision;
 use crate::state::repartition::{Layout, Put, StateSnapshot};
 use crate::time::Timestamp;
@@ -395,9 +396,9 @@ impl StateSnapshot {
     }
 }
 
-/// See [`headers::read_replay_record`].
+/// See [`ingest::read_replay_record`].
 pub fn read_copy(record: &Record, policy: &Policy) -> Result<ReplayRecord, BadControlHeader> {
-    headers::read_replay_record(record, &policy.internal())
+    ingest::read_replay_record(record, &policy.internal())
 }
 
 /// See [`retry::after_execution`].

@@ -3,11 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::record::position::{
-    self as internal, BadCommitMark, InitialPartitionCount, ResumeState, Sequence, TierIndex,
-    TopicId, WriterId,
-};
+use crate::record::position as internal;
+use crate::record::position::{InitialPartitionCount, Sequence, TierIndex, TopicId, WriterId};
 use crate::released::recovery::Custody;
+use crate::state::commit_mark::{self, BadCommitMark, ResumeState};
 use crate::state::loss::Lost;
 
 /// One of a task's inputs.
@@ -94,7 +93,7 @@ pub struct CommitMark {
 }
 
 twin! {
-    struct CommitMark = internal::CommitMark {
+    struct CommitMark = commit_mark::CommitMark {
         sequence, writer, founding as initial_partitions, topic, going as resume, paused,
         withdraws as has_withdrawals, custody as recovery: Into::into, lost,
     } without { has_entries, deferred, jobs }
@@ -102,7 +101,7 @@ twin! {
 
 impl fmt::Display for CommitMark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        internal::CommitMark::from(*self).fmt(f)
+        commit_mark::CommitMark::from(*self).fmt(f)
     }
 }
 
@@ -111,6 +110,6 @@ impl FromStr for CommitMark {
 
     /// Parses the text form, ignoring unknown fields that later versions may add.
     fn from_str(text: &str) -> Result<Self, BadCommitMark> {
-        internal::CommitMark::from_str(text).map(Self::from)
+        commit_mark::CommitMark::from_str(text).map(Self::from)
     }
 }

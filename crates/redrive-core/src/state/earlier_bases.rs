@@ -10,7 +10,7 @@ use super::offset_base::is_replaced;
 use super::{OffsetBase, OffsetState, PartReader};
 use crate::record::position::{Offset, TopicName};
 use crate::state::guard::Version;
-use crate::worker::event::Restored;
+use crate::state::restored::Restored;
 
 pub const EARLIER_BASES_KEY: &[u8] = b"\0\0\0\x01o\0\0\0\x07earlier";
 const FORMAT: u8 = 1;
@@ -96,7 +96,7 @@ const fn base_of(base: OffsetBase) -> Version {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::worker::event::LaneStart;
+    use crate::state::restored::LaneStart;
 
     const STEP: i64 = 1_000_000_000_000;
 

@@ -10,6 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{PartReader, put_part};
 use crate::config::policy::{Guard, OrderKey, OrderPolicy};
+use crate::ingest;
 use crate::record::envelope::Envelope;
 use crate::record::headers::input;
 use crate::record::headers::{self, BadControlHeader};
@@ -122,7 +123,7 @@ impl<'a> Held<'a> {
         let of_key = match order.key {
             OrderKey::Value(_) => true,
             OrderKey::Record | OrderKey::Partition if input::is_copy(envelope) => {
-                input::order_key(envelope, &order.key).as_deref() == Some(key)
+                ingest::order_key(envelope, &order.key).as_deref() == Some(key)
             }
             OrderKey::Record | OrderKey::Partition => order.key_of(envelope) == Some(key),
         };

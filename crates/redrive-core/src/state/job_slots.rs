@@ -107,8 +107,8 @@ impl fmt::Display for JobSummary {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::position::CommitMark;
     use crate::state::StateEntry;
+    use crate::state::commit_mark::CommitMark;
 
     const KEY: &[u8] = b"\0\0\0\x01s\0\0\0\x08\0\0\0\0\0\0\0\x07";
     const VALUE: &[u8] = b"\x01\0\0\0\0\0\0\x01\0";

@@ -9,7 +9,8 @@ use super::{
 };
 use crate::config::policy::{Guard, OrderPolicy};
 use crate::record::Header;
-use crate::record::position::{Offset, ResumeState};
+use crate::record::position::Offset;
+use crate::state::commit_mark::ResumeState;
 use crate::state::guard::{Entry, KeyHasher, VersionTable, fingerprint};
 use crate::time::Timestamp;
 

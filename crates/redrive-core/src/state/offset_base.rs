@@ -13,13 +13,13 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{Attempts, LanePosition, PartReader};
 use crate::config::policy::{OrderKey, OrderPolicy};
-use crate::operator::replay::ReplayKind;
 use crate::record::envelope::Envelope;
 use crate::record::headers::input;
 use crate::record::position::{Offset, TopicName};
+use crate::record::replay::ReplayKind;
 use crate::state::guard::Version;
+use crate::state::restored::{LaneStart, Restored};
 use crate::time::Timestamp;
-use crate::worker::event::{LaneStart, Restored};
 
 /// The key of the state entry.
 pub const OFFSET_BASE_KEY: &[u8] = b"\0\0\0\x01o";

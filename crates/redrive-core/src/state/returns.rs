@@ -11,6 +11,7 @@ use super::guard::fingerprint;
 use super::repartition::Partitioner;
 use super::{PartReader, StateEntry, key_of};
 use crate::record::envelope::Envelope;
+use crate::record::headers::report::HistoryId;
 use crate::record::position::{Origin, Partition};
 use crate::time::Timestamp;
 
@@ -18,10 +19,6 @@ pub mod history;
 
 const RETURN: &[u8] = b"return";
 const FORMAT: u8 = 1;
-
-/// A hash of the origin of a history, which is the place of its first failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct HistoryId(pub u64);
 
 /// Decides the task of a failure without a token: Kafka's hash of the key, or else of the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,6 +6,7 @@ use std::fmt;
 use std::ops::Range;
 
 use crate::config::policy::{OrderKey, Policy};
+use crate::ingest;
 use crate::record::Record;
 use crate::record::completeness::Completeness;
 use crate::record::envelope::Envelope;
@@ -109,7 +110,7 @@ pub fn scanned<'a>(policy: &Policy, record: &'a Record) -> Option<(Cow<'a, [u8]>
     let Copied {
         origin, timestamp, ..
     } = Copied::read(&record.headers).ok()?;
-    let key = input::key_at(&origin, &policy.order.key, Some(key))?;
+    let key = ingest::key_at(&origin, &policy.order.key, Some(key))?;
     let offset = record.offset;
     Some((Vec::from(key).into(), LastRecord { offset, timestamp }))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::failure::class::{Class, Reason, ReasonName};
+use crate::record::class::{Class, Reason, ReasonName};
 use crate::record::position::Origin;
 use crate::worker::data_warning::{DataWarningKind, DataWarnings};
 use crate::worker::party::PartyCounts;

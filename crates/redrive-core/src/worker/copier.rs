@@ -19,14 +19,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::sources::{Placement, Sources};
-use crate::failure::consumer::FailureCopy;
 use crate::record::position::{Offset, Origin, Partition, TopicId, TopicName};
-use crate::record::source_key;
 use crate::time::Monotonic;
+use crate::worker::consumer::FailureCopy;
 
 mod lead;
 mod list_mark;
 mod mark;
+mod placement;
 mod plan;
 mod refusals;
 
@@ -35,6 +35,7 @@ pub use lead::{InputProgress, LEAD_RECORDS};
 use list_mark::IdleTopics;
 pub use list_mark::{Beginning, LIST_BYTES, LIST_PARTITION, StartProgress, complete_list_mark};
 pub use mark::CopyMark;
+pub use placement::place;
 use plan::Cursor;
 pub use plan::{PartitionFacts, Plan, StoredOffset, Trouble, Unfinished, group_start};
 pub use refusals::{Form, Refusals};
@@ -327,7 +328,7 @@ impl Copier {
             if placement == Placement::SourcePartition {
                 placed_as.partition = CopyMark::first_partition(origin.partition, first_count);
             }
-            source_key::place(placement, &placed_as, key, partitions)
+            place(placement, &placed_as, key, partitions)
         })
     }
 

@@ -8,20 +8,21 @@ use bytes::Bytes;
 use crate::record::decoded::AsJson;
 use crate::record::envelope::{DeliveryId, Envelope};
 use crate::record::headers::Packed;
-use crate::record::position::{CommitMark, Epoch, Lane, Offset, Partition, TopicId};
+use crate::record::position::{Epoch, Lane, Offset, Partition, TopicId};
+use crate::state::commit_mark::{CommitMark, LaneMark};
 use crate::state::deferred::BackloggedTopics;
 use crate::state::finished::TaskFinished;
 use crate::state::write_log::CommitSummary;
 use crate::time::Timestamp;
 
 pub use report::{Dropped, Report, StopReason};
-pub use restored::{LaneStart, Restored};
 pub use result::{
     AbortCause, Generation, RecordDefect, Slot, Suspects, Target, TransactionId, TransactionResult,
 };
 
+pub use crate::state::restored::{LaneStart, Restored};
+
 mod report;
-mod restored;
 mod result;
 
 /// One call of the handler: a record and its retry counters. The runtime converts it to the
@@ -83,6 +84,23 @@ pub struct TaskCommit {
     pub backlogged: BackloggedTopics,
     /// Without it, the metadata has no [write log](crate::state::write_log).
     pub summary: Option<CommitSummary>,
+}
+
+impl TaskCommit {
+    /// The metadata to commit with the offset of a lane.
+    pub fn metadata(&self, lane: Lane) -> String {
+        let text = if lane == Lane::Source {
+            format!("{}{}", self.mark, self.backlogged)
+        } else {
+            let id = self.topics.get(lane.index()).copied().flatten();
+            id.map(|id| LaneMark(id).to_string()).unwrap_or_default()
+        };
+        match self.finished.get(&lane) {
+            None => text,
+            Some(field) if text.is_empty() => format!("1 {field}"),
+            Some(field) => format!("{text} {field}"),
+        }
+    }
 }
 
 /// One record to write.

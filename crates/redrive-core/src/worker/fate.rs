@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::failure::outcome::Verdict;
+use crate::record::class::Verdict;
 use crate::record::position::{Lane, Partition};
 use crate::worker::event::Dropped;
 

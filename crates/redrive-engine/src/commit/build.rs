@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use redrive_core::config::options::FINISHED_BYTES;
 use redrive_core::record::envelope::DeliveryId;
-use redrive_core::record::position::{CommitMark, Lane, Offset, Partition, ResumeState};
+use redrive_core::record::position::{Lane, Offset, Partition};
+use redrive_core::state::commit_mark::{CommitMark, ResumeState};
 use redrive_core::state::deferred::SourceId;
 use redrive_core::state::loss::Lost;
 use redrive_core::state::write_log::CommitSummary;

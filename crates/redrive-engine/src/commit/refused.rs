@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use redrive_core::config::policy::Policy;
-use redrive_core::failure::class::{Class, Reason};
-use redrive_core::failure::outcome::Verdict;
+use redrive_core::record::class::{Class, Reason, Verdict};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::Lane;
 use redrive_core::worker::event::{RecordDefect, Target};

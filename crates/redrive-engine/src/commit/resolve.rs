@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use redrive_core::record::position::{CommitMark, Partition};
+use redrive_core::record::position::Partition;
+use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::worker::event::{
     AbortCause, Report, StopReason, TransactionId, TransactionResult,
 };

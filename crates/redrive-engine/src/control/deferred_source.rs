@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
-use redrive_core::failure::class::Reason;
 use redrive_core::operator::control::Withdrawal;
-use redrive_core::operator::replay::ReplayKind;
 use redrive_core::record::Record;
+use redrive_core::record::class::Reason;
 use redrive_core::record::envelope::RetryState;
 use redrive_core::record::headers::{self, Packer};
 use redrive_core::record::position::{Lane, Offset};
+use redrive_core::record::replay::ReplayKind;
 use redrive_core::state::deferred::{DeferredLoad, body_key};
 
 use super::withdrawal::present;

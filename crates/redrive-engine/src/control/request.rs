@@ -5,9 +5,9 @@
 //! the control lane.
 
 use redrive_core::operator::control::{Answer, Applied, Command, Head, Refusal, Reply, Trace};
-use redrive_core::operator::replay::ReplayKind;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Offset, Origin};
+use redrive_core::record::replay::ReplayKind;
 use redrive_core::state::Pause;
 use redrive_core::state::deferred::{DEFERRED_LANE, SOURCE_LANE};
 

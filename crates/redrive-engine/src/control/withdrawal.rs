@@ -9,10 +9,10 @@
 //! requested one. A bulk request names records in offset order, so few of them need a lookup.
 
 use redrive_core::operator::control::Withdrawal;
-use redrive_core::operator::replay::ReplayKind;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::headers::{self, name};
 use redrive_core::record::position::{Lane, Offset, Origin};
+use redrive_core::record::replay::ReplayKind;
 use redrive_core::record::{Header, Record};
 use redrive_core::state::deferred::{DEFERRED_LANE, body_key, read_body};
 use redrive_core::state::{Withdrawn, withdrawn_key};

@@ -10,16 +10,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hashbrown::HashSet;
-use redrive_core::config::batch::{self, Batch, BatchId, BatchLimits};
+use redrive_core::config::batch::BatchLimits;
 use redrive_core::config::limits::{Share, Shares};
 use redrive_core::config::policy::{OrderKey, OrderPolicy, Policy};
-use redrive_core::failure::class::{Class, Reason};
 use redrive_core::failure::classify::classify;
 use redrive_core::failure::outcome::{Cause, Failure, Outcome};
-use redrive_core::failure::retry::{self, Step};
+use redrive_core::record::class::{Class, Reason};
 use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::position::Partition;
+use redrive_core::retry::{self, Step};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::batch::{self, Batch, BatchId};
 use redrive_core::worker::breaker::BreakerState;
 use redrive_core::worker::event::HandlerCall;
 

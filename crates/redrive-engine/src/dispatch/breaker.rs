@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use redrive_core::config::limits::{BreakerPolicy, Rate};
 use redrive_core::config::options::{BreakerCounts, BreakerRule};
-use redrive_core::failure::class::Class;
 use redrive_core::failure::outcome::Cause;
+use redrive_core::record::class::Class;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::breaker::{BreakerState, Trip, is_outage_status};
 

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::config::batch::{BatchResult, OutcomeScope, is_split_after};
-use redrive_core::failure::class::{Class, Reason};
 use redrive_core::failure::classify::classify;
-use redrive_core::failure::job::JobStatus;
 use redrive_core::failure::outcome::{Cause, Failure, Outcome, VerifyResult};
+use redrive_core::record::class::{Class, Reason};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::headers::{input, job};
+use redrive_core::retry::job::JobStatus;
 use redrive_core::state::job_slots::JobSlotId;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::batch::{BatchResult, OutcomeScope, is_split_after};
 use redrive_core::worker::breaker::Trip;
 use redrive_core::worker::invariant::Invariant;
 

@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use redrive_core::config::policy::Policy;
-use redrive_core::failure::class::Reason;
-use redrive_core::failure::outcome::Verdict;
+use redrive_core::record::class::{Reason, Verdict};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Lane, Partition};
 use redrive_core::time::Monotonic;

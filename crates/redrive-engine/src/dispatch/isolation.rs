@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 
 use redrive_core::config::limits::Share;
 use redrive_core::record::headers::input;
-use redrive_core::record::position::{CommitMark, Epoch, Offset, Partition};
+use redrive_core::record::position::{Epoch, Offset, Partition};
+use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::state::recovery::{CrashEvidence, InFlightMarker};
 use redrive_core::time::Monotonic;
 use redrive_core::worker::isolation::{IsolationGrant, IsolationRequest};

@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redrive_core::config::policy::Policy;
-use redrive_core::failure::class::{Class, Reason, ReasonName};
 use redrive_core::failure::classify::{
     Classified, classify, classify_undecodable, classify_unverified,
 };
 use redrive_core::failure::outcome::{
-    Cause, Failure, NO_OUTPUT, Outcome, Output, OutputName, Verdict, VerifyResult,
+    Cause, Failure, NO_OUTPUT, Outcome, Output, OutputName, VerifyResult,
 };
-use redrive_core::failure::retry::{self, Step};
+use redrive_core::record::class::{Class, Reason, ReasonName, Verdict};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::position::Lane;
+use redrive_core::retry::{self, Step};
 use redrive_core::time::{Monotonic, Timestamp};
 use redrive_core::worker::breaker::Trip;
 use redrive_core::worker::calls::{CallCounts, FailureKind};

@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use redrive_core::failure::class::Reason;
-use redrive_core::failure::job::JOB_ABANDONED;
-use redrive_core::failure::outcome::Verdict;
+use redrive_core::record::class::{Reason, Verdict};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::headers::{input, job};
 use redrive_core::record::position::Lane;
+use redrive_core::retry::job::JOB_ABANDONED;
 use redrive_core::state::deferred::Section;
 use redrive_core::state::recovery::CrashEvidence;
 use redrive_core::time::format_duration;

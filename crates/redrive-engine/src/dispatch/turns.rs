@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::config::batch::OutcomeScope;
 use redrive_core::config::limits::{Share, Shares};
 use redrive_core::config::policy::Policy;
 use redrive_core::config::tenant::{Tenant, TenantLimits, TenantState, TenantStatus, top_tenants};
@@ -13,6 +12,7 @@ use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::headers::job;
 use redrive_core::record::position::{Lane, Partition};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::batch::OutcomeScope;
 
 use super::breaker::Signal;
 use super::concurrency::{Load, Purpose};

@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use redrive_core::failure::class::Reason;
 use redrive_core::failure::classify::classify;
-use redrive_core::failure::consumer::{NO_PAYLOAD, OLD_ORIGIN, OTHER_GROUP, UNMATCHED_RETURN};
-use redrive_core::failure::outcome::{Cause, Failure, Verdict};
-use redrive_core::failure::retry::{self, Step};
+use redrive_core::failure::outcome::{Cause, Failure};
 use redrive_core::record::Record;
+use redrive_core::record::class::{Reason, Verdict};
 use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::headers::{self, report::FailureReport};
 use redrive_core::record::position::{Lane, Origin};
-use redrive_core::record::redact::Redactor;
+use redrive_core::redact::Redactor;
+use redrive_core::retry::{self, Step};
 use redrive_core::state::returns::history;
+use redrive_core::worker::consumer::{NO_PAYLOAD, OLD_ORIGIN, OTHER_GROUP, UNMATCHED_RETURN};
 use redrive_core::worker::event::Dropped;
 
 use super::decode::{Admission, Inspection, dead_letter, decode_source};

@@ -6,19 +6,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use redrive_core::config::policy::{Guard, TombstoneVersion};
-use redrive_core::failure::class::{Class, Reason};
 use redrive_core::failure::classify::classify_undecodable;
-use redrive_core::failure::outcome::Verdict;
-use redrive_core::failure::retry;
+use redrive_core::ingest::{self, Defect, NoOperationId};
 use redrive_core::operator::control::Reply;
-use redrive_core::operator::replay::{Replay, ReplayKind};
 use redrive_core::record::Record;
+use redrive_core::record::class::{Class, Reason, Verdict};
 use redrive_core::record::completeness::Completeness;
 use redrive_core::record::decoded::{Decoding, Undecodable, awaits_schema, schema_id_in};
 use redrive_core::record::envelope::{DeliveryId, Envelope, RetryState};
-use redrive_core::record::headers::input::{self, Defect};
-use redrive_core::record::headers::{self, BadControlHeader, NoOperationId, TierRecord};
+use redrive_core::record::headers::{self, BadControlHeader, TierRecord, input};
 use redrive_core::record::position::{Lane, Origin};
+use redrive_core::record::replay::{Replay, ReplayKind};
+use redrive_core::retry;
 use redrive_core::state::deferred::Section;
 use redrive_core::state::guard::extract::{no_key, no_version, version_of};
 use redrive_core::time::Timestamp;
@@ -262,8 +261,8 @@ fn check(
 }
 
 fn join_key(envelope: &mut Arc<Envelope>, cx: &Context<'_>) {
-    if !input::is_joined(envelope, cx.policy) {
-        input::join_key(Arc::make_mut(envelope), cx.policy);
+    if !ingest::is_joined(envelope, cx.policy) {
+        ingest::join_key(Arc::make_mut(envelope), cx.policy);
     }
 }
 
@@ -278,7 +277,7 @@ pub(super) fn decode_source(
         .decoding
         .as_deref()
         .and_then(|decoded| decoded.as_ref().ok());
-    let (mut envelope, defect) = input::envelope(record, decoded, position, cx.policy);
+    let (mut envelope, defect) = ingest::envelope(record, decoded, position, cx.policy);
     offsets::on_source_record(keys, &mut envelope, cx);
     let poison = |mut envelope: Envelope, reason, detail| {
         if let Some(id) = cx.policy.default_id.of(&envelope) {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use redrive_core::config::options::CommitOrder;
 use redrive_core::config::tenant::Tenant;
-use redrive_core::failure::class::Reason;
 use redrive_core::record::Record;
+use redrive_core::record::class::Reason;
 use redrive_core::record::decoded::awaits_schema;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::{self, input, job};

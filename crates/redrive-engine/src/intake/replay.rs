@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::failure::class::Reason;
-use redrive_core::failure::outcome::Verdict;
-use redrive_core::failure::retry;
-use redrive_core::operator::replay::ReplayKind;
+use redrive_core::ingest::{self, ReplayRecord};
 use redrive_core::record::Record;
+use redrive_core::record::class::{Reason, Verdict};
 use redrive_core::record::completeness::Completeness;
 use redrive_core::record::envelope::Envelope;
-use redrive_core::record::headers::{self, ReplayRecord, input};
+use redrive_core::record::headers;
 use redrive_core::record::position::{Lane, Origin};
+use redrive_core::record::replay::ReplayKind;
+use redrive_core::retry;
 use redrive_core::state::deferred::Section;
 use redrive_core::state::source_scan::{SourcePlace, SourceRank};
 use redrive_core::worker::event::Dropped;
@@ -42,7 +42,7 @@ pub(super) fn decode(
         due,
         operator,
         named: operation_id_check,
-    } = match headers::read_replay_record(&record, cx.policy) {
+    } = match ingest::read_replay_record(&record, cx.policy) {
         Ok(copied) => copied,
         Err(bad) => return bad_control_header(Lane::Replay, record, replay_position, &bad, cx),
     };
@@ -50,7 +50,7 @@ pub(super) fn decode(
     let mut follows = None;
     if matches!(kind, ReplayKind::Replay | ReplayKind::Edit) {
         envelope.order_key = order_key_in(&record.decoded);
-        input::join_key(&mut envelope, cx.policy);
+        ingest::join_key(&mut envelope, cx.policy);
         if cx.policy.partial_rows {
             Completeness::in_headers(&record.headers).set(&mut envelope.foreign);
         }

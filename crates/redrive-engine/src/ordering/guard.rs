@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use redrive_core::config::policy::{Contiguous, First, Guard, Latest, Policy};
-use redrive_core::failure::class::{Reason, ReasonName};
 use redrive_core::record::cdc::PARTIAL_ROW;
+use redrive_core::record::class::{Reason, ReasonName};
 use redrive_core::record::completeness::Completeness;
 use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::headers::input;
 use redrive_core::record::position::{Lane, Offset, TierIndex};
-use redrive_core::record::redact::{masks_versions, shown_version};
 use redrive_core::record::source_key;
+use redrive_core::redact::{masks_versions, shown_version};
 use redrive_core::state::guard::judge::{self, Counted, Judgement};
 use redrive_core::state::guard::{Entry, KeyHash, Precision, Version, fingerprint};
 use redrive_core::state::{Attempts, EarlierFailure};

@@ -7,11 +7,11 @@
 
 use std::sync::Arc;
 
-use redrive_core::operator::replay::ReplayKind;
 use redrive_core::record::completeness::Completeness;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::input;
 use redrive_core::record::position::{Lane, Offset};
+use redrive_core::record::replay::ReplayKind;
 use redrive_core::state::deferred::Section;
 use redrive_core::state::guard::{KeyHash, Version};
 use redrive_core::state::source_scan::{SourcePlace, SourceRank, is_scannable};

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use redrive_core::config::policy::{First, Guard, OrderKey};
 use redrive_core::config::tenant::Tenant;
-use redrive_core::failure::class::Reason;
+use redrive_core::ingest;
 use redrive_core::record::Record;
+use redrive_core::record::class::Reason;
 use redrive_core::record::completeness::Completeness;
-use redrive_core::record::headers::input;
 use redrive_core::record::position::Lane;
 use redrive_core::record::source_key;
 use redrive_core::state::StateEntry;
@@ -149,7 +149,7 @@ pub(crate) fn on_reloaded(task: &mut Task, entries: Vec<Record>, cx: &mut Contex
             None => key,
         };
         envelope.order_key = key_is_in_value.then(|| Bytes::copy_from_slice(own_key));
-        input::join_key(&mut envelope, cx.policy);
+        ingest::join_key(&mut envelope, cx.policy);
         let tenant = scheduled_as(named, &envelope, cx.policy);
         Some((
             record.offset,

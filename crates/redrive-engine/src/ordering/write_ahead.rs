@@ -14,13 +14,13 @@
 use std::sync::Arc;
 
 use redrive_core::config::policy::{Guard, OrderPolicy, Policy};
-use redrive_core::failure::class::Reason;
-use redrive_core::failure::retry::BREAKER_OPEN;
+use redrive_core::record::class::Reason;
 use redrive_core::record::completeness::Completeness;
 use redrive_core::record::decoded::Decoded;
 use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::headers::input;
 use redrive_core::record::position::{Lane, Offset};
+use redrive_core::retry::BREAKER_OPEN;
 use redrive_core::state::deferred::Section;
 use redrive_core::state::guard::extract::version_of;
 use redrive_core::state::guard::{KeyHash, Version};

@@ -2,9 +2,9 @@
 
 use redrive_core::config::policy::{self as internal, fixture};
 use redrive_core::config::policy::{Equal, Guard, Latest, Source, TombstoneVersion, VersionSource};
-use redrive_core::failure::class::Class;
 use redrive_core::failure::outcome::{Cause, Failure};
 use redrive_core::operator::case::CaseIndex;
+use redrive_core::record::class::Class;
 use redrive_core::record::position::InitialPartitionCount;
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::released::event::TransactionResult;

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use redrive_core::state::returns::{HistoryId, ReturnEntry};
+use redrive_core::record::headers::report::HistoryId;
+use redrive_core::state::returns::ReturnEntry;
 use redrive_core::time::Timestamp;
 
 /// An entry without its history takes 152 bytes in the three trees, whose nodes are partly filled.

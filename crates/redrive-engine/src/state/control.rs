@@ -1,8 +1,9 @@
 //! What operators have requested of a task: its pause, its cases and its withdrawn retries.
 
 use redrive_core::operator::case::CaseFloor;
-use redrive_core::record::position::{CommitMark, OffsetRange};
+use redrive_core::record::position::OffsetRange;
 use redrive_core::state::Pause;
+use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::state::loss::Lost;
 
 use self::cases::CaseState;

@@ -23,8 +23,8 @@ use crate::http::client::{HttpRequest, IDLE};
 use crate::http::connection::{Connector, Evidence, expiry};
 use crate::http::response_body::{FullResponse, ResponseBody};
 use crate::http::{CallLimits, not_sent, transport_failure};
-use redrive_core::failure::class::Class;
 use redrive_core::failure::outcome::{Cause, Failure, INCOMPLETE_REQUEST};
+use redrive_core::record::class::Class;
 
 /// How many additional connections may wait for the server to accept them.
 const MAX_OPENING: usize = 4;

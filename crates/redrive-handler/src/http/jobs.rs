@@ -17,9 +17,9 @@ use crate::http::url_template::OperationUrl;
 use crate::http::{EndpointHandler, error_message, outcome};
 use crate::{AnyHandler, BuildHandlerError, Delivery};
 use redrive_auth::retry_after;
-use redrive_core::failure::job::{JOB_ABANDONED, JOB_LOCATION, JOB_VANISHED, JobStatus};
 use redrive_core::failure::outcome::{Failure, Outcome, UNROUTABLE};
 use redrive_core::record::headers::job::JobLocation;
+use redrive_core::retry::job::{JOB_ABANDONED, JOB_LOCATION, JOB_VANISHED, JobStatus};
 use redrive_topology::model::{Accepted, PollMeaning, VerifyMethod};
 
 /// The most 303 responses that one poll follows, as RFC 2068 recommended.

@@ -12,12 +12,12 @@ use crate::http::request::TOMBSTONE;
 use crate::http::response_body::{FullResponse, ResponseBody};
 use crate::passthrough::OutputMode;
 use redrive_auth::retry_after;
-use redrive_core::failure::class::Class;
 use redrive_core::failure::classify::classify;
 use redrive_core::failure::outcome::{
     Cause, ENCODE_FAILED, Failure, Outcome, OutputName, RESPONSE_TOO_LARGE,
 };
 use redrive_core::failure::rule::{Rule, Stage};
+use redrive_core::record::class::Class;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::pointer::Pointer;
 use redrive_core::text::invisible::without_bom;

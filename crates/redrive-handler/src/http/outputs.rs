@@ -11,8 +11,8 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use crate::http::{error_message, payload_headers};
-use redrive_core::failure::class::Class;
 use redrive_core::failure::outcome::{ENCODE_FAILED, Outcome, Output, OutputName};
+use redrive_core::record::class::Class;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::{Header, HeaderName};
 use redrive_core::text::invisible::without_bom;

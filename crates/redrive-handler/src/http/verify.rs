@@ -8,8 +8,8 @@ use crate::http::signature::Nonce;
 use crate::http::url_template::OperationUrl;
 use crate::http::{EndpointHandler, client};
 use crate::{BuildHandlerError, Delivery};
-use redrive_core::failure::class::{Class, ReasonName};
 use redrive_core::failure::outcome::{Cause, Failure, VerifyResult};
+use redrive_core::record::class::{Class, ReasonName};
 use redrive_topology::model::{HttpHandler, HttpOptions, Verify, VerifyStatus};
 
 /// The operation id cannot be put into the URL.

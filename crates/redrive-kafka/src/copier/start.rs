@@ -15,7 +15,8 @@ use crate::client::raw::group::{self, AssignedTopics};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::transaction::TransactorSettings;
 use redrive_core::config::sources::TopicList;
-use redrive_core::record::position::{CommitMark, Offset, TopicName};
+use redrive_core::record::position::{Offset, TopicName};
+use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::worker::copier::{
     LIST_PARTITION, StartProgress, StoredOffset, Trouble, group_start,
 };

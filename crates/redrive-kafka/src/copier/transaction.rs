@@ -17,12 +17,12 @@ use crate::client::offsets;
 use crate::client::raw::DescribedTopic;
 use crate::client::raw::fetch_queue::Fetched;
 use crate::transaction::producer::{RecordContent, SendError, TransactionCallError, record_defect};
-use redrive_core::failure::class::Reason;
-use redrive_core::failure::consumer::{FailureCopy, OTHER_GROUP};
+use redrive_core::record::class::Reason;
 use redrive_core::record::headers::input::Copied;
 use redrive_core::record::position::{Origin, TopicName};
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::consumer::{FailureCopy, OTHER_GROUP};
 use redrive_core::worker::copier::{Form, Trouble};
 use redrive_core::worker::event::RecordDefect;
 

@@ -6,7 +6,8 @@ use std::ops::ControlFlow;
 
 use crate::operator::control_client::OpsError;
 use crate::operator::range_reader::RangeReader;
-use redrive_core::record::position::{CommitMark, Offset, Partition, TopicName};
+use redrive_core::record::position::{Offset, Partition, TopicName};
+use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::state::deferred::{DeferredRecords, DeferredSummary, SourceId, StoredDeferrals};
 use redrive_core::state::finished::{
     BadFinishedOffsets, FinishedEntries, FinishedField, FinishedOffsets,

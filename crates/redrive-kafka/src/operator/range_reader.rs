@@ -34,7 +34,8 @@ use crate::operator::scan::Scan;
 use crate::operator::state_log::is_refusal;
 use crate::restore::restorer::ends_reading;
 use redrive_core::record::Record;
-use redrive_core::record::position::{CommitMark, Offset, OffsetRange, Partition, TopicName};
+use redrive_core::record::position::{Offset, OffsetRange, Partition, TopicName};
+use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline, Tier};
 

@@ -14,9 +14,8 @@ use crate::client::offsets::fetch_committed;
 use crate::operator::control_client::OpsError;
 use crate::operator::range_reader::RangeReader;
 use crate::restore::lazy_consumer::LazyConsumer;
-use redrive_core::record::position::{
-    CommitMark, InitialPartitionCount, Offset, Partition, TopicName,
-};
+use redrive_core::record::position::{InitialPartitionCount, Offset, Partition, TopicName};
+use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline, Start};
 

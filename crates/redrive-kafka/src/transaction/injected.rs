@@ -24,8 +24,9 @@ use crate::client::config;
 use crate::client::rebootstrap::WatchedClient;
 use crate::fixture;
 use redrive_core::record::position::{
-    Epoch, InitialPartitionCount, Lane, Offset, ResumeState, Sequence, TierIndex, WriterId,
+    Epoch, InitialPartitionCount, Lane, Offset, Sequence, TierIndex, WriterId,
 };
+use redrive_core::state::commit_mark::ResumeState;
 use redrive_core::worker::event::{AbortCause, Target, TaskCommit, Write};
 use redrive_telemetry::metrics::Metrics;
 

@@ -13,7 +13,8 @@ use crate::client::offsets::fetch_committed;
 use crate::client::rebootstrap::WatchedClient;
 use crate::fail_point;
 use crate::transaction::TransactorSettings;
-use redrive_core::record::position::{CommitMark, Partition, TopicName};
+use redrive_core::record::position::{Partition, TopicName};
+use redrive_core::state::commit_mark::CommitMark;
 
 /// Timeout of the fetch, which waits for pending transactions.
 const FETCH_WITHIN: Duration = Duration::from_secs(10);

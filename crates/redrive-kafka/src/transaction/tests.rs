@@ -13,10 +13,10 @@ use crate::consumer::epochs::Epochs;
 use crate::consumer::group::GroupMetadata;
 use crate::fixture;
 use redrive_core::record::position::{
-    CommitMark, Epoch, InitialPartitionCount, Lane, Offset, Partition, ResumeState, Sequence,
-    TierIndex, TopicName, WriterId,
+    Epoch, InitialPartitionCount, Lane, Offset, Partition, Sequence, TierIndex, TopicName, WriterId,
 };
 use redrive_core::record::{Header, HeaderName};
+use redrive_core::state::commit_mark::{CommitMark, ResumeState};
 use redrive_core::worker::event::{
     Target, TaskCommit, Transaction, TransactionId, TransactionResult, Write,
 };

@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 use crate::client::PipelineClient;
 use crate::dlq::DlqError;
 use redrive_core::record::position::{Offset, OffsetRange};
-use redrive_core::record::redact::Redactor;
+use redrive_core::redact::Redactor;
 use redrive_core::time::Timestamp;
 
 /// The topic is read backwards, this many offsets at a time.
@@ -141,7 +141,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use redrive_core::record::redact::Redaction;
+    use redrive_core::redact::Redaction;
 
     #[test]
     fn a_subject_names_records_and_hides_record_data() {

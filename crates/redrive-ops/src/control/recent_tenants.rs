@@ -7,7 +7,7 @@ use crate::client::PipelineClient;
 use crate::warning::Warning;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::position::Offset;
-use redrive_core::record::redact::{Redaction, Redactor};
+use redrive_core::redact::{Redaction, Redactor};
 use redrive_topology::suggest;
 
 /// How many offsets are read, over all partitions.

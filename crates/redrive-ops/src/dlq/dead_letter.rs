@@ -4,15 +4,15 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 
-use redrive_core::failure::class::Reason;
 use redrive_core::failure::foreign::ForeignSystem;
-use redrive_core::failure::history::History;
 use redrive_core::operator::case::{Case, CaseId, State};
+use redrive_core::record::class::Reason;
 use redrive_core::record::headers::{self, name};
+use redrive_core::record::history::History;
 use redrive_core::record::mask::Mask;
 use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
-use redrive_core::record::redact::{DecodedParts, Redacted, Redaction, Redactor};
 use redrive_core::record::{Header, HeaderName, Record};
+use redrive_core::redact::{DecodedParts, Redacted, Redaction, Redactor};
 use redrive_core::time::Timestamp;
 
 /// A record with redrive's headers, any of which may be missing.

@@ -13,11 +13,11 @@ use crate::dlq::replay::job::JobStore;
 use crate::dlq::select::{CaseReader, DlqSource};
 use crate::dlq::versions::Versions;
 use crate::dlq::view::DeadLetterView;
-use redrive_core::failure::class::Reason;
-use redrive_core::failure::history::{Entry, History};
 use redrive_core::operator::case::{Case, CaseChangeInfo, CaseId, State, Step};
+use redrive_core::record::class::Reason;
 use redrive_core::record::headers::name;
-use redrive_core::record::redact::{Redacted, Redaction};
+use redrive_core::record::history::{Entry, History};
+use redrive_core::redact::{Redacted, Redaction};
 
 #[derive(Debug, Serialize, ToSchema)]
 pub struct CaseDetails {

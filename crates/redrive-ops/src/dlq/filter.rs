@@ -16,15 +16,15 @@ use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::group::{GroupId, GroupKind};
 use redrive_core::config::sources::TopicPattern;
 use redrive_core::config::tenant::Tenant;
-use redrive_core::failure::class::{Class, UnknownWord};
 use redrive_core::operator::case::{Case, CaseId, State};
 use redrive_core::operator::wording::Wording;
 use redrive_core::record::HeaderName;
+use redrive_core::record::class::{Class, UnknownWord};
 use redrive_core::record::headers::name;
 use redrive_core::record::mask::Mask;
 use redrive_core::record::position::{Offset, OffsetRange, Origin, Partition};
-use redrive_core::record::redact::{Redacted, Redactor};
 use redrive_core::record::unique_id;
+use redrive_core::redact::{Redacted, Redactor};
 use redrive_core::time::Timestamp;
 use redrive_topology::timestamp;
 

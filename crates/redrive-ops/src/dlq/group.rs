@@ -20,7 +20,7 @@ use crate::dlq::record_reader::RecordReader;
 use crate::dlq::select::{CaseReader, DlqSource};
 use redrive_core::operator::case::{CaseId, State};
 use redrive_core::record::mask::Mask;
-use redrive_core::record::redact::Redaction;
+use redrive_core::redact::Redaction;
 use redrive_core::time::Timestamp;
 
 /// Further groups of a kind are counted as [`OTHERS`], because all details may differ.

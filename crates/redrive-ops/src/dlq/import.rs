@@ -22,15 +22,15 @@ use crate::dlq::replay::results::ReplayResults;
 use crate::dlq::replay::{BATCH_BYTES, generate_id, transactional_id, weight};
 use crate::dlq::select::{CaseReader, DlqSource};
 use crate::dlq::versions::Versions;
-use redrive_core::failure::class::{Class, Reason};
 use redrive_core::operator::case::{CaseIndex, State};
 use redrive_core::operator::control::RequestStatus;
-use redrive_core::operator::replay::{ReplayId, ReplayKind, ReplayResult};
+use redrive_core::record::class::{Class, Reason};
 use redrive_core::record::headers::input::POSITION;
 use redrive_core::record::headers::{self, name};
 use redrive_core::record::position::Partition;
-use redrive_core::record::source_key;
+use redrive_core::record::replay::{ReplayId, ReplayKind, ReplayResult};
 use redrive_core::state::repartition::Partitioner;
+use redrive_core::worker::copier;
 use redrive_kafka::admin::max_message_bytes;
 use redrive_kafka::operator::control_client::{OpsError, RESPONSE_TIMEOUT};
 use redrive_kafka::operator::producer::{OpsProducer, OutgoingRecord};
@@ -383,7 +383,7 @@ impl TaskAssigner<'_> {
             .and_then(|key| Partitioner::Java.place(key, self.tasks));
         let likely = if let Some(sources) = &self.client.pipeline.policy.sources {
             let key = letter.record.key.as_deref();
-            source_key::place(sources.placement, origin, key, self.tasks)
+            copier::place(sources.placement, origin, key, self.tasks)
         } else if origin.topic == self.client.pipeline.source && kept == origin.partition {
             kept
         } else {

@@ -8,10 +8,10 @@ use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::stored_origin::LastFailover;
 use crate::dlq::versions::Versions;
-use redrive_core::failure::consumer::FailureCopy;
 use redrive_core::record::Record;
 use redrive_core::record::headers::{PREFIX, foreign, name};
 use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
+use redrive_core::worker::consumer::FailureCopy;
 
 /// Caches the log start offsets of source topics. Each is fetched once and lazily, because the
 /// caller may lack the ACLs.

@@ -8,7 +8,7 @@ use redrive_codec::Rendered;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::Record;
 use redrive_core::record::headers::name;
-use redrive_core::record::redact::{Redacted, Redaction, Redactor};
+use redrive_core::redact::{Redacted, Redaction, Redactor};
 
 /// Decodes, matches and renders a record with the pipeline's schemas and mask, and fetches a
 /// payload that it only refers to.

@@ -11,13 +11,14 @@ use crate::dlq::dead_letter::{DeadLetter, header};
 use redrive_codec::{Awaited, Codec};
 use redrive_core::config::options::DefaultId;
 use redrive_core::config::policy::{Guard, Latest, OrderKey, Source};
-use redrive_core::operator::replay::{ReplayKind, ReplayResult};
+use redrive_core::ingest;
 use redrive_core::record::completeness::Completeness;
 use redrive_core::record::decoded::Decoded;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::input::{self, POSITION};
-use redrive_core::record::headers::{self, name};
+use redrive_core::record::headers::name;
 use redrive_core::record::position::{Lane, Offset, Partition};
+use redrive_core::record::replay::{ReplayKind, ReplayResult};
 use redrive_core::state::guard::extract::version_of;
 use redrive_core::state::guard::judge::{self, Counted, Judgement};
 use redrive_core::state::guard::{
@@ -157,7 +158,7 @@ impl Versions<'_> {
         let [mut record] = records;
         let completeness = Completeness::in_headers(&record.headers);
         let decoded: Option<Decoded> = record.decoded.take().and_then(|decoded| decoded.ok());
-        let (mut envelope, _) = headers::from_source(
+        let (mut envelope, _) = ingest::from_source(
             record,
             decoded.as_ref(),
             letter.id.origin.clone(),
@@ -180,7 +181,7 @@ impl Versions<'_> {
             envelope.life.is_by_reference = letter.text(&name::PAYLOAD_REF).is_some();
             let position = letter.text(&POSITION).map(|it| header(POSITION, it));
             envelope.foreign.extend(position);
-            input::join_key(&mut envelope, policy);
+            ingest::join_key(&mut envelope, policy);
         }
         envelope
     }

@@ -12,7 +12,7 @@ use redrive_codec::Rendered;
 use redrive_core::record::Header;
 use redrive_core::record::headers::name;
 use redrive_core::record::mask::Mask;
-use redrive_core::record::redact::{BytesView, Redacted, Redaction, Redactor};
+use redrive_core::redact::{BytesView, Redacted, Redaction, Redactor};
 use redrive_core::time::Timestamp;
 
 // It has the JSON form of `BytesView`, which cannot be deserialized, and stands for it in the schema.

@@ -15,9 +15,9 @@ use redrive_core::operator::case::{CaseFloor, CaseId};
 use redrive_core::record::Record;
 use redrive_core::record::headers::name;
 use redrive_core::record::position::{
-    CommitMark, InitialPartitionCount, LaneMark, Offset, Partition, ResumeState, Sequence, TopicId,
-    TopicName, WriterId,
+    InitialPartitionCount, Offset, Partition, Sequence, TopicId, TopicName, WriterId,
 };
+use redrive_core::state::commit_mark::{CommitMark, LaneMark, ResumeState};
 use redrive_core::state::failover::{CLOCK_SKEW, MirroredTask, Proof, TaskPlan};
 use redrive_core::state::finished::{FinishedField, finished_entry};
 use redrive_core::state::recovery::RecoveryInfo;

@@ -16,17 +16,17 @@ use super::{FailoverReport, FailoverRequest};
 use crate::dlq::DlqError;
 use crate::dlq::versions::Versions;
 use redrive_core::config::sources::Placement;
-use redrive_core::failure::class::Reason;
-use redrive_core::failure::consumer::FailureCopy;
+use redrive_core::record::Record;
+use redrive_core::record::class::Reason;
 use redrive_core::record::headers::Packer;
 use redrive_core::record::headers::input::Copied;
 use redrive_core::record::headers::report::FailureReport;
 use redrive_core::record::position::{Offset, OffsetRange, Origin, Partition, TopicName};
-use redrive_core::record::{Record, source_key};
 use redrive_core::state::failover::CLOCK_SKEW;
 use redrive_core::text::count::agreeing;
 use redrive_core::time::Timestamp;
-use redrive_core::worker::copier::{CopyMark, LIST_PARTITION, complete_list_mark};
+use redrive_core::worker::consumer::FailureCopy;
+use redrive_core::worker::copier::{self, CopyMark, LIST_PARTITION, complete_list_mark};
 use redrive_kafka::admin::failover::{FailoverClient, TopicOffsets};
 use redrive_kafka::operator::control_client::OpsError;
 use redrive_kafka::operator::producer::OutgoingRecord;
@@ -296,7 +296,7 @@ impl Input {
         if self.placement == Placement::SourcePartition {
             origin.partition = CopyMark::first_partition(origin.partition, first_count);
         }
-        source_key::place(self.placement, &origin, key, self.partitions)
+        copier::place(self.placement, &origin, key, self.partitions)
     }
 
     /// See [`CopyMark::first_count`]. Without a mark, it is the highest that explains the copies.

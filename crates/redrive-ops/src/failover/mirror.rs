@@ -11,9 +11,8 @@ use redrive_core::config::options::DefaultId;
 use redrive_core::record::Record;
 use redrive_core::record::headers::name;
 use redrive_core::record::headers::report::RETURN;
-use redrive_core::record::position::{
-    CommitMark, Lane, LaneMark, Offset, OffsetRange, Partition, TopicId, TopicName,
-};
+use redrive_core::record::position::{Lane, Offset, OffsetRange, Partition, TopicId, TopicName};
+use redrive_core::state::commit_mark::{CommitMark, LaneMark};
 use redrive_core::state::failover::CLOCK_SKEW;
 use redrive_core::state::provenance::{IdMatches, Provenance};
 use redrive_core::state::write_log::{Cut, WriteLog};

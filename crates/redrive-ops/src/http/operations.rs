@@ -29,7 +29,7 @@ use crate::http::{Listener, report, serve};
 use crate::lag::Feed;
 use crate::lag::report::RecentFailure;
 use crate::lag::tenants::Tenants;
-use redrive_core::operator::replay::ReplayId;
+use redrive_core::record::replay::ReplayId;
 use redrive_kafka::operator::scan::Scan;
 use redrive_telemetry::event::AdminEvent;
 use redrive_topology::model::{AdminListen, Topology};

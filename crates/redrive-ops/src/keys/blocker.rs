@@ -17,7 +17,7 @@ use crate::dlq::view::DeadLetterView;
 use crate::pending::{PendingRecords, PendingSelection};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::case::State;
-use redrive_core::record::redact::{Redacted, Redaction};
+use redrive_core::redact::{Redacted, Redaction};
 
 /// The record that a key waits for, with its last failure.
 #[derive(Clone, Debug, Serialize, ToSchema)]

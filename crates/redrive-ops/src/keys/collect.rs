@@ -7,7 +7,7 @@ use super::key_format::{self, KeyTopics};
 use super::record_ref::RecordRef;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::position::{Origin, Partition, TopicName};
-use redrive_core::record::redact::{Redacted, Redactor};
+use redrive_core::redact::{Redacted, Redactor};
 use redrive_core::state::guard::Version;
 use redrive_core::state::{
     Applied, BadStateEntry, Blockers, Held, StateEntry, StoredAttempts, TaskClock,

@@ -11,8 +11,8 @@ use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::{self, Packer};
 use redrive_core::record::mask::Mask;
 use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
-use redrive_core::record::redact::{Redaction, Redactor};
 use redrive_core::record::{Header, Record};
+use redrive_core::redact::{Redaction, Redactor};
 use redrive_core::state::guard::{SourcePosition, Version};
 use redrive_core::state::{
     Applied, Attempts, Blocker, Blockers, DeadPredecessor, Floor, GuardKey, Held, StoredAttempts,

@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::dlq::DlqError;
 use redrive_core::config::sources::TopicPattern;
-use redrive_core::record::redact::{Redacted, Redactor};
 use redrive_core::record::source_key;
+use redrive_core::redact::{Redacted, Redactor};
 
 /// How an operator has typed a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

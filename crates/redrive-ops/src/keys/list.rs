@@ -6,7 +6,7 @@ use super::collect::{CollectedKey, StateCollector};
 use super::report::{clock_of, millis};
 use redrive_core::config::policy::{Guard, OrderPolicy};
 use redrive_core::record::position::Partition;
-use redrive_core::record::redact::{Redacted, Redactor};
+use redrive_core::redact::{Redacted, Redactor};
 use redrive_core::time::Timestamp;
 
 #[derive(Debug, Serialize)]

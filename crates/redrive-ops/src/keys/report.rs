@@ -11,7 +11,7 @@ use super::record_ref::RecordRef;
 use redrive_core::config::policy::{Guard, OrderPolicy};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::position::Partition;
-use redrive_core::record::redact::{Redacted, Redactor};
+use redrive_core::redact::{Redacted, Redactor};
 use redrive_core::state::guard::Version;
 use redrive_core::state::{Blocker, DeadPredecessor};
 use redrive_core::time::format_duration;

@@ -8,7 +8,7 @@ use super::collect::StateCollector;
 use crate::dlq::DlqError;
 use redrive_core::operator::control::Command;
 use redrive_core::record::position::Partition;
-use redrive_core::record::redact::Redacted;
+use redrive_core::redact::Redacted;
 use redrive_core::state::guard::Version;
 
 /// A version skip, and what it would do.

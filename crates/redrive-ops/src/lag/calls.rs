@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::lag::heartbeat::{CallSummary, FailureSummary};
 use crate::lag::parties::burst::BurstHistory;
 use crate::lag::report::{RecentCalls, RecentFailure};
-use redrive_core::failure::class::Class;
+use redrive_core::record::class::Class;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::calls::{CallCounts, FailureKind, Failures};
 use redrive_telemetry::cause;

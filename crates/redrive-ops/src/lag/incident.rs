@@ -8,8 +8,8 @@ use utoipa::ToSchema;
 
 use crate::lag::report::{Incident, PipelineLag, RecentCalls};
 use crate::lag::state::{PipelineState, span};
-use redrive_core::failure::class::Class;
 use redrive_core::operator::case;
+use redrive_core::record::class::Class;
 use redrive_core::worker::forecast::approximate;
 
 /// This many failures in a row mean that nothing succeeds, however many calls succeeded before. The

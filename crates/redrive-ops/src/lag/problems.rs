@@ -169,7 +169,7 @@ impl Example {
     }
 
     fn is_retried(&self) -> bool {
-        use redrive_core::failure::class::Class;
+        use redrive_core::record::class::Class;
         !matches!(self.class.parse(), Ok(Class::Permanent | Class::Poison))
     }
 }

@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use crate::lag::heartbeat::PauseSummary;
 use redrive_core::config::tenant::{Tenant, TenantState, TenantStatus, top_tenants};
-use redrive_core::record::redact::{Redacted, Redaction, Redactor};
+use redrive_core::redact::{Redacted, Redaction, Redactor};
 use redrive_core::worker::status::Stats;
 use redrive_topology::config::PipelineConfig;
 

@@ -13,7 +13,8 @@ use crate::lag::report::{
 use crate::lag::task_list::grouped;
 use crate::lag::tenants::Tenants;
 use crate::lag::{calls, cases, stale, warning};
-use redrive_core::record::position::{Lane, Partition, ResumeState};
+use redrive_core::record::position::{Lane, Partition};
+use redrive_core::state::commit_mark::ResumeState;
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::offsets::OffsetSnapshot;
 use redrive_kafka::consumer::reader::LaneId;

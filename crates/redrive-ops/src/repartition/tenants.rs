@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use redrive_core::config::tenant::{TOP_TENANTS, Tenant};
-use redrive_core::record::redact::{Redaction, Redactor};
+use redrive_core::redact::{Redaction, Redactor};
 use redrive_core::state::repartition::{StateSnapshot, deferrals_in};
 use redrive_topology::model::Pipeline;
 

@@ -9,14 +9,14 @@ use super::{TracedRecord, Verdict};
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::details::TimelineEntry;
 use crate::dlq::stored_origin::Fingerprint;
-use redrive_core::failure::job::POLL_FAILED;
 use redrive_core::operator::case::{Case, CaseId, State, Step};
-use redrive_core::operator::replay::ReplayKind;
 use redrive_core::operator::wording::Wording;
 use redrive_core::record::filter::FILTERED_NOTE;
 use redrive_core::record::headers::{job, name};
 use redrive_core::record::position::{Origin, Partition};
-use redrive_core::record::redact::Redacted;
+use redrive_core::record::replay::ReplayKind;
+use redrive_core::redact::Redacted;
+use redrive_core::retry::job::POLL_FAILED;
 use redrive_core::time::Timestamp;
 
 /// The timeline entry of an open job.

@@ -16,7 +16,8 @@ use redrive_core::config::sources::Sources;
 use redrive_core::record::content_id::is_content_id;
 use redrive_core::record::headers::input::Copied;
 use redrive_core::record::position::{Origin, Partition, TopicName};
-use redrive_core::record::{Record, source_key, unique_id};
+use redrive_core::record::{Record, unique_id};
+use redrive_core::worker::copier;
 
 impl Search<'_> {
     pub(super) fn read_sources(&mut self, progress: &Progress) -> Result<(), DlqError> {
@@ -168,7 +169,7 @@ impl Search<'_> {
         let mut ranges = client.logs.ranges(&client.pipeline.source)?;
         let tasks = u32::try_from(ranges.len()).ok().and_then(NonZeroU32::new);
         let key = original.record.key.as_deref();
-        let task = tasks.map(|tasks| source_key::place(sources.placement, origin, key, tasks));
+        let task = tasks.map(|tasks| copier::place(sources.placement, origin, key, tasks));
         // A failure goes to the task that has returned its record.
         let is_anywhere = client.pipeline.policy.consumer.is_some();
         ranges.retain(|range| is_anywhere || Some(range.partition) == task);

@@ -7,8 +7,8 @@ use tracing::debug;
 use crate::Telemetry;
 use crate::event::TelemetryEvent;
 use redrive_core::failure::outcome::Outcome;
-use redrive_core::record::redact::Redactor;
 use redrive_core::record::trace::TraceContext;
+use redrive_core::redact::Redactor;
 use redrive_core::worker::event::HandlerCall;
 
 /// A handler call started.

@@ -11,13 +11,13 @@ use crate::failure::{PlacedRule, Rules};
 use crate::model::{HandlerSpec, Pipeline};
 use crate::parser::Parser;
 use redrive_core::config::policy::Policy;
-use redrive_core::failure::class::{Class, Reason, ReasonName};
 use redrive_core::failure::classify::Classified;
-use redrive_core::failure::consumer::reason_for;
-use redrive_core::failure::outcome::{Cause, Verdict};
-use redrive_core::failure::retry::{self, Step};
+use redrive_core::failure::outcome::Cause;
 use redrive_core::failure::rule::{Condition, Rule, Stage};
+use redrive_core::record::class::{Class, Reason, ReasonName, Verdict};
+use redrive_core::retry::{self, Step};
 use redrive_core::time::{Timestamp, format_duration};
+use redrive_core::worker::consumer::reason_for;
 
 /// A failure as rules see it.
 type SampleFailure = (Stage, Option<Cause>);

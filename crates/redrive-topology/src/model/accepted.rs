@@ -1,9 +1,9 @@
 //! Settings of a handler that answers with 202, and finishes the job later.
 
-use redrive_core::failure::job::JOB_FAILED;
 use redrive_core::failure::outcome::{Cause, Failure};
 use redrive_core::failure::rule::{Condition, Stage};
 use redrive_core::record::pointer::Pointer;
+use redrive_core::retry::job::JOB_FAILED;
 
 /// The `handler.http.accepted` table. Its `max-open` is in the policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

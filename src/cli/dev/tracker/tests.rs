@@ -1,6 +1,6 @@
 use super::*;
-use redrive_core::failure::class::{Class, Reason};
-use redrive_core::failure::outcome::{self, OutputName, Verdict};
+use redrive_core::failure::outcome::{self, OutputName};
+use redrive_core::record::class::{Class, Reason, Verdict};
 use redrive_core::record::headers::{Packer, Payload};
 use redrive_core::record::position::Epoch;
 use redrive_core::time::Timestamp;

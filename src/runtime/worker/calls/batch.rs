@@ -10,12 +10,12 @@ use super::execution::Execution;
 use crate::runtime::panic::AbortOnPanic;
 use crate::runtime::worker::mailbox::WorkerMessage;
 use redrive_codec::{NoCall, OutputEncoder};
-use redrive_core::config::batch::{BatchId, BatchResult, OutcomeScope};
 use redrive_core::failure::outcome::{Cause, Failure, Outcome};
 use redrive_core::record::mask::Mask;
 use redrive_core::record::position::Partition;
-use redrive_core::record::redact::{BatchRedactor, Redactor};
+use redrive_core::redact::{BatchRedactor, Redactor};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::batch::{BatchId, BatchResult, OutcomeScope};
 use redrive_core::worker::event::HandlerCall;
 use redrive_telemetry::event::BatchSent;
 

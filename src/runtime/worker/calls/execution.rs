@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use crate::runtime::clock::Clock;
 use redrive_codec::OutputEncoder;
-use redrive_core::failure::outcome::Outcome;
+use redrive_core::failure::outcome::{self, Outcome};
 use redrive_core::record::envelope::DeliveryId;
-use redrive_core::record::trace;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::event::HandlerCall;
 use redrive_telemetry::Telemetry;
@@ -53,7 +52,7 @@ impl Execution {
         if let Some(span) = self.span {
             span.handled(&outcome);
         }
-        trace::pass_on(&self.delivery.envelope.foreign, &mut outcome);
+        outcome::pass_on_trace(&self.delivery.envelope.foreign, &mut outcome);
         (self.delivery.id, outcome)
     }
 }

@@ -1,9 +1,9 @@
 //! The events of Debezium's MongoDB connector.
 
-use redrive_core::failure::class::{Class, ReasonName};
 use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::Record;
-use redrive_core::record::redact::{Redaction, Redactor};
+use redrive_core::record::class::{Class, ReasonName};
+use redrive_core::redact::{Redaction, Redactor};
 use redrive_testkit::registry::{Stub, counted, framed, long};
 use serde_json::{Value, json};
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use redrive_core::config::batch::{Batch, BatchResult, OutcomeScope};
 use redrive_core::config::policy::Guard;
 use redrive_core::failure::outcome::{Cause, Failure, Outcome};
+use redrive_core::worker::batch::{Batch, BatchResult, OutcomeScope};
 use redrive_core::worker::invariant::Invariant;
 use redrive_engine::Input;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use redrive_core::config::options::CommitOrder;
-use redrive_core::failure::class::Reason;
 use redrive_core::operator::control::{Reply, RequestStatus};
-use redrive_core::operator::replay::ReplayResult;
+use redrive_core::record::class::Reason;
+use redrive_core::record::replay::ReplayResult;
 use redrive_core::state::finished::{FinishedOffsets, RestoredFinished};
 use redrive_core::worker::event::{
     AbortCause, Dropped, LaneStart, Part, Report, Restored, Suspects, TransactionResult,

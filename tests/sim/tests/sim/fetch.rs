@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use redrive_core::operator::case::{CaseIndex, Step};
 use redrive_core::record::envelope::DeliveryId;
-use redrive_core::record::position::{
-    Epoch, InitialPartitionCount, Lane, Offset, Partition, ResumeState,
-};
+use redrive_core::record::position::{Epoch, InitialPartitionCount, Lane, Offset, Partition};
+use redrive_core::state::commit_mark::ResumeState;
 use redrive_core::worker::event::{LaneStart, Restored};
 use redrive_core::worker::read::{FoundEnd, FoundRecord, LoadedCases, RestoredTask};
 use redrive_engine::Input;

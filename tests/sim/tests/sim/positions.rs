@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use redrive_core::config::policy::Policy;
 use redrive_core::record::Record;
-use redrive_core::record::position::{Lane, Offset, ResumeState};
+use redrive_core::record::position::{Lane, Offset};
+use redrive_core::state::commit_mark::ResumeState;
 use redrive_core::state::deferred::{BackloggedTopics, SourceId, StoredDeferrals};
 use redrive_core::state::finished::FinishedEntries;
 use redrive_core::state::{PositionAccuracy, StateEntry};

@@ -12,21 +12,22 @@ use redrive_core::config::policy::{
     DuplicateInstances, Flow, IdentityPolicy, InPlace, OrderPolicy, Outputs, Policy, RetrySchedule,
     UnknownOutcome,
 };
-use redrive_core::failure::class::{Class, Reason};
 use redrive_core::failure::classify::Classified;
-use redrive_core::failure::history::{self, History};
-use redrive_core::failure::outcome::Verdict;
-use redrive_core::failure::retry::{Step, after_attempt, hop};
+use redrive_core::ingest::from_source;
 use redrive_core::operator::control::{self, Answer, Applied, Reply, Trace};
+use redrive_core::record::class::{Class, Reason, Verdict};
 use redrive_core::record::envelope::{Envelope, FirstFailure, LastFailure, RetryState};
 use redrive_core::record::headers::{
-    self, LONGEST_DETAIL, PREFIX, Packer, cut_detail, from_source, read_tier_record,
+    self, LONGEST_DETAIL, PREFIX, Packer, cut_detail, read_tier_record,
 };
+use redrive_core::record::history::{self, History};
 use redrive_core::record::position::{
-    CommitMark, InitialPartitionCount, LaneMark, Offset, OffsetRange, Origin, Partition,
-    ResumeState, Sequence, TopicId, TopicName, WriterId,
+    InitialPartitionCount, Offset, OffsetRange, Origin, Partition, Sequence, TopicId, TopicName,
+    WriterId,
 };
 use redrive_core::record::{Header, HeaderName, Record};
+use redrive_core::retry::{Step, after_attempt, hop};
+use redrive_core::state::commit_mark::{CommitMark, LaneMark, ResumeState};
 use redrive_core::state::{LanePosition, PositionAccuracy, StateEntry, position_key};
 use redrive_core::time::Timestamp;
 

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use redrive_core::record::position::{CommitMark, Lane, Partition, Sequence};
+use redrive_core::record::position::{Lane, Partition, Sequence};
+use redrive_core::state::commit_mark::CommitMark;
 use redrive_engine::Input;
 
 use super::cluster::TopicPartition;

@@ -5,8 +5,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use redrive_core::config::batch::{BatchId, BatchResult, OutcomeScope};
 use redrive_core::failure::outcome::Outcome;
+use redrive_core::worker::batch::{BatchId, BatchResult, OutcomeScope};
 use redrive_core::worker::event::{HandlerCall, Write};
 use redrive_engine::{Output, Router};
 

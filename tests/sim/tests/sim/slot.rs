@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use redrive_core::record::position::{CommitMark, Epoch, Lane};
+use redrive_core::record::position::{Epoch, Lane};
 use redrive_core::state::Keys;
+use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_core::worker::event::{Transaction, TransactionId};
 use redrive_engine::Input;

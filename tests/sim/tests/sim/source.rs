@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::failure::class::Class;
 use redrive_core::failure::outcome::{Cause, Failure, Outcome, Output, OutputName};
+use redrive_core::record::class::Class;
 use redrive_core::record::position::Offset;
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::state::guard::fingerprint;

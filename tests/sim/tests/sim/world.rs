@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use redrive_core::config::batch::BatchResult;
 use redrive_core::config::policy::OrderKey;
 use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::Record;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Epoch, Lane, Partition, TierIndex};
 use redrive_core::time::Timestamp;
+use redrive_core::worker::batch::BatchResult;
 use redrive_core::worker::event::{StopReason, Target, TransactionResult};
 use redrive_core::worker::invariant::Breach;
 use redrive_core::worker::read::{CaseLoad, EndLookup, HeldLoad, TaskRestore};

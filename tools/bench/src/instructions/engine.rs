@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use redrive_core::failure::class::{Class, ReasonName};
 use redrive_core::failure::outcome::{Cause, Failure, Outcome};
 use redrive_core::record::Record;
+use redrive_core::record::class::{Class, ReasonName};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition, WriterId};
 use redrive_core::state::Keys;

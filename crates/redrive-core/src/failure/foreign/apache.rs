@@ -3,10 +3,10 @@
 //! All headers are text. Connect and Streams append a full set of headers at every hop and keep the
 //! timestamp of the record. The broker writes only its own headers, and uses the write time.
 
-use crate::failure::class::{Class, Reason, ReasonName};
 use crate::failure::foreign::exception::ExceptionChain;
 use crate::failure::foreign::{ForeignMetadata, ForeignSystem, field};
 use crate::record::Record;
+use crate::record::class::{Class, Reason, ReasonName};
 
 /// The prefix of `DeadLetterQueueReporter` (KIP-298).
 pub(super) const CONNECT: &str = "__connect.errors.";

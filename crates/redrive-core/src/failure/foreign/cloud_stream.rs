@@ -2,10 +2,10 @@
 //!
 //! Numbers are binary and big-endian. Each hop appends a full set of headers.
 
-use crate::failure::class::Class;
 use crate::failure::foreign::exception::ExceptionChain;
 use crate::failure::foreign::{ForeignMetadata, ForeignSystem, field};
 use crate::record::Record;
+use crate::record::class::Class;
 
 const TOPIC: &str = "x-original-topic";
 const TRACE: &str = "x-exception-stacktrace";

@@ -1,6 +1,6 @@
 //! Derives class, reason and detail from a Java or .NET exception and its causes.
 
-use crate::failure::class::{Class, Reason, ReasonName};
+use crate::record::class::{Class, Reason, ReasonName};
 use crate::record::headers::{LONGEST_DETAIL, cut_detail};
 
 /// An exception and its causes, outermost first. Empty if the headers name none.

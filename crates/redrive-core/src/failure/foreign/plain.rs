@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::failure::class::{Class, Reason};
 use crate::failure::foreign::exception::ExceptionChain;
 use crate::failure::foreign::field;
 use crate::record::Header;
+use crate::record::class::{Class, Reason};
 use crate::record::headers::report::{DETAIL, REASON, RETRY_AFTER};
 
 pub(crate) struct PlainMetadata {

@@ -3,10 +3,10 @@
 //! All headers are text. Each hop writes its own before those of the record, so the first are the
 //! newest. Only they are read.
 
-use crate::failure::class::Class;
 use crate::failure::foreign::exception::ExceptionChain;
 use crate::failure::foreign::{ForeignMetadata, ForeignSystem, field};
 use crate::record::Record;
+use crate::record::class::Class;
 
 const PREFIX: &str = "dead-letter-";
 /// The only header that every version writes.

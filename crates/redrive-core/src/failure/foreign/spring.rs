@@ -6,9 +6,9 @@
 //! first position and appends `retry_topic-*`. Each replaces only the exception of its own header
 //! family, so a record that passed through both has two.
 
-use crate::failure::class::Class;
 use crate::failure::foreign::exception::ExceptionChain;
 use crate::failure::foreign::{ForeignMetadata, ForeignSystem, class_after, field};
+use crate::record::class::Class;
 use crate::record::{Header, Record};
 
 pub(super) fn is_marker_header(name: &str) -> bool {

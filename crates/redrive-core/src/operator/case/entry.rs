@@ -10,7 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use serde_json::Value;
 
 use super::{Case, CaseId, Holder, State};
-use crate::operator::replay::{ReplayId, ReplayResult};
+use crate::record::replay::{ReplayId, ReplayResult};
 use crate::state::{PartReader, key_of, put_part};
 use crate::time::Timestamp;
 

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use super::floor::LEAST_FLOOR;
 use super::{Case, CaseFloor, CaseId, Holder, State};
 use crate::record::position::{Offset, Origin, Partition, TopicName};
+use crate::state::case_floor::LEAST_FLOOR;
 use crate::time::Timestamp;
 
 /// The latest state of every case in one partition of the cases topic.

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::operator::replay::{ReplayId, ReplayResult};
+use crate::record::position::Origin;
+use crate::record::replay::{ReplayId, ReplayResult};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -290,4 +291,25 @@ fn a_tally_follows_changes_leases_retention_and_removals() {
     );
     index.forget(at(9));
     assert_eq!(counts(&index, 2, 62), ("1 recovered".to_owned(), vec![]));
+}
+
+#[test]
+fn new_cases_are_numbered_above_the_floor_even_after_its_entry_has_expired() {
+    let now = Timestamp::from_millis(1_800_000_000_500);
+    let (key, value) = CaseFloor::at(now).entry();
+    assert_eq!(value[..], [1, 0x6b, 0x49, 0xd2, 0]);
+    assert!(Step::read(&key, Some(&value)).is_none());
+
+    let mut index = CaseIndex::default();
+    let other = Origin::read("in/0/9").unwrap();
+    raise_floor(
+        &mut index,
+        CaseFloor::read(Some(&key), Some(&value)).unwrap(),
+    );
+    assert_eq!(index.highest(&other), 1_800_000_000);
+
+    let mut index = CaseIndex::default();
+    let id = "in/0/7#1800000001".parse::<CaseId>();
+    index.set(&id.unwrap(), &Case::open(now, now));
+    assert_eq!(index.highest(&other), 1_800_000_000);
 }

@@ -12,10 +12,10 @@ use super::request::LONGEST_COMMAND;
 use super::{LONGEST_NAME, Refusal, sanitize};
 use crate::config::policy::Policy;
 use crate::config::tenant::Tenant;
-use crate::failure::class::UnknownWord;
 use crate::operator::case::{CaseId, Change, State};
+use crate::record::class::UnknownWord;
 use crate::record::position::{Offset, OffsetRange};
-use crate::record::redact::{Redaction, Redactor, masks_tenants, masks_versions, shown_version};
+use crate::redact::{Redaction, Redactor, masks_tenants, masks_versions, shown_version};
 use crate::state::guard::Version;
 use crate::time::{Timestamp, format_duration};
 

@@ -1,145 +1,11 @@
 //! Control headers of the replay lane and of replayed records.
 
-use super::read::{
-    ControlHeaders, HeaderProblem, LONGEST_WAIT, decimal, id, last_failure, non_negative, origin,
-    parsed, read_held, read_retry_state, time, topic,
-};
-use super::{BadControlHeader, NoOperationId, from_source, input, name};
-use crate::config::policy::Policy;
-use crate::operator::case::CaseId;
-use crate::operator::replay::{Replay, ReplayKind};
-use crate::record::envelope::{Envelope, Identity, RetryState};
+use super::read::{ControlHeaders, non_negative, parsed};
+use super::{BadControlHeader, name};
+use crate::record::Header;
+use crate::record::case_id::CaseId;
 use crate::record::position::Origin;
-use crate::record::{Header, Record};
-use crate::state::guard::Version;
-use crate::time::Timestamp;
-
-/// A record of the replay lane.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReplayRecord {
-    /// The original record, or its edited version.
-    pub envelope: Envelope,
-    /// The requested operation.
-    pub errand: ReplayKind,
-    /// `redrive-due`: if set, the record first waits in a tier.
-    pub due: Option<Timestamp>,
-    /// The operator who started the replay, if known.
-    pub operator: Option<String>,
-    /// An error if the configured operation id is missing.
-    pub named: Result<(), NoOperationId>,
-}
-
-/// Parses a record of the replay lane. An id without a control header is looked up as for a source
-/// record.
-///
-/// # Errors
-///
-/// Returns the first invalid control header.
-pub fn read_replay_record(
-    record: &Record,
-    policy: &Policy,
-) -> Result<ReplayRecord, BadControlHeader> {
-    let control = ControlHeaders {
-        headers: &record.headers,
-    };
-    let errand = control
-        .optional(&name::ERRAND, parsed)?
-        .unwrap_or(ReplayKind::Replay);
-    if matches!(errand, ReplayKind::Expedite | ReplayKind::Cancel(_)) {
-        let mut envelope = read_held(record)?;
-        envelope.life.is_by_reference = control.optional(&name::PAYLOAD_REF, id)?.is_some();
-        input::join_key(&mut envelope, policy);
-        return Ok(ReplayRecord {
-            envelope,
-            errand,
-            due: None,
-            operator: None,
-            named: Ok(()),
-        });
-    }
-    let replay = replay(&control)?.ok_or(BadControlHeader {
-        name: name::REPLAY_ID,
-        problem: HeaderProblem::Missing,
-    })?;
-    let count = |name| {
-        Ok(control
-            .optional(name, non_negative)?
-            .filter(|_| errand == ReplayKind::Import)
-            .unwrap_or(0))
-    };
-    let life = read_retry_state(&control, count(&name::ATTEMPT)?, count(&name::EXECUTIONS)?)?;
-    let life = RetryState {
-        replay: Some(
-            Replay {
-                errand: Some(errand.clone()),
-                ..replay
-            }
-            .into(),
-        ),
-        ..life
-    };
-    let due = control.optional(&name::DUE, time)?;
-    if due.is_some_and(|due| due.since(record.timestamp) > LONGEST_WAIT) {
-        return Err(BadControlHeader {
-            name: name::DUE,
-            problem: HeaderProblem::OutOfBounds,
-        });
-    }
-    let decoded = record
-        .decoded
-        .as_deref()
-        .and_then(|decoded| decoded.as_ref().ok());
-    let at_origin = Record {
-        timestamp: control.required(&name::ORIGIN_TIMESTAMP, time)?,
-        ..record.clone()
-    };
-    let (found, named) = from_source(
-        at_origin,
-        decoded,
-        origin(&control, topic)?,
-        &policy.identity,
-    );
-    let operation_id = control.optional(&name::OPERATION_ID, id)?;
-    let named = if operation_id.is_some() {
-        Ok(())
-    } else {
-        named
-    };
-    let identity = Identity {
-        event_id: control
-            .optional(&name::EVENT_ID, id)?
-            .or(found.identity.event_id.clone()),
-        operation_id: operation_id.or(found.identity.operation_id.clone()),
-    };
-    let version = control.optional(&name::VERSION, |value| decimal(value).map(Version))?;
-    let schema_id = control.optional(&name::SCHEMA_ID, non_negative)?;
-    let mut envelope = Envelope {
-        identity,
-        version,
-        schema_id,
-        life,
-        ..found
-    };
-    if policy.sources.is_some() {
-        envelope.foreign.extend(input::stored(&control)?);
-        // An offset in the input topic of another pipeline means nothing here.
-        if input::position(&envelope).topic != policy.source {
-            envelope.foreign.retain(|it| it.name != input::POSITION);
-        }
-        input::join_key(&mut envelope, policy);
-    }
-    if errand == ReplayKind::Import {
-        envelope.life.last_failure = Some(last_failure(&control)?);
-        envelope.life.is_by_reference = control.optional(&name::PAYLOAD_REF, id)?.is_some();
-    }
-    Ok(ReplayRecord {
-        envelope,
-        errand,
-        due,
-        operator: control.optional(&name::OPERATOR, parsed)?,
-        named,
-    })
-}
+use crate::record::replay::{Replay, ReplayKind};
 
 /// Sets `redrive-errand` in the headers of a waiting record, for its copy on the replay lane.
 pub fn with_replay_kind(mut headers: Vec<Header>, errand: &ReplayKind) -> Vec<Header> {
@@ -162,7 +28,7 @@ pub fn with_payload_ref(mut headers: Vec<Header>, origin: &Origin) -> Vec<Header
 }
 
 /// The replay that a record belongs to, if any.
-pub(super) fn replay(control: &ControlHeaders<'_>) -> Result<Option<Replay>, BadControlHeader> {
+pub(crate) fn replay(control: &ControlHeaders<'_>) -> Result<Option<Replay>, BadControlHeader> {
     let Some(id) = control.optional(&name::REPLAY_ID, parsed)? else {
         return Ok(None);
     };

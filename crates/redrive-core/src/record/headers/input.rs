@@ -4,23 +4,18 @@
 //! *position* is in the input topic, and orders it within its task. Without `sources` both are equal.
 //!
 //! [`Envelope`] is released and cannot gain a field, so the position is its last header. The
-//! [joined](source_key::join) order key comes before it, and is never stored.
+//! [joined](crate::record::source_key::join) order key comes before it, and is never stored.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::read::{ControlHeaders, origin, time, topic};
-use super::{
-    BadControlHeader, NoOperationId, Packed, Packer, from_source, is_foreign, name,
-    salvage_envelope,
-};
-use crate::config::policy::{OrderKey, Policy};
-use crate::failure::class::Reason;
-use crate::record::decoded::Decoded;
+use super::{BadControlHeader, Packed, Packer, is_foreign, name};
+use crate::record::class::Reason;
 use crate::record::envelope::Envelope;
 use crate::record::position::{Offset, Origin};
-use crate::record::{Header, HeaderName, Record, source_key};
+use crate::record::{Header, HeaderName};
 use crate::time::Timestamp;
 
 /// The position, as `topic/partition/offset`. Retries, held records, dead letters and replays keep it.
@@ -79,75 +74,6 @@ pub fn topic_in(headers: &[Header]) -> Option<&str> {
     str::from_utf8(header.value.as_ref()?).ok()
 }
 
-/// Why a record of the topic that a task reads cannot be handled.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Defect {
-    NoOperationId(NoOperationId),
-    /// The copier did not write it. Its envelope is [salvaged](salvage_envelope).
-    BadControlHeader(BadControlHeader),
-    /// Its envelope only refers to the source record.
-    NotCopied(Reason),
-}
-
-/// Builds the envelope of the record at `position` in the topic that the tasks read. Without
-/// `sources`, that is [`from_source`].
-pub fn envelope(
-    mut record: Record,
-    decoded: Option<&Decoded>,
-    position: Origin,
-    policy: &Policy,
-) -> (Envelope, Result<(), Defect>) {
-    if policy.sources.is_none() {
-        let (envelope, named) = from_source(record, decoded, position, &policy.identity);
-        return (envelope, named.map_err(Defect::NoOperationId));
-    }
-    let text = position.with_text_parts(|parts| parts.concat().into());
-    let (mut envelope, found) = match Copied::read(&record.headers) {
-        Ok(copied) => {
-            record.timestamp = copied.timestamp;
-            let (mut envelope, named) =
-                from_source(record, decoded, copied.origin, &policy.identity);
-            envelope.life.is_by_reference = copied.not_copied.is_some();
-            let found = match copied.not_copied {
-                Some(reason) => Err(Defect::NotCopied(reason)),
-                None => named.map_err(Defect::NoOperationId),
-            };
-            (envelope, found)
-        }
-        Err(bad) => {
-            let mut envelope = salvage_envelope(record, position);
-            envelope.life.replay = None;
-            (envelope, Err(Defect::BadControlHeader(bad)))
-        }
-    };
-    envelope.order_key = decoded.and_then(|it| it.order_key.as_ref()?.name().cloned());
-    let key = order_key(&envelope, &policy.order.key);
-    set(&mut envelope, key, text);
-    (envelope, found)
-}
-
-/// Makes [`OrderPolicy::key_of`](crate::config::policy::OrderPolicy::key_of) return the joined key
-/// of an envelope from one of the pipeline's own topics. Call it again after setting its
-/// `order_key`. Without `sources`, it only removes a position.
-pub fn join_key(envelope: &mut Envelope, policy: &Policy) {
-    if is_joined(envelope, policy) {
-        return;
-    }
-    if policy.sources.is_some() {
-        set_key(envelope, order_key(envelope, &policy.order.key));
-    } else {
-        envelope.foreign.retain(|header| !is_hidden(header));
-    }
-}
-
-/// Whether [`join_key`] has nothing to do.
-pub fn is_joined(envelope: &Envelope, policy: &Policy) -> bool {
-    match policy.sources {
-        Some(_) => joined_key(envelope).is_some_and(|key| key.value.is_some()),
-        None => position_header(envelope).is_none(),
-    }
-}
-
 /// Sets an order key that is joined already.
 pub fn set_key(envelope: &mut Envelope, key: Option<Bytes>) {
     let position = position_header(envelope).and_then(|it| it.value.clone());
@@ -155,29 +81,12 @@ pub fn set_key(envelope: &mut Envelope, key: Option<Bytes>) {
     set(envelope, key, position);
 }
 
-fn set(envelope: &mut Envelope, key: Option<Bytes>, position: Bytes) {
+pub(crate) fn set(envelope: &mut Envelope, key: Option<Bytes>, position: Bytes) {
     envelope.foreign.retain(|header| !is_hidden(header));
     let headers = [(ORDER_KEY, key), (POSITION, Some(position))];
     envelope
         .foreign
         .extend(headers.map(|(name, value)| Header { name, value }));
-}
-
-/// Computes the joined order key of an envelope of a pipeline with `sources`.
-pub fn order_key(envelope: &Envelope, by: &OrderKey) -> Option<Bytes> {
-    let key = match by {
-        OrderKey::Record | OrderKey::Partition => &envelope.key,
-        OrderKey::Value(_) => &envelope.order_key,
-    };
-    key_at(&envelope.origin, by, key.as_deref())
-}
-
-pub(crate) fn key_at(origin: &Origin, by: &OrderKey, key: Option<&[u8]>) -> Option<Bytes> {
-    let join = |key: &[u8]| source_key::join(origin.topic.as_str(), key);
-    match by {
-        OrderKey::Partition => Some(join(origin.partition.to_string().as_bytes())),
-        OrderKey::Record | OrderKey::Value(_) => key.map(join),
-    }
 }
 
 /// The header with the joined order key. Its value is null if the record has no key.
@@ -189,7 +98,7 @@ pub(crate) fn joined_key(envelope: &Envelope) -> Option<&Header> {
 }
 
 /// Parses the position in the headers of a stored record.
-pub(super) fn stored(control: &ControlHeaders<'_>) -> Result<Option<Header>, BadControlHeader> {
+pub(crate) fn stored(control: &ControlHeaders<'_>) -> Result<Option<Header>, BadControlHeader> {
     control.optional(&POSITION, |value| {
         let is_valid = value == UNKNOWN || Origin::read(str::from_utf8(value).ok()?).is_some();
         is_valid.then(|| Header {
@@ -199,7 +108,7 @@ pub(super) fn stored(control: &ControlHeaders<'_>) -> Result<Option<Header>, Bad
     })
 }
 
-fn is_hidden(header: &Header) -> bool {
+pub(crate) fn is_hidden(header: &Header) -> bool {
     header.name == POSITION || header.name == ORDER_KEY
 }
 
@@ -228,7 +137,7 @@ pub fn without_position(envelope: &Arc<Envelope>) -> Arc<Envelope> {
     envelope
 }
 
-pub(super) fn position_header(envelope: &Envelope) -> Option<&Header> {
+pub(crate) fn position_header(envelope: &Envelope) -> Option<&Header> {
     envelope.foreign.last().filter(|it| it.name == POSITION)
 }
 

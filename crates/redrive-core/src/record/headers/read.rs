@@ -7,12 +7,12 @@ use bytes::Bytes;
 
 use super::copy::replay;
 use super::{PREFIX, foreign, input, is_foreign, job, name};
-use crate::failure::class::{Class, Reason};
-use crate::failure::history::History;
+use crate::record::class::{Class, Reason};
 use crate::record::envelope::{Envelope, FirstFailure, Identity, LastFailure, RetryState};
+use crate::record::history::History;
 use crate::record::position::{Offset, Origin, Partition, TopicName};
+use crate::record::version::Version;
 use crate::record::{Header, HeaderName, Record};
-use crate::state::guard::Version;
 use crate::time::Timestamp;
 
 /// The highest valid attempt number.
@@ -24,7 +24,7 @@ const MAX_STORED_ID_BYTES: usize = 512;
 const DUE_SLACK: Duration = Duration::from_secs(24 * 60 * 60);
 /// The maximum delay of a record that was never attempted, from the later of its origin timestamp
 /// and its timestamp in the tier.
-pub(super) const LONGEST_WAIT: Duration = Duration::from_secs(366 * 24 * 60 * 60);
+pub(crate) const LONGEST_WAIT: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
 /// A record read from a tier.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -204,7 +204,7 @@ fn read(
     })
 }
 
-pub(super) fn read_retry_state(
+pub(crate) fn read_retry_state(
     control: &ControlHeaders<'_>,
     attempt: u32,
     executions: u32,
@@ -256,7 +256,7 @@ fn first_failure(
     })
 }
 
-pub(super) fn last_failure(control: &ControlHeaders<'_>) -> Result<LastFailure, BadControlHeader> {
+pub(crate) fn last_failure(control: &ControlHeaders<'_>) -> Result<LastFailure, BadControlHeader> {
     let detail = control.optional(&name::DETAIL, text)?.unwrap_or_default();
     let class: Class = control.required(&name::CLASS, parsed)?;
     let reason: Reason = control.required(&name::REASON, parsed)?;
@@ -267,7 +267,7 @@ pub(super) fn last_failure(control: &ControlHeaders<'_>) -> Result<LastFailure, 
     })
 }
 
-pub(super) fn origin(
+pub(crate) fn origin(
     control: &ControlHeaders<'_>,
     topic: impl Fn(&Bytes) -> Option<TopicName>,
 ) -> Result<Origin, BadControlHeader> {
@@ -330,12 +330,12 @@ pub fn salvage_envelope(record: Record, here: Origin) -> Envelope {
 }
 
 /// Looks up control headers in a record's headers.
-pub(super) struct ControlHeaders<'a> {
-    pub(super) headers: &'a [Header],
+pub(crate) struct ControlHeaders<'a> {
+    pub(crate) headers: &'a [Header],
 }
 
 impl ControlHeaders<'_> {
-    pub(super) fn optional<T>(
+    pub(crate) fn optional<T>(
         &self,
         name: &HeaderName,
         read: impl Fn(&Bytes) -> Option<T>,
@@ -356,7 +356,7 @@ impl ControlHeaders<'_> {
         value.map(Some).ok_or_else(|| bad(HeaderProblem::Malformed))
     }
 
-    pub(super) fn required<T>(
+    pub(crate) fn required<T>(
         &self,
         name: &HeaderName,
         read: impl Fn(&Bytes) -> Option<T>,
@@ -369,7 +369,7 @@ impl ControlHeaders<'_> {
     }
 }
 
-pub(super) fn id(value: &Bytes) -> Option<Bytes> {
+pub(crate) fn id(value: &Bytes) -> Option<Bytes> {
     Some(value.clone()).filter(|id| {
         (1..=MAX_STORED_ID_BYTES).contains(&id.len()) && std::str::from_utf8(id).is_ok()
     })
@@ -379,19 +379,19 @@ fn text(value: &Bytes) -> Option<String> {
     std::str::from_utf8(value).ok().map(str::to_owned)
 }
 
-pub(super) fn topic(value: &Bytes) -> Option<TopicName> {
+pub(crate) fn topic(value: &Bytes) -> Option<TopicName> {
     std::str::from_utf8(value)
         .ok()
         .filter(|name| !name.is_empty())
         .map(TopicName::new)
 }
 
-pub(super) fn parsed<T: FromStr>(value: &Bytes) -> Option<T> {
+pub(crate) fn parsed<T: FromStr>(value: &Bytes) -> Option<T> {
     std::str::from_utf8(value).ok()?.parse().ok()
 }
 
 /// Parses decimal ASCII, rejecting the leading `+` that `FromStr` accepts.
-pub(super) fn decimal<T: FromStr>(value: &Bytes) -> Option<T> {
+pub(crate) fn decimal<T: FromStr>(value: &Bytes) -> Option<T> {
     if value.first() == Some(&b'+') {
         None
     } else {
@@ -399,10 +399,10 @@ pub(super) fn decimal<T: FromStr>(value: &Bytes) -> Option<T> {
     }
 }
 
-pub(super) fn non_negative<T: FromStr + PartialOrd + From<u8>>(value: &Bytes) -> Option<T> {
+pub(crate) fn non_negative<T: FromStr + PartialOrd + From<u8>>(value: &Bytes) -> Option<T> {
     decimal(value).filter(|number| *number >= T::from(0))
 }
 
-pub(super) fn time(value: &Bytes) -> Option<Timestamp> {
+pub(crate) fn time(value: &Bytes) -> Option<Timestamp> {
     decimal(value).map(Timestamp::from_millis)
 }

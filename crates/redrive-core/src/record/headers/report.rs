@@ -8,10 +8,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::read::{ControlHeaders, non_negative, parsed};
 use super::{BadControlHeader, Packed};
-use crate::failure::class::{Class, ReasonName};
+use crate::record::class::{Class, ReasonName};
 use crate::record::position::{Origin, Partition, TopicName};
 use crate::record::{Header, HeaderName};
-use crate::state::returns::HistoryId;
 
 /// A [`ReturnToken`].
 pub const RETURN: HeaderName = HeaderName::from_static("redrive-return");
@@ -24,6 +23,10 @@ const ORIGIN: HeaderName = HeaderName::from_static("redrive-failure-origin");
 
 /// The value of [`RETURN`] on a copy that is [`Returned::Unidentified`].
 const UNIDENTIFIED: &str = "unknown";
+
+/// A hash of the origin of a history, which is the place of its first failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HistoryId(pub u64);
 
 /// Refers to a task's record of one return. It proves nothing by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

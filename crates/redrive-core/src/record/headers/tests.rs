@@ -1,14 +1,16 @@
 use std::time::Duration;
 
+use bytes::Bytes;
 use serde_json::Value;
 
 use super::read::HeaderProblem;
 use super::*;
-use crate::failure::class::{Class, Reason};
-use crate::failure::outcome::Verdict;
-use crate::record::HeaderName;
-use crate::record::envelope::{FirstFailure, LastFailure};
-use crate::record::position::{Offset, Partition, TopicName};
+use crate::config::policy::{IdentityPolicy, Source};
+use crate::ingest::{NoOperationId, from_source};
+use crate::record::class::{Class, Reason, Verdict};
+use crate::record::envelope::{Envelope, FirstFailure, LastFailure, RetryState};
+use crate::record::position::{Offset, Origin, Partition, TopicName};
+use crate::record::{HeaderName, Record};
 use crate::time::Timestamp;
 
 const CASES: &str = include_str!("../../../../../tests/cases/records.json");

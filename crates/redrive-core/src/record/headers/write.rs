@@ -1,9 +1,8 @@
 //! The headers of each kind of outgoing record. User headers come first.
 
 use super::{LONGEST_DETAIL, Packed, Packer, Payload, input, is_foreign, job, name};
-use crate::failure::class::{Class, Reason};
-use crate::failure::outcome::Verdict;
 use crate::record::Header;
+use crate::record::class::{Class, Reason, Verdict};
 use crate::record::envelope::{Envelope, FirstFailure, Identity, LastFailure, RetryState};
 use crate::record::position::Origin;
 use crate::time::Timestamp;

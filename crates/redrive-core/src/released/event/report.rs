@@ -1,8 +1,8 @@
 //! The released reports of the engine.
 
 use super::Target;
-use crate::operator::replay::ReplayResult;
 use crate::record::position::{OffsetRange, Origin, Partition};
+use crate::record::replay::ReplayResult;
 use crate::released::control::Reply;
 use crate::released::position::Lane;
 use crate::released::recovery::Charge;
@@ -138,13 +138,13 @@ pub enum FateKind {
     /// Handled successfully. Any output is written.
     Emit,
     /// Sent to a tier after a failed attempt.
-    Retry(crate::failure::outcome::Verdict),
+    Retry(crate::record::class::Verdict),
     /// Copied to another tier without an attempt.
     Hop,
     /// Held behind its key.
     Hold,
     /// Dead-lettered.
-    DeadLetter(crate::failure::outcome::Verdict),
+    DeadLetter(crate::record::class::Verdict),
     /// Dropped without effect.
     Drop(Dropped),
     /// A control request that was applied or rejected.

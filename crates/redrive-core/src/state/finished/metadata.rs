@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::{BadFinishedOffsets, FinishedOffsets};
-use crate::record::position::{Lane, LaneMark};
-use crate::worker::event::TaskCommit;
+use crate::record::position::Lane;
 
 const FIELD: &str = "finished=";
 
@@ -53,22 +52,5 @@ impl FinishedField {
 impl fmt::Display for FinishedField {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{FIELD}{}:{}", self.count, self.listed)
-    }
-}
-
-impl TaskCommit {
-    /// The metadata to commit with the offset of a lane.
-    pub fn metadata(&self, lane: Lane) -> String {
-        let text = if lane == Lane::Source {
-            format!("{}{}", self.mark, self.backlogged)
-        } else {
-            let id = self.topics.get(lane.index()).copied().flatten();
-            id.map(|id| LaneMark(id).to_string()).unwrap_or_default()
-        };
-        match self.finished.get(&lane) {
-            None => text,
-            Some(field) if text.is_empty() => format!("1 {field}"),
-            Some(field) => format!("{text} {field}"),
-        }
     }
 }

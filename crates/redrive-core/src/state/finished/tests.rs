@@ -3,7 +3,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 
 use super::*;
-use crate::record::position::{CommitMark, Epoch, Lane, Partition, TierIndex};
+use crate::record::position::{Epoch, Lane, Partition, TierIndex};
+use crate::state::commit_mark::CommitMark;
 use crate::state::{PositionAccuracy, StateEntry};
 use crate::worker::event::TaskCommit;
 

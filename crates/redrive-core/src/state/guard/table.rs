@@ -7,8 +7,8 @@
 
 use std::fmt;
 
+use crate::state::guard::Version;
 use crate::state::guard::hash::{KeyHash, KeyHasher};
-use crate::state::guard::version::Version;
 use shard::Shard;
 
 mod shard;

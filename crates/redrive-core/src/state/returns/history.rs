@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
-use crate::operator::replay::Replay;
 use crate::record::envelope::{Envelope, FirstFailure, Identity, RetryState};
 use crate::record::position::Origin;
+use crate::record::replay::Replay;
 use crate::time::Timestamp;
 
 /// Origin and its timestamp, event id, operation id, first attempt, first failure, history, replay.

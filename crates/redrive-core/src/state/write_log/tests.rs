@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::record::position::CommitMark;
+use crate::state::commit_mark::CommitMark;
 use crate::state::failover::CLOCK_SKEW;
 
 const DAY: i64 = 86_400;

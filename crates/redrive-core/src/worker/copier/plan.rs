@@ -4,9 +4,8 @@ use std::num::NonZeroU32;
 use std::ops::Range;
 
 use super::{Beginning, CopyMark};
-use crate::record::position::{
-    CommitMark, Offset, Origin, Partition, ResumeState, TopicId, TopicName,
-};
+use crate::record::position::{Offset, Origin, Partition, TopicId, TopicName};
+use crate::state::commit_mark::{CommitMark, ResumeState};
 use crate::state::finished::FinishedField;
 
 /// A committed offset of a consumer group.

@@ -1,8 +1,8 @@
 //! What the engine reports for logs, metrics and readiness.
 
 use crate::operator::control::Reply;
-use crate::operator::replay::ReplayResult;
 use crate::record::position::{OffsetRange, Origin, Partition};
+use crate::record::replay::ReplayResult;
 use crate::state::Pause;
 use crate::state::recovery::CrashEvidence;
 use crate::worker::breaker::BreakerState;

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::record::position::{Partition, TierIndex};
+use crate::config::policy::Outputs;
+use crate::failure::outcome::OutputName;
+use crate::record::position::{Partition, TierIndex, TopicName};
 
 /// Numbers the transactions of a worker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -109,7 +111,7 @@ impl AbortCause {
 pub enum Target {
     /// The pipeline's output.
     Output,
-    /// A named output, as an index into [`crate::config::policy::Outputs::named`].
+    /// A named output, as an index into [`Outputs::named`].
     Named(u16),
     /// The topic for records that the guard dropped as stale.
     StaleOutput,
@@ -125,4 +127,25 @@ pub enum Target {
     Cases,
     /// The audit topic, shared by all pipelines.
     Audit,
+}
+
+impl Outputs {
+    /// Resolves an output name. Returns `None` if the topology has no such output.
+    pub fn target_of(&self, name: &OutputName) -> Option<Target> {
+        match name {
+            OutputName::Main => self.main.as_ref().map(|_| Target::Output),
+            OutputName::Named(name) => {
+                let place = self.named.iter().position(|(named, _)| named == name)?;
+                u16::try_from(place).ok().map(Target::Named)
+            }
+        }
+    }
+
+    /// Returns the topic of a target, or `None` if the target is not an output.
+    pub fn topic_of(&self, target: Target) -> Option<&TopicName> {
+        if let Target::Named(place) = target {
+            return self.named.get(usize::from(place)).map(|(_, topic)| topic);
+        }
+        self.main.as_ref().filter(|_| target == Target::Output)
+    }
 }

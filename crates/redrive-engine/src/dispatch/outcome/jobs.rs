@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::failure::class::{Class, Reason};
 use redrive_core::failure::classify::{classify, classify_unverified};
-use redrive_core::failure::job::{POLL_FAILED, next_poll};
-use redrive_core::failure::outcome::{Cause, Failure, Outcome, Verdict};
-use redrive_core::failure::retry::Step;
+use redrive_core::failure::outcome::{Cause, Failure, Outcome};
+use redrive_core::record::class::{Class, Reason, Verdict};
 use redrive_core::record::envelope::LastFailure;
 use redrive_core::record::headers::cut_detail;
 use redrive_core::record::headers::job::{self, JobLocation};
 use redrive_core::record::position::Lane;
-use redrive_core::record::redact::Redactor;
+use redrive_core::redact::Redactor;
+use redrive_core::retry::Step;
+use redrive_core::retry::job::{POLL_FAILED, next_poll};
 use redrive_core::worker::calls::FailureKind;
 
 use super::{AfterCall, OutcomeHandler, check_outputs, failure_fate};

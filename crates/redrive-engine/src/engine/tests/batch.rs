@@ -1,10 +1,11 @@
 //! Calls that carry several records.
 
 use super::*;
-use redrive_core::config::batch::{BatchLimits, OutcomeScope};
+use redrive_core::config::batch::BatchLimits;
 use redrive_core::config::limits::Rate;
 use redrive_core::config::policy::{Source, UnknownOutcome};
 use redrive_core::record::HeaderName;
+use redrive_core::worker::batch::OutcomeScope;
 use redrive_core::worker::read::RestoredTask;
 
 const LIMITS: BatchLimits = BatchLimits {

@@ -136,7 +136,7 @@ fn a_refusal_counts_as_a_successful_probe_even_if_the_handler_names_it_unroutabl
     deployment.answers(status(503));
     deployment.send(20);
     deployment.run(500);
-    let reason = redrive_core::failure::class::ReasonName::from_static("unroutable");
+    let reason = redrive_core::record::class::ReasonName::from_static("unroutable");
     deployment.answers(Outcome::failed(Class::Permanent, reason, "no such bank"));
     deployment.send(5);
     deployment.run(2_000);
@@ -361,7 +361,7 @@ fn a_missing_schema_is_not_a_record_failure_and_does_not_open_the_breaker() {
 fn an_undecodable_record_is_dead_lettered_at_once() {
     let mut deployment = Deployment::new(policy(&[5]), 1);
     deployment.answers(Outcome::Failed(failure(Cause::Undecodable(
-        redrive_core::failure::class::Reason::UnknownSchema,
+        redrive_core::record::class::Reason::UnknownSchema,
     ))));
     deployment.send(1);
     assert_eq!(

@@ -4,9 +4,9 @@ use super::guard_fixture::as_record;
 use super::replay::copy_of;
 use super::*;
 use redrive_core::config::policy::fixture::{failure, with_consumer};
-use redrive_core::failure::consumer::FailureCopy;
 use redrive_core::record::position::Origin;
 use redrive_core::state::returns::StoredReturns;
+use redrive_core::worker::consumer::FailureCopy;
 
 /// Every step has a new owner, so only what was committed counts.
 struct Pipeline {

@@ -2,10 +2,10 @@
 
 use super::*;
 use redrive_core::config::limits::PartitionCounts;
-use redrive_core::failure::job::JobStatus;
 use redrive_core::failure::outcome::VerifyResult;
 use redrive_core::operator::control::{Command, Request};
 use redrive_core::record::envelope::Envelope;
+use redrive_core::retry::job::JobStatus;
 use redrive_core::state::Withdrawn;
 use redrive_core::state::finished::{FinishedField, FinishedOffsets};
 use redrive_core::worker::breaker::BreakerState;

@@ -1,6 +1,6 @@
 //! Each run-time invariant is reported when it is violated, and only then.
 
-use redrive_core::failure::outcome::Verdict;
+use redrive_core::record::class::Verdict;
 use redrive_core::worker::invariant::Invariant;
 
 use super::*;

@@ -10,9 +10,9 @@ use redrive_core::config::limits::{BreakerPolicy, Fraction};
 use redrive_core::config::options::CommitOrder;
 use redrive_core::config::policy::{Guard, Latest, OnExhausted, UnknownOutcome, VersionSource};
 use redrive_core::config::tenant::{TENANT_HEADER, Tenant};
-use redrive_core::failure::job::{JOB_VANISHED, JobStatus};
 use redrive_core::operator::control::Command;
 use redrive_core::record::headers::job::JobLocation;
+use redrive_core::retry::job::{JOB_VANISHED, JobStatus};
 
 fn with_jobs(max_open: u32, policy: Policy) -> Policy {
     Policy {

@@ -5,6 +5,7 @@ use super::replay::copy_of;
 use super::*;
 use redrive_core::config::policy::{Latest, OnExhausted, OrderKey, VersionSource};
 use redrive_core::config::sources::{Sources, TopicList};
+use redrive_core::ingest;
 use redrive_core::record::headers::Packer;
 use redrive_core::record::headers::input::{self, Copied};
 use redrive_core::record::position::Origin;
@@ -225,7 +226,7 @@ fn a_scan_finds_the_key_and_the_timestamp_of_the_envelope() {
         let record = copy("a/3/70", record(4, "k"), None);
         let (key, last) = redrive_core::state::source_scan::scanned(&policy, &record).unwrap();
         let position = Origin::read("input/0/4").unwrap();
-        let (envelope, _) = input::envelope(record.clone(), None, position, &policy);
+        let (envelope, _) = ingest::envelope(record.clone(), None, position, &policy);
         assert_eq!(&*key, joined.as_bytes());
         assert_eq!(policy.order.key_of(&envelope), Some(&*key));
         assert_eq!(last, (&envelope).into());

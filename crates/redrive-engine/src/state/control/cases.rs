@@ -15,9 +15,9 @@ use redrive_core::operator::case::{
     Case, CaseChangeInfo, CaseId, CaseIndex, Change, State, Step, raise_floor,
 };
 use redrive_core::operator::control::Head;
-use redrive_core::operator::replay::ReplayKind;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::position::{Lane, Offset};
+use redrive_core::record::replay::ReplayKind;
 use redrive_core::time::Timestamp;
 
 use super::Control;

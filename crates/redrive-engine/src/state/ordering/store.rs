@@ -5,7 +5,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry as MapEntry;
 use redrive_core::config::policy::{Guard, OnExhausted, OrderPolicy, Policy};
-use redrive_core::failure::class::Reason;
+use redrive_core::record::class::Reason;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::input;
 use redrive_core::state::guard::{Entry, KeyHash, Version, VersionTable, fingerprint};

@@ -13,7 +13,7 @@ use redrive_core::config::policy::OrderPolicy;
 use redrive_core::operator::case::CaseFloor;
 use redrive_core::record::mask::Mask;
 use redrive_core::record::position::Offset;
-use redrive_core::record::redact::{Redaction, Redactor};
+use redrive_core::redact::{Redaction, Redactor};
 use redrive_core::state::deferred::StoredDeferrals;
 use redrive_core::state::finished::FinishedEntries;
 use redrive_core::state::guard::KeyHasher;

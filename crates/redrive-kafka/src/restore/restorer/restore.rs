@@ -17,9 +17,9 @@ use crate::restore::restorer::{AttemptOutcome, BackgroundResult, Loss, RestoreLo
 use crate::restore::start::LogRange;
 use crate::restore::stored_topology::Hashes;
 use redrive_core::record::position::{
-    CommitMark, Epoch, InitialPartitionCount, Lane, LaneMark, Offset, Partition, ResumeState,
-    TopicId,
+    Epoch, InitialPartitionCount, Lane, Offset, Partition, TopicId,
 };
+use redrive_core::state::commit_mark::{CommitMark, LaneMark, ResumeState};
 use redrive_core::state::deferred::{BackloggedTopics, SourceId};
 use redrive_core::state::finished::{FinishedEntries, FinishedOffsets, RestoredFinished};
 use redrive_core::state::provenance::IdMatches;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::*;
 use redrive_core::operator::case::Change;
 use redrive_core::record::position::TopicName;
-use redrive_core::record::redact::Redaction;
+use redrive_core::redact::Redaction;
 
 use crate::dlq::dead_letter::{header, record};
 

@@ -10,11 +10,11 @@ use crate::dlq::replay::plan::Replayer;
 use crate::dlq::replay::{ParsedOptions, ReplayMode};
 use crate::dlq::select::{CaseReader, DlqSource};
 use redrive_core::config::policy::OrderPolicy;
-use redrive_core::failure::class::{Class, Reason};
 use redrive_core::operator::case::CaseId;
-use redrive_core::operator::replay::ReplayKind;
+use redrive_core::record::class::{Class, Reason};
 use redrive_core::record::headers::input::POSITION;
 use redrive_core::record::headers::{self, name};
+use redrive_core::record::replay::ReplayKind;
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::time::Timestamp;
 

@@ -20,11 +20,11 @@ use crate::dlq::dead_letter::record;
 use crate::dlq::replay::results::ReplayResults;
 use crate::dlq::replay::{ReplaySpec, per_second};
 use redrive_core::operator::control::RequestStatus;
-use redrive_core::operator::replay::{ReplayId, ReplayResult};
 use redrive_core::operator::wording::Wording;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, OffsetRange, Partition};
-use redrive_core::record::redact::Redactor;
+use redrive_core::record::replay::{ReplayId, ReplayResult};
+use redrive_core::redact::Redactor;
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::producer::{OpsProducer, OutgoingRecord};
 

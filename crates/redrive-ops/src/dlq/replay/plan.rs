@@ -23,14 +23,14 @@ use crate::dlq::replay::{ParsedOptions, ReplayMode, ReplaySpec};
 use crate::dlq::select::{CaseReader, DlqSource, NamedCases};
 use crate::dlq::stored_origin::{Fingerprint, LastFailover};
 use crate::dlq::versions::{OffsetOrder, Versions};
-use redrive_core::failure::class::{Class, Reason};
-use redrive_core::failure::consumer::OTHER_GROUP;
 use redrive_core::operator::case::{Case, State};
-use redrive_core::operator::replay::{ReplayKind, ReplayResult};
+use redrive_core::record::class::{Class, Reason};
 use redrive_core::record::headers::name;
 use redrive_core::record::position::{Lane, Offset, Origin, Partition, TopicName};
-use redrive_core::record::redact::{Redacted, Redaction, Redactor};
+use redrive_core::record::replay::{ReplayKind, ReplayResult};
+use redrive_core::redact::{Redacted, Redaction, Redactor};
 use redrive_core::time::Timestamp;
+use redrive_core::worker::consumer::OTHER_GROUP;
 use redrive_core::worker::forecast::approximate;
 use redrive_kafka::operator::progress::LaneProgress;
 

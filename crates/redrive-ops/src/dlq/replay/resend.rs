@@ -15,9 +15,10 @@ use crate::dlq::record_reader::RecordReader;
 use crate::sources::SourceTopics;
 use redrive_core::config::policy::Policy;
 use redrive_core::config::sources::Sources;
+use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, OffsetRange, Origin, Partition, TopicName};
-use redrive_core::record::{Record, source_key};
 use redrive_core::time::Timestamp;
+use redrive_core::worker::copier;
 
 /// The records that a resend reads.
 pub(super) struct ResendSource {
@@ -190,7 +191,7 @@ impl Positions {
             });
         } else {
             let key = letter.record.key.as_deref();
-            letter.task = source_key::place(sources.placement, &letter.place, key, tasks);
+            letter.task = copier::place(sources.placement, &letter.place, key, tasks);
         }
         letter
     }

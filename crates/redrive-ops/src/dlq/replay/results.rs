@@ -8,9 +8,9 @@ use crate::client::PipelineClient;
 use crate::dlq::DlqError;
 use crate::dlq::select::{CaseReader, DlqSource};
 use redrive_core::operator::case::Receipt;
-use redrive_core::operator::replay::{ReplayId, ReplayResult};
 use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, Partition, TopicName};
+use redrive_core::record::replay::{ReplayId, ReplayResult};
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::operator::range_reader::RangeReader;
 

@@ -20,8 +20,8 @@ use crate::dlq::replay::{
 use crate::dlq::select::CaseReader;
 use redrive_core::config::policy::OrderPolicy;
 use redrive_core::operator::control::RequestStatus;
-use redrive_core::operator::replay::{ReplayId, ReplayResult};
 use redrive_core::record::position::{Offset, Partition};
+use redrive_core::record::replay::{ReplayId, ReplayResult};
 use redrive_core::time::{Monotonic, Timestamp};
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::operator::control_client::{OpsError, RESPONSE_TIMEOUT};

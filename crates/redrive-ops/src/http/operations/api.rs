@@ -18,7 +18,7 @@ use crate::http::operations::roles::Permission;
 use crate::http::operations::tokens::Role;
 use crate::request::PrepareError;
 use redrive_core::record::mask::Mask;
-use redrive_core::record::redact::Redaction;
+use redrive_core::redact::Redaction;
 use redrive_kafka::operator::scan::Scan;
 
 pub(super) mod audit;

@@ -12,7 +12,7 @@ use crate::dlq::DlqError;
 use crate::dlq::replay::ReplaySpec;
 use crate::dlq::replay::job::{Job, JobState};
 use crate::dlq::replay::plan::Replayer;
-use redrive_core::operator::replay::ReplayId;
+use redrive_core::record::replay::ReplayId;
 use redrive_telemetry::event::AdminEvent;
 
 /// Each replay holds four Kafka clients and its plan in memory.

@@ -3,7 +3,7 @@
 use crate::dlq::filter::FilterArgs;
 use crate::http::operations::tokens::Role;
 use redrive_core::record::mask::Mask;
-use redrive_core::record::redact::{Redacted, Redaction, Redactor};
+use redrive_core::redact::{Redacted, Redaction, Redactor};
 
 /// The lowest role that may perform an action.
 #[derive(Clone, Debug)]

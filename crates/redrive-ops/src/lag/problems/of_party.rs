@@ -10,7 +10,7 @@ use crate::lag::state::span;
 use crate::lag::tenants::TenantReport;
 use crate::lag::warning::WarningKind;
 use redrive_core::config::tenant::TenantState;
-use redrive_core::failure::class::{Class, Reason};
+use redrive_core::record::class::{Class, Reason};
 
 /// A record that fails this often is unlikely to have met unrelated errors.
 const MANY_ATTEMPTS: u64 = 3;

@@ -13,7 +13,7 @@ use crate::lag::incident::IncidentKind;
 use crate::lag::report::{Cases, Lag, PipelineLag};
 use crate::lag::state::{PipelineState, StateInputs, judge};
 use crate::lag::workers::LiveWorkers;
-use redrive_core::failure::class::{Class, Reason};
+use redrive_core::record::class::{Class, Reason};
 use redrive_core::time::{Monotonic, Timestamp};
 use redrive_core::worker::calls::{CallCounts, FailureKind, Failures};
 use redrive_kafka::admin::offsets::OffsetSnapshot;

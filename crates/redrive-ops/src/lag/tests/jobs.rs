@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::after;
 use crate::lag::calls::CallHistory;
 use crate::lag::state::PipelineState;
-use redrive_core::failure::class::{Class, Reason};
+use redrive_core::record::class::{Class, Reason};
 use redrive_core::time::Monotonic;
 use redrive_core::worker::calls::{CallCounts, FailureKind};
 

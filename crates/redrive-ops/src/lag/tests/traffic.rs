@@ -9,7 +9,7 @@ use crate::lag::calls::CallHistory;
 use crate::lag::heartbeat::Heartbeat;
 use crate::lag::parties::history::PartyHistory;
 use crate::lag::warning::hung_calls;
-use redrive_core::failure::class::{Class, Reason};
+use redrive_core::record::class::{Class, Reason};
 use redrive_core::record::position::TopicName;
 use redrive_core::state::guard::KeyHash;
 use redrive_core::time::Monotonic;

@@ -6,9 +6,9 @@ use std::fmt::Debug;
 
 use redrive_core::operator::case::{self, Case, CaseId, Change, Receipt, Step};
 use redrive_core::operator::control::{self, Answer, Command, RequestStatus};
-use redrive_core::operator::replay::{ReplayId, ReplayResult};
 use redrive_core::record::Header;
 use redrive_core::record::position::Lane;
+use redrive_core::record::replay::{ReplayId, ReplayResult};
 use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::log::Stored;

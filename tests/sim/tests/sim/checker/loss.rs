@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use redrive_core::record::position::{CommitMark, Lane};
+use redrive_core::record::position::Lane;
+use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::{Cluster, Topic, TopicPartition};

@@ -32,10 +32,9 @@ use std::time::Duration;
 
 use redrive_core::config::options::BreakerCounts;
 use redrive_core::config::policy::Policy;
-use redrive_core::record::position::{
-    CommitMark, Epoch, Lane, Offset, Partition, ResumeState, WriterId,
-};
+use redrive_core::record::position::{Epoch, Lane, Offset, Partition, WriterId};
 use redrive_core::state::LanePosition;
+use redrive_core::state::commit_mark::{CommitMark, ResumeState};
 use redrive_core::state::deferred::BackloggedTopics;
 use redrive_core::state::guard::Version;
 use redrive_core::state::job_slots::JobSlotId;

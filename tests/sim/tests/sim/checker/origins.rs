@@ -1,9 +1,9 @@
 //! Checks R7 with `sources`: handlers and stored records have the real origin and its ids.
 
 use redrive_core::config::options::DefaultId;
+use redrive_core::ingest::from_source;
 use redrive_core::record::Record;
 use redrive_core::record::envelope::Envelope;
-use redrive_core::record::headers::from_source;
 use redrive_core::record::position::Origin;
 use redrive_core::time::Timestamp;
 use redrive_core::worker::invariant::{Breach, Invariant};

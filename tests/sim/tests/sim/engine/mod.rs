@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::config::batch::BatchResult;
 use redrive_core::config::policy::Policy;
 use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::envelope::DeliveryId;
@@ -22,6 +21,7 @@ use redrive_core::released::policy::Options;
 use redrive_core::state::deferred::is_deferral_key;
 use redrive_core::state::{PositionAccuracy, StateEntry, applied_key};
 use redrive_core::time::{Now, Timestamp};
+use redrive_core::worker::batch::BatchResult;
 use redrive_core::worker::event::{
     HandlerCall, Target, TaskCommit, Transaction, TransactionId, TransactionResult, Write,
 };

@@ -6,8 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use redrive_core::record::position::{CommitMark, Epoch, Lane, Offset, Partition};
+use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::state::StateEntry;
+use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::worker::event::{
     AbortCause, HandlerCall, Suspects, Target, TaskCommit, Transaction, TransactionResult, Write,
 };

@@ -5,9 +5,9 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use redrive_core::config::batch::OutcomeScope;
 use redrive_core::failure::outcome::{Cause, Outcome};
 use redrive_core::record::position::TopicName;
+use redrive_core::worker::batch::OutcomeScope;
 use redrive_core::worker::event::HandlerCall;
 use redrive_core::worker::waiting::{WaitPlace, WaitReason};
 use redrive_engine::Output;

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use redrive_core::failure::job::{JOB_LOCATION, JOB_VANISHED, JobStatus};
 use redrive_core::failure::outcome::{Cause, Failure, Outcome, VerifyResult};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::headers::job::JobLocation;
+use redrive_core::retry::job::{JOB_LOCATION, JOB_VANISHED, JobStatus};
 use redrive_core::worker::event::HandlerCall;
 use redrive_engine::Input;
 

@@ -7,7 +7,7 @@ use super::{Context, DEFAULT_ROWS, MAX_ROWS, Request, keys};
 use crate::audit::entries::{self, AuditEntry};
 use crate::dlq::filter::time_of;
 use crate::http::operations::response::{ApiError, Reply};
-use redrive_core::record::redact::{Redaction, Redactor};
+use redrive_core::redact::{Redaction, Redactor};
 
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]

@@ -15,7 +15,7 @@ use crate::dlq::select::{CaseReader, Cursor, DlqSource};
 use crate::dlq::view::DeadLetterView;
 use crate::http::operations::response::{ApiError, Reply};
 use crate::http::operations::roles::{self, Permission};
-use redrive_core::record::redact::Redaction;
+use redrive_core::redact::Redaction;
 use redrive_core::text::invisible;
 
 /// An export is held in memory until it is sent. The command line streams larger ones.

@@ -17,7 +17,7 @@ use crate::keys::report::KeyReport;
 use redrive_core::config::policy::OrderKey;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::position::Partition;
-use redrive_core::record::redact::{Redacted, Redaction};
+use redrive_core::redact::{Redacted, Redaction};
 use redrive_core::state::guard::Version;
 use redrive_kafka::operator::control_client::ControlClient;
 

@@ -18,7 +18,7 @@ use crate::search::{self, Trace, TraceRequest, TraceSubject};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::position::Origin;
-use redrive_core::record::redact::{BytesView, Redacted, Redaction};
+use redrive_core::redact::{BytesView, Redacted, Redaction};
 
 /// The most records that one request expedites or cancels. Each takes memory in a worker process.
 const MAX_WITHDRAWN: usize = 50_000;

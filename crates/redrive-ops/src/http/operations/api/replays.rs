@@ -18,8 +18,8 @@ use crate::dlq::view::BytesInput;
 use crate::http::operations::response::{ApiError, Reply};
 use crate::http::operations::roles::{Permission, filter_for_role};
 use crate::http::operations::tokens::Role;
-use redrive_core::operator::replay::ReplayId;
-use redrive_core::record::redact::Redacted;
+use redrive_core::record::replay::ReplayId;
+use redrive_core::redact::Redacted;
 
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]

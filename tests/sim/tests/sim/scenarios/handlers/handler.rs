@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use redrive_core::config::batch::OutcomeScope;
 use redrive_core::failure::outcome::{Cause, Failure, Outcome};
+use redrive_core::worker::batch::OutcomeScope;
 
 use super::scenario::{Calls, How, Scenario, Who};
 use crate::random::Random;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use redrive_core::config::batch::OutcomeScope;
-use redrive_core::failure::class::Class;
+use redrive_core::record::class::Class;
 use redrive_core::state::deferred::body_position;
+use redrive_core::worker::batch::OutcomeScope;
 use redrive_core::worker::event::{HandlerCall, Report, Write};
 use redrive_engine::Output;
 

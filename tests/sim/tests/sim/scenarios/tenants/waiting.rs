@@ -1,7 +1,7 @@
 //! Records of every lane that wait for their tenant in the line of their key.
 
-use redrive_core::failure::class::Class;
 use redrive_core::record::Record;
+use redrive_core::record::class::Class;
 use redrive_core::record::position::TierIndex;
 use redrive_core::state::deferred::read_body;
 

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use redrive_core::config::policy::Policy;
-use redrive_core::failure::consumer::FailureCopy;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
+use redrive_core::worker::consumer::FailureCopy;
 use redrive_sim::swarm::handlers::GROUP;
 use redrive_sim::swarm::interruption::Event;
 

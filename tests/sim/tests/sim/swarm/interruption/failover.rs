@@ -4,9 +4,9 @@ use std::num::NonZeroU32;
 
 use bytes::Bytes;
 use redrive_core::record::position::{
-    CommitMark, InitialPartitionCount, Lane, Offset, OffsetRange, Partition, ResumeState, Sequence,
-    TopicName, WriterId,
+    InitialPartitionCount, Lane, Offset, OffsetRange, Partition, Sequence, TopicName, WriterId,
 };
+use redrive_core::state::commit_mark::{CommitMark, ResumeState};
 use redrive_core::state::failover::{MirroredRecord, MirroredTask, Proof, TaskPlan};
 use redrive_core::state::finished::{FinishedField, finished_entry};
 use redrive_core::state::guard::{Version, fingerprint};

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redrive_core::config::sources::TopicList;
-use redrive_core::failure::class::Reason;
-use redrive_core::failure::consumer::FailureCopy;
 use redrive_core::record::Record;
+use redrive_core::record::class::Reason;
 use redrive_core::record::headers::Packer;
 use redrive_core::record::headers::input::Copied;
 use redrive_core::record::position::{Lane, Offset, Origin, Partition, TopicName};
 use redrive_core::time::{Monotonic, Timestamp};
+use redrive_core::worker::consumer::FailureCopy;
 use redrive_core::worker::copier::{
     Copier, CopierSettings, DISCOVERY_INTERVAL, Form, InputProgress, LEAD_RECORDS, LIST_BYTES,
     LIST_PARTITION, Listed, PartitionFacts, Refusals, StoredOffset, complete_list_mark,

@@ -7,8 +7,8 @@ use std::mem;
 use std::num::NonZeroU32;
 
 use crate::config::policy::Policy;
-use crate::failure::class::{Class, Reason, ReasonName};
 use crate::failure::foreign::{ForeignSystem, plain};
+use crate::record::class::{Class, Reason, ReasonName};
 use crate::record::headers::input::Copied;
 use crate::record::headers::report::{FailureReport, REASON, Returned};
 use crate::record::headers::{LONGEST_DETAIL, Packer, cut_detail};

@@ -5,7 +5,7 @@
 
 use std::cmp::Ordering;
 
-use crate::state::guard::Version;
+use crate::record::version::Version;
 use crate::time::rfc3339;
 
 /// The key of a state entry that stops versions 0.1.0 and 0.2.0, which take it for an unreadable

@@ -9,7 +9,7 @@ use std::sync::Arc;
 /// The kind of a failure, which decides whether and how the record is retried.
 ///
 /// ```
-/// # mod redrive { pub use redrive_core::{failure::class::*, failure::outcome::*}; }
+/// # mod redrive { pub use redrive_core::{failure::outcome::*, record::class::*}; }
 /// use redrive::{Class, Outcome, ReasonName};
 ///
 /// const LOCKED: ReasonName = ReasonName::from_static("row-locked");
@@ -140,7 +140,7 @@ pub enum Reason {
 /// [`Self::from_static`] for a literal and [`str::parse`] for any other string.
 ///
 /// ```
-/// # mod redrive { pub use redrive_core::failure::class::*; }
+/// # mod redrive { pub use redrive_core::record::class::*; }
 /// use redrive::ReasonName;
 ///
 /// const DECLINED: ReasonName = ReasonName::from_static("card-declined");
@@ -305,6 +305,15 @@ impl FromStr for Reason {
         };
         Ok(reason)
     }
+}
+
+/// The class and reason of a failed call.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Verdict {
+    /// The class.
+    pub class: Class,
+    /// The reason.
+    pub reason: Reason,
 }
 
 #[cfg(test)]

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use crate::config::policy::Policy;
-use crate::failure::class::{Class, ReasonName};
 use crate::failure::outcome::{Cause, Failure, Outcome};
-use crate::failure::retry;
+use crate::record::class::{Class, ReasonName};
 use crate::record::headers::job::JobLocation;
 use crate::record::position::TierIndex;
+use crate::retry;
 use crate::time::Timestamp;
 
 /// A `failed` rule matches a 2xx response to a poll.

@@ -13,7 +13,7 @@ const KEY: &[u8] = b"\0\0\0\x01f";
 const FORMAT: u8 = 1;
 
 /// No case has a higher number unless it follows a floor.
-pub(super) const LEAST_FLOOR: u32 = 1_000_000_000;
+pub(crate) const LEAST_FLOOR: u32 = 1_000_000_000;
 
 /// The number that all later cases of a task exceed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,33 +51,5 @@ impl CaseFloor {
     pub fn from_value(value: &[u8]) -> Option<Self> {
         let number = value.strip_prefix(&[FORMAT])?;
         Some(Self(u32::from_be_bytes(number.try_into().ok()?)))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::operator::case::{Case, CaseId, CaseIndex, Step, raise_floor};
-    use crate::record::position::Origin;
-
-    #[test]
-    fn new_cases_are_numbered_above_the_floor_even_after_its_entry_has_expired() {
-        let now = Timestamp::from_millis(1_800_000_000_500);
-        let (key, value) = CaseFloor::at(now).entry();
-        assert_eq!(value[..], [1, 0x6b, 0x49, 0xd2, 0]);
-        assert!(Step::read(&key, Some(&value)).is_none());
-
-        let mut index = CaseIndex::default();
-        let other = Origin::read("in/0/9").unwrap();
-        raise_floor(
-            &mut index,
-            CaseFloor::read(Some(&key), Some(&value)).unwrap(),
-        );
-        assert_eq!(index.highest(&other), 1_800_000_000);
-
-        let mut index = CaseIndex::default();
-        let id = "in/0/7#1800000001".parse::<CaseId>();
-        index.set(&id.unwrap(), &Case::open(now, now));
-        assert_eq!(index.highest(&other), 1_800_000_000);
     }
 }

@@ -1,7 +1,8 @@
 //! The offsets and state that a worker restores for an assigned task.
 
-use crate::operator::case::CaseFloor;
-use crate::record::position::{CommitMark, InitialPartitionCount, Offset, TopicId};
+use crate::record::position::{InitialPartitionCount, Offset, TopicId};
+use crate::state::case_floor::CaseFloor;
+use crate::state::commit_mark::CommitMark;
 use crate::state::finished::RestoredFinished;
 use crate::state::job_slots::StoredJobSlots;
 use crate::state::returns::StoredReturns;

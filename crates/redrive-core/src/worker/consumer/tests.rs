@@ -1,7 +1,6 @@
 use super::*;
 use crate::config::policy::fixture::{failure, with_consumer};
-use crate::record::headers::report::ReturnToken;
-use crate::state::returns::HistoryId;
+use crate::record::headers::report::{HistoryId, ReturnToken};
 
 fn copy(value: Option<&str>, headers: &[(&str, &str)]) -> FailureCopy {
     FailureCopy::of(&failure(value, headers), &with_consumer(&[5])).unwrap()

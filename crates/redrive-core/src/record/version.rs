@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use crate::state::guard::Precision;
+pub use precision::{MICROSECONDS_KEY, Precision};
+
+mod precision;
 
 /// The version of a record within its key. A newer record has a greater version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -8,13 +8,13 @@ use serde::de::IgnoredAny;
 
 use crate::config::policy::{Policy, Source};
 use crate::config::tenant::Tenant;
-use crate::operator::case::CaseId;
+use crate::record::case_id::CaseId;
 use crate::record::envelope::Envelope;
 use crate::record::filter::RecordPart;
 use crate::record::headers::{PREFIX, job, name};
 use crate::record::mask::{MASKED, Mask, Secrets};
+use crate::record::version::Version;
 use crate::record::{Header, HeaderName, Record, content_id, unique_id};
-use crate::state::guard::Version;
 use crate::text::invisible::without_bom;
 
 mod batch;

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use crate::config::policy::{InPlace, Policy, RetrySchedule, UnknownOutcome};
-use crate::failure::class::{Class, Reason, ReasonName};
 use crate::failure::classify::Classified;
+use crate::record::class::{Class, Reason, ReasonName};
 use crate::record::position::TierIndex;
 use crate::time::Timestamp;
+
+pub mod job;
 
 /// What follows a failed handler call.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,8 +3,7 @@
 use std::fmt::{self, Write as _};
 use std::str::FromStr;
 
-use crate::failure::class::{Class, Reason};
-use crate::failure::outcome::Verdict;
+use crate::record::class::{Class, Reason, Verdict};
 use crate::time::Timestamp;
 
 /// The maximum length of the text form, in bytes. With the other limits, it keeps a record's

@@ -1,6 +1,6 @@
 use super::*;
 use crate::config::policy::fixture::policy;
-use crate::failure::outcome::Verdict;
+use crate::record::class::Verdict;
 use crate::time::Timestamp;
 
 const NOW: Timestamp = Timestamp::from_millis(1_000_000);
