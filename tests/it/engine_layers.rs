@@ -31,9 +31,9 @@ fn code(path: &Path) -> String {
     }
 }
 
-/// The name and the code of each top-level file and directory of the engine.
-fn modules() -> impl Iterator<Item = (String, String)> {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/redrive-engine/src");
+/// The name and the code of each top-level file and directory of a crate.
+pub(crate) fn modules(package: &str) -> impl Iterator<Item = (String, String)> {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("crates/{package}/src"));
     fs::read_dir(source).unwrap().map(|entry| {
         let path = entry.unwrap().path();
         let module = path.file_stem().unwrap().to_str().unwrap();
@@ -41,7 +41,8 @@ fn modules() -> impl Iterator<Item = (String, String)> {
     })
 }
 
-fn used_layers(code: &str) -> Vec<&str> {
+/// The `layers` that `code` names in paths from the root of its crate.
+pub(crate) fn used_layers<'a>(code: &'a str, layers: &[&str]) -> Vec<&'a str> {
     let paths = code
         .split("crate::")
         .skip(1)
@@ -55,19 +56,19 @@ fn used_layers(code: &str) -> Vec<&str> {
                 .split(|c: char| !c.is_alphanumeric() && c != '_')
                 .next()
         })
-        .filter(|module| LAYERS.contains(module))
+        .filter(|module| layers.contains(module))
         .collect()
 }
 
 #[test]
 fn no_module_uses_a_component_above_it() {
     let sample = "use crate::commit_queue::A; use crate::{lane, commit}; crate::intake::b();";
-    assert_eq!(used_layers(sample), ["commit", "intake"]);
+    assert_eq!(used_layers(sample, &LAYERS), ["commit", "intake"]);
 
     let rank = |module: &str| LAYERS.iter().take_while(|layer| **layer != module).count();
-    for (module, code) in modules() {
+    for (module, code) in modules("redrive-engine") {
         let module = module.as_str();
-        for used in used_layers(&code) {
+        for used in used_layers(&code, &LAYERS) {
             assert!(
                 EXEMPT.contains(&module) || rank(used) >= rank(module),
                 "`{module}` uses `{used}`: return the result to the engine instead"
@@ -97,7 +98,7 @@ fn only_its_component_accesses_the_fields_of_a_task_state() {
         ("order", "ordering"),
         ("dispatch", "dispatch"),
     ];
-    for (module, code) in modules() {
+    for (module, code) in modules("redrive-engine") {
         for (state, owner) in owners {
             assert!(
                 module == owner || !accesses_a_field_of(&code, state),

@@ -12,6 +12,7 @@ mod admin;
 mod check_handler;
 #[cfg(feature = "runtime")]
 mod cli;
+mod core_layers;
 #[cfg(feature = "runtime")]
 mod docs;
 mod engine_layers;
