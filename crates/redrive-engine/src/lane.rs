@@ -8,11 +8,12 @@ use bytes::Bytes;
 use redrive_core::config::options::CommitOrder;
 use redrive_core::config::policy::Policy;
 use redrive_core::record::Record;
-use redrive_core::record::position::Offset;
+use redrive_core::record::position::{Lane, Offset};
 use redrive_core::state::finished::FinishedOffsets;
 use redrive_core::state::loss::Lost;
 use redrive_core::time::Monotonic;
 
+use crate::delivery::Settled;
 use crate::window::{Window, WindowEntry};
 
 /// How old a checkpoint may get while its lane moves.
@@ -368,6 +369,21 @@ impl LaneState {
         self.committed_at = Some(now);
         self.window.commit()
     }
+}
+
+/// Pairs the states of a task's lanes with their lanes.
+pub(crate) fn enumerate(lanes: &[LaneState]) -> impl Iterator<Item = (Lane, &LaneState)> {
+    let lanes = lanes.iter().enumerate();
+    lanes.map(|(index, state)| (Lane::at(index), state))
+}
+
+/// The records of a transaction that takes `counts` records of the lanes.
+pub(crate) fn all_taken<'a>(
+    lanes: &'a [LaneState],
+    counts: &'a [usize],
+) -> impl Iterator<Item = &'a Settled> {
+    let lanes = lanes.iter().zip(counts);
+    lanes.flat_map(|(lane, count)| lane.window.ready_records().take(*count))
 }
 
 /// Estimates the memory that a record takes, in bytes.

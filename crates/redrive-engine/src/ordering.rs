@@ -375,7 +375,13 @@ fn settle(
     if let Some(store) = &mut task.order.store {
         store.stage(&mut settled, &cx.policy.order);
         settled.arrival = tombstone::on_settled(store, &settled, &cx.policy.order);
-        write_ahead::on_settled(task, &settled, effect_status, cx.policy);
+        write_ahead::on_settled(
+            &mut task.order,
+            &task.lanes,
+            &settled,
+            effect_status,
+            cx.policy,
+        );
     }
 
     let Some(lane) = task.lane_mut(id.lane) else {

@@ -14,7 +14,7 @@ use redrive_core::worker::event::Part;
 use crate::context::Context;
 use crate::deferral::Deferral;
 use crate::delivery::{ActiveDelivery, DeliveryStage, Settled};
-use crate::lane::{LaneState, LaneTopicState, ReadAhead};
+use crate::lane::{self, LaneState, LaneTopicState, ReadAhead};
 use crate::prefix::{self, LaneOffset};
 use crate::returns::Returns;
 use crate::state::commit::CommitState;
@@ -120,8 +120,7 @@ impl Task {
     }
 
     pub(crate) fn lanes(&self) -> impl Iterator<Item = (Lane, &LaneState)> {
-        let lanes = self.lanes.iter().enumerate();
-        lanes.map(|(index, state)| (Lane::at(index), state))
+        lane::enumerate(&self.lanes)
     }
 
     pub(crate) fn stage_mut(&mut self, id: DeliveryId) -> Option<&mut DeliveryStage> {

@@ -23,7 +23,7 @@ use crate::deferral::{DeferralChanges, JournalUse};
 use crate::delivery::{Disposition, Settled};
 use crate::dispatch::job_slots::SlotChanges;
 use crate::dispatch::recovery;
-use crate::lane::{LaneState, LaneTopicState};
+use crate::lane::{self, LaneState, LaneTopicState};
 use crate::ordering::state_write::{KeyWrites, NewestEffects};
 use crate::ordering::{expiry, state_write};
 use crate::prefix;
@@ -115,7 +115,8 @@ impl Committer {
                     continue;
                 }
                 state_write::on_commit_planned(
-                    task,
+                    &mut task.order,
+                    &task.lanes,
                     plan.key_writes,
                     &plan.counts,
                     &cx.policy.order,
@@ -198,7 +199,7 @@ impl Committer {
                 .iter()
                 .filter_map(|plan| Some((tasks.get(plan.partition)?, plan)))
         };
-        let taken = planned().flat_map(|(task, plan)| all_taken(task, &plan.counts));
+        let taken = planned().flat_map(|(task, plan)| lane::all_taken(&task.lanes, &plan.counts));
         let taken = write::in_settled_order(taken.collect());
         let newest = NewestEffects::of(&taken, &cx.policy.order);
         let mut writes = Vec::with_capacity(taken.len() + newest.count());
@@ -284,7 +285,7 @@ impl Committer {
                 topics: task.commit.topic_ids().to_vec(),
                 finished: plan.finished.fields().clone(),
                 backlogged: plan.backlogged.clone(),
-                summary: Some(summary(task, &plan.counts, cx)),
+                summary: Some(summary(&task.lanes, &plan.counts, cx)),
             }
         });
         Transaction {
@@ -392,7 +393,7 @@ fn plan_task(
     let deferrals = plan_deferrals(task, &counts, cx);
     let taken = scope
         .includes(Part::Records)
-        .then(|| all_taken(task, &counts));
+        .then(|| lane::all_taken(&task.lanes, &counts));
     let job_slots = SlotChanges::plan(task, taken, cx);
     let backlogged = task.deferral.backlogged_topics(cx.policy, cx.memory);
     let has_writes = !deferrals.is_empty()
@@ -426,7 +427,7 @@ fn plan_task(
         mark,
         deferrals,
         job_slots,
-        offsets: offsets_after(task, &counts, cx),
+        offsets: offsets_after(&task.lanes, &counts, cx),
         finished,
         backlogged,
         scope,
@@ -448,13 +449,13 @@ fn plan_deferrals(task: &Task, counts: &[usize], cx: &Context<'_>) -> DeferralCh
     } else {
         JournalUse::Extend
     };
-    let taken = all_taken(task, counts);
+    let taken = lane::all_taken(&task.lanes, counts);
     task.deferral
         .plan(taken, (committed, journals), &cx.policy.order)
 }
 
 /// The offsets to commit: those that have moved, those that could expire, and always the source's.
-fn offsets_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> Vec<(Lane, Offset)> {
+fn offsets_after(lanes: &[LaneState], counts: &[usize], cx: &Context<'_>) -> Vec<(Lane, Offset)> {
     let max_age = cx.policy.flow.recommit / 2;
     let offset = |((lane, state), count): ((Lane, &LaneState), &usize)| {
         let is_old = lane != Lane::Held
@@ -465,7 +466,10 @@ fn offsets_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> Vec<(Lane, 
         let is_needed = *count > 0 || after > state.committed || lane == Lane::Source || is_old;
         (state.presence == LaneTopicState::Present && is_needed).then_some((lane, after))
     };
-    task.lanes().zip(counts).filter_map(offset).collect()
+    lane::enumerate(lanes)
+        .zip(counts)
+        .filter_map(offset)
+        .collect()
 }
 
 fn mark_after(
@@ -479,7 +483,7 @@ fn mark_after(
     let resume = if lost_offsets::has_lost_offsets_after(task, counts) {
         ResumeState::Stale
     } else if cx.policy.order.holds() {
-        ResumeState::Holding(task.order.held_after(all_taken(task, counts)))
+        ResumeState::Holding(task.order.held_after(lane::all_taken(&task.lanes, counts)))
     } else {
         ResumeState::On
     };
@@ -502,10 +506,10 @@ fn mark_after(
     }
 }
 
-fn summary(task: &Task, counts: &[usize], cx: &Context<'_>) -> CommitSummary {
+fn summary(lanes: &[LaneState], counts: &[usize], cx: &Context<'_>) -> CommitSummary {
     let mut oldest_due = None;
     let mut has_several_outputs = false;
-    let lanes = task.lanes.iter().zip(counts);
+    let lanes = lanes.iter().zip(counts);
     let taken = lanes.flat_map(|(lane, count)| lane.window.ready_with_timestamps().take(*count));
     for (settled, in_lane) in taken {
         // A failover searches the input topic, where a copy has the time of the copy.
@@ -527,11 +531,4 @@ fn summary(task: &Task, counts: &[usize], cx: &Context<'_>) -> CommitSummary {
         oldest_due,
         has_several_outputs,
     }
-}
-
-fn all_taken<'a>(task: &'a Task, counts: &'a [usize]) -> impl Iterator<Item = &'a Settled> {
-    task.lanes
-        .iter()
-        .zip(counts)
-        .flat_map(|(lane, count)| lane.window.ready_records().take(*count))
 }

@@ -16,8 +16,9 @@ use redrive_core::worker::event::{Part, Target, Write};
 
 use crate::context::Context;
 use crate::control::lost_offsets;
-use crate::lane::{CHECKPOINT_INTERVAL, Checkpointed, LaneTopicState};
+use crate::lane::{self, CHECKPOINT_INTERVAL, Checkpointed, LaneState, LaneTopicState};
 use crate::outbox::Timer;
+use crate::state::commit::CommitState;
 use crate::task::Task;
 use crate::write;
 
@@ -32,12 +33,14 @@ pub(super) struct Checkpoint {
 pub(crate) fn is_needed(task: &Task) -> bool {
     task.commit.has_started()
         && task.can_write_state()
-        && (task.order.is_clock_save_due() || !all_exact(task) || task.deferral.has_journal())
+        && (task.order.is_clock_save_due()
+            || !all_exact(&task.lanes)
+            || task.deferral.has_journal())
 }
 
 /// Sets the timer of a task whose checkpoints are not exact.
 pub(crate) fn schedule(task: &mut Task, cx: &mut Context<'_>) {
-    if task.commit.has_started() && !task.commit.has_checkpoint_timer() && !all_exact(task) {
+    if task.commit.has_started() && !task.commit.has_checkpoint_timer() && !all_exact(&task.lanes) {
         task.commit.on_checkpoint_timer_set();
         let timer = Timer::Checkpoint(task.partition, task.epoch);
         cx.outbox
@@ -137,11 +140,16 @@ pub(super) fn write(
     }
 }
 
-pub(super) fn on_committed(task: &mut Task, counts: &[usize], checkpoints: &[Checkpoint]) {
+pub(super) fn on_committed(
+    commit: &mut CommitState,
+    lanes: &mut [LaneState],
+    counts: &[usize],
+    checkpoints: &[Checkpoint],
+) {
     if !checkpoints.is_empty() {
-        task.commit.on_checkpoint_committed();
+        commit.on_checkpoint_committed();
     }
-    for (index, (lane, count)) in task.lanes.iter_mut().zip(counts).enumerate() {
+    for (index, (lane, count)) in lanes.iter_mut().zip(counts).enumerate() {
         let written = checkpoints
             .iter()
             .find(|written| written.lane.index() == index);
@@ -154,8 +162,8 @@ pub(super) fn on_committed(task: &mut Task, counts: &[usize], checkpoints: &[Che
     }
 }
 
-fn all_exact(task: &Task) -> bool {
-    task.lanes().all(|(lane, state)| {
+fn all_exact(lanes: &[LaneState]) -> bool {
+    lane::enumerate(lanes).all(|(lane, state)| {
         lane == Lane::Held
             || state.checkpointed == Checkpointed::Exact
             || state.presence == LaneTopicState::Absent

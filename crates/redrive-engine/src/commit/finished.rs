@@ -13,8 +13,8 @@ use redrive_core::worker::event::Write;
 
 use super::checkpoint::Checkpoint;
 use crate::context::Context;
-use crate::lane::{Checkpointed, LaneTopicState};
-use crate::state::commit::StoredEntries;
+use crate::lane::{Checkpointed, LaneState, LaneTopicState};
+use crate::state::commit::{CommitState, StoredEntries};
 use crate::task::Task;
 use crate::write;
 
@@ -96,8 +96,8 @@ impl FinishedPlan {
         }
     }
 
-    pub(super) fn on_committed(&self, task: &mut Task) {
-        let stored = &mut task.commit.finished_entries.lanes;
+    pub(super) fn on_committed(&self, commit: &mut CommitState, lanes: &mut [LaneState]) {
+        let stored = &mut commit.finished_entries.lanes;
         for lane in &self.entries {
             match self.of(*lane) {
                 Some(offsets) => stored.insert(*lane, offsets.clone()),
@@ -107,7 +107,7 @@ impl FinishedPlan {
         // The last gap can close without a record, by compaction or retention. Another checkpoint
         // is needed to delete the entry.
         for lane in stored.keys().filter(|lane| self.of(**lane).is_none()) {
-            if let Some(state) = task.lanes.get_mut(lane.index())
+            if let Some(state) = lanes.get_mut(lane.index())
                 && state.checkpointed == Checkpointed::Exact
             {
                 state.checkpointed = Checkpointed::Unknown;

@@ -212,8 +212,14 @@ impl Committer {
         if plan.claims {
             task.dispatch.on_marker_committed();
         }
-        checkpoint::on_committed(task, &plan.counts, &plan.checkpoints);
-        plan.finished.on_committed(task);
+        checkpoint::on_committed(
+            &mut task.commit,
+            &mut task.lanes,
+            &plan.counts,
+            &plan.checkpoints,
+        );
+        plan.finished
+            .on_committed(&mut task.commit, &mut task.lanes);
         task.commit.on_mark_committed();
         task.control.on_uncopied_loss_marked(plan.lost_uncopied);
         task.deferral.reported_topics = plan.backlogged.clone();

@@ -73,7 +73,7 @@ pub(super) fn cancel(
     };
     let skip = ordering::skip_for_cancel(task, &envelope, cx)?;
     task.deferral.withdraw(offset);
-    write_ahead::on_cancelled(task, &envelope, cx);
+    write_ahead::on_cancelled(&mut task.order, &task.lanes, &envelope, cx);
     // Decoding may have found a defect, but the record has had no attempt.
     let life = RetryState {
         in_doubt: task.dispatch.is_held_in_doubt(offset),

@@ -20,6 +20,7 @@ use redrive_core::worker::event::Write;
 
 use crate::Output;
 use crate::context::Context;
+use crate::deferral::Deferral;
 use crate::lane::{LaneState, LaneTopicState};
 use crate::prefix::LaneOffset;
 use crate::state::control::Control;
@@ -153,7 +154,7 @@ pub(super) fn withdraw(
 /// The origin of the stored retry or replay with this number. It is due already, and moving it would
 /// only lose its place in the line of its key.
 pub(super) fn expedite_stored(task: &mut Task, number: Offset) -> Result<Origin, String> {
-    find_stored(task, number).map(|(_, origin)| origin)
+    find_stored(&task.deferral, &mut task.control, number).map(|(_, origin)| origin)
 }
 
 fn withdraw_stored(
@@ -161,7 +162,7 @@ fn withdraw_stored(
     number: Offset,
     kind: &ReplayKind,
 ) -> Result<Withdrawal, String> {
-    let (record, origin) = find_stored(task, number)?;
+    let (record, origin) = find_stored(&task.deferral, &mut task.control, number)?;
     present(task, Lane::Replay).ok_or("the replay topic is missing")?;
     let position = record.offset;
     task.deferral.withdraw(position);
@@ -177,12 +178,15 @@ fn withdraw_stored(
 }
 
 /// Takes the result of the lookup of a stored record. Its offset is its position.
-fn find_stored(task: &mut Task, number: Offset) -> Result<(Record, Origin), String> {
-    let (position, at) = task
-        .deferral
+fn find_stored(
+    deferral: &Deferral,
+    control: &mut Control,
+    number: Offset,
+) -> Result<(Record, Origin), String> {
+    let (position, at) = deferral
         .find_waiting(number)
         .ok_or("too late: it is being handled, or was handled or cancelled")?;
-    let found = task.control.withdrawals.take_result((Lane::Held, at));
+    let found = control.withdrawals.take_result((Lane::Held, at));
     let record = found
         .and_then(read_body)
         .filter(|it| it.offset == position)

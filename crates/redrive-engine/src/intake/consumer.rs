@@ -21,18 +21,19 @@ use crate::delivery::Disposition;
 use crate::dispatch::{self, Dispatcher};
 use crate::failure;
 use crate::returns::{Change, Match, Returns};
-use crate::task::Task;
+use crate::state::ordering::KeyOrder;
 
 /// Decodes a copy in the input topic. Pass the change to [`on_admitted`].
 pub(super) fn decode(
-    task: &mut Task,
+    keys: &mut KeyOrder,
+    returns: &mut Returns,
     record: Record,
     found: Inspection,
     position: Origin,
     cx: &Context<'_>,
 ) -> (Admission, Option<Change>) {
     let mut report = FailureReport::read(&record.headers);
-    let admission = decode_source(&mut task.order, record, found, position, cx);
+    let admission = decode_source(keys, record, found, position, cx);
     if let Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } = &admission
         && let Ok(report) = &mut report
         && !can_mask(envelope, cx)
@@ -41,7 +42,7 @@ pub(super) fn decode(
     }
     let admission = match (admission, report) {
         (Admission::Deliver { envelope, .. }, Ok(report)) => {
-            return match_failure(&mut task.returns, envelope, &report, cx);
+            return match_failure(returns, envelope, &report, cx);
         }
         (Admission::Deliver { envelope, .. }, Err(bad)) => {
             let verdict = failure::poison(Reason::BadControlHeader);

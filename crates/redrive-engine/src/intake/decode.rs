@@ -116,7 +116,8 @@ pub(super) fn decode(
             let found = Inspection::take(task, Lane::Source, &mut record);
             if cx.policy.consumer.is_some() {
                 let admission;
-                (admission, change) = consumer::decode(task, record, found, here, cx);
+                (admission, change) =
+                    consumer::decode(&mut task.order, &mut task.returns, record, found, here, cx);
                 admission
             } else {
                 decode_source(&mut task.order, record, found, here, cx)

@@ -74,7 +74,7 @@ pub(super) fn evaluate(
     if !cx.policy.order.keeps_state() || !task.is_running() {
         return Evaluation::Dispatch;
     }
-    let possible_duplicates_end = write_ahead::possible_duplicates_end(task, id.lane, cx);
+    let possible_duplicates_end = write_ahead::possible_duplicates_end(&task.lanes, id.lane, cx);
     let lane = task.lanes.get_mut(id.lane.index());
     let entry = lane.and_then(|lane| lane.window.entry(id.offset));
     let (Some(store), Some(entry)) = (task.order.store.as_deref_mut(), entry) else {
@@ -268,7 +268,7 @@ pub(crate) fn skip_for_cancel(
     };
     let may_have_started = matches!(rules.first, First::Any)
         && newest.is_none()
-        && write_ahead::is_inherited(task, envelope, cx)
+        && write_ahead::is_inherited(&task.lanes, envelope, cx)
         && is_first();
     let Some(source) = task.lane(Lane::Source).filter(|_| may_have_started) else {
         return Ok(None);

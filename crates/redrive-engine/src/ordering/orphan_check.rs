@@ -10,7 +10,7 @@ use redrive_core::worker::read::EndLookup;
 
 use crate::Output;
 use crate::context::Context;
-use crate::lane::{LaneState, LaneTopicState};
+use crate::lane::{self, LaneState, LaneTopicState};
 use crate::outbox::Timer;
 use crate::task::Task;
 
@@ -33,7 +33,7 @@ pub(crate) fn start(task: &mut Task, cx: &mut Context<'_>) {
             .start_orphan_check(|key| task.deferral.has_key_in(key, Section::Front))
     {
         for (lane, _) in
-            retry_lanes(task).filter(|(_, state)| state.presence == LaneTopicState::Present)
+            retry_lanes(&task.lanes).filter(|(_, state)| state.presence == LaneTopicState::Present)
         {
             cx.outbox.push(Output::FindEnd(EndLookup {
                 partition: task.partition,
@@ -57,7 +57,7 @@ pub(super) fn advance(task: &mut Task, cx: &mut Context<'_>) {
         .as_deref()
         .and_then(|store| store.held.orphan_check.as_ref());
     let is_finished = check.is_some_and(|check| {
-        retry_lanes(task).all(|(lane, state)| match state.presence {
+        retry_lanes(&task.lanes).all(|(lane, state)| match state.presence {
             LaneTopicState::Present => check
                 .ends
                 .get(&lane)
@@ -91,7 +91,6 @@ pub(super) fn advance(task: &mut Task, cx: &mut Context<'_>) {
 }
 
 /// The lanes that can hold a retry. An expedited one is on the replay lane.
-fn retry_lanes(task: &Task) -> impl Iterator<Item = (Lane, &LaneState)> {
-    task.lanes()
-        .filter(|(lane, _)| matches!(lane, Lane::Replay | Lane::Tier(_)))
+fn retry_lanes(lanes: &[LaneState]) -> impl Iterator<Item = (Lane, &LaneState)> {
+    lane::enumerate(lanes).filter(|(lane, _)| matches!(lane, Lane::Replay | Lane::Tier(_)))
 }

@@ -19,6 +19,7 @@ use redrive_core::time::Monotonic;
 
 use crate::Output;
 use crate::context::Context;
+use crate::lane::LaneState;
 use crate::state::ordering::KeyOrder;
 use crate::state::ordering::source_index::SourceIndex;
 use crate::task::Task;
@@ -36,7 +37,7 @@ pub(super) fn rank(
     offset: Offset,
     cx: &mut Context<'_>,
 ) -> Option<SourceRank> {
-    let end = read_end(task)?;
+    let end = read_end(task.lane(Lane::Source)?);
     let hasher = task.order.hasher();
     match slot(&mut task.order)? {
         Some(index) if !index.unscanned.is_empty() => None,
@@ -88,7 +89,7 @@ pub(super) fn may_miss_tombstone(keys: &KeyOrder, last: Offset, policy: &Policy)
 }
 
 pub(crate) fn on_scanned(task: &mut Task, scan: SourceScan, cx: &mut Context<'_>) -> Option<()> {
-    let end = read_end(task)?;
+    let end = read_end(task.lane(Lane::Source)?);
     let index = slot(&mut task.order)?.as_mut()?;
     if scan.offsets == index.section {
         index.last = scan.last;
@@ -136,10 +137,9 @@ fn first_section(Range { start, end }: Range<Offset>) -> Range<Offset> {
 }
 
 /// No owner has read the source beyond this offset.
-fn read_end(task: &Task) -> Option<Offset> {
-    let source = task.lane(Lane::Source)?;
+fn read_end(source: &LaneState) -> Offset {
     let committed = source.finished.end().unwrap_or(source.committed);
-    Some(source.next_read.max(source.initial_end).max(committed))
+    source.next_read.max(source.initial_end).max(committed)
 }
 
 fn slot(keys: &mut KeyOrder) -> Option<&mut Option<SourceIndex>> {

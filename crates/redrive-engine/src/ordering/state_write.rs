@@ -20,6 +20,8 @@ use redrive_core::worker::invariant::{Breach, Invariant};
 
 use crate::context::Context;
 use crate::delivery::{Arrival, Effect, Settled};
+use crate::lane::{self, LaneState};
+use crate::state::ordering::KeyOrder;
 use crate::state::ordering::attempts::Unapplied;
 use crate::state::ordering::held::HeldRecords;
 use crate::task::Task;
@@ -152,19 +154,18 @@ impl NewestEffects {
 
 /// The task is part of the transaction that is being built.
 pub(crate) fn on_commit_planned(
-    task: &mut Task,
+    keys: &mut KeyOrder,
+    lanes: &[LaneState],
     plan: KeyWrites,
     counts: &[usize],
     order: &OrderPolicy,
     now: Timestamp,
 ) {
-    let Some(store) = task.order.store.as_mut().filter(|_| plan.saves_attempts) else {
+    let Some(store) = keys.store.as_mut().filter(|_| plan.saves_attempts) else {
         return;
     };
     if store.offsets.is_some() && store.attempts.len() > 0 {
-        let lanes = task.lanes.iter().zip(counts);
-        let taken = lanes.flat_map(|(lane, count)| lane.window.ready_records().take(*count));
-        for settled in taken {
+        for settled in lane::all_taken(lanes, counts) {
             if let Some(record) = Unapplied::with_effect(settled, order) {
                 store.attempts.take_success(record);
             } else if let Some(record) = Unapplied::overdue(settled, order, now)

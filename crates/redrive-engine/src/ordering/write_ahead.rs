@@ -29,8 +29,9 @@ use crate::commit_queue::MAX_RECORDS;
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition, Effect, EffectStatus, Settled, WaitsFor};
 use crate::dispatch::Dispatcher;
-use crate::lane::LaneState;
+use crate::lane::{self, LaneState};
 use crate::prefix::LaneOffset;
+use crate::state::ordering::KeyOrder;
 use crate::state::ordering::attempts::Unapplied;
 use crate::state::ordering::offsets::{OffsetVersions, is_current, is_first_delivery};
 use crate::state::ordering::store::{KeyStore, OrderMode, is_forced};
@@ -87,13 +88,14 @@ pub(super) fn on_yielded(task: &mut Task, key: KeyHash, id: DeliveryId, order: &
 
 /// Notes what the fate of a record means for later calls of its key.
 pub(super) fn on_settled(
-    task: &mut Task,
+    keys: &mut KeyOrder,
+    lanes: &[LaneState],
     settled: &Settled,
     effect_status: EffectStatus,
     policy: &Policy,
 ) {
     let order = &policy.order;
-    let Some(store) = task.order.store.as_deref_mut() else {
+    let Some(store) = keys.store.as_deref_mut() else {
         return;
     };
     let at = (settled.id.lane, settled.id.offset);
@@ -170,23 +172,26 @@ pub(super) fn on_settled(
             .get(key)
             .is_some_and(|attempts| attempts.covers(record.version));
     store.attempts.add_outstanding(record);
-    if is_unexpected
-        && (task.order.active_keys.contains_key(&key) || store.staged.contains_key(&key))
-    {
-        raise_to_admitted(store, &task.lanes, key, order);
+    if is_unexpected && (keys.active_keys.contains_key(&key) || store.staged.contains_key(&key)) {
+        raise_to_admitted(store, lanes, key, order);
     }
 }
 
 /// An operator has cancelled a deferred source record. It is outstanding from now on, as a retry is:
 /// later records of its key can be called before its copy becomes a dead letter. If an earlier owner
 /// may have called it, its version counts as attempted.
-pub(crate) fn on_cancelled(task: &mut Task, envelope: &Envelope, cx: &Context<'_>) {
+pub(crate) fn on_cancelled(
+    keys: &mut KeyOrder,
+    lanes: &[LaneState],
+    envelope: &Envelope,
+    cx: &Context<'_>,
+) {
     let order = &cx.policy.order;
     // A row without some of its columns must not supersede the records that may have them.
     let is_partial = cx.policy.partial_rows && Completeness::of(envelope) == Completeness::Partial;
-    let may_be_applied = is_inherited(task, envelope, cx) && !is_partial;
-    let key = task.order.key_of(envelope, order);
-    if let Some((key, store)) = key.zip(task.order.store.as_deref_mut())
+    let may_be_applied = is_inherited(lanes, envelope, cx) && !is_partial;
+    let key = keys.key_of(envelope, order);
+    if let Some((key, store)) = key.zip(keys.store.as_deref_mut())
         && let Some(record) = unapplied(store, key, Lane::Source, envelope, order)
     {
         if may_be_applied {
@@ -197,8 +202,8 @@ pub(crate) fn on_cancelled(task: &mut Task, envelope: &Envelope, cx: &Context<'_
 }
 
 /// Whether an earlier owner may have called a deferred source record without committing anything.
-pub(super) fn is_inherited(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool {
-    Some(input::offset(envelope)) < possible_duplicates_end(task, Lane::Held, cx)
+pub(super) fn is_inherited(lanes: &[LaneState], envelope: &Envelope, cx: &Context<'_>) -> bool {
+    Some(input::offset(envelope)) < possible_duplicates_end(lanes, Lane::Held, cx)
 }
 
 /// A settled record has become a dead letter because the broker refused it. If it had `effect`, the
@@ -232,7 +237,7 @@ pub(super) fn on_refused(
 
 /// Raises the attempted version of a key to its uncommitted successes and its call in progress.
 fn raise_to_admitted(store: &mut KeyStore, lanes: &[LaneState], key: KeyHash, order: &OrderPolicy) {
-    let lanes = (0..).map(Lane::at).zip(lanes);
+    let lanes = lane::enumerate(lanes);
     for (lane, entry) in
         lanes.flat_map(|(lane, state)| state.window.iter().map(move |it| (lane, it)))
     {
@@ -342,7 +347,7 @@ pub(crate) fn replay_wait(
         return Some(ReplayWait::Deferred);
     }
     let is_read =
-        possible_duplicates_end(task, Lane::Source, cx).is_none() || source.has_caught_up(0);
+        possible_duplicates_end(&task.lanes, Lane::Source, cx).is_none() || source.has_caught_up(0);
     let inherited = key.and_then(|key| task.deferral.last_deferred_before(key, source.initial_end));
     // A paused source may wait for an expedited retry that is behind this replay.
     let wait = if !is_read && !store.pauses_source() {
@@ -370,8 +375,12 @@ pub(crate) fn replay_wait(
 
 /// The source offset below which an earlier owner may have called the records of a lane without
 /// storing their versions.
-pub(super) fn possible_duplicates_end(task: &Task, lane: Lane, cx: &Context<'_>) -> Option<Offset> {
-    let source = task.lane(Lane::Source)?;
+pub(super) fn possible_duplicates_end(
+    lanes: &[LaneState],
+    lane: Lane,
+    cx: &Context<'_>,
+) -> Option<Offset> {
+    let source = lanes.get(Lane::Source.index())?;
     let flow = &cx.policy.flow;
     let most_uncommitted =
         MAX_RECORDS + flow.batch + 2 * flow.window + cx.policy.out_of_order.queued;
