@@ -91,6 +91,7 @@ pub(super) struct Families {
     pub(super) equal_ids: IntCounterVec,
     pub(super) memory_budget: IntGaugeVec,
     pub(super) memory_used: IntGaugeVec,
+    pub(super) wait_reasons: IntGaugeVec,
     pub(super) tokens: GaugeVec,
     pub(super) ready: IntGaugeVec,
     pub(super) skew: GaugeVec,
@@ -324,6 +325,11 @@ impl Families {
                 "memory_used_bytes",
                 "Estimated memory of a worker's records, by stage.",
                 &["pipeline", "worker", "stage"],
+            ),
+            wait_reasons: gauge(
+                "wait_reason_records",
+                "Records that wait for a call outside the tiers, by place and reason; absent if there are none.",
+                &["pipeline", "worker", "place", "reason"],
             ),
             tokens: register(
                 registry,

@@ -111,6 +111,7 @@ pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
             &format!("{} behind their keys{oldest}", lag.held_records()),
         ));
     }
+    lines.extend(waits(lag));
     if let Some(cases) = &lag.cases
         && let Some(oldest) = cases.oldest_seconds.values().copied().reduce(f64::max)
     {
@@ -134,6 +135,17 @@ pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
             .map(|forecast| labelled("forecast", &format_forecast(forecast, lag))),
     );
     lines
+}
+
+/// The records that wait for a call, by place and reason. `None` if the workers report none.
+pub(in crate::cli) fn waits(lag: &PipelineLag) -> Option<String> {
+    let places = Vec::from_iter(lag.wait_reasons.iter().map(|(place, reasons)| {
+        let reasons = reasons
+            .iter()
+            .map(|(reason, records)| format!("{reason} {records}"));
+        format!("{place}: {}", Vec::from_iter(reasons).join(", "))
+    }));
+    (!places.is_empty()).then(|| labelled("waits", &places.join("; ")))
 }
 
 /// The sum of the source topics, and the worst of them.
@@ -251,6 +263,19 @@ mod tests {
         let cells =
             [Some(35), None].map(|counted| row(String::new(), &numbers, counted, None)[3].clone());
         assert_eq!(cells, ["35", "≤ 72"]);
+    }
+
+    #[test]
+    fn one_line_has_the_waiting_records_by_place_and_reason() {
+        let counts = r#"{"deferred":{"predecessor":900},"memory":{"capacity":4,"key":12}}"#;
+        let lag = PipelineLag {
+            wait_reasons: serde_json::from_str(counts).unwrap(),
+            ..PipelineLag::default()
+        };
+        assert_eq!(
+            lines(&lag, Rows::Lanes),
+            ["waits      deferred: predecessor 900; memory: capacity 4, key 12"]
+        );
     }
 
     #[test]

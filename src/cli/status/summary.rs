@@ -1,7 +1,8 @@
-//! The short form of `redrive status`: the problems, and one line for each pipeline.
+//! The short form of `redrive status`: the problems, and each pipeline's state and waiting records.
 
 use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::report::{conditions, labelled};
+use crate::cli::lag::table;
 use redrive_core::time::Timestamp;
 use redrive_ops::lag::problems::Problem;
 use redrive_ops::lag::report::PipelineLag;
@@ -49,7 +50,12 @@ pub(super) fn pipelines(all: &[PipelineLag]) -> Vec<String> {
         line.extend(errors.map(|share| format!("; {:.1}% fail", share * 100.0)));
         line
     };
-    all.iter().map(line).collect()
+    let mut lines = Vec::new();
+    for lag in all {
+        lines.push(line(lag));
+        lines.extend(table::waits(lag).map(|waits| format!("  {waits}")));
+    }
+    lines
 }
 
 #[cfg(test)]
@@ -68,5 +74,14 @@ mod tests {
             panic!()
         };
         assert!(line.starts_with("orders  ") && line.ends_with("; 10.0 calls/s; 2.0% fail"));
+    }
+
+    #[test]
+    fn a_second_line_says_why_records_wait() {
+        let lag = PipelineLag {
+            wait_reasons: serde_json::from_str(r#"{"deferred":{"schema":2}}"#).unwrap(),
+            ..PipelineLag::default()
+        };
+        assert_eq!(pipelines(&[lag])[1..], ["  waits      deferred: schema 2"]);
     }
 }

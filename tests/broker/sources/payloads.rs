@@ -32,6 +32,10 @@ fn a_topic_waits_alone_for_its_schema_and_keeps_the_order_of_its_keys() {
     send("b", 1, 1);
     scene.test.await_outputs(1);
     assert_eq!(scene.test.outputs().len(), 1);
+    eventually("status names the topic and the reason", || {
+        let (_, status) = scene.command("status");
+        status.contains(&named) && status.contains("waits      deferred: schema 2\n")
+    });
 
     // Out of order, version 1 would be stale.
     registry.has(2, SCHEMA);

@@ -12,6 +12,7 @@ use utoipa::ToSchema;
 
 use crate::lag::parties::PartySummary;
 use crate::lag::tenants::TenantSummary;
+use crate::lag::wait_reasons::{self, WaitReasons};
 use redrive_core::config::limits::Share;
 use redrive_core::state::Pause;
 use redrive_core::time::Timestamp;
@@ -70,6 +71,9 @@ pub struct Heartbeat {
     /// Older workers do not report it.
     #[serde(skip_serializing_if = "is_default")]
     pub host: Option<String>,
+    /// Older workers do not report it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub wait_reasons: WaitReasons,
 }
 
 /// See [`redrive_telemetry::Totals`].
@@ -196,6 +200,7 @@ impl From<&Stats> for Heartbeat {
                 shares: Share::ALL.map(used).into(),
             },
             gauges: stats.gauges,
+            wait_reasons: wait_reasons::named(&stats.waiting),
             ..Self::default()
         }
     }

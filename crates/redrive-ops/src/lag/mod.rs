@@ -33,6 +33,7 @@ pub mod task_list;
 pub mod tenants;
 mod tracker;
 mod trend;
+pub(crate) mod wait_reasons;
 mod waiting;
 pub mod warning;
 mod workers;

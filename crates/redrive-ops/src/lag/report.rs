@@ -123,6 +123,10 @@ pub struct PipelineLag {
     /// `None` if the broker requests failed.
     pub format_2_partitions: Option<Vec<i32>>,
     pub held: Vec<KeyStateReport>,
+    /// The records that wait for a call outside the tiers, as the live workers count them. The keys are
+    /// the place (`memory`, `held`, `deferred`), and then the reason (`predecessor`, `key`, `capacity`,
+    /// `outage`, `job-slot`, `schema`, `pause`). Those without records are left out.
+    pub wait_reasons: BTreeMap<String, BTreeMap<String, u64>>,
     /// `None` unless the owners of all tasks have reported their cases.
     pub cases: Option<Cases>,
     /// Unacknowledged losses that workers have skipped past.

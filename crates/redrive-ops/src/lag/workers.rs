@@ -1,7 +1,7 @@
 //! Combines the heartbeats of a pipeline's live workers: task owners, pauses, blocked tasks,
 //! circuit breakers and held records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use crate::lag::report::{
 };
 use crate::lag::task_list::grouped;
 use crate::lag::tenants::Tenants;
+use crate::lag::wait_reasons::{self, WaitReasons};
 use crate::lag::{calls, cases, stale, warning};
 use redrive_core::record::position::{Lane, Partition};
 use redrive_core::state::commit_mark::ResumeState;
@@ -88,6 +89,13 @@ impl<'a> LiveWorkers<'a> {
             .reduce(f64::max)
     }
 
+    /// Leaves out a worker whose tasks have all moved, because their new owners count the same records.
+    pub(super) fn wait_reasons(&self) -> WaitReasons {
+        let owners: BTreeSet<_> = self.owners.values().collect();
+        let heartbeats = owners.into_iter().filter_map(|name| self.workers.get(name));
+        wait_reasons::total(heartbeats.map(|heartbeat| &heartbeat.wait_reasons))
+    }
+
     /// The part of a report that is not about lanes. For a task without an owner it uses the
     /// committed offset metadata.
     pub(super) fn report(
@@ -158,6 +166,7 @@ impl<'a> LiveWorkers<'a> {
             warnings: warning::about_data(self.workers.values().copied()),
             tenants: Tenants::of(self.workers.values().filter_map(|it| it.tenants.as_ref())),
             held: keeping.map(|task| self.held(task, reading, now)).collect(),
+            wait_reasons: self.wait_reasons(),
             paused: paused
                 .into_iter()
                 .map(|(PauseSummary { at, by, ticket }, tasks)| Paused {

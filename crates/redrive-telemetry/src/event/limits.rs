@@ -12,6 +12,7 @@ use redrive_core::config::limits::Share;
 use redrive_core::worker::breaker::BreakerState;
 use redrive_core::worker::gauge::GAUGES;
 use redrive_core::worker::status::{Stats, WorkerStatus};
+use redrive_core::worker::waiting::{WaitPlace, WaitReason};
 use redrive_topology::diagnostic::{Diagnostic, Diagnostics};
 use redrive_topology::model::Pipeline;
 
@@ -44,6 +45,19 @@ impl TelemetryEvent for StatsSampled<'_> {
                 .memory_used
                 .with_label_values(&[pipeline, worker, stage])
                 .set(gauge(bytes));
+        }
+        for place in WaitPlace::ALL {
+            for reason in WaitReason::ALL {
+                let labels = [pipeline, worker, place.as_str(), reason.as_str()];
+                match stats.waiting.of(place, reason) {
+                    // Most of the pairs never occur.
+                    0 => drop(families.wait_reasons.remove_label_values(&labels)),
+                    records => families
+                        .wait_reasons
+                        .with_label_values(&labels)
+                        .set(i64::try_from(records).unwrap_or(i64::MAX)),
+                }
+            }
         }
         t.emit(WorkerSampled(&stats.worker));
     }
@@ -160,8 +174,7 @@ mod tests {
     use redrive_topology::environment::Process;
     use redrive_topology::model::Topology;
 
-    #[test]
-    fn the_metrics_follow_the_last_sample() {
+    fn first_worker() -> (Metrics, Telemetry) {
         let topology = Topology::compile(
             include_str!("../../../../topology/minimal.toml"),
             "f",
@@ -170,6 +183,38 @@ mod tests {
         .unwrap();
         let metrics = Metrics::new("shop");
         let telemetry = Telemetry::for_worker(&metrics, &topology.pipelines[0], 0);
+        (metrics, telemetry)
+    }
+
+    #[test]
+    fn a_wait_reason_has_a_series_only_while_records_wait_for_it() {
+        let (metrics, telemetry) = first_worker();
+        let after = |reason, records| {
+            let mut stats = Stats::default();
+            stats.waiting.add(WaitPlace::Deferred, reason, records);
+            telemetry.emit(StatsSampled {
+                stats: &stats,
+                prefetched: 0,
+            });
+            let text = metrics.text();
+            let series = text
+                .lines()
+                .filter(|line| line.starts_with("redrive_wait_reason_records"));
+            Vec::from_iter(series.map(str::to_owned))
+        };
+        for (reason, records) in [(WaitReason::JobSlot, 3), (WaitReason::Schema, 5)] {
+            let labels = format!(r#"place="deferred",reason="{}""#, reason.as_str());
+            let series = after(reason, records);
+            assert_eq!(series.len(), 1, "{series:?}");
+            assert!(series[0].contains(&labels), "{series:?}");
+            assert!(series[0].ends_with(&format!(" {records}")), "{series:?}");
+        }
+        assert!(after(WaitReason::Schema, 0).is_empty());
+    }
+
+    #[test]
+    fn the_metrics_follow_the_last_sample() {
+        let (metrics, telemetry) = first_worker();
         let after = |status: &WorkerStatus| {
             telemetry.emit(WorkerSampled(status));
             let text = metrics.text();
