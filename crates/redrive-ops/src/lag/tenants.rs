@@ -113,7 +113,7 @@ pub struct TenantReport {
 }
 
 impl Tenants {
-    pub(super) fn of<'a>(workers: impl Iterator<Item = &'a TenantSummary> + Clone) -> Option<Self> {
+    pub(crate) fn of<'a>(workers: impl Iterator<Item = &'a TenantSummary> + Clone) -> Option<Self> {
         let names = workers.clone().map(|worker| worker.names).min()?;
         let mut all: BTreeMap<Tenant, TenantStatus> = BTreeMap::new();
         for (name, state, deferred, failures) in workers.clone().flat_map(|worker| &worker.top) {
