@@ -1,5 +1,4 @@
-//! Lists, expedites and cancels records that wait in retry tiers, and those that are deferred for
-//! their tenants.
+//! Lists, expedites and cancels records that wait in retry tiers, and those that are deferred.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -164,7 +164,7 @@ impl fmt::Display for Outcome {
             OutcomeKind::Retry { tier, cause } => ("retry", with(tier, cause)),
             OutcomeKind::Accepted => ("in progress", "polling its job".to_owned()),
             OutcomeKind::Held => ("held", "waits for an earlier record of its key".to_owned()),
-            OutcomeKind::Deferred => ("deferred", "waits for its tenant or route".to_owned()),
+            OutcomeKind::Deferred => ("deferred", "is read again when it can be called".to_owned()),
             OutcomeKind::Dropped(reason) => ("dropped", reason.as_str().to_owned()),
             OutcomeKind::StaleOutput { topic, .. } => {
                 ("dropped", format!("stale, copied to {}", topic.as_str()))

@@ -33,7 +33,7 @@ const OF_PARTITION: [Family<LagNumbers>; 10] = [
     ),
     (
         "redrive_deferred_records",
-        "Due records that wait for their tenants or routes; absent if there are none.",
+        "Due records that are deferred; absent if there are none.",
         |it| (it.deferred > 0).then(|| approximate(it.deferred)),
     ),
     (

@@ -288,8 +288,7 @@ pub struct StaleDrops {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, ToSchema)]
 pub struct LagNumbers {
     pub due: u64,
-    /// The due records that wait for their tenants or routes. Their offsets are committed, so `classic` lacks
-    /// them.
+    /// The due records that are deferred. Their offsets are committed, so `classic` lacks them.
     pub deferred: u64,
     pub waiting: u64,
     /// The offsets beyond the last stable offset.

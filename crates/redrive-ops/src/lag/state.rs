@@ -445,8 +445,7 @@ fn behind(lag: &PipelineLag, threshold: f64) -> Option<String> {
         it.due_lag_seconds.filter(|late| *late > threshold)
     })?;
     let LagNumbers { due, deferred, .. } = lag.total?;
-    let deferred = (deferred > 0)
-        .then(|| format!(", {deferred} of them deferred for their tenants or routes"));
+    let deferred = (deferred > 0).then(|| format!(", {deferred} of them deferred"));
     Some(format!(
         "{due} due{}, the oldest for {} in {place}{}{}",
         deferred.unwrap_or_default(),

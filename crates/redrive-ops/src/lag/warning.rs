@@ -186,7 +186,7 @@ fn source_trouble(lag: &PipelineLag) -> Option<Warning> {
 fn deferral_full(lag: &PipelineLag) -> Option<Warning> {
     lag.tenants.as_ref()?.is_full.then(|| Warning {
         kind: WarningKind::DeferralFull,
-        reason: "a worker has no memory for more deferred records, so one tenant or route can hold up the others; drain the largest backlog, or raise `memory-budget`".to_owned(),
+        reason: "a worker has no memory for more deferred records, so one tenant, topic, route or key can hold up the others; drain the largest backlog, or raise `memory-budget`".to_owned(),
         next: format!("redrive status {}", lag.pipeline),
     })
 }

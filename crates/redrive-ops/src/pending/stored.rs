@@ -1,4 +1,4 @@
-//! Reads the retries, replays and tombstones that are stored in the state topic for their tenants.
+//! Reads the retries, replays and tombstones that are deferred in the state topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

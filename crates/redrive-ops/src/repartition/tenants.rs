@@ -26,9 +26,9 @@ pub(super) fn refusal(snapshot: &StateSnapshot, pipeline: &Pipeline) -> Option<S
     if pipeline.policy.tenants.is_none() && !are_tenants {
         return Some(format!(
             "pipeline `{name}` has deferred records\n\
-             hint: run the workers and the servers of all routes, and wait until `redrive status` \
-             shows no deferred records\n\
-             hint: if a server stays down, make the records dead letters with `redrive pending \
+             hint: run the workers until none is deferred; `redrive lag {name}` shows what they wait \
+             for\n\
+             hint: if they cannot be handled, make the records dead letters with `redrive pending \
              cancel --pipeline {name} --lane deferred --yes`"
         ));
     }

@@ -18,6 +18,7 @@ use redrive_core::record::replay::ReplayKind;
 use redrive_core::redact::Redacted;
 use redrive_core::retry::job::POLL_FAILED;
 use redrive_core::time::Timestamp;
+use redrive_core::worker::waiting::WaitReason;
 
 /// The timeline entry of an open job.
 const IN_PROGRESS: &str = "in progress";
@@ -65,7 +66,7 @@ pub(super) struct Evidence {
     pub(super) tenant: Option<Redacted>,
     /// The task of its copies.
     pub(super) task: Option<Partition>,
-    /// Whether it, or a retry or replay of it, waits for its tenant or route.
+    /// Whether it, or a retry or replay of it, is deferred.
     pub(super) is_deferred: bool,
     /// The ids that its outputs can have.
     pub(super) event_ids: BTreeSet<Bytes>,
@@ -167,8 +168,8 @@ impl Evidence {
                     format!("waits until {}{failure}", due.to_rfc3339())
                 }
             }
-            Place::Held => "held behind its key".to_owned(),
-            Place::Stored => format!("deferred for its tenant or route{failure}"),
+            Place::Held => format!("held for its {}", WaitReason::Predecessor.as_str()),
+            Place::Stored => format!("deferred{failure}"),
             Place::Replay => {
                 let kind = copy.parsed(&name::ERRAND);
                 match kind {
@@ -308,7 +309,9 @@ impl Evidence {
             let detail = "sent again, and not yet handled";
             Some((Verdict::NotYetHandled, detail.to_owned()))
         } else if self.is_deferred {
-            let detail = "not yet handled: deferred for its tenant or route, or behind a deferred record of its key";
+            // The state topic does not store a reason.
+            let detail =
+                "not yet handled: deferred; `redrive lag` counts the deferred records by reason";
             Some((Verdict::NotYetHandled, detail.to_owned()))
         } else {
             (self.source == Some(SourceState::Unfinished))

@@ -1,4 +1,4 @@
-//! Tests the report while records below the committed offset wait for their tenants.
+//! Tests the report while records below the committed offset are deferred.
 
 use super::after;
 use crate::lag::state::PipelineState;
