@@ -65,6 +65,14 @@ fn deleted_records_of_a_paused_tenant_are_logged_once_and_can_be_acknowledged() 
 fn lag_and_trace_find_deferred_records_whose_count_another_client_has_overwritten() {
     let payments = overwritten();
     await_deferred(&payments, 2);
+    let without_tenants: String = payments
+        .text
+        .split_inclusive('\n')
+        .filter(|line| !line.starts_with("tenants"))
+        .collect();
+    assert!(!without_tenants.contains("tenants"), "{without_tenants}");
+    let (_, lag, _) = redrive(&without_tenants, &["lag"]);
+    assert!(lag.contains("2 deferred"), "{lag}");
     let traced = run(&payments, &["trace", &format!("{}/0/1", payments.source())]);
     assert!(traced.contains("not yet handled: deferred"), "{traced}");
 

@@ -13,14 +13,22 @@ use redrive_topology::model::{Kafka, Pipeline, Topology};
 
 /// What the state topic had for each such task and offset. A worker changes the list only together
 /// with the metadata, so it is read once.
-#[derive(Debug, Default)]
-pub(super) struct UncountedDeferrals(BTreeMap<(Partition, Offset), Option<DeferredSummary>>);
+#[derive(Debug)]
+pub(super) struct UncountedDeferrals {
+    found: BTreeMap<(Partition, Offset), Option<DeferredSummary>>,
+    /// Without tenants and routes, lag must also work without access to the state topic.
+    is_optional: bool,
+}
 
 impl UncountedDeferrals {
-    /// `None` without tenants and routes. The lag of such a pipeline needs no access to the state topic.
+    /// `None` if the pipeline defers no records.
     pub(super) fn of(topology: &Topology, pipeline: &Pipeline) -> Option<Self> {
         let config = PipelineConfig::of(topology, pipeline);
-        (pipeline.policy.tenants.is_some() || !config.http.routes.is_empty()).then(Self::default)
+        let is_optional = pipeline.policy.tenants.is_none() && config.http.routes.is_empty();
+        (!is_optional || pipeline.policy.defers_overflow()).then(|| Self {
+            found: BTreeMap::new(),
+            is_optional,
+        })
     }
 
     pub(super) fn add_to(
@@ -35,20 +43,24 @@ impl UncountedDeferrals {
             .filter(|(id, _)| id.lane == Lane::Source && !reading.marks.contains_key(&id.partition))
             .filter_map(|(id, offsets)| Some((id.partition, offsets.committed?)))
             .collect();
-        self.0.retain(|task, _| foreign.contains(task));
-        foreign.retain(|task| !self.0.contains_key(task));
+        self.found.retain(|task, _| foreign.contains(task));
+        foreign.retain(|task| !self.found.contains_key(task));
         if !foreign.is_empty() {
             let state = &pipeline.state.name;
             let partitions: Vec<_> = foreign.iter().map(|(partition, _)| *partition).collect();
-            let stored = RangeReader::open(kafka, pipeline, Isolation::Committed)
-                .and_then(|reader| reader.deferred(state, &partitions))
-                .map_err(|error| admin_error(error, pipeline))?;
+            let read = RangeReader::open(kafka, pipeline, Isolation::Committed)
+                .and_then(|reader| reader.deferred(state, &partitions));
+            let stored = match read {
+                Ok(stored) => stored,
+                Err(_) if self.is_optional => BTreeMap::new(),
+                Err(error) => return Err(admin_error(error, pipeline)),
+            };
             for (partition, committed) in foreign {
                 let summary = stored.get(&partition).and_then(|it| below(it, committed));
-                self.0.insert((partition, committed), summary);
+                self.found.insert((partition, committed), summary);
             }
         }
-        for (&(partition, _), summary) in &self.0 {
+        for (&(partition, _), summary) in &self.found {
             reading.deferred.extend(summary.map(|it| (partition, it)));
             reading.format_2.extend(summary.map(|_| partition));
         }
