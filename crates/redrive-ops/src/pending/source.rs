@@ -8,6 +8,7 @@ use crate::client::PipelineClient;
 use crate::dlq::DlqError;
 use crate::dlq::dead_letter::{DeadLetter, record};
 use crate::dlq::versions::Versions;
+use redrive_core::config::policy::Policy;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::headers::name;
 use redrive_core::record::position::{Lane, Offset, Origin, Partition, TopicName};
@@ -141,8 +142,46 @@ impl<'a> DeferredSource<'a> {
             .get(&task)
             .into_iter()
             .flat_map(|it| it.deferred().iter());
+        let policy = &self.client.pipeline.policy;
         records
-            .filter(|it| self.tenant.is_none_or(|tenant| tenant == it.tenant))
-            .map(|it| it.offset)
+            .filter(move |record| {
+                self.tenant
+                    .is_none_or(|wanted| has_tenant(record.tenant, wanted, policy))
+            })
+            .map(|record| record.offset)
+    }
+}
+
+/// Where topics take turns, the list has a record's topic instead, and the record has no tenant.
+fn has_tenant(listed: &Tenant, wanted: &Tenant, policy: &Policy) -> bool {
+    if policy.topics_take_turns() {
+        *wanted == Tenant::default()
+    } else {
+        listed == wanted
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use redrive_topology::environment::Process;
+    use redrive_topology::model::Topology;
+
+    /// Whether `orders` and the empty name select a record that is listed under `orders`.
+    fn selected(keys: &str) -> [bool; 2] {
+        let text = format!(
+            "edition = 2\napp = 'shop'\nkafka.bootstrap = ['localhost:9092']\n\
+             [pipeline.tables]\nsources = ['orders']\nstart = 'earliest'\n\
+             retry.tiers = ['5s']\nhandler.passthrough = {{}}\n{keys}"
+        );
+        let topology = Topology::compile(&text, "topology.toml", &Process).unwrap();
+        let policy = &topology.pipelines[0].policy;
+        ["orders", ""].map(|wanted| has_tenant(&"orders".into(), &wanted.into(), policy))
+    }
+
+    #[test]
+    fn the_topic_of_a_deferred_record_is_not_its_tenant() {
+        assert_eq!(selected(""), [false, true]);
+        assert_eq!(selected("tenants.key.header = 'customer'"), [true, false]);
     }
 }
