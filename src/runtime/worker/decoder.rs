@@ -20,6 +20,10 @@ use redrive_core::worker::event::HandlerCall;
 use redrive_core::worker::read::LoadedHeld;
 use redrive_kafka::consumer::reader::LaneId;
 
+/// Why a task waits for the registry: one message for each source topic, which names it. The topic is
+/// `None` without `sources`.
+pub(crate) type SchemaErrors = BTreeMap<Option<String>, String>;
+
 #[derive(Debug)]
 pub(crate) struct Decoder {
     codec: Codec,
@@ -142,20 +146,21 @@ impl Decoder {
         prepared
     }
 
-    /// The tasks that the registry blocks, each with the error message.
-    pub(crate) fn blocked_tasks(&mut self) -> BTreeMap<Partition, String> {
+    /// The tasks that the registry blocks.
+    pub(crate) fn blocked_tasks(&mut self) -> BTreeMap<Partition, SchemaErrors> {
         self.calls.retain(|_, awaited| awaited.retain_pending());
         self.deferred.retain(|_, awaited| awaited.retain_pending());
-        let mut blocked = BTreeMap::new();
+        let mut blocked = BTreeMap::<_, SchemaErrors>::new();
         let mut add = |partition: Partition, topic: Option<&str>, awaited: &Awaited| {
-            let message =
-                awaited
-                    .hindrance()
-                    .map(|error| match topic.filter(|_| self.has_sources) {
-                        Some(topic) => format!("source topic `{}`: {error}", topic.escape_debug()),
-                        None => error,
-                    });
-            blocked.extend(message.map(|message| (partition, message)));
+            if let Some(error) = awaited.hindrance() {
+                let topic = topic.filter(|_| self.has_sources);
+                let message = match topic {
+                    Some(topic) => format!("source topic `{}`: {error}", topic.escape_debug()),
+                    None => error,
+                };
+                let errors = blocked.entry(partition).or_default();
+                errors.insert(topic.map(str::to_owned), message);
+            }
         };
         for (partition, awaited) in &self.calls {
             add(*partition, None, awaited);
@@ -251,6 +256,9 @@ fn topic_at(records: &[Record], index: usize) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+    use std::sync::mpsc;
+    use std::thread;
     use std::time::Duration;
 
     use redrive_core::ingest;
@@ -272,7 +280,11 @@ mod tests {
              [pipeline.orders]\nsource = 'orders'\nstart = 'earliest'\ndecode = 'json'\n\
              retry.tiers = ['5s']\nhandler.passthrough = {{}}\n{keys}"
         );
-        let topology = Topology::compile(&text, "topology.toml", &Process).unwrap();
+        decoder_of(&text)
+    }
+
+    fn decoder_of(text: &str) -> Decoder {
+        let topology = Topology::compile(text, "topology.toml", &Process).unwrap();
         let config = PipelineConfig::of(&topology, &topology.pipelines[0]);
         let codec = redrive_codec::build_all(&[config]).unwrap().remove(0);
         Decoder::new(codec, &topology.pipelines[0].policy)
@@ -288,6 +300,57 @@ mod tests {
             unnamed_headers: 0,
             decoded: None,
         }
+    }
+
+    /// Reads one record of each topic while the registry closes all connections. Returns how many
+    /// pass after the lookup has failed, and the messages.
+    fn without_schemas(keys: &str, topics: &[&'static str]) -> (usize, Vec<String>) {
+        let registry = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = registry.local_addr().unwrap();
+        thread::spawn(move || registry.incoming().for_each(drop));
+        let mut decoder = decoder_of(&format!(
+            "edition = 2\napp = 'shop'\nkafka.bootstrap = ['localhost:9092']\n\
+             schema-registry.urls = ['http://{address}']\n\
+             [pipeline.tables]\nsources = ['db.*']\nstart = 'earliest'\ndecode = 'avro'\n\
+             retry.tiers = ['5s']\nhandler.passthrough = {{}}\n{keys}"
+        ));
+        let (wake, woken) = mpsc::channel();
+        decoder.codec.watch(move || wake.send(()).unwrap_or(()));
+        let copy = |topic: &&'static str| Record {
+            headers: vec![Header {
+                name: headers::name::ORIGIN_TOPIC,
+                value: Some((*topic).into()),
+            }],
+            ..record("\0\0\0\0\x01\x02")
+        };
+        let id = LaneId {
+            partition: Partition(0),
+            lane: Lane::Source,
+        };
+        let mut passed = decoder.admit(id, topics.iter().map(copy).collect());
+        while decoder.blocked_tasks().is_empty() {
+            woken.recv_timeout(Duration::from_secs(60)).unwrap();
+        }
+        passed.extend(decoder.release(id, usize::MAX).into_iter().flatten());
+        let errors = decoder.blocked_tasks().remove(&id.partition).unwrap();
+        (passed.len(), errors.into_values().collect())
+    }
+
+    #[test]
+    fn each_topic_whose_records_are_deferred_for_a_schema_is_named() {
+        let order = "order = { guard = 'latest', version.avro = 'rev' }";
+        let (passed, messages) = without_schemas(order, &["db.a", "db.b"]);
+        assert_eq!(passed, 2);
+        assert!(messages[0].starts_with("source topic `db.a`: "));
+        assert!(messages[1].starts_with("source topic `db.b`: "));
+    }
+
+    #[test]
+    fn with_the_order_key_in_the_value_the_topic_that_stops_the_lane_is_named() {
+        let order = "order = { key.avro = 'customer', co-partitioned = true }";
+        let (passed, messages) = without_schemas(order, &["db.b", "db.a"]);
+        assert_eq!(passed, 0);
+        assert!(messages[0].starts_with("source topic `db.b`: "));
     }
 
     #[test]

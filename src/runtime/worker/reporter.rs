@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::runtime::clock::Clock;
+use crate::runtime::worker::decoder::SchemaErrors;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Offset, Partition, TopicName};
 use redrive_core::time::Monotonic;
@@ -43,6 +44,9 @@ use client_errors::LoggedErrors;
 /// How often blocked time is counted and the worker's status is sampled.
 const SAMPLE_INTERVAL: Duration = heartbeat::EVERY;
 
+/// A heartbeat has the messages of each task. The log names the other topics.
+const MAX_SCHEMA_ERRORS: usize = 3;
+
 #[derive(Debug)]
 pub(crate) struct Reporter {
     telemetry: Arc<Telemetry>,
@@ -52,6 +56,8 @@ pub(crate) struct Reporter {
     blocked: BlockedTasks,
     /// The lanes that have stopped at a corrupt batch.
     corrupt: BTreeSet<LaneId>,
+    /// The keys of the [`SchemaErrors`] of all tasks, as last reported.
+    topics_awaiting_schemas: BTreeSet<Option<String>>,
     sampled_at: Monotonic,
     /// Whether another group member uses this worker's member name.
     is_name_taken: bool,
@@ -83,6 +89,7 @@ impl Reporter {
             clock,
             tasks: BTreeMap::new(),
             corrupt: BTreeSet::new(),
+            topics_awaiting_schemas: BTreeSet::new(),
             sampled_at: clock.mono(),
             is_name_taken: false,
             calls: CallHistory::default(),
@@ -427,7 +434,7 @@ impl Reporter {
     }
 
     /// Replaces the set of tasks that wait for the schema registry.
-    pub(crate) fn awaits_schemas(&mut self, mut waiting: BTreeMap<Partition, String>) {
+    pub(crate) fn awaits_schemas(&mut self, mut waiting: BTreeMap<Partition, SchemaErrors>) {
         waiting.retain(|partition, _| self.tasks.contains_key(partition));
         let before = self
             .blocked
@@ -444,23 +451,27 @@ impl Reporter {
             });
             self.blocked.unblock(BlockedScope::Schemas, &resolved);
         }
-        let new: Vec<_> = waiting
-            .keys()
-            .copied()
-            .filter(|task| !before.contains(task))
-            .collect();
-        if let Some(detail) = new.first().and_then(|task| waiting.get(task)) {
+        let logged = std::mem::take(&mut self.topics_awaiting_schemas);
+        let mut new = BTreeMap::new();
+        for (task, errors) in &waiting {
+            for (topic, detail) in errors {
+                if !before.contains(task) || !logged.contains(topic) {
+                    let (tasks, _) = new.entry(topic).or_insert((Vec::new(), detail));
+                    tasks.push(*task);
+                }
+            }
+            self.topics_awaiting_schemas.extend(errors.keys().cloned());
+            set_required_action(&self.health, *task, summarise(errors));
+        }
+        for (partitions, detail) in new.into_values() {
             self.emit(SchemasAwaited {
-                partitions: &new,
+                partitions: &partitions,
                 detail,
                 now: self.clock.mono(),
             });
             self.blocked
-                .block(BlockedScope::Schemas, BlockedBy::Registry, &new);
+                .block(BlockedScope::Schemas, BlockedBy::Registry, &partitions);
         }
-        waiting
-            .into_iter()
-            .for_each(|(task, detail)| set_required_action(&self.health, task, detail));
     }
 
     /// Replaces the set of lanes that are stopped at a corrupt batch.
@@ -693,4 +704,11 @@ fn size(record: &Record) -> usize {
         of(&record.key).saturating_add(of(&record.value)),
         usize::saturating_add,
     )
+}
+
+fn summarise(errors: &SchemaErrors) -> String {
+    let mut parts = Vec::from_iter(errors.values().take(MAX_SCHEMA_ERRORS).cloned());
+    let more = errors.len() - parts.len();
+    parts.extend((more > 0).then(|| format!("and {more} more")));
+    parts.join("; ")
 }
