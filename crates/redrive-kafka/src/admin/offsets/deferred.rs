@@ -52,7 +52,11 @@ impl UncountedDeferrals {
                 .and_then(|reader| reader.deferred(state, &partitions));
             let stored = match read {
                 Ok(stored) => stored,
-                Err(_) if self.is_optional => BTreeMap::new(),
+                // The next reading tries again.
+                Err(OpsError::Topic { .. }) if self.is_optional => {
+                    foreign.clear();
+                    BTreeMap::new()
+                }
                 Err(error) => return Err(admin_error(error, pipeline)),
             };
             for (partition, committed) in foreign {
