@@ -188,12 +188,8 @@ impl Task {
             .is_none_or(|most| state.window.len() < most);
         // A poison pill must be committed before the next one crashes the process, because the
         // commit mark names only one.
-        let is_first = lane == Lane::Control
-            || state.window.is_empty()
-            // Only the records behind these can free a slot.
-            || (matches!(lane, Lane::Tier(_) | Lane::Replay) || self.dispatch.searches_job_slot(lane))
-                && self.dispatch.awaits_job_slot()
-                && state.window.len() == state.slot_waiters + state.window.behind_key();
+        let is_first =
+            lane == Lane::Control || state.window.is_empty() || self.needs_next_for_job_slot(lane);
         // The next record may be of a tenant whose turn it is.
         let looks_ahead = self.dispatch.looks_ahead(lane) || cx.policy.has_turns();
         (state.queued_calls < cx.records_per_call || looks_ahead)
@@ -203,6 +199,16 @@ impl Task {
             && (is_first || !self.dispatch.is_isolated())
             && self.free_window_slots(lane, cx) > 0
             && (is_first || cx.memory.has_room(self.partition))
+    }
+
+    /// Whether all admitted records of a lane wait for a job slot, which only a later one can free.
+    fn needs_next_for_job_slot(&self, lane: Lane) -> bool {
+        self.dispatch.awaits_job_slot()
+            && (matches!(lane, Lane::Tier(_) | Lane::Replay)
+                || self.dispatch.searches_job_slot(lane))
+            && self.lane(lane).is_some_and(|state| {
+                state.window.len() == state.slot_waiters + state.window.behind_key()
+            })
     }
 
     /// Whether one more record of a lane may wait for a job slot in memory. Enough of them wait to
@@ -319,6 +325,9 @@ impl Task {
                     .saturating_sub(own_queue),
             )
             .min(most)
+            .max(usize::from(
+                self.needs_next_for_job_slot(lane) && self.dispatch.in_flight() == 0,
+            ))
     }
 
     /// Whether the records of a lane that wait for a call keep later ones from being admitted or

@@ -21,6 +21,7 @@ use crate::context::Context;
 use crate::deferral::{END, Found, LoadBudget, Loaded};
 use crate::delivery::{Disposition, ReadFrom};
 use crate::dispatch::Dispatcher;
+use crate::ordering::slot_holders;
 use crate::task::Task;
 
 /// Replaces the admission of a source record that must wait for its key or its tenant.
@@ -344,10 +345,15 @@ fn next_ready(
 ) -> Option<Offset> {
     let is_ready = |position, envelope: &Envelope| match Section::of(position) {
         Section::Source => is_next_of_key(task, envelope, cx),
-        Section::Front | Section::Back => !task.order.is_owned(envelope, &cx.policy.order),
+        Section::Front | Section::Back => can_get_key(task, envelope, cx),
     };
     task.deferral
         .next_loaded(tenant, |at, it| fits(it) && is_ready(at, it))
+}
+
+fn can_get_key(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool {
+    let owned = task.order.owned_key(envelope, &cx.policy.order);
+    owned.is_none_or(|key| slot_holders::takes_key(task, envelope, key))
 }
 
 /// Whether the key of a loaded record is free, and no earlier record of it is uncommitted in the
@@ -362,7 +368,7 @@ fn is_next_of_key(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool {
         return true;
     };
     let mut earlier = source.window.ready_before(offset);
-    !task.order.is_owned(envelope, order)
+    can_get_key(task, envelope, cx)
         && task.order.overfull_key(envelope, cx.policy).is_none()
         && !earlier.any(|settled| order.key_of(&settled.envelope) == Some(key))
 }

@@ -3,7 +3,7 @@
 //! A record keeps its slot while it waits in a tier after an unknown outcome, and across a crash.
 //! Another record of its key may take the key meanwhile. Each would then wait for what the other has.
 
-use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::position::Lane;
 use redrive_core::state::guard::KeyHash;
 
@@ -16,8 +16,9 @@ use crate::task::Task;
 pub(crate) fn unblock(task: &mut Task, dispatcher: &mut Dispatcher, cx: &mut Context<'_>) {
     let parks = cx.policy.order.parks().is_some();
     while let Some((owner, key, holder, holder_lane)) = find_blocked(task, cx) {
+        let owner_lane = acts_as(task, owner);
         job_slots::stop_waiting(task, owner);
-        if !may_pass(holder_lane, owner.lane, parks) {
+        if !may_pass(holder_lane, owner_lane, parks) {
             if let Some(completion) = job_slots::leave(task, owner, cx) {
                 complete(task, completion, dispatcher, cx);
             }
@@ -28,7 +29,7 @@ pub(crate) fn unblock(task: &mut Task, dispatcher: &mut Dispatcher, cx: &mut Con
         if let Some((queue, lane)) = task.order.active_keys.get_mut(&key).zip(lane) {
             let (first, later): (Vec<_>, Vec<_>) = queue
                 .drain(..=holder)
-                .partition(|it| may_pass(it.0, owner.lane, parks));
+                .partition(|it| may_pass(it.0, owner_lane, parks));
             let moved = first.into_iter().chain([(owner.lane, owner.offset)]);
             moved.chain(later).rev().for_each(|it| queue.push_front(it));
             lane.window.enter_key_queue();
@@ -37,16 +38,34 @@ pub(crate) fn unblock(task: &mut Task, dispatcher: &mut Dispatcher, cx: &mut Con
     }
 }
 
+/// Whether a deferred record has a slot for which a retry or a replay waits that owns its key. It
+/// must then join the key's queue.
+pub(crate) fn takes_key(task: &Task, envelope: &Envelope, key: KeyHash) -> bool {
+    task.dispatch.awaits_job_slot()
+        && task.dispatch.has_job_slot(envelope)
+        && task.dispatch.awaiting_job_slot().any(|owner| {
+            task.waiting(owner)
+                .is_some_and(|pending| pending.key == Some(key))
+                && is_redelivery(acts_as(task, owner))
+        })
+}
+
+fn acts_as(task: &Task, id: DeliveryId) -> Lane {
+    task.waiting(id)
+        .map_or(id.lane, |pending| pending.read_from.acts_as(id.lane))
+}
+
 /// An owner that waits for a slot, its key, and the index in the key's queue and the lane of a
 /// slot's holder.
 fn find_blocked(task: &Task, cx: &Context<'_>) -> Option<(DeliveryId, KeyHash, usize, Lane)> {
     let parks = cx.policy.order.parks().is_some();
     task.dispatch.awaiting_job_slot().find_map(|owner| {
-        let can_leave = is_redelivery(owner.lane) && !cx.policy.schedule.delays.is_empty();
+        let owner_lane = acts_as(task, owner);
+        let can_leave = is_redelivery(owner_lane) && !cx.policy.schedule.delays.is_empty();
         let key = task.waiting(owner)?.key?;
         let mut queue = task.order.active_keys.get(&key)?.iter().enumerate();
         let (holder, (lane, _)) = queue.find(|&(_, &(lane, offset))| {
-            (can_leave || may_pass(lane, owner.lane, parks))
+            (can_leave || may_pass(lane, owner_lane, parks))
                 && task
                     .waiting(task.delivery_id(lane, offset))
                     .is_some_and(|it| task.dispatch.has_job_slot(&it.envelope))

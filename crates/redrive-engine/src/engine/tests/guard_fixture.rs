@@ -10,6 +10,8 @@ use redrive_core::config::policy::{
 };
 use redrive_core::record::HeaderName;
 use redrive_core::record::completeness::Completeness;
+use redrive_core::state::deferred::DeferredRecords;
+use redrive_core::state::finished::RestoredFinished;
 use redrive_core::state::guard::{KeyHasher, VersionTable};
 use redrive_core::state::job_slots::StoredJobSlots;
 use redrive_core::state::{Held, Keys, StateEntry};
@@ -109,6 +111,8 @@ pub(super) struct GuardFixture {
     pub(super) offsets: BTreeMap<Lane, Offset>,
     /// The end offset of the source that the next owner finds.
     pub(super) source_end: Offset,
+    /// The deferred records that the next owner finds.
+    pub(super) deferred: DeferredRecords,
     pub(super) fates: Vec<Fate>,
     /// All other reports.
     pub(super) reports: Vec<Report>,
@@ -135,6 +139,7 @@ impl GuardFixture {
             reloads: Vec::new(),
             offsets,
             source_end: Offset(0),
+            deferred: DeferredRecords::default(),
             fates: Vec::new(),
             reports: Vec::new(),
             lanes: Vec::new(),
@@ -173,7 +178,10 @@ impl GuardFixture {
             .topic_lanes()
             .map(|lane| LaneStart::Committed(self.offsets[&lane]))
             .collect();
+        let mut finished = RestoredFinished::default();
+        finished.deferrals.records = self.deferred.clone();
         Restored {
+            finished,
             mark: None,
             initial_partitions: InitialPartitionCount(1),
             lanes,

@@ -13,6 +13,7 @@ use redrive_core::config::tenant::{TENANT_HEADER, Tenant};
 use redrive_core::operator::control::Command;
 use redrive_core::record::headers::job::JobLocation;
 use redrive_core::retry::job::{JOB_VANISHED, JobStatus};
+use redrive_core::state::deferred::{Chunk, ChunkId, Deferred, KeyDigest};
 
 fn with_jobs(max_open: u32, policy: Policy) -> Policy {
     Policy {
@@ -429,6 +430,19 @@ fn a_retry_leaves_its_key_to_a_source_record_that_has_the_only_slot() {
     );
 }
 
+/// The retry of the first record waits for the slot of the second, whose poll is behind it.
+#[test]
+fn a_poll_passes_a_retry_that_fills_the_window_and_the_memory() {
+    let mut policy = policy(&[5]);
+    policy.flow.window = 1;
+    policy.memory_bytes = Some(1);
+    let results = vec![status(500).into(), running(), done().into(), done().into()];
+    let mut deployment = scripted(policy, results);
+    deployment.append(P, Lane::Source, record(0, "other"));
+    deployment.run(30_000);
+    assert_eq!(trace(&deployment), "x1 x1 ?1 x2");
+}
+
 /// Commits, and takes the requests that have started.
 fn posted(fixture: &mut GuardFixture) -> Vec<HandlerCall> {
     fixture.commit_all();
@@ -488,6 +502,40 @@ fn under_park_a_replay_and_a_source_record_leave_their_key_to_the_one_with_the_o
             assert_eq!(end_jobs(&mut fixture, &done()), expected, "{guard:?}");
         }
     }
+}
+
+/// The deferred record has the slot at the crash, and the retry takes the key before it is loaded.
+#[test]
+fn a_retry_leaves_its_key_to_a_deferred_record_that_has_the_only_slot() {
+    let mut fixture = GuardFixture::new(with_jobs(1, policy(&[5])));
+    fixture.fetch(Lane::Source, record(0, "k"));
+    assert_eq!(end_jobs(&mut fixture, &status(500)), [0]);
+    fixture.fetch(Lane::Source, record(1, "k"));
+    assert_eq!(posted(&mut fixture).len(), 1);
+
+    let mut chunk = Chunk::default();
+    chunk.insert(Deferred {
+        offset: Offset(1),
+        tenant: &Tenant::default(),
+        key: Some(KeyDigest::of(b"k")),
+    });
+    fixture.deferred.set(ChunkId::of(Offset(1)), chunk);
+    fixture.offsets.insert(Lane::Source, Offset(2));
+    fixture.source_end = Offset(2);
+    fixture.reassign();
+    fixture.retry_arrives(0);
+    let is_load = |output: &Output| matches!(output, Output::LoadDeferred(_));
+    while let Some(index) = fixture.worker.others.iter().position(is_load) {
+        if let Output::LoadDeferred(mut load) = fixture.worker.others.remove(index) {
+            for offset in std::mem::take(&mut load.offsets) {
+                load.add(record(offset.0, "k"));
+            }
+            fixture.worker.handle(Input::DeferredLoaded(load));
+        }
+    }
+    assert_eq!(end_jobs(&mut fixture, &done()), [1]);
+    fixture.retry_arrives(0);
+    assert_eq!(end_jobs(&mut fixture, &done()), [0]);
 }
 
 /// There is no room to park the source record, so it is deferred behind the open job.
