@@ -1,6 +1,7 @@
 /** The records that are due in the source, and those that wait in retry tiers. */
 
 import type { VNode } from 'preact';
+import { useContext } from 'preact/hooks';
 import { type Schemas, post, scan } from '../api';
 import type { FieldKind } from '../form';
 import { count, counts, plural } from '../format';
@@ -12,7 +13,7 @@ import { useRole } from '../session';
 import { TaskStatus, useLoad } from '../task';
 import { Age, Facts, Figure, Grid, Message, Tab } from '../ui';
 import { Confirmation } from './confirmation';
-import { Filters, PartyGroups, useParties, usePartyColumns } from './party';
+import { Filters, PartyGroups, PipelineContext, useParties, usePartyColumns } from './party';
 import { OriginLink } from './search';
 
 const TERMS: Record<string, FieldKind> = {
@@ -58,8 +59,9 @@ export function Waiting({ pipeline, query }: Place): VNode {
   const action = (label: string, view: string): VNode =>
     <a href={recordsAddress(pipeline, view, selected ? { records: selection.ids.join(' '), ...isDeferred && { lane: 'deferred' } } : query)}>{label}</a>;
   const hasTenants = useParties(rows).includes('tenant');
+  const hasDeferred = (useContext(PipelineContext)?.total?.deferred ?? 0) > 0;
   return <>
-    {(hasTenants || isDeferred) && <div class="row tabs">
+    {(hasTenants || hasDeferred || isDeferred) && <div class="row tabs">
       <Tab label="All waiting" href={scope.address(without(query, 'lane'))} isHere={!isDeferred} />
       <Tab label="Deferred" href={scope.address({ ...query, lane: 'deferred' })} isHere={isDeferred} />
     </div>}
