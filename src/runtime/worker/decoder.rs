@@ -168,14 +168,20 @@ impl Decoder {
         for (partition, (held, decoded, awaited)) in &self.held {
             add(*partition, topic_at(&held.entries, *decoded), awaited);
         }
-        for (partition, (load, decoded, awaited)) in &self.loads {
-            add(*partition, topic_at(&load.records, *decoded), awaited);
+        // A record that can be deferred is withheld only until its own lookup fails. Until then, an
+        // error is that of another topic.
+        if !self.defers_undecoded {
+            for (partition, (load, decoded, awaited)) in &self.loads {
+                add(*partition, topic_at(&load.records, *decoded), awaited);
+            }
         }
         for ((partition, topic), awaited) in &self.deferred {
             add(*partition, Some(topic), awaited);
         }
         for (id, (records, awaited)) in &self.withheld {
-            add(id.partition, topic_at(records, 0), awaited);
+            if !self.defers_undecoded || id.lane != Lane::Source {
+                add(id.partition, topic_at(records, 0), awaited);
+            }
         }
         blocked
     }
@@ -303,8 +309,8 @@ mod tests {
     }
 
     /// Reads one record of each topic while the registry closes all connections. Returns how many
-    /// pass after the lookup has failed, and the messages.
-    fn without_schemas(keys: &str, topics: &[&'static str]) -> (usize, Vec<String>) {
+    /// pass once `named` topics have a message, and the messages.
+    fn without_schemas(keys: &str, topics: &[&'static str], named: usize) -> (usize, Vec<String>) {
         let registry = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = registry.local_addr().unwrap();
         thread::spawn(move || registry.incoming().for_each(drop));
@@ -328,8 +334,10 @@ mod tests {
             lane: Lane::Source,
         };
         let mut passed = decoder.admit(id, topics.iter().map(copy).collect());
-        while decoder.blocked_tasks().is_empty() {
+        // Each topic has its own lookup, and they fail in any order.
+        while decoder.blocked_tasks().values().flatten().count() < named {
             woken.recv_timeout(Duration::from_secs(60)).unwrap();
+            passed.extend(decoder.release(id, usize::MAX).into_iter().flatten());
         }
         passed.extend(decoder.release(id, usize::MAX).into_iter().flatten());
         let errors = decoder.blocked_tasks().remove(&id.partition).unwrap();
@@ -339,7 +347,7 @@ mod tests {
     #[test]
     fn each_topic_whose_records_are_deferred_for_a_schema_is_named() {
         let order = "order = { guard = 'latest', version.avro = 'rev' }";
-        let (passed, messages) = without_schemas(order, &["db.a", "db.b"]);
+        let (passed, messages) = without_schemas(order, &["db.a", "db.b"], 2);
         assert_eq!(passed, 2);
         assert!(messages[0].starts_with("source topic `db.a`: "));
         assert!(messages[1].starts_with("source topic `db.b`: "));
@@ -348,7 +356,7 @@ mod tests {
     #[test]
     fn with_the_order_key_in_the_value_the_topic_that_stops_the_lane_is_named() {
         let order = "order = { key.avro = 'customer', co-partitioned = true }";
-        let (passed, messages) = without_schemas(order, &["db.b", "db.a"]);
+        let (passed, messages) = without_schemas(order, &["db.b", "db.a"], 1);
         assert_eq!(passed, 0);
         assert!(messages[0].starts_with("source topic `db.b`: "));
     }
