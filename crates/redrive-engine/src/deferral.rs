@@ -40,6 +40,7 @@ use crate::memory::MemoryBudget;
 
 pub(crate) use changes::{DeferralChanges, JournalUse};
 pub(crate) use lookup::Found;
+pub(crate) use reasons::count_waiting;
 
 mod changes;
 mod journal;

@@ -11,49 +11,47 @@ use redrive_core::worker::waiting::{WaitCounts, WaitPlace, WaitReason};
 
 use super::{Backlog, Deferral, SCHEMA_INTERVAL};
 
-impl Deferral {
-    /// `stopped_by` says why a tenant gets no call, if it gets none.
-    pub(crate) fn count_waiting(
-        &self,
-        stopped_by: impl Fn(&Tenant) -> Option<WaitReason>,
-        now: Monotonic,
-        counts: &mut WaitCounts,
-    ) {
-        let mut parked: BTreeMap<&Tenant, u64> = BTreeMap::new();
-        for first in self
-            .parked
-            .keys()
-            .filter_map(|position| self.stored.get(*position))
-        {
-            let line = first
-                .key
-                .map_or(1, |key| self.keys.count_from(key, first.offset));
-            *parked.entry(first.tenant).or_default() += line;
+/// `stopped_by` says why a tenant gets no call, if it gets none.
+pub(crate) fn count_waiting(
+    deferral: &Deferral,
+    stopped_by: impl Fn(&Tenant) -> Option<WaitReason>,
+    now: Monotonic,
+    counts: &mut WaitCounts,
+) {
+    let mut parked: BTreeMap<&Tenant, u64> = BTreeMap::new();
+    for first in deferral
+        .parked
+        .keys()
+        .filter_map(|position| deferral.stored.get(*position))
+    {
+        let line = first
+            .key
+            .map_or(1, |key| deferral.keys.count_from(key, first.offset));
+        *parked.entry(first.tenant).or_default() += line;
+    }
+    let mut postponed = u64::try_from(deferral.postponed.len()).unwrap_or(u64::MAX);
+    let mut add = |reason, records| counts.add(WaitPlace::Deferred, reason, records);
+    for (tenant, &all) in deferral.stored.counts() {
+        let parked = parked.get(tenant).map_or(0, |parked| all.min(*parked));
+        add(WaitReason::Predecessor, parked);
+        let rest = all - parked;
+        if let Some(reason) = stopped_by(tenant) {
+            add(reason, rest);
+            continue;
         }
-        let mut postponed = u64::try_from(self.postponed.len()).unwrap_or(u64::MAX);
-        let mut add = |reason, records| counts.add(WaitPlace::Deferred, reason, records);
-        for (tenant, &all) in self.stored.counts() {
-            let parked = parked.get(tenant).map_or(0, |parked| all.min(*parked));
-            add(WaitReason::Predecessor, parked);
-            let rest = all - parked;
-            if let Some(reason) = stopped_by(tenant) {
-                add(reason, rest);
-                continue;
+        // Only their total is known.
+        let failing = postponed.min(rest);
+        postponed -= failing;
+        add(WaitReason::Outage, failing);
+        let reason = match deferral.backlogs.get(tenant) {
+            // The next load takes time too.
+            Some(backlog) if backlog.has_lacked_schema(SCHEMA_INTERVAL * 3, now) => {
+                WaitReason::Schema
             }
-            // Only their total is known.
-            let failing = postponed.min(rest);
-            postponed -= failing;
-            add(WaitReason::Outage, failing);
-            let reason = match self.backlogs.get(tenant) {
-                // The next load takes time too.
-                Some(backlog) if backlog.has_lacked_schema(SCHEMA_INTERVAL * 3, now) => {
-                    WaitReason::Schema
-                }
-                Some(backlog) if awaits_keys(backlog) => WaitReason::Key,
-                Some(_) | None => WaitReason::Capacity,
-            };
-            add(reason, rest - failing);
-        }
+            Some(backlog) if awaits_keys(backlog) => WaitReason::Key,
+            Some(_) | None => WaitReason::Capacity,
+        };
+        add(reason, rest - failing);
     }
 }
 

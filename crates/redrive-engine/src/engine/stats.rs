@@ -15,6 +15,7 @@ use redrive_core::worker::status::{Head, MemoryUse, Stats, TaskStatus, WorkerSta
 use redrive_core::worker::waiting::{WaitCounts, WaitPlace, WaitReason};
 
 use super::Engine;
+use crate::deferral;
 use crate::delivery::DeliveryStage;
 use crate::lane::LaneState;
 use crate::task::{Task, TaskPhase};
@@ -170,8 +171,7 @@ impl Engine {
                         .then_some(WaitReason::JobSlot))
                 }
             };
-            task.deferral
-                .count_waiting(tenant_stopped_by, now, &mut counts);
+            deferral::count_waiting(&task.deferral, tenant_stopped_by, now, &mut counts);
         }
         counts
     }
