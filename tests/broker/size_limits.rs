@@ -51,7 +51,7 @@ fn records_of_ten_times_the_limit_pass_through_tiers_hold_dead_letter_and_replay
             .set("compression.type", codec)
             .set("message.max.bytes", "100000000");
         let producer: BaseProducer = config.create().unwrap();
-        let value: _ = compressible(codec, limit * 10);
+        let value = compressible(codec, limit * 10);
         producer
             .send(BaseRecord::to(&source).key("key").payload(&value))
             .map_err(|(error, _)| error)

@@ -48,7 +48,7 @@ fn with_checksum(text: &str, separator: &str) -> String {
         (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
     });
     let stem: String = text.chars().take(MAX_STEM_LENGTH).collect();
-    let hash: _ = format!("{hash:08x}");
+    let hash = format!("{hash:08x}");
     let words = stem.split(|c: char| !c.is_ascii_alphanumeric());
     let words: Vec<_> = words
         .filter(|word| !word.is_empty())

@@ -346,7 +346,7 @@ impl RangeReader {
                 let _ = listed(topic, [(partition, ClientOffset::Invalid)].into_iter())
                     .map(|list| self.consumer.incremental_unassign(&list));
             }
-            if (silent.is_some() || records % REPORT_EVERY == 0)
+            if (silent.is_some() || records.is_multiple_of(REPORT_EVERY))
                 && let Err(stopped) = scan.advance(read)
             {
                 break Err(stopped);

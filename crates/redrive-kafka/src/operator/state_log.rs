@@ -154,7 +154,7 @@ impl<'a> StateLog<'a> {
         while !ends.is_empty() {
             let polled = self.consumer.poll(Duration::from_millis(200));
             polls += 1;
-            if polled.is_none() || polls % REPORT_EVERY == 0 {
+            if polled.is_none() || polls.is_multiple_of(REPORT_EVERY) {
                 self.scan.advance(total.saturating_sub(unread(&ends)))?;
             }
             if let Some((code, detail)) = self.consumer.client().fatal_error() {

@@ -233,8 +233,10 @@ impl Worker {
 
     fn new_task(&self) -> Restored {
         let policy = &self.engine.config().policy;
-        let mut restored = Restored::default();
-        restored.lanes = vec![LaneStart::Committed(Offset(0)); policy.topic_lanes().count()];
+        let mut restored = Restored {
+            lanes: vec![LaneStart::Committed(Offset(0)); policy.topic_lanes().count()],
+            ..Restored::default()
+        };
         if policy.order.keeps_state() {
             let keys = Keys::for_order(KeyHasher::new(1), &policy.order);
             restored.keys = Some(Box::new(keys));

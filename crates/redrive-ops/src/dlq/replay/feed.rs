@@ -189,7 +189,7 @@ impl PlanReader {
             })
         };
         let ranges: Vec<_> = self.unread.iter().filter_map(range).collect();
-        let mut bytes: _ = 0;
+        let mut bytes = 0;
         client.logs.read(&ranges, |task, record| {
             let Some(offsets) = self.unread.get_mut(&task) else {
                 return ControlFlow::Continue(());
