@@ -177,7 +177,7 @@ exemptions! {
     FateOfRace: Unknown,
         "Timing decides whether a retry is overtaken or a gap closes, so a record's fate can differ between two runs.";
     DelayBehindRetry: Unknown,
-        "Which records of a key wait behind a retry depends on the exact time of that retry.";
+        "Which records of a key wait behind a retry or a job depends on the exact time of that retry or its poll.";
     NoRoomToHold: Unknown,
         "Under `contiguous`, timing decides which versions find room to be held, and which pass through a tier.";
     RunsNotComparable: Unknown,

@@ -159,6 +159,8 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_000_648,
     // A rewound record was replayed, and the checker compared it with the offsets before the rewind.
     2_007_314_729,
+    // A retry that waited for a job slot kept the poll behind it from being fetched.
+    2_000_000_080,
 ];
 
 /// These seeds take long, so the full tier runs them.
