@@ -19,7 +19,7 @@ use redrive_core::config::options::DeferralLimits;
 use redrive_core::config::policy::{OrderPolicy, Policy};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::envelope::Envelope;
-use redrive_core::record::position::Offset;
+use redrive_core::record::position::{Offset, TopicName};
 use redrive_core::state::Pause;
 use redrive_core::state::deferred::{
     BackloggedTopics, DeferredLoad, DeferredRecords, KeyDigest, LoadFrom, RestoredDeferrals,
@@ -251,6 +251,17 @@ impl Deferral {
                     || self.backlogs.get(*topic).is_some_and(awaits_turns))
         });
         BackloggedTopics::new(backlogged.map(|(topic, count)| (*count, topic)).collect())
+    }
+
+    /// Whether the copier may have stopped a source topic for a backlog. Any task can report that, and
+    /// theirs grow at about the same rate.
+    pub(crate) fn may_stop_topic(&self, topic: &TopicName, policy: &Policy) -> bool {
+        policy.topics_take_turns()
+            && self
+                .stored
+                .counts()
+                .get(&Tenant::from(topic.as_str()))
+                .is_some_and(|count| *count > policy.deferral.topic_backlog / 2)
     }
 
     /// Whether a record of this key is deferred, or was admitted from there and is not committed.

@@ -111,13 +111,14 @@ pub(super) fn evaluate(
     if let (Decision::Settle(Disposition::DeadLetter(verdict), _), Some(position)) =
         (&decision, pending.read_from.held_position())
         && verdict.reason == Reason::VersionGap
-        && cx
-            .policy
-            .order
-            .key_of(&pending.envelope)
-            .is_some_and(|key| task.deferral.has_key(key))
+        && let Some(key) = cx.policy.order.key_of(&pending.envelope)
+        && (task.deferral.has_key(key)
+            || task
+                .deferral
+                .may_stop_topic(&pending.envelope.origin.topic, cx.policy))
     {
-        // The missing version may be among the deferred records.
+        // The missing version may be among the deferred records, or not be copied because of them.
+
         decision = Decision::HoldAgain(position);
     }
     match decision {

@@ -78,6 +78,7 @@ pub(crate) fn enforce_limits(tasks: &mut Tasks, cx: &mut Context<'_>) {
     let stores = tasks.iter().filter_map(|task| task.order.store.as_deref());
     let held: usize = stores.map(|store| store.held.count()).sum();
     let is_full = held >= cx.policy.order.held.per_worker;
+    let defers_excess = cx.policy.defers_overflow() && cx.memory.has_room_for_deferred();
     let bytes = bytes_per_task(tasks, cx);
     for task in tasks.iter_mut() {
         let partition = task.partition;
@@ -87,6 +88,7 @@ pub(crate) fn enforce_limits(tasks: &mut Tasks, cx: &mut Context<'_>) {
         store.held.cache.trim(bytes);
         let before = (store.worker_is_full, store.pauses_source());
         store.worker_is_full = is_full;
+        store.defers_excess = defers_excess;
         let pauses = store.pauses_source();
         if before != (is_full, pauses) {
             cx.outbox.mark_dirty(partition);

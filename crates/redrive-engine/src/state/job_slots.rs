@@ -30,7 +30,7 @@ pub(crate) struct JobSlots {
     pub(crate) has_changed: bool,
     pub(crate) has_expiry_timer: bool,
     pub(crate) inherited: InheritedSlots,
-    /// `None` without tenants.
+    /// `None` unless tenants or topics take turns.
     tenants: Option<SlotTenants>,
 }
 
@@ -104,7 +104,7 @@ impl JobSlots {
                 InheritedSlots::Awaited
             },
             committed: stored.into_iter().map(slot).collect(),
-            tenants: policy.tenants.is_some().then(SlotTenants::default),
+            tenants: policy.has_turns().then(SlotTenants::default),
             ..Self::default()
         }
     }

@@ -4,11 +4,13 @@ use super::cases::{change, close, refusal};
 use super::deployment::{Call, Deployment, TIER, failure, status};
 use super::guard_fixture::{GuardFixture, latest, parking, versioned};
 use super::replay::{copy_of, send};
+use super::sources::copy;
 use super::*;
 use redrive_core::config::jobs::JobLimits;
 use redrive_core::config::limits::{BreakerPolicy, Fraction};
 use redrive_core::config::options::CommitOrder;
 use redrive_core::config::policy::{Guard, Latest, OnExhausted, UnknownOutcome, VersionSource};
+use redrive_core::config::sources::{Sources, TopicList};
 use redrive_core::config::tenant::{TENANT_HEADER, Tenant};
 use redrive_core::operator::control::Command;
 use redrive_core::record::headers::job::JobLocation;
@@ -410,6 +412,26 @@ fn a_tenant_leaves_the_last_slot_to_another_also_after_a_crash() {
             assert_eq!(calls[0].delivery.envelope.origin.offset, Offset(3));
         }
     }
+}
+
+#[test]
+fn a_source_topic_leaves_the_last_slot_to_another() {
+    let policy = Policy {
+        sources: Some(Sources::new(TopicList::default(), "g").into()),
+        ..policy(&[5])
+    };
+    let mut deployment = Deployment::new(with_jobs(3, policy), 1);
+    deployment.jobs = Box::new(|_, _| running());
+    for origin in ["a/0/0", "a/0/1", "a/0/2", "b/0/0"] {
+        deployment.append(P, Lane::Source, copy(origin, record(0, origin), None));
+    }
+    let calls = deployment.run(1_000);
+    let origins = Vec::from_iter(
+        calls
+            .iter()
+            .map(|call| call.delivery.envelope.origin.to_string()),
+    );
+    assert_eq!(origins, ["a/0/0", "a/0/1", "b/0/0"]);
 }
 
 /// The first record fails. The second has the slot at the crash, and the retry then takes the key.

@@ -203,6 +203,23 @@ fn records_beyond_a_held_limit_are_deferred_and_other_keys_continue() {
 }
 
 #[test]
+fn the_source_pauses_at_a_held_limit_if_no_more_records_can_be_deferred() {
+    let mut policy = parking(OnExhausted::Continue);
+    policy.order.held.per_key = 2;
+    policy.memory_bytes = Some(1);
+    let mut fixture = GuardFixture::new(policy);
+    arrive(&mut fixture, 3, |_| fails(Class::Transient));
+    fixture.fetch(Lane::Source, record(3, "k"));
+    fixture.run(echo_offset);
+    assert_eq!(fixture.held(), [0, 1]);
+    assert!(
+        fixture
+            .reports
+            .contains(&Report::HeldLimitReached { partition: P })
+    );
+}
+
+#[test]
 fn without_deferral_the_source_pauses_while_a_key_is_at_its_held_limit() {
     let mut policy = parking(OnExhausted::Continue);
     policy.order.held.per_key = 2;

@@ -6,6 +6,7 @@ use super::*;
 use redrive_core::config::policy::{Latest, OnExhausted, OrderKey, VersionSource};
 use redrive_core::config::sources::{Sources, TopicList};
 use redrive_core::ingest;
+use redrive_core::record::decoded::awaiting_schema;
 use redrive_core::record::headers::Packer;
 use redrive_core::record::headers::input::{self, Copied};
 use redrive_core::record::position::Origin;
@@ -27,7 +28,7 @@ fn by_offset() -> GuardFixture {
     }))
 }
 
-fn copy(origin: &str, record: Record, not_copied: Option<Reason>) -> Record {
+pub(super) fn copy(origin: &str, record: Record, not_copied: Option<Reason>) -> Record {
     let copied = Copied {
         origin: Origin::read(origin).unwrap(),
         timestamp: BORN,
@@ -246,4 +247,28 @@ fn a_copy_is_due_since_it_was_written_to_its_source_topic() {
     let (_, status) = worker.engine.task_statuses(worker.now()).next().unwrap();
     let (_, head) = status.heads[0];
     assert_eq!((head.due, head.stamp.as_millis()), (BORN, WALL));
+}
+
+/// The copier stops such a topic, so the missing version may be in the source topic.
+#[test]
+fn a_gap_does_not_time_out_while_its_topic_has_a_long_backlog() {
+    for (limit, dead_letters) in [(2, 0), (4, 1)] {
+        let mut policy = super::guard_fixture::contiguous(10);
+        policy.deferral.topic_backlog = limit;
+        let mut task = with_sources(policy);
+        send(&mut task, "db.a/0/0", 1, done());
+        send(&mut task, "db.a/0/1", 3, done());
+        for offset in [2, 3] {
+            let undecoded = Record {
+                decoded: awaiting_schema(),
+                ..copy(&format!("db.a/0/{offset}"), record(offset, "other"), None)
+            };
+            task.fetch(Lane::Source, undecoded);
+        }
+        for _ in 0..3 {
+            calls(&mut task, done());
+            task.worker.wait(10_000);
+        }
+        assert_eq!(task.dead().len(), dead_letters);
+    }
 }

@@ -42,7 +42,7 @@ pub(crate) struct KeyStore {
     /// Whether the worker has reached its limit of held records.
     pub(crate) worker_is_full: bool,
     /// Whether a source record that finds no room to be parked is deferred.
-    defers_excess: bool,
+    pub(crate) defers_excess: bool,
     /// Whether the last report said that the source is paused.
     pub(crate) reported_full: bool,
     pub(crate) clock: GapClock,
