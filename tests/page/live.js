@@ -10,8 +10,8 @@ import { incidentVerbs } from './incidents.js';
 /** The path and type of each value in it. */
 function shape(value, path = '') {
   if (Array.isArray(value)) return [path, `${path}: list`, ...value.flatMap(item => shape(item, `${path}[]`))];
-  // The ages of cases are a map, with a field for each state that has any.
-  if (value === null || path.endsWith('.cases.oldest_seconds')) return [path];
+  // The ages of cases and the wait reasons are maps, with a field for each state or place that has any.
+  if (value === null || path.endsWith('.cases.oldest_seconds') || path.endsWith('.wait_reasons')) return [path];
   if (typeof value === 'object') return [path, ...Object.entries(value).flatMap(([field, inner]) => shape(inner, `${path}.${field}`))];
   return [path, `${path}: ${typeof value}`];
 }
