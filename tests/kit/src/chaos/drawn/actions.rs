@@ -39,11 +39,15 @@ impl Drawn {
                 Simulated::ResumeTenant(it) => {
                     actions.push(pause(Some(it.clone()), paused_at, *at))
                 }
-                Simulated::ReloadTenants(limits) if self.policy().tenants.is_some() => {
-                    actions.push((*at, Action::Reload(Arc::clone(limits))));
+                Simulated::ReloadTenants(limits) => {
+                    // With `sources`, `partitioned` places the records, and a change blocks the tasks.
+                    let reloaded = self.policy().tenants.as_ref().map(|first| TenantLimits {
+                        is_partitioned: first.is_partitioned,
+                        ..TenantLimits::clone(limits)
+                    });
+                    actions.extend(reloaded.map(|limits| (*at, Action::Reload(Arc::new(limits)))));
                 }
-                Simulated::ReloadTenants(_)
-                | Simulated::CancelDeferred(..)
+                Simulated::CancelDeferred(..)
                 | Simulated::Resend(_)
                 | Simulated::Rewind(_)
                 | Simulated::Compact
