@@ -23,7 +23,13 @@ pub(crate) fn assert_revealed<T: Debug>(
         let prefix = format!("{target:?} ");
         let pinned = recorded.lines().find_map(|line| line.strip_prefix(&prefix));
         let pinned = pinned.map(|seed| seed.parse().unwrap());
-        let mut candidates = pinned.into_iter().chain(seeds.clone());
+        // A search can take minutes.
+        let search = seeds.clone().inspect(|seed| {
+            if *seed == seeds.start {
+                println!("{target:?}: searching {seeds:?}");
+            }
+        });
+        let mut candidates = pinned.into_iter().chain(search);
         let Some(seed) = candidates.find(|seed| reveals(&target, *seed)) else {
             writeln!(
                 problems,

@@ -161,6 +161,8 @@ pub(super) const SEEDS: &[u64] = &[
     2_007_314_729,
     // A retry that waited for a job slot kept the poll behind it from being fetched.
     2_000_000_080,
+    // A deferred record that was parked was evaluated again, and rightly followed a later entry of its lane.
+    500_000_061,
 ];
 
 /// These seeds take long, so the full tier runs them.

@@ -49,7 +49,7 @@ impl Call {
     ) {
         let Some(key) = self.key.clone() else { return };
         let key = (holding, id.lane, key);
-        if started.get(&key).is_some_and(|(at, _)| *at == id.offset.0) {
+        if started.get(&key).is_some_and(|(at, ..)| *at == id.offset.0) {
             started.remove(&key);
         }
     }
@@ -308,13 +308,20 @@ impl Checker {
         }
         if delivery.execution == 1 {
             let version = delivery.envelope.version;
-            let last = self
-                .last_started
-                .insert((holding, id.lane, key.to_vec()), (id.offset.0, version));
+            let in_source = input::offset(&delivery.envelope).0;
+            let last = self.last_started.insert(
+                (holding, id.lane, key.to_vec()),
+                (id.offset.0, version, in_source),
+            );
+            // A deferred record enters the held lane to be parked, so before earlier ones are released.
+            let follows_in_source = |earlier| {
+                id.lane == Lane::Held && policy.order.parks().is_some() && earlier < in_source
+            };
             // An older version may be handled late if it was dropped because of an output that the
             // broker then rejected.
-            if last.is_some_and(|(last, newer)| {
+            if last.is_some_and(|(last, newer, earlier)| {
                 last >= id.offset.0
+                    && !(follows_in_source(earlier) && is_reevaluated(self))
                     && !Exemption::RejectedOutput
                         .covers(version.is_some() && newer >= version && is_reevaluated(self))
             }) {

@@ -135,8 +135,8 @@ impl CommitAuthor<'_> {
     }
 }
 
-/// The offset and the version of a record whose handling began.
-type Started = (i64, Option<Version>);
+/// The offset in its lane, the version and the source offset of a record whose handling began.
+type Started = (i64, Option<Version>, i64);
 
 /// One assignment of a task to a process.
 pub(crate) type Ownership = (Process, i32, Epoch);
