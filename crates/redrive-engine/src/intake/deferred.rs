@@ -40,8 +40,16 @@ pub(super) fn check_source_record(
     let offset = input::offset(envelope);
     let follows = |key| deferral.last_deferred_before(key, offset).is_some();
     let turns = dispatcher.turns();
+    // In this order, a record that waits for its turn keeps the lane from reaching other topics.
+    let delays_commits = || {
+        task.commit_order == CommitOrder::Partition
+            && cx.policy.topics_take_turns()
+            && next_ready(task, tenant, |_| true, cx).is_some()
+    };
     let queues = || {
-        turns.is_out_of_turn(task, tenant, envelope, cx) || crowds_out_others(task, envelope, cx)
+        turns.is_out_of_turn(task, tenant, envelope, cx)
+            || crowds_out_others(task, envelope, cx)
+            || delays_commits()
     };
     let is_deferred = cx.policy.order.key_of(envelope).is_some_and(follows)
         || deferral.stored().get(offset).is_some()

@@ -116,7 +116,12 @@ impl Pipeline {
         self.wait(limit);
         let delays = std::mem::take(&mut self.handler.borrow_mut().delays);
         let prompt = delays.iter().filter(|delay| **delay <= limit);
-        assert_eq!(prompt.count(), count, "{delays:?}");
+        assert_eq!(
+            prompt.count(),
+            count,
+            "{}\n{delays:?}",
+            self.world.trace.tail()
+        );
         check_end(&self.world);
     }
 
