@@ -72,7 +72,7 @@ impl Plan {
         plan.records = 3;
         let calls = plan.out_of_order.as_mut()?;
         calls.limits.queued = QUEUED;
-        calls.first_arrival = plan.faults_end;
+        calls.first_arrival = plan.faults_end - Duration::from_secs(1);
         plan.policy = Arc::new(policy);
         Some((plan, burst))
     }

@@ -46,6 +46,7 @@ pub(crate) fn assert_revealed<T: Debug>(
             )
             .unwrap();
         }
+        println!("{prefix}{seed}");
         writeln!(lines, "{prefix}{seed}").unwrap();
     }
     assert!(problems.is_empty(), "{}:\n{problems}", file.display());

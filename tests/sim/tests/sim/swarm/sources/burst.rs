@@ -24,8 +24,14 @@ use crate::world::{Step, World};
 
 const HEADER: &str = "burst";
 
-/// How long before the other records it arrives.
-const HEAD_START: Duration = Duration::from_secs(1);
+/// A second before the other records.
+fn arrival(plan: &Plan) -> Duration {
+    plan.out_of_order
+        .as_ref()
+        .expect("a swarm seed")
+        .first_arrival
+        - Duration::from_secs(1)
+}
 
 pub(crate) fn is_in_burst(headers: &[Header]) -> bool {
     lineage::text(headers, HEADER).is_some()
@@ -44,7 +50,7 @@ impl World {
         let Some(burst) = self.plan.burst() else {
             return;
         };
-        let at = self.plan.faults_end - HEAD_START;
+        let at = arrival(&self.plan);
         let place = TopicPartition::lane(Lane::Source, 0);
         let mut random = Random::new(self.plan.seed ^ 0xb0_2ec0);
         for number in 0..burst.records() {
@@ -80,7 +86,11 @@ pub(crate) fn check(
     plan.swarm.as_mut().expect("a swarm seed").burst = Some(burst);
     let named = |failure: Failure| failure.named(&format!("beside {burst:?}"));
     let with = drive_plan(plan.clone(), bug, lines).map_err(named)?;
-    let has_settled = |journal: &Journal| journal.last_opened < plan.faults_end - HEAD_START;
+    assert_eq!(
+        with.journal.records.len(),
+        without.records.len() + burst.records()
+    );
+    let has_settled = |journal: &Journal| journal.last_opened < arrival(&plan);
     if Exemption::RunsNotComparable.covers(!has_settled(&with.journal) || !has_settled(&without)) {
         return Ok(());
     }
