@@ -2,7 +2,7 @@
 //! same, and tenants must not make a healthy key wait.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,13 +13,14 @@ use redrive_core::failure::outcome::Cause;
 use redrive_core::operator::control::{self, Command};
 
 use redrive_core::record::Record;
+use redrive_sim::swarm::burst::Burst;
 
 use super::actions::Action;
 use super::tenants::tenant_in;
 use crate::coverage::Situation;
 use crate::exemption::Exemption;
 use crate::lineage::RecordOrigin;
-use crate::model::{Fate, Finding, Journal, Line, found};
+use crate::model::{Call, Fate, Finding, Journal, Line, found};
 use crate::plan::Plan;
 use crate::planted_bugs::Bug;
 use crate::run::{Failure, Passed, drive_plan};
@@ -164,6 +165,7 @@ pub(crate) fn check_first_calls(
             |journal: &Journal| Some(journal.calls.iter().find(|call| call.root == root)?.at);
         if let Some((at, usual)) = called(with).zip(called(without))
             && at > usual + MAX_DELAY
+            && !Exemption::FirstCallsHang.covers(awaits_first_success(plan, with, usual..at))
         {
             return found(
                 "isolation",
@@ -172,6 +174,18 @@ pub(crate) fn check_first_calls(
         }
     }
     Ok(())
+}
+
+/// Whether a delay beside hanging calls lasts no longer than the limit takes to rise without a success.
+fn awaits_first_success(plan: &Plan, journal: &Journal, delay: Range<Duration>) -> bool {
+    let policy = &plan.policy;
+    let rise = Duration::from_secs(policy.concurrency.unwrap_or(0) as u64);
+    let is_early_success = |call: &Call| !call.has_failed && call.at + MAX_DELAY < delay.end;
+    let has_succeeded = journal.calls.iter().any(is_early_success);
+    plan.burst() == Some(Burst::Hanging)
+        && policy.adaptive_concurrency
+        && delay.end < delay.start + rise
+        && (plan.workers > 1 || !has_succeeded)
 }
 
 fn check_same_result(plan: &Plan, with: &Journal, without: &Journal) -> Result<(), Finding> {

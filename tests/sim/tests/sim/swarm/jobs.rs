@@ -14,6 +14,7 @@ use redrive_core::worker::event::HandlerCall;
 use redrive_engine::Input;
 
 use super::comparison;
+use super::sources::burst::is_in_burst;
 use crate::cluster::Topic;
 use crate::cluster::transactions::TxnNumber;
 use crate::coverage::Situation;
@@ -299,6 +300,7 @@ impl World {
             .map_or(Duration::ZERO, |due| self.wall(0).since(due));
         if late > comparison::MAX_DELAY * 5
             && !Exemption::Saturated.covers(!comparison::is_unhindered(&self.plan))
+            && !Exemption::TroubledTenant.covers(is_in_burst(&call.envelope.foreign))
         {
             return found("poll", format!("{root:?} is polled {late:?} late"));
         }
