@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
@@ -35,6 +36,7 @@ pub(crate) struct CallbackContext {
     ending: AtomicBool,
     /// Whether a rebalance event went to the owner, which may not have acknowledged it.
     has_delegated: AtomicBool,
+    acknowledged_on_close: AtomicU64,
 }
 
 impl CallbackContext {
@@ -48,6 +50,7 @@ impl CallbackContext {
             served: AtomicU64::new(0),
             ending: AtomicBool::new(false),
             has_delegated: AtomicBool::new(false),
+            acknowledged_on_close: AtomicU64::new(0),
         }
     }
 
@@ -85,6 +88,11 @@ impl CallbackContext {
     /// client waits for the acknowledgement.
     pub(crate) fn end(&self) {
         self.ending.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the number of acknowledgements since [`Self::end`].
+    pub(crate) fn acknowledged_on_close(&self) -> u64 {
+        self.acknowledged_on_close.load(Ordering::Relaxed)
     }
 
     fn count(&self) {
@@ -163,24 +171,43 @@ pub(crate) fn acknowledge_polled(consumer: &BaseConsumer<CallbackContext>) -> bo
     has_delegated
 }
 
-/// Acknowledges a rebalance while the consumer closes. A closed consumer is skipped, because of
-/// this race:
+/// Acknowledges a rebalance while the consumer closes, unless a later one is queued. One
+/// acknowledgement answers every event before it, and a second one can wait forever:
 ///
-/// 1. The consumer starts to close, and a revocation is queued.
-/// 2. A librdkafka thread ends the membership.
-/// 3. The revocation is dequeued. Acknowledging it would wait forever for that thread.
+/// 1. An assignment is queued. The consumer starts to close, which queues a revocation.
+/// 2. The assignment is acknowledged, and a librdkafka thread goes on to end the membership.
+/// 3. The revocation is acknowledged. That thread has ended it by then, and never replies.
 fn acknowledge_on_close(consumer: &BaseConsumer<CallbackContext>, change: RDKafkaRespErr) {
     if consumer.closed() {
         return;
     }
+    // The same thread serves this call and the close, so the close's revocation is queued after it.
+    let held = consumer.assignment();
+    if acknowledge_queued(consumer) {
+        return;
+    }
+    let acknowledged = &consumer.context().acknowledged_on_close;
+    acknowledged.fetch_add(1, Ordering::Relaxed);
     let answered = if change == RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS {
         consumer.incremental_assign(&TopicPartitionList::new())
     } else {
-        consumer
-            .assignment()
-            .and_then(|held| consumer.incremental_unassign(&held))
+        held.and_then(|held| consumer.incremental_unassign(&held))
     };
     if let Err(error) = answered {
         tracing::debug!(%error, "cannot acknowledge the final rebalance");
     }
+}
+
+/// Polls until the callback has acknowledged a rebalance or the queue is empty, and returns whether
+/// it has.
+fn acknowledge_queued(consumer: &BaseConsumer<CallbackContext>) -> bool {
+    let context = consumer.context();
+    let before = context.acknowledged_on_close();
+    while context.acknowledged_on_close() == before {
+        let served = context.served();
+        if consumer.poll(Duration::ZERO).is_none() && context.served() == served {
+            return false;
+        }
+    }
+    true
 }

@@ -1,7 +1,8 @@
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
-use rdkafka::consumer::BaseConsumer;
+use rdkafka::consumer::{BaseConsumer, ConsumerContext};
+use rdkafka::types::RDKafkaRespErr;
 
 use super::*;
 use crate::client::stopwatch::MonotonicTimer;
@@ -155,6 +156,28 @@ fn a_kip_848_member_with_a_pending_revocation_can_be_dropped() {
     let group = Group::new(Protocol::Consumer, model::Membership::Dynamic);
     let (first, _second, _) = group.with_pending_revocation();
     assert_can_be_dropped(first);
+}
+
+#[test]
+fn an_assignment_and_the_revocation_of_a_close_are_acknowledged_once() {
+    for protocol in [Protocol::Classic, Protocol::Consumer] {
+        let group = Group::new(protocol, model::Membership::Dynamic);
+        let (mut source, _) = group.join("only");
+        poll_assignment(&mut source);
+        let consumer = source.reader.consumer();
+        let context = consumer.context();
+
+        // The callback receives the assignment only after the close has begun.
+        context.end();
+        consumer.close_queue().unwrap();
+        let assigned = RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS;
+        context.rebalance(consumer, assigned, &mut TopicPartitionList::new());
+        while !consumer.closed() {
+            consumer.poll(Duration::from_millis(10));
+        }
+
+        assert_eq!(context.acknowledged_on_close(), 1, "{protocol:?}");
+    }
 }
 
 #[test]
