@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use super::{Role, Rules, Seen};
+use super::{Guard, Role, Rules, Seen};
 
 /// What the headers of a retry copy or a dead letter say.
 #[derive(Debug)]
@@ -54,11 +54,12 @@ pub(crate) fn read(rules: &Rules, record: &Seen) -> Result<Control, String> {
         payload_ref: optional(record, "redrive-payload-ref")?,
     };
     let is_job = optional::<String>(record, "redrive-job")?.is_some();
+    // A job that the first call has opened waits without a failure. So does a version without room to be held.
+    let may_lack_failure = is_job || matches!(rules.guard, Guard::Contiguous(_));
     let missing = match record.role {
         Role::Tier(_) if control.attempt.is_none() => Some("redrive-attempt"),
         Role::Tier(_) if control.due.is_none() => Some("redrive-due"),
-        // A job that the first call has opened waits without a failure.
-        Role::Tier(_) if is_job && control.attempt == Some(0) => None,
+        Role::Tier(_) if may_lack_failure && control.attempt == Some(0) => None,
         Role::Tier(_) | Role::DeadLetter if control.reason.is_none() => Some("redrive-reason"),
         Role::Tier(_)
         | Role::DeadLetter

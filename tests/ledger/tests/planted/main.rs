@@ -15,7 +15,7 @@ mod run;
 mod sources;
 mod watched;
 
-use redrive_ledger::{Cut, Kind, Order, OutputValue, Role, Rules, audit};
+use redrive_ledger::{Cut, Guard, Kind, Order, OutputValue, Role, Rules, audit};
 use run::Run;
 
 fn found(run: &Run) -> Vec<Kind> {
@@ -243,6 +243,23 @@ fn a_first_copy_without_an_attempt_is_a_gap_unless_attempts_may_be_kept() {
         (kinds(true), kinds(false)),
         (vec![], vec![Kind::AttemptGap])
     );
+}
+
+#[test]
+fn a_copy_may_lack_a_reason_only_before_its_first_attempt_under_contiguous() {
+    let has_bad_headers = |guard, attempt| {
+        let kinds = planted(|run| {
+            run.rules.guard = guard;
+            run.set(Role::Tier(0), "fails once", "redrive-attempt", attempt);
+            let copy = run.record(Role::Tier(0), "fails once");
+            copy.headers.retain(|(name, _)| name != "redrive-reason");
+        });
+        kinds.contains(&Kind::BadHeader)
+    };
+    let contiguous = || Guard::Contiguous("rev".to_owned());
+    assert!(!has_bad_headers(contiguous(), "0"));
+    assert!(has_bad_headers(contiguous(), "1"));
+    assert!(has_bad_headers(Guard::None, "0"));
 }
 
 #[test]
