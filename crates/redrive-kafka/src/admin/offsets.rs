@@ -23,7 +23,7 @@ use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::reader::LaneId;
 use redrive_core::record::position::{Lane, Offset, Partition, TopicId};
 use redrive_core::state::commit_mark::{CommitMark, LaneMark};
-use redrive_core::state::deferred::DeferredSummary;
+use redrive_core::state::deferred::{BackloggedTopics, DeferredSummary};
 use redrive_core::state::finished::FinishedField;
 use redrive_core::state::provenance::{IdMatches, Provenance};
 use redrive_core::time::Timestamp;
@@ -83,6 +83,8 @@ pub struct OffsetSnapshot {
     pub finished: BTreeMap<LaneId, FinishedField>,
     /// Only tasks that have deferred records.
     pub deferred: BTreeMap<Partition, DeferredSummary>,
+    /// The source topics for which some task wants no further copies.
+    pub backlogged: BackloggedTopics,
     pub retention: BTreeMap<Lane, Retention>,
     /// How the topic ids in the offsets of each task compare with the current ones.
     pub id_matches: BTreeMap<Partition, IdMatches>,
@@ -392,6 +394,8 @@ impl OffsetFetcher {
                 reading
                     .deferred
                     .extend(mark.deferred.map(|it| (partition, it)));
+                let backlogged = [&reading.backlogged, &BackloggedTopics::read(metadata)];
+                reading.backlogged = BackloggedTopics::union(backlogged.into_iter());
             }
             let stored = if lane == Lane::Source {
                 reading.marks.get(&partition).and_then(|mark| mark.topic)

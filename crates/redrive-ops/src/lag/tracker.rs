@@ -169,7 +169,6 @@ impl Tracker {
             inputs.is_halted = !reading.tasks().all(|task| live_workers.works_on(task));
             // One full partition of the input topic can hold up every source topic.
             let has_room = !inputs.is_halted
-                && reading.deferred.is_empty()
                 && self
                     .lanes
                     .iter()

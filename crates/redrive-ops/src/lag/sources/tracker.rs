@@ -102,7 +102,8 @@ impl SourceTracker {
         let idle = Duration::from_millis(owners.map(|(_, task)| task.stood).min().unwrap_or(0));
         let mut topics = BTreeMap::new();
         for (name, topic) in &mut self.topics {
-            let stands = has_room && !is_busy && !topic.has_advanced && topic.has_backlog();
+            let is_wanted = has_room && !sample.reading.backlogged.contains(name.as_str());
+            let stands = is_wanted && !is_busy && !topic.has_advanced && topic.has_backlog();
             if topic.stands.is_none() {
                 // A topic without offsets may have been created just now.
                 topic.idle_before = if topic.lacks_offsets {

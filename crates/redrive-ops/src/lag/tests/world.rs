@@ -15,9 +15,10 @@ use crate::lag::tracker::{PipelineSample, Tracker};
 use crate::lag::warning::hung_calls;
 use crate::lag::workers::LiveWorkers;
 use redrive_core::config::policy::OwnConsumer;
+use redrive_core::config::tenant::Tenant;
 use redrive_core::record::position::{Lane, Offset, Partition, TopicName};
 use redrive_core::state::commit_mark::{CommitMark, ResumeState};
-use redrive_core::state::deferred::DeferredSummary;
+use redrive_core::state::deferred::{BackloggedTopics, DeferredSummary};
 use redrive_core::state::finished::FinishedField;
 use redrive_core::state::loss::Lost;
 use redrive_core::time::{Monotonic, Now, Timestamp};
@@ -83,6 +84,7 @@ pub(super) struct World {
     /// One in this many records needs a call. The others are filtered out.
     call_every: usize,
     deferred: Option<DeferredSummary>,
+    backlogged: BackloggedTopics,
     switches: BTreeSet<String>,
     worker: Heartbeat,
     /// Of task 0 in the last heartbeat. Steps change those in `worker`.
@@ -115,6 +117,7 @@ impl World {
             handle: 100,
             call_every: 1,
             deferred: None,
+            backlogged: BackloggedTopics::default(),
             switches: BTreeSet::new(),
             worker: Heartbeat {
                 tasks: [0, 1].map(|task| (task, TaskHeartbeat::default())).into(),
@@ -186,6 +189,9 @@ impl World {
                 }
                 ["defer", summary] => {
                     self.deferred = DeferredSummary::read(&format!("2 deferred={summary}"))
+                }
+                ["backlogged", topic] => {
+                    self.backlogged = BackloggedTopics::new(vec![(1, &Tenant::from(topic))]);
                 }
                 ["stored-due", age] => self.deferred.as_mut().unwrap().stored_due = Some(ago(age)),
                 ["tenant", name, state, deferred] => {
@@ -430,6 +436,7 @@ impl World {
         let mut reading = OffsetSnapshot {
             marks: [(Partition(0), self.mark)].into(),
             deferred: self.deferred.iter().map(|it| (Partition(0), *it)).collect(),
+            backlogged: self.backlogged.clone(),
             sources: self
                 .pipeline
                 .policy
