@@ -253,8 +253,8 @@ impl Deferral {
         BackloggedTopics::new(backlogged.map(|(topic, count)| (*count, topic)).collect())
     }
 
-    /// Whether the copier may have stopped a source topic for a backlog. Any task can report that, and
-    /// theirs grow at about the same rate.
+    /// Whether the copier may have stopped a source topic for a backlog. Any task can report that, but
+    /// this one knows only its own, which is like the others' if keys are spread evenly.
     pub(crate) fn may_stop_topic(&self, topic: &TopicName, policy: &Policy) -> bool {
         policy.topics_take_turns()
             && self

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use redrive_core::config::tenant::Tenant;
+use redrive_core::record::envelope::Envelope;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::waiting::{WaitCounts, WaitPlace, WaitReason};
 
@@ -15,6 +16,7 @@ use super::{Backlog, Deferral, SCHEMA_INTERVAL};
 pub(crate) fn count_waiting(
     deferral: &Deferral,
     stopped_by: impl Fn(&Tenant) -> Option<WaitReason>,
+    is_key_owned: impl Fn(&Envelope) -> bool,
     now: Monotonic,
     counts: &mut WaitCounts,
 ) {
@@ -48,14 +50,18 @@ pub(crate) fn count_waiting(
             Some(backlog) if backlog.has_lacked_schema(SCHEMA_INTERVAL * 3, now) => {
                 WaitReason::Schema
             }
-            Some(backlog) if awaits_keys(backlog) => WaitReason::Key,
+            Some(backlog) if awaits_keys(backlog, &is_key_owned) => WaitReason::Key,
             Some(_) | None => WaitReason::Capacity,
         };
         add(reason, rest - failing);
     }
 }
 
-/// Whether all its records were considered for a load, and most of the loaded ones follow another.
-fn awaits_keys(backlog: &Backlog) -> bool {
-    backlog.cursor > backlog.last && backlog.next_per_key.len() * 2 <= backlog.loaded.len()
+/// Whether all its records were considered for a load, and none of the loaded ones has a free key.
+fn awaits_keys(backlog: &Backlog, is_key_owned: impl Fn(&Envelope) -> bool) -> bool {
+    let mut next = backlog
+        .next_per_key
+        .iter()
+        .filter_map(|position| backlog.loaded.get(position));
+    backlog.cursor > backlog.last && next.all(|record| is_key_owned(&record.envelope))
 }

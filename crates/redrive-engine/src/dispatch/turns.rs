@@ -34,7 +34,7 @@ use crate::tasks::Tasks;
 /// The longest interval between the probes of a tenant, if the pipeline has no breaker.
 const PROBE_EVERY: Duration = Duration::from_secs(5);
 
-/// The records of a worker that wait for their tenants. Without tenants, no record waits.
+/// The records of a worker that wait for the turn of their tenant or their source topic.
 #[derive(Debug)]
 pub(crate) struct Turns {
     tenants: Option<Tenants>,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use redrive_core::config::policy::Policy;
 use redrive_core::config::tenant::Tenant;
+use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::input::Copied;
 use redrive_core::record::position::{Lane, Partition};
 use redrive_core::state::guard::KeyHash;
@@ -171,7 +172,15 @@ impl Engine {
                         .then_some(WaitReason::JobSlot))
                 }
             };
-            deferral::count_waiting(&task.deferral, tenant_stopped_by, now, &mut counts);
+            let is_key_owned =
+                |envelope: &Envelope| task.order.is_owned(envelope, &self.config.policy.order);
+            deferral::count_waiting(
+                &task.deferral,
+                tenant_stopped_by,
+                is_key_owned,
+                now,
+                &mut counts,
+            );
         }
         counts
     }

@@ -191,6 +191,14 @@ fn a_topic_whose_calls_hang_leaves_slots_to_another() {
 }
 
 #[test]
+fn a_backlog_with_free_keys_waits_for_capacity_although_each_key_has_several_records() {
+    let mut pipeline = Pipeline::start(2, "");
+    (0..900).for_each(|index| pipeline.write(BUSY, index % 300, HANGS));
+    pipeline.wait(10 * SECOND);
+    pipeline.assert_waiting(&[WaitPlace::Deferred], WaitReason::Capacity, 600);
+}
+
+#[test]
 fn other_keys_and_topics_pass_a_parked_key_beyond_its_limit() {
     for edition in [2, 1] {
         let order = "order = { while-retrying = 'park', held-per-key = 50 }";
