@@ -6,8 +6,8 @@ use serde_json::{Map, Value, json};
 
 use crate::cli::check::{handler, redact_query, unwrap};
 use redrive_core::config::limits::{ByShare, Fraction, Limits};
-use redrive_core::config::options::{BreakerCounts, BreakerRule};
-use redrive_core::config::policy::{Guard, Policy, UnknownOutcome};
+use redrive_core::config::options::{BreakerCounts, BreakerRule, CommitOrder};
+use redrive_core::config::policy::{Guard, OrderKey, Policy, UnknownOutcome};
 use redrive_core::config::tenant::TenantLimits;
 use redrive_core::failure::classify::classify;
 use redrive_core::failure::outcome::{Cause, Failure};
@@ -273,12 +273,29 @@ fn warnings(config: &PipelineConfig) -> Vec<String> {
              `version-gap`: keep `gap-timeout` longer than any such wait".to_owned(),
         );
     }
+    if policy.sources.is_some() && matches!(policy.order.guard, Guard::Contiguous(_)) {
+        warnings.push(
+            "a version that is not copied from its source topic yet does not hold a gap open, so later versions may become \
+             dead letters `version-gap`: keep `gap-timeout` longer than the copier can be behind"
+                .to_owned(),
+        );
+    }
     if policy.handler_timeout > policy.flow.drain {
         let [timeout, drain] = [policy.handler_timeout, policy.flow.drain].map(format_duration);
         warnings.push(format!(
             "`timeout` ({timeout}) is longer than `workers.drain` ({drain}): a shutdown or rebalance can abandon a running call, \
              and the next owner then calls for the same key while it still runs; raise `drain` above `timeout`"
         ));
+    }
+    if policy.topics_take_turns()
+        && policy.commit_order == CommitOrder::Partition
+        && policy.order.key != OrderKey::Partition
+    {
+        warnings.push(
+            "with `workers.commit-order = \"partition\"`, a slow call for one source topic delays the other topics: \
+             set it to `\"key\"`"
+                .to_owned(),
+        );
     }
     if matches!(&pipeline.handler, HandlerSpec::Http(http) if has_placeholder(&http.url)) {
         warnings.push(

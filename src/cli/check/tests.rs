@@ -361,6 +361,34 @@ fn the_failure_policy_is_printed_as_text_with_warnings() {
 }
 
 #[test]
+fn settings_that_suit_source_topics_badly_get_a_warning() {
+    macro_rules! topology {
+        ($setting:literal) => {
+            concat!(
+                "edition = 2\napp = 'shop'\nkafka.bootstrap = ['localhost:9092']\n",
+                "[pipeline.orders]\nsources = ['db.*']\nstart = 'earliest'\nretry.tiers = ['1m']\n",
+                "handler.http.url = 'http://localhost:8080'\n",
+                $setting
+            )
+        };
+    }
+    let contiguous =
+        topology!("order = { guard = 'contiguous', version.header = 'rev', gap-timeout = '1m' }");
+    let (_, usual, _) = checked(topology!(""), OutputFormat::Text);
+    for (text, warning) in [
+        (
+            topology!("workers.commit-order = 'partition'"),
+            "delays the other topics",
+        ),
+        (contiguous, "the copier can be behind"),
+    ] {
+        let (_, stdout, stderr) = checked(text, OutputFormat::Text);
+        assert!(stdout.contains(warning), "{stdout}{stderr}");
+        assert!(usual.contains("db.*") && !usual.contains(warning));
+    }
+}
+
+#[test]
 fn the_failure_policy_is_printed_as_json_without_secrets() {
     let (_, stdout, _) = checked(RULED, OutputFormat::Json);
     let printed: Value = serde_json::from_str(&stdout).unwrap();
