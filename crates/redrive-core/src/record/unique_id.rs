@@ -50,13 +50,20 @@ pub(crate) fn of(envelope: &Envelope, scope: &str) -> Bytes {
     // With the exact capacity this takes one allocation. `format!` grows its buffer several times.
     envelope.origin.with_text_parts(|parts| {
         let length: usize = parts.iter().map(|part| part.len()).sum();
-        let mut id = String::with_capacity(length + 17);
-        id.extend(parts);
-        id.push('-');
-        let digit =
-            |place: u32| char::from_digit(u32::try_from((hash >> (4 * place)) & 15).ok()?, 16);
-        id.extend((0..16).rev().filter_map(digit));
+        let mut id = Vec::with_capacity(length + 17);
+        for part in parts {
+            id.extend_from_slice(part.as_bytes());
+        }
+        id.push(b'-');
+        id.extend_from_slice(hash.to_be_bytes().map(hex_digits).as_flattened());
         id.into()
+    })
+}
+
+fn hex_digits(byte: u8) -> [u8; 2] {
+    [byte >> 4, byte & 15].map(|digit| match digit {
+        0..10 => b'0' + digit,
+        _ => b'a' + (digit - 10),
     })
 }
 
