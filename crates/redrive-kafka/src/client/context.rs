@@ -175,7 +175,7 @@ pub(crate) fn acknowledge_polled(consumer: &BaseConsumer<CallbackContext>) -> bo
 /// acknowledgement answers every event before it, and a second one can wait forever:
 ///
 /// 1. An assignment is queued. The consumer starts to close, which queues a revocation.
-/// 2. The assignment is acknowledged, and a librdkafka thread goes on to end the membership.
+/// 2. The assignment is acknowledged, and a librdkafka thread starts to end the membership.
 /// 3. The revocation is acknowledged. That thread has ended it by then, and never replies.
 fn acknowledge_on_close(consumer: &BaseConsumer<CallbackContext>, change: RDKafkaRespErr) {
     if consumer.closed() {
