@@ -145,8 +145,6 @@ exemptions! {
         "A key waits if one of its tenants is limited, paused or failing, and so does a poll in a burst.";
     FirstCallsHang: Intended,
         "Until a worker's first success, its adaptive concurrency limit rises by one call a second, also beside a topic that hangs.";
-    HeadOfLineBlocking: Intended,
-        "With `commit-order = \"partition\"`, a call that hangs delays its whole task, including its other source topics.";
     ManyNewHangs: Intended,
         "More than five tenants that start to hang at once can fill all slots until their first timeout.";
 

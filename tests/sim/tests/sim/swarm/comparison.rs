@@ -6,7 +6,7 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::config::options::{BreakerCounts, CommitOrder};
+use redrive_core::config::options::BreakerCounts;
 use redrive_core::config::policy::{OnExhausted, TombstoneVersion};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::failure::outcome::Cause;
@@ -166,7 +166,6 @@ pub(crate) fn check_first_calls(
         if let Some((at, usual)) = called(with).zip(called(without))
             && at > usual + MAX_DELAY
             && !Exemption::FirstCallsHang.covers(awaits_first_success(plan, with, usual..at))
-            && !Exemption::HeadOfLineBlocking.covers(follows_hang(plan, with, root, at))
         {
             return found(
                 "isolation",
@@ -175,19 +174,6 @@ pub(crate) fn check_first_calls(
         }
     }
     Ok(())
-}
-
-/// Whether a record is called at most shortly after a call that hangs has stopped the commits of its task.
-fn follows_hang(plan: &Plan, journal: &Journal, root: RecordOrigin, at: Duration) -> bool {
-    let policy = &plan.policy;
-    let blocks = |call: &Call| {
-        call.has_failed
-            && call.root.place == root.place
-            && (call.at..call.at + policy.handler_timeout + MAX_DELAY).contains(&at)
-    };
-    plan.burst() == Some(Burst::Hanging)
-        && policy.commit_order == CommitOrder::Partition
-        && journal.calls.iter().any(blocks)
 }
 
 /// Whether a delay beside hanging calls lasts no longer than the limit takes to rise without a success.
