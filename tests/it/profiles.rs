@@ -10,7 +10,8 @@ fn the_production_profile_optimises_every_crate_that_cargo_install_does_not() {
     assert_eq!(production["opt-level"], Value::Integer(3));
 
     for (name, inherited) in profiles["release"]["package"].as_table().unwrap() {
-        let settings = production["package"].get(name).unwrap_or(inherited);
+        let own = production.get("package").and_then(|all| all.get(name));
+        let settings = own.unwrap_or(inherited);
         assert_eq!(settings["opt-level"], Value::Integer(3), "{name}");
     }
 }
