@@ -5,6 +5,8 @@ use std::time::Duration;
 use crate::config::policy::{InPlace, Policy, RetrySchedule, UnknownOutcome};
 use crate::failure::classify::Classified;
 use crate::record::class::{Class, Reason, ReasonName};
+use crate::record::envelope::RetryState;
+use crate::record::history::History;
 use crate::record::position::TierIndex;
 use crate::time::Timestamp;
 
@@ -77,7 +79,46 @@ pub enum Step {
     DeadLetter(Reason),
 }
 
-/// Where a record goes after failed attempt number `attempt` (from 1).
+/// Where a record with this retry state goes after failed attempt number `attempt` (from 1).
+pub fn after_failure(
+    policy: &Policy,
+    failure: &Classified,
+    attempt: u32,
+    life: &RetryState,
+    now: Timestamp,
+) -> Step {
+    let in_schedule = attempt
+        .saturating_sub(attempts_outside_rule(policy, failure, &life.history))
+        .max(1);
+    after_attempt(policy, failure, in_schedule, now, life.deadline_at)
+}
+
+/// The earlier attempts that do not count against the tiers of the matching rule, because they
+/// failed in another way. There is at most one for each tier that the rule skips, so the record
+/// reaches the rule's last tier and stays within the attempts of the pipeline.
+fn attempts_outside_rule(policy: &Policy, failure: &Classified, history: &History) -> u32 {
+    let Some(rule) = failure.rule.and_then(|at| policy.failure.rules.get(at)) else {
+        return 0;
+    };
+    let own = rule.tiers.as_deref().unwrap_or_default();
+    let skipped = policy
+        .schedule
+        .tiers()
+        .filter(|(tier, _)| own.last().is_some_and(|last| tier < last) && !own.contains(tier))
+        .count();
+    // The history counts executions.
+    let per_attempt = u64::from(policy.in_place.executions.max(1));
+    let others = history
+        .entries()
+        .iter()
+        .filter(|entry| !rule.may_have_given(&entry.verdict))
+        .map(|entry| entry.count.div_ceil(per_attempt))
+        .fold(0, u64::saturating_add);
+    let skipped = u32::try_from(skipped).unwrap_or(u32::MAX);
+    u32::try_from(others).unwrap_or(u32::MAX).min(skipped)
+}
+
+/// Where a record that keeps failing this way goes after attempt number `attempt` (from 1).
 pub fn after_attempt(
     policy: &Policy,
     failure: &Classified,
@@ -151,13 +192,15 @@ fn next_tier(policy: &Policy, failure: &Classified, attempt: u32) -> Option<(Tie
         return None;
     }
     let tiers = || tiers_for(policy, failure);
-    if let Some(asked) = failure.retry_after {
-        let fitting = tiers().find(|(_, delay)| *delay >= asked);
-        return fitting.or_else(|| tiers().last().map(|(tier, _)| (tier, asked)));
-    }
-    tiers()
+    let scheduled = tiers()
         .take(usize::try_from(attempt.max(1)).unwrap_or(usize::MAX))
-        .last()
+        .last();
+    let (_, delay) = scheduled?;
+    let Some(asked) = failure.retry_after.filter(|asked| *asked > delay) else {
+        return scheduled;
+    };
+    let fitting = tiers().find(|(_, delay)| *delay >= asked);
+    fitting.or_else(|| tiers().last().map(|(tier, _)| (tier, asked)))
 }
 
 /// The reasons with which earlier versions sent a record to a tier without a call: for its route, or for its tenant.

@@ -132,8 +132,8 @@ pub struct Failure {
     /// [`crate::record::headers::LONGEST_DETAIL`] bytes when written.
     pub detail: String,
     /// The back-off that the downstream service asked for, as in HTTP's `Retry-After`. The record
-    /// goes to the first tier that waits at least this long. If no tier does, it passes through
-    /// several.
+    /// goes to its scheduled tier, or to the first later one that waits at least this long. If no
+    /// tier does, it passes through several.
     pub retry_after: Option<Duration>,
 }
 

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use crate::failure::outcome::Cause;
-use crate::record::class::{Class, ReasonName};
+use crate::record::class::{Class, Reason, ReasonName, Verdict};
 use crate::record::position::TierIndex;
 
 /// One `[[pipeline.X.failure]]`.
@@ -48,6 +48,22 @@ pub enum Stage {
     Response,
     /// A verify call was inconclusive.
     Verify,
+}
+
+impl Rule {
+    /// Whether an earlier failure with this verdict may have matched. A verdict keeps neither the
+    /// code nor the headers.
+    pub(crate) fn may_have_given(&self, verdict: &Verdict) -> bool {
+        let has_reason = match (&self.reason, &verdict.reason) {
+            (Some(name), reason) => reason.to_string() == name.as_str(),
+            (None, Reason::Http(status)) => self.when.allows_status(Some(status)),
+            (None, Reason::Connect | Reason::Timeout | Reason::Cut) => {
+                self.when.allows_status(None)
+            }
+            (None, _) => true,
+        };
+        verdict.class == self.class && has_reason
+    }
 }
 
 impl Stage {
@@ -131,6 +147,9 @@ impl Condition {
                 .iter()
                 .any(|(found, with)| found.eq_ignore_ascii_case(name) && with == value)
         };
+        // Some JSON writers give every number a fraction.
+        let whole = code.and_then(|code| code.strip_suffix(".0"));
+        let is_code = |wanted: &String| [code, whole].contains(&Some(wanted.as_str()));
         // A rule without a stage applies only to handler calls. A 500 means something else for a
         // verify call.
         self.stage
@@ -138,11 +157,13 @@ impl Condition {
                 wanted == stage
             })
             && self.sent.is_none_or(|sent| sent == stage.is_sent())
-            && (self.status.is_empty()
-                || status
-                    .is_some_and(|status| self.status.iter().any(|range| range.contains(status))))
-            && (self.code.is_empty()
-                || self.code.iter().any(|wanted| Some(wanted.as_str()) == code))
+            && self.allows_status(status)
+            && (self.code.is_empty() || self.code.iter().any(is_code))
             && self.headers.iter().all(has)
+    }
+
+    fn allows_status(&self, status: Option<&u16>) -> bool {
+        self.status.is_empty()
+            || status.is_some_and(|status| self.status.iter().any(|range| range.contains(status)))
     }
 }

@@ -108,6 +108,22 @@ fn retry_after_takes_the_first_tier_that_waits_long_enough() {
 }
 
 #[test]
+fn retry_after_never_shortens_the_scheduled_wait() {
+    let policy = policy(&[1, 5, 15]);
+    for (attempt, asked, expected) in [
+        (2, 0, tier(1, secs(5))),
+        (2, 1, tier(1, secs(5))),
+        (2, 6, tier(2, secs(15))),
+        (3, 1, tier(2, secs(15))),
+        (3, 16, tier(2, secs(16))),
+    ] {
+        let failure = failure(Class::Throttled, Some(secs(asked)));
+        let step = after_attempt(&policy, &failure, attempt, NOW, None);
+        assert_eq!(step, expected, "attempt {attempt}, {asked} s");
+    }
+}
+
+#[test]
 fn nothing_is_scheduled_that_could_end_after_the_deadline() {
     let mut policy = policy(&[5]);
     policy.handler_timeout = secs(2);

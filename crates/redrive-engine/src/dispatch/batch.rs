@@ -335,13 +335,8 @@ pub(super) fn is_split(
             || life
                 .deadline_at
                 .is_none_or(|deadline| now.plus(wait) <= deadline));
-    let next = retry::after_attempt(
-        policy,
-        &classified,
-        life.attempt.saturating_add(1),
-        now,
-        life.deadline_at,
-    );
+    let attempt = life.attempt.saturating_add(1);
+    let next = retry::after_failure(policy, &classified, attempt, life, now);
     if classified.verdict.class == Class::Unknown {
         // Its next attempt would be alone, if it had one.
         return wait <= MAX_SPLIT_WAIT && next == Step::DeadLetter(Reason::Exhausted);

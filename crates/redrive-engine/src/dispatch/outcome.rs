@@ -473,9 +473,7 @@ impl<'a> OutcomeHandler<'a> {
         cx: &Context<'_>,
     ) -> AttemptEnd {
         let life = &pending.envelope.life;
-        let after = |attempt| {
-            retry::after_attempt(cx.policy, failure, attempt, cx.now.wall, life.deadline_at)
-        };
+        let after = |attempt| retry::after_failure(cx.policy, failure, attempt, life, cx.now.wall);
         // It stays in its tier, or the probes of an outage would use up its attempts.
         let uses_no_attempt = pending.awaits_connection
             || self.preserves_attempts(pending, cx.now.mono) && life.attempt > 0;

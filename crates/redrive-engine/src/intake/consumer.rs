@@ -136,7 +136,7 @@ fn end_attempt(
     life.attempt = attempt;
     life.executions = attempt;
     life.first_attempt_at.get_or_insert(now);
-    let deadline_at = *life.deadline_at.get_or_insert(now.plus(policy.deadline));
+    life.deadline_at.get_or_insert(now.plus(policy.deadline));
     let reported = Failure {
         cause: Cause::Named {
             class: report.class,
@@ -153,7 +153,7 @@ fn end_attempt(
         reported.detail,
         cx,
     );
-    let step = retry::after_attempt(policy, &classified, attempt, now, Some(deadline_at));
+    let step = retry::after_failure(policy, &classified, attempt, &envelope.life, now);
     let verdict = classified.verdict;
     match step {
         Step::Tier { tier, wait } => Disposition::Retry {

@@ -223,6 +223,33 @@ fn the_retry_schedule_is_that_of_the_rule_that_matched_last() {
 }
 
 #[test]
+fn other_failures_do_not_use_up_the_later_tiers_of_a_rule() {
+    for (tiers, statuses_seen, seconds) in [
+        (vec![2], [500, 429, 429, 429], vec![0, 5, 605]),
+        (vec![2], [500, 500, 429, 429], vec![0, 5, 65, 665]),
+        (vec![2], [429, 429, 429, 429], vec![0, 600]),
+        (vec![2], [428, 429, 429, 429], vec![0, 600]),
+        (vec![1], [500, 429, 429, 429], vec![0, 5, 65]),
+        (vec![1, 2], [500, 500, 429, 429], vec![0, 5, 65, 665]),
+    ] {
+        let mut policy = once(policy(&[5, 60, 600]));
+        policy.failure.rules = vec![Rule {
+            tiers: Some(tiers.into_iter().map(TierIndex).collect()),
+            ..rule(statuses(428, 429))
+        }];
+        let mut deployment = Deployment::new(policy, 1);
+        deployment.handler = Box::new(move |delivery| {
+            let attempt = usize::try_from(delivery.attempt).unwrap();
+            Some(status(statuses_seen[attempt - 1]))
+        });
+        deployment.send(1);
+        let calls = deployment.run(3_000_000);
+        let times: Vec<_> = calls.iter().map(|call| call.at / 1_000).collect();
+        assert_eq!(times, seconds, "{statuses_seen:?}");
+    }
+}
+
+#[test]
 fn a_tier_is_used_only_if_wait_and_timeout_end_by_the_deadline() {
     for (deadline, takes, outcome, times, reason) in [
         (7_000, 0, status(500), vec![0, 5_000], "exhausted"),
