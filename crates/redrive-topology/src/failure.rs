@@ -101,7 +101,10 @@ pub(crate) fn condition(parser: &Parser<'_>, section: &Section<'_>) -> ParseResu
             Some(number) => i64::from_str_radix(number.as_str(), number.radix())
                 .map(|number| number.to_string())
                 .map_err(|_| item.wrong_type(parser, "a string or a 64-bit integer")),
-            None => item.operand(parser),
+            None => match item.value.as_bool() {
+                Some(flag) => Ok(flag.to_string()),
+                None => item.operand(parser),
+            },
         }
     });
     let named = section.open_section(parser, "header");
@@ -220,14 +223,21 @@ pub(crate) const STATUS: Setting<Numbers> = number(
     Shape::Words(&["2xx", "3xx", "4xx", "5xx"]),
 ])));
 
+/// The values that a condition's `code` takes.
+pub(crate) const CODES: Shape = Shape::OneOrMore(&Shape::AnyOf(&[
+    Shape::Text,
+    Shape::Literal("integer"),
+    Shape::Literal("boolean"),
+]));
+
 pub(crate) const FAILURE: TableKeys = TableKeys {
     id: "failure",
     keys: &[
         STATUS.key(),
         key(
             "code",
-            Shape::OneOrMore(&Shape::AnyOf(&[Shape::Text, Shape::Literal("integer")])),
-            r#"Matches a response with one of these values at `handler.http.code`; `51` equals `"51"`. For a Rust or passthrough handler, the reason that it returns."#,
+            CODES,
+            r#"Matches a response with one of these values at `handler.http.code`; `51` equals `"51"` and `51.0`, and `false` equals `"false"`. For a Rust or passthrough handler, the reason that it returns."#,
         ),
         key(
             "stage",

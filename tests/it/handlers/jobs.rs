@@ -173,3 +173,17 @@ async fn a_state_that_cannot_be_read_is_no_success() {
     let handler = declared(&server.url, keys);
     assert_eq!(open_and_poll(&handler, &handler).await, "no answer");
 }
+
+#[tokio::test]
+async fn a_state_can_be_a_boolean_and_is_not_guessed_from_broken_json() {
+    for (body, expected) in [
+        (r#"{"done":false}"#, "running"),
+        (r#"{"done":true}"#, "done"),
+        (r#"{"done":false,"progress":NaN}"#, "no answer"),
+    ] {
+        let server = Server::with_response(bytes(200, &[], body.as_bytes())).await;
+        let handler = accepting(&server, "code = '/done', running.code = 'false'");
+        let found = summary(call(&handler, Some(&server.url)).await);
+        assert!(found.starts_with(expected), "{body}: {found}");
+    }
+}

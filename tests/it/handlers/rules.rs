@@ -110,3 +110,75 @@ async fn retry_after_may_be_a_date() {
         Some(Duration::from_secs(90))
     );
 }
+
+/// Whether a 200 with this body is a success. Otherwise, the detail of the failure.
+async fn judged(rule: &str, body: &[u8]) -> Result<(), String> {
+    let server = echoing(200).await;
+    let handler = ruled(&server, &format!("{{ {rule}, class = 'permanent' }}"));
+    match deliver(&handler, body).await {
+        Outcome::Done(_) => Ok(()),
+        Outcome::Failed(failure) => Err(failure.detail),
+    }
+}
+
+#[tokio::test]
+async fn a_boolean_code_matches_a_boolean_and_its_text() {
+    for rule in ["code = 'false'", "code = false", "code = [false, 51]"] {
+        let refused = judged(rule, br#"{"error":{"code":false}}"#).await;
+        assert_eq!(refused, Err("200 OK, code `false`".to_owned()), "{rule}");
+        assert_eq!(judged(rule, br#"{"error":{"code":true}}"#).await, Ok(()));
+    }
+}
+
+#[tokio::test]
+async fn an_integer_code_matches_in_floating_point_notation() {
+    for (code, is_success) in [("51.0", false), ("5.1e1", false), ("51.5", true)] {
+        let body = format!(r#"{{"error":{{"code":{code}}}}}"#);
+        let result = judged("code = 51", body.as_bytes()).await;
+        assert_eq!(result.is_ok(), is_success, "{code}");
+    }
+}
+
+#[tokio::test]
+async fn a_code_is_found_beside_text_that_is_not_unicode() {
+    for body in [
+        br#"{"error":{"code":51,"text":"\ud83d"}}"#.as_slice(),
+        b"{\"error\":{\"code\":51,\"text\":\"refus\xe9\"}}",
+    ] {
+        let expected = Err("200 OK, code `51`".to_owned());
+        assert_eq!(judged("code = 51", body).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_2xx_response_whose_code_is_in_broken_json_is_not_a_success() {
+    for body in [r#"{"error":{"code":51},"n":NaN}"#, r#"{"error":{"co"#] {
+        let detail = judged("code = 51", body.as_bytes()).await.unwrap_err();
+        assert!(detail.contains("not valid JSON"), "{detail}");
+        let other_status = judged("status = 409, code = 51", body.as_bytes()).await;
+        assert_eq!(other_status, Ok(()));
+    }
+    for text in ["", "OK", "[accepted]"] {
+        assert_eq!(judged("code = 51", text.as_bytes()).await, Ok(()), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn a_code_is_read_from_a_response_that_stays_compressed() {
+    let body = super::messages::gzip(br#"{"code":51}"#);
+    let server = Server::with_response(bytes(200, &["content-encoding: gzip"], &body)).await;
+    let keys = "handler.http.code = '/code'\nhandler.http.headers.accept-encoding = 'gzip'\n\
+                failure = [{ code = 51, class = 'permanent' }]";
+    let told = failure(&declared(&server.url, keys)).await;
+    assert_eq!(told.detail, "200 OK, code `51`");
+}
+
+#[tokio::test]
+async fn a_header_in_an_obsolete_form_is_read() {
+    for header in ["x-state: very\r\n busy", "x-state : very busy"] {
+        let server = Server::with_response(bytes(200, &[header], b"")).await;
+        assert_eq!(deliver(&ruled(&server, ""), b"").await, Outcome::done());
+        let rule = "{ header.x-state = 'very busy', class = 'throttled' }";
+        assert_eq!(failure(&ruled(&server, rule)).await.detail, "200 OK");
+    }
+}

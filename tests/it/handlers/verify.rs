@@ -224,3 +224,12 @@ async fn a_rejected_token_is_reloaded_for_verification_too() {
     std::fs::write(&path, "new").unwrap();
     assert_eq!(ask(&handler, "a").await, VerifyResult::NotApplied);
 }
+
+#[tokio::test]
+async fn a_response_whose_code_cannot_be_read_does_not_show_that_a_call_was_applied() {
+    let keys = "handler.http.code = '/state'\n\
+                failure = [{ stage = 'verify', code = 'busy', class = 'unknown' }]";
+    let server = by_id(r#"{"state":"busy","progress":NaN}"#).await;
+    let cause = unanswered(&asking(&server, PATH, keys), "200").await;
+    assert_eq!(cause, status(200));
+}

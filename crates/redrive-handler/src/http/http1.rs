@@ -265,7 +265,12 @@ impl Http1 {
         });
         let stream = self.connector.clone().oneshot(uri.clone()).await?;
         let evidence = stream.evidence.clone();
-        let (sender, connection) = http1::handshake(stream).await?;
+        let (sender, connection) = http1::Builder::new()
+            // A response that cannot be parsed has an unknown outcome (RFC 9112, sections 5.1 and 5.2).
+            .allow_obsolete_multiline_headers_in_responses(true)
+            .allow_spaces_after_header_name_in_responses(true)
+            .handshake(stream)
+            .await?;
         let task = tokio::spawn(connection).abort_handle();
         Ok(Http1Connection {
             sender,

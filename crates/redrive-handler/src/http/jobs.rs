@@ -11,10 +11,10 @@ use hyper::{StatusCode, Uri};
 use url::{Position, Url};
 
 use crate::http::client::EndpointClient;
-use crate::http::response_body::{FullResponse, ResponseBody};
+use crate::http::response_body::FullResponse;
 use crate::http::signature::Nonce;
 use crate::http::url_template::OperationUrl;
-use crate::http::{EndpointHandler, error_message, outcome};
+use crate::http::{EndpointHandler, code, error_message};
 use crate::{AnyHandler, BuildHandlerError, Delivery};
 use redrive_auth::retry_after;
 use redrive_core::failure::outcome::{Failure, Outcome, UNROUTABLE};
@@ -132,21 +132,25 @@ impl Jobs {
             let status = response.status.as_u16();
             let (meaning, state) = if redirects == 0 {
                 let state = self.state_in(&mut response, http.max_response_size);
-                (self.spec.meaning(status, state.clone()), state)
+                let code = state.clone().unwrap_or_default();
+                (self.spec.meaning(status, code), state)
             } else {
-                (PollMeaning::of_status(status), None)
+                (PollMeaning::of_status(status), Ok(None))
             };
             return match meaning {
                 PollMeaning::Running => running(job, &response),
-                PollMeaning::Succeeded => {
-                    // The part that was not read may say that the job is running or has failed.
-                    let has_state = redirects == 0 && self.spec.reads_code();
-                    match unread_body(http, &response).filter(|_| has_state) {
-                        Some(failure) => JobStatus::NoAnswer(failure),
-                        None => http.result(response, &delivery.envelope).into(),
+                PollMeaning::Succeeded => match state {
+                    Ok(_) => http.result(response, &delivery.envelope).into(),
+                    // The state may say that the job is running or has failed.
+                    Err(why) => {
+                        let mut failure = http.reader.failure(&response);
+                        failure.detail = format!("{} with a body {why}", failure.detail);
+                        JobStatus::NoAnswer(failure)
                     }
+                },
+                PollMeaning::Failed => {
+                    Outcome::Failed(job_failure(http, &response, state.unwrap_or_default())).into()
                 }
-                PollMeaning::Failed => Outcome::Failed(job_failure(http, &response, state)).into(),
                 PollMeaning::Vanished => {
                     let detail = http.reader.failure(&response).detail;
                     lost(JOB_VANISHED, format!("poll: {detail}"))
@@ -171,11 +175,17 @@ impl Jobs {
     }
 
     /// The job's state, if a rule needs it.
-    fn state_in(&self, response: &mut FullResponse, max_size: usize) -> Option<String> {
-        let place = self.spec.code.as_ref().filter(|_| self.spec.reads_code())?;
+    fn state_in(
+        &self,
+        response: &mut FullResponse,
+        max_size: usize,
+    ) -> Result<Option<String>, String> {
+        let Some(place) = self.spec.code.as_ref().filter(|_| self.spec.reads_code()) else {
+            return Ok(None);
+        };
         // The state is read, whatever `Accept-Encoding` the topology sets.
         response.decode(max_size);
-        outcome::code(response.bytes(), place)
+        code::read(response, place, max_size)
     }
 }
 
@@ -210,19 +220,6 @@ fn running(location: JobLocation, response: &FullResponse) -> JobStatus {
         location,
         retry_after,
     }
-}
-
-fn unread_body(http: &EndpointHandler, response: &FullResponse) -> Option<Failure> {
-    let why = match &response.body {
-        ResponseBody::Whole(_) => return None,
-        ResponseBody::Longer(limit) => {
-            format!("of more than {limit} bytes: raise `max-response-size`")
-        }
-        ResponseBody::Undecodable(why) => format!("that cannot be decoded: {why}"),
-    };
-    let mut failure = http.reader.failure(response);
-    failure.detail = format!("{} with a body {why}", failure.detail);
-    Some(failure)
 }
 
 fn job_failure(http: &EndpointHandler, response: &FullResponse, state: Option<String>) -> Failure {

@@ -43,6 +43,7 @@ use redrive_topology::model::{HttpHandler, HttpOptions};
 mod batch_response;
 mod body_part;
 pub mod client;
+mod code;
 mod connection;
 mod delete_check;
 mod error_message;
@@ -111,6 +112,9 @@ impl EndpointHandler {
         let template = RequestTemplate::new(&config.app, pipeline, spec, options.cloudevents)?;
         let connect = |url: &_| client::new(spec, options, url, spec.timeout);
         let client = Arc::new(connect(template.url())?);
+        let max_response_size = options
+            .max_response_size
+            .unwrap_or(HttpOptions::MAX_RESPONSE_SIZE);
         Ok(Self {
             routes: Routes::new(&options.routes, (template.url(), &client), connect)?,
             delete_check: DeleteCheck::new(config),
@@ -122,14 +126,13 @@ impl EndpointHandler {
             token: BearerToken::new(spec, &options.login)?,
             signer: Signer::new(&options.signing_secrets)?,
             timeout: spec.timeout,
-            max_response_size: options
-                .max_response_size
-                .unwrap_or(HttpOptions::MAX_RESPONSE_SIZE),
+            max_response_size,
             reader: ResponseReader::new(
                 pipeline,
                 spec.code.clone(),
                 output_mode,
                 options.output_headers,
+                max_response_size,
             ),
             verifier: spec
                 .verify

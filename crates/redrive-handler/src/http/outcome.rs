@@ -4,12 +4,11 @@ use std::collections::BTreeSet;
 
 use hyper::StatusCode;
 use hyper::header::HeaderName;
-use serde_json::Value;
 
-use crate::http::error_message;
 use crate::http::outputs::{self, OutputFormat};
 use crate::http::request::TOMBSTONE;
 use crate::http::response_body::{FullResponse, ResponseBody};
+use crate::http::{code, error_message};
 use crate::passthrough::OutputMode;
 use redrive_auth::retry_after;
 use redrive_core::failure::classify::classify;
@@ -17,19 +16,22 @@ use redrive_core::failure::outcome::{
     Cause, ENCODE_FAILED, Failure, Outcome, OutputName, RESPONSE_TOO_LARGE,
 };
 use redrive_core::failure::rule::{Rule, Stage};
-use redrive_core::record::class::Class;
+use redrive_core::record::class::{Class, ReasonName};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::pointer::Pointer;
-use redrive_core::text::invisible::without_bom;
 use redrive_topology::model::{OutputHeaders, Pipeline};
 
 pub(super) const REDRIVE_REASON: HeaderName = HeaderName::from_static("redrive-reason");
+
+/// A rule could match the code of a 2xx response, but the code cannot be read.
+const UNREADABLE_CODE: ReasonName = ReasonName::from_static("unreadable-code");
 
 /// Interprets responses according to a pipeline's rules and output settings.
 #[derive(Debug)]
 pub(super) struct ResponseReader {
     pub(super) rules: Vec<Rule>,
     code: Option<Pointer>,
+    max_response_size: usize,
     /// The headers that rules name.
     named: BTreeSet<String>,
     success: InspectionDepth,
@@ -51,6 +53,7 @@ impl ResponseReader {
         code: Option<Pointer>,
         output_mode: OutputMode,
         output_headers: OutputHeaders,
+        max_response_size: usize,
     ) -> Self {
         let rules = &pipeline.policy.failure.rules;
         let encodes = pipeline.payload.encode.is_some();
@@ -72,6 +75,7 @@ impl ResponseReader {
         Self {
             rules: rules.clone(),
             code,
+            max_response_size,
             named,
             success,
             output_mode,
@@ -87,6 +91,14 @@ impl ResponseReader {
         let status = response.status;
         if let Some(failure) = self.failure_by_rule(&response) {
             return Outcome::Failed(failure);
+        }
+        // Any other body has its own failure below.
+        if self.success == InspectionDepth::Body
+            && matches!(response.body, ResponseBody::Whole(_))
+            && let Err(why) = self.code_of(&response)
+        {
+            let detail = format!("{status} with a body {why}");
+            return Outcome::failed(Class::Unknown, UNREADABLE_CODE, detail);
         }
         let has_outputs = response.has_outputs();
         let is_tombstone = response
@@ -143,16 +155,21 @@ impl ResponseReader {
         failure.filter(|failure| classify(&self.rules, failure).rule.is_some())
     }
 
+    /// See [`code::read`].
+    pub(super) fn code_of(&self, response: &FullResponse) -> Result<Option<String>, String> {
+        let read = |place| code::read(response, place, self.max_response_size);
+        self.code.as_ref().map_or(Ok(None), read)
+    }
+
     /// Extracts the parts of a response that rules match on.
     pub(super) fn failure(&self, response: &FullResponse) -> Failure {
         let FullResponse {
             status, headers, ..
         } = response;
-        let body = response.bytes();
         let reason = headers
             .get(REDRIVE_REASON)
             .and_then(|reason| reason.to_str().ok()?.parse().ok());
-        let code = self.code.as_ref().and_then(|place| code(body, place));
+        let code = self.code_of(response).unwrap_or_default();
         let named = self.named.iter().flat_map(|name| {
             let values = headers.get_all(name).into_iter();
             values.map(|value| {
@@ -183,15 +200,5 @@ impl ResponseReader {
             detail,
             retry_after: retry_after::read(headers),
         }
-    }
-}
-
-/// The string or number at a pointer into a JSON body.
-pub(super) fn code(body: &[u8], place: &Pointer) -> Option<String> {
-    let document: Value = serde_json::from_slice(without_bom(body)).ok()?;
-    match document.pointer(place.as_str())? {
-        Value::String(text) => Some(text.clone()),
-        Value::Number(number) => Some(number.to_string()),
-        Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_) => None,
     }
 }

@@ -16,12 +16,14 @@ use crate::http::{CallLimits, outputs, transport_failure};
 use redrive_core::failure::outcome::{Cause, Failure};
 
 /// A complete response.
+#[derive(Clone)]
 pub(super) struct FullResponse {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     pub(super) body: ResponseBody,
 }
 
+#[derive(Clone)]
 pub(super) enum ResponseBody {
     Whole(Bytes),
     /// The body exceeds this limit. The rest was not read, so the connection is closed.

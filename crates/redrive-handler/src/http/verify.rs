@@ -9,6 +9,7 @@ use crate::http::url_template::OperationUrl;
 use crate::http::{EndpointHandler, client};
 use crate::{BuildHandlerError, Delivery};
 use redrive_core::failure::outcome::{Cause, Failure, VerifyResult};
+use redrive_core::failure::rule::{Rule, Stage};
 use redrive_core::record::class::{Class, ReasonName};
 use redrive_topology::model::{HttpHandler, HttpOptions, Verify, VerifyStatus};
 
@@ -61,7 +62,13 @@ impl Verifier {
         let response = http
             .send(&self.client, self.spec.timeout, subject, request)
             .await?;
-        let failure = http.reader.failure(&response);
+        let mut failure = http.reader.failure(&response);
+        if needs_code(&http.reader.rules, response.status.as_u16())
+            && let Err(why) = http.reader.code_of(&response)
+        {
+            failure.detail = format!("{} with a body {why}", response.status);
+            return Err(failure);
+        }
         match self
             .spec
             .said(&http.reader.rules, &failure.cause)
@@ -74,4 +81,13 @@ impl Verifier {
             VerifyStatus::Pending => Ok(VerifyResult::Pending),
         }
     }
+}
+
+/// Whether the code can overrule what this status means for a verification.
+fn needs_code(rules: &[Rule], status: u16) -> bool {
+    rules.iter().any(|Rule { when, .. }| {
+        when.stage == Some(Stage::Verify)
+            && !when.code.is_empty()
+            && (when.status.is_empty() || when.status.iter().any(|range| range.contains(&status)))
+    })
 }

@@ -2,7 +2,7 @@
 
 use crate::address;
 use crate::code::Code;
-use crate::failure::{STATUS, condition};
+use crate::failure::{CODES, STATUS, condition};
 use crate::field_source::any_pointer;
 use crate::handler::routes::origin;
 use crate::handler::verify::placeholder_problem;
@@ -174,7 +174,7 @@ const POLL_RULE: TableKeys = TableKeys {
         STATUS.key(),
         key(
             "code",
-            Shape::OneOrMore(&Shape::AnyOf(&[Shape::Text, Shape::Literal("integer")])),
+            CODES,
             "Matches a response with one of these values at `accepted.code`. Without `status`, it must be a 2xx response.",
         ),
     ],

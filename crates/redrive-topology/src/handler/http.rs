@@ -412,7 +412,7 @@ pub(crate) const HANDLER_HTTP: TableKeys = TableKeys {
         key(
             "code",
             Shape::Text,
-            "A JSON pointer to a business code (a string or a number) in the response body. [Failure rules](#pipelinenamefailure) match it, and `redrive-detail` shows it. A body that is not JSON or exceeds `max-response-size` has no code.",
+            "A JSON pointer to a business code (a string, a number or a boolean) in the response body. [Failure rules](#pipelinenamefailure) match it, and `redrive-detail` shows it. See [bodies without a readable code](http-handler.md#business-codes).",
         ),
         key(
             "verify",

@@ -1,0 +1,58 @@
+//! Reads a business code, or the state of a job, from the body of a response.
+
+use hyper::header::CONTENT_ENCODING;
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use crate::http::response_body::{FullResponse, ResponseBody};
+use redrive_core::record::filter::json_at;
+use redrive_core::record::pointer::Pointer;
+use redrive_core::text::invisible::without_bom;
+
+/// The string, number or boolean at a pointer into the body. `None` if the body has none there.
+///
+/// Fails if the body may have a code that cannot be read. The error continues "a body", and does not
+/// quote it.
+pub(super) fn read(
+    response: &FullResponse,
+    place: &Pointer,
+    max_size: usize,
+) -> Result<Option<String>, String> {
+    // A successful response stays compressed if the topology sets `Accept-Encoding`.
+    let decoded = response.headers.contains_key(CONTENT_ENCODING).then(|| {
+        let mut copy = response.clone();
+        copy.decode(max_size);
+        copy
+    });
+    match &decoded.as_ref().unwrap_or(response).body {
+        ResponseBody::Whole(body) => in_body(body, place),
+        ResponseBody::Longer(limit) => Err(format!(
+            "of more than {limit} bytes: raise `max-response-size`"
+        )),
+        ResponseBody::Undecodable(why) => Err(format!("that cannot be decoded: {why}")),
+    }
+}
+
+fn in_body(body: &[u8], place: &Pointer) -> Result<Option<String>, String> {
+    // A message in another character set must not hide the code beside it.
+    let text = String::from_utf8_lossy(without_bom(body));
+    if let Err(error) = serde_json::from_str::<&RawValue>(&text) {
+        let is_in_list = place.steps().first().is_some_and(|it| it.item.is_some());
+        let opening = if is_in_list { '[' } else { '{' };
+        // Plain text, such as `OK`, has no code.
+        if !text.trim_start().starts_with(opening) {
+            return Ok(None);
+        }
+        return Err(format!(
+            "that is not valid JSON at line {}, column {}, so `{place}` cannot be read",
+            error.line(),
+            error.column()
+        ));
+    }
+    let found = json_at(text.as_bytes(), place).and_then(|json| serde_json::from_str(json).ok());
+    Ok(found.and_then(|value| match value {
+        Value::String(text) => Some(text),
+        Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
+        Value::Null | Value::Array(_) | Value::Object(_) => None,
+    }))
+}
