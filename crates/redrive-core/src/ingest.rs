@@ -18,6 +18,10 @@ pub use replay::{ReplayRecord, read_replay_record};
 
 mod replay;
 
+/// What a JSON serializer writes into a header for a null and for an empty string. As an id, it
+/// would make a handler that deduplicates skip every such record but the first.
+const NO_ID: [&str; 2] = ["null", "\"\""];
+
 /// Builds the envelope of a source record. Drops its control headers and reads the ids from their
 /// configured locations.
 ///
@@ -194,7 +198,7 @@ fn id(headers: &[Header], in_value: Option<&Found>, source: &Source) -> Option<B
                 .value
                 .as_ref()
                 .filter(fits)
-                .filter(|id| std::str::from_utf8(id).is_ok())
+                .filter(|id| std::str::from_utf8(id).is_ok_and(|id| !NO_ID.contains(&id)))
                 .cloned()
         }
         Source::Value(_) => in_value.and_then(Found::name).filter(fits).cloned(),

@@ -215,7 +215,7 @@ const LIMITS_KEY: Key = key(
 const DUE_KEY: Key = key(
     "due",
     AnyOf(&[Table(&DUE), OFF]),
-    r#"Delayed delivery: the record waits in the tiers until the time in this header, in epoch milliseconds or RFC 3339. A missing or past time means no delay. An invalid time, or one more than 366 days ahead, makes a dead letter `bad-control-header`. Default: `"off"`."#,
+    r#"Delayed delivery: the record waits in the tiers until the time in this header, as text: epoch milliseconds, epoch seconds of ten digits, or RFC 3339. A missing or past time means no delay. Any other number below 13 digits, except 0, gives a [warning](lag.md#data-warnings). An invalid time, or one more than 366 days ahead, makes a dead letter `bad-control-header`. Default: `"off"`."#,
 );
 const DEAD_LETTER_KEY: Key = key(
     "dead-letter",

@@ -559,7 +559,7 @@ pub(crate) const DUE: TableKeys = TableKeys {
     keys: &[required(
         "header",
         Shape::Text,
-        "The header with the due time, in epoch milliseconds or RFC 3339.",
+        "The header with the due time, in epoch seconds, epoch milliseconds or RFC 3339.",
     )],
 };
 

@@ -365,7 +365,7 @@ fn apply_due_header(lane: Lane, admission: Admission, cx: &Context<'_>) -> Admis
         }
         Err(bad) => {
             let detail = format!(
-                "{bad}: it takes milliseconds since 1970 or RFC 3339, at most 366 days ahead"
+                "{bad}: it takes seconds or milliseconds since 1970 as text, or RFC 3339, at most 366 days ahead"
             );
             dead_letter(
                 lane,

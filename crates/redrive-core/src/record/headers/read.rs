@@ -1,5 +1,6 @@
 //! Parses and validates the control headers on redrive's own topics.
 
+use std::ops::Range;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -25,6 +26,9 @@ const DUE_SLACK: Duration = Duration::from_secs(24 * 60 * 60);
 /// The maximum delay of a record that was never attempted, from the later of its origin timestamp
 /// and its timestamp in the tier.
 pub(crate) const LONGEST_WAIT: Duration = Duration::from_secs(366 * 24 * 60 * 60);
+/// The due times of ten digits. In seconds they span the years 2001 to 2286, and in milliseconds
+/// only early 1970.
+const DUE_IN_SECONDS: Range<i64> = 1_000_000_000..10_000_000_000;
 
 /// A record read from a tier.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,7 +118,7 @@ pub fn read_tier_record(
 }
 
 /// Returns when a source record is first due, from the last header called `name`. The value is Unix
-/// milliseconds or RFC 3339.
+/// milliseconds, Unix seconds of ten digits, or RFC 3339.
 ///
 /// # Errors
 ///
@@ -132,7 +136,15 @@ pub fn read_source_due_time(
     let Some(value) = header.and_then(|header| header.value.as_ref()) else {
         return Ok(None);
     };
-    let due = time(value)
+    let due = decimal(value)
+        .map(|number: i64| {
+            let unit = if DUE_IN_SECONDS.contains(&number) {
+                1_000
+            } else {
+                1
+            };
+            Timestamp::from_millis(number * unit)
+        })
         .or_else(|| Timestamp::from_rfc3339(value))
         .ok_or_else(|| bad(HeaderProblem::Malformed))?;
     if due.since(now) > LONGEST_WAIT {

@@ -345,3 +345,18 @@ fn a_detail_is_truncated_at_a_character_boundary() {
     let cut = cut_detail("é".repeat(1_000));
     assert_eq!(cut, "é".repeat(512));
 }
+
+#[test]
+fn a_due_time_of_ten_digits_is_in_seconds() {
+    let name = crate::record::HeaderName::from_static("at");
+    let now = Timestamp::from_millis(1_700_000_000_000);
+    for (text, millis) in [
+        ("1700000060", 1_700_000_060_000),
+        ("1000000000", 1_000_000_000_000),
+        ("1700000060000", 1_700_000_060_000),
+        ("999999999", 999_999_999),
+    ] {
+        let due = read_source_due_time(&[header("at", Some(text.as_bytes()))], &name, now);
+        assert_eq!(due, Ok(Some(Timestamp::from_millis(millis))), "{text}");
+    }
+}
