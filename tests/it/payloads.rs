@@ -1,6 +1,8 @@
 //! Payloads with schemas, tested through the codec against a mock schema registry.
 
 mod avro;
+mod avro_forms;
+mod avro_unions;
 mod byte_order_mark;
 mod filter;
 mod formats;
@@ -24,6 +26,7 @@ use redrive_core::record::Record;
 use redrive_core::record::decoded::{Decoded, Found, Undecodable};
 use redrive_core::record::position::{Lane, Offset};
 use redrive_core::time::Timestamp;
+use redrive_core::worker::data_warning::DataWarnings;
 use redrive_testkit::registry;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::environment::Process;
@@ -34,6 +37,8 @@ struct Lab {
     codec: Codec,
     records: Vec<Record>,
     awaited: Awaited,
+    /// Only [`Self::of_worker`] connects them to the codec.
+    warnings: DataWarnings,
 }
 
 impl Lab {
@@ -68,6 +73,7 @@ impl Lab {
         let codec = codec.with_settings(&released.settings(&released.pipelines[0]));
         Self {
             codec,
+            warnings: DataWarnings::default(),
             records: Vec::new(),
             awaited: Awaited::default(),
         }
@@ -82,9 +88,10 @@ impl Lab {
             registry.url
         );
         let topology = Topology::compile(&text, "f", &Process).unwrap_or_else(|it| panic!("{it}"));
-        let mut codecs = build_all(&PipelineConfig::all(&topology)).unwrap();
+        let configs = PipelineConfig::all(&topology);
         Self {
-            codec: codecs.remove(0),
+            codec: build_all(&configs).unwrap().remove(0),
+            warnings: configs[0].data_warnings.clone(),
             records: Vec::new(),
             awaited: Awaited::default(),
         }

@@ -6,17 +6,19 @@
 
 use std::sync::Arc;
 
-use serde_json::Value;
-
 use crate::connect;
+use json::Json;
+use time::Temporal;
 
 mod canonical;
 mod cursor;
 pub(crate) mod decimal;
 mod find;
+mod json;
 mod parse;
 mod render;
 pub(crate) mod root_bytes;
+mod time;
 mod write;
 
 pub use cursor::NotAvro;
@@ -24,6 +26,16 @@ pub(super) use cursor::zigzag;
 pub use parse::BadSchema;
 pub(super) use render::LARGEST_JSON;
 pub use write::Unfit;
+
+/// The member that has the name of a record. Avro's specification allows no such field name.
+const TYPE_MEMBER: &str = "@type";
+
+/// Whether JSON has the member `@type` for the records in a union of several records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum UnionNames {
+    Omitted,
+    Written,
+}
 
 /// A parsed schema. Named types are stored once, so they can be recursive.
 #[derive(Clone, Debug)]
@@ -42,10 +54,11 @@ struct TypeId(usize);
 enum Type {
     Null,
     Boolean,
-    Int,
+    Int(Option<Temporal>),
     /// `per_milli` is the number of units per millisecond for a timestamp, and otherwise 1.
     Long {
         per_milli: i64,
+        temporal: Option<Temporal>,
     },
     Float,
     Double,
@@ -83,7 +96,7 @@ struct AvroField {
     /// The name as a JSON key, including the colon.
     label: String,
     aliases: Vec<String>,
-    default: Option<Value>,
+    default: Option<Json>,
     of: TypeId,
 }
 
@@ -99,7 +112,24 @@ impl Schema {
     ///
     /// Fails like [`Self::check`], and if the JSON would exceed 16 MiB.
     pub fn to_json(&self, bytes: &[u8]) -> Result<Vec<u8>, NotAvro> {
-        render::to_json(self, bytes)
+        self.to_json_with(bytes, UnionNames::Omitted)
+    }
+
+    pub(crate) fn to_json_with(&self, bytes: &[u8], names: UnionNames) -> Result<Vec<u8>, NotAvro> {
+        render::to_json(self, bytes, names)
+    }
+
+    /// The name and the fields, if the type is a record.
+    fn record(&self, id: TypeId) -> Option<(&str, &[AvroField])> {
+        let Type::Record { name, fields } = self.type_of(id) else {
+            return None;
+        };
+        Some((name, fields))
+    }
+
+    fn has_several_records(&self, branches: &[TypeId]) -> bool {
+        let mut records = branches.iter().filter_map(|branch| self.record(*branch));
+        records.nth(1).is_some()
     }
 
     fn type_of(&self, id: TypeId) -> &Type {

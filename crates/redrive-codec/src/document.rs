@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::avro::{self, root_bytes};
+use crate::avro::{self, UnionNames, root_bytes};
 use crate::cache::Cache;
 use crate::connect::{EmbeddedSchemas, Payload};
 use crate::frame::{Frame, RecordParts, SchemaName, Side};
@@ -15,6 +15,7 @@ use crate::schema::{CompiledSchema, SchemaKind};
 use crate::unwrap::{DeletedFlag, KnownTables, NullColumns, mongodb, outbox};
 use redrive_core::record::class::Reason;
 use redrive_core::record::decoded::{Decoded, Undecodable};
+use redrive_core::record::pointer::Pointer;
 use redrive_core::record::position::TopicName;
 use redrive_core::redact::DecodedParts;
 use redrive_core::text::invisible::without_bom;
@@ -32,6 +33,8 @@ pub(super) struct SchemaResolver {
     /// Whether `json-schema` documents are validated. If not, their schemas are not fetched.
     pub(super) validates_json: bool,
     pub(super) root_bytes: RootBytes,
+    /// Applies to values only.
+    pub(super) union_names: UnionNames,
     pub(super) unwrap: Option<Unwrap>,
     pub(super) deleted_flag: DeletedFlag,
     pub(super) tables: KnownTables,
@@ -62,7 +65,7 @@ pub(super) struct Document {
 enum DocumentFormat {
     /// With the schema id of its frame, if it had one.
     Json(Bytes, Option<u32>),
-    Framed(Frame, Arc<CompiledSchema>),
+    Framed(Frame, Arc<CompiledSchema>, UnionNames),
     /// With `unwrap`: the payload of either of the others, and its schema id.
     Connect(Payload, Option<u32>),
 }
@@ -115,6 +118,7 @@ impl SchemaResolver {
             seen: Cache::default(),
             validates_json: true,
             root_bytes: RootBytes::default(),
+            union_names: UnionNames::Omitted,
             unwrap: None,
             deleted_flag: DeletedFlag::IsColumn,
             tables: KnownTables::default(),
@@ -186,7 +190,7 @@ impl SchemaResolver {
             other => return Ok(other),
         };
         let json = document.to_json()?;
-        let payload = if let DocumentFormat::Framed(_, schema) = &document.form
+        let payload = if let DocumentFormat::Framed(_, schema, _) = &document.form
             && let SchemaKind::Avro(schema) = &schema.kind
         {
             let types = Arc::clone(&schema.connect);
@@ -254,9 +258,13 @@ impl SchemaResolver {
                     undecodable(side, name.id(), Reason::DecodeFailed, &format!("is {what}"))
                 })?;
         }
+        let names = match side {
+            Side::Key => UnionNames::Omitted,
+            Side::Value => self.union_names,
+        };
         Ok(Some(Document {
             side,
-            form: DocumentFormat::Framed(frame, schema),
+            form: DocumentFormat::Framed(frame, schema, names),
         }))
     }
 
@@ -307,7 +315,7 @@ impl Document {
         let decoded = match &self.form {
             DocumentFormat::Json(body, _) => in_json(body),
             DocumentFormat::Connect(payload, _) => payload.readable().and_then(|it| in_json(&it)),
-            DocumentFormat::Framed(frame @ Frame { body, .. }, schema) => match &schema.kind {
+            DocumentFormat::Framed(frame @ Frame { body, .. }, schema, _) => match &schema.kind {
                 SchemaKind::Json(schema) => {
                     in_json(body).and_then(|decoded| schema.check(body).map(|()| decoded))
                 }
@@ -334,10 +342,11 @@ impl Document {
         let json = match &self.form {
             DocumentFormat::Json(body, _) => Ok(body.clone()),
             DocumentFormat::Connect(payload, _) => payload.readable(),
-            DocumentFormat::Framed(frame @ Frame { body, .. }, schema) => match &schema.kind {
+            DocumentFormat::Framed(frame @ Frame { body, .. }, schema, names) => match &schema.kind
+            {
                 SchemaKind::Json(_) => Ok(body.clone()),
                 SchemaKind::Avro(schema) => schema
-                    .to_json(body)
+                    .to_json_with(body, *names)
                     .map(Bytes::from)
                     .map_err(|not| not.to_string()),
                 SchemaKind::Protobuf(schema) => schema
@@ -348,6 +357,19 @@ impl Document {
             },
         };
         json.map_err(|why| self.is(&why))
+    }
+
+    /// The name of this document's Avro or Protobuf schema, if that has no field at the pointer.
+    pub(super) fn schema_without(&self, place: &Pointer) -> Option<SchemaName> {
+        let DocumentFormat::Framed(frame, schema, names) = &self.form else {
+            return None;
+        };
+        let lacks = match &schema.kind {
+            SchemaKind::Avro(schema) => schema.lacks(place, *names),
+            SchemaKind::Protobuf(schema) => schema.lacks(frame, place),
+            SchemaKind::Json(_) | SchemaKind::Unusable(_) => false,
+        };
+        lacks.then_some(frame.schema)
     }
 
     /// This document with the payload that `rewrite` returns, if it returns one.
@@ -376,7 +398,7 @@ impl Document {
     pub(super) const fn schema_id(&self) -> Option<u32> {
         match &self.form {
             DocumentFormat::Json(_, id) | DocumentFormat::Connect(_, id) => *id,
-            DocumentFormat::Framed(frame, _) => frame.schema.id(),
+            DocumentFormat::Framed(frame, ..) => frame.schema.id(),
         }
     }
 

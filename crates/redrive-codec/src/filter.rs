@@ -6,6 +6,8 @@ use crate::registry::Awaited;
 use crate::unwrap::debezium;
 use redrive_core::record::filter::{Filter, RecordPart, RecordView, TOPIC, TopicRecord, ValueView};
 
+pub(super) mod warning;
+
 /// Whether the topic, the key and the headers alone exclude a record.
 pub(super) fn excludes_undecoded(filter: &Filter, record: TopicRecord<'_>) -> bool {
     record.matches_undecoded_key(filter) == Some(false)
@@ -49,6 +51,9 @@ pub(super) fn excludes(
         ..view
     };
     if let Some(matches) = (TopicRecord { topic, view }).matches(filter) {
+        if !matches {
+            warning::of_notations(filter, TopicRecord { topic, view }, &resolver.warnings);
+        }
         return Ok(!matches);
     }
     let Some(document) = resolver.open(Side::Value, parts, awaited)? else {
@@ -57,5 +62,12 @@ pub(super) fn excludes(
     let json = document.to_json()?;
     let value = ValueView::Json(&json);
     let view = RecordView { value, ..view };
-    Ok(TopicRecord { topic, view }.matches(filter) == Some(false))
+    let record = TopicRecord { topic, view };
+    let is_excluded = record.matches(filter) == Some(false);
+    if is_excluded {
+        let warnings = &resolver.warnings;
+        warning::of_missing_fields(filter, record, |it| document.schema_without(it), warnings);
+        warning::of_notations(filter, record, warnings);
+    }
+    Ok(is_excluded)
 }

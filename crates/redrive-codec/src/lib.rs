@@ -15,7 +15,6 @@ use output::OutputEncoding;
 use plan::FieldPlan;
 use redrive_core::config::policy::Guard;
 use redrive_core::config::tenant::Tenant;
-use redrive_core::record::Record;
 use redrive_core::record::completeness::Completeness;
 use redrive_core::record::decoded::Decoded;
 use redrive_core::record::filter::{Filter, RecordPart, TopicRecord};
@@ -23,6 +22,7 @@ use redrive_core::record::headers::input::Copied;
 use redrive_core::record::headers::job::JOB;
 use redrive_core::record::mask::Mask;
 use redrive_core::record::position::{Lane, Offset, TopicName};
+use redrive_core::record::{HeaderName, Record};
 use redrive_core::state::guard::Precision;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::Unwrap;
@@ -35,6 +35,7 @@ mod cache;
 mod call;
 mod connect;
 mod document;
+mod due;
 mod filter;
 mod frame;
 pub mod json;
@@ -75,6 +76,8 @@ pub struct Codec {
     mask: Option<Arc<Mask>>,
     encoding: Option<OutputEncoding>,
     filter: Option<Arc<Filter>>,
+    /// The header that has a record's due time.
+    due: Option<HeaderName>,
     /// The part of a record that names its tenant.
     tenant: Option<RecordPart>,
     name_check: Option<Arc<NameCheck>>,
@@ -202,6 +205,9 @@ impl Codec {
         self.resolver.warnings = config.data_warnings;
         self.resolver.null_columns = NullColumns::new(config.null_means_unchanged);
         self.resolver.root_bytes = config.avro_root_bytes;
+        if config.avro_union_names {
+            self.resolver.union_names = avro::UnionNames::Written;
+        }
         let key = config.tenants.take().map(|tenants| tenants.key);
         self.with_tenants(key).with_decoding(DecodeSettings {
             unwrap: config.unwrap,
@@ -257,6 +263,7 @@ impl Codec {
             mask,
             encoding: None,
             filter: None,
+            due: policy.due.clone(),
             tenant: None,
             name_check: None,
             routes_read_key: false,
@@ -275,6 +282,11 @@ impl Codec {
         awaited: &mut Awaited,
     ) -> usize {
         self.mark_undecoded_rows(lane, records);
+        if let Some(name) = self.due.as_ref().filter(|_| lane == Lane::Source) {
+            for record in &*records {
+                due::warn_if_small(&record.headers, name, &self.resolver.warnings);
+            }
+        }
         let reads_key_field = self.reads_key_field();
         let Self {
             resolver,
@@ -327,6 +339,9 @@ impl Codec {
                 let unwrapped = Unwrapped::read(resolver, record.into(), awaited)?;
                 let decoded = unwrapped.decoded(values);
                 let is_excluded = unwrapped.is_excluded(filter.as_deref(), topic);
+                if let Some(filter) = filter.as_deref().filter(|_| is_excluded) {
+                    unwrapped.warn_of_exclusion(filter, topic, &resolver.warnings);
+                }
                 return Ok((decoded, is_excluded, Some(unwrapped.completeness())));
             }
             let mut of =
@@ -355,13 +370,17 @@ impl Codec {
                     topic: topic_of(record, fixed_topic),
                     view: RecordParts::from(&*record).view(),
                 };
-                if is_not_copied {
+                let is_excluded = if is_not_copied {
                     filter::excludes_not_copied(filter, resolver, record)
                 } else if unwraps {
                     filter::excludes_wrapped(filter, record)
                 } else {
                     filter::excludes_undecoded(filter, record)
+                };
+                if is_excluded {
+                    filter::warning::of_notations(filter, record, &resolver.warnings);
                 }
+                is_excluded
             });
             // A topic may have records of other formats, whose schemas must not be waited for.
             let is_skipped = is_excluded && lane == Lane::Source && !*counts_versions;

@@ -48,6 +48,24 @@ impl ProtobufSchema {
             .map_err(|error| format!("invalid Protobuf for `{}`: {error}", kind.full_name()))
     }
 
+    /// Whether the frame's message type has no field at a pointer. It looks only into single messages
+    /// of the schema's own types, because the JSON of others does not follow their fields.
+    pub(super) fn lacks(&self, frame: &Frame, place: &Pointer) -> bool {
+        let root = self.message(frame.in_header.as_ref().unwrap_or(&frame.body));
+        let mut kind = root.map(|(kind, _)| kind);
+        for step in place.steps() {
+            let Some(message) = kind.filter(|it| it.package_name() != "google.protobuf") else {
+                return false;
+            };
+            let Some(field) = message.get_field_by_json_name(&step.name) else {
+                return true;
+            };
+            let is_single = !field.is_list() && !field.is_map();
+            kind = field.kind().as_message().filter(|_| is_single).cloned();
+        }
+        false
+    }
+
     /// The message type that the leading message indexes name, and the bytes after them.
     ///
     /// Confluent's serializers count the messages of the schema that they register, including map entries that are declared there.

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::Codec;
-use crate::connect::text;
+use crate::connect::{Object, text};
 use crate::document::{DecodeError, Document, SchemaResolver};
-use crate::frame::{RecordParts, Side};
+use crate::filter::warning;
+use crate::frame::{RecordParts, SchemaName, Side};
 use crate::plan::FieldPlan;
 use crate::registry::Awaited;
 use redrive_core::record::cdc;
@@ -18,9 +19,11 @@ use redrive_core::record::completeness::Completeness;
 use redrive_core::record::decoded::{AsJson, Decoded, Undecodable};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::filter::{Filter, RecordPart, RecordView, TopicRecord, ValueView};
+use redrive_core::record::pointer::Pointer;
 use redrive_core::record::position::Lane;
 use redrive_core::record::{Header, Record};
 use redrive_core::state::Held;
+use redrive_core::worker::data_warning::DataWarnings;
 use redrive_core::worker::event::HandlerCall;
 use redrive_topology::model::Unwrap;
 
@@ -221,6 +224,28 @@ impl Unwrapped {
             }
         };
         matches == Some(false)
+    }
+
+    /// Call it only for a record that the filter excludes.
+    pub(super) fn warn_of_exclusion(&self, filter: &Filter, topic: &str, warnings: &DataWarnings) {
+        let Change::Row(row) = &self.event.change else {
+            return;
+        };
+        let view = RecordView {
+            key: self.key.as_deref(),
+            headers: &self.event.headers,
+            value: ValueView::Json(row),
+        };
+        // With Avro, a row has every column of its schema.
+        let schema_without = |place: &Pointer| {
+            let schema = SchemaName::Id(self.schema_id?);
+            let columns = Object::parse(str::from_utf8(row).ok()?)?;
+            let column = columns.get(&place.steps().first()?.name);
+            column.is_none().then_some(schema)
+        };
+        let record = TopicRecord { topic, view };
+        warning::of_missing_fields(filter, record, schema_without, warnings);
+        warning::of_notations(filter, record, warnings);
     }
 
     fn is_available(&self, part: &RecordPart) -> bool {

@@ -26,6 +26,8 @@ pub struct PipelineConfig {
     pub skips_schema_validation: bool,
     /// Applies to keys, values and outputs.
     pub avro_root_bytes: RootBytes,
+    /// Whether the JSON of a value names the record in an Avro union of several records.
+    pub avro_union_names: bool,
     /// The envelope that is removed from keys and values.
     pub unwrap: Option<Unwrap>,
     /// The columns in which the null of an update stands for an unchanged value.
@@ -73,6 +75,7 @@ impl PipelineConfig {
             static_needs_name: false,
             skips_schema_validation: false,
             avro_root_bytes: RootBytes::default(),
+            avro_union_names: false,
             unwrap: None,
             null_means_unchanged: Vec::new(),
             topic_config: TopicConfig::default(),

@@ -140,6 +140,7 @@ pub(crate) const PIPELINE: TableKeys = TableKeys {
         ),
         payload::SCHEMA_VALIDATION.key(),
         payload::AVRO_ROOT_BYTES.key(),
+        payload::AVRO_UNION_NAMES.key(),
         payload::ENCODE.key(),
         key(
             "encode-schema",

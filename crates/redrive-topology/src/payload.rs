@@ -109,6 +109,20 @@ pub(super) fn root_bytes(
     })
 }
 
+/// Parses `avro-union-names`.
+pub(super) fn union_names(
+    parser: &Parser<'_>,
+    pipeline: &Section<'_>,
+    values: ParseResult<Format>,
+) -> bool {
+    AVRO_UNION_NAMES.read_with::<bool>(parser, pipeline, |field| {
+        if values.is_ok_and(|values| values != Format::Avro) {
+            without_effect(parser, &field, "`decode = \"avro\"`");
+        }
+        AVRO_UNION_NAMES.parse(parser, &field)
+    })
+}
+
 fn body(parser: &Parser<'_>, pipeline: &Section<'_>, values: ParseResult<Format>) -> Body {
     let handler = pipeline.open_section(parser, "handler");
     let kind = handler
@@ -316,6 +330,12 @@ pub(crate) const AVRO_ROOT_BYTES: WordKey<RootBytes> = word(
     "Whether a length follows the schema id if an Avro schema is [just `bytes` or a decimal](payloads.md#avro-bytes-at-the-root). Default: {default}.",
 )
 .with_default(RootBytes::Unambiguous);
+
+pub(crate) const AVRO_UNION_NAMES: SwitchKey = switch(
+    "avro-union-names",
+    "Whether the JSON of a value [names the record](payloads.md#unions-of-records) in an Avro union of several records. Default: {default}.",
+)
+.with_default(false);
 
 pub(crate) const ENCODE: WordKey<bool> = word(
     "encode",

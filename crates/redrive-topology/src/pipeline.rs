@@ -209,6 +209,7 @@ pub(crate) fn read(
         .and_then(|field| filter::read(parser, &field, readable).ok());
     let skips_schema_validation = payload::skips_validation(parser, &section, decode, &payload);
     let avro_root_bytes = payload::root_bytes(parser, &section, decode, &payload);
+    let avro_union_names = payload::union_names(parser, &section, decode);
     let dead_letters = dead_letter::read(parser, &section);
     let others = (readable, &order.policy, &dead_letters.mask);
     let (tenants, tenant_limits) =
@@ -338,6 +339,7 @@ pub(crate) fn read(
             static_needs_name: static_membership == StaticMembership::IfNamed,
             skips_schema_validation,
             avro_root_bytes,
+            avro_union_names,
             unwrap,
             null_means_unchanged,
             topic_config: topics.config,

@@ -30,6 +30,7 @@ fn lab_with_sources(keys: &str, registry: &Stub) -> Lab {
     let sources = Sources::new(TopicList::default(), "");
     configs[0].pipeline.policy.sources = Some(sources.into());
     Lab {
+        warnings: Default::default(),
         codec: build_all(&configs).unwrap().remove(0),
         records: Vec::new(),
         awaited: Awaited::default(),

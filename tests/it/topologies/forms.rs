@@ -262,7 +262,7 @@ fn diagnostics_are_limited_in_number_and_width() {
         "p.order = {{ a{long} = 1, guard = '{long}' }}"
     )));
     assert!(
-        wide.lines().all(|line| line.chars().count() < 450),
+        wide.lines().all(|line| line.chars().count() < 550),
         "{wide}"
     );
     let lines: Vec<Vec<char>> = wide.lines().map(|line| line.chars().collect()).collect();

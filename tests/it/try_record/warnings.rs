@@ -314,3 +314,50 @@ fn a_null_is_ambiguous_in_avro_too() {
     );
     assert!(!stderr.contains("`whole`"), "{stderr}");
 }
+
+#[test]
+fn a_due_time_that_is_too_small_for_a_date_gives_a_warning() {
+    let fixture = Fixture::new("retry.tiers = ['5s']\ndue.header = 'at'", accepts);
+    for (due, warns) in [
+        ("10000", true),
+        ("-1", true),
+        ("202701031200", true),
+        ("0", false),
+        ("1700000000", false),
+        ("1700000000000", false),
+        ("0001-01-01T00:00:00Z", false),
+    ] {
+        let header = format!("at={due}");
+        let found = warnings(&fixture, &["--value", "1", "--header", &header]);
+        assert_eq!(found.contains("header `at`"), warns, "{due}: {found}");
+    }
+}
+
+#[test]
+fn a_filter_that_excludes_a_record_only_for_its_notation_gives_a_warning() {
+    for (filter, header, value, warns) in [
+        ("exact.header.type = 'order'", r#"type="order""#, "1", true),
+        ("prefix.header.type = 'or'", r#"type="order""#, "1", true),
+        ("exact.header.type = 'order'", r#"type="other""#, "1", false),
+        ("exact.header.n = 1000", "n=1.0E3", "1", true),
+        ("exact.json.'/n' = 1000", "a=b", r#"{"n":1.0e3}"#, true),
+        ("exact.json.'/n' = 1000", "a=b", r#"{"n":1.1e3}"#, false),
+        ("exact.json.'/n' = '5'", "a=b", r#"{"n":"05"}"#, false),
+    ] {
+        let keys = format!("decode = 'json'\nretry.tiers = []\nfilter.{filter}");
+        let fixture = Fixture::new(&keys, accepts);
+        let found = warnings(&fixture, &["--value", value, "--header", header]);
+        assert_eq!(found.contains("the filter"), warns, "{filter}: {found}");
+        assert!(fixture.server.seen().is_empty());
+    }
+}
+
+#[test]
+fn a_serialized_null_in_a_header_is_no_operation_id() {
+    let keys = "retry.tiers = []\nidentity.operation-id.header = 'id'";
+    let fixture = Fixture::new(keys, accepts);
+    for header in ["id=null", r#"id="""#] {
+        let (_, report) = fixture.json(&["--value", "1", "--header", header]);
+        assert_eq!(report["next"]["reason"], "no-operation-id", "{header}");
+    }
+}

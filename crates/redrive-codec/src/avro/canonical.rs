@@ -33,7 +33,7 @@ fn canonical(schema: &Schema, id: TypeId, defined: &mut BTreeSet<String>) -> Str
     match of {
         Type::Null => quoted("null"),
         Type::Boolean => quoted("boolean"),
-        Type::Int => quoted("int"),
+        Type::Int(_) => quoted("int"),
         Type::Long { .. } => quoted("long"),
         Type::Float => quoted("float"),
         Type::Double => quoted("double"),

@@ -44,7 +44,8 @@ pub(super) enum Item<'a> {
     Symbol(&'a str),
     Array(TypeId),
     Map(TypeId),
-    Record(&'a [AvroField]),
+    /// With its full name.
+    Record(&'a str, &'a [AvroField]),
 }
 
 /// The number of items left in the current block of an array or map.
@@ -178,14 +179,14 @@ impl<'a> DatumCursor<'a> {
                     })?,
                 )
             }
-            Type::Int => {
+            Type::Int(_) => {
                 let number = self.take("an int", |rest| i32::try_from(zigzag(rest)?).ok())?;
                 Item::Whole {
                     number: number.into(),
                     per_milli: 1,
                 }
             }
-            Type::Long { per_milli } => Item::Whole {
+            Type::Long { per_milli, .. } => Item::Whole {
                 number: self.take("a long", zigzag)?,
                 per_milli: *per_milli,
             },
@@ -205,7 +206,7 @@ impl<'a> DatumCursor<'a> {
             }
             Type::Array(items) => Item::Array(*items),
             Type::Map(values) => Item::Map(*values),
-            Type::Record { fields, .. } => Item::Record(fields),
+            Type::Record { name, fields } => Item::Record(name, fields),
             Type::Union(_) => return Err(self.flaw("a union branch that is not itself a union")),
         })
     }

@@ -6,6 +6,8 @@ use num_bigint::{BigInt, Sign};
 pub(crate) const MOST_DIGITS: usize = 1_000;
 /// Enough for that many digits. Formatting takes time quadratic in the length.
 pub(crate) const MOST_BYTES: usize = 512;
+/// The digits of the largest 64-bit integer.
+const DIGITS_OF_LONG: usize = 19;
 
 /// Formats a decimal with exactly `scale` fractional digits.
 pub(crate) fn digits(bytes: &[u8], scale: usize) -> String {
@@ -28,29 +30,14 @@ pub(crate) fn with_point(sign: &str, digits: &str, scale: usize) -> String {
     )
 }
 
-/// Encodes text like `-12.50` in `size` bytes, or in as few as possible. `None` if it is invalid or
+/// Encodes text like `-12.50` or `1E-9` in `size` bytes, or in as few as possible. `None` if it is invalid or
 /// would be rounded or truncated.
 pub(super) fn bytes(
     text: &str,
     (precision, scale): (usize, usize),
     size: Option<usize>,
 ) -> Option<Vec<u8>> {
-    let (sign, text) = text
-        .strip_prefix('-')
-        .map_or(("", text), |rest| ("-", rest));
-    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let fraction = fraction.trim_end_matches('0');
-    let is_plain = !whole.is_empty()
-        && whole
-            .bytes()
-            .chain(fraction.bytes())
-            .all(|digit| digit.is_ascii_digit());
-    let digits = format!("{whole}{fraction:0<scale$}");
-    let digits = digits.trim_start_matches('0');
-    if !is_plain || fraction.len() > scale || digits.len() > precision.min(MOST_DIGITS) {
-        return None;
-    }
-    let number: BigInt = format!("{sign}0{digits}").parse().ok()?;
+    let number: BigInt = unscaled(text, (precision, scale))?.parse().ok()?;
     let least = number.to_signed_bytes_be();
     let padding = size.map_or(Some(0), |size| {
         size.checked_sub(least.len()).filter(|_| size <= MOST_BYTES)
@@ -69,4 +56,37 @@ pub(super) fn bytes(
         ]
         .concat(),
     )
+}
+
+/// Reads text like `3`, `3.0` or `1e3`. `None` if it is not exactly a 64-bit integer.
+pub(super) fn integer(text: &str) -> Option<i64> {
+    let converted = || unscaled(text, (DIGITS_OF_LONG, 0))?.parse().ok();
+    text.parse().ok().or_else(converted)
+}
+
+/// The digits of a number times 10 to the power of `scale`, with a sign. `None` if that is not an
+/// integer of up to `precision` digits.
+fn unscaled(text: &str, (precision, scale): (usize, usize)) -> Option<String> {
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let exponent: i64 = exponent.parse().ok()?;
+    let sign = if mantissa.starts_with('-') { "-" } else { "" };
+    let mantissa = mantissa.strip_prefix(['-', '+']).unwrap_or(mantissa);
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let digits = [whole, fraction].concat();
+    if digits.is_empty() || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
+        return None;
+    }
+    let significant = digits.trim_matches('0');
+    if significant.is_empty() {
+        return Some("0".to_owned());
+    }
+    let trailing = digits.len() - digits.trim_end_matches('0').len();
+    let zeros = i64::try_from(scale + trailing)
+        .ok()?
+        .checked_add(exponent)?
+        .checked_sub(fraction.len().try_into().ok()?)?;
+    // A negative count means that digits would be lost.
+    let zeros = usize::try_from(zeros).ok()?;
+    (significant.len().checked_add(zeros)? <= precision.min(MOST_DIGITS))
+        .then(|| [sign, significant, &"0".repeat(zeros)].concat())
 }

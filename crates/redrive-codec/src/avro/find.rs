@@ -1,11 +1,13 @@
 //! Finds the value at a JSON pointer. Skips earlier data and does not read later data.
 
+use std::collections::BTreeSet;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use super::cursor::{Block, DatumCursor, FieldOffsets, Item};
-use super::{LogicalType, Schema, TypeId};
+use super::{LogicalType, Schema, TYPE_MEMBER, Type, TypeId, UnionNames};
 use crate::frame::Uuid;
 use crate::plan::TypedField;
 use redrive_core::record::pointer::{Pointer, Step};
@@ -43,8 +45,43 @@ impl Schema {
             Item::Float(_) | Item::Double(_) => TypedField::Unfit("a floating-point number"),
             Item::Array(_) => TypedField::Unfit("an array"),
             Item::Map(_) => TypedField::Unfit("a map"),
-            Item::Record(_) => TypedField::Unfit("a record"),
+            Item::Record(..) => TypedField::Unfit("a record"),
         })
+    }
+
+    /// Whether no value of this schema has anything at a pointer into its JSON.
+    pub(crate) fn lacks(&self, place: &Pointer, names: UnionNames) -> bool {
+        let mut reached = BTreeSet::from([self.root]);
+        for step in place.steps() {
+            let mut children = BTreeSet::new();
+            for of in &reached {
+                let branches = if let Type::Union(branches) = self.type_of(*of) {
+                    branches
+                } else {
+                    std::slice::from_ref(of)
+                };
+                if &*step.name == TYPE_MEMBER
+                    && names == UnionNames::Written
+                    && self.has_several_records(branches)
+                {
+                    return false;
+                }
+                children.extend(branches.iter().filter_map(|of| self.child(*of, step)));
+            }
+            reached = children;
+        }
+        reached.is_empty()
+    }
+
+    fn child(&self, of: TypeId, step: &Step) -> Option<TypeId> {
+        match (self.type_of(of), step.item) {
+            (Type::Map(inner), _) | (Type::Array(inner), Some(_)) => Some(*inner),
+            (Type::Record { fields, .. }, _) => {
+                let named = fields.iter().find(|field| field.name == *step.name);
+                named.map(|field| field.of)
+            }
+            _ => None,
+        }
     }
 }
 
@@ -66,7 +103,7 @@ fn enter(
 ) -> Option<TypeId> {
     let item = cursor.item(of, 0).ok()?;
     let mut block = Block::default();
-    if let Item::Record(fields) = item {
+    if let Item::Record(_, fields) = item {
         let named = fields.iter().position(|field| field.name == *step.name);
         let meant =
             named.or_else(|| fields.iter().position(|field| field.is_called(&step.name)))?;

@@ -11,6 +11,8 @@ use apache_avro::{AvroResult, validator};
 use serde_json::{Value, json};
 
 use super::decimal::MOST_DIGITS;
+use super::json::Json;
+use super::time::{MICROS, MILLIS, NANOS, Temporal};
 use super::{AvroField, LogicalType, Schema, Type, TypeId};
 use crate::connect::Types;
 use crate::schema::parse_json;
@@ -117,20 +119,24 @@ impl Graph {
         // Reserve the ID first, because nested types may refer to it.
         let id = TypeId(self.types.len());
         self.types.push(Type::Null);
+        let long = |per_milli, temporal| Type::Long {
+            per_milli,
+            temporal,
+        };
         let made = match parsed {
             Parsed::Null | Parsed::Ref { .. } => Type::Null,
             Parsed::Boolean => Type::Boolean,
-            Parsed::Int | Parsed::Date | Parsed::TimeMillis => Type::Int,
-            Parsed::Long
-            | Parsed::TimeMicros
-            | Parsed::TimestampMillis
-            | Parsed::LocalTimestampMillis => Type::Long { per_milli: 1 },
-            Parsed::TimestampMicros | Parsed::LocalTimestampMicros => {
-                Type::Long { per_milli: 1_000 }
-            }
-            Parsed::TimestampNanos | Parsed::LocalTimestampNanos => Type::Long {
-                per_milli: 1_000_000,
-            },
+            Parsed::Int => Type::Int(None),
+            Parsed::Date => Type::Int(Some(Temporal::Date)),
+            Parsed::TimeMillis => Type::Int(Some(Temporal::Time(MILLIS))),
+            Parsed::Long => long(1, None),
+            Parsed::TimeMicros => long(1, Some(Temporal::Time(MICROS))),
+            Parsed::TimestampMillis => long(1, Some(Temporal::Instant(MILLIS))),
+            Parsed::TimestampMicros => long(1_000, Some(Temporal::Instant(MICROS))),
+            Parsed::TimestampNanos => long(1_000_000, Some(Temporal::Instant(NANOS))),
+            Parsed::LocalTimestampMillis => long(1, Some(Temporal::Local(MILLIS))),
+            Parsed::LocalTimestampMicros => long(1_000, Some(Temporal::Local(MICROS))),
+            Parsed::LocalTimestampNanos => long(1_000_000, Some(Temporal::Local(NANOS))),
             Parsed::Float => Type::Float,
             Parsed::Double => Type::Double,
             Parsed::Bytes | Parsed::BigDecimal | Parsed::Uuid(UuidSchema::Bytes) => {
@@ -210,7 +216,7 @@ impl Graph {
             name: field.name.clone(),
             label: format!("{}:", Value::from(field.name.as_str())),
             aliases: field.aliases.clone(),
-            default: field.custom_attributes.get(DEFAULT).cloned(),
+            default: field.custom_attributes.get(DEFAULT).map(Json::from),
             of: self.add(&field.schema)?,
         })
     }

@@ -4,15 +4,21 @@ use serde::Serialize;
 
 use super::cursor::{Block, DatumCursor, Item, NotAvro};
 use super::find::format_bytes;
-use super::{Schema, TypeId};
+use super::{Schema, TYPE_MEMBER, Type, TypeId, UnionNames};
 
 /// The size limit of the JSON, which repeats field names and so can be far larger than the input.
 pub(crate) const LARGEST_JSON: usize = 16 << 20;
 
-pub(super) fn to_json(schema: &Schema, bytes: &[u8]) -> Result<Vec<u8>, NotAvro> {
+pub(super) fn to_json(
+    schema: &Schema,
+    bytes: &[u8],
+    names: UnionNames,
+) -> Result<Vec<u8>, NotAvro> {
     let json = Vec::with_capacity(bytes.len().saturating_mul(3).min(LARGEST_JSON));
     let mut render = Render {
         cursor: DatumCursor::new(schema, bytes),
+        schema,
+        names,
         json,
     };
     render.value(schema.root, 0)?;
@@ -22,6 +28,8 @@ pub(super) fn to_json(schema: &Schema, bytes: &[u8]) -> Result<Vec<u8>, NotAvro>
 
 struct Render<'a> {
     cursor: DatumCursor<'a>,
+    schema: &'a Schema,
+    names: UnionNames,
     json: Vec<u8>,
 }
 
@@ -39,8 +47,17 @@ impl Render<'_> {
             Item::Text(text) | Item::Symbol(text) => self.scalar(text),
             Item::Array(items) => self.blocks(*b"[]", items, depth)?,
             Item::Map(values) => self.blocks(*b"{}", values, depth)?,
-            Item::Record(fields) => {
+            Item::Record(name, fields) => {
                 self.json.push(b'{');
+                if self.names == UnionNames::Written
+                    && let Type::Union(branches) = self.schema.type_of(of)
+                    && self.schema.has_several_records(branches)
+                {
+                    self.scalar(TYPE_MEMBER);
+                    self.json.push(b':');
+                    self.scalar(name);
+                    self.json.push(b',');
+                }
                 for field in fields {
                     self.json.extend_from_slice(field.label.as_bytes());
                     // Check before recursing: a recursive record can repeat a long field name.

@@ -1,15 +1,13 @@
-//! Encodes JSON as Avro: the inverse of [`Schema::to_json`]. Never drops a member or rounds a
-//! decimal.
+//! Encodes JSON as Avro: the inverse of [`Schema::to_json`]. Never drops a member, rounds a
+//! decimal or chooses between records.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Map, Value};
 
 use super::cursor::{MAX_DEPTH, most_values};
-use super::{AvroField, LARGEST_JSON, LogicalType, Schema, Type, TypeId, decimal};
-
-/// A non-integer JSON number is parsed as a double, which preserves this many digits.
-const DIGITS_OF_DOUBLE: usize = 15;
+use super::json::{Json, Members};
+use super::time::Temporal;
+use super::{AvroField, LARGEST_JSON, LogicalType, Schema, TYPE_MEMBER, Type, TypeId, decimal};
 
 /// A JSON document does not match the schema. The error includes the path but no values.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -29,13 +27,7 @@ impl Schema {
     /// Fails if the JSON is invalid or does not match the schema. `avro` may then hold partial
     /// output.
     pub fn write(&self, json: &[u8], avro: &mut Vec<u8>) -> Result<(), Unfit> {
-        let value = serde_json::from_slice(json).map_err(|error| {
-            unfit(format!(
-                "valid JSON of up to 128 levels (error at line {}, column {})",
-                error.line(),
-                error.column()
-            ))
-        })?;
+        let value = Json::parse(json).map_err(unfit)?;
         DatumWriter {
             schema: self,
             avro,
@@ -65,7 +57,7 @@ impl DatumWriter<'_> {
     fn value(
         &mut self,
         of: TypeId,
-        json: &Value,
+        json: &Json,
         encoding: BytesEncoding,
         depth: usize,
     ) -> Result<(), Unfit> {
@@ -78,17 +70,25 @@ impl DatumWriter<'_> {
         })?;
         let of = self.schema.type_of(of);
         match (of, json) {
+            (Type::Null, Json::Null) => Ok(()),
+            (Type::Boolean, Json::Boolean(flag)) => {
+                self.avro.push((*flag).into());
+                Ok(())
+            }
             (Type::Union(branches), _) => self.branch(branches, json, encoding, depth),
-            (Type::Record { fields, .. }, Value::Object(members)) => {
+            (Type::Record { name, fields }, Json::Object(members)) => {
+                if !may_be(name, fields, members) {
+                    return Err(unfit(format!("the record `{name}`")));
+                }
                 self.record(fields, members, encoding, depth + 1)
             }
-            (Type::Array(items), Value::Array(all)) => {
+            (Type::Array(items), Json::List(all)) => {
                 self.block(all.iter().enumerate(), |this, (place, item)| {
                     this.value(*items, item, encoding, depth + 1)
                         .map_err(|unfit| unfit.within(&place.to_string()))
                 })
             }
-            (Type::Map(values), Value::Object(all)) => {
+            (Type::Map(values), Json::Object(all)) => {
                 self.block(all.iter(), |this, (key, value)| {
                     this.counted(key.as_bytes());
                     this.value(*values, value, encoding, depth + 1)
@@ -101,12 +101,10 @@ impl DatumWriter<'_> {
         }
     }
 
-    fn scalar(&mut self, of: &Type, json: &Value, encoding: BytesEncoding) -> Option<()> {
+    fn scalar(&mut self, of: &Type, json: &Json, encoding: BytesEncoding) -> Option<()> {
         match of {
-            Type::Null => json.as_null()?,
-            Type::Boolean => self.avro.push(json.as_bool()?.into()),
-            Type::Int => self.long(i32::try_from(json.as_i64()?).ok()?.into()),
-            Type::Long { .. } => self.long(json.as_i64()?),
+            Type::Int(temporal) => self.long(i32::try_from(integer(json, *temporal)?).ok()?.into()),
+            Type::Long { temporal, .. } => self.long(integer(json, *temporal)?),
             Type::Float => {
                 let wide = double(json)?;
                 #[expect(
@@ -118,7 +116,7 @@ impl DatumWriter<'_> {
                     .then(|| self.avro.extend(narrow.to_le_bytes()))?;
             }
             Type::Double => self.avro.extend(double(json)?.to_le_bytes()),
-            Type::String => self.counted(json.as_str()?.as_bytes()),
+            Type::String => self.counted(json.as_text()?.as_bytes()),
             Type::Bytes(meaning) => self.counted(&bytes(json, *meaning, None, encoding)?),
             Type::Fixed { size, meaning, .. } => {
                 self.avro.extend(
@@ -127,9 +125,15 @@ impl DatumWriter<'_> {
                 );
             }
             Type::Enum { symbols, .. } => {
-                self.count(symbols.iter().position(|symbol| json == symbol)?)
+                let text = json.as_text()?;
+                self.count(symbols.iter().position(|symbol| symbol == text)?);
             }
-            Type::Array(_) | Type::Map(_) | Type::Union(_) | Type::Record { .. } => return None,
+            Type::Null
+            | Type::Boolean
+            | Type::Array(_)
+            | Type::Map(_)
+            | Type::Union(_)
+            | Type::Record { .. } => return None,
         }
         Some(())
     }
@@ -138,27 +142,29 @@ impl DatumWriter<'_> {
     fn branch(
         &mut self,
         branches: &[TypeId],
-        json: &Value,
+        json: &Json,
         encoding: BytesEncoding,
         depth: usize,
     ) -> Result<(), Unfit> {
         let schema = self.schema;
         let begin = self.avro.len();
-        let rank = |branch: TypeId| match (schema.type_of(branch), encoding) {
-            (Type::Double, BytesEncoding::Mapping) => 1,
-            (Type::Float | Type::Bytes(_) | Type::Fixed { .. }, BytesEncoding::Mapping) => 2,
-            _ => 0,
-        };
         let mut deepest: Option<Unfit> = None;
-        for turn in 0..3 {
+        for turn in 0..=CONVERTED {
             for (place, branch) in branches
                 .iter()
                 .enumerate()
-                .filter(|(_, branch)| rank(**branch) == turn)
+                .filter(|(_, branch)| rank(schema.type_of(**branch), json, encoding) == turn)
             {
                 self.count(place);
                 let Err(unfit) = self.value(*branch, json, encoding, depth) else {
-                    return Ok(());
+                    let later = branches.get(place + 1..).unwrap_or_default();
+                    return match encoding {
+                        BytesEncoding::Mapping => {
+                            self.check_only_record(*branch, later, json, depth)
+                        }
+                        // Avro's specification gives a default the first branch that fits.
+                        BytesEncoding::Default => Ok(()),
+                    };
                 };
                 if self.values_left == 0 {
                     return Err(unfit);
@@ -179,10 +185,46 @@ impl DatumWriter<'_> {
         Err(deepest.unwrap_or_else(|| unfit(all())))
     }
 
+    /// Fails if the branch that was written is a record, and a later record fits too.
+    fn check_only_record(
+        &mut self,
+        written: TypeId,
+        later: &[TypeId],
+        json: &Json,
+        depth: usize,
+    ) -> Result<(), Unfit> {
+        let schema = self.schema;
+        let (Some((first, _)), Json::Object(members)) = (schema.record(written), json) else {
+            return Ok(());
+        };
+        let end = self.avro.len();
+        for branch in later {
+            // Most records differ in their names, which costs no steps to find out.
+            let Some((second, _)) = schema.record(*branch).filter(|(name, fields)| {
+                may_be(name, fields, members) && unknown_member(fields, members).is_none()
+            }) else {
+                continue;
+            };
+            let trial = self.value(*branch, json, BytesEncoding::Mapping, depth);
+            self.avro.truncate(end);
+            if trial.is_ok() {
+                // Ends the search, or an outer union would choose another branch for this reason.
+                self.values_left = 0;
+                return Err(unfit(format!(
+                    "named by a member `{TYPE_MEMBER}`, because it fits both `{first}` and `{second}`"
+                )));
+            }
+            if self.values_left == 0 {
+                return trial;
+            }
+        }
+        Ok(())
+    }
+
     fn record(
         &mut self,
         fields: &[AvroField],
-        members: &Map<String, Value>,
+        members: &Members,
         encoding: BytesEncoding,
         depth: usize,
     ) -> Result<(), Unfit> {
@@ -199,21 +241,13 @@ impl DatumWriter<'_> {
                 }
                 // Many JSON writers omit nulls.
                 (None, None) => self
-                    .value(field.of, &Value::Null, encoding, depth)
+                    .value(field.of, &Json::Null, encoding, depth)
                     .map_err(|_| unfit("present")),
             };
             written.map_err(|unfit| unfit.within(&field.name))?;
         }
-        let is_used = |name: &str| {
-            fields.iter().any(|field| {
-                field.name == name || field.is_called(name) && !members.contains_key(&field.name)
-            })
-        };
-        match members
-            .keys()
-            .filter(|_| used < members.len())
-            .find(|name| !is_used(name))
-        {
+        let unknown = (used < members.len()).then(|| unknown_member(fields, members));
+        match unknown.flatten() {
             Some(name) => Err(unfit("left out: the schema has no such field")
                 .within(&name.chars().take(64).collect::<String>())),
             None => Ok(()),
@@ -264,40 +298,81 @@ fn push_long(avro: &mut Vec<u8>, number: i64) {
     avro.push(last);
 }
 
-fn double(json: &Value) -> Option<f64> {
-    match json.as_str() {
+/// The rank of a branch that takes the JSON only after a conversion to an integer.
+const CONVERTED: u8 = 3;
+
+/// The branches of a union are tried from the lowest rank.
+fn rank(of: &Type, json: &Json, encoding: BytesEncoding) -> u8 {
+    let is_integer = || matches!(json, Json::Number(text) if !text.contains(['.', 'e', 'E']));
+    match (of, encoding) {
+        (Type::Int(_) | Type::Long { .. }, _) if !is_integer() => CONVERTED,
+        (Type::Double, BytesEncoding::Mapping) => 1,
+        (Type::Float | Type::Bytes(_) | Type::Fixed { .. }, BytesEncoding::Mapping) => 2,
+        // A map would also take an object that names a record.
+        (Type::Map(_), _) if matches!(json, Json::Object(it) if it.contains_key(TYPE_MEMBER)) => 1,
+        _ => 0,
+    }
+}
+
+/// False if the object names another record. It may leave out the namespace.
+fn may_be(name: &str, fields: &[AvroField], members: &Members) -> bool {
+    let is_name = |given: &str| given == name || name.rsplit('.').next() == Some(given);
+    members.get(TYPE_MEMBER).is_none_or(|given| {
+        given.as_text().is_some_and(is_name) || fields.iter().any(|it| it.is_called(TYPE_MEMBER))
+    })
+}
+
+/// The first member that no field takes.
+fn unknown_member<'a>(fields: &[AvroField], members: &'a Members) -> Option<&'a String> {
+    let is_used = |name: &str| {
+        fields.iter().any(|field| {
+            field.name == name || field.is_called(name) && !members.contains_key(&field.name)
+        })
+    };
+    members
+        .keys()
+        .find(|name| *name != TYPE_MEMBER && !is_used(name))
+}
+
+fn integer(json: &Json, temporal: Option<Temporal>) -> Option<i64> {
+    match json.as_text().zip(temporal) {
+        // Not as a number: `"20240229"` is no count of days.
+        Some((text, temporal)) => temporal.parse(text),
+        None => decimal::integer(json.as_numeral()?),
+    }
+}
+
+fn double(json: &Json) -> Option<f64> {
+    match json.as_text() {
         Some("NaN") => Some(f64::NAN),
         Some("Infinity") => Some(f64::INFINITY),
         Some("-Infinity") => Some(f64::NEG_INFINITY),
-        Some(_) | None => json.as_f64(),
+        Some(_) => None,
+        None => json
+            .as_numeral()?
+            .parse()
+            .ok()
+            .filter(|it: &f64| it.is_finite()),
     }
 }
 
 fn bytes(
-    json: &Value,
+    json: &Json,
     meaning: LogicalType,
     size: Option<usize>,
     encoding: BytesEncoding,
 ) -> Option<Vec<u8>> {
-    match (meaning, json) {
+    match meaning {
         _ if encoding == BytesEncoding::Default => json
-            .as_str()?
+            .as_text()?
             .chars()
             .map(|letter| letter.try_into().ok())
             .collect(),
-        (LogicalType::Decimal { precision, scale }, Value::Number(number)) => {
-            let precision = if number.is_f64() {
-                precision.min(DIGITS_OF_DOUBLE)
-            } else {
-                precision
-            };
-            decimal::bytes(&number.to_string(), (precision, scale), size)
+        LogicalType::Decimal { precision, scale } => {
+            decimal::bytes(json.as_numeral()?, (precision, scale), size)
         }
-        (LogicalType::Decimal { precision, scale }, _) => {
-            decimal::bytes(json.as_str()?, (precision, scale), size)
-        }
-        (LogicalType::Uuid, _) => {
-            let digits = json.as_str()?.replace('-', "");
+        LogicalType::Uuid => {
+            let digits = json.as_text()?.replace('-', "");
             let is_whole =
                 digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
             Some(
@@ -308,7 +383,7 @@ fn bytes(
                     .to_vec(),
             )
         }
-        (LogicalType::None, _) => STANDARD.decode(json.as_str()?).ok(),
+        LogicalType::None => STANDARD.decode(json.as_text()?).ok(),
     }
 }
 
@@ -316,12 +391,20 @@ fn describe_type(of: &Type) -> String {
     let words = match of {
         Type::Null => "null",
         Type::Boolean => "a boolean",
-        Type::Int => "a 32-bit integer",
-        Type::Long { .. } => "a 64-bit integer",
+        Type::Int(None) => "a 32-bit integer",
+        Type::Long { temporal: None, .. } => "a 64-bit integer",
+        Type::Int(Some(temporal))
+        | Type::Long {
+            temporal: Some(temporal),
+            ..
+        } => {
+            return format!("an integer or {}", temporal.describe());
+        }
         Type::Float | Type::Double => "a number",
         Type::String => "a string",
         Type::Array(_) => "a list",
-        Type::Map(_) | Type::Record { .. } | Type::Union(_) => "an object",
+        Type::Map(_) | Type::Union(_) => "an object",
+        Type::Record { name, .. } => return format!("an object of the record `{name}`"),
         Type::Enum { name, .. } => return format!("a symbol of `{name}`"),
         Type::Bytes(LogicalType::Decimal { precision, scale })
         | Type::Fixed {
@@ -329,7 +412,7 @@ fn describe_type(of: &Type) -> String {
             ..
         } => {
             return format!(
-                "a decimal of up to {precision} digits, {scale} of them after the decimal point, best as a string"
+                "a decimal of up to {precision} digits, {scale} of them after the decimal point"
             );
         }
         Type::Fixed {

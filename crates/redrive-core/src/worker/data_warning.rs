@@ -27,6 +27,9 @@ pub enum DataWarningKind {
     EncryptedInput,
     MaskedTenant,
     EqualIds,
+    SmallDueTime,
+    FilterFieldMissing,
+    FilterNotation,
 }
 
 impl DataWarningKind {
@@ -39,6 +42,9 @@ impl DataWarningKind {
             Self::EncryptedInput => "encrypted-input",
             Self::MaskedTenant => "masked-tenant",
             Self::EqualIds => "equal-ids",
+            Self::SmallDueTime => "small-due-time",
+            Self::FilterFieldMissing => "filter-field-missing",
+            Self::FilterNotation => "filter-notation",
         }
     }
 }
