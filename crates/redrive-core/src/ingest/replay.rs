@@ -8,7 +8,7 @@ use crate::record::headers::read::{
     ControlHeaders, HeaderProblem, LONGEST_WAIT, decimal, id, last_failure, non_negative, origin,
     parsed, read_held, read_retry_state, time, topic,
 };
-use crate::record::headers::{BadControlHeader, input, name, replay};
+use crate::record::headers::{BadControlHeader, expiry, input, name, replay};
 use crate::record::replay::{Replay, ReplayKind};
 use crate::record::version::Version;
 use crate::time::Timestamp;
@@ -119,6 +119,7 @@ pub fn read_replay_record(
         life,
         ..found
     };
+    envelope.foreign.extend(expiry::stored(&control)?);
     if policy.sources.is_some() {
         envelope.foreign.extend(input::stored(&control)?);
         // An offset in the input topic of another pipeline means nothing here.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use redrive_core::record::class::{Reason, Verdict};
 use redrive_core::record::envelope::DeliveryId;
-use redrive_core::record::headers::{input, job};
+use redrive_core::record::headers::{expiry, input, job};
 use redrive_core::record::position::Lane;
 use redrive_core::retry::job::JOB_ABANDONED;
 use redrive_core::state::deferred::Section;
@@ -46,11 +46,9 @@ pub(super) fn reason(task: &Task, id: DeliveryId, cx: &Context<'_>) -> Option<(R
         let detail = "the process died twice while it handled this record and no other";
         return Some((Reason::Lethal, detail.to_owned()));
     }
-    // Kafka uses -1 for a record without a timestamp.
-    let created = pending.envelope.origin_timestamp;
-    let limit = expires_after.filter(|_| !verifies && created.as_millis() >= 0)?;
-    (cx.now.wall.since(created) > limit).then(|| {
-        let created = created.to_rfc3339();
+    let limit = expires_after.filter(|_| !verifies)?;
+    expiry::has_expired(&pending.envelope, limit, cx.now.wall).then(|| {
+        let created = pending.envelope.origin_timestamp.to_rfc3339();
         let limit = format_duration(limit);
         let detail = format!("it is from {created}, and `expires-after` is `{limit}`");
         (Reason::Expired, detail)

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use redrive_core::record::completeness;
 use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::headers::expiry;
 use redrive_core::record::headers::job::{self, JobLocation};
 use redrive_core::time::Monotonic;
 use redrive_core::worker::breaker::BreakerState;
@@ -233,6 +234,7 @@ impl Dispatcher {
         }
         let mut envelope = completeness::without_header(&pending.envelope);
         job::close(&mut envelope);
+        expiry::remove_exemption(&mut envelope);
         let delivery = HandlerCall {
             id,
             envelope,

@@ -1,7 +1,11 @@
-//! Extracts a record's version, and explains a missing version or key.
+//! Extracts a record's order key and version, and explains why one is missing.
 
-use crate::config::policy::{OrderKey, Source};
+use std::sync::Arc;
+
+use crate::config::policy::{Guard, OrderKey, Policy, Source, TombstoneVersion};
+use crate::ingest;
 use crate::record::Header;
+use crate::record::class::Reason;
 use crate::record::decoded::{Decoded, Found};
 use crate::record::envelope::Envelope;
 use crate::state::guard::{Precision, Version};
@@ -13,6 +17,50 @@ const LONGEST_SHOWN: usize = 40;
 enum RawVersion<'a> {
     InHeader(&'a Header),
     InValue(&'a Found),
+}
+
+/// Sets the order key and the version of an envelope.
+///
+/// # Errors
+///
+/// Returns the reason and the detail of a dead letter if the record lacks what its guard needs.
+pub fn read_order(
+    envelope: &mut Arc<Envelope>,
+    decoded: Option<&Decoded>,
+    policy: &Policy,
+) -> Result<(), (Reason, String)> {
+    if let Some(key) = decoded.and_then(|it| it.order_key.as_ref()?.name()) {
+        Arc::make_mut(envelope).order_key = Some(key.clone());
+    }
+    if !ingest::is_joined(envelope, policy) {
+        ingest::join_key(Arc::make_mut(envelope), policy);
+    }
+    let order = &policy.order;
+    if !order.keeps_state() {
+        return Ok(());
+    }
+    if order.key_of(envelope).is_none() {
+        return Err((Reason::NoKey, no_key(&order.key, envelope, decoded)));
+    }
+    let (sources, tombstone_is_next) = match &order.guard {
+        Guard::None => return Ok(()),
+        Guard::Latest(_) if order.uses_offsets() => return Ok(()),
+        Guard::Latest(rules) => (
+            rules.version.fields(),
+            rules.tombstone == TombstoneVersion::Next,
+        ),
+        Guard::Contiguous(rules) => (rules.version.as_slice(), false),
+    };
+    // A retry keeps the version that it was given before.
+    let precision = policy.version_precision;
+    Arc::make_mut(envelope).version = precision.reread(envelope.version, || {
+        version_of(precision, sources, envelope, decoded)
+    });
+    let takes_next_version = envelope.value.is_none() && tombstone_is_next;
+    if envelope.version.is_none() && !takes_next_version {
+        return Err((Reason::NoVersion, no_version(sources, envelope, decoded)));
+    }
+    Ok(())
 }
 
 /// Returns a record's version. The first source that is present and not null decides, even if it is

@@ -248,6 +248,28 @@ fn a_delayed_replay_waits_in_a_tier_and_ends_its_case_from_there() {
 }
 
 #[test]
+fn only_a_replay_that_ignores_expiry_is_called_and_retried_although_it_is_too_old() {
+    let mut policy = policy(&[5]);
+    policy.failure.expires_after = Some(Duration::from_secs(1));
+    let mut deployment = with_dead_letter(policy);
+    deployment.run(2_000);
+    deployment.answers(fails(Class::Transient));
+    send(&mut deployment, "a", &[("ignore-expiry", "true")]);
+    let mut calls = deployment.run(1_000);
+    deployment.restart();
+    calls.extend(deployment.run(10_000));
+    let headers = calls.iter().map(|it| it.delivery.envelope.foreign.len());
+    assert_eq!(Vec::from_iter(headers), [0, 0]);
+
+    send(&mut deployment, "b", &[]);
+    assert!(deployment.run(1_000).is_empty());
+    assert_eq!(
+        deployment.header_values(Target::DeadLetter, "reason")[1..],
+        ["exhausted", "expired"]
+    );
+}
+
+#[test]
 fn a_replay_with_invalid_headers_leaves_its_case_open() {
     let mut deployment = with_dead_letter(policy(&[5]));
     send(&mut deployment, "a", &[("errand", "fly")]);
