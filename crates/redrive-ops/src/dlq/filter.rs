@@ -149,9 +149,15 @@ pub(super) struct Origins {
 }
 
 impl FilterArgs {
-    /// Whether no condition is set.
+    /// Whether no condition is set. An empty pattern, as from an unset shell variable, is none,
+    /// because it matches every record.
     pub fn is_empty(&self) -> bool {
-        *self == Self::default()
+        let detail_matches = self.detail_matches.clone().filter(String::is_empty);
+        *self
+            == Self {
+                detail_matches,
+                ..Self::default()
+            }
     }
 
     /// The filter as unquoted command-line arguments.

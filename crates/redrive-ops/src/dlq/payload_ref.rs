@@ -1,6 +1,7 @@
 //! Finds the source record of a dead letter that holds a payload reference.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::client::PipelineClient;
 use crate::dlq::DlqError;
@@ -12,6 +13,10 @@ use redrive_core::record::Record;
 use redrive_core::record::headers::{PREFIX, foreign, name};
 use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
 use redrive_core::worker::consumer::FailureCopy;
+
+/// How far a producer's clock may be ahead of that of the system that wrote a dead letter. It is
+/// Kerberos's usual tolerance.
+const CLOCK_SKEW: Duration = Duration::from_secs(5 * 60);
 
 /// Caches the log start offsets of source topics. Each is fetched once and lazily, because the
 /// caller may lack the ACLs.
@@ -77,12 +82,7 @@ impl RecordReader<'_> {
             return Ok(Some(letter));
         }
         let found = self.record_at(&letter.id.origin)?;
-        // A recreated topic has a different record at that offset. Not every foreign system records
-        // the origin timestamp.
-        let is_it = |record: &Record| {
-            record.timestamp == letter.case.born || letter.parsed::<u32>(&name::REPLAYS) == Some(0)
-        };
-        let Some(found) = found.filter(is_it) else {
+        let Some(found) = found.filter(|found| may_be_source_of(found, &letter)) else {
             return Ok(None);
         };
         if !self.is_same_on_mirror(&letter, &found)? {
@@ -145,5 +145,36 @@ impl RecordReader<'_> {
         Ok(failover
             .of_copy(&letter.record)
             .is_some_and(|own| of_found.contains(&own)))
+    }
+}
+
+/// A recreated topic has a different record at the offset. Not every foreign system records the origin
+/// timestamp, so an import may have the time of its dead letter instead, which is later.
+fn may_be_source_of(found: &Record, letter: &DeadLetter) -> bool {
+    let born = letter.case.born;
+    let is_imported = letter.parsed::<u32>(&name::REPLAYS) == Some(0);
+    found.timestamp == born || is_imported && found.timestamp <= born.plus(CLOCK_SKEW)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dlq::dead_letter::{header, record};
+    use redrive_core::time::Timestamp;
+
+    #[test]
+    fn a_record_that_is_newer_than_an_imported_dead_letter_is_not_its_source() {
+        let at = |minutes: i64, headers| {
+            record(
+                Timestamp::from_millis(minutes * 60_000),
+                None,
+                None,
+                headers,
+            )
+        };
+        let imported = at(60, vec![header(name::REPLAYS, 0)]);
+        let letter = DeadLetter::new(&TopicName::new("dlq"), Partition(0), imported);
+        let may_be = [1, 61, 120].map(|it| may_be_source_of(&at(it, Vec::new()), &letter));
+        assert_eq!(may_be, [true, true, false]);
     }
 }

@@ -215,3 +215,9 @@ fn an_origin_selects_the_unique_event_id_of_its_record() {
     let found = ["orders/3/17", "orders/3/1"].map(|id| takes(&json!({ "event-id": id }), &letter));
     assert_eq!(found, [true, false]);
 }
+
+#[test]
+fn an_empty_pattern_does_not_replace_all() {
+    let is_empty = |pattern| terms(&json!({ "detail-matches": pattern })).is_empty();
+    assert_eq!(["", "stock"].map(is_empty), [true, false]);
+}

@@ -1,14 +1,21 @@
 //! Reads the NDJSON that `export` writes, line by line.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::BufRead;
 
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
 
 use crate::dlq::DlqError;
 use crate::dlq::dead_letter::{DeadLetter, record};
 use crate::dlq::view::BytesInput;
+use redrive_core::operator::case::CaseId;
 use redrive_core::operator::wording::Wording;
+use redrive_core::record::class::{Class, Reason};
+use redrive_core::record::headers::input::POSITION;
+use redrive_core::record::headers::job::JOB;
+use redrive_core::record::headers::{PREFIX, name};
 use redrive_core::record::position::Origin;
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::time::Timestamp;
@@ -34,8 +41,19 @@ struct Fields {
     at: i64,
     place: String,
     key: Option<BytesInput>,
-    value: Option<BytesInput>,
+    /// `None` if the field is missing, which is not a tombstone.
+    #[serde(deserialize_with = "present")]
+    value: Option<Option<BytesInput>>,
     headers: Vec<(String, Option<BytesInput>)>,
+    // `export` derives these from headers. They only show that a header was lost.
+    class: Value,
+    event_id: Value,
+    operation_id: Value,
+    payload_ref: Value,
+}
+
+fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Option<BytesInput>>, D::Error> {
+    Option::deserialize(field).map(Some)
 }
 
 /// The dead letters of a file. Callers must stop at the first error.
@@ -72,7 +90,10 @@ fn entry(number: usize, line: Result<String, TextError>) -> Result<Option<Import
 
 impl Fields {
     /// Converts back to a dead letter. Fails if anything is hidden, masked or missing.
-    fn letter(self) -> Result<DeadLetter, &'static str> {
+    fn letter(self) -> Result<DeadLetter, String> {
+        let value = self
+            .value
+            .ok_or("`value` is missing\nhint: a tombstone has `\"value\": null`")?;
         let bytes = |shown: Option<BytesInput>| shown.map(BytesInput::into_bytes).transpose();
         let header = |(name, value): (String, _)| {
             Ok(Header {
@@ -88,9 +109,32 @@ impl Fields {
         let record = record(
             Timestamp::from_millis(self.at),
             bytes(self.key)?,
-            bytes(self.value)?,
+            bytes(value)?,
             headers,
         );
+        check_control_headers(&record)?;
+        let derived = [
+            ("class", self.class == Class::Unknown.as_str(), name::CLASS),
+            ("event_id", self.event_id.is_string(), name::EVENT_ID),
+            (
+                "operation_id",
+                self.operation_id.is_string(),
+                name::OPERATION_ID,
+            ),
+            (
+                "payload_ref",
+                self.payload_ref.is_string(),
+                name::PAYLOAD_REF,
+            ),
+        ];
+        for (field, is_set, name) in derived {
+            if is_set && record.headers.iter().all(|header| header.name != name) {
+                let name = name.as_str();
+                return Err(format!(
+                    "it has `{field}`, but no header `{name}`, which an import reads instead"
+                ));
+            }
+        }
         let place = Origin::read(&self.place).ok_or("`place` is missing or invalid")?;
         let mut letter = DeadLetter::new(
             &place.topic,
@@ -105,6 +149,42 @@ impl Fields {
             .map_err(|_| "`state` is missing or invalid")?;
         Ok(letter)
     }
+}
+
+/// Finds the mistakes that no worker would see, because it ignores the header, or because the import
+/// replaces it with a default.
+fn check_control_headers(record: &Record) -> Result<(), String> {
+    let mut seen = BTreeSet::new();
+    for Header { name, value } in &record.headers {
+        if !name.as_str().starts_with(PREFIX) {
+            continue;
+        }
+        let text = value.as_deref().and_then(|it| str::from_utf8(it).ok());
+        let text = text.unwrap_or_default();
+        let is_valid = match name {
+            it if *it == name::CASE => text.parse::<CaseId>().is_ok(),
+            it if *it == name::CLASS => text.parse::<Class>().is_ok(),
+            it if *it == name::REASON => text.parse::<Reason>().is_ok(),
+            it if *it == name::ORIGIN_TOPIC => !text.is_empty(),
+            it if *it == name::ORIGIN_PARTITION => text.parse::<i32>().is_ok(),
+            it if *it == name::ORIGIN_OFFSET => text.parse::<i64>().is_ok(),
+            it if *it == name::ORIGIN_TIMESTAMP => text.parse::<i64>().is_ok(),
+            it if *it == name::REPLAYS => text.parse::<u32>().is_ok(),
+            _ => true,
+        };
+        let problem = if !name::ALL.contains(name) && ![POSITION, JOB].contains(name) {
+            "is not a header of redrive\nhint: correct its name, or remove it"
+        } else if !seen.insert(name.as_str()) {
+            "is repeated"
+        } else if !is_valid {
+            "is malformed"
+        } else {
+            continue;
+        };
+        let shown = format!("{:.64}", name.as_str());
+        return Err(format!("`{}` {problem}", shown.escape_debug()));
+    }
+    Ok(())
 }
 
 /// The parser's own message is used only where it cannot quote the record.
@@ -187,6 +267,54 @@ mod tests {
             refusal(format!("{LINE},").as_bytes())
                 .contains("it is not JSON: trailing characters at column")
         );
+    }
+
+    #[test]
+    fn only_an_explicit_null_without_a_reference_is_a_tombstone() {
+        let with = |fields: &str| LINE.replace(r#""value":"😀""#, fields);
+        let tombstone = with(r#""value":null,"payload_ref":null"#);
+        let entry = entries(tombstone.as_bytes()).next().unwrap().unwrap();
+        assert_eq!(entry.letter.record.value, None);
+        for (fields, cause) in [
+            (r#""Value":"a""#, "`value` is missing"),
+            (r#""value":null,"payload_ref":"a/0/1""#, "`payload_ref`"),
+        ] {
+            assert!(refusal(with(fields).as_bytes()).contains(cause), "{fields}");
+        }
+    }
+
+    #[test]
+    fn a_control_header_is_never_replaced_by_a_default_because_of_a_typo() {
+        let with = |headers: &str| LINE.replace('}', &format!(r#","headers":[{headers}]}}"#));
+        let valid = with(r#"["redrive-class","unknown"],["redrive-job","/1"],["own",null]"#);
+        assert!(entries(valid.as_bytes()).all(|entry| entry.is_ok()));
+        for field in [r#""class":"unknown""#, r#""operation_id":"a""#] {
+            let line = LINE.replace('{', &format!("{{{field},"));
+            assert!(refusal(line.as_bytes()).contains("no header"), "{field}");
+        }
+        for (headers, cause) in [
+            (r#"["redrive-operaton-id","a"]"#, "is not a header"),
+            (
+                r#"["Redrive-Class","unknown"],["redrive-clas","unknown"]"#,
+                "`redrive-clas`",
+            ),
+            (r#"["redrive-class","unkown"]"#, "is malformed"),
+            (r#"["redrive-class",null]"#, "is malformed"),
+            (
+                r#"["redrive-origin-timestamp","2026-01-01"]"#,
+                "is malformed",
+            ),
+            (r#"["redrive-case","a/0/1"]"#, "is malformed"),
+            (
+                r#"["redrive-replays","1"],["redrive-replays","2"]"#,
+                "is repeated",
+            ),
+        ] {
+            assert!(
+                refusal(with(headers).as_bytes()).contains(cause),
+                "{headers}"
+            );
+        }
     }
 
     #[test]
