@@ -2,6 +2,7 @@
 //! has expired.
 
 use crate::bank::{CONFLICTS, PaymentService, SUCCEEDS};
+use crate::dead_letters::incident::ends;
 use crate::fixture::TestPipeline;
 use crate::fixture::origin_of;
 use crate::handler::now;
@@ -48,7 +49,6 @@ fn a_record_waits_for_its_due_time_or_in_the_tier_of_its_rule_and_an_old_one_exp
         vec![("deliver-at".into(), Some(due.to_string().into()))],
     );
     eventually("every record has its fate", || payments.fates() == 3);
-    assert_eq!(process.end().code(), Some(0));
 
     let all = bank.inspect(|books| books.calls.clone());
     let calls = |id: &str| {
@@ -80,4 +80,10 @@ fn a_record_waits_for_its_due_time_or_in_the_tier_of_its_rule_and_an_old_one_exp
     assert!(reasons(payments.copies(0), &locked).is_empty());
     assert_eq!(reasons(payments.copies(1), &locked), ["locked"]);
     assert_eq!(reasons(payments.dead_letters(), &old), ["expired"]);
+
+    let replay = |flags: &str| ends(&payments.text, 0, &format!("dlq replay {old}#1{flags}")).0;
+    let preview = replay("");
+    assert!(preview.contains("--ignore-expiry"), "{preview}");
+    replay(" --ignore-expiry --expect recovered=1 --ticket OPS-1 --yes");
+    assert_eq!(process.end().code(), Some(0));
 }

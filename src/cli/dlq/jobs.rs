@@ -195,6 +195,11 @@ pub(super) fn report(job: &Job, context: &DlqContext, out: &mut dyn Write) -> io
             }),
         ),
     ];
+    all.extend(
+        job.summary()
+            .into_iter()
+            .map(|line| ("outcome", Some(line))),
+    );
     all.extend(job.left_out.iter().map(|(why, count)| {
         (
             "left out",

@@ -29,6 +29,7 @@ use redrive_core::time::lasting;
 use redrive_ops::audit::{Actor, AuditAction, AuditLog};
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::filter::FilterArgs;
+use redrive_ops::dlq::replay::forecast::Forecast;
 use redrive_ops::dlq::replay::job::{Job, JobStore};
 use redrive_ops::dlq::replay::plan::{Preview, Replayer, describe_skip_reason};
 use redrive_ops::dlq::replay::run::{STALLED_AFTER, refusal};
@@ -39,6 +40,9 @@ use redrive_topology::model::{Pipeline, Topology};
 
 /// The value of `--yes` that `--force-version` requires.
 const FORCED: &str = "force-version";
+
+/// The most records that the text of a dry run names for one cause.
+const MAX_NAMED: usize = 20;
 
 /// Flags shared by `replay`, `edit` and `resend`.
 #[derive(Debug, clap::Args)]
@@ -72,8 +76,8 @@ pub(super) struct EditArgs {
     pub(super) pipeline_name: Option<String>,
     /// Case ID, e.g. 'orders/3/17#1'
     case: String,
-    /// File with the corrected value, which is sent byte for byte. A masked field that is still
-    /// `***` keeps its original value
+    /// File with the corrected value, which is sent byte for byte. JSON is encoded with the schema of
+    /// the original, if that has one. A masked field that is still `***` keeps its original value
     #[arg(long, value_name = "FILE")]
     value: PathBuf,
     #[command(flatten)]
@@ -258,11 +262,23 @@ impl JobArgs {
             if let Some(why) = refusal(id, Some(&job), order, actor) {
                 return Err(DlqError::Refused(why).into());
             }
-            jobs::report(&job, context, out)?;
+            let forecast = Replayer::new(&context.client).dry_run_of_rest(&job, order)?;
+            if context.is_json() {
+                let mut report = job.to_json(&context.client.redactor());
+                if let Some(members) = report.as_object_mut() {
+                    members.insert("forecast".to_owned(), serde_json::to_value(forecast)?);
+                }
+                context.json_row(out, &report)?;
+            } else {
+                writeln!(out, "of the records that are not sent yet:")?;
+                print_fields(out, forecast_fields(&forecast))?;
+                writeln!(out)?;
+                jobs::report(&job, context, out)?;
+            }
             return Ok(ExitCode::SUCCESS);
         }
         let preview = Replayer::new(&context.client)
-            .plan(order, &actor.by)?
+            .dry_run(order, &actor.by)?
             .preview;
         if context.is_json() {
             context.json_result(out, &preview)?;
@@ -319,6 +335,7 @@ fn print_preview(preview: &Preview, out: &mut dyn Write) -> io::Result<()> {
         "predicted",
         (!foreseen.is_empty()).then(|| counts(foreseen)),
     ));
+    all.extend(forecast_fields(&preview.forecast));
     all.push(("replayed before", Some(replayed_before.to_string())));
     for (why, count) in left_out {
         all.push((
@@ -345,6 +362,21 @@ fn print_preview(preview: &Preview, out: &mut dyn Write) -> io::Result<()> {
     }));
     all.push(("warning", preview.overwrite_warning.clone()));
     print_fields(out, all)
+}
+
+fn forecast_fields(forecast: &Forecast) -> Vec<(&'static str, Option<String>)> {
+    let called = match forecast.to_handler {
+        0 => "no record would reach it now".to_owned(),
+        count => format!("{count} would reach it"),
+    };
+    let mut all = vec![("handler", Some(called))];
+    for group in &forecast.not_called {
+        let words = format!("{} {}: {}", group.count, group.cause, group.why);
+        all.push(("not called", Some(words)));
+        let names = group.first.iter().take(MAX_NAMED);
+        all.extend(names.map(|name| ("", Some(name.clone()))));
+    }
+    all
 }
 
 /// Returns a callback that prints progress periodically and stops the job on SIGINT or SIGTERM. A

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::incident::{Incident, NONE_FAILS, assert_contains, file};
 use crate::process::eventually;
+use crate::registry::{Stub, counted, framed};
 use crate::support::Kafka;
 
 #[test]
@@ -222,11 +223,27 @@ fn a_case_whose_dead_letter_is_deleted_is_listed_and_can_be_closed() {
 
 #[test]
 fn an_edit_is_replayed_only_if_allowed_and_keeps_the_original() {
-    let incident = Incident::begin(1, |draft| draft.key("dead-letter.allow-edit", "true"));
-    incident.set_failures(|value| (value != "corrected").then_some(Class::Permanent));
-    incident.send_dead_letters(1);
+    let registry = Stub::start();
+    registry.has(7, r#""string""#);
+    let incident = Incident::begin(1, |draft| {
+        draft
+            .registry(&registry.url, "")
+            .key("decode", "'avro'")
+            .key("dead-letter.allow-edit", "true")
+    });
+    incident.set_failures(|value| (!value.ends_with("corrected")).then_some(Class::Permanent));
+    let original = framed(7, &counted("order-0"));
+    Kafka::shared().produce(incident.fixture.source(), None, &[(None, Some(&original))]);
+    incident.await_dead_letters(1);
     let case = incident.case(0, 1);
-    let value = file("corrected");
+    for (wrong, cause) in [("7", "should be a string"), ("", "has no schema id")] {
+        let wrong = file(wrong);
+        for yes in ["", " --ticket OPS-1 --yes"] {
+            let edit = format!("dlq edit {case} --value {}{yes}", wrong.path().display());
+            assert_contains(&incident.run(1, &edit), &[cause]);
+        }
+    }
+    let value = file("\"corrected\"\n");
     let edit = format!(
         "dlq edit {case} --value {} --ticket OPS-1 --yes",
         value.path().display()
@@ -243,8 +260,8 @@ fn an_edit_is_replayed_only_if_allowed_and_keeps_the_original() {
     );
     incident.run(0, &edit);
     assert_eq!(
-        incident.fixture.outputs()[0].value.as_deref(),
-        Some(&b"corrected"[..])
+        incident.fixture.outputs()[0].value,
+        Some(framed(7, &counted("corrected")))
     );
     assert_contains(
         &incident.run(0, &format!("dlq show {case} --show-values")),
@@ -307,6 +324,11 @@ fn replaying_a_duplicate_or_stale_version_has_no_effect() {
     assert_eq!(effects(&incident), ["a1", "b2", "c1"]);
 
     let stale = incident.case(1, 1);
+    incident.run(0, &format!("dlq reopen {stale} --yes"));
+    assert_contains(
+        &incident.run(0, &format!("dlq replay {stale} --ticket OPS-2 --yes")),
+        &["nothing was applied", "1 stale: "],
+    );
     incident.run(0, &format!("dlq reopen {stale} --yes"));
     assert_contains(
         &incident.run(
@@ -399,6 +421,8 @@ fn closing_a_case_skips_no_version_but_its_own() {
     let incident = Incident::begin(1, |draft| draft.tiers(&["100ms"]).order(order));
     send_version(&incident, "a", 2);
     incident.await_dead_letters(1);
+    let forecast = &incident.json(0, "dlq replay --all")["forecast"];
+    assert_eq!(forecast["not_called"][0]["cause"], "version-gap");
     assert_contains(
         &incident.run(
             2,

@@ -50,6 +50,13 @@ fn every_vector_is_unchanged_after_export_import_and_replay() {
         assert_contains(&refusal, &["line 2 is too large", "max.message.bytes"]);
     }
 
+    let misspelt = exporter.json(0, "dlq export --show-values").to_string();
+    let misspelt = file(&misspelt.replace("redrive-first-class", "redrive-frist-class"));
+    for yes in ["", " --yes"] {
+        let refusal = importer.run(2, &format!("dlq import {}{yes}", misspelt.path().display()));
+        assert_contains(&refusal, &["line 1", "`redrive-frist-class`"]);
+    }
+
     let exported = ndjson(exporter.lines(0, "dlq export --show-values"));
     let import = format!("dlq import {}", exported.path().display());
     assert_eq!(importer.json(0, &import)["sent"], cases.len());

@@ -28,6 +28,9 @@ fn a_replay_reports_rejected_records_and_sends_the_others() {
     );
     incident.set_failures(NONE_FAILS);
 
+    let forecast = &incident.json(0, "dlq replay --all")["forecast"];
+    let refused = [5, 11].map(|offset| incident.case(offset, 1));
+    assert_eq!(forecast["not_called"][0]["first"], json!(refused));
     let report = incident.run(1, "dlq replay --all --ticket OPS-1 --yes");
 
     assert_contains(
@@ -37,6 +40,7 @@ fn a_replay_reports_rejected_records_and_sends_the_others() {
             .each_ref()
             .map(String::as_str),
     );
+    assert_contains(&report, &["2: the replay topic rejects them"]);
     assert_eq!(incident.states(), json!({ "recovered": 10, "open": 2 }));
     assert_eq!(incident.fixture.outputs().len(), 10);
 }

@@ -386,6 +386,8 @@ fn a_resumed_job_sends_only_what_it_planned() {
         &incident.run(1, "dlq replay --key order-4 --replay-id goes-on"),
         &["another filter"],
     );
+    let rest = incident.json(0, "dlq replay --replay-id goes-on");
+    assert_eq!(rest["forecast"]["to_handler"], 3);
     incident.run(0, "dlq replay --replay-id goes-on --yes");
     assert_eq!(
         (

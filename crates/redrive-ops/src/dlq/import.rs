@@ -15,13 +15,14 @@ use serde_json::json;
 use crate::audit::{AuditAction, AuditLog};
 use crate::client::PipelineClient;
 use crate::control::ControlResult;
-use crate::dlq::DlqError;
 use crate::dlq::dead_letter::{DeadLetter, header, origin_headers, record};
 use crate::dlq::filter::{Filter, FilterArgs};
 use crate::dlq::replay::results::ReplayResults;
 use crate::dlq::replay::{BATCH_BYTES, generate_id, transactional_id, weight};
 use crate::dlq::select::{CaseReader, DlqSource};
 use crate::dlq::versions::Versions;
+use crate::dlq::{DlqError, fit};
+use redrive_core::ingest::read_replay_record;
 use redrive_core::operator::case::{CaseIndex, State};
 use redrive_core::operator::control::RequestStatus;
 use redrive_core::record::class::{Class, Reason};
@@ -36,7 +37,6 @@ use redrive_kafka::operator::control_client::{OpsError, RESPONSE_TIMEOUT};
 use redrive_kafka::operator::producer::{OpsProducer, OutgoingRecord};
 
 pub mod file;
-mod fit;
 
 /// A larger record is written alone, so that an error can name it. Below Kafka's default
 /// `max.message.bytes`.
@@ -62,6 +62,9 @@ pub struct ImportSummary {
     /// Set after the import: `imported`, `dropped`, `failed`, and `queued` for records that no
     /// worker has read yet.
     pub results: BTreeMap<&'static str, u64>,
+    /// Messages for the first records that failed or were dropped.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub troubles: Vec<String>,
 }
 
 impl ImportSummary {
@@ -95,8 +98,8 @@ impl<'a> Importer<'a> {
         Self { client }
     }
 
-    /// The dry run. Fails at the first dead letter that is incomplete or too large for the replay
-    /// topic.
+    /// The dry run. Fails at the first dead letter that is incomplete, that a worker would reject, or that
+    /// is too large for the replay topic.
     pub fn preview_import(&self, source: &ImportSource<'_>) -> Result<ImportSummary, DlqError> {
         self.preview_within(source, self.replay_topic_limit()?)
     }
@@ -115,8 +118,11 @@ impl<'a> Importer<'a> {
     ) -> Result<ImportSummary, DlqError> {
         let id = generate_id("import", self.client.now());
         self.assign_tasks(source, |location, task, letter| {
-            let Some(limit) = limit else { return Ok(()) };
             let (topic, _, record) = self.copy_to_import(&id, task, letter);
+            read_replay_record(&record, &self.client.pipeline.policy).map_err(|bad| {
+                DlqError::Input(format!("{location} is not a complete dead letter: its {bad}"))
+            })?;
+            let Some(limit) = limit else { return Ok(()) };
             fit::excess(&record, limit, &self.client.topology.kafka).map_or(Ok(()), |size| {
                 Err(DlqError::Input(format!(
                     "{location} is too large: it takes at least {size} bytes, and `max.message.bytes` of `{topic}` is {limit}\n\
@@ -202,6 +208,7 @@ impl<'a> Importer<'a> {
             ))
             .filter(|(_, count)| *count > 0),
         );
+        counts.troubles = results.troubles;
         Ok(counts)
     }
 

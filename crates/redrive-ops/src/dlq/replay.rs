@@ -1,8 +1,9 @@
 //! Replays send records back into their pipeline at a limited rate and track the results.
 //!
-//! A [`ReplaySpec`] describes the replay. Its [`plan`] is what the dry run shows and the [`job`] sends.
+//! A [`ReplaySpec`] describes the replay. Its [`plan`] selects the records that the [`job`] sends.
 //! Each batch of copies is written in one transaction with the progress of the job. The results
-//! decide whether the job continues.
+//! decide whether the job continues. A dry run builds the same copies, and makes a [`forecast`]
+//! instead of writing them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::dlq::DlqError;
+use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
 use redrive_core::config::limits::Share;
@@ -24,14 +26,19 @@ use redrive_topology::model::{Pipeline, Topology};
 use redrive_topology::rate;
 
 mod copy;
+mod edit;
 mod feed;
+pub mod forecast;
+mod intake;
 pub mod job;
+mod key_order;
 mod mirror_place;
 mod overwrite;
 pub mod plan;
 mod resend;
 pub(crate) mod results;
 pub mod run;
+mod summary;
 mod throttle;
 
 /// The byte limit of a transaction. The last record may exceed it.
@@ -110,6 +117,11 @@ pub struct ReplayOptions {
     // The last release rejects a stored job with an unknown field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) ignore_lost_history: bool,
+    /// Call the handler even if the record is older than `expires-after`
+    #[arg(long)]
+    // Earlier releases reject a stored job with an unknown field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) ignore_expiry: bool,
     /// Call the handler even if the record's version is stale or already applied. Needs
     /// --yes=force-version
     #[arg(long)]
@@ -136,6 +148,14 @@ impl ReplayMode {
             Self::Replay => "replay",
             Self::Edit => "edit",
             Self::Resend => "resend",
+        }
+    }
+
+    /// The name of a record in previews and reports.
+    fn name_of(self, letter: &DeadLetter) -> String {
+        match self {
+            Self::Replay | Self::Edit => letter.id.to_string(),
+            Self::Resend => letter.id.origin.to_string(),
         }
     }
 }

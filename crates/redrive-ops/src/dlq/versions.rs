@@ -8,17 +8,20 @@ use bytes::Bytes;
 use crate::client::PipelineClient;
 use crate::dlq::DlqError;
 use crate::dlq::dead_letter::{DeadLetter, header};
+use crate::dlq::no_call::NoCall;
 use redrive_codec::{Awaited, Codec};
 use redrive_core::config::options::DefaultId;
 use redrive_core::config::policy::{Guard, Latest, OrderKey, Source};
 use redrive_core::ingest;
+use redrive_core::record::cdc::PARTIAL_ROW;
+use redrive_core::record::class::{Reason, ReasonName};
 use redrive_core::record::completeness::Completeness;
 use redrive_core::record::decoded::Decoded;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::input::{self, POSITION};
 use redrive_core::record::headers::name;
 use redrive_core::record::position::{Lane, Offset, Partition};
-use redrive_core::record::replay::{ReplayKind, ReplayResult};
+use redrive_core::record::replay::ReplayKind;
 use redrive_core::state::guard::extract::version_of;
 use redrive_core::state::guard::judge::{self, Counted, Judgement};
 use redrive_core::state::guard::{
@@ -50,15 +53,17 @@ pub(super) enum OffsetOrder {
     Stale,
     /// A scan of the source decides.
     Scanned,
+    /// That scan finds a later record of its key.
+    Superseded,
     Unknown,
 }
 
 impl<'a> Versions<'a> {
-    /// Reads the state topic if the pipeline has a guard.
+    /// Reads the state topic if the pipeline has a guard or holds records.
     pub(super) fn read(client: &'a PipelineClient) -> Result<Self, DlqError> {
         let order = &client.pipeline.policy.order;
         let mut versions = Self::empty(client);
-        if order.is_guarded() {
+        if order.keeps_state() {
             client.logs.read(
                 &client.logs.ranges(&client.pipeline.state.name)?,
                 |task, record| {
@@ -245,103 +250,122 @@ impl Versions<'_> {
             .or_else(|| self.tasks.iter().filter(|_| anywhere).find_map(known))
     }
 
-    /// Predicts the guard's verdict. `None` means that the record passes; if it is admitted, its
-    /// version then counts as applied.
+    /// Predicts the guard's verdict on a replay that is not forced. `by_offset` is its order with
+    /// `version = "offset"`. Returns the version that its success would apply.
     pub(super) fn predict(
         &mut self,
-        task: Partition,
-        key: &[u8],
-        version: Option<Version>,
-        letter: &DeadLetter,
-    ) -> Option<ReplayResult> {
+        (task, key): (Partition, &[u8]),
+        record: &Envelope,
+        by_offset: Option<OffsetOrder>,
+    ) -> Result<Option<Version>, NoCall> {
         let hash = self.hasher.hash(key);
-        match &self.pipeline.policy.order.guard {
-            Guard::None => None,
-            Guard::Latest(rules) => {
+        match (&self.pipeline.policy.order.guard, by_offset) {
+            (_, Some(OffsetOrder::Stale | OffsetOrder::Superseded)) => Err(NoCall::Stale),
+            (_, Some(OffsetOrder::Unknown)) => Err(NoCall::Rejected(Reason::NoVersion)),
+            (_, Some(OffsetOrder::Pending)) => {
+                let newest = self.replayed.get(&(task, hash)).copied();
+                self.check_partial_row((task, key), newest, record.version, record)?;
+                Ok(record.version)
+            }
+            // It is the last record of its key, so it is held or retried itself.
+            (_, Some(OffsetOrder::Scanned)) if self.is_parked(task, key) => Err(NoCall::Retrying),
+            (_, Some(OffsetOrder::Scanned)) => {
+                let base = self.of_task(task).offsets.as_ref().and_then(|it| it.stored);
+                let version = base.map(|base| base.version(input::offset(record)));
+                self.check_partial_row((task, key), None, version, record)?;
+                Ok(None)
+            }
+            (Guard::None, None) => Ok(None),
+            (Guard::Latest(rules), None) => {
                 let applied = self.applied(key, task).map(|(_, entry)| entry.version);
                 let highest = applied.max(self.attempted(key, task));
-                let record = Envelope {
-                    version: version.map(|it| self.precision.align(it, highest)),
-                    ..self.envelope(letter, None)
-                };
-                let is_rejected = record
-                    .version
-                    .is_some_and(|it| self.rejects_partial_row((task, key), applied, it, letter));
-                if is_rejected {
-                    return Some(ReplayResult::Failed);
-                }
-                predict_latest(rules, self.of_task(task), hash, &record)
+                let version = record.version.map(|it| self.precision.align(it, highest));
+                self.check_partial_row((task, key), applied, version, record)?;
+                predict_latest(rules, self.of_task(task), hash, version, record).map(Some)
             }
-            Guard::Contiguous(rules) => {
-                let table = &mut self.of_task(task).versions;
-                let version = version?;
-                let applied = table.get(hash);
+            (Guard::Contiguous(rules), None) => {
+                let version = record.version.ok_or(NoCall::Rejected(Reason::NoVersion))?;
+                let applied = self.of_task(task).versions.get(hash);
                 match judge::contiguous(rules.first, applied, version) {
-                    Counted::Duplicate => Some(ReplayResult::Duplicate),
-                    Counted::Stale => Some(ReplayResult::Stale),
-                    Counted::NoVersion => Some(ReplayResult::Failed),
-                    Counted::Deferred => None,
-                    Counted::Admitted => {
-                        let tag = applied.map_or(version.as_tag(), |applied| applied.tag);
-                        table.set(hash, Entry { version, tag });
-                        None
-                    }
+                    Counted::Admitted => Ok(Some(version)),
+                    Counted::Duplicate => Err(NoCall::Duplicate),
+                    Counted::Stale => Err(NoCall::Stale),
+                    Counted::NoVersion => Err(NoCall::Rejected(Reason::NoVersion)),
+                    Counted::Deferred => Err(NoCall::Gap),
                 }
             }
         }
     }
 
-    /// Like [`Self::predict`], for a dead letter that is [`OffsetOrder::Pending`].
-    pub(super) fn predict_pending(
+    /// Makes later predictions assume that a record has succeeded with its [predicted](Self::predict)
+    /// version.
+    pub(super) fn assume_success(
         &mut self,
-        key: &[u8],
+        (task, key): (Partition, &[u8]),
+        record: &Envelope,
         version: Version,
-        letter: &DeadLetter,
-    ) -> Option<ReplayResult> {
-        let task = letter.task;
-        let id = (task, self.hasher.hash(key));
-        let newest = self.replayed.get(&id).copied();
-        if self.rejects_partial_row((task, key), newest, version, letter) {
-            return Some(ReplayResult::Failed);
+    ) {
+        let policy = &self.pipeline.policy;
+        let hash = self.hasher.hash(key);
+        if policy.order.uses_offsets() {
+            if policy.partial_rows {
+                let newest = self.replayed.entry((task, hash)).or_insert(version);
+                *newest = version.max(*newest);
+            }
+            return;
         }
-        if self.pipeline.policy.partial_rows {
-            self.replayed
-                .insert(id, newest.map_or(version, |it| it.max(version)));
-        }
-        None
+        let keys = self.of_task(task);
+        let tag = if let Some(latest) = &mut keys.latest {
+            if let Some(order) = &mut latest.source_order {
+                order.applied.set(hash, SourcePosition::of(record));
+            }
+            fingerprint(record.value.as_deref())
+        } else {
+            let applied = keys.versions.get(hash);
+            applied.map_or(version.as_tag(), |applied| applied.tag)
+        };
+        keys.versions.set(hash, Entry { version, tag });
     }
 
-    /// Like [`Self::predict`], for a record that is [`OffsetOrder::Scanned`], in case that it is the
-    /// last of its key.
-    pub(super) fn predict_last(&mut self, key: &[u8], letter: &DeadLetter) -> Option<ReplayResult> {
-        let task = letter.task;
-        let base = self.of_task(task).offsets.as_ref()?.stored?;
-        let version = base.version(letter.position().offset);
-        self.rejects_partial_row((task, key), None, version, letter)
-            .then_some(ReplayResult::Failed)
+    /// Whether this very record waits for a retry, and blocks its key.
+    pub(super) fn is_blocker(&self, (task, key): (Partition, &[u8]), record: &Envelope) -> bool {
+        self.blockers(task, key)
+            .is_some_and(|blockers| blockers.waits(&input::position(record)))
+    }
+
+    fn is_parked(&self, task: Partition, key: &[u8]) -> bool {
+        self.pipeline.policy.order.parks().is_some()
+            && self.blockers(task, key).is_some_and(Blockers::in_tiers)
+    }
+
+    fn blockers(&self, task: Partition, key: &[u8]) -> Option<&Blockers> {
+        self.tasks.get(&task)?.blockers.get(key)
     }
 
     /// Must agree with the engine's `reject_partial_row`. `newest` is the key's last success.
-    fn rejects_partial_row(
+    fn check_partial_row(
         &mut self,
         (task, key): (Partition, &[u8]),
         newest: Option<Version>,
-        version: Version,
-        letter: &DeadLetter,
-    ) -> bool {
+        version: Option<Version>,
+        record: &Envelope,
+    ) -> Result<(), NoCall> {
         let policy = &self.pipeline.policy;
         let hash = self.hasher.hash(key);
-        let keys = &*self.of_task(task);
-        // It would be held until that retry has ended.
-        let is_parked = policy.order.parks().is_some()
-            && keys.blockers.get(key).is_some_and(Blockers::in_tiers);
         let uses_offsets = policy.order.uses_offsets();
-        let failed =
-            attempts(keys, hash).and_then(|it| it.failure_before(newest, version, uses_offsets));
-        policy.partial_rows
-            && !is_parked
+        let failed = attempts(self.of_task(task), hash)
+            .zip(version)
+            .and_then(|(it, version)| it.failure_before(newest, version, uses_offsets));
+        // A parked record would be held until that retry has ended.
+        if policy.partial_rows
             && failed.is_some()
-            && self.completeness(letter) == Completeness::Partial
+            && !self.is_parked(task, key)
+            && Completeness::of(record) == Completeness::Partial
+        {
+            let reason = Reason::Named(ReasonName::from_static(PARTIAL_ROW));
+            return Err(NoCall::Rejected(reason));
+        }
+        Ok(())
     }
 
     /// With `version = "offset"`, how a worker would order a replay that is not forced. It
@@ -421,17 +445,18 @@ fn attempts(keys: &Keys, key: KeyHash) -> Option<&Attempts> {
 /// Must agree with the engine's `decide_latest` for a replay that is not forced.
 fn predict_latest(
     rules: &Latest,
-    keys: &mut Keys,
+    keys: &Keys,
     key: KeyHash,
+    version: Option<Version>,
     record: &Envelope,
-) -> Option<ReplayResult> {
+) -> Result<Version, NoCall> {
     let value = record.value.as_deref();
     let own = SourcePosition::of(record);
     let applied = keys.versions.get(key);
     let floor = attempts(keys, key).and_then(|attempts| attempts.floor);
     // Source positions matter only with `tombstone-without-version = "next"`.
-    let source_order = keys.latest.as_mut()?.source_order.as_mut();
-    let newest = source_order.as_ref().and_then(|order| {
+    let source_order = keys.latest.as_ref().and_then(|it| it.source_order.as_ref());
+    let newest = source_order.and_then(|order| {
         let applied = applied.zip(order.applied.get(key));
         let applied = applied.map(|(Entry { version, .. }, position)| Floor { version, position });
         floor.into_iter().chain(applied).max_by_key(|it| it.version)
@@ -440,30 +465,24 @@ fn predict_latest(
     let is_deleted = deletion
         .zip(applied)
         .is_some_and(|(it, applied)| it.version == applied.version);
-    let version = match (record.version, newest) {
+    let version = match (version, newest) {
         (Some(version), _) => Some(version),
-        (None, _) if value.is_some() || source_order.is_none() => return None,
         (None, None) => None,
         (None, Some(newest)) if newest.position == own => Some(newest.version),
-        (None, Some(_)) if is_deleted => return Some(ReplayResult::Duplicate),
-        (None, Some(_)) => return Some(ReplayResult::Failed),
+        (None, Some(_)) if is_deleted => return Err(NoCall::Duplicate),
+        (None, Some(_)) => return Err(NoCall::Rejected(Reason::NoVersion)),
     };
     let is_superseded = version < floor.map(|floor| floor.version);
     let may_be_deleted = value.is_some() && deletion.is_some_and(|it| !it.position.precedes(own));
     match judge::latest(rules, applied, version, value) {
-        Judgement::Admitted { .. } if is_superseded => Some(ReplayResult::Stale),
-        Judgement::Admitted { .. } if may_be_deleted => Some(ReplayResult::Failed),
-        Judgement::Admitted { version } => {
-            let tag = fingerprint(value);
-            keys.versions.set(key, Entry { version, tag });
-            if let Some(order) = source_order {
-                order.applied.set(key, own);
-            }
-            None
+        Judgement::Admitted { .. } if is_superseded => Err(NoCall::Stale),
+        Judgement::Admitted { version } if !may_be_deleted => Ok(version),
+        Judgement::Admitted { .. } | Judgement::Conflict { .. } => {
+            Err(NoCall::Rejected(Reason::VersionConflict))
         }
-        Judgement::Stale => Some(ReplayResult::Stale),
-        Judgement::Duplicate => Some(ReplayResult::Duplicate),
-        Judgement::Conflict { .. } | Judgement::NoVersion => Some(ReplayResult::Failed),
+        Judgement::Stale => Err(NoCall::Stale),
+        Judgement::Duplicate => Err(NoCall::Duplicate),
+        Judgement::NoVersion => Err(NoCall::Rejected(Reason::NoVersion)),
     }
 }
 

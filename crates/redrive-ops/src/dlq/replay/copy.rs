@@ -12,6 +12,7 @@ use crate::dlq::select::{CaseReader, DlqSource};
 use redrive_core::config::policy::OrderPolicy;
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::class::{Class, Reason};
+use redrive_core::record::headers::expiry::IGNORE_EXPIRY;
 use redrive_core::record::headers::input::POSITION;
 use redrive_core::record::headers::{self, name};
 use redrive_core::record::replay::ReplayKind;
@@ -63,6 +64,12 @@ pub(super) fn of(
             .options
             .force_version
             .then(|| header(name::FORCED, true)),
+    );
+    own.extend(
+        order
+            .options
+            .ignore_expiry
+            .then(|| header(IGNORE_EXPIRY, true)),
     );
     own.extend(rules.wait.map(|wait| header(name::DUE, now.plus(wait))));
     let place = places.get(&(letter.place.partition, letter.place.offset));

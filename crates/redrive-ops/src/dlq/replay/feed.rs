@@ -11,12 +11,9 @@ use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::replay::mirror_place::Places;
-use crate::dlq::replay::plan::ReplayPlan;
 use crate::dlq::replay::resend::Positions;
-use crate::dlq::replay::{BATCH_BYTES, ReplayMode, weight};
-use redrive_core::config::policy::{OrderKey, Policy};
+use crate::dlq::replay::{BATCH_BYTES, ReplayMode, key_order, weight};
 use redrive_core::record::Record;
-use redrive_core::record::headers::name;
 use redrive_core::record::position::{Offset, OffsetRange, Partition, TopicName};
 
 /// The number of records to read ahead, over all partitions.
@@ -35,19 +32,16 @@ pub(super) struct PlanReader {
     /// The number of records skipped because their referenced payload is deleted.
     pub(super) lost: u64,
     pub(super) places: Places,
-    positions: Positions,
+    pub(super) positions: Positions,
 }
 
 impl PlanReader {
+    /// `chosen` are the offsets to send, ascending.
     pub(super) fn new(
-        ReplayPlan {
-            topic,
-            chosen,
-            places,
-            positions,
-            ..
-        }: ReplayPlan,
+        topic: TopicName,
         kind: ReplayMode,
+        chosen: BTreeMap<Partition, VecDeque<Offset>>,
+        places: Places,
     ) -> Self {
         Self {
             topic,
@@ -58,7 +52,7 @@ impl PlanReader {
             reordered: BTreeSet::new(),
             lost: 0,
             places,
-            positions,
+            positions: Positions::default(),
         }
     }
 
@@ -221,9 +215,8 @@ impl PlanReader {
             });
         }
         self.unread.retain(|_, offsets| !offsets.is_empty());
-        let order = &client.pipeline.policy.order;
-        for letters in self.ready.values_mut().filter(|_| order.is_guarded()) {
-            sort_by_version(letters, &client.pipeline.policy);
+        for letters in self.ready.values_mut() {
+            key_order::sort(letters, &client.pipeline.policy);
             if !letters.iter().is_sorted_by_key(|it| it.place.offset) {
                 let places = letters.iter().map(|letter| &letter.place);
                 self.reordered
@@ -232,38 +225,6 @@ impl PlanReader {
         }
         Ok(())
     }
-}
-
-/// Reorders the dead letters of each key among themselves. A failed replay moves a record to the end
-/// of the topic, behind the later ones of its key. Unless the order key is the record key, all count
-/// as one key.
-fn sort_by_version(letters: &mut VecDeque<DeadLetter>, policy: &Policy) {
-    let mut keys = BTreeMap::<_, Vec<(i64, usize)>>::new();
-    for (index, letter) in letters.iter().enumerate() {
-        let topic = policy.sources.as_ref().map(|_| &letter.id.origin.topic);
-        let key = letter
-            .record
-            .key
-            .as_deref()
-            .filter(|_| policy.order.key == OrderKey::Record);
-        let key = key.map(|key| (topic, key));
-        let version = letter.parsed(&name::VERSION);
-        keys.entry(key)
-            .or_default()
-            .extend(version.map(|version| (version, index)));
-    }
-    let mut moves = BTreeMap::new();
-    for of_key in keys.values() {
-        let mut sorted = of_key.clone();
-        sorted.sort_unstable();
-        moves.extend(sorted.iter().zip(of_key).map(|(from, to)| (from.1, to.1)));
-    }
-    let moved = letters
-        .drain(..)
-        .enumerate()
-        .map(|(index, letter)| (moves.get(&index).copied().unwrap_or(index), letter));
-    let moved: BTreeMap<_, _> = moved.collect();
-    letters.extend(moved.into_values());
 }
 
 /// Copies the bytes. Otherwise the record keeps the buffer of its whole fetch alive.

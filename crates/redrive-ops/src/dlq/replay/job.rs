@@ -70,6 +70,8 @@ pub struct Job {
     pub(super) sent_ahead: Vec<(i32, i64)>,
     /// The number of finished records, by result.
     pub results: BTreeMap<String, u64>,
+    /// How many of the recovered records the filter has excluded.
+    pub(super) filtered: u64,
     /// Messages for the first records that failed or were dropped.
     pub troubles: Vec<String>,
     /// Messages for results that differ from `--expect`.
@@ -142,11 +144,15 @@ impl JobState {
 }
 
 impl Job {
-    /// The job as it is stored, but with a redacted filter.
+    /// The job as it is stored, but with a redacted filter and with its summary.
     pub fn to_json(&self, redactor: &Redactor) -> serde_json::Value {
         let mut json = serde_json::json!(self);
         if let Some(filter) = json.pointer_mut("/order/filter") {
             *filter = self.order.filter.to_json(redactor);
+        }
+        if let Some(members) = json.as_object_mut() {
+            members.insert("applied".to_owned(), self.applied().into());
+            members.insert("summary".to_owned(), self.summary().into());
         }
         json
     }
@@ -194,6 +200,7 @@ impl Job {
             .iter()
             .map(|(result, count)| (wording.shown(result.as_str()).to_owned(), *count))
             .collect();
+        self.filtered = results.filtered;
         self.troubles = [self.refused.as_slice(), &results.troubles].concat();
         let differs = |(result, count): (&ReplayResult, &u64)| {
             let found = results.count(*result);

@@ -8,11 +8,10 @@ use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::replay::ReplayMode;
 use crate::dlq::replay::mirror_place::Places;
-use crate::dlq::versions::Versions;
+use crate::dlq::versions::{OffsetOrder, Versions};
 use redrive_core::config::policy::{Equal, Guard, OrderKey, OrderPolicy};
 use redrive_core::record::completeness::Completeness;
 use redrive_core::record::position::{Offset, OffsetRange, Origin, Partition};
-use redrive_core::record::replay::ReplayResult;
 use redrive_core::state::guard::{KeyHash, KeyHasher};
 use redrive_core::state::source_scan::{LastRecord, SourcePlace, SourceRank, scanned};
 use redrive_kafka::operator::control_client::random;
@@ -65,7 +64,7 @@ struct Replayed {
 
 /// Why a record would not reach the handler, or must not.
 pub(super) enum Prediction {
-    Result(ReplayResult),
+    Ranked(OffsetOrder),
     /// Its key has a later record in another partition, which its task's scan would not find.
     Unordered(Origin),
 }
@@ -112,16 +111,18 @@ impl Unranked {
     ) -> Result<BTreeMap<usize, Prediction>, DlqError> {
         let mut absent = BTreeMap::new();
         self.records.retain_mut(|it| {
-            let result = match places.get(&(it.partition, it.letter)) {
+            let order = match places.get(&(it.partition, it.letter)) {
                 None => return true,
                 Some(SourcePlace::At(offset)) => {
                     it.own.offset = *offset;
                     return true;
                 }
-                Some(SourcePlace::Superseded) if it.completeness.is_none() => ReplayResult::Stale,
-                Some(SourcePlace::Superseded | SourcePlace::Unknown) => ReplayResult::Failed,
+                Some(SourcePlace::Superseded) if it.completeness.is_none() => {
+                    OffsetOrder::Superseded
+                }
+                Some(SourcePlace::Superseded | SourcePlace::Unknown) => OffsetOrder::Unknown,
             };
-            absent.insert(it.index, Prediction::Result(result));
+            absent.insert(it.index, Prediction::Ranked(order));
             false
         });
         let policy = &client.pipeline.policy;
@@ -152,8 +153,8 @@ impl Unranked {
             let prediction = match rank {
                 SourceRank::Last if has_moved(it) => Prediction::Unordered(it.origin.clone()),
                 SourceRank::Last => return None,
-                SourceRank::Superseded => Prediction::Result(ReplayResult::Stale),
-                SourceRank::Unknown => Prediction::Result(ReplayResult::Failed),
+                SourceRank::Superseded => Prediction::Ranked(OffsetOrder::Superseded),
+                SourceRank::Unknown => Prediction::Ranked(OffsetOrder::Unknown),
             };
             Some((it.index, prediction))
         });

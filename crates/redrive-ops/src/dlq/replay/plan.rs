@@ -1,5 +1,5 @@
-//! Decides which records a replay sends and which it skips. This is the dry run, and the first step
-//! of a real replay.
+//! Decides which records a replay sends and which it skips. This is the first step of a job and of
+//! its dry run.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
@@ -15,11 +15,14 @@ use crate::dlq::digest::Digest;
 use crate::dlq::filter::{AWAITING, FilterArgs};
 use crate::dlq::payload_ref::PayloadRefChecker;
 use crate::dlq::record_reader::RecordReader;
+use crate::dlq::replay::edit::Edit;
+use crate::dlq::replay::feed::PlanReader;
+use crate::dlq::replay::forecast::{Forecast, Predictor};
 use crate::dlq::replay::job::Job;
 use crate::dlq::replay::mirror_place::{PlaceSearch, Places};
 use crate::dlq::replay::overwrite::{self, Prediction, Unranked};
-use crate::dlq::replay::resend::{Positions, ResendSource};
-use crate::dlq::replay::{ParsedOptions, ReplayMode, ReplaySpec};
+use crate::dlq::replay::resend::ResendSource;
+use crate::dlq::replay::{ParsedOptions, ReplayMode, ReplaySpec, copy};
 use crate::dlq::select::{CaseReader, DlqSource, NamedCases};
 use crate::dlq::stored_origin::{Fingerprint, LastFailover};
 use crate::dlq::versions::{OffsetOrder, Versions};
@@ -27,8 +30,8 @@ use redrive_core::operator::case::{Case, State};
 use redrive_core::record::class::{Class, Reason};
 use redrive_core::record::headers::name;
 use redrive_core::record::position::{Lane, Offset, Origin, Partition, TopicName};
-use redrive_core::record::replay::{ReplayKind, ReplayResult};
-use redrive_core::redact::{Redacted, Redaction, Redactor};
+use redrive_core::record::replay::{ReplayId, ReplayKind};
+use redrive_core::redact::Redacted;
 use redrive_core::time::Timestamp;
 use redrive_core::worker::consumer::OTHER_GROUP;
 use redrive_core::worker::forecast::approximate;
@@ -42,26 +45,45 @@ const NOT_READ_YET: &str = "not-read-yet";
 const UNORDERED: &str = "unordered";
 /// Skip reason: the referenced payload is deleted.
 pub(super) const EVIDENCE_LOST: &str = "evidence-lost";
+/// Skip reason: the replay topic rejected the record.
+pub(super) const REFUSED: &str = "refused";
 /// Skip reason: the case may already be recovered or closed.
 const HISTORY_LOST: &str = "history-lost";
 
-#[derive(Debug)]
-pub struct ReplayPlan {
-    pub preview: Preview,
+pub(super) struct ReplayPlan<'a> {
+    /// Without the predictions.
+    pub(super) preview: Preview,
+    pub(super) digest: Digest,
+    pub(super) feed: PlanReader,
+    pub(super) predictor: Predictor<'a>,
     /// The reference for relative times in the filter.
-    pub(super) at: Timestamp,
-    pub(super) topic: TopicName,
-    /// The offsets to send, ascending.
-    pub(super) chosen: BTreeMap<Partition, VecDeque<Offset>>,
-    pub(super) places: Places,
-    pub(super) positions: Positions,
-    /// The value of an edit, with its masked fields restored.
-    pub(super) value: Option<Bytes>,
+    at: Timestamp,
+    /// The value that an edit sends.
+    value: Option<Bytes>,
+    /// Why that value must not be sent. Unlike other refusals, it also applies to a resumed job.
+    edit_refusal: Option<String>,
 }
 
-impl ReplayPlan {
-    pub(crate) fn digest(&self) -> Digest {
-        Digest::of(&self.chosen)
+impl ReplayPlan<'_> {
+    /// The job that sends this plan of `order`.
+    pub(super) fn job(&self, id: &ReplayId, order: &ReplaySpec, by: &str) -> Job {
+        let left_out = self.preview.left_out.iter();
+        Job {
+            id: id.to_string(),
+            by: by.to_owned(),
+            order: ReplaySpec {
+                value: self.value.clone(),
+                ..order.clone()
+            },
+            started: self.at.as_millis(),
+            planned: self.preview.to_send,
+            left_out: left_out
+                .map(|(why, count)| ((*why).to_owned(), *count))
+                .collect(),
+            rate: self.preview.rate,
+            matches_last_failure: true,
+            ..Job::default()
+        }
     }
 }
 
@@ -73,9 +95,9 @@ pub struct Preview {
     pub to_send: u64,
     /// The records to send, counted by `class reason`.
     pub groups: BTreeMap<String, u64>,
-    /// How many of them the guard would make `stale`, `duplicate` or `failed` if all others
-    /// succeed.
+    /// How many of them would be `stale`, `duplicate`, `failed` or `dropped` if every call succeeds.
     pub foreseen: BTreeMap<&'static str, u64>,
+    pub forecast: Forecast,
     pub replayed_before: u64,
     /// The number of skipped records, by reason. See [`describe_skip_reason`].
     pub left_out: BTreeMap<&'static str, u64>,
@@ -126,6 +148,7 @@ pub fn describe_skip_reason(why: &str) -> &'static str {
             "their keys may have later records in another partition, the input topic has no copies of them, or `order.key` is in the value; --force-version sends them"
         }
         NOT_READ_YET => "the pipeline has not read them yet",
+        REFUSED => "the replay topic rejects them",
         "limit" => "they are beyond --limit",
         "there-already" => "they are dead letters of this pipeline already",
         _ => "they were changed or deleted after the replay started",
@@ -147,15 +170,16 @@ struct Candidate {
     offset: Offset,
     partition: Partition,
     group: u32,
-    foreseen: Option<ReplayResult>,
+    by_offset: Option<OffsetOrder>,
     was_replayed: bool,
     is_unknown: bool,
 }
 
-struct Planner<'a> {
+struct Planner<'a, 'b> {
     client: &'a PipelineClient,
-    order: &'a ReplaySpec,
-    by: &'a str,
+    order: &'b ReplaySpec,
+    rules: ParsedOptions,
+    by: &'b str,
     now: Timestamp,
     versions: Versions<'a>,
     /// Whether the job is resumed. It then sends nothing that it skipped at the start.
@@ -177,8 +201,9 @@ struct Planner<'a> {
     has_unknown_keys: bool,
     /// Whether a matching case was closed by an operator.
     has_closed: bool,
-    /// The restored value of an edit.
+    /// The value that an edit sends.
     value: Option<Bytes>,
+    edit_refusal: Option<String>,
     preview: Preview,
 }
 
@@ -194,7 +219,7 @@ impl<'a> Replayer<'a> {
     }
 
     /// Plans a replay for the operator `by`.
-    pub fn plan(&self, order: &ReplaySpec, by: &str) -> Result<ReplayPlan, DlqError> {
+    pub(super) fn plan(&self, order: &ReplaySpec, by: &str) -> Result<ReplayPlan<'a>, DlqError> {
         check(order)?;
         let mask = &self.client.pipeline.policy.dead_letters.mask;
         if let Some((name, _)) = order
@@ -211,14 +236,31 @@ impl<'a> Replayer<'a> {
         self.plan_in(order, by, self.client.now(), None)
     }
 
+    /// Plans the records that a job has not sent. `order` provides the value of an edit.
+    pub(super) fn plan_rest(
+        &self,
+        job: &mut Job,
+        order: &ReplaySpec,
+    ) -> Result<ReplayPlan<'a>, DlqError> {
+        job.order.value.clone_from(&order.value);
+        let started = Timestamp::from_millis(job.started);
+        let mut plan = self.plan_in(&job.order, &job.by, started, Some(job))?;
+        if let Some(why) = unmatched(self.client).or(plan.edit_refusal.take()) {
+            return Err(DlqError::Refused(why));
+        }
+        job.order.value.clone_from(&plan.value);
+        plan.feed = plan.feed.without(&job.sent_ahead);
+        Ok(plan)
+    }
+
     /// Plans as of `at`. A `resumed` job is planned only in its remaining ranges.
-    pub(super) fn plan_in(
+    fn plan_in(
         &self,
         order: &ReplaySpec,
         by: &str,
         at: Timestamp,
         resumed: Option<&Job>,
-    ) -> Result<ReplayPlan, DlqError> {
+    ) -> Result<ReplayPlan<'a>, DlqError> {
         let rules = order.options.read(&self.client.pipeline)?;
         let mut filter = order.filter.read(AWAITING, at)?;
         filter.exact_reason = resumed.is_some_and(|job| !job.matches_last_failure);
@@ -226,6 +268,7 @@ impl<'a> Replayer<'a> {
         let mut planner = Planner {
             client: self.client,
             order,
+            rules,
             by,
             now: at,
             is_resumed: left.is_some(),
@@ -243,6 +286,7 @@ impl<'a> Replayer<'a> {
             has_unknown_keys: false,
             has_closed: false,
             value: None,
+            edit_refusal: None,
             preview: Preview::default(),
         };
         if order.kind == ReplayMode::Resend || self.client.pipeline.policy.order.uses_offsets() {
@@ -259,7 +303,7 @@ impl<'a> Replayer<'a> {
                 planner.take(letter)
             })?;
             named.check()?;
-            return planner.finish(&rules, at, &self.client.pipeline.dead_letter.name);
+            return planner.finish(at, &self.client.pipeline.dead_letter.name);
         }
         let topic = &self.client.pipeline.source;
         let source = self.client.logs.ranges(&self.client.pipeline.source)?;
@@ -298,11 +342,18 @@ impl<'a> Replayer<'a> {
                 ControlFlow::Continue(())
             }
         })?;
-        Ok(ReplayPlan {
-            positions: source.positions,
-            ..planner.finish(&rules, at, &source.topic)?
-        })
+        let mut plan = planner.finish(at, &source.topic)?;
+        plan.feed.positions = source.positions;
+        Ok(plan)
     }
+}
+
+/// The refusal for a filter that could not be applied to some record.
+fn unmatched(client: &PipelineClient) -> Option<String> {
+    let error = client.read_warnings.key_error()?;
+    Some(format!(
+        "`--key` or `--tenant` cannot be matched, so the replay would miss records: {error}\nhint: try again when that is fixed"
+    ))
 }
 
 /// Rejects an order with missing or inapplicable conditions.
@@ -357,12 +408,12 @@ fn check(
     Err(DlqError::Input(why.to_owned()))
 }
 
-impl Planner<'_> {
+impl<'a> Planner<'a, '_> {
     fn take(&mut self, mut letter: DeadLetter) -> ControlFlow<()> {
         self.preview.matched += 1;
         self.has_closed |= letter.case.state.is_closed() && letter.case.replay().is_none();
         if let Some(edited) = &self.order.value {
-            self.failed = self.restore(&letter, edited);
+            self.failed = self.edit(&letter, edited);
             if self.failed.is_err() {
                 return ControlFlow::Break(());
             }
@@ -372,8 +423,8 @@ impl Planner<'_> {
             headers.retain(|header| is_kept || header.name != name::VERSION);
         }
         let task = letter.task;
-        let keyed = self.versions.key_of(&letter);
-        let key = keyed.as_ref().map(|(key, _)| key);
+        let key = self.versions.key_of(&letter).map(|(key, _)| key);
+        let key = key.as_ref();
         let known_to = key.and_then(|key| self.versions.task_of(key, task));
         let has_moved = known_to.is_some_and(|known_to| known_to != task);
         let kind = match self.order.kind {
@@ -407,10 +458,8 @@ impl Planner<'_> {
             .or(has_moved.then_some("moved"))
             .or(is_unordered.then_some(UNORDERED))
         {
-            self.preview.leave_out(why, || match self.committed {
-                Some(_) => letter.id.origin.to_string(),
-                None => letter.id.to_string(),
-            });
+            self.preview
+                .leave_out(why, || self.order.kind.name_of(&letter));
             return ControlFlow::Continue(());
         }
         let name = if self.committed.is_some() {
@@ -427,45 +476,42 @@ impl Planner<'_> {
                 self.sought.add(failover, key, &letter);
             }
         }
-        // The verdict is unknown for a dead letter that holds only a payload reference.
-        let judged = keyed.clone().filter(|_| {
-            !self.order.options.force_version && letter.text(&name::PAYLOAD_REF).is_none()
-        });
         self.candidates.push(Candidate {
             at: letter.record.timestamp,
             offset: letter.place.offset,
             partition: letter.place.partition,
             group: *self.groups.entry(name).or_insert(next),
-            foreseen: match by_offset {
-                Some(OffsetOrder::Pending) => keyed.and_then(|(key, version)| {
-                    self.versions.predict_pending(&key, version?, &letter)
-                }),
-                Some(OffsetOrder::Scanned) => {
-                    keyed.and_then(|(key, _)| self.versions.predict_last(&key, &letter))
-                }
-                Some(OffsetOrder::Stale) => Some(ReplayResult::Stale),
-                Some(OffsetOrder::Unknown) => Some(ReplayResult::Failed),
-                None => judged
-                    .and_then(|(key, version)| self.versions.predict(task, &key, version, &letter)),
-            },
+            by_offset,
             was_replayed: letter.replays() > 0,
             is_unknown: letter.parsed(&name::CLASS) == Some(Class::Unknown),
         });
         ControlFlow::Continue(())
     }
 
-    /// The operator may have copied the edit from a view of `letter`, with the stars of its mask.
-    fn restore(&mut self, letter: &DeadLetter, edited: &[u8]) -> Result<(), DlqError> {
-        let record = &letter.record;
-        let mask = &self.client.pipeline.policy.dead_letters.mask;
-        let rendered = (!mask.is_empty()).then(|| self.client.codec().render(record));
-        let rendered = rendered.unwrap_or_default();
-        let original = rendered.value.as_deref().or(record.value.as_deref());
-        let restored = Redactor::new(record, (&rendered).into(), mask, Redaction::Masked)
-            .restore(original, edited)
-            .map_err(|error| DlqError::Input(error.to_string()))?;
-        self.value = Some(restored.value.into());
-        self.preview.kept_masked = restored.kept;
+    fn edit(&mut self, letter: &DeadLetter, edited: &[u8]) -> Result<(), DlqError> {
+        let copy = |value| {
+            let job = Job {
+                id: self.order.kind.as_str().to_owned(),
+                order: ReplaySpec {
+                    value: Some(value),
+                    ..self.order.clone()
+                },
+                ..Job::default()
+            };
+            let order = &self.client.pipeline.policy.order;
+            copy::of(
+                letter.clone(),
+                &Places::new(),
+                &job,
+                &self.rules,
+                order,
+                self.now,
+            )
+        };
+        let edit = Edit::of(self.client, letter, edited, copy)?;
+        self.value = Some(edit.value);
+        self.edit_refusal = edit.refusal;
+        self.preview.kept_masked = edit.kept_masked;
         Ok(())
     }
 
@@ -552,18 +598,14 @@ impl Planner<'_> {
             .map(|(why, _)| why)
     }
 
-    fn finish(
-        mut self,
-        rules: &ParsedOptions,
-        at: Timestamp,
-        topic: &TopicName,
-    ) -> Result<ReplayPlan, DlqError> {
+    fn finish(mut self, at: Timestamp, topic: &TopicName) -> Result<ReplayPlan<'a>, DlqError> {
         let places = self.sought.run(self.client, &mut self.versions)?;
         self.versions.check_decoded()?;
         self.failed?;
         let Self {
             client,
             order,
+            rules,
             mut candidates,
             groups,
             mut preview,
@@ -577,7 +619,7 @@ impl Planner<'_> {
                     preview.leave_out(UNORDERED, || origin.to_string());
                     return false;
                 }
-                Some(Prediction::Result(result)) => candidate.foreseen = Some(*result),
+                Some(Prediction::Ranked(order)) => candidate.by_offset = Some(*order),
                 None => {}
             }
             true
@@ -601,12 +643,13 @@ impl Planner<'_> {
         }
         let mut chosen = BTreeMap::<_, VecDeque<_>>::new();
         let mut counts = BTreeMap::<u32, u64>::new();
+        let mut orders = BTreeMap::new();
         let mut unknown = 0_u64;
         for Candidate {
             offset,
             partition,
             group,
-            foreseen,
+            by_offset,
             was_replayed,
             is_unknown,
             ..
@@ -614,9 +657,7 @@ impl Planner<'_> {
         {
             chosen.entry(partition).or_default().push_back(offset);
             *counts.entry(group).or_default() += 1;
-            foreseen
-                .into_iter()
-                .for_each(|result| *preview.foreseen.entry(result.as_str()).or_default() += 1);
+            orders.extend(by_offset.map(|order| ((partition, offset), order)));
             preview.replayed_before += u64::from(was_replayed);
             preview.to_send += 1;
             unknown += u64::from(is_unknown);
@@ -649,7 +690,9 @@ impl Planner<'_> {
             (order.kind == ReplayMode::Edit && !policy.dead_letters.allow_edit).then(|| {
                 format!("pipeline `{}` allows no edits\nhint: `allow-edit = true` under [pipeline.{}.dead-letter]", policy.name, policy.name)
             }),
+            unmatched(client),
             preview.refusal.take(),
+            self.edit_refusal.clone(),
             (preview.matched == 0).then(|| "nothing matches\nhint: redrive dlq groups --state any".to_owned()),
             (preview.to_send == 0 && preview.left_out.contains_key(HISTORY_LOST)).then(|| {
                 "the history of these cases is lost, so they may already be replayed or closed\n\
@@ -667,12 +710,12 @@ impl Planner<'_> {
         preview.refusal = refusals.into_iter().flatten().next();
         Ok(ReplayPlan {
             preview,
+            digest: Digest::of(&chosen),
+            feed: PlanReader::new(topic.clone(), order.kind, chosen, places),
+            predictor: Predictor::new(client, self.versions, orders),
             at,
-            topic: topic.clone(),
-            chosen,
-            places,
-            positions: Positions::default(),
             value: self.value,
+            edit_refusal: self.edit_refusal,
         })
     }
 }

@@ -9,6 +9,7 @@ use crate::dlq::DlqError;
 use crate::dlq::select::{CaseReader, DlqSource};
 use redrive_core::operator::case::Receipt;
 use redrive_core::record::Record;
+use redrive_core::record::filter::FILTERED_NOTE;
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::record::replay::{ReplayId, ReplayResult};
 use redrive_kafka::admin::offsets::Isolation;
@@ -26,10 +27,12 @@ pub(crate) struct ReplayResults {
     id: ReplayId,
     /// The number of finished records, by result.
     pub(crate) counts: BTreeMap<ReplayResult, u64>,
+    /// How many of the recovered records the filter has excluded.
+    pub(super) filtered: u64,
     /// The number of records that task owners have read, finished or not.
     pub(super) taken: u64,
     /// Messages for the first records that failed or were dropped.
-    pub(super) troubles: Vec<String>,
+    pub(crate) troubles: Vec<String>,
     /// Whether `failures_in_100` was ever reached.
     pub(super) has_tripped: bool,
     failures_in_100: Option<usize>,
@@ -100,6 +103,7 @@ impl ReplayResults {
         Self {
             id: id.clone(),
             counts,
+            filtered: 0,
             taken: 0,
             troubles,
             has_tripped: false,
@@ -129,6 +133,7 @@ impl ReplayResults {
             return;
         }
         *self.counts.entry(result).or_default() += 1;
+        self.filtered += u64::from(result == ReplayResult::Recovered && words == FILTERED_NOTE);
         if matches!(result, ReplayResult::Failed | ReplayResult::Dropped)
             && self.troubles.len() < MAX_LISTED
         {
@@ -140,5 +145,35 @@ impl ReplayResults {
         self.has_tripped |= self
             .failures_in_100
             .is_some_and(|most| self.recent.iter().filter(|failed| **failed).count() >= most);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dlq::dead_letter::record;
+    use crate::dlq::replay::job::Job;
+    use redrive_core::operator::wording::Wording;
+    use redrive_core::time::Timestamp;
+
+    #[test]
+    fn a_recovered_record_that_the_filter_has_excluded_was_not_applied() {
+        let id: ReplayId = "job".parse().unwrap();
+        let mut results = ReplayResults::new(&id, None);
+        for words in ["", FILTERED_NOTE, ""] {
+            let receipt = Receipt {
+                replay: id.clone(),
+                subject: "a/0/1#1".to_owned(),
+                result: ReplayResult::Recovered,
+                is_first: true,
+                words: words.to_owned(),
+            };
+            let at = Timestamp::from_millis(0);
+            let value = Some(receipt.to_bytes());
+            results.take(&record(at, Some(receipt.key()), value, Vec::new()));
+        }
+        let mut job = Job::default();
+        job.note(&results, &BTreeMap::new(), Wording::Succeeded);
+        assert_eq!((job.results["recovered"], job.applied()), (3, 2));
     }
 }

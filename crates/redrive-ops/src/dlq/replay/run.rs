@@ -11,7 +11,7 @@ use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::replay::feed::PlanReader;
 use crate::dlq::replay::job::{HEARTBEAT_INTERVAL, Job, JobState, JobStore, JobTable};
-use crate::dlq::replay::plan::{CHANGED, EVIDENCE_LOST, Replayer};
+use crate::dlq::replay::plan::{CHANGED, EVIDENCE_LOST, REFUSED, Replayer};
 use crate::dlq::replay::results::{MAX_LISTED, ReplayResults};
 use crate::dlq::replay::throttle::Throttle;
 use crate::dlq::replay::{
@@ -22,7 +22,7 @@ use redrive_core::config::policy::OrderPolicy;
 use redrive_core::operator::control::RequestStatus;
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::record::replay::{ReplayId, ReplayResult};
-use redrive_core::time::{Monotonic, Timestamp};
+use redrive_core::time::Monotonic;
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::operator::control_client::{OpsError, RESPONSE_TIMEOUT};
 use redrive_kafka::operator::producer::{OpsProducer, OutgoingRecord, WriteError};
@@ -34,9 +34,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The most records of a job without a result, under `park`. Workers hold them even beyond their
 /// limits, to keep their order, so only the job can bound that memory.
 const MAX_PARKED: u64 = 100_000;
-
-/// Skip reason: the replay topic rejected the record.
-const REFUSED: &str = "refused";
 
 /// A job with records in flight is stalled if it gets no new result for this long.
 pub const STALLED_AFTER: Duration = RESPONSE_TIMEOUT;
@@ -98,23 +95,10 @@ impl<'a> Replayer<'a> {
             Some(mut job) => {
                 action.what = format!("go-on {id}");
                 action.filter = job.order.filter.words(&self.client.redactor());
-                job.order.value.clone_from(&order.value);
-                let plan = self.plan_in(
-                    &job.order,
-                    &job.by,
-                    Timestamp::from_millis(job.started),
-                    Some(&job),
-                )?;
-                job.order.value.clone_from(&plan.value);
-                let feed = PlanReader::new(plan, job.order.kind).without(&job.sent_ahead);
+                let feed = self.plan_rest(&mut job, order)?.feed;
                 (job, feed)
             }
         };
-        if let Some(error) = self.client.read_warnings.key_error() {
-            return Err(DlqError::Refused(format!(
-                "`--key` or `--tenant` cannot be matched, so the replay would miss records: {error}\nhint: try again when that is fixed"
-            )));
-        }
         let rules = job.order.options.read(&self.client.pipeline)?;
         let commands = self.client.reader(Isolation::Uncommitted)?;
         commands.follow(
@@ -158,33 +142,17 @@ impl<'a> Replayer<'a> {
         action: &AuditAction<'_>,
     ) -> Result<(Job, PlanReader), DlqError> {
         let plan = self.plan(order, &action.actor.by)?;
-        AuditLog::new(self.client).check_digest(action, order.digest.as_ref(), &plan.digest())?;
+        AuditLog::new(self.client).check_digest(action, order.digest.as_ref(), &plan.digest)?;
         if let Some(why) = &plan.preview.refusal {
             return Err(AuditLog::new(self.client).refuse(action, why));
         }
         let job = Job {
-            id: id.to_string(),
             pipeline: self.client.pipeline.name.clone(),
-            by: action.actor.by.clone(),
             ticket: action.actor.ticket.clone(),
-            order: ReplaySpec {
-                value: plan.value.clone(),
-                ..order.clone()
-            },
-            started: plan.at.as_millis(),
-            planned: plan.preview.to_send,
-            left_out: plan
-                .preview
-                .left_out
-                .iter()
-                .map(|(why, count)| ((*why).to_owned(), *count))
-                .collect(),
-            rate: plan.preview.rate,
             receipts_from: CaseReader::new(self.client).case_ends()?,
-            matches_last_failure: true,
-            ..Job::default()
+            ..plan.job(id, order, &action.actor.by)
         };
-        Ok((job, PlanReader::new(plan, order.kind)))
+        Ok((job, plan.feed))
     }
 }
 
@@ -330,11 +298,7 @@ impl<'a> Runner<'a> {
         job.lost += 1;
         *job.left_out.entry(REFUSED.to_owned()).or_default() += 1;
         if job.refused.len() < MAX_LISTED {
-            let name = if job.order.kind == ReplayMode::Resend {
-                letter.id.origin.to_string()
-            } else {
-                letter.id.to_string()
-            };
+            let name = job.order.kind.name_of(letter);
             job.refused.push(format!(
                 "{name} refused by topic `{topic}`: {detail}; see `redrive topics plan`"
             ));

@@ -11,6 +11,7 @@ use crate::audit::AuditLog;
 use crate::dlq::DlqError;
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
+use crate::dlq::replay::forecast::DryRun;
 use crate::dlq::replay::job::{Job, JobCommand, JobState, JobStore};
 use crate::dlq::replay::plan::{Preview, Replayer, describe_skip_reason};
 use crate::dlq::replay::{ReplayMode, ReplayOptions, ReplaySpec, generate_id};
@@ -36,7 +37,8 @@ pub(in crate::http::operations) struct ReplayRequest {
 #[serde(deny_unknown_fields)]
 pub(in crate::http::operations) struct EditRequest {
     case: String,
-    /// The corrected value: a text, or `b64`. A masked field that is still `***` keeps its original value.
+    /// The corrected value: a text, or `b64`. JSON is encoded with the schema of the original, if that has one. A masked
+    /// field that is still `***` keeps its original value.
     value: BytesInput,
     #[serde(default)]
     options: ReplayOptions,
@@ -97,6 +99,10 @@ pub(in crate::http::operations) struct JobView {
     /// Sent, and without a result.
     under_way: u64,
     results: BTreeMap<String, u64>,
+    /// The records for which the handler has succeeded, or that were returned to their consumer.
+    applied: u64,
+    /// For display: a line for the applied records, and one for each cause of the other results.
+    summary: Vec<String>,
     left_out: BTreeMap<String, u64>,
     /// The unsent offset ranges.
     left: Vec<String>,
@@ -241,14 +247,15 @@ impl ReplayRequest {
             let id = generate_id(kind.as_str(), context.client.now());
             return Ok(ReplayReply::Started(Box::new(start(id, spec, context)?)));
         }
-        let plan = Replayer::new(context.client).plan(&spec, &context.action.actor.by)?;
-        let reasons = plan.preview.left_out.keys();
+        let DryRun { preview, digest } =
+            Replayer::new(context.client).dry_run(&spec, &context.action.actor.by)?;
+        let reasons = preview.left_out.keys();
         Ok(ReplayReply::Preview(Box::new(ReplayPreview {
             why: reasons
                 .map(|why| (*why, describe_skip_reason(why)))
                 .collect(),
-            digest: plan.digest(),
-            preview: plan.preview,
+            digest,
+            preview,
         })))
     }
 }
@@ -287,6 +294,8 @@ impl JobView {
         Self {
             success: job.is_success(),
             under_way: job.in_flight(),
+            applied: job.applied(),
+            summary: job.summary(),
             filter: filter_for_role(context.role, &job.order.filter, context.mask()),
             id: job.id,
             kind: job.order.kind,
