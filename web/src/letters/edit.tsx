@@ -10,7 +10,10 @@ import { JobForm, type JobPreview } from './replay';
 export function Edit({ pipeline, id }: { pipeline: string; id: string }): VNode {
   const [found, task] = useLoad(() => post(pipeline, 'dead-letters/show', { case: id, values: true }));
   const preview = usePreview<JobPreview>();
-  const view = found?.letter?.value ?? '';
+  const { value: bytes, decoded_value: decoded, schema_id } = found?.letter ?? {};
+  // The server encodes JSON with the schema of the original.
+  const isEncoded = decoded != null && (schema_id != null || typeof bytes === 'object' && bytes != null && 'b64' in bytes);
+  const view = (isEncoded ? decoded : bytes) ?? '';
   const isBinary = typeof view === 'object' && 'b64' in view;
   const text = typeof view === 'string' ? view : 'b64' in view ? view.b64 : 'masked' in view ? view.masked : '';
   return <>
@@ -21,7 +24,7 @@ export function Edit({ pipeline, id }: { pipeline: string; id: string }): VNode 
         <textarea id="field-value" name="value" rows={12} required spellcheck={false} defaultValue={isBinary ? text : indented(text)} />
       </div>
       <small>
-        It is sent as written here, with the original headers. The dead letter is not changed.
+        It is {isEncoded ? 'encoded with the original schema and sent' : 'sent as written here,'} with the original headers. The dead letter is not changed.
         {typeof view === 'object' && 'masked' in view && ' A field that you leave as *** keeps its original value.'}
         {text.includes('\r') && ' Carriage returns become line feeds.'}
       </small>

@@ -71,6 +71,7 @@ export function Job({ pipeline, query: { id = '' } }: Place): VNode {
     </div>
     <Facts rows={[
       ['Results', counts(job.results, plain) || 'none yet'],
+      ['Outcome', lines(job.summary)],
       ['Not as expected', lines(job.differences)],
       ['Problems', lines(job.troubles)],
       ['Not sent', !main && job.planned > job.sent && count(job.planned - job.sent)],

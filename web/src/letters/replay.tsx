@@ -7,10 +7,9 @@ import { Button, Checkbox, Field, type FieldKind, Fold, Form, TicketField } from
 import { count, counts, rate, span } from '../format';
 import type { Preview } from '../preview';
 import { PipelineContext } from '../records/party';
-import { plain } from '../records/words';
 import { type Query, lettersAddress, navigate } from '../route';
 import type { Task } from '../task';
-import { Facts, Figure, Message } from '../ui';
+import { Facts, Figure, Message, Prose, Wraps } from '../ui';
 import { typed } from './filter';
 
 const OPTIONS: Record<string, FieldKind> = {
@@ -21,6 +20,9 @@ const OPTIONS: Record<string, FieldKind> = {
 
 /** The server refuses these for a consumer pipeline, because it does not learn the results. */
 const STOPS = ['canary', 'stop-after-failures', 'stop-at-failure-rate'];
+
+/** The most records that a preview names for one cause. */
+const MAX_NAMED = 20;
 
 /** With the filter that it was made for. */
 export type JobPreview = Schemas['ReplayPreview'] & { warnings?: Warning[]; filter: Schemas['Filter'] };
@@ -45,7 +47,10 @@ export function JobForm({ pipeline, kind, task, preview, filter: filterOf, value
     ? post(pipeline, 'dead-letters/edit', { ...request, case: filter?.cases?.[0] ?? '', value: value(fields) })
     : post(pipeline, kind === 'Replay' ? 'dead-letters/replay' : 'resend', { filter, ...request });
   const submit = (fields: Query, step: string): void => task.run(async () => {
-    const options = { ...typed(fields, OPTIONS), verified: 'verified' in fields, ...'lost' in fields && { 'ignore-lost-history': true } };
+    const options = {
+      ...typed(fields, OPTIONS), verified: 'verified' in fields,
+      ...'lost' in fields && { 'ignore-lost-history': true }, ...'expired' in fields && { 'ignore-expiry': true },
+    };
     if (step !== 'start' || !preview.value) {
       const filter = filterOf(fields);
       return preview.load(send(fields, { filter, options }).then(reply => 'preview' in reply ? { ...reply, filter } : undefined));
@@ -64,6 +69,7 @@ export function JobForm({ pipeline, kind, task, preview, filter: filterOf, value
     <Fold label="More options">
       {kind !== 'Edit' && <div class="fields">{offered.map(([name, kind]) => <Field key={name} name={name} kind={kind} />)}</div>}
       {kind !== 'Resend' && <Checkbox name="verified" text="I have verified that the records of class `unknown` were not applied" />}
+      <Checkbox name="expired" text="Ignore expiry: call the handler even for records that are older than `expires-after`" />
     </Fold>
     {preview.value && <Plan reply={preview.value}>
       <Button label={kind === 'Edit' ? 'Replay with this value' : `${kind} ${count(preview.value.preview.to_send)}`} value="start" task={task} isMain />
@@ -81,7 +87,8 @@ function Plan({ reply: { preview: plan, why }, children }: { reply: JobPreview; 
       ['Groups', counts(plan.groups)],
       ['To', plan.destination],
       ['Rate', plan.rate == null ? 'as fast as they are handled' : `${rate(plan.rate)}, for about ${span(plan.seconds)}`],
-      ['Predicted', counts(plan.foreseen, plain)],
+      ['Handler', plan.forecast.to_handler > 0 ? `${count(plan.forecast.to_handler)} would reach it` : 'no record would reach it now'],
+      ['Not called', plan.forecast.not_called.length > 0 && <ul>{plan.forecast.not_called.map(group => <NotCalled key={group.cause} group={group} />)}</ul>],
       ['Masked fields kept', plan.kept_masked?.join(', ')],
       ['Replayed before', plan.replayed_before > 0 && count(plan.replayed_before)],
       ['Left out', counts(plan.left_out, word => `as ${why[word]}`)],
@@ -89,4 +96,12 @@ function Plan({ reply: { preview: plan, why }, children }: { reply: JobPreview; 
     {plan.overwrite_warning && !refusal && <Message tone="warn" text={plan.overwrite_warning} />}
     {refusal ? <Message tone="warn" text={refusal} hint={hint} /> : <div>{children}</div>}
   </div>;
+}
+
+function NotCalled({ group: { cause, why, count: total, first } }: { group: Schemas['NotCalled'] }): VNode {
+  const named = first.slice(0, MAX_NAMED);
+  return <li>
+    <Prose text={`${count(total)} ${cause}: ${why}`} />
+    <div><small><Wraps>{`${named.join(', ')}${named.length > 0 && total > named.length ? ', …' : ''}`}</Wraps></small></div>
+  </li>;
 }
