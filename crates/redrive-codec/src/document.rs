@@ -22,6 +22,8 @@ use redrive_core::text::invisible::without_bom;
 use redrive_core::worker::data_warning::DataWarnings;
 use redrive_topology::model::{Format, Pipeline, RootBytes, Unwrap};
 
+pub(crate) mod edit;
+
 /// Resolves the schemas of a pipeline's keys and values. Recently used schemas need no lock.
 #[derive(Clone, Debug)]
 pub(super) struct SchemaResolver {

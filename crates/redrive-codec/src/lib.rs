@@ -52,6 +52,7 @@ mod unwrap;
 
 pub use call::{NoCall, OutputEncoder};
 pub use document::Rendered;
+pub use document::edit::encode_edit;
 pub use key::DecodedKey;
 pub use registry::{Awaited, Registry};
 

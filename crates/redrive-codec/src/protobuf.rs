@@ -19,6 +19,7 @@ use redrive_core::record::pointer::{Pointer, Step};
 
 mod compile;
 mod known;
+mod write;
 
 /// A compiled file. The `json_name` of each field is its name in the `.proto` text.
 #[derive(Debug)]
