@@ -17,6 +17,7 @@ pub use latest::{LatestState, SourceOrder};
 pub use offset_base::{OFFSET_BASE_KEY, OffsetBase, OffsetState, base_on_mirror, note_history};
 pub use pause::{PAUSE_KEY, Pause};
 pub use setting::Setting;
+pub use stop::{Stop, stop_key};
 pub use withdrawn::{Withdrawn, withdrawn_key, withdrawn_value};
 
 pub(crate) mod case_floor;
@@ -47,6 +48,7 @@ mod latest;
 mod offset_base;
 mod pause;
 mod setting;
+mod stop;
 mod withdrawn;
 
 use crate::record::headers::report::HistoryId;
@@ -100,6 +102,13 @@ pub enum StateEntry<'a> {
         key: &'a [u8],
         /// The blockers, or `None` for a tombstone.
         blockers: Option<Blockers>,
+    },
+    /// The dead letter that stops a key.
+    Stop {
+        /// The order key.
+        key: &'a [u8],
+        /// `None` for a tombstone.
+        stop: Option<Stop>,
     },
     /// The clock of the task.
     Clock(Option<TaskClock>),
@@ -290,6 +299,10 @@ impl<'a> StateEntry<'a> {
                         problem,
                     }
                 };
+                if position == stop::POSITION {
+                    let stop = read_value(value, Stop::read, bad)?;
+                    return Ok(Self::Stop { key, stop });
+                }
                 let held = read_value(value, Held::read, bad)?;
                 Ok(Self::Held {
                     key,

@@ -24,6 +24,7 @@ use redrive_core::worker::event::{Dropped, Report, Target, Write};
 use crate::context::Context;
 use crate::delivery::{Disposition, Settled};
 use crate::outbox::Outbox;
+use crate::state::ordering::stops::StopChanges;
 use crate::{returns, write};
 
 /// The changes of one transaction to the cases of one task.
@@ -32,6 +33,8 @@ pub(crate) struct StagedCases {
     cases: BTreeMap<CaseId, Case>,
     /// How many receipts of each result it writes.
     results: BTreeMap<ReplayResult, u64>,
+    /// The keys that those changes stop or release.
+    pub(crate) stops: StopChanges,
 }
 
 impl StagedCases {
@@ -78,6 +81,13 @@ impl StagedCases {
 
     pub(crate) fn contains(&self, id: &CaseId) -> bool {
         self.cases.contains_key(id)
+    }
+
+    /// Whether the transaction leaves this case closed or recovered.
+    pub(crate) fn is_finished(&self, id: &CaseId) -> bool {
+        self.cases
+            .get(id)
+            .is_some_and(|case| case.state.is_finished())
     }
 
     /// The transaction is committed.

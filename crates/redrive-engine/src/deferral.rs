@@ -269,6 +269,11 @@ impl Deferral {
         self.last_deferred_before(key, END).is_some()
     }
 
+    pub(crate) fn count_of_key(&self, key: &[u8]) -> u64 {
+        self.keys
+            .count_from(KeyDigest::of(key), Section::Front.start())
+    }
+
     /// Whether such a record is in this section.
     pub(crate) fn has_key_in(&self, key: &[u8], section: Section) -> bool {
         let end = match section {

@@ -8,7 +8,7 @@ use redrive_core::config::tenant::Tenant;
 use redrive_core::failure::classify::Classified;
 use redrive_core::failure::outcome::Output;
 use redrive_core::operator::control::{Reply, Trace};
-use redrive_core::record::class::Verdict;
+use redrive_core::record::class::{Reason, Verdict};
 use redrive_core::record::envelope::{DeliveryId, Envelope, RetryState};
 use redrive_core::record::headers::{input, job};
 use redrive_core::record::position::{Lane, Offset, TierIndex};
@@ -80,11 +80,18 @@ pub enum WaitsFor {
     Poll,
     /// A free job slot.
     Slot,
+    /// Its due time, under `guard = "strict"`.
+    Due,
 }
 
 impl Disposition {
     pub(crate) const fn is_success(&self) -> bool {
         matches!(self, Self::Emit(_) | Self::Filtered)
+    }
+
+    /// Whether it is a dead letter whose case an operator must resolve.
+    pub(crate) fn opens_case(&self) -> bool {
+        matches!(self, Self::DeadLetter(verdict) if verdict.reason != Reason::Cancelled)
     }
 
     /// Whether it writes a case change or a replay receipt for this record.
@@ -120,7 +127,7 @@ impl From<&Disposition> for Fate {
             Disposition::Hop { .. } => Self::Hop,
             Disposition::Wait { waits_for, .. } => match waits_for {
                 WaitsFor::Poll => Self::InProgress,
-                WaitsFor::Slot => Self::Hop,
+                WaitsFor::Slot | WaitsFor::Due => Self::Hop,
             },
             Disposition::Hold { .. } => Self::Hold,
             Disposition::Defer | Disposition::Store { .. } => Self::Defer,

@@ -21,7 +21,7 @@ use crate::control::pause;
 use crate::delivery::{ActiveDelivery, Disposition, ReadFrom, scheduled_as};
 use crate::dispatch::{self, Completion, Dispatcher};
 use crate::lane::{Buffered, LaneState, LaneTopicState};
-use crate::ordering::{self, release};
+use crate::ordering::{self, release, strict};
 use crate::outbox::{Outbox, Timer};
 use crate::state::control::withdrawal::WithdrawalState;
 use crate::task::Task;
@@ -347,7 +347,7 @@ fn enter_window(
             });
             ordering::admit(task, id, timestamp, pending, dispatcher, cx);
         }
-        Admission::Settle { envelope, fate } => {
+        Admission::Settle { mut envelope, fate } => {
             if dispatch::counts_as_flood(&envelope, &fate) {
                 dispatcher.count_failure(&envelope, None);
             }
@@ -367,12 +367,21 @@ fn enter_window(
             let may_block =
                 !(is_filtered && matches!(read_from.acts_as(id.lane), Lane::Source | Lane::Held));
             let tracked = key.filter(|_| may_block && task.order.holds_records());
+            let held_fate = tracked
+                .filter(|_| order.is_strict)
+                .and_then(|_| strict::fate_for_head(id.lane, &envelope, &fate));
+            if let Some(fate) = &held_fate {
+                fate.set(&mut envelope);
+            }
             let pending = Box::new(ActiveDelivery {
                 read_from,
                 tenant,
                 is_filtered,
                 ..ActiveDelivery::new(envelope, tracked)
             });
+            if held_fate.is_some() {
+                return ordering::admit(task, id, timestamp, pending, dispatcher, cx);
+            }
             let completion = Completion { id, pending, fate };
             ordering::admit_decided(task, timestamp, key, completion, dispatcher, cx);
         }

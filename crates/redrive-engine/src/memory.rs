@@ -13,6 +13,8 @@ pub(crate) struct MemoryBudget {
     admitted: usize,
     /// The lists of deferred records. They have their own limit.
     deferred: usize,
+    /// The index of the records that `guard = "strict"` holds, which shares that limit.
+    held_index: usize,
     /// Tasks with a due record that they could not admit.
     waiting: BTreeSet<Partition>,
     /// Tasks that could not queue more records behind their keys.
@@ -25,6 +27,7 @@ impl MemoryBudget {
             limit: limit.unwrap_or(usize::MAX),
             admitted: 0,
             deferred: 0,
+            held_index: 0,
             waiting: BTreeSet::new(),
             queueing: BTreeSet::new(),
         }
@@ -46,7 +49,7 @@ impl MemoryBudget {
 
     /// Whether more records may be deferred. Their lists get one and a half times the limit.
     pub(crate) const fn has_room_for_deferred(&self) -> bool {
-        self.deferred / 3 < self.limit / 2
+        self.deferred.saturating_add(self.held_index) / 3 < self.limit / 2
     }
 
     pub(crate) const fn is_deferral_half_full(&self) -> bool {
@@ -60,6 +63,10 @@ impl MemoryBudget {
     /// The list of a task's deferred records has changed its size.
     pub(crate) const fn resize_deferred(&mut self, before: usize, after: usize) {
         self.deferred = self.deferred.saturating_sub(before).saturating_add(after);
+    }
+
+    pub(crate) const fn set_held_index(&mut self, bytes: usize) {
+        self.held_index = bytes;
     }
 
     /// A lane with this many buffered bytes is not fetched. One read of small records fits.

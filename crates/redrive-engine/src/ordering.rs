@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use hashbrown::hash_map::Entry as KeyEntry;
 use redrive_core::config::options::CommitOrder;
 use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::headers::held_fate::HeldFate;
 use redrive_core::record::headers::{input, job};
 use redrive_core::record::position::{Lane, Offset};
 use redrive_core::state::deferred::Section;
@@ -36,6 +37,8 @@ pub(crate) mod release;
 pub(crate) mod slot_holders;
 pub(crate) mod source_index;
 pub(crate) mod state_write;
+pub(crate) mod stop_write;
+pub(crate) mod strict;
 mod tombstone;
 pub(crate) mod write_ahead;
 
@@ -127,6 +130,10 @@ pub(crate) fn complete(
     let Some(key) = completion.pending.key else {
         return settle(task, completion, dispatcher, cx);
     };
+    if cx.policy.order.is_strict && strict::has_lost_its_turn(task, key, &completion) {
+        strict::take_back(task, key, completion, dispatcher, cx);
+        return start_next_for_key(task, key, id, dispatcher, cx);
+    }
     if completion.fate.is_success()
         && guard::is_out_of_sequence(&task.order, key, id, &completion.pending, cx.policy)
     {
@@ -220,6 +227,7 @@ fn dequeue(
         (None, Lane::Source) => before(id.offset).map(|_| Disposition::Defer),
         (None, Lane::Tier(_) | Lane::Replay)
             if waiting.decided.is_none()
+                && HeldFate::of(&waiting.envelope).is_none()
                 && !job::is_open(&waiting.envelope)
                 && !task.order.is_set_aside(&waiting.envelope, &cx.policy.order) =>
         {

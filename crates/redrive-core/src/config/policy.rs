@@ -332,6 +332,9 @@ pub struct OrderPolicy {
     pub held: HeldBounds,
     /// How long after its last effect a key's state expires. `None` means never.
     pub forget_after: Option<Duration>,
+    /// Whether a dead letter stops its key, and a delayed record holds it. Records are then parked,
+    /// and have no versions.
+    pub is_strict: bool,
 }
 
 impl OrderPolicy {
@@ -503,15 +506,16 @@ pub struct HeldBounds {
 impl HeldBounds {
     /// Creates limits in which `per_worker` scales with `bytes` but is never below its default.
     pub fn new(per_key: usize, bytes: usize) -> Self {
-        /// The approximate index size per record, including its gap.
-        const INDEXED: usize = 256;
         Self {
             per_key,
             bytes,
-            per_worker: bytes.max(HELD_BYTES) / INDEXED,
+            per_worker: bytes.max(HELD_BYTES) / HELD_INDEX_BYTES,
         }
     }
 }
+
+/// The approximate index size per held record, including its gap.
+pub const HELD_INDEX_BYTES: usize = 256;
 
 /// `held-bytes` by default.
 const HELD_BYTES: usize = 64 << 20;

@@ -156,6 +156,9 @@ enum ReasonNameRepr {
     Shared(Arc<str>),
 }
 
+/// The reason of the dead letter that replaces a lost retry under `guard = "strict"`.
+pub const RETRY_LOST: ReasonName = ReasonName::from_static("retry-lost");
+
 impl ReasonName {
     /// The maximum length in bytes. It bounds what a failure adds to the headers.
     pub const LONGEST: usize = 64;

@@ -6,6 +6,8 @@
 use crate::record::Header;
 
 mod copy;
+pub mod expiry;
+pub mod held_fate;
 pub mod input;
 pub mod job;
 mod packed;

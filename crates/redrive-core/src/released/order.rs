@@ -32,7 +32,10 @@ pub struct OrderPolicy {
     pub forget_after: Option<Duration>,
 }
 
-twin! { struct OrderPolicy = internal::OrderPolicy { key, guard: Into::into, retrying, held, forget_after } }
+twin! {
+    struct OrderPolicy = internal::OrderPolicy { key, guard: Into::into, retrying, held, forget_after }
+    without { is_strict }
+}
 
 /// The version check that stops an older version from following a newer one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -249,6 +249,11 @@ pub fn join(policy: Policy, options: Options) -> internal::Policy {
 
 /// Takes the fields of the released `policy`, and all other settings from `base`.
 pub fn overlay(policy: Policy, base: internal::Policy) -> internal::Policy {
+    let mut order = internal::OrderPolicy::from(policy.order);
+    // The released form of `strict` is `park` without a guard.
+    order.is_strict = base.order.is_strict
+        && order.guard == base.order.guard
+        && order.retrying == base.order.retrying;
     internal::Policy {
         name: policy.name,
         source: policy.source,
@@ -258,7 +263,7 @@ pub fn overlay(policy: Policy, base: internal::Policy) -> internal::Policy {
         draining: policy.draining,
         outputs: policy.outputs.into(),
         identity: policy.identity,
-        order: policy.order.into(),
+        order,
         in_place: policy.in_place,
         schedule: policy.ladder,
         deadline: policy.deadline,

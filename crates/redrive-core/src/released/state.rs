@@ -72,6 +72,7 @@ impl<'a> StateEntry<'a> {
             Internal::Pause(pause) => Self::Pause(pause),
             Internal::Attempts(_)
             | Internal::Late(_)
+            | Internal::Stop { .. }
             | Internal::OffsetBase
             | Internal::Forgotten(_)
             | Internal::Finished(_)

@@ -90,6 +90,7 @@ impl ExpiryFilter {
                 StateEntry::Position { .. }
                 | StateEntry::Held { .. }
                 | StateEntry::Blockers { .. }
+                | StateEntry::Stop { .. }
                 | StateEntry::Clock(_)
                 | StateEntry::Pause(_)
                 | StateEntry::Late(_)

@@ -12,6 +12,7 @@ use super::{PartReader, put_part};
 use crate::config::policy::{Guard, OrderKey, OrderPolicy};
 use crate::ingest;
 use crate::record::envelope::Envelope;
+use crate::record::headers::held_fate::HeldFate;
 use crate::record::headers::input;
 use crate::record::headers::{self, BadControlHeader};
 use crate::record::position::Offset;
@@ -23,6 +24,9 @@ use crate::time::Timestamp;
 pub(super) const HELD: &[u8] = b"h";
 /// The format version.
 const HELD_FORMAT: u8 = 1;
+/// The `due` of a record with a [`HeldFate`]. Releases up to 0.4.0 would ignore that fate, but do not
+/// release a record that has a gap and no version.
+const HAS_FATE: Duration = Duration::from_millis(1);
 /// The kind of a task's clock.
 pub(super) const CLOCK: &[u8] = b"c";
 /// The format version.
@@ -70,7 +74,7 @@ impl<'a> Held<'a> {
     /// Creates the entry for a record to hold.
     pub fn of(envelope: &'a Envelope, due: Duration) -> Self {
         Self {
-            due,
+            due: HeldFate::of(envelope).map_or(due, |_| due.max(HAS_FATE)),
             record_key: envelope.key.as_deref(),
             value: envelope.value.as_deref(),
         }
@@ -136,7 +140,10 @@ impl<'a> Held<'a> {
             Guard::Contiguous(_) => envelope.version == Some(Version(position)),
         };
         // Only a deferred version has a gap.
-        let is_kind = order.parks().is_none() || self.due.is_zero();
+        let is_kind = match HeldFate::of(envelope) {
+            Some(_) => order.is_strict,
+            None => order.parks().is_none() || self.due.is_zero(),
+        };
         order.holds() && is_kind && of_key && judged
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{
     Applied, BadStateEntry, Blockers, EARLIER_BASES_KEY, EarlierBases, GuardKey, LatestState,
-    OffsetBase, OffsetState, StateEntry, StoredAttempts, TaskClock, is_held_key, read_value,
+    OffsetBase, OffsetState, StateEntry, Stop, StoredAttempts, TaskClock, is_held_key, read_value,
 };
 use crate::config::policy::{Guard, OrderPolicy};
 use crate::record::Header;
@@ -23,6 +23,9 @@ pub struct Keys {
     pub held: BTreeMap<(Vec<u8>, i64), HeldEntry>,
     /// The blockers of each key.
     pub blockers: BTreeMap<Vec<u8>, Blockers>,
+    /// The keys that dead letters have stopped.
+    #[doc(hidden)]
+    pub stops: BTreeMap<Vec<u8>, Stop>,
     /// The task clock.
     pub clock: Duration,
     /// Whether an earlier owner had a tier that this one does not read, as during the rollout of a
@@ -65,6 +68,7 @@ impl Keys {
             versions: VersionTable::new(hasher),
             held: BTreeMap::new(),
             blockers: BTreeMap::new(),
+            stops: BTreeMap::new(),
             clock: Duration::ZERO,
             has_unread_tier: false,
             latest: match &order.guard {
@@ -175,6 +179,11 @@ impl Keys {
                 key,
                 blockers: None,
             } => drop(self.blockers.remove(key)),
+            StateEntry::Stop {
+                key,
+                stop: Some(stop),
+            } => drop(self.stops.insert(key.to_vec(), stop)),
+            StateEntry::Stop { key, stop: None } => drop(self.stops.remove(key)),
             StateEntry::Clock(clock) => {
                 self.clock = clock.map_or(Duration::ZERO, |TaskClock(clock)| clock)
             }
@@ -232,6 +241,16 @@ impl Keys {
     /// release out of order.
     pub fn misfits(&self) -> usize {
         self.held.values().filter(|entry| !entry.fits).count()
+    }
+
+    /// Returns how many stopped keys the current ordering settings would let continue.
+    #[doc(hidden)]
+    pub fn ignored_stops(&self) -> usize {
+        if self.order.is_strict {
+            0
+        } else {
+            self.stops.len()
+        }
     }
 
     fn take_guard(&mut self, key: GuardKey<'_>, value: Option<&[u8]>) {

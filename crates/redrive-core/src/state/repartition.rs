@@ -123,6 +123,7 @@ enum StateEntryKind {
     Applied,
     Held(i64),
     Blockers,
+    Stop,
     Attempts,
     Late,
 }
@@ -142,6 +143,7 @@ struct KeyEntries<'a> {
     blockers: Vec<(Partition, &'a [u8])>,
     attempts: Vec<(Partition, StoredAttempts<'a>)>,
     late: Vec<Partition>,
+    stops: Vec<Partition>,
 }
 
 impl KeyEntries<'_> {
@@ -196,6 +198,7 @@ impl StateSnapshot {
                 (key, StateEntryKind::Held(position), headers())
             }
             Ok(StateEntry::Blockers { key, .. }) => (key, StateEntryKind::Blockers, Vec::new()),
+            Ok(StateEntry::Stop { key, .. }) => (key, StateEntryKind::Stop, Vec::new()),
             Ok(StateEntry::Clock(clock)) => {
                 self.clocks
                     .insert(on, clock.map_or(Duration::ZERO, |clock| clock.0));
@@ -363,6 +366,7 @@ impl StateSnapshot {
                         .attempts
                         .extend(StoredAttempts::read(value).map(|stored| (*on, stored))),
                     StateEntryKind::Late => of.late.push(*on),
+                    StateEntryKind::Stop => of.stops.push(*on),
                 }
             }
             Some(self.decide(key, &of, &order, layout, placement))
@@ -407,6 +411,7 @@ impl StateSnapshot {
                 .next()
                 .map(|seen| seen.0)
                 .or(of.blockers.first().map(|seen| seen.0))
+                .or(of.stops.first().copied())
                 .zip(Some(key)),
             OrderKey::Value(_) => seen.find_map(|(on, key)| Some((on, key?))),
         };
@@ -449,9 +454,11 @@ impl StateSnapshot {
         let retrying = of.blockers.iter().find(|(on, value)| {
             *on == to && Blockers::read(value).is_some_and(|blockers| blockers.in_tiers())
         });
-        let is_overtaken =
-            !counts && retrying.is_some() && of.held.iter().any(|(on, ..)| *on != to);
-        if collides || is_passed || is_overtaken {
+        let is_blocked = retrying.is_some() || !of.stops.is_empty();
+        let is_overtaken = !counts && is_blocked && of.held.iter().any(|(on, ..)| *on != to);
+        // The case stays in its task, and its end must release the key in the same transaction.
+        let leaves_case = of.stops.iter().any(|on| *on != to);
+        if collides || is_passed || is_overtaken || leaves_case {
             return Move {
                 is_in_conflict: true,
                 ..plan

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+
 use crate::config::limits::ByShare;
 use crate::config::tenant::{Tenant, TenantStatus};
-use crate::operator::case::Tally;
+use crate::operator::case::{CaseId, Tally};
 use crate::record::position::{Lane, Offset, Partition};
 use crate::state::Pause;
 use crate::time::Timestamp;
@@ -32,6 +34,32 @@ pub struct Stats {
     pub waiting: WaitCounts,
     /// Who paused a tenant, if this worker has applied the request.
     pub tenant_pauses: BTreeMap<Tenant, Pause>,
+    pub stopped: StoppedKeys,
+}
+
+/// The keys that dead letters have stopped.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoppedKeys {
+    pub count: u64,
+    /// The records behind them.
+    pub waiting: u64,
+    /// The [`Self::LISTED`] oldest, from the oldest on.
+    pub oldest: Vec<StoppedKey>,
+}
+
+impl StoppedKeys {
+    /// As for tenants, so that a heartbeat stays small.
+    pub const LISTED: usize = 10;
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StoppedKey {
+    pub since: Timestamp,
+    pub case: CaseId,
+    /// The order key.
+    pub key: Bytes,
+    /// The records behind it.
+    pub waiting: u64,
 }
 
 /// The status of a task.

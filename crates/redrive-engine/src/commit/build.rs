@@ -25,6 +25,7 @@ use crate::dispatch::job_slots::SlotChanges;
 use crate::dispatch::recovery;
 use crate::lane::{self, LaneState, LaneTopicState};
 use crate::ordering::state_write::{KeyWrites, NewestEffects};
+use crate::ordering::stop_write;
 use crate::ordering::{expiry, state_write};
 use crate::prefix;
 use crate::task::{Task, TaskPhase};
@@ -212,10 +213,12 @@ impl Committer {
             let mut case = 0;
             open.bytes = open.bytes.saturating_add(write::estimated_bytes(settled));
             if settled.fate.changes_case(&settled.envelope)
-                && let Some(index) = tasks.get(partition).and_then(|task| task.control.cases())
+                && let Some(task) = tasks.get(partition)
+                && let Some(index) = task.control.cases()
             {
                 let staged = open.cases.entry(partition).or_default();
                 case = staged.write(index, settled, cx, &mut case_writes);
+                case_writes.extend(stop_write::write(&task.order, staged, settled, case, cx));
             }
             write::write_fate(
                 settled,

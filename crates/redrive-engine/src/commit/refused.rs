@@ -13,7 +13,7 @@ use crate::deferral::digest;
 use crate::delivery::{CopyForm, Disposition, Settled};
 use crate::dispatch::Dispatcher;
 use crate::failure;
-use crate::ordering::reevaluate;
+use crate::ordering::{reevaluate, strict};
 use crate::task::Task;
 use crate::write;
 
@@ -70,18 +70,21 @@ pub(super) fn apply_fallback(
     // The effect of a success is undone. That of a failure, which only starts a version sequence,
     // is kept.
     let effect = settled.effect.take_if(|_| succeeded);
-    let hold_position = settled.fate.hold_position();
     let verdict = Verdict { class, reason };
+    if cx.policy.order.is_strict && settled.fate.hold_position().is_some() {
+        return settled.envelope.value.is_some()
+            && strict::hold_by_reference(task, id, verdict, detail).is_some();
+    }
     failure::record(&mut settled.envelope, id.lane, &verdict, detail, cx);
     let from = settled.read_from;
     let key = digest(&settled.envelope, &cx.policy.order);
     let deferred_at = settled.fate.deferred_at(from, &settled.envelope);
-    settled.fate = Disposition::DeadLetter(verdict);
+    let before = std::mem::replace(&mut settled.fate, Disposition::DeadLetter(verdict));
     settled.form = CopyForm::Whole;
     if let Some(position) = deferred_at {
         task.deferral.cancel_deferral(position, from, key);
     }
-    reevaluate::on_dead_lettered(task, id, effect, hold_position, dispatcher, cx);
+    reevaluate::on_dead_lettered(task, id, effect, &before, dispatcher, cx);
     true
 }
 

@@ -18,7 +18,7 @@ use crate::context::Context;
 use crate::control;
 use crate::delivery::{DeliveryStage, Disposition};
 use crate::dispatch::Dispatcher;
-use crate::ordering::{expiry, gap, source_index, state_write, write_ahead};
+use crate::ordering::{expiry, gap, source_index, state_write, stop_write, write_ahead};
 use crate::task::{Task, TaskPhase};
 use crate::tasks::Tasks;
 use crate::{Committed, Output};
@@ -273,6 +273,9 @@ impl Committer {
             cx.commit_queue.require(partition);
         }
         control::on_committed(task, &plan.mark, open.cases.get(&partition), cx);
+        if let Some(staged) = open.cases.get(&partition) {
+            stop_write::on_committed(&mut task.order, staged);
+        }
         let breaches = state_write::on_committed(
             task,
             plan.key_writes,

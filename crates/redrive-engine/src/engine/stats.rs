@@ -12,7 +12,9 @@ use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_core::worker::gauge::Gauges;
 use redrive_core::worker::isolation::IsolationRequest;
 use redrive_core::worker::party::{HUNG_AFTER, Party};
-use redrive_core::worker::status::{Head, MemoryUse, Stats, TaskStatus, WorkerStatus};
+use redrive_core::worker::status::{
+    Head, MemoryUse, Stats, StoppedKey, StoppedKeys, TaskStatus, WorkerStatus,
+};
 use redrive_core::worker::waiting::{WaitCounts, WaitPlace, WaitReason};
 
 use super::Engine;
@@ -23,7 +25,8 @@ use crate::task::{Task, TaskPhase};
 
 impl Engine {
     /// Takes a snapshot, and resets the call counts. The cost does not depend on the number of
-    /// admitted or held records. It counts the deferred records of parked keys.
+    /// admitted or held records. It visits the stopped keys, and counts the deferred records of
+    /// parked keys.
     pub fn stats(&mut self, now: Now) -> Stats {
         let withdrawn = self.assignment.tasks().iter().flat_map(|task| {
             task.lanes().filter_map(|(lane, state)| {
@@ -56,6 +59,7 @@ impl Engine {
                 .iter()
                 .flat_map(|task| task.deferral.pause_requests.clone())
                 .collect(),
+            stopped: self.stopped_keys(),
         }
     }
 
@@ -125,6 +129,30 @@ impl Engine {
     /// [`IsolationLock`](redrive_core::worker::isolation::IsolationLock) of its process.
     pub fn isolation_request(&self) -> IsolationRequest {
         self.dispatcher.isolation_request()
+    }
+
+    fn stopped_keys(&self) -> StoppedKeys {
+        let mut stopped = StoppedKeys::default();
+        for task in self.assignment.tasks().iter() {
+            for (key, stop, held) in task.order.stopped_keys() {
+                let held = u64::try_from(held).unwrap_or(u64::MAX);
+                let waiting = held.saturating_add(task.deferral.count_of_key(key));
+                stopped.count += 1;
+                stopped.waiting += waiting;
+                let rank = stopped.oldest.partition_point(|it| it.since <= stop.since);
+                if rank < StoppedKeys::LISTED {
+                    let key = StoppedKey {
+                        since: stop.since,
+                        case: stop.case.clone(),
+                        key: key.clone(),
+                        waiting,
+                    };
+                    stopped.oldest.insert(rank, key);
+                    stopped.oldest.truncate(StoppedKeys::LISTED);
+                }
+            }
+        }
+        stopped
     }
 
     fn count_waiting(&self, now: Monotonic) -> WaitCounts {

@@ -85,6 +85,7 @@ mod skip;
 mod sources;
 mod stale;
 mod status;
+mod strict;
 mod tenants;
 mod tombstone;
 mod verify;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::config::policy::{Guard, TombstoneVersion};
+use redrive_core::config::policy::Guard;
 use redrive_core::failure::classify::classify_undecodable;
 use redrive_core::ingest::{self, Defect, NoOperationId};
 use redrive_core::operator::control::Reply;
@@ -19,7 +19,7 @@ use redrive_core::record::position::{Lane, Origin};
 use redrive_core::record::replay::{Replay, ReplayKind};
 use redrive_core::retry;
 use redrive_core::state::deferred::Section;
-use redrive_core::state::guard::extract::{no_key, no_version, version_of};
+use redrive_core::state::guard::extract;
 use redrive_core::time::Timestamp;
 use redrive_core::worker::event::Dropped;
 
@@ -552,50 +552,12 @@ fn read_order(
             return dead_letter(lane, envelope, verdict, detail.clone(), cx);
         }
     };
-    if let Some(key) = order_key_in(&decoding) {
-        Arc::make_mut(&mut envelope).order_key = Some(key);
+    match extract::read_order(&mut envelope, decoded, cx.policy) {
+        Ok(()) => Admission::Deliver { envelope, due },
+        Err((reason, detail)) => {
+            dead_letter(lane, envelope, failure::permanent(reason), detail, cx)
+        }
     }
-    join_key(&mut envelope, cx);
-    let order = &cx.policy.order;
-    if !order.keeps_state() {
-        return Admission::Deliver { envelope, due };
-    }
-    if order.key_of(&envelope).is_none() {
-        let detail = no_key(&order.key, &envelope, decoded);
-        return dead_letter(
-            lane,
-            envelope,
-            failure::permanent(Reason::NoKey),
-            detail,
-            cx,
-        );
-    }
-    let (sources, tombstone_is_next) = match &order.guard {
-        Guard::None => return Admission::Deliver { envelope, due },
-        Guard::Latest(_) if order.uses_offsets() => return Admission::Deliver { envelope, due },
-        Guard::Latest(rules) => (
-            rules.version.fields(),
-            rules.tombstone == TombstoneVersion::Next,
-        ),
-        Guard::Contiguous(rules) => (rules.version.as_slice(), false),
-    };
-    // A retry keeps the version that it was given before.
-    let precision = cx.policy.version_precision;
-    Arc::make_mut(&mut envelope).version = precision.reread(envelope.version, || {
-        version_of(precision, sources, &envelope, decoded)
-    });
-    let takes_next_version = envelope.value.is_none() && tombstone_is_next;
-    if envelope.version.is_none() && !takes_next_version {
-        let detail = no_version(sources, &envelope, decoded);
-        return dead_letter(
-            lane,
-            envelope,
-            failure::permanent(Reason::NoVersion),
-            detail,
-            cx,
-        );
-    }
-    Admission::Deliver { envelope, due }
 }
 
 /// Dead-letters a record without calling the handler.

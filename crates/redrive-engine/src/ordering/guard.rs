@@ -25,7 +25,7 @@ use redrive_core::state::{Attempts, EarlierFailure};
 use redrive_core::worker::event::{Dropped, Part};
 
 use super::tombstone::{self, InferredVersion};
-use super::write_ahead;
+use super::{strict, write_ahead};
 use crate::context::Context;
 use crate::delivery::{ActiveDelivery, DeliveryStage, Disposition, EffectStatus, Settled};
 use crate::dispatch::{Completion, Dispatcher};
@@ -157,8 +157,12 @@ pub(super) fn evaluate(
             return Evaluation::PassKeyOn;
         }
     }
-    if pending.is_filtered {
-        let fate = Disposition::Filtered;
+    let decided = if cx.policy.order.is_strict {
+        strict::take_fate(&mut pending.envelope, id.lane, cx)
+    } else {
+        None
+    };
+    if let Some(fate) = decided.or_else(|| pending.is_filtered.then_some(Disposition::Filtered)) {
         super::settle(task, Completion { id, pending, fate }, dispatcher, cx);
         return Evaluation::PassKeyOn;
     }
@@ -309,7 +313,7 @@ fn would_block_requests(task: &Task, at: LaneOffset) -> bool {
 }
 
 /// Takes a released record out of the window, and holds it as before.
-fn hold_again(
+pub(super) fn hold_again(
     task: &mut Task,
     id: DeliveryId,
     (key, position): HeldAt,
@@ -348,6 +352,13 @@ fn decide(
     newest: Option<Entry>,
     cx: &Context<'_>,
 ) -> Decision {
+    if cx.policy.order.is_strict {
+        return match pending.read_from.held_position() {
+            _ if strict::is_head(store, key, lane, pending) => Decision::Admit(None),
+            Some(position) => Decision::HoldAgain(position),
+            None => settle_as(strict::hold(store, key)),
+        };
+    }
     if cx.policy.order.parks().is_some()
         && let Some(decision) = decide_parking(store, key, lane, pending, cx)
     {
@@ -386,7 +397,7 @@ fn decide_parking(
     let is_source_record = pending.is_source_record(lane);
     let is_blocker =
         state.blockers.waits(&input::position(envelope)) && !(uses_offsets && is_source_record);
-    if is_blocker || (state.blockers.waiting.is_empty() && !state.has_unreleased()) {
+    if is_blocker || !store.would_park(key) {
         return None;
     }
     if uses_offsets && !is_source_record && envelope.life.replay.is_none() {

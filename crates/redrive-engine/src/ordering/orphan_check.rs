@@ -72,7 +72,9 @@ pub(super) fn advance(task: &mut Task, cx: &mut Context<'_>) {
         let window = task.lanes.iter().flat_map(|lane| lane.window.iter());
         let origins = store
             .held
-            .finish_orphan_check(window.filter_map(|entry| entry.stage.settled()));
+            .finish_orphan_check(window.filter_map(|entry| entry.stage.settled()), |key| {
+                cx.policy.order.is_strict && !store.stops.contains(key)
+            });
         if !origins.is_empty() {
             cx.outbox
                 .report(Report::RetriesMissing { partition, origins });

@@ -8,22 +8,23 @@ use redrive_core::config::policy::{First, Guard};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::state::guard::{Entry, KeyHash};
 
-use super::{guard, write_ahead};
+use super::{guard, strict, write_ahead};
 use crate::context::Context;
-use crate::delivery::{DeliveryStage, Disposition, Effect, Settled};
-use crate::dispatch::Dispatcher;
+use crate::deferral::digest;
+use crate::delivery::{ActiveDelivery, DeliveryStage, Disposition, Effect, Settled};
+use crate::dispatch::{Completion, Dispatcher};
 use crate::lane::LaneState;
 use crate::prefix::LaneOffset;
 use crate::state::ordering::store::{KeyStore, OrderMode, Staged};
 use crate::task::Task;
 
 /// The settled record `id` could not be written, and its fate was changed to a dead letter. It had
-/// `effect` on its key, or was to be held at `hold_position`.
+/// the fate `before`, and `effect` on its key.
 pub(crate) fn on_dead_lettered(
     task: &mut Task,
     id: DeliveryId,
     effect: Option<Effect>,
-    hold_position: Option<i64>,
+    before: &Disposition,
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) {
@@ -41,7 +42,22 @@ pub(crate) fn on_dead_lettered(
     let (Some(key), settle_seq) = (settled.key, settled.settle_seq) else {
         return;
     };
-    if let Some(position) = hold_position {
+    if policy.is_strict {
+        // A replay that was stored before it reached the guard has not joined the line of its key.
+        let is_unordered =
+            matches!(
+                before,
+                Disposition::Store {
+                    blocks_key: false,
+                    ..
+                }
+            ) && !strict::is_head(store, key, id.lane, &ActiveDelivery::from_settled(settled));
+        if !is_unordered {
+            stop_key(task, key, id, settle_seq, dispatcher, cx);
+        }
+        return;
+    }
+    if let Some(position) = before.hold_position() {
         store.held.cancel_hold(key, position);
     }
     settled.dead_predecessor = store.dead_predecessor(settled, policy);
@@ -57,20 +73,12 @@ pub(crate) fn on_dead_lettered(
         Some(_) => unsettle_dependents(&mut task.lanes, store, key, settle_seq),
         None => VecDeque::new(),
     };
-    if store.mode.holds() {
-        if let Guard::Contiguous(rules) = &policy.guard
-            && store.applied.get(key).is_none()
-        {
-            start_sequence(&mut task.lanes, id, key, rules.first);
-        }
-        let mut left: Vec<&Settled> = settled_of(&task.lanes, key).collect();
-        left.sort_unstable_by_key(|settled| settled.settle_seq);
-        store.held.rebuild_blockers(key, left.into_iter());
+    if let Guard::Contiguous(rules) = &policy.guard
+        && store.applied.get(key).is_none()
+    {
+        start_sequence(&mut task.lanes, id, key, rules.first);
     }
-    match last_settled(&task.lanes, key, store.mode) {
-        Some(staged) => store.staged.insert(key, staged),
-        None => store.staged.remove(&key),
-    };
+    restage(&task.lanes, store, key);
     cx.outbox.mark_dirty(id.partition);
 
     let version_was_reverted = effect.is_some() && store.mode == OrderMode::Contiguous;
@@ -92,6 +100,56 @@ pub(crate) fn on_dead_lettered(
         recheck_active_record(task, key, active_record, dispatcher, cx);
     }
     write_ahead::resume(task, dispatcher, cx);
+}
+
+/// Under `guard = "strict"`, the dead letter `id` stops its key, and the records that were settled
+/// after it are held. A call in progress is [taken back](strict::take_back) when it ends.
+fn stop_key(
+    task: &mut Task,
+    key: KeyHash,
+    id: DeliveryId,
+    settle_seq: u64,
+    dispatcher: &mut Dispatcher,
+    cx: &mut Context<'_>,
+) -> Option<()> {
+    let store = task.order.store.as_deref_mut()?;
+    store.stops.on_dead_letter(key, (id.lane, id.offset));
+    let later = unsettle(&mut task.lanes, store, key, |settled| {
+        settled.settle_seq > settle_seq
+    });
+    restage(&task.lanes, store, key);
+    let waiting = store.waiting.take(key);
+    for Settled { id, fate, .. } in later {
+        let pending = task.stage_mut(id)?.take_waiting()?;
+        if let Some(position) = fate.deferred_at(pending.read_from, &pending.envelope) {
+            let digest = digest(&pending.envelope, &cx.policy.order);
+            task.deferral
+                .cancel_deferral(position, pending.read_from, digest);
+        }
+        let completion = Completion { id, pending, fate };
+        if strict::needs_turn(&completion.fate) {
+            strict::take_back(task, key, completion, dispatcher, cx);
+        } else {
+            // It is settled again only to keep its place among the commits of its key.
+            super::settle(task, completion, dispatcher, cx);
+        }
+    }
+    cx.outbox.mark_dirty(id.partition);
+    super::run_active_record(task, key, waiting?, dispatcher, cx);
+    Some(())
+}
+
+/// Recomputes what the uncommitted records of a key have done to it.
+fn restage(lanes: &[LaneState], store: &mut KeyStore, key: KeyHash) {
+    if store.mode.holds() {
+        let mut left: Vec<&Settled> = settled_of(lanes, key).collect();
+        left.sort_unstable_by_key(|settled| settled.settle_seq);
+        store.held.rebuild_blockers(key, left.into_iter());
+    }
+    match last_settled(lanes, key, store.mode) {
+        Some(staged) => store.staged.insert(key, staged),
+        None => store.staged.remove(&key),
+    };
 }
 
 /// The active record of a key has passed a contiguous guard and waits for a commit. It must not be
@@ -123,34 +181,51 @@ fn unsettle_dependents(
     key: KeyHash,
     settle_seq: u64,
 ) -> VecDeque<LaneOffset> {
-    let mut unsettled: Vec<(u64, LaneOffset)> = Vec::new();
-    for lane in &mut *lanes {
+    let is_contiguous = store.mode == OrderMode::Contiguous;
+    let unsettled = unsettle(lanes, store, key, |settled| {
+        // With a contiguous guard, the records that passed depend on it too.
+        let depends =
+            settled.life_before_guard.is_some() || is_contiguous && settled.effect.is_some();
+        // An operator's request is never evaluated again.
+        depends
+            && !matches!(settled.fate, Disposition::Answered(_))
+            && settled.settle_seq > settle_seq
+    });
+    for settled in &unsettled {
+        if let Some(lane) = lanes.get_mut(settled.id.lane.index()) {
+            lane.window.enter_key_queue();
+        }
+    }
+    let at = |settled: &Settled| (settled.id.lane, settled.id.offset);
+    unsettled.iter().map(at).collect()
+}
+
+/// Reverts the chosen records of a key to queued ones. Returns them as they were, in the order in
+/// which they were settled.
+fn unsettle(
+    lanes: &mut [LaneState],
+    store: &mut KeyStore,
+    key: KeyHash,
+    is_chosen: impl Fn(&Settled) -> bool,
+) -> Vec<Settled> {
+    let mut unsettled = Vec::new();
+    for lane in lanes {
         lane.window.unsettle(|settled| {
-            // With a contiguous guard, the records that passed depend on it too.
-            let depends = settled.life_before_guard.is_some()
-                || store.mode == OrderMode::Contiguous && settled.effect.is_some();
-            // An operator's request is never evaluated again.
-            let depends = depends && !matches!(settled.fate, Disposition::Answered(_));
-            if settled.key != Some(key) || !depends || settled.settle_seq <= settle_seq {
+            if settled.key != Some(key) || !is_chosen(settled) {
                 return false;
             }
             let at = (settled.id.lane, settled.id.offset);
-            unsettled.push((settled.settle_seq, at));
             store.waiting.on_unsettled(key, at);
             store.drop_dependency(settled);
             if let Some(position) = settled.fate.hold_position() {
                 store.held.cancel_hold(key, position);
             }
+            unsettled.push(settled.clone());
             true
         });
     }
-    for (_, (lane, _)) in &unsettled {
-        if let Some(lane) = lanes.get_mut(lane.index()) {
-            lane.window.enter_key_queue();
-        }
-    }
-    unsettled.sort_unstable();
-    unsettled.into_iter().map(|(_, at)| at).collect()
+    unsettled.sort_unstable_by_key(|settled| settled.settle_seq);
+    unsettled
 }
 
 /// If the dead letter would have been the first applied version of its key, the sequence still

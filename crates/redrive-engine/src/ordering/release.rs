@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use redrive_core::config::policy::{First, Guard, OrderKey};
+use redrive_core::config::policy::{First, Guard, HELD_INDEX_BYTES, OrderKey};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::ingest;
 use redrive_core::record::Record;
@@ -20,7 +20,7 @@ use redrive_core::time::Monotonic;
 use redrive_core::worker::event::Report;
 use redrive_core::worker::read::HeldLoad;
 
-use super::{gap, orphan_check};
+use super::{gap, orphan_check, strict};
 use crate::Output;
 use crate::context::Context;
 use crate::delivery::{ActiveDelivery, Disposition, ReadFrom, scheduled_as};
@@ -45,6 +45,9 @@ pub(crate) fn release_ready(
     orphan_check::advance(task, cx);
     gap::expire(task, cx);
     while task.is_active(Lane::Held) && task.can_admit(Lane::Held, cx) {
+        if strict::dead_letter_lost_retry(task, dispatcher, cx).is_some() {
+            continue;
+        }
         let Some(store) = task.order.store.as_deref_mut() else {
             return;
         };
@@ -77,7 +80,14 @@ pub(crate) fn enforce_limits(tasks: &mut Tasks, cx: &mut Context<'_>) {
     }
     let stores = tasks.iter().filter_map(|task| task.order.store.as_deref());
     let held: usize = stores.map(|store| store.held.count()).sum();
-    let is_full = held >= cx.policy.order.held.per_worker;
+    let is_strict = cx.policy.order.is_strict;
+    let is_full = if is_strict {
+        cx.memory
+            .set_held_index(held.saturating_mul(HELD_INDEX_BYTES));
+        !cx.memory.has_room_for_deferred()
+    } else {
+        held >= cx.policy.order.held.per_worker
+    };
     let defers_excess = cx.policy.defers_overflow() && cx.memory.has_room_for_deferred();
     let bytes = bytes_per_task(tasks, cx);
     for task in tasks.iter_mut() {
@@ -88,7 +98,8 @@ pub(crate) fn enforce_limits(tasks: &mut Tasks, cx: &mut Context<'_>) {
         store.held.cache.trim(bytes);
         let before = (store.worker_is_full, store.pauses_source());
         store.worker_is_full = is_full;
-        store.defers_excess = defers_excess;
+        // Under `strict`, the keys of one task must not stop the tasks that hold nothing.
+        store.reads_when_full = defers_excess || is_strict && store.held.count() == 0;
         let pauses = store.pauses_source();
         if before != (is_full, pauses) {
             cx.outbox.mark_dirty(partition);
@@ -178,6 +189,9 @@ fn release_next(task: &mut Task, key: KeyHash, dispatcher: &mut Dispatcher, cx: 
     let Some((store, offset)) = task.order.store.as_deref_mut().zip(offset) else {
         return;
     };
+    if store.stops.contains(key) {
+        return;
+    }
     let next_version = match (store.newest_version(key), &cx.policy.order.guard) {
         (Some(newest), _) => newest.next(),
         (None, Guard::Contiguous(rules)) => match rules.first {

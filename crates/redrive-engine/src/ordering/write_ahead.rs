@@ -8,8 +8,9 @@
 //! "latest"`;
 //! - the raised base of the versions after a rewind, under `version = "offset"`;
 //! - the retry, replay or dead letter before it, where records are held;
-//! - any success before it, under `guard = "contiguous"` with `verify`. If that one's output is
-//!   refused, its version is handled again, but a later one that was applied would only be verified.
+//! - any success before it, under `guard = "contiguous"` or `"strict"` with `verify`. If that one's
+//!   output is refused, it is handled again, but a later one that was applied would only be verified.
+//!   With jobs, the later one could not be held while its job is open.
 
 use std::sync::Arc;
 
@@ -100,10 +101,10 @@ pub(super) fn on_settled(
     };
     let at = (settled.id.lane, settled.id.offset);
     let lane = settled.read_from.acts_as(settled.id.lane);
+    let must_commit_success = policy.verifies() && store.mode == OrderMode::Contiguous
+        || order.is_strict && (policy.verifies() || policy.jobs.is_some());
     let (is_outstanding, is_predecessor) = match settled.fate {
-        Disposition::Emit(_) if policy.verifies() && store.mode == OrderMode::Contiguous => {
-            (false, true)
-        }
+        Disposition::Emit(_) if must_commit_success => (false, true),
         Disposition::Emit(_) | Disposition::Filtered => (false, is_redelivery(lane)),
         Disposition::Defer => (false, false),
         Disposition::DeadLetter(_) => (true, true),
@@ -317,7 +318,7 @@ pub(crate) enum ReplayWait {
 
 /// Whether a replay must wait for the source records that the previous owner may have called. That
 /// owner committed no attempted version for a record it did not know to be outstanding, such as an
-/// imported, edited or resent one.
+/// imported, edited or resent one. Under `guard = "strict"`, a replay follows all deferred records.
 pub(crate) fn replay_wait(
     task: &Task,
     envelope: &Envelope,
@@ -325,6 +326,13 @@ pub(crate) fn replay_wait(
     cx: &Context<'_>,
 ) -> Option<ReplayWait> {
     let order = &cx.policy.order;
+    if order.is_strict {
+        // Only the dead letter that has stopped its key is older than the deferred records.
+        let stops = &task.order.store.as_deref()?.stops;
+        let is_last = task.deferral.has_key(order.key_of(envelope)?)
+            && !stops.is_replayed_by(task.order.key_of(envelope, order)?, envelope);
+        return is_last.then_some(ReplayWait::Deferred);
+    }
     let (Guard::Latest(rules), Some(store), Some(source)) =
         (&order.guard, &task.order.store, task.lane(Lane::Source))
     else {

@@ -11,7 +11,7 @@ use redrive_core::record::headers::{input, job};
 use redrive_core::record::position::Offset;
 use redrive_core::state::guard::{KeyHash, KeyHasher};
 use redrive_core::state::note_history;
-use redrive_core::state::{EarlierBases, Forgotten, Keys};
+use redrive_core::state::{EarlierBases, Forgotten, Keys, Stop};
 use redrive_core::time::Timestamp;
 use redrive_core::worker::event::Restored;
 use redrive_core::worker::status::KeyStatus;
@@ -27,6 +27,7 @@ pub(crate) mod expiry;
 pub(crate) mod held;
 pub(crate) mod offsets;
 pub(crate) mod source_index;
+pub(crate) mod stops;
 pub(crate) mod store;
 pub(crate) mod waiting;
 
@@ -138,14 +139,15 @@ impl KeyOrder {
         let Some(store) = store.filter(|store| store.mode == OrderMode::Arrival) else {
             return false;
         };
+        if policy.order.is_strict {
+            // A deferred record stays in the source, whose retention may end before its wait does.
+            return store.worker_is_full && store.would_park(key);
+        }
         let per_key = policy.order.held.per_key;
         // The held records of a stopped tenant would be written once more when they are released.
         let prefers_deferral = policy.tenants.is_some()
             && store.held.count() >= policy.deferral.parked.min(per_key / 2);
-        store.held.get(key).is_some_and(|state| {
-            (!state.blockers.waiting.is_empty() || state.has_unreleased())
-                && (prefers_deferral || !store.has_room(key, per_key))
-        })
+        store.would_park(key) && (prefers_deferral || !store.has_room(key, per_key))
     }
 
     pub(crate) fn cancel_orphan_check(&mut self) {
@@ -211,6 +213,12 @@ impl KeyOrder {
     pub(crate) fn held_behind(&self, key: KeyHash) -> usize {
         let state = self.store.as_deref().and_then(|store| store.held.get(key));
         state.map_or(0, |state| state.records.len())
+    }
+
+    /// The keys that dead letters have stopped, each with its stop and its number of held records.
+    pub(crate) fn stopped_keys(&self) -> impl Iterator<Item = (&Bytes, &Stop, usize)> {
+        let stops = self.store.iter().flat_map(|store| store.stops.iter());
+        stops.map(|(key, name, stop)| (name, stop, self.held_behind(key)))
     }
 
     pub(crate) fn status(&self) -> Option<KeyStatus> {

@@ -117,7 +117,7 @@ impl TelemetryEvent for EngineReported<'_> {
                             they are lost: send them to the source again. With `sources`, these are \
                             positions in the input topic, which `redrive trace` accepts",
                     "records that were blocking their keys are missing from the retry topics: \
-                     those keys continue without them"
+                     those keys continue without them, or stop with a dead letter under `strict`"
                 );
             }
             Report::HeldLost { partition, count } => {

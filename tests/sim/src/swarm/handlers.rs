@@ -22,7 +22,7 @@ impl Plan {
     pub fn with_consumer(&self) -> Option<Self> {
         let mut plan = self.clone();
         let swarm = plan.swarm.as_mut()?;
-        if !Random::new(self.seed ^ 0xc0_25e2).chance(20) {
+        if self.policy.order.is_strict || !Random::new(self.seed ^ 0xc0_25e2).chance(20) {
             return None;
         }
         swarm.tenants = None;

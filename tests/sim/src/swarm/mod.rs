@@ -9,6 +9,7 @@ pub mod burst;
 pub mod handlers;
 pub mod interruption;
 pub mod sources;
+pub mod strict;
 pub mod tenants;
 
 use std::collections::HashMap;

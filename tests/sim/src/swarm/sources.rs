@@ -24,7 +24,10 @@ impl Plan {
         }
         let mut plan = self.clone();
         let policy = Arc::make_mut(&mut plan.policy);
-        if policy.order.key == OrderKey::Record && Random::new(self.seed ^ 0x7a_10e5).chance(30) {
+        if policy.order.key == OrderKey::Record
+            && !policy.order.is_strict
+            && Random::new(self.seed ^ 0x7a_10e5).chance(30)
+        {
             policy.order.key = OrderKey::Value("/id".parse().ok()?);
             let redraw = |_| Update::draw(self.seed, policy, self.faults_end);
             plan.update = plan.update.take().and_then(redraw);

@@ -111,6 +111,10 @@ impl World {
             .checker
             .apply_to_handler_data(&self.cluster, caller, delivery, outcome);
         self.check(applied);
+        let in_turn = self
+            .checker
+            .check_strict_call(&self.cluster, caller, delivery, outcome);
+        self.check(in_turn);
         !self.plan.has_failure_policy() || self.survives(slot, delivery, outcome)
     }
 

@@ -129,6 +129,7 @@ pub(crate) fn apply_bug(keys: &mut Keys, bug: Option<Bug>) {
                 .values_mut()
                 .for_each(|blockers| blockers.waiting.clear());
         }
+        Some(Bug::StopsForgotten) => keys.stops.clear(),
         Some(Bug::ClockWhileStopped) => keys.clock += Duration::from_secs(3_600),
         _ => {}
     }

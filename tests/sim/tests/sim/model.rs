@@ -178,7 +178,7 @@ impl Journal {
     pub(crate) fn check(&self, policy: &Policy) -> Result<(), Finding> {
         // A scheduled record joins its key when it is due.
         let is_scheduled = |root: &RecordOrigin| {
-            let due = policy.due.as_ref();
+            let due = policy.due.as_ref().filter(|_| !policy.order.is_strict);
             due.is_some_and(|it| lineage::text(&self.records[root].headers, it.as_str()).is_some())
         };
         for line in self.lines(&policy.order) {

@@ -9,7 +9,7 @@ use redrive_core::operator::control::Command;
 use redrive_core::record::position::{Lane, Offset, TierIndex};
 use redrive_core::record::{Header, HeaderName, Record};
 
-use super::cluster::log::Isolation;
+use super::cluster::log::{Isolation, Stored};
 use super::cluster::transactions::TxnNumber;
 use super::cluster::{Topic, TopicPartition};
 use super::control_requests::asked_by;
@@ -47,6 +47,9 @@ impl World {
 
     /// Operators act on some dead letters before their writer has learned that they are committed.
     pub(crate) fn react_to_dead_letters(&mut self, serial: TxnNumber) {
+        if self.plan.policy.order.is_strict {
+            self.schedule_resolutions(serial);
+        }
         if !self.plan.features.operators {
             return;
         }
@@ -59,6 +62,60 @@ impl World {
                 self.after(Duration::ZERO, Step::Operate(aim));
             }
         }
+    }
+
+    /// The records behind a stopped key get their fates only if every case is resolved.
+    fn schedule_resolutions(&mut self, serial: TxnNumber) {
+        let letters = self.cluster.written(serial, Topic::DeadLetter);
+        for (place, offset) in Vec::from_iter(letters.map(|(place, offset, _)| (place, offset))) {
+            let longest = *self.random.pick(&[10, 1_000, 30_000]);
+            let wait = match self.plan.is_calm() {
+                true => Duration::from_secs(1),
+                false => self.random.millis(0, longest),
+            };
+            self.actions_left += 1;
+            self.after(wait, Step::Resolve(place, offset));
+        }
+    }
+
+    /// Replays or closes a case, and returns to it until it is finished.
+    pub(crate) fn resolve(&mut self, place: TopicPartition, offset: i64) {
+        let letter = self.cluster.log(place).at(offset).expect("it was written");
+        let letter = letter.clone();
+        let id = case_id(&letter);
+        let case = self.checker.case(&id).cloned();
+        let Some(case) = case.filter(|case| !case.state.is_finished()) else {
+            self.actions_left -= 1;
+            return;
+        };
+        // A request that waits for its task would only be refused once more.
+        let is_free = case.state != State::Replaying && self.checker.has_answered();
+        let wait = if is_free { 2 } else { 20 };
+        self.after(Duration::from_secs(wait), Step::Resolve(place, offset));
+        if !is_free {
+            return;
+        }
+        let replays = !self.plan.is_calm()
+            && is_replayable(&letter)
+            && self.random.chance(50 / u64::from(id.number))
+            && self
+                .sources
+                .as_mut()
+                .is_none_or(|it| it.reserve(&id.origin));
+        if replays {
+            return self.replay(place.partition, letter.record);
+        }
+        let change = match case.state_at(Slot::new(0).wall(self.now)) {
+            State::Claimed => Change::Release,
+            _ => Change::Close(State::WontFix, "no".to_owned()),
+        };
+        let command = Command::Case {
+            id,
+            seen: case.version,
+            opened: case.opened,
+            change,
+        };
+        self.ask(place.partition, command);
     }
 
     /// Performs one operator action. Often a second operator soon acts on the same target.
@@ -126,11 +183,7 @@ impl World {
         if self.plan.forgets() && age > SHORT_RETENTION {
             return;
         }
-        let text = |name| lineage::text(&letter.record.headers, name);
-        let id: CaseId = text("redrive-case")
-            .expect("a case")
-            .parse()
-            .expect("its id");
+        let id = case_id(&letter);
         let Some(case) = self.checker.case(&id).cloned() else {
             return;
         };
@@ -141,12 +194,9 @@ impl World {
         {
             return;
         }
-        let is_whole = text("redrive-payload-ref").is_none()
-            && letter
-                .origin
-                .is_some_and(|root| root.place.topic == Topic::Source);
+
         let change = match self.random.below(10) {
-            0..=4 if is_whole => return self.replay(place.partition, letter.record),
+            0..=4 if is_replayable(&letter) => return self.replay(place.partition, letter.record),
             5 => Change::Release,
             6 => Change::Close(State::WontFix, "no".to_owned()),
             // An operator who reopens a replay that seems lost accepts that its record may run
@@ -215,4 +265,16 @@ impl World {
             asked_by(by, &id, command, self.now),
         );
     }
+}
+
+fn case_id(letter: &Stored) -> CaseId {
+    let id = lineage::text(&letter.record.headers, "redrive-case");
+    id.expect("a case").parse().expect("its id")
+}
+
+fn is_replayable(letter: &Stored) -> bool {
+    lineage::text(&letter.record.headers, "redrive-payload-ref").is_none()
+        && letter
+            .origin
+            .is_some_and(|root| root.place.topic == Topic::Source)
 }

@@ -106,6 +106,8 @@ pub(crate) enum Bug {
     FollowerFirst,
     /// A new owner forgets which records of its keys wait in tiers.
     BlockerForgotten,
+    /// A new owner does not know which keys dead letters have stopped.
+    StopsForgotten,
     /// The gap timer keeps running while the task is stopped.
     ClockWhileStopped,
     /// A hold whose transaction was aborted is not written again.
@@ -279,7 +281,7 @@ impl Bug {
     ];
 
     /// The bugs that need a swarm seed, each with the check that must fail.
-    pub(crate) const IN_SWARM: [(Self, &'static str); 31] = [
+    pub(crate) const IN_SWARM: [(Self, &'static str); 32] = [
         (Self::DeferralNotWritten, "R1"),
         (Self::DeferralNotRemoved, "R1"),
         (Self::DeferredKeysForgotten, "R9"),
@@ -311,6 +313,7 @@ impl Bug {
         (Self::LeadBelowReadAhead, "isolation"),
         (Self::TopicsMerged(Burst::Import), "isolation"),
         (Self::TopicsMerged(Burst::Hanging), "isolation"),
+        (Self::StopsForgotten, "R9"),
     ];
 
     /// The first seed of the range that can reveal the bug.

@@ -1,6 +1,7 @@
 //! Records that the simulated brokers reject as invalid, and which writes the client blames.
 
 use redrive_core::record::{Header, Record};
+use redrive_core::state::Held;
 use redrive_core::worker::event::{AbortCause, RecordDefect, Suspects, Target, Write};
 
 use super::cluster::TopicPartition;
@@ -43,6 +44,9 @@ impl RejectedWrites {
             }
             (Self::Copies | Self::Value, Target::Tier(_) | Target::StaleOutput)
             | (Self::Output, Target::Output) => true,
+            (Self::Copies | Self::Value, Target::State) => {
+                Held::in_entry(record).is_some_and(|held| held.value.is_some())
+            }
             (Self::Value, Target::DeadLetter) => record.value.is_some(),
             (Self::Everything, Target::Tier(_) | Target::DeadLetter) => faults == Faults::Strike,
             _ => false,
@@ -71,7 +75,9 @@ impl World {
         (place, record): (TopicPartition, &Record),
     ) -> Option<AbortCause> {
         let root = lineage::origin_of(record);
-        let rejects = !self.plan.is_undisturbed();
+        // The other guards make a dead letter of such a record, as they do of a retry.
+        let rejects = !self.plan.is_undisturbed()
+            && (write.target != Target::State || self.plan.policy.order.is_strict);
         let bulk = root
             .filter(|_| rejects)
             .map_or(RejectedWrites::Fits, |root| {

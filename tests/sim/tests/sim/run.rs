@@ -127,6 +127,17 @@ impl Passed {
 /// Runs one seed. `lines` is how much of its trace a failure shows.
 pub(crate) fn run(seed: u64, bug: Option<Bug>, lines: Option<usize>) -> Result<Passed, Failure> {
     let plan = Plan::new(seed);
+    let strict = plan.with_strict_order();
+    let mut passed = run_variants(plan, bug, lines)?;
+    if let Some(plan) = strict {
+        let strict = run_variants(plan, bug, lines).map_err(|failure| failure.named("strict"))?;
+        passed.reached.extend(strict.reached);
+    }
+    Ok(passed)
+}
+
+/// Runs a plan, and again with each interruption, source and handler that its seed draws.
+fn run_variants(plan: Plan, bug: Option<Bug>, lines: Option<usize>) -> Result<Passed, Failure> {
     let mut passed = drive_plan(plan.clone(), bug, lines)?;
     if plan.is_calm() {
         comparison::check(&plan, &mut passed, bug, lines)?;

@@ -22,7 +22,12 @@ pub(crate) use redrive_sim::versions::{FIRST_OFFSET_SEED, VERSION, rules};
 
 /// The ordering key of a record, if it has one. With `sources`, it begins with the topic.
 pub(crate) fn order_key(order: &OrderPolicy, record: &Record) -> Option<Vec<u8>> {
-    if let Some(topic) = lineage::source_topic(&record.headers) {
+    // A record that another producer has written to a tier has that tier as its source topic.
+    let of_copy = || {
+        let topic = lineage::text(&record.headers, "redrive-origin-topic");
+        topic.filter(|_| lineage::text(&record.headers, "redrive-input") == Some("unknown"))
+    };
+    if let Some(topic) = lineage::source_topic(&record.headers).or_else(of_copy) {
         let partition = lineage::text(&record.headers, "redrive-origin-partition");
         let key = match order.key {
             OrderKey::Partition => partition?.as_bytes(),

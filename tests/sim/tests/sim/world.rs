@@ -57,6 +57,8 @@ pub(crate) enum Step {
     Copy,
     Request(TopicPartition, Box<Record>),
     Operate(OperatorTarget),
+    /// An operator attends to the dead letter at this offset, which has stopped its key.
+    Resolve(TopicPartition, i64),
     ForeignEnds(TxnNumber, TxnEnd),
     Marker(TxnNumber, TopicPartition),
     SettleOffsets(TxnNumber),
@@ -345,6 +347,7 @@ impl World {
             Step::Copy => self.copy(),
             Step::Request(place, record) => self.write_request(place, *record),
             Step::Operate(aim) => self.operate(aim),
+            Step::Resolve(place, offset) => self.resolve(place, offset),
             Step::ForeignEnds(serial, ending) => self.cluster.end_foreign(serial, ending),
             Step::Marker(serial, place) => self.cluster.write_marker(serial, place),
             Step::SettleOffsets(serial) => self.cluster.settle_offsets(serial),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::copy::replay;
-use super::{PREFIX, foreign, input, is_foreign, job, name};
+use super::{PREFIX, expiry, foreign, held_fate, input, is_foreign, job, name};
 use crate::record::class::{Class, Reason};
 use crate::record::envelope::{Envelope, FirstFailure, Identity, LastFailure, RetryState};
 use crate::record::history::History;
@@ -160,7 +160,10 @@ pub fn read_source_due_time(
 ///
 /// Returns the first invalid control header.
 pub fn read_held(record: &Record) -> Result<Envelope, BadControlHeader> {
-    read(record, topic)
+    let control = ControlHeaders {
+        headers: &record.headers,
+    };
+    held_fate::restore(&control, read(record, topic)?)
 }
 
 fn read(
@@ -203,6 +206,7 @@ fn read(
         foreign: job
             .into_iter()
             .chain(user_headers.cloned())
+            .chain(expiry::stored(&control)?)
             .chain(input::stored(&control)?)
             .collect(),
         identity,

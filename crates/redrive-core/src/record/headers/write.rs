@@ -1,6 +1,8 @@
 //! The headers of each kind of outgoing record. User headers come first.
 
-use super::{LONGEST_DETAIL, Packed, Packer, Payload, input, is_foreign, job, name};
+use super::{
+    LONGEST_DETAIL, Packed, Packer, Payload, expiry, held_fate, input, is_foreign, job, name,
+};
 use crate::record::Header;
 use crate::record::class::{Class, Reason, Verdict};
 use crate::record::envelope::{Envelope, FirstFailure, Identity, LastFailure, RetryState};
@@ -31,6 +33,9 @@ impl Packer {
     /// Builds the headers of a held record: those of a tier record without the due time.
     pub fn of_held(&mut self, envelope: &Envelope) -> Packed {
         self.unfinished(envelope);
+        if let Some(fate) = held_fate::header(envelope) {
+            self.header(fate);
+        }
         self.finish()
     }
 
@@ -150,6 +155,9 @@ impl Packer {
             });
             if replay.is_forced {
                 self.add(&name::FORCED, "true");
+            }
+            if let Some(exemption) = expiry::exemption(envelope) {
+                self.header(exemption);
             }
         }
         if let Some(failure) = &envelope.life.last_failure {

@@ -2,7 +2,7 @@ use super::*;
 use crate::config::policy::{Contiguous, First, Latest};
 use crate::record::HeaderName;
 use crate::state::guard::Version;
-use crate::state::{Blocker, TaskClock, clock_key};
+use crate::state::{Blocker, Stop, TaskClock, clock_key, stop_key};
 use crate::time::Timestamp;
 
 /// Its CRC-32 is `0xcbf43926`: partition 0 of two, 2 of three.
@@ -104,6 +104,21 @@ fn the_higher_version_wins_on_either_partition() {
     };
     assert_eq!(merged(9, 7), [version(2, Some(9)), version(0, None)]);
     assert_eq!(merged(7, 9), [version(0, None)]);
+}
+
+#[test]
+fn a_stopped_key_does_not_leave_the_task_of_its_case() {
+    let stop = Stop {
+        case: "t/0/5#1".parse().unwrap(),
+        since: Timestamp::from_millis(3),
+    };
+    let stop_on = |on| put(on, stop_key(KEY), Some(stop.to_bytes()));
+    assert_eq!(moved(OrderKey::Record, &[stop_on(0)]), None);
+    assert_eq!(moved(OrderKey::Record, &[stop_on(2), held(0, 0, 0)]), None);
+    assert_eq!(
+        moved(OrderKey::Record, &[stop_on(2), held(2, 0, 0)]),
+        Some(vec![])
+    );
 }
 
 #[test]

@@ -10,7 +10,7 @@ use redrive_core::worker::read::{EndLookup, FoundEnd, RestoredTask};
 const TIER: Lane = Lane::Tier(TierIndex(0));
 
 /// An orphan check is due, and the tier holds one record.
-fn run_orphan_check(fixture: &mut GuardFixture) {
+pub(super) fn run_orphan_check(fixture: &mut GuardFixture) {
     fixture.worker.wait(60_000);
     let epoch = fixture.worker.epoch();
     assert!(fixture.worker.others.contains(&Output::FindEnd(EndLookup {
@@ -32,7 +32,7 @@ fn run_orphan_check(fixture: &mut GuardFixture) {
     }));
 }
 
-fn copy_is_deleted(fixture: &mut GuardFixture) {
+pub(super) fn copy_is_deleted(fixture: &mut GuardFixture) {
     let epoch = fixture.worker.epoch();
     fixture.worker.handle(Input::Passed {
         partition: P,

@@ -26,7 +26,7 @@ use gaps::{Gaps, HeldAt};
 use orphans::OrphanCheck;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::envelope::Envelope;
-use redrive_core::record::position::Offset;
+use redrive_core::record::position::{Offset, Origin};
 use redrive_core::state::guard::{KeyHash, Version, fingerprint};
 use redrive_core::state::{Blockers, HeldEntry};
 use redrive_core::time::Timestamp;
@@ -62,6 +62,9 @@ pub(crate) struct HeldRecords {
     /// Keys whose entry in the state topic lists more blockers than [`KeyState::committed`], with
     /// their bytes.
     outdated: BTreeMap<KeyHash, Bytes>,
+    /// The retries that an orphan check has not found, and that block their keys until they are
+    /// dead letters.
+    lost_retries: BTreeMap<KeyHash, Origin>,
 }
 
 #[derive(Debug, Default)]
@@ -128,6 +131,12 @@ impl KeyState {
         last.is_some_and(|(_, record)| !matches!(record.stage, HeldStage::Released(_)))
     }
 
+    /// Whether a released record follows one that is held again.
+    pub(crate) fn has_unreleased_before(&self, position: i64) -> bool {
+        let previous = self.records.range(..position).next_back();
+        previous.is_some_and(|(_, record)| !matches!(record.stage, HeldStage::Released(_)))
+    }
+
     /// The position for a further record that is held in order of arrival.
     pub(crate) fn next_position(&self) -> i64 {
         self.records
@@ -167,6 +176,7 @@ impl HeldRecords {
             reload: ReloadQueue::default(),
             orphan_check: None,
             outdated: BTreeMap::new(),
+            lost_retries: BTreeMap::new(),
         }
     }
 
@@ -341,6 +351,13 @@ impl HeldRecords {
         state.blockers = blockers;
         self.ready.insert(key);
         self.prune(key);
+    }
+
+    /// An uncommitted hold writes another form of its record.
+    pub(crate) fn replace_body(&mut self, (key, position): HeldAt, envelope: Arc<Envelope>) {
+        if let Some(record) = self.record(key, position) {
+            record.body = HeldBytes::Here(envelope);
+        }
     }
 
     /// Undoes an uncommitted hold.

@@ -15,8 +15,9 @@ use redrive_core::time::Monotonic;
 use super::attempts::{AttemptedVersions, Unapplied};
 use super::clock::GapClock;
 use super::expiry::ExpiryPass;
-use super::held::HeldRecords;
+use super::held::{HeldRecords, KeyState};
 use super::offsets::{OffsetVersions, is_current};
+use super::stops::Stops;
 use super::waiting::WaitingCalls;
 use crate::delivery::{Disposition, Effect, Settled};
 use crate::prefix::LaneOffset;
@@ -39,10 +40,12 @@ pub(crate) struct KeyStore {
     pub(crate) cross_lane_dependencies: usize,
     /// Empty if the mode holds no records.
     pub(crate) held: HeldRecords,
+    /// Empty unless the guard is `strict`.
+    pub(crate) stops: Stops,
     /// Whether the worker has reached its limit of held records.
     pub(crate) worker_is_full: bool,
-    /// Whether a source record that finds no room to be parked is deferred.
-    pub(crate) defers_excess: bool,
+    /// Whether the source is read at a limit. A record that finds no room to be parked is then deferred.
+    pub(crate) reads_when_full: bool,
     /// Whether the last report said that the source is paused.
     pub(crate) reported_full: bool,
     pub(crate) clock: GapClock,
@@ -104,13 +107,15 @@ impl KeyStore {
             versions,
             held: records,
             blockers,
+            stops: stopped,
             clock,
             has_unread_tier,
             latest,
             ..
         } = keys;
         let latest = latest.unwrap_or_default();
-        let per_key = (mode == OrderMode::Arrival).then_some(order.held.per_key);
+        let has_key_limit = mode == OrderMode::Arrival && !order.is_strict;
+        let per_key = has_key_limit.then_some(order.held.per_key);
         let mut held = HeldRecords::new(seed, per_key);
         if mode.holds() {
             for ((key, position), entry) in records {
@@ -123,6 +128,10 @@ impl KeyStore {
             for (key, blockers) in blockers {
                 held.restore_blockers(versions.hash(&key), key.into(), blockers);
             }
+        }
+        let mut stops = Stops::default();
+        for (name, stop) in stopped {
+            stops.set(versions.hash(&name), Some((name.into(), stop)));
         }
         Self {
             mode,
@@ -138,8 +147,9 @@ impl KeyStore {
             waiting: WaitingCalls::default(),
             cross_lane_dependencies: 0,
             held,
+            stops,
             worker_is_full: false,
-            defers_excess: policy.defers_overflow(),
+            reads_when_full: policy.defers_overflow(),
             reported_full: false,
             clock: GapClock::stopped_at(clock),
             needs_clock_save: false,
@@ -154,8 +164,19 @@ impl KeyStore {
     pub(crate) fn pauses_source(&self) -> bool {
         // A contiguous guard keeps reading, because the missing versions may still arrive.
         self.mode == OrderMode::Arrival
-            && !self.defers_excess
+            && !self.reads_when_full
             && (self.worker_is_full || self.held.is_full())
+    }
+
+    /// Whether a key waits for a retry or is stopped.
+    pub(crate) fn is_blocked(&self, key: KeyHash) -> bool {
+        let state = self.held.get(key);
+        state.is_some_and(|state| !state.blockers.waiting.is_empty()) || self.stops.contains(key)
+    }
+
+    /// Whether a new record of a key would be parked.
+    pub(crate) fn would_park(&self, key: KeyHash) -> bool {
+        self.is_blocked(key) || self.held.get(key).is_some_and(KeyState::has_unreleased)
     }
 
     /// Whether one more record may be held behind a key that holds at most `per_key`.
@@ -204,6 +225,9 @@ impl KeyStore {
             self.staged.insert(key, Staged { at, newest });
             self.held
                 .on_settled(key, settled, self.mode == OrderMode::Contiguous);
+            if order.is_strict && settled.fate.opens_case() {
+                self.stops.on_dead_letter(key, at);
+            }
         } else if let Some(Effect { key, newest }) = settled.effect {
             self.staged.insert(
                 key,

@@ -169,6 +169,7 @@ impl RestoreLoop {
         let has_keys = state.keys.as_ref().is_some_and(|keys| {
             !keys.versions.is_empty()
                 || !keys.held.is_empty()
+                || !keys.stops.is_empty()
                 || keys.latest.iter().any(|it| !it.attempts.is_empty())
                 || keys.blockers.values().any(Blockers::in_tiers)
         });

@@ -125,6 +125,13 @@ impl Entries {
                 "the list of deferred records cannot be read; a newer redrive may have written it: run that version".to_owned(),
             );
         }
+        let stopped = self.keys.ignored_stops();
+        if stopped > 0 {
+            return Some(format!(
+                "{} stopped under `guard = \"strict\"`; run with that guard until `redrive versions ls --held` lists nothing",
+                agreeing(stopped, "key is", "keys are")
+            ));
+        }
         let misfits = self.keys.misfits();
         (misfits > 0).then(|| format!(
             "{} held under a different `order`; run with the previous one until `redrive versions ls --held` lists nothing", agreeing(misfits, "record was", "records were")
@@ -173,6 +180,7 @@ impl Entries {
                     StateEntry::Applied { .. }
                     | StateEntry::Held { .. }
                     | StateEntry::Blockers { .. }
+                    | StateEntry::Stop { .. }
                     | StateEntry::Clock(_)
                     | StateEntry::Attempts(_)
                     | StateEntry::Late(_)

@@ -20,6 +20,7 @@ use super::super::lineage::{self, RecordOrigin};
 use super::super::versions::{applied_in, order_key, version_of_copy};
 use super::calls::{CallKey, HandlerResponse};
 use super::copies::Consumed;
+use super::rejections::is_held_by_reference;
 use super::{Checker, CommitAuthor, State, broken};
 
 /// A partition and a key.
@@ -267,6 +268,9 @@ impl Checker {
                 format!("{source:?} is held behind another key: {key:?}"),
             );
         }
+        if is_held_by_reference(&copy.record.headers) {
+            self.reached.insert(Situation::Swarm("held by reference"));
+        }
         let open = self.holds.open_time(place.partition, by.now);
         self.holds.since.entry(source).or_insert(open);
         // Earlier calls belong to a previous time that the record was held.
@@ -345,9 +349,8 @@ impl Checker {
             .written(serial, Topic::Output)
             .filter_map(|(.., stored)| stored.origin);
         for root in outputs.filter(|root| root.place.topic == Topic::Source) {
-            if Exemption::JoinsKeyLate
-                .covers(self.is_scheduled(cluster, root) || self.histories[&root].is_replayed())
-            {
+            let is_late = self.is_scheduled(cluster, root) && !self.policy.order.is_strict;
+            if Exemption::JoinsKeyLate.covers(is_late || self.histories[&root].is_replayed()) {
                 continue;
             }
             let Some(original) = cluster.log(root.place).at(root.offset) else {

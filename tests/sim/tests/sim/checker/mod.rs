@@ -23,6 +23,7 @@ mod positions;
 mod rejections;
 mod repeats;
 mod requests;
+mod strict;
 mod versions;
 mod withdrawn;
 
@@ -53,6 +54,7 @@ use self::held::HeldRecords;
 use self::loss::Loss;
 use self::rejections::RejectedForm;
 use self::requests::TrackedRequest;
+use self::strict::StrictOrder;
 use self::versions::Versions;
 use super::cluster::group::Process;
 use super::cluster::{Cluster, TopicPartition};
@@ -197,6 +199,7 @@ pub(crate) struct Checker {
     versions: Versions,
     handler_data: HandlerData,
     holds: HeldRecords,
+    strict: StrictOrder,
     cases: Cases,
     failures: Failures,
     /// The slots in the state topic, each with its task.
@@ -285,6 +288,7 @@ impl Checker {
             calling: BTreeSet::new(),
             handler_data: HandlerData::default(),
             holds: HeldRecords::default(),
+            strict: StrictOrder::default(),
             cases: Cases::default(),
             failures: Failures::default(),
             job_slots: BTreeSet::new(),

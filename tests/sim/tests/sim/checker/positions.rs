@@ -37,6 +37,7 @@ impl Checker {
                         | StateEntry::Forgotten(_)
                         | StateEntry::Held { .. }
                         | StateEntry::Blockers { .. }
+                        | StateEntry::Stop { .. }
                         | StateEntry::Clock(Some(_))
                 )
             };

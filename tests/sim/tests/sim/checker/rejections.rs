@@ -67,6 +67,14 @@ impl Checker {
         } = &copy.record;
         let is_reference = lineage::text(headers, "redrive-payload-ref").is_some();
         let is_uncopied = lineage::is_uncopied(&original.record);
+        let is_unheld = self.was_refused(source, |refused| refused.topic == Topic::State);
+        if place.topic == Topic::State
+            && (is_unheld || is_uncopied)
+            && is_held_by_reference(headers)
+        {
+            Exemption::ValueTooLarge.count();
+            return same_bytes(original, key, &original.record.value, headers);
+        }
         if !is_reference && !is_uncopied {
             return same_bytes(original, key, value, headers);
         }
@@ -87,7 +95,10 @@ impl Checker {
         let dead = |refused: &RejectedForm| {
             refused.topic == Topic::DeadLetter && refused.carried && !refused.told
         };
-        if place.topic != Topic::DeadLetter || value.is_some() || !self.was_refused(source, dead) {
+        if place.topic != Topic::DeadLetter
+            || value.is_some()
+            || !(is_unheld || self.was_refused(source, dead))
+        {
             let detail = format!("the value of {source:?} was omitted but never rejected");
             return broken(Invariant::COPIES_PRESERVE_RECORD, detail);
         }
@@ -134,4 +145,8 @@ impl Checker {
             Some(_) | None => Ok(()),
         }
     }
+}
+
+pub(super) fn is_held_by_reference(headers: &[Header]) -> bool {
+    lineage::text(headers, "redrive-held-fate").is_some_and(|fate| fate.starts_with("reference "))
 }

@@ -39,6 +39,7 @@ impl Interface {
         // The released types lack these settings.
         let deferral = policy.deferral;
         let jobs = policy.jobs;
+        let order = policy.order.clone();
         let tenants = policy.tenants.clone().filter(|_| options.tenants.is_some());
         let default_id = Some(policy.default_id.clone())
             .filter(|id| id.is_content())
@@ -57,6 +58,7 @@ impl Interface {
                         sources: plan.policy.sources.clone(),
                         consumer: plan.policy.consumer.clone(),
                         jobs,
+                        order,
                         ..join(policy, options)
                     })),
                     routing,

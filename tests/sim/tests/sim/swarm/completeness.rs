@@ -71,7 +71,7 @@ generated! { |plan, options|
     "identity.default-id" => plan.policy.default_id,
     "order.key" => plan.policy.order.key,
     "order.version" => rules(&plan.policy.order)?.version,
-    "order.guard" => std::mem::discriminant::<Guard>(&plan.policy.order.guard),
+    "order.guard" => (std::mem::discriminant::<Guard>(&plan.policy.order.guard), plan.with_strict_order().is_some()),
     "order.equal" => rules(&plan.policy.order)?.equal,
     "order.tombstone-without-version" => rules(&plan.policy.order)?.tombstone,
     "order.stale-output" => plan.policy.order.stale_output(),

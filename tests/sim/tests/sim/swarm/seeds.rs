@@ -16,7 +16,7 @@ use crate::{SEEDS, number_from, pinned};
 
 const IN_GATE: u64 = 120;
 
-const SITUATIONS: [&str; 41] = [
+const SITUATIONS: [&str; 43] = [
     "deferred",
     "deferred at rest",
     "stored",
@@ -58,6 +58,8 @@ const SITUATIONS: [&str; 41] = [
     "202 lost",
     "job found again",
     "max-open reached",
+    "key stopped",
+    "held by reference",
 ];
 
 #[test]

@@ -44,6 +44,8 @@ fn update_retries(blockers: &mut Blockers, settled: &Settled) {
         }
         // It keeps waiting as before.
         Disposition::Hop { .. } if settled.life_before_guard.is_none() => return,
+        // Without versions a retry is never held, so this is a copy that was read after a rewind.
+        Disposition::Hold { .. } if settled.envelope.version.is_none() => return,
         Disposition::Defer | Disposition::Store { .. } | Disposition::Answered(_) => return,
         Disposition::Hop { .. }
         | Disposition::Emit(_)

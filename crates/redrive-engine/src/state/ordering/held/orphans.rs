@@ -49,7 +49,8 @@ impl HeldRecords {
     /// Starts a check, unless no key waits for a tier or the last check is unfinished. Returns
     /// whether it did. It leaves out the keys whose retries may be stored among the deferred records.
     pub(crate) fn start_orphan_check(&mut self, has_stored: impl Fn(&[u8]) -> bool) -> bool {
-        if self.orphan_check.is_some() || !self.outdated.is_empty() {
+        if self.orphan_check.is_some() || !self.outdated.is_empty() || !self.lost_retries.is_empty()
+        {
             return false;
         }
         for (key, state) in self
@@ -72,16 +73,24 @@ impl HeldRecords {
         self.orphan_check.is_some()
     }
 
-    /// Removes the blockers that were not seen. Returns the positions of the retries among them.
+    /// Removes the blockers that were not seen, except for one of each key that `needs_dead_letter`.
+    /// Returns the positions of the retries among them.
     pub(crate) fn finish_orphan_check<'a>(
         &mut self,
         uncommitted: impl Iterator<Item = &'a Settled>,
+        needs_dead_letter: impl Fn(KeyHash) -> bool,
     ) -> Vec<Origin> {
         let mut check = self.orphan_check.take().unwrap_or_default();
         uncommitted.for_each(|settled| check.mark_seen(settled));
         let OrphanCheck {
-            waiting, mut aside, ..
+            mut waiting,
+            mut aside,
+            ..
         } = check;
+        let missing = waiting.keys().cloned().collect();
+        let kept = waiting.extract_if(.., |_, key| needs_dead_letter(*key));
+        self.lost_retries
+            .extend(kept.map(|(position, key)| (key, position)));
         aside.retain(|_, versions| !versions.is_empty());
         for key in waiting.values().chain(aside.keys()) {
             let Some(state) = self.keys.get_mut(key) else {
@@ -101,7 +110,13 @@ impl HeldRecords {
             self.ready.insert(*key);
             self.prune(*key);
         }
-        waiting.into_keys().collect()
+        missing
+    }
+
+    /// The key, its bytes and the position of the next lost retry that needs a dead letter.
+    pub(crate) fn pop_lost_retry(&mut self) -> Option<(KeyHash, Bytes, Origin)> {
+        let (key, position) = self.lost_retries.pop_first()?;
+        Some((key, self.keys.get(&key)?.name.clone(), position))
     }
 
     /// The keys whose entries still list removed blockers, as many as the next transaction

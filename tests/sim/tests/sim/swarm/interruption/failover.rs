@@ -45,6 +45,7 @@ pub(super) fn plan(mirror: &Mirror, new: &mut World) -> (State, Offsets) {
         StateEntry::Position { .. }
         | StateEntry::Held { .. }
         | StateEntry::Blockers { .. }
+        | StateEntry::Stop { .. }
         | StateEntry::Late(_)
         | StateEntry::Finished(_)
         | StateEntry::JobSlot(_)

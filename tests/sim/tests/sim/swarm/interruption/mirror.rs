@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use redrive_core::config::policy::{First, OrderKey, Policy};
+use redrive_core::operator::case::Step;
 use redrive_core::record::Record;
 use redrive_core::state::StateEntry;
 use redrive_core::state::failover::Proof;
@@ -77,7 +78,10 @@ impl Mirror {
                 mirror.contents.insert((it.key, it.value.clone()));
                 mirror.has_several_outputs |= it.value.is_some_and(|it| it.ends_with(b" 1"));
             }
-            let failed = [copy(Topic::DeadLetter), copy(Topic::StaleOutput)].concat();
+            let mut failed = [copy(Topic::DeadLetter), copy(Topic::StaleOutput)].concat();
+            if old.plan.policy.order.is_strict {
+                keep_resolved(&mut failed, &copy(Topic::Cases));
+            }
             mirror.failed.extend(failed.iter().filter_map(origin_of));
         }
         mirror.outputs_until = reached.into_iter().min().flatten();
@@ -193,6 +197,18 @@ impl Mirror {
             _ => None,
         })
     }
+}
+
+/// A dead letter that may stop its key is no result. Nor is one whose replay has failed.
+fn keep_resolved(letters: &mut Vec<Record>, cases: &[Record]) {
+    let steps = cases
+        .iter()
+        .filter_map(|it| Step::read(it.key.as_ref()?, it.value.as_ref()));
+    let cases: BTreeMap<_, _> = steps.map(|step| (step.id.to_string(), step.case)).collect();
+    letters.retain(|letter| {
+        let case = lineage::text(&letter.headers, "redrive-case").and_then(|id| cases.get(id));
+        case.is_some_and(|case| case.state.is_closed() && case.replay().is_none())
+    });
 }
 
 fn fates(journal: &Journal, root: RecordOrigin) -> impl Iterator<Item = &Fate> {
