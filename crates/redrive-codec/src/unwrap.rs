@@ -19,6 +19,7 @@ use redrive_core::record::completeness::Completeness;
 use redrive_core::record::decoded::{AsJson, Decoded, Undecodable};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::filter::{Filter, RecordPart, RecordView, TopicRecord, ValueView};
+use redrive_core::record::headers::held_fate::HeldFate;
 use redrive_core::record::pointer::Pointer;
 use redrive_core::record::position::Lane;
 use redrive_core::record::{Header, Record};
@@ -104,9 +105,39 @@ impl From<Change> for Event {
 }
 
 impl Codec {
-    /// Like [`Self::decode_lane`], for the state entries of held records. It adds only whether a
-    /// change event is complete, because the entries have everything else that the engine needs.
+    /// Like [`Self::decode_lane`], for the state entries of held records. It adds whether a change
+    /// event is complete, and decodes the records that could not be read when they were held. The
+    /// other entries have everything else that the engine needs.
     pub fn decode_held(&mut self, entries: &mut [Record], awaited: &mut Awaited) -> usize {
+        let marked = self.mark_held_rows(entries, awaited);
+        let mut marked_entries = entries.iter_mut().take(marked);
+        let waits = marked_entries.position(|entry| !self.decode_unreadable(entry, awaited));
+        waits.unwrap_or(marked)
+    }
+
+    /// Returns false if the entry must wait for a schema.
+    fn decode_unreadable(&mut self, entry: &mut Record, awaited: &mut Awaited) -> bool {
+        let held = Held::in_entry(entry).filter(|_| HeldFate::is_unreadable(&entry.headers));
+        let Some(held) = held else {
+            return true;
+        };
+        let mut record = Record {
+            key: held.record_key.map(Bytes::copy_from_slice),
+            value: held.value.map(Bytes::copy_from_slice),
+            ..entry.clone()
+        };
+        if self.decode_lane(Lane::Replay, std::slice::from_mut(&mut record), awaited) == 0 {
+            return false;
+        }
+        entry.headers = record.headers;
+        entry.decoded = record.decoded;
+        if !self.take_filtered().is_empty() {
+            HeldFate::Filtered.set_in(&mut entry.headers);
+        }
+        true
+    }
+
+    fn mark_held_rows(&mut self, entries: &mut [Record], awaited: &mut Awaited) -> usize {
         if self.resolver.unwrap != Some(Unwrap::Debezium) {
             self.mark_undecoded_rows(Lane::Held, entries);
             return entries.len();

@@ -186,6 +186,10 @@ pub(crate) enum ReadFrom {
 }
 
 impl ReadFrom {
+    pub(crate) fn is_source_record(self, lane: Lane) -> bool {
+        lane == Lane::Source || self.deferred_at().map(Section::of) == Some(Section::Source)
+    }
+
     pub(crate) const fn held_position(self) -> Option<i64> {
         match self {
             Self::Held(position) => Some(position),
@@ -297,8 +301,7 @@ impl ActiveDelivery {
 
     /// Whether it was read from the source, now or after it was deferred.
     pub(crate) fn is_source_record(&self, lane: Lane) -> bool {
-        lane == Lane::Source
-            || self.read_from.deferred_at().map(Section::of) == Some(Section::Source)
+        self.read_from.is_source_record(lane)
     }
 
     /// A record at the start of its delivery.

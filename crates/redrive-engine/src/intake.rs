@@ -30,6 +30,8 @@ use crate::tasks::Tasks;
 mod consumer;
 mod decode;
 pub(crate) mod deferred;
+pub(crate) mod held;
+
 mod replay;
 
 /// How a record enters the window.
@@ -367,9 +369,14 @@ fn enter_window(
             let may_block =
                 !(is_filtered && matches!(read_from.acts_as(id.lane), Lane::Source | Lane::Held));
             let tracked = key.filter(|_| may_block && task.order.holds_records());
-            let held_fate = tracked
-                .filter(|_| order.is_strict)
-                .and_then(|_| strict::fate_for_head(id.lane, &envelope, &fate));
+            let held_fate = if tracked.is_none() || !order.is_strict {
+                None
+            } else if read_from.is_source_record(id.lane) {
+                strict::fate_of_source_record(&envelope, &fate, cx.policy)
+            } else {
+                strict::fate_for_head(id.lane, &envelope, &fate)
+            };
+
             if let Some(fate) = &held_fate {
                 fate.set(&mut envelope);
             }

@@ -52,6 +52,11 @@ impl MemoryBudget {
         self.deferred.saturating_add(self.held_index) / 3 < self.limit / 2
     }
 
+    /// Like [`Self::has_room_for_deferred`], without the held records.
+    pub(crate) const fn has_room_beside_held(&self) -> bool {
+        self.deferred / 3 < self.limit / 2
+    }
+
     pub(crate) const fn is_deferral_half_full(&self) -> bool {
         self.deferred / 3 >= self.limit / 4
     }

@@ -233,9 +233,12 @@ impl Task {
                 let last = stored.iter().next_back().map(|it| it.offset);
                 first.is_some() && last < read_to
             }
-            // The deferred records may wait for the slots that polls free.
+            // The deferred records may wait for the slots that polls free, and the held ones wait
+            // for these lanes.
             Lane::Tier(_) | Lane::Replay => {
-                first == Some(Section::Front) && cx.policy.jobs.is_none()
+                first == Some(Section::Front)
+                    && cx.policy.jobs.is_none()
+                    && !cx.memory.has_room_beside_held()
             }
             Lane::Control | Lane::Held => false,
         }

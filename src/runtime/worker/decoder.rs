@@ -263,13 +263,16 @@ fn topic_at(records: &[Record], index: usize) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use std::net::TcpListener;
-    use std::sync::mpsc;
+    use std::sync::{Arc, mpsc};
     use std::thread;
     use std::time::Duration;
 
     use redrive_core::ingest;
     use redrive_core::record::Header;
+    use redrive_core::record::class::{Class, Reason, Verdict};
     use redrive_core::record::completeness::Completeness;
+    use redrive_core::record::headers::held_fate::HeldFate;
+
     use redrive_core::record::headers::{self, Packer};
     use redrive_core::record::position::{Epoch, Origin, TierIndex};
     use redrive_core::state::Held;
@@ -386,6 +389,40 @@ mod tests {
         let entries = decoder.decode_held().next().unwrap().entries;
         let found = [0, 1].map(|at| Completeness::in_headers(&entries[at].headers));
         assert_eq!(found, [Completeness::Complete, Completeness::Partial]);
+    }
+
+    #[test]
+    fn a_held_record_that_could_not_be_read_is_decoded_and_filtered_again() {
+        let entry = |value: &'static str| {
+            let origin = Origin::read("orders/0/1").unwrap();
+            let mut envelope = Arc::new(headers::salvage_envelope(record(value), origin));
+            let verdict = Verdict {
+                class: Class::Poison,
+                reason: Reason::DecodeFailed,
+            };
+            let detail = String::new();
+            HeldFate::Unreadable { verdict, detail }.set(&mut envelope);
+            Record {
+                value: Some(Held::of(&envelope, Duration::ZERO).to_bytes()),
+                headers: Packer::default().of_held(&envelope).to_vec(),
+                ..record("")
+            }
+        };
+        let mut decoder = decoder("filter.exact.json.'/kind' = 'pay'");
+        decoder.add_held(LoadedHeld {
+            partition: Partition(0),
+            epoch: Epoch(1),
+            entries: [r#"{"kind":"pay"}"#, r#"{"kind":"ship"}"#, "{"]
+                .map(entry)
+                .into(),
+        });
+        let entries = decoder.decode_held().next().unwrap().entries;
+        let found = entries.iter().map(|entry| {
+            let is_decoded = entry.decoded.as_ref().unwrap().is_ok();
+            (is_decoded, HeldFate::is_unreadable(&entry.headers))
+        });
+        let expected = [(true, true), (true, false), (false, true)];
+        assert_eq!(Vec::from_iter(found), expected);
     }
 
     #[test]

@@ -71,6 +71,10 @@ pub(super) fn cancel(
             return Err("it cannot be read now: check `redrive status`, then ask again");
         }
     };
+    // After a rewind, its dead letter would release the key in place of the retry.
+    if cx.policy.order.is_strict && task.order.is_blocker(&envelope, &cx.policy.order) {
+        return Err("it also waits for a retry: cancel that first");
+    }
     let skip = ordering::skip_for_cancel(task, &envelope, cx)?;
     task.deferral.withdraw(offset);
     write_ahead::on_cancelled(&mut task.order, &task.lanes, &envelope, cx);

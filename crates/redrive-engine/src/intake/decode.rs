@@ -64,7 +64,7 @@ pub(super) struct Inspection {
     pub(super) decoding: Decoding,
     /// Whether the filter excludes it.
     pub(super) is_filtered: bool,
-    completeness: Completeness,
+    pub(super) completeness: Completeness,
 }
 
 impl Inspection {

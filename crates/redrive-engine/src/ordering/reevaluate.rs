@@ -53,7 +53,7 @@ pub(crate) fn on_dead_lettered(
                 }
             ) && !strict::is_head(store, key, id.lane, &ActiveDelivery::from_settled(settled));
         if !is_unordered {
-            stop_key(task, key, id, settle_seq, dispatcher, cx);
+            hold_followers(task, key, id, settle_seq, dispatcher, cx);
         }
         return;
     }
@@ -104,15 +104,17 @@ pub(crate) fn on_dead_lettered(
 
 /// Under `guard = "strict"`, the dead letter `id` stops its key, and the records that were settled
 /// after it are held. A call in progress is [taken back](strict::take_back) when it ends.
-fn stop_key(
+fn hold_followers(
     task: &mut Task,
     key: KeyHash,
     id: DeliveryId,
     settle_seq: u64,
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
-) -> Option<()> {
-    let store = task.order.store.as_deref_mut()?;
+) {
+    let Some(store) = task.order.store.as_deref_mut() else {
+        return;
+    };
     store.stops.on_dead_letter(key, (id.lane, id.offset));
     let later = unsettle(&mut task.lanes, store, key, |settled| {
         settled.settle_seq > settle_seq
@@ -120,7 +122,10 @@ fn stop_key(
     restage(&task.lanes, store, key);
     let waiting = store.waiting.take(key);
     for Settled { id, fate, .. } in later {
-        let pending = task.stage_mut(id)?.take_waiting()?;
+        let Some(pending) = task.stage_mut(id).and_then(DeliveryStage::take_waiting) else {
+            continue;
+        };
+
         if let Some(position) = fate.deferred_at(pending.read_from, &pending.envelope) {
             let digest = digest(&pending.envelope, &cx.policy.order);
             task.deferral
@@ -135,8 +140,9 @@ fn stop_key(
         }
     }
     cx.outbox.mark_dirty(id.partition);
-    super::run_active_record(task, key, waiting?, dispatcher, cx);
-    Some(())
+    if let Some(waiting) = waiting {
+        super::run_active_record(task, key, waiting, dispatcher, cx);
+    }
 }
 
 /// Recomputes what the uncommitted records of a key have done to it.

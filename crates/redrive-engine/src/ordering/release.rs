@@ -12,6 +12,7 @@ use redrive_core::ingest;
 use redrive_core::record::Record;
 use redrive_core::record::class::Reason;
 use redrive_core::record::completeness::Completeness;
+use redrive_core::record::headers::held_fate::HeldFate;
 use redrive_core::record::position::Lane;
 use redrive_core::record::source_key;
 use redrive_core::state::StateEntry;
@@ -26,6 +27,8 @@ use crate::context::Context;
 use crate::delivery::{ActiveDelivery, Disposition, ReadFrom, scheduled_as};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::failure;
+use crate::intake;
+
 use crate::outbox::Timer;
 use crate::state::ordering::held::NextRelease;
 use crate::state::ordering::store::OrderMode;
@@ -156,7 +159,11 @@ pub(crate) fn on_reloaded(task: &mut Task, entries: Vec<Record>, cx: &mut Contex
         let named = Tenant::in_headers(&record.headers);
         let completeness = Completeness::in_headers(&record.headers);
         let mut envelope = held?.envelope(record.headers).ok()?;
+        if HeldFate::is_unreadable(&envelope.foreign) {
+            envelope = intake::held::decode_again(envelope, record.decoded, cx);
+        }
         completeness.set(&mut envelope.foreign);
+
         let own_key = match cx.policy.sources {
             Some(_) => source_key::split(key)?.1,
             None => key,

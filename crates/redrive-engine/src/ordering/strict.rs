@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::config::policy::OrderKey;
+use redrive_core::config::policy::{OrderKey, Policy};
 use redrive_core::record::class::{Class, RETRY_LOST, Reason, Verdict};
 use redrive_core::record::envelope::{DeliveryId, Envelope, RetryState};
 use redrive_core::record::headers::held_fate::HeldFate;
@@ -68,6 +68,30 @@ pub(crate) fn fate_for_head(
     }
 }
 
+/// Like [`fate_for_head`], for a source record. A correction may change what decoding finds, unless
+/// the record was not read whole.
+pub(crate) fn fate_of_source_record(
+    envelope: &Envelope,
+    fate: &Disposition,
+    policy: &Policy,
+) -> Option<HeldFate> {
+    // Only a record that the copier did not write has its origin in the input topic.
+    let is_forged = policy.sources.is_some() && envelope.origin.topic == policy.source;
+    match fate_for_head(Lane::Source, envelope, fate)? {
+        HeldFate::DeadLetter {
+            verdict,
+            payload: Payload::Carried,
+            detail,
+        } if verdict.reason != Reason::BadHeaderName && !is_forged => {
+            Some(HeldFate::Unreadable { verdict, detail })
+        }
+        fate @ (HeldFate::DeadLetter { .. }
+        | HeldFate::Unreadable { .. }
+        | HeldFate::Due(_)
+        | HeldFate::Filtered) => Some(fate),
+    }
+}
+
 /// Whether no unfinished record of its key precedes a record of this lane.
 pub(super) fn is_head(
     store: &KeyStore,
@@ -104,27 +128,30 @@ pub(super) fn take_fate(
     lane: Lane,
     cx: &Context<'_>,
 ) -> Option<Disposition> {
-    match HeldFate::take(envelope)? {
-        HeldFate::Due(due) if due <= cx.now.wall => None,
-        HeldFate::Due(due) => Some(Disposition::Wait {
-            tier: retry::hop(&cx.policy.schedule, due.since(cx.now.wall))?,
-            due,
-            waits_for: WaitsFor::Due,
-        }),
+    let (verdict, payload, detail) = match HeldFate::take(envelope)? {
+        HeldFate::Filtered => return Some(Disposition::Filtered),
+        HeldFate::Due(due) if due <= cx.now.wall => return None,
+        HeldFate::Due(due) => {
+            return Some(Disposition::Wait {
+                tier: retry::hop(&cx.policy.schedule, due.since(cx.now.wall))?,
+                due,
+                waits_for: WaitsFor::Due,
+            });
+        }
+        HeldFate::Unreadable { verdict, detail } => (verdict, Payload::Carried, detail),
         HeldFate::DeadLetter {
             verdict,
             payload,
             detail,
-        } => {
-            // The state topic keeps the history of a record without a call, but not its last failure.
-            let history = envelope.life.history.clone();
-            failure::record(envelope, lane, &verdict, detail, cx);
-            let life = &mut Arc::make_mut(envelope).life;
-            life.history = history;
-            life.is_by_reference = payload == Payload::AtOrigin;
-            Some(Disposition::DeadLetter(verdict))
-        }
-    }
+        } => (verdict, payload, detail),
+    };
+    // The state topic keeps the history of a record without a call, but not its last failure.
+    let history = envelope.life.history.clone();
+    failure::record(envelope, lane, &verdict, detail, cx);
+    let life = &mut Arc::make_mut(envelope).life;
+    life.history = history;
+    life.is_by_reference = payload == Payload::AtOrigin;
+    Some(Disposition::DeadLetter(verdict))
 }
 
 /// Holds a record that has passed the guard, because the broker has since refused the output of an

@@ -101,8 +101,12 @@ pub(super) fn on_settled(
     };
     let at = (settled.id.lane, settled.id.offset);
     let lane = settled.read_from.acts_as(settled.id.lane);
-    let must_commit_success = policy.verifies() && store.mode == OrderMode::Contiguous
-        || order.is_strict && (policy.verifies() || policy.jobs.is_some());
+    let must_commit_success = if order.is_strict {
+        policy.verifies() || policy.jobs.is_some()
+    } else {
+        policy.verifies() && store.mode == OrderMode::Contiguous
+    };
+
     let (is_outstanding, is_predecessor) = match settled.fate {
         Disposition::Emit(_) if must_commit_success => (false, true),
         Disposition::Emit(_) | Disposition::Filtered => (false, is_redelivery(lane)),

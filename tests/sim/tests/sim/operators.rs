@@ -19,6 +19,9 @@ use super::lineage;
 use super::slot::Slot;
 use super::world::{Faults, Step, World};
 
+/// The start of the id of a replay with `--ignore-expiry`.
+pub(crate) const IGNORES_EXPIRY: &str = "r-any-age-";
+
 pub(crate) use redrive_sim::operators::FIRST_SEED;
 
 /// Prefixes of the dead letter headers that a replay keeps in addition to the user headers.
@@ -233,7 +236,12 @@ impl World {
         );
         letter.timestamp = Slot::new(0).wall(self.now);
         let due = letter.timestamp.plus(self.plan.policy.schedule.delays[0]);
-        let id = format!("r{:x}", self.random.next());
+        let number = self.random.next();
+        let ignores_expiry =
+            self.plan.policy.failure.expires_after.is_some() && number.is_multiple_of(2);
+        let prefix = if ignores_expiry { IGNORES_EXPIRY } else { "r" };
+        let id = format!("{prefix}{number:x}");
+
         self.log_line(format_args!(
             "{:?} is sent as {id}",
             lineage::text(&letter.headers, "redrive-case")
@@ -246,7 +254,8 @@ impl World {
             ("redrive-replay-id", id),
             ("redrive-replays", replays.to_string()),
         ];
-        for (name, value) in own.into_iter().chain(due) {
+        let ignore = ignores_expiry.then(|| ("redrive-ignore-expiry", "true".to_owned()));
+        for (name, value) in own.into_iter().chain(due).chain(ignore) {
             letter.headers.push(Header {
                 name: HeaderName::from_static(name),
                 value: Some(Bytes::from(value)),

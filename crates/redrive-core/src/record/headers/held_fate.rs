@@ -5,10 +5,11 @@
 //! cannot gain a field. Only the entry of a held record stores the header, and no handler sees it.
 
 use std::fmt;
-use std::str::FromStr;
 use std::sync::Arc;
 
-use super::read::{ControlHeaders, parsed};
+use bytes::Bytes;
+
+use super::read::ControlHeaders;
 use super::{BadControlHeader, Payload, input};
 use crate::record::class::Verdict;
 use crate::record::envelope::Envelope;
@@ -28,16 +29,32 @@ pub enum HeldFate {
         payload: Payload,
         detail: String,
     },
+    /// It is decoded again, because the topology or its schema may have been corrected. Unless that
+    /// changes its fate, it becomes a dead letter without a call.
+    Unreadable { verdict: Verdict, detail: String },
+    /// It was decoded again, and the filter excludes it.
+    Filtered,
 }
 
 impl HeldFate {
     pub fn of(envelope: &Envelope) -> Option<Self> {
-        parsed(header(envelope)?.value.as_ref()?)
+        Self::read(header(envelope)?.value.as_ref()?)
+    }
+
+    /// Whether the headers of an envelope or a state entry have [`Self::Unreadable`].
+    pub fn is_unreadable(headers: &[Header]) -> bool {
+        let fate = headers.iter().rfind(|it| it.name == HELD_FATE);
+        let fate = fate.and_then(|it| Self::read(it.value.as_ref()?));
+        matches!(fate, Some(Self::Unreadable { .. }))
     }
 
     /// Replaces the fate that the envelope has.
     pub fn set(&self, envelope: &mut Arc<Envelope>) {
-        let headers = &mut Arc::make_mut(envelope).foreign;
+        self.set_in(&mut Arc::make_mut(envelope).foreign);
+    }
+
+    /// Replaces the fate among the headers of an envelope or a state entry.
+    pub fn set_in(&self, headers: &mut Vec<Header>) {
         headers.retain(|header| header.name != HELD_FATE);
         let header = Header {
             name: HELD_FATE,
@@ -52,6 +69,34 @@ impl HeldFate {
         let headers = &mut Arc::make_mut(envelope).foreign;
         headers.retain(|header| header.name != HELD_FATE);
         Some(fate)
+    }
+
+    fn read(value: &Bytes) -> Option<Self> {
+        let text = str::from_utf8(value).ok()?;
+        let (kind, rest) = text.split_once(' ').unwrap_or((text, ""));
+        let failure = || {
+            let mut words = rest.splitn(3, ' ');
+            let verdict = Verdict {
+                class: words.next()?.parse().ok()?,
+                reason: words.next()?.parse().ok()?,
+            };
+            Some((verdict, words.next()?.to_owned()))
+        };
+        let dead_letter = |payload| {
+            failure().map(|(verdict, detail)| Self::DeadLetter {
+                verdict,
+                payload,
+                detail,
+            })
+        };
+        match kind {
+            "due" => Some(Self::Due(Timestamp::from_millis(rest.parse().ok()?))),
+            "dead-letter" => dead_letter(Payload::Carried),
+            "reference" => dead_letter(Payload::AtOrigin),
+            "unreadable" => failure().map(|(verdict, detail)| Self::Unreadable { verdict, detail }),
+            "filtered" => Some(Self::Filtered),
+            _ => None,
+        }
     }
 }
 
@@ -70,39 +115,17 @@ impl fmt::Display for HeldFate {
                 };
                 write!(f, "{kind} {class} {reason} {detail}")
             }
+            Self::Unreadable {
+                verdict: Verdict { class, reason },
+                detail,
+            } => write!(f, "unreadable {class} {reason} {detail}"),
+            Self::Filtered => f.write_str("filtered"),
         }
     }
 }
 
-impl FromStr for HeldFate {
-    type Err = ();
-
-    fn from_str(text: &str) -> Result<Self, ()> {
-        let read = || {
-            let (kind, rest) = text.split_once(' ')?;
-            let payload = match kind {
-                "due" => return Some(Self::Due(Timestamp::from_millis(rest.parse().ok()?))),
-                "dead-letter" => Payload::Carried,
-                "reference" => Payload::AtOrigin,
-                _ => return None,
-            };
-            let mut words = rest.splitn(3, ' ');
-            let verdict = Verdict {
-                class: words.next()?.parse().ok()?,
-                reason: words.next()?.parse().ok()?,
-            };
-            Some(Self::DeadLetter {
-                verdict,
-                payload,
-                detail: words.next()?.to_owned(),
-            })
-        };
-        read().ok_or(())
-    }
-}
-
 pub(super) fn header(envelope: &Envelope) -> Option<&Header> {
-    envelope.headers().last().filter(|it| it.name == HELD_FATE)
+    envelope.foreign.iter().rfind(|it| it.name == HELD_FATE)
 }
 
 /// Adds the header of a stored record to its envelope.
@@ -111,7 +134,7 @@ pub(super) fn restore(
     envelope: Envelope,
 ) -> Result<Envelope, BadControlHeader> {
     let mut envelope = Arc::new(envelope);
-    if let Some(fate) = control.optional(&HELD_FATE, parsed::<HeldFate>)? {
+    if let Some(fate) = control.optional(&HELD_FATE, HeldFate::read)? {
         fate.set(&mut envelope);
     }
     Ok(Arc::unwrap_or_clone(envelope))

@@ -142,6 +142,30 @@ fn a_record_that_cannot_be_called_becomes_a_dead_letter_only_in_its_turn() {
 }
 
 /// Two delayed records of one key, of which the second is due later, and one without a due time.
+#[test]
+fn a_held_record_that_could_not_be_read_is_called_once_the_topology_is_corrected() {
+    let id_in = |name| Some(Source::Header(HeaderName::from_static(name)));
+    let mut policy = strict();
+    policy.identity.operation_id = id_in("wrong");
+    let mut fixture = GuardFixture::new(policy);
+    for (offset, id) in [(0, "a"), (1, "b"), (2, "c")] {
+        fixture.fetch(Lane::Source, with_header(offset, "op", id));
+        fixture.run(echo_offset);
+    }
+    fixture.policy.identity.operation_id = id_in("op");
+    fixture.reassign();
+    close_first_case(&mut fixture);
+    let mut ids = Vec::new();
+    fixture.run(|call| {
+        ids.extend(call.envelope.identity.operation_id.clone());
+        echo_offset(call)
+    });
+    assert_eq!(
+        (ids, fixture.letters.len()),
+        (vec!["b".into(), "c".into()], 1)
+    );
+}
+
 fn delayed() -> GuardFixture {
     let mut policy = strict();
     policy.due = Some(HeaderName::from_static("at"));

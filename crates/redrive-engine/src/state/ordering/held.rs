@@ -26,6 +26,7 @@ use gaps::{Gaps, HeldAt};
 use orphans::OrphanCheck;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::envelope::Envelope;
+use redrive_core::record::headers::held_fate::HeldFate;
 use redrive_core::record::position::{Offset, Origin};
 use redrive_core::state::guard::{KeyHash, Version, fingerprint};
 use redrive_core::state::{Blockers, HeldEntry};
@@ -329,7 +330,10 @@ impl HeldRecords {
                     offset,
                     weight: settled.envelope.weight(),
                 };
-                self.cache.keep(offset, Arc::clone(&settled.envelope));
+                // Such a record is decoded again when it is reloaded.
+                if !HeldFate::is_unreadable(&settled.envelope.foreign) {
+                    self.cache.keep(offset, Arc::clone(&settled.envelope));
+                }
             }
         }
         self.ready.insert(key);

@@ -13,6 +13,7 @@ use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::exemption::Exemption;
 use super::super::lineage::{self, RecordOrigin};
 use super::super::model::Pass;
+use super::super::operators::IGNORES_EXPIRY;
 use super::calls::HandlerResponse;
 use super::jobs::is_open_job;
 use super::{Checker, CommitAuthor, broken};
@@ -305,6 +306,12 @@ impl Checker {
         let (attempt, answer) = self.attempt_of(consumed, copy)?;
         let headers = &copy.record.headers;
         let reason = lineage::text(headers, "redrive-reason");
+        let replay = lineage::text(headers, "redrive-replay-id");
+        if reason == Some("expired") && replay.is_some_and(|id| id.starts_with(IGNORES_EXPIRY)) {
+            let detail = format!("the replay {replay:?} has expired in spite of --ignore-expiry");
+            return broken(Invariant::ATTEMPTS_WITHIN_LIMIT, detail);
+        }
+
         let mut most = i64::from(by.policy.schedule.most_attempts());
         // A plan's rule has one tier, and matches either a 429 or every failure of its run.
         let is_ruled = |rule: &Rule| match rule.when.status.is_empty() {

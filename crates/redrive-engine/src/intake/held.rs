@@ -1,0 +1,51 @@
+//! Decodes a held record again that could not be read when it arrived, under `guard = "strict"`.
+//!
+//! Otherwise each such record would stop its key in turn, even after the cause was corrected.
+
+use std::sync::Arc;
+
+use redrive_core::ingest;
+use redrive_core::record::Record;
+use redrive_core::record::completeness::Completeness;
+use redrive_core::record::decoded::Decoding;
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::position::{Lane, Offset};
+
+use super::decode::{self, Admission, Inspection};
+use crate::context::Context;
+use crate::ordering::strict;
+
+/// The envelope and the held fate that the record would get if it arrived now.
+pub(crate) fn decode_again(stored: Envelope, decoding: Decoding, cx: &Context<'_>) -> Envelope {
+    let record = Record {
+        offset: Offset(0),
+        timestamp: stored.origin_timestamp,
+        key: stored.key.clone(),
+        value: stored.value.clone(),
+        headers: stored.foreign.clone(),
+        unnamed_headers: 0,
+        decoded: None,
+    };
+    let decoded = decoding.as_deref().and_then(|it| it.as_ref().ok());
+    let origin = stored.origin.clone();
+    let (mut envelope, named) = ingest::from_source(record, decoded, origin, &cx.policy.identity);
+    let hidden = stored.foreign.iter().skip(stored.headers().len());
+    envelope.foreign.extend(hidden.cloned());
+    envelope.life.in_doubt = stored.life.in_doubt;
+    let found = Inspection {
+        decoding,
+        is_filtered: false,
+        completeness: Completeness::in_headers(&stored.foreign),
+    };
+    match decode::first_delivery(Lane::Source, Arc::new(envelope), named, found, cx) {
+        Admission::Deliver { envelope, .. } => Arc::unwrap_or_clone(envelope),
+        Admission::Settle { mut envelope, fate } => {
+            let Some(fate) = strict::fate_of_source_record(&envelope, &fate, cx.policy) else {
+                return stored;
+            };
+            fate.set(&mut envelope);
+            Arc::unwrap_or_clone(envelope)
+        }
+        Admission::Wait { .. } | Admission::SkipVersions { .. } => stored,
+    }
+}
