@@ -13,8 +13,10 @@ use crate::cli::context::json_line;
 use crate::cli::{pipeline_of, print_stderr};
 use crate::runtime::clock::Clock;
 use redrive_core::failure::outcome::{Cause, Outcome};
+use redrive_core::record::class::Reason;
 use redrive_core::redact::{Redaction, Redactor};
 use redrive_core::worker::data_warning::DataWarning;
+use redrive_engine::Disposition;
 use redrive_ops::dlq::DlqError;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{HandlerSpec, Pipeline, Topology, Unwrap};
@@ -92,6 +94,15 @@ pub(crate) fn run(args: &TryArgs, topology: &Topology, out: &mut dyn Write) -> R
                     always filtered";
         report.notes.push(note.to_owned());
     }
+    let has_key = !matches!(&fate.kind, Some(Disposition::DeadLetter(verdict)) if verdict.reason == Reason::NoKey);
+    if pipeline.policy.order.is_strict
+        && has_key
+        && matches!(report.next, report::Next::DeadLetter { .. })
+    {
+        let note =
+            "the dead letter would stop its key until its case is replayed successfully or closed";
+        report.notes.push(note.to_owned());
+    }
     if config.tenants.is_some() && !matches!(report.next, report::Next::Filter) {
         let names = Redactor::for_tenants(&pipeline.policy, redaction);
         report.tenant = Some(names.name(caller.tenant().as_str()));
@@ -167,7 +178,11 @@ fn notes(
              `ca-file`, `cert-file` or `proxy` that it needs",
         ),
         (
-            policy.order.keeps_state(),
+            policy.order.is_strict,
+            "earlier records of the key were not consulted; a worker might hold this record behind them",
+        ),
+        (
+            policy.order.keeps_state() && !policy.order.is_strict,
             "guard state and held records were not consulted; a worker might instead hold this \
              record, drop it as stale or duplicate, or dead-letter it for its version",
         ),

@@ -9,6 +9,7 @@ mod failure;
 mod forms;
 mod offsets;
 mod sources;
+mod strict;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

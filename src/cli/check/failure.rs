@@ -81,10 +81,14 @@ pub(super) fn lines(config: &PipelineConfig) -> Vec<(String, String)> {
         ("verify", pipeline.handler.verify().map(describe_verify)),
         (
             "due",
-            policy
-                .due
-                .as_ref()
-                .map(|name| format!("at the time in header {}", name.as_str())),
+            policy.due.as_ref().map(|name| {
+                let holds = if policy.order.is_strict {
+                    "; a delayed record holds the later records of its key"
+                } else {
+                    ""
+                };
+                format!("at the time in header {}{holds}", name.as_str())
+            }),
         ),
         (
             "expires",
@@ -271,6 +275,13 @@ fn warnings(config: &PipelineConfig) -> Vec<String> {
         warnings.push(
             "a version that waits for its `due` time does not hold a gap open, so later versions may become dead letters \
              `version-gap`: keep `gap-timeout` longer than any such wait".to_owned(),
+        );
+    }
+    if policy.due.is_some() && matches!(policy.order.guard, Guard::Latest(_)) {
+        warnings.push(
+            "a later record of a key cancels one that waits for its `due` time, which is then dropped as stale: \
+             to deliver both, set `order.guard = \"strict\"`"
+                .to_owned(),
         );
     }
     if policy.sources.is_some() && matches!(policy.order.guard, Guard::Contiguous(_)) {

@@ -23,6 +23,9 @@ pub(super) fn describe(order: &OrderPolicy) -> Option<String> {
         }
     };
     match &order.guard {
+        Guard::None if order.is_strict => Some(format!(
+            "{key}, strict: every record in source order; a dead letter stops its key until it is replayed or closed"
+        )),
         Guard::None if order.key == OrderKey::Record && parks.is_empty() => None,
         Guard::None => Some(format!("{key}{parks}")),
         Guard::Contiguous(Contiguous {
@@ -157,6 +160,9 @@ pub(super) fn to_json(order: &OrderPolicy) -> Value {
         OrderKey::Partition => json!("partition"),
         OrderKey::Value(pointer) => json!({ pointer.notation().as_str(): pointer.as_str() }),
     };
+    if order.is_strict {
+        return json!({ "key": key, "guard": "strict", "while_retrying": "park", "held_bytes": order.held.bytes });
+    }
     let mut value = guard_to_json(&order.guard, key);
     let on_exhausted = order.parks().map(|on_exhausted| match on_exhausted {
         OnExhausted::Continue => "continue",

@@ -449,3 +449,56 @@ fn the_summary_shows_whether_ids_survive_a_failover() {
         assert_eq!(printed["pipelines"][1]["ids"], expected, "{identity}");
     }
 }
+
+fn checked_with(keys: &str, output: OutputFormat) -> String {
+    let text = format!(
+        "app = 'shop'\nkafka.bootstrap = 'a:9092'\n[pipeline.p]\nsource = 'in'\nstart = 'latest'\n\
+         handler.http.url = 'http://localhost'\nretry.tiers = ['5s']\n{keys}"
+    );
+    let (verdict, stdout, stderr) = checked(text.leak(), output);
+    assert_eq!(verdict, CheckResult::Valid, "{stderr}");
+    stdout
+}
+
+#[test]
+fn the_strict_guard_is_described_with_its_effect_on_delays() {
+    let keys = "order.guard = 'strict'\ndue.header = 'at'";
+    let text = checked_with(keys, OutputFormat::Text);
+    for part in ["a dead letter stops its key", "a delayed record holds"] {
+        assert!(text.contains(part), "{text}");
+    }
+    let json: Value = serde_json::from_str(&checked_with(keys, OutputFormat::Json)).unwrap();
+    assert_eq!(
+        json["pipelines"][0]["order"],
+        json!({ "key": "record-key", "guard": "strict", "while_retrying": "park", "held_bytes": 64 << 20 })
+    );
+}
+
+#[test]
+fn only_the_latest_guard_warns_that_a_later_record_cancels_a_delayed_one() {
+    let latest = "order = { guard = 'latest', version = 'offset', while-retrying = 'park' }";
+    for (order, due, warns) in [
+        (latest, "{ header = 'at' }", true),
+        (latest, "'off'", false),
+        ("order.guard = 'strict'", "{ header = 'at' }", false),
+    ] {
+        let text = checked_with(&format!("{order}\ndue = {due}"), OutputFormat::Text);
+        assert_eq!(
+            text.contains("a later record of a key cancels"),
+            warns,
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn the_strict_guard_is_a_safe_order_for_debezium() {
+    for (order, warns) in [
+        ("while-retrying = 'park'", true),
+        ("guard = 'strict'", false),
+    ] {
+        let keys = format!("decode = 'json'\nunwrap = 'debezium'\norder.{order}");
+        let text = checked_with(&keys, OutputFormat::Text);
+        assert_eq!(text.contains("unchanged large columns"), warns, "{text}");
+    }
+}

@@ -35,7 +35,8 @@ fn of_order(config: &PipelineConfig) -> [(bool, &'static str); 3] {
     let is_column = |source: &Source| matches!(source, Source::Value(pointer) if names(pointer).first() != Some(&SOURCE_FIELD));
     [
         (
-            order.parks().is_none() || !matches!(order.guard, Guard::Latest(_)),
+            !order.is_strict
+                && (order.parks().is_none() || !matches!(order.guard, Guard::Latest(_))),
             "Debezium leaves unchanged large columns out of an update, so an update that overtakes \
              a failed record can lose them; set \
              `order = { guard = \"latest\", version = \"offset\", while-retrying = \"park\" }`",

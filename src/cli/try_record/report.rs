@@ -16,7 +16,7 @@ use redrive_core::redact::{BytesView, Redacted};
 use redrive_core::retry::job::JobStatus;
 use redrive_core::worker::data_warning::DataWarning;
 use redrive_core::worker::event::Write;
-use redrive_engine::Disposition;
+use redrive_engine::{Disposition, WaitsFor};
 use redrive_handler::http::recording::Exchange;
 use redrive_topology::model::Pipeline;
 
@@ -298,7 +298,16 @@ impl Next {
                 attempt: fate.state.attempt.saturating_add(1),
                 verifies_first: pipeline.policy.verifies() && fate.state.in_doubt,
             },
-            (Some(Disposition::Hop { .. }), Some(wait)) => Self::Delay(wait),
+            (
+                Some(
+                    Disposition::Hop { .. }
+                    | Disposition::Wait {
+                        waits_for: WaitsFor::Due,
+                        ..
+                    },
+                ),
+                Some(wait),
+            ) => Self::Delay(wait),
             (Some(Disposition::Wait { .. }), Some(wait)) => Self::Poll(wait),
             (Some(Disposition::DeadLetter(verdict)), _) => Self::DeadLetter {
                 topic: pipeline.dead_letter.name.to_string(),

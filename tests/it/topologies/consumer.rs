@@ -36,6 +36,7 @@ fn settings_that_cannot_work_are_refused() {
             "order` cannot work",
         ),
         ("order.while-retrying = 'park'", "order` cannot work"),
+        ("order.guard = 'strict'", "redrive cannot stop them"),
         ("output = 'out'", "output` cannot work"),
         ("tenants.key.header = 't'", "tenants` cannot work"),
         ("due.header = 'at'", "due` cannot work"),

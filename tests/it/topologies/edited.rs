@@ -49,6 +49,18 @@ fn a_renamed_pipeline_keeps_its_filter() {
 }
 
 #[test]
+fn a_strict_pipeline_runs_as_strict_unless_its_order_is_replaced() {
+    let is_strict = |topology: &Topology| configs(topology)[1].pipeline.policy.order.is_strict;
+    let mut topology = topology("order.guard = 'strict'");
+    assert!(is_strict(&topology));
+    topology.pipelines[1].name = "sales".into();
+    topology.pipelines[1].policy.order.held.bytes = 1 << 20;
+    assert!(is_strict(&topology));
+    topology.pipelines[1].policy.order = topology.pipelines[0].policy.order.clone();
+    assert!(!is_strict(&topology));
+}
+
+#[test]
 fn the_concurrency_of_tenants_reaches_the_engine_and_needs_no_restart() {
     let key = "tenants.key = 'record-key'";
     let limits = "tenants.concurrency = 3\ntenants.overrides.acme.concurrency = 'off'";
@@ -63,9 +75,10 @@ fn the_concurrency_of_tenants_reaches_the_engine_and_needs_no_restart() {
 }
 
 #[test]
-fn a_pipeline_that_would_lose_a_filter_route_or_login_does_not_start() {
+fn a_pipeline_that_would_lose_a_filter_guard_route_or_login_does_not_start() {
     for (keys, lost) in [
         (FILTER, "filter"),
+        ("order.guard = 'strict'", "`strict` guard"),
         ("handler.http.routes = [{ url = '/a/{key}' }]", "routes"),
         ("handler.http.proxy = 'http://localhost:3128'", "login"),
     ] {

@@ -230,6 +230,7 @@ fn check_replacement(config: &PipelineConfig, new: &Pipeline) -> Result<(), Lost
         _ if config.pipeline.policy.sources.is_some() && config.pipeline.source == new.source => {
             "`sources`"
         }
+        _ if config.pipeline.policy.order.is_strict => "`strict` guard",
         _ if config.filter.is_some() => "filter",
         _ if config.tenants.is_some() => "tenants",
         _ if config.unwrap.is_some() => "`unwrap` setting",
