@@ -170,6 +170,15 @@ spec:
             summary: "{{ $labels.app }}/{{ $labels.pipeline }}: {{ $labels.party_kind }} {{ $labels.party }} is failing"
             description: "For 2 minutes, the calls of one tenant, server or source topic have failed or hung while others succeed, or a key has been blocked."
             runbook_url: docs/runbooks/party-failing.md
+        # The range covers a rebalance, in which no worker reports the keys of a task.
+        - alert: RedriveKeyStopped
+          expr: max by (namespace, app, pipeline) (max_over_time(redrive_stopped_keys[5m])) > 0
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ $labels.app }}/{{ $labels.pipeline }} has keys that are stopped by dead letters: {{ $value }}"
+            description: "The later records of each key wait until an operator replays or closes its case."
+            runbook_url: docs/runbooks/key-stopped.md
         - alert: RedriveLatenessHigh
           expr: |
             histogram_quantile(0.99, sum by (namespace, app, pipeline, lane, le) (

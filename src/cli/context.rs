@@ -294,7 +294,7 @@ pub(super) fn print_warnings(warnings: &[Warning]) {
 }
 
 /// Shell-quotes an argument. In `--flag=value`, only the value is quoted.
-fn argument(word: &str) -> String {
+pub(super) fn argument(word: &str) -> String {
     match word
         .split_once('=')
         .filter(|(flag, _)| flag.starts_with("--"))

@@ -20,6 +20,7 @@ use redrive_ops::lag::tenants::Tenants;
 use redrive_topology::model::{Pipeline, Topology};
 
 pub(crate) mod report;
+pub(super) mod stops;
 pub(super) mod table;
 
 use table::Rows;

@@ -288,7 +288,11 @@ fn withdraw(
         what: word.to_owned(),
         filter: selection.words(&context.client.redactor()),
     };
-    let prepare = |names: &[Origin]| names.iter().map(|name| intent.to_request(name)).collect();
+    let request = |name: &Origin| {
+        let held = selected.releasing.get(name).copied();
+        intent.to_request(name).releasing(held)
+    };
+    let prepare = |names: &[Origin]| names.iter().map(request).collect();
     let requests = Batches {
         total: names.len(),
         batches: &mut names.chunks(BATCH).map(prepare),

@@ -157,6 +157,27 @@ describe('the views of records', () => {
     assert.deepEqual(asked.at(-1), ['POST waiting/expedite', { all: true, filter: { records: ['id-1'] } }]);
   });
 
+  test('leads from a stopped key to its case, also without a dead letter or a held record', async () => {
+    const [gap] = answers['POST keys/list'][1].keys;
+    answers['POST keys/list'][1].keys = [{ ...gap, skip_to: null, dead: null, held: [], held_count: 0, stop: { case: `${ORIGIN}#1`, since: NOW } }];
+    answers['POST dead-letters/show'] = [200, { case: `${ORIGIN}#1`, state: 'evidence-lost', claim_version: 1, held_behind: 0, timeline: [] }];
+    answers['POST dead-letters/close'] = [200, { matched: 1, refused: 0, cases: [], digest: 'd', releases: { keys: 1, records: 2 } }];
+    await open('keys');
+    await says(page, /c-17 .* stopped .* ago by case payments\/3\/17#1/);
+    await page.getByRole('link', { name: 'Open the case' }).click();
+    await says(page, /This case has stopped its key, with 0 held records/);
+    await click('Close');
+    await page.locator('[name=note]').fill('refunded');
+    await click('Preview');
+    await says(page, /1 key would be released.* 2 held records would follow/);
+  });
+
+  test('says that a cancel releases keys', async () => {
+    answers['POST waiting/cancel'][1].releases = { keys: 2, records: 1 };
+    await open('cancel');
+    await says(page, /2 keys would be released.* 1 held record would follow/);
+  });
+
   test('shows the progress of a search, and closes the connection to cancel it', async () => {
     const closed = new Promise(done => {
       answers['POST search'] = response => {

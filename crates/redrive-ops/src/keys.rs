@@ -2,8 +2,9 @@
 //!
 //! They read the state topic directly, so no worker has to be running.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
 use crate::dlq::DlqError;
 use crate::dlq::filter::parse_source_topic;
@@ -20,6 +21,7 @@ pub mod collect;
 mod decoder;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fixture;
+pub(crate) mod heads;
 pub mod hold_reason;
 pub mod key_format;
 pub mod list;
@@ -32,7 +34,7 @@ use collect::{KeySelection, StateCollector};
 use decoder::KeyDecoder;
 use key_format::{KeyEncoding, KeyTopics};
 use list::HeldKeyList;
-use redrive_core::redact::{Redaction, Redactor};
+use redrive_core::redact::{Redacted, Redaction, Redactor};
 use report::KeysReport;
 use skip::Skip;
 
@@ -128,6 +130,14 @@ impl<'a> KeyReader<'a> {
             limit,
             &self.redactor,
         ))
+    }
+
+    /// The stopped keys by their cases. Fails if the read takes longer than `limit`.
+    pub fn stopped(self, limit: Duration) -> Result<BTreeMap<String, Redacted>, DlqError> {
+        let mut reader = self.with_scan(Scan::default().limited_to(limit));
+        let rows = reader.held(usize::MAX)?.keys.into_iter();
+        let stopped = rows.filter_map(|row| Some((row.stop?.case, row.key)));
+        Ok(stopped.collect())
     }
 
     /// Fails unless keys of this pipeline can wait for missing versions.

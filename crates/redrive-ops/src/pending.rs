@@ -11,6 +11,7 @@ use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::{Filter, FilterArgs};
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::view::DeadLetterView;
+use crate::keys::heads::KeyHeads;
 use crate::request::{PrepareError, PreparedRequest};
 use redrive_core::config::policy::Guard;
 use redrive_core::config::tenant::Tenant;
@@ -122,6 +123,8 @@ pub struct SelectedNames {
     pub waiting: Vec<Origin>,
     /// The names in the selection that lead to no selected record.
     pub unmatched: Vec<Origin>,
+    /// The names whose cancel releases a key, each with the number of its held records.
+    pub releasing: BTreeMap<Origin, usize>,
 }
 
 /// Reads the records that wait in retry tiers or in the source. It writes nothing.
@@ -160,7 +163,17 @@ impl<'a> PendingRecords<'a> {
         action: PendingAction,
     ) -> Result<SelectedNames, DlqError> {
         let mut names = Vec::new();
-        let unmatched = self.scan(selection, Some(action), |pending| names.push(pending.name))?;
+        let heads = match action {
+            PendingAction::Cancel => KeyHeads::read(self.client)?,
+            PendingAction::Expedite => KeyHeads::default(),
+        };
+        let mut releasing = BTreeMap::new();
+        let unmatched = self.scan(selection, Some(action), |pending| {
+            if let Some(held) = heads.held_behind_pending(&pending.letter) {
+                releasing.insert(pending.name.clone(), held);
+            }
+            names.push(pending.name);
+        })?;
         // Tombstones are read apart from the other source records. A replay follows the order of the
         // dead letters, so that must be the order of the source.
         let is_source = |name: &Origin| name.topic.as_str() == SOURCE_LANE;
@@ -168,6 +181,7 @@ impl<'a> PendingRecords<'a> {
         Ok(SelectedNames {
             waiting: names,
             unmatched,
+            releasing,
         })
     }
 
@@ -444,6 +458,7 @@ impl PendingAction {
         PreparedRequest {
             subject: name.to_string(),
             obstacle: None,
+            releases: None,
             task: name.partition,
             command,
             then: None,

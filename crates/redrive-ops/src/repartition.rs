@@ -386,11 +386,20 @@ impl Repartitioning<'_> {
         refusals.extend((partitions > source || partitions.get() < least).then(|| format!(
             "cannot repartition to {partitions} partitions\nhint: `--partitions` must be from {least} to {source}"
         )));
-        refusals.extend(conflicts.first().map(|key| format!(
-            "cannot merge the held records of {} with state in two tasks, such as `{}`\n\
-             hint: run the workers until those are released or their gaps time out: `redrive versions ls --held`",
-            counted(conflicts.len(), "key"), shown(key)
-        )));
+        refusals.extend(conflicts.first().map(|key| {
+            let keys = counted(conflicts.len(), "key");
+            let key = shown(key);
+            if self.pipeline.policy.order.is_strict {
+                return format!(
+                    "cannot move {keys} with a stop, or with held records in two tasks, such as `{key}`\n\
+                     hint: run the workers, and replay or close the case of each stopped key first: `redrive versions ls --held`"
+                );
+            }
+            format!(
+                "cannot merge the held records of {keys} with state in two tasks, such as `{key}`\n\
+                 hint: run the workers until those are released or their gaps time out: `redrive versions ls --held`"
+            )
+        }));
         refusals.extend((unexplained > 0 && !self.request.accept_misplaced).then(|| {
             if self.pipeline.policy.sources.is_some() {
                 return format!(

@@ -23,6 +23,8 @@ pub struct PreparedRequest {
     pub subject: String,
     /// Why the task owner is expected to refuse the request.
     pub obstacle: Option<String>,
+    /// Set if the request releases a key: the number of its held records.
+    pub releases: Option<usize>,
     pub(crate) task: Partition,
     pub(crate) command: Command,
     /// A follow-up that is sent once `command` is applied.
@@ -58,6 +60,25 @@ impl<'a> RequestPreview<'a> {
         requests.sort_by_key(|it| it.obstacle.is_none());
         let refused = requests.partition_point(|it| it.obstacle.is_some());
         Self { requests, refused }
+    }
+}
+
+/// The keys that requests would release under `guard = "strict"`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
+pub struct ReleasedKeys {
+    pub keys: usize,
+    /// Their held records, which are then handled.
+    pub records: usize,
+}
+
+impl ReleasedKeys {
+    /// Takes the number of held records of each key. `None` if there is no key.
+    pub fn of(held: impl Iterator<Item = usize>) -> Option<Self> {
+        let keys = held.map(|records| Self { keys: 1, records });
+        keys.reduce(|all, one| Self {
+            keys: all.keys.saturating_add(one.keys),
+            records: all.records.saturating_add(one.records),
+        })
     }
 }
 
@@ -235,6 +256,11 @@ pub fn tally(responses: &[RequestOutcome]) -> BTreeMap<&'static str, u64> {
 }
 
 impl PreparedRequest {
+    #[must_use]
+    pub fn releasing(self, releases: Option<usize>) -> Self {
+        Self { releases, ..self }
+    }
+
     /// Whether the request also marks the version of the case as applied.
     pub const fn skips(&self) -> bool {
         self.then.is_some()
@@ -308,6 +334,7 @@ mod tests {
         let request = PreparedRequest {
             subject: subject.clone(),
             obstacle: None,
+            releases: None,
             task: Partition(0),
             command: Command::Cancel {
                 lane: "source".to_owned(),

@@ -318,6 +318,7 @@ impl Search<'_> {
         let topic = &self.client.pipeline.state.name;
         let mut held = BTreeMap::new();
         let mut blockers = BTreeMap::new();
+        let mut stops = BTreeMap::new();
         let mut stored = BTreeMap::new();
         each_record(
             client,
@@ -368,6 +369,13 @@ impl Search<'_> {
                         stored.insert((partition, position), id);
                     }
                 }
+                Ok(StateEntry::Stop { key, stop }) => {
+                    let key = (partition, key.to_vec());
+                    match stop {
+                        Some(stop) => stops.insert(key, stop.case),
+                        None => stops.remove(&key),
+                    };
+                }
                 Ok(StateEntry::Blockers { key, blockers: of }) => {
                     let key = (partition, key.to_vec());
                     match of.and_then(first_blocker) {
@@ -413,8 +421,12 @@ impl Search<'_> {
                 let origin = blockers
                     .get(&key)
                     .map(|it| RecordRef::of(it, input_topic).to_string());
+                let stop = stops
+                    .get(&key)
+                    .map(|case| format!("case {case}, which has stopped its key"));
+                let blocker = stop.or(origin);
                 evidence.held_behind =
-                    Some(origin.unwrap_or_else(|| "an earlier record of its key".to_owned()));
+                    Some(blocker.unwrap_or_else(|| "an earlier record of its key".to_owned()));
             }
         }
         Ok(())

@@ -12,6 +12,7 @@ use crate::cli::args::RequestArgs;
 use crate::cli::context::{DlqContext, counts, json_line};
 use crate::cli::{print_stderr, table};
 use redrive_core::operator::control::RequestStatus;
+use redrive_core::text::count::counted;
 use redrive_ops::audit::AuditAction;
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::change::{
@@ -20,8 +21,8 @@ use redrive_ops::dlq::change::{
 use redrive_ops::dlq::filter::FilterArgs;
 use redrive_ops::dlq::select::DlqSource;
 use redrive_ops::request::{
-    BatchSequence, PrepareError, PreparedRequest, RequestOutcome, RequestPreview, RequestSender,
-    tally,
+    BatchSequence, PrepareError, PreparedRequest, ReleasedKeys, RequestOutcome, RequestPreview,
+    RequestSender, tally,
 };
 use redrive_topology::duration;
 
@@ -262,7 +263,15 @@ fn print_dry_run(
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     if context.is_json() {
-        let line = |request: &PreparedRequest| json!({ "subject": request.subject, "would_ask": action.what, "obstacle": request.obstacle, "skips_version": request.skips() });
+        let line = |request: &PreparedRequest| {
+            json!({
+                "subject": request.subject,
+                "would_ask": action.what,
+                "obstacle": request.obstacle,
+                "skips_version": request.skips(),
+                "releases": ReleasedKeys::of(request.releases.into_iter()),
+            })
+        };
         batches
             .flatten()
             .try_for_each(|request| json_line(out, &line(&request)))?;
@@ -271,10 +280,12 @@ fn print_dry_run(
     let mut listed = Vec::new();
     let mut all = 0;
     let mut refused = 0;
+    let mut held = Vec::new();
     for requests in batches {
         let preview = RequestPreview::of(&requests);
         all += requests.len();
         refused += preview.refused;
+        held.extend(requests.iter().filter_map(|request| request.releases));
         let room = MAX_LISTED - listed.len();
         listed.extend(preview.requests.into_iter().take(room).cloned());
     }
@@ -286,7 +297,14 @@ fn print_dry_run(
         let skips = request
             .skips()
             .then(|| "and its version would count as applied".to_owned());
-        vec![request.subject.clone(), why.or(skips).unwrap_or_default()]
+        let releases = request.releases.map(|held| {
+            format!(
+                "would release its key, with {}",
+                counted(held, "held record")
+            )
+        });
+        let effect = why.or(skips).or(releases);
+        vec![request.subject.clone(), effect.unwrap_or_default()]
     };
     table::print(out, listed.iter().map(to_row))?;
     let what = &action.what;
@@ -296,5 +314,13 @@ fn print_dry_run(
         "{what}: {} would be applied, {refused} refused  (by {by})",
         all - refused
     )?;
+    if let Some(ReleasedKeys { keys, records }) = ReleasedKeys::of(held.into_iter()) {
+        writeln!(
+            out,
+            "{} would be released, and {} would follow",
+            counted(keys, "key"),
+            counted(records, "held record")
+        )?;
+    }
     context.finish_dry_run(out, "--yes")
 }

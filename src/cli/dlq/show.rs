@@ -11,6 +11,7 @@ use crate::cli::table;
 use redrive_core::record::cdc::PARTIAL_ROW;
 use redrive_core::record::headers::PREFIX;
 use redrive_core::redact::{BytesView, Redacted, Redaction};
+use redrive_core::text::count::counted;
 use redrive_ops::dlq::details::{CaseDetails, TimelineEntry};
 use redrive_ops::dlq::filter::FilterArgs;
 use redrive_ops::dlq::select::CaseReader;
@@ -69,6 +70,7 @@ pub(super) fn run(args: &ShowArgs, context: &DlqContext, out: &mut dyn Write) ->
         letter,
         applied_version,
         attempted_version,
+        held_behind,
         team,
         runbook,
         timeline,
@@ -91,6 +93,13 @@ pub(super) fn run(args: &ShowArgs, context: &DlqContext, out: &mut dyn Write) ->
         (
             "state",
             Some(format!("{in_words}; claim-version {claim_version}")),
+        ),
+        (
+            "stops",
+            held_behind.map(|held| {
+                let held = counted(held, "held record");
+                format!("its key, with {held}, until it is replayed successfully or closed")
+            }),
         ),
         ("owner", team),
         ("runbook", runbook),

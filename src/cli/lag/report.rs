@@ -14,6 +14,7 @@ use serde::Serialize;
 use crate::cli::args::UnmaskArgs;
 use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
+use crate::cli::lag::stops::StoppedKeyNames;
 use crate::cli::{pipeline_of, tenants};
 use crate::runtime::clock::Clock;
 use redrive_core::redact::Redacted;
@@ -35,7 +36,7 @@ pub(crate) struct ReportArgs {
     /// Refresh every few seconds. With JSON output, print one line per refresh
     #[arg(long)]
     watch: bool,
-    /// Also exit with code 1 if most calls fail or dead letters are open
+    /// Also exit with code 1 if most calls fail, dead letters are open or a key is stopped
     #[arg(long, conflicts_with = "watch")]
     strict: bool,
     /// Output format
@@ -81,17 +82,24 @@ pub(crate) fn show(
         None => topology.pipelines.as_slice(),
         name => slice::from_ref(pipeline_of(topology, name)?),
     };
-    let mut redactions = BTreeMap::new();
+    let mut naming = BTreeMap::new();
     for pipeline in pipelines {
         let redaction = args.unmask.redaction(topology, pipeline, Vec::new())?;
-        redactions.insert(&pipeline.name, redaction);
+        naming.insert(
+            &pipeline.name,
+            (pipeline, redaction, StoppedKeyNames::default()),
+        );
     }
     for mut lag in reports(topology, pipelines)? {
         for it in &mut lag.pipelines {
-            if let Some((tenants, redaction)) =
-                it.tenants.as_mut().zip(redactions.get(&it.pipeline))
-            {
+            let Some((pipeline, redaction, names)) = naming.get_mut(&it.pipeline) else {
+                continue;
+            };
+            if let Some(tenants) = &mut it.tenants {
                 tenants.show_names(*redaction);
+            }
+            if let Some(stopped) = &mut it.stopped_keys {
+                names.fill(stopped, (topology, pipeline), *redaction);
             }
         }
         lag.problems = problems::rank(&lag.pipelines);

@@ -2,6 +2,7 @@
 
 use crate::cli::context::counts;
 use crate::cli::lag::report::labelled;
+use crate::cli::lag::stops;
 use redrive_core::worker::forecast::approximate;
 use redrive_ops::lag::report::{Forecast, LagNumbers, PipelineLag};
 use redrive_ops::lag::sources::SourcesLag;
@@ -111,6 +112,7 @@ pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
             &format!("{} behind their keys{oldest}", lag.held_records()),
         ));
     }
+    lines.extend(stops::lines(lag));
     lines.extend(waits(lag));
     if let Some(cases) = &lag.cases
         && let Some(oldest) = cases.oldest_seconds.values().copied().reduce(f64::max)

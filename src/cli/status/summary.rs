@@ -2,7 +2,7 @@
 
 use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::report::{conditions, labelled};
-use crate::cli::lag::table;
+use crate::cli::lag::{stops, table};
 use redrive_core::time::Timestamp;
 use redrive_ops::lag::problems::Problem;
 use redrive_ops::lag::report::PipelineLag;
@@ -53,7 +53,8 @@ pub(super) fn pipelines(all: &[PipelineLag]) -> Vec<String> {
     let mut lines = Vec::new();
     for lag in all {
         lines.push(line(lag));
-        lines.extend(table::waits(lag).map(|waits| format!("  {waits}")));
+        let below = stops::lines(lag).into_iter().chain(table::waits(lag));
+        lines.extend(below.map(|line| format!("  {line}")));
     }
     lines
 }

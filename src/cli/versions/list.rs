@@ -1,4 +1,4 @@
-//! `redrive versions ls --held`: lists keys with held or waiting records, oldest first.
+//! `redrive versions ls --held`: lists keys that are stopped or have held or waiting records, oldest first.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -10,19 +10,21 @@ use super::VersionsCommonArgs;
 use crate::cli::args::UnmaskArgs;
 use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
+use crate::cli::table::escape_control;
 use crate::cli::{BadInput, pipeline_of};
+use crate::runtime::clock::Clock;
 use redrive_core::time::{Timestamp, lasting};
 use redrive_ops::keys::KeyReader;
 use redrive_ops::keys::list::{HeldKeyList, HeldKeyRow};
 use redrive_topology::model::Topology;
 
-/// List keys that have records held or waiting in retry tiers, oldest first
+/// List keys that are stopped, or have records held or waiting in retry tiers, oldest first
 #[derive(Debug, clap::Args)]
 pub(super) struct ListArgs {
     /// Pipeline name (same as --pipeline)
     #[arg(value_name = "PIPELINE", conflicts_with = "pipeline")]
     pub(super) pipeline_name: Option<String>,
-    /// List keys with held or waiting records (required)
+    /// List stopped keys, and keys with held or waiting records (required)
     #[arg(long)]
     held: bool,
     /// Maximum number of keys to list
@@ -58,7 +60,7 @@ pub(super) fn run(
     )?
     .held(args.limit)?;
     match common.output {
-        OutputFormat::Text => print_text(&list, file, out)?,
+        OutputFormat::Text => print_text(&list, Clock::start().now().wall, file, out)?,
         OutputFormat::Json => {
             serde_json::to_writer_pretty(&mut *out, &list)?;
             writeln!(out)?;
@@ -67,7 +69,12 @@ pub(super) fn run(
     Ok(ExitCode::SUCCESS)
 }
 
-fn print_text(list: &HeldKeyList, file: FileFlag<'_>, out: &mut dyn Write) -> io::Result<()> {
+fn print_text(
+    list: &HeldKeyList,
+    now: Timestamp,
+    file: FileFlag<'_>,
+    out: &mut dyn Write,
+) -> io::Result<()> {
     if list.keys.is_empty() && list.left_off == 0 {
         return writeln!(
             out,
@@ -82,16 +89,22 @@ fn print_text(list: &HeldKeyList, file: FileFlag<'_>, out: &mut dyn Write) -> io
         waiting,
         since,
         gap_left_ms,
+        stop,
         ..
     } in &list.keys
     {
         let since = Timestamp::from_millis(*since).to_rfc3339();
         let gap = gap_left_ms.map(|left| lasting(Duration::from_millis(left)));
         let gap = gap.map(|gap| format!("  gap {gap}")).unwrap_or_default();
+        let stop = stop.as_ref().map(|stop| {
+            let age = lasting(now.since(Timestamp::from_millis(stop.since)));
+            format!("  stopped for {age} by {}", escape_control(&stop.case))
+        });
+        let stop = stop.unwrap_or_default();
         let topic = super::of_topic(source_topic.as_deref());
         writeln!(
             out,
-            "task {partition}  held {held}  waiting {waiting}  since {since}{gap}  `{key}`{topic}"
+            "task {partition}  held {held}  waiting {waiting}  since {since}{gap}{stop}  `{key}`{topic}"
         )?;
     }
     if list.left_off > 0 {

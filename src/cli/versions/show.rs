@@ -10,11 +10,14 @@ use super::VersionsCommonArgs;
 use crate::cli::BadInput;
 use crate::cli::args::UnmaskArgs;
 use crate::cli::check::OutputFormat;
-use crate::cli::context::time;
+use crate::cli::context::{argument, time};
 use crate::cli::file_flag::FileFlag;
+use crate::cli::table::escape_control;
 use redrive_core::redact::{Redaction, Redactor, masks_versions};
 use redrive_core::time::{Timestamp, lasting};
-use redrive_ops::keys::report::{AppliedReport, KeyReport, KeysReport, OriginReport, UnknownKey};
+use redrive_ops::keys::report::{
+    AppliedReport, KeyReport, KeyStop, KeysReport, OriginReport, UnknownKey,
+};
 use redrive_ops::keys::{KeyReader, hold_reason};
 use redrive_topology::model::Topology;
 
@@ -117,7 +120,7 @@ fn print_key(
     let topic = super::of_topic(key.source_topic.as_deref());
     writeln!(out, "`{}`{topic}  task {}", key.key, key.partition)?;
     match &key.applied {
-        None if report.uses_offsets => {}
+        None if report.uses_offsets || report.is_strict => {}
         None => writeln!(out, "  applied  nothing")?,
         Some(AppliedReport {
             version: Some(version),
@@ -150,6 +153,10 @@ fn print_key(
                 time(*at)
             )?;
         }
+    }
+    if let Some(KeyStop { case, since }) = &key.stop {
+        let case = escape_control(case);
+        writeln!(out, "  stopped  since {} by case {case}", time(*since))?;
     }
     if let Some(version) = key.attempted_version {
         writeln!(
@@ -226,6 +233,13 @@ fn print_key(
         .filter(|more| *more > 0)
     {
         writeln!(out, "  held     {more} more, which --output json lists")?;
+    }
+    if let Some(KeyStop { case, .. }) = &key.stop {
+        let case = escape_control(&argument(case));
+        writeln!(
+            out,
+            "  next: redrive dlq show {case} --pipeline {pipeline}{file}"
+        )?;
     }
     if let Some(to) = key.skip_to {
         let key = &key.argument;

@@ -144,6 +144,9 @@ fn describe(
                 key(of)
             )
         }
+        StateProblem::Stopped { key: of, place } => {
+            format!("{}: `{}` was stopped under `strict`", at(place), key(of))
+        }
         StateProblem::Growing { place } => format!("{}: `topics grow` did not finish", at(place)),
         StateProblem::Passed {
             key: of,
@@ -191,6 +194,7 @@ fn to_json(
         StateProblem::Passed { place, applied, .. } => vec![(place, Some(applied.0))],
         StateProblem::Uncounted { place, .. }
         | StateProblem::Misfit { place, .. }
+        | StateProblem::Stopped { place, .. }
         | StateProblem::Growing { place } => {
             vec![(place, None)]
         }

@@ -43,6 +43,7 @@ const FIRING: &[(&str, u32, Changes)] = &[
     ("SourceTrouble", 5, &["source_topics_in_trouble 1x20"]),
     ("SourceTrouble", 5, &["source_topics 0x20"]),
     ("PartyFailing", 2, &["problem{kind=tenant-failing} 1x20"]),
+    ("KeyStopped", 3, &["stopped_keys 0x2 1x20"]),
     ("LatenessHigh", 11, &[
         "delivery_lateness_seconds_bucket{lane=retry.30m,le=30} 0+98x20",
         "delivery_lateness_seconds_bucket{lane=retry.30m,le=300|3600|36000|+Inf} 0+100x20",
@@ -98,6 +99,7 @@ const BRIDGED: &[(&str, Changes)] = &[
     ("EvidenceExpires", &["case_evidence_expires_seconds 9000x2 stale _x4 9000 stale"]),
     ("EvidenceLost", &["cases{state=evidence-lost} 1x2 stale _x4 1 0x20"]),
     ("CaseTooOld", &["case_oldest_seconds 300000x2 stale _x4 300000 stale"]),
+    ("KeyStopped", &["stopped_keys 1x2 0x4 1 0x20"]),
 ];
 
 const A_DAY_OF_WAITING: Changes = &[

@@ -11,7 +11,7 @@ import { Timeline } from '../records/time';
 import { type Place, type Query, lettersAddress } from '../route';
 import { useRole } from '../session';
 import { TaskStatus, useLoad } from '../task';
-import { Age, Bytes, Facts, Ownership } from '../ui';
+import { Age, Bytes, Facts, Message, Ownership } from '../ui';
 import { type Change, ChangeForm, type ChangePreview } from './change';
 import { Edit } from './edit';
 import { indented } from './json';
@@ -62,6 +62,8 @@ export function Case({ pipeline, query }: Place): VNode {
       <p><b>{sentence(letter.class)} failure: {reasonOf(letter)}</b> <span class="soft">after {plural(letter.attempts, 'attempt')}, <Age at={letter.at} /></span></p>
       {letter.detail && <code tabIndex={letter.detail.length > 400 ? 0 : undefined}>{indented(letter.detail)}</code>}
     </div> : <p class="soft">Retention has deleted its dead letter.</p>}
+    {found.held_behind != null && <Message tone="warn" text={`This case has stopped its key, with ${plural(found.held_behind, 'held record')}`}
+      hint="The key continues when the case is replayed successfully or closed." />}
     {may('operator') && changes.length > 0 && <div class="row">
       {isOpen && <a class="button main" href={lettersAddress(pipeline, 'replay', { cases: id })}>Replay</a>}
       {mayEdit && toggle('edit')}{changes.map(toggle)}

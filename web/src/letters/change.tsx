@@ -6,6 +6,7 @@ import { type Schemas, type Warning, hasCode, post } from '../api';
 import { Button, Field, Form, TicketField } from '../form';
 import { count, plural, sentence } from '../format';
 import type { Preview } from '../preview';
+import { Released } from '../records/released';
 import type { Query } from '../route';
 import { useRole } from '../session';
 import { type Task, describeOutcomes } from '../task';
@@ -49,7 +50,7 @@ interface Props {
 export function ChangeForm({ pipeline, verb, request, total, task, preview, reload, isEager }: Props): VNode {
   const [asksLater, setAsksLater] = useState(false);
   const may = useRole();
-  const { matched = 0, refused = 0, cases = [], digest } = preview.value ?? {};
+  const { matched = 0, refused = 0, cases = [], digest, releases } = preview.value ?? {};
   const [done, effect] = CHANGES[verb];
   const submit = (fields: Query, step: string): void => task.run(async () => {
     if (step !== 'start') {
@@ -82,6 +83,7 @@ export function ChangeForm({ pipeline, verb, request, total, task, preview, relo
       {refused > 0 && <Grid title="Cases that would be refused" rows={cases.filter(of => of.obstacle)} columns={{
         Case: of => <CaseLink pipeline={pipeline} id={of.subject} />, Refused: of => <Wraps><Prose text={`it ${of.obstacle}`} /></Wraps>,
       }} />}
+      <Released releases={releases} />
       {matched > refused && <><p>{effect}</p><div><Button label={`${sentence(verb)} ${count(matched - refused)}`} value="start" task={task} isMain /></div></>}
     </div>}
   </Form>;

@@ -65,26 +65,28 @@ function Held({ pipeline, state: { held, held_count } }: RowProps): VNode {
   </details>;
 }
 
-function Cause({ pipeline, state: { blocker, waiting, dead, held: [first] }, hasSources }: RowProps & { hasSources: boolean }): VNode {
+function Cause({ pipeline, state: { blocker, waiting, dead, stop, held: [first] }, hasSources }: RowProps & { hasSources: boolean }): VNode {
   // With `sources`, the state names a record by its position in the input topic, which is no origin.
   const position = waiting[0] ?? dead;
   const origin = blocker?.origin ?? (hasSources ? null : position);
   return <>
-    {blocker ? <Failure reason={reasonOf(blocker)} note={`${blocker.class}, ${plural(blocker.attempt, 'attempt')}`} detail={blocker.detail} /> : <Wraps>{first?.why}</Wraps>}
+    {blocker ? <Failure reason={reasonOf(blocker)} note={`${blocker.class}, ${plural(blocker.attempt, 'attempt')}`} detail={blocker.detail} /> : <Wraps>{!stop && first?.why}</Wraps>}
     <Wraps>
+      {stop && <small>stopped <Age at={stop.since} /> by case {stop.case}</small>}
       {origin ? <small>record <OriginLink pipeline={pipeline} origin={origin} /></small> : position && <small>input position {position}</small>}
       {first?.gap_left_ms != null && <small>the gap times out after at most {span(first.gap_left_ms / 1000)}</small>}
     </Wraps>
   </>;
 }
 
-function Actions({ pipeline, state: { blocker, skip_to: to, key_base64, partition, source_topic } }: RowProps): VNode {
+function Actions({ pipeline, state: { blocker, stop, skip_to: to, key_base64, partition, source_topic } }: RowProps): VNode {
   const may = useRole();
   const records = blocker?.next_attempt_at != null && may('operator') && blocker.record;
+  const id = stop?.case ?? blocker?.case;
   const act = (label: string, view: string, query: Query): VNode => <a class="button" href={recordsAddress(pipeline, view, query)}>{label}</a>;
   return <div class="acts">
     {records && <>{act('Retry now', 'expedite', { records })}{act('Cancel', 'cancel', { records })}</>}
-    {blocker?.case && <a class="button" href={lettersAddress(pipeline, 'case', { id: blocker.case })}>Open the case</a>}
+    {id && <a class="button" href={lettersAddress(pipeline, 'case', { id })}>Open the case</a>}
     {to && (may('admin') ? act(`Skip to version ${to}`, 'skip', { key: `base64:${key_base64}`, partition: `${partition}`, to, ...source_topic && { source_topic } })
       : <small>An admin can skip to version {to}.</small>)}
   </div>;

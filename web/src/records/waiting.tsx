@@ -14,6 +14,7 @@ import { TaskStatus, useLoad } from '../task';
 import { Age, Facts, Figure, Grid, Message, Tab } from '../ui';
 import { Confirmation } from './confirmation';
 import { Filters, PartyGroups, PipelineContext, useParties, usePartyColumns } from './party';
+import { Released } from './released';
 import { OriginLink } from './search';
 
 const TERMS: Record<string, FieldKind> = {
@@ -96,7 +97,7 @@ function Withdraw({ pipeline, query, action }: Place & { action: 'expedite' | 'c
     apply={({ filter }, ticket) => post(pipeline, route, { ...selection, filter, ticket, yes: true })}
     label={({ matched, limit }) => matched > 0 && `${verb} ${matched > limit ? `the first ${count(limit)}` : count(matched)}`}
     done={(applied, remaining) => `${done}: ${plural(applied, 'record')}.${remaining ? ` Repeat the action for the other ${count(remaining)}.` : ''}`}>
-    {({ matched, tiers, filter, leaves_keys_blocked, unselected_source, not_waiting: gone }) => <>
+    {({ matched, tiers, filter, leaves_keys_blocked, releases, unselected_source, not_waiting: gone }) => <>
       <p class="large"><Figure n={matched} word={`would be ${effect}`} href={recordsAddress(pipeline, 'waiting', query)} /></p>
       {gone > 0 && <p>This leaves out {plural(gone, 'selected record')} that {gone === 1 ? 'is' : 'are'} being handled, or already {gone === 1 ? 'has' : 'have'} an outcome.</p>}
       <Facts rows={[
@@ -106,6 +107,7 @@ function Withdraw({ pipeline, query, action }: Place & { action: 'expedite' | 'c
       ]} />
       <Unselected pipeline={pipeline} query={query} n={unselected_source} />
       {action === 'cancel' && <p>They become dead letters whose cases are closed as cancelled. A job in progress is no longer polled, but its service is not told.</p>}
+      <Released releases={releases} />
       {leaves_keys_blocked && <Message tone="warn" text="Later versions of these keys stay blocked" hint="Skip the missing versions under Held keys." />}
     </>}
   </Confirmation>;

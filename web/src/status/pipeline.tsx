@@ -12,6 +12,7 @@ import { History } from './history';
 import { holds, openBreakers, pipelinesOf } from './numbers';
 import { Panels } from './panels';
 import { Problems } from './problems';
+import { StoppedKeys } from './stops';
 import { LanesTable, PartitionsTable, SourcesTable } from './tables';
 import { Tenants } from './tenants';
 
@@ -19,6 +20,7 @@ export function Pipeline({ p, problems, isOutdated }: { p: PipelineLag; problems
   const own = problems.filter(problem => pipelinesOf(problem).includes(p.pipeline));
   return <div class={isOutdated ? 'outdated' : ''}>
     <Problems problems={own} now={p.at} />
+    {p.stopped_keys && <StoppedKeys pipeline={p.pipeline} stopped={p.stopped_keys} />}
     {p.total && <Flow p={p} />}
     <Tasks p={p} />
     {p.tenants && p.tenants.top.length > 0 && <Tenants pipeline={p.pipeline} tenants={p.tenants} problems={own} />}

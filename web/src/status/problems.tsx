@@ -51,7 +51,7 @@ function Item({ problem, now, namesPipeline }: Omit<Props, 'problems'> & { probl
         {since != null && <span>started <Age at={since} now={now} /></span>}
         {records != null && records > 0 && <span>{isOffsets && records > 1 && '≤\xa0'}{plural(records, 'record')}</span>}
       </p>
-      {problem.party.kind === 'key' && may('viewer') && <BlockedKey pipeline={pipeline} />}
+      {problem.kind === 'key-blocked' && may('viewer') && <BlockedKey pipeline={pipeline} />}
       {explanation && <p><Prose text={sentence(explanation)} /></p>}
       {example && <p class="example">
         <span class="soft">Example, <Age at={example.at} now={now} />: </span><b>{example.reason}</b>

@@ -9,8 +9,9 @@ use crate::client::PipelineClient;
 use crate::dlq::DlqError;
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
-use crate::dlq::select::{CaseReader, DlqSource, NamedCases};
+use crate::dlq::select::{CaseReader, DlqSource, NamedCases, stopping};
 use crate::dlq::versions::Versions;
+use crate::keys::heads::KeyHeads;
 use crate::request::{PrepareError, PreparedRequest};
 use redrive_core::config::policy::{First, Guard};
 use redrive_core::operator::case::{Case, CaseId, Change, State};
@@ -176,17 +177,27 @@ fn prepare(
     let now = client.now();
     let policy = &client.pipeline.policy;
     let filter = terms.read(default_states, now)?;
-    let prepared = |task, id: &CaseId, case: &Case| PreparedRequest {
-        subject: id.to_string(),
-        obstacle: change.of(case, &actor.by, policy.deadline, now).err(),
-        task,
-        command: Command::Case {
-            id: id.clone(),
-            seen: claim_version.unwrap_or(case.version),
-            opened: case.opened,
-            change: change.clone(),
-        },
-        then: None,
+    let heads = match change {
+        Change::Close(..) => KeyHeads::read(client)?,
+        Change::Claim(_) | Change::Release | Change::Reopen => KeyHeads::default(),
+    };
+    let prepared = |task, id: &CaseId, case: &Case| {
+        let obstacle = change.of(case, &actor.by, policy.deadline, now).err();
+        PreparedRequest {
+            subject: id.to_string(),
+            releases: heads
+                .held_behind_case(task, id)
+                .filter(|_| obstacle.is_none()),
+            obstacle,
+            task,
+            command: Command::Case {
+                id: id.clone(),
+                seen: claim_version.unwrap_or(case.version),
+                opened: case.opened,
+                change: change.clone(),
+            },
+            then: None,
+        }
     };
     let first = if let Guard::Contiguous(rules) = &policy.order.guard {
         Some(rules.first)
@@ -232,6 +243,14 @@ fn prepare(
             .collect();
         for (task, id, case) in CaseReader::new(client).without_evidence(&filter)? {
             if !found.contains(&(task, id.to_string())) {
+                named.add(&filter, task, &id);
+                requests.push(prepared(task, &id, &case));
+            }
+        }
+    }
+    if *change == Change::Reopen && filter.states.contains(&State::Replaying) {
+        for (task, id, case) in stopping::without_letter(&CaseReader::new(client), &filter)? {
+            if case.state == State::Replaying {
                 named.add(&filter, task, &id);
                 requests.push(prepared(task, &id, &case));
             }

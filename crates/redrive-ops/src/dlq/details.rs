@@ -13,6 +13,7 @@ use crate::dlq::replay::job::JobStore;
 use crate::dlq::select::{CaseReader, DlqSource};
 use crate::dlq::versions::Versions;
 use crate::dlq::view::DeadLetterView;
+use crate::keys::heads::KeyHeads;
 use redrive_core::operator::case::{Case, CaseChangeInfo, CaseId, State, Step};
 use redrive_core::record::class::Reason;
 use redrive_core::record::headers::name;
@@ -32,6 +33,9 @@ pub struct CaseDetails {
     pub applied_version: Option<i64>,
     /// A version above the applied one that may have taken effect. Older versions are stale.
     pub attempted_version: Option<i64>,
+    /// Set if the case has stopped its key: the number of records that are held behind it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held_behind: Option<usize>,
     /// `dead-letter.owner`.
     pub team: Option<String>,
     pub runbook: Option<String>,
@@ -81,6 +85,15 @@ impl CaseReader<'_> {
                 "no dead letter of case `{id}` matches the filter\nhint: redrive dlq ls '{id}'"
             )));
         }
+        let heads = match dlq_source {
+            DlqSource::Own => KeyHeads::read(self.client)?,
+            DlqSource::Foreign(..) => KeyHeads::default(),
+        };
+        let stop = heads.stops().find(|(task, id, _)| {
+            filter.cases.contains(id) && letter.iter().all(|letter| letter.task == *task)
+        });
+        // A stop outlives the dead letter and the steps of its case.
+        let forgotten = stop.map(|(_, id, since)| (id, Case::open(since, since)));
         let last = steps
             .iter()
             .rev()
@@ -90,6 +103,7 @@ impl CaseReader<'_> {
             .as_ref()
             .map(|letter| (&letter.id, &letter.case))
             .or(last)
+            .or(forgotten.as_ref().map(|(id, case)| (*id, case)))
         else {
             return Err(DlqError::NotFound(format!(
                 "there is no case `{id}`\nhint: redrive dlq ls --state any"
@@ -97,10 +111,15 @@ impl CaseReader<'_> {
         };
         let is_lost =
             letter.as_ref().is_none_or(|letter| letter.is_lost) && case.state.awaits_person();
+        let first = if letter.is_some() || last.is_some() {
+            "written to the source"
+        } else {
+            "stopped its key"
+        };
         let mut timeline = vec![TimelineEntry {
             at: case.born.as_millis(),
             place: id.origin.to_string(),
-            what: "written to the source".to_owned(),
+            what: first.to_owned(),
             detail: None,
         }];
         timeline.extend(letter.iter().flat_map(failures));
@@ -110,7 +129,8 @@ impl CaseReader<'_> {
             .get_mut(1..)
             .into_iter()
             .for_each(|later| later.sort_by_key(|entry| entry.at));
-        let mut versions = if letter.is_some() {
+        let is_guarded = self.client.pipeline.policy.order.is_guarded();
+        let mut versions = if letter.is_some() && is_guarded {
             Versions::read(self.client)?
         } else {
             Versions::empty(self.client)
@@ -138,6 +158,7 @@ impl CaseReader<'_> {
             claim_version: case.version,
             applied_version: applied.map(|(_, entry)| entry.version.0),
             attempted_version: attempted.map(|version| version.0),
+            held_behind: stop.and_then(|(task, id, _)| heads.held_behind_case(task, id)),
             letter: line,
             team: policy.owner.clone(),
             runbook: policy.runbook.clone(),

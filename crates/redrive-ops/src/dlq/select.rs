@@ -17,6 +17,7 @@ use redrive_core::time::Timestamp;
 mod duplicates;
 mod named;
 mod page;
+pub(super) mod stopping;
 
 use duplicates::SeenCases;
 pub(super) use named::NamedCases;
@@ -193,6 +194,11 @@ impl<'a> CaseReader<'a> {
             });
             lost.extend(matching.map(|(id, case)| (task, id, case)));
         }
+        let mut stopping = stopping::without_letter(self, filter)?;
+        let known = BTreeSet::from_iter(lost.iter().map(|(task, id, _)| (task, id)));
+        stopping
+            .retain(|(task, id, case)| case.state.awaits_person() && !known.contains(&(task, id)));
+        lost.append(&mut stopping);
         Ok(lost)
     }
 

@@ -40,7 +40,8 @@ pub(crate) struct KeyBlocker {
     pub(crate) tenant: Option<Tenant>,
 }
 
-/// A task, and the origin or the input position by which its state names a record.
+/// A task, and the origin or the input position by which its state names a record, or the case that has
+/// stopped a key.
 type Address = (i32, String);
 
 /// The blockers that were found. One that is being handled or replayed is not among them.
@@ -114,12 +115,19 @@ impl KeyBlocker {
 }
 
 fn address(key: &KeyReport) -> Option<Address> {
+    if let Some(stop) = key.stop.as_ref().filter(|_| key.waiting.is_empty()) {
+        return Some((key.partition, stop.case.clone()));
+    }
     let first = key.waiting.first().or(key.dead.as_ref())?;
     Some((key.partition, first.origin.address().to_owned()))
 }
 
 fn address_in(wanted: &BTreeSet<Address>, letter: &DeadLetter) -> Option<Address> {
-    let names = [letter.position(), letter.id.origin.clone()];
-    let mut addresses = names.iter().map(|name| (letter.task.0, name.to_string()));
+    let names = [
+        letter.position().to_string(),
+        letter.id.origin.to_string(),
+        letter.id.to_string(),
+    ];
+    let mut addresses = names.into_iter().map(|name| (letter.task.0, name));
     addresses.find(|address| wanted.contains(address))
 }

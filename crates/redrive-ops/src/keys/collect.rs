@@ -6,11 +6,12 @@ use std::time::Duration;
 use super::key_format::{self, KeyTopics};
 use super::record_ref::RecordRef;
 use redrive_core::config::tenant::Tenant;
+use redrive_core::record::headers::held_fate::HeldFate;
 use redrive_core::record::position::{Origin, Partition, TopicName};
 use redrive_core::redact::{Redacted, Redactor};
 use redrive_core::state::guard::Version;
 use redrive_core::state::{
-    Applied, BadStateEntry, Blockers, Held, StateEntry, StoredAttempts, TaskClock,
+    Applied, BadStateEntry, Blockers, Held, StateEntry, Stop, StoredAttempts, TaskClock,
 };
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::state_log::StateRecord;
@@ -20,7 +21,7 @@ use redrive_kafka::operator::state_log::StateRecord;
 pub enum KeySelection {
     /// The full state of these keys.
     Keys(BTreeSet<Vec<u8>>),
-    /// Only the held and waiting records, for all keys.
+    /// Only the held and waiting records and the stops, for all keys.
     Held,
 }
 
@@ -55,6 +56,7 @@ pub(super) struct CollectedKey {
     pub(super) blockers: Blockers,
     /// When the blockers last changed.
     pub(super) blocked_since: Option<Timestamp>,
+    pub(super) stop: Option<Stop>,
     /// Entries that cannot be read, by their keys.
     pub(super) unreadable: BTreeMap<Vec<u8>, String>,
     pub(super) input_topic: Option<TopicName>,
@@ -78,6 +80,8 @@ pub(super) struct HeldRecordInfo {
     pub(super) due: Duration,
     /// The source record. `None` unless the full state was requested.
     pub(super) origin: Option<Origin>,
+    /// `None` unless the full state was requested.
+    pub(super) fate: Option<HeldFate>,
 }
 
 impl CollectedKey {
@@ -87,6 +91,7 @@ impl CollectedKey {
             && self.unresolved.is_empty()
             && self.held.is_empty()
             && self.blockers.is_empty()
+            && self.stop.is_none()
             && self.unreadable.is_empty()
     }
 
@@ -104,18 +109,19 @@ impl CollectedKey {
         RecordRef::of(stored, self.input_topic.as_ref())
     }
 
-    /// Whether any of the key's records is held or waiting in a tier.
+    /// Whether the key is stopped, or any of its records is held or waiting in a tier.
     pub(super) fn holds(&self) -> bool {
-        !self.held.is_empty() || self.blockers.in_tiers()
+        !self.held.is_empty() || self.blockers.in_tiers() || self.stop.is_some()
     }
 
-    /// When the oldest of the key's records began to be held or to wait.
+    /// When the key stopped, or the oldest of its records began to be held or to wait.
     pub(super) fn since(&self) -> Option<Timestamp> {
         let waiting = self.blocked_since.filter(|_| self.blockers.in_tiers());
         self.held
             .values()
             .map(|held| held.since)
             .chain(waiting)
+            .chain(self.stop.as_ref().map(|stop| stop.since))
             .min()
     }
 }
@@ -224,6 +230,7 @@ impl StateCollector {
                 of_key.blocked_since = blockers.is_some().then_some(logged.at);
                 of_key.blockers = blockers.unwrap_or_default();
             }
+            Ok(StateEntry::Stop { stop, .. }) => of_key.stop = stop,
             Ok(StateEntry::Attempts(_)) => {
                 of_key.attempted = attempted_version(key, logged.value).unwrap_or_else(|problem| {
                     of_key.unreadable.insert(entry_key.to_vec(), problem);
@@ -258,6 +265,7 @@ pub fn key_of<'a>(entry: &'a Result<StateEntry<'a>, BadStateEntry>) -> Option<&'
             StateEntry::Applied { key, .. }
             | StateEntry::Held { key, .. }
             | StateEntry::Blockers { key, .. }
+            | StateEntry::Stop { key, .. }
             | StateEntry::Attempts(key),
         ) => Some(key),
         Err(
@@ -319,17 +327,12 @@ fn held_at(
     logged: &StateRecord<'_>,
     whole: bool,
 ) -> Result<HeldRecordInfo, String> {
-    let origin = match whole {
-        true => Some(
-            held.envelope((logged.headers)())
-                .map_err(|bad| bad.to_string())?
-                .origin,
-        ),
-        false => None,
-    };
+    let envelope = whole.then(|| held.envelope((logged.headers)()));
+    let envelope = envelope.transpose().map_err(|bad| bad.to_string())?;
     Ok(HeldRecordInfo {
         since: logged.at,
         due: held.due,
-        origin,
+        fate: envelope.as_ref().and_then(HeldFate::of),
+        origin: envelope.map(|envelope| envelope.origin),
     })
 }

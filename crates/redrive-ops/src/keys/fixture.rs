@@ -1,13 +1,16 @@
 //! Builds state topic records for tests.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use redrive_core::config::policy::{
-    Contiguous, Equal, First, Guard, Latest, OrderPolicy, TombstoneVersion, VersionSource,
+    Contiguous, Equal, First, Guard, Latest, OnExhausted, OrderPolicy, TombstoneVersion,
+    VersionSource, WhileRetrying,
 };
 use redrive_core::record::envelope::Envelope;
+use redrive_core::record::headers::held_fate::HeldFate;
 use redrive_core::record::headers::{self, Packer};
 use redrive_core::record::mask::Mask;
 use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
@@ -15,8 +18,8 @@ use redrive_core::record::{Header, Record};
 use redrive_core::redact::{Redaction, Redactor};
 use redrive_core::state::guard::{SourcePosition, Version};
 use redrive_core::state::{
-    Applied, Attempts, Blocker, Blockers, DeadPredecessor, Floor, GuardKey, Held, StoredAttempts,
-    TaskClock, applied_key, blockers_key, clock_key, held_key,
+    Applied, Attempts, Blocker, Blockers, DeadPredecessor, Floor, GuardKey, Held, Stop,
+    StoredAttempts, TaskClock, applied_key, blockers_key, clock_key, held_key, stop_key,
 };
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::state_log::StateRecord;
@@ -47,6 +50,14 @@ pub fn latest() -> OrderPolicy {
     });
     OrderPolicy {
         guard,
+        ..OrderPolicy::default()
+    }
+}
+
+pub fn strict() -> OrderPolicy {
+    OrderPolicy {
+        retrying: WhileRetrying::Park(OnExhausted::Continue),
+        is_strict: true,
         ..OrderPolicy::default()
     }
 }
@@ -118,14 +129,43 @@ impl Log {
         )
     }
 
-    pub fn held(mut self, partition: i32, key: &str, place: i64, due_seconds: u64) -> Self {
-        let envelope = envelope(key, place);
-        let held = Held::of(&envelope, Duration::from_secs(due_seconds));
+    pub fn held(self, partition: i32, key: &str, place: i64, due_seconds: u64) -> Self {
+        let due = Duration::from_secs(due_seconds);
+        self.held_as(partition, (key, place), &envelope(key, place), due)
+    }
+
+    pub fn held_with(self, partition: i32, key: &str, place: i64, fate: &HeldFate) -> Self {
+        let mut envelope = Arc::new(Envelope {
+            version: None,
+            ..envelope(key, place)
+        });
+        fate.set(&mut envelope);
+        self.held_as(partition, (key, place), &envelope, Duration::ZERO)
+    }
+
+    /// The key stopped at [`AT`]. An invalid `case` releases it.
+    pub fn stopped(self, partition: i32, key: &str, case: &str) -> Self {
+        let since = Timestamp::from_millis(AT);
+        let value = case
+            .parse()
+            .ok()
+            .map(|case| Stop { case, since }.to_bytes());
+        self.raw(partition, stop_key(key.as_bytes()), value)
+    }
+
+    fn held_as(
+        mut self,
+        partition: i32,
+        (key, place): (&str, i64),
+        envelope: &Envelope,
+        due: Duration,
+    ) -> Self {
+        let held = Held::of(envelope, due);
         self.0.push(FixtureRecord {
             partition,
             key: Some(held_key(key.as_bytes(), place)),
             value: Some(held.to_bytes()),
-            headers: Packer::default().of_held(&envelope).to_vec(),
+            headers: Packer::default().of_held(envelope).to_vec(),
         });
         self
     }

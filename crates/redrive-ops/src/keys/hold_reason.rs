@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::keys::collect::{CollectedKey, HeldRecordInfo};
 use redrive_core::config::policy::{Contiguous, First, Guard, OrderPolicy};
+use redrive_core::record::headers::held_fate::HeldFate;
 use redrive_core::state::guard::Version;
 use redrive_core::state::{Blocker, DeadPredecessor};
 
@@ -12,13 +13,26 @@ const MAX_RANGES_SHOWN: usize = 3;
 
 /// Explains why the record at `place` is held. With the contiguous guard, `place` is its version.
 pub(super) fn held(order: &OrderPolicy, of_key: &CollectedKey, place: i64) -> String {
+    let held = of_key.held.get(&place);
+    if let Some(fate) = held.and_then(|held| held.fate.as_ref())
+        && order.is_strict
+    {
+        let then = match fate {
+            HeldFate::Due(due) => format!("it is due at {}", due.to_rfc3339()),
+            HeldFate::DeadLetter { verdict, .. } => {
+                format!("it will become a dead letter `{}`", verdict.reason)
+            }
+            HeldFate::Unreadable { verdict, .. } => format!(
+                "it will become a dead letter `{}`, unless it can be read then",
+                verdict.reason
+            ),
+            HeldFate::Filtered => "the filter excludes it".to_owned(),
+        };
+        return format!("{}; {then}", parked(of_key, place));
+    }
     match &order.guard {
         Guard::None | Guard::Latest(_)
-            if !order.holds()
-                || of_key
-                    .held
-                    .get(&place)
-                    .is_some_and(|held| !held.due.is_zero()) =>
+            if !order.holds() || held.is_some_and(|held| !held.due.is_zero()) =>
         {
             "held under a different `order`: its task starts only with that setting".to_owned()
         }
@@ -155,6 +169,9 @@ pub fn format_range((first, last): (i64, i64)) -> String {
 }
 
 fn parked(of_key: &CollectedKey, place: i64) -> String {
+    if let Some(stop) = &of_key.stop {
+        return format!("case {} has stopped its key", stop.case);
+    }
     let dead = of_key.blockers.dead.as_ref();
     if let Some(dead) = dead.filter(|dead| dead.followed_to.is_some_and(|last| place <= last)) {
         return format!("it follows the dead letter {}#1", dead.origin);
@@ -206,6 +223,7 @@ mod tests {
                     since: at,
                     due: Duration::ZERO,
                     origin: None,
+                    fate: None,
                 },
             )
         };

@@ -1,9 +1,9 @@
-//! The keys with held or waiting records, oldest first.
+//! The keys that are stopped or have held or waiting records, oldest first.
 
 use serde::Serialize;
 
 use super::collect::{CollectedKey, StateCollector};
-use super::report::{clock_of, millis};
+use super::report::{KeyStop, clock_of, millis};
 use redrive_core::config::policy::{Guard, OrderPolicy};
 use redrive_core::record::position::Partition;
 use redrive_core::redact::{Redacted, Redactor};
@@ -29,10 +29,12 @@ pub struct HeldKeyRow {
     pub partition: i32,
     pub held: usize,
     pub waiting: usize,
-    /// When the oldest record began to be held or to wait.
+    /// When the key stopped, or its oldest record began to be held or to wait.
     pub since: i64,
     /// Upper bound on the processing time until the next gap can time out.
     pub gap_left_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stop: Option<KeyStop>,
     #[serde(skip)]
     pub(crate) key_bytes: Vec<u8>,
 }
@@ -78,6 +80,7 @@ impl HeldKeyList {
                     .fold(of_key.blockers.waiting.len(), usize::saturating_add),
                 since: since.map_or(0, Timestamp::as_millis),
                 gap_left_ms: due.map(|due| millis(due.saturating_sub(clock))),
+                stop: of_key.stop.as_ref().map(KeyStop::from),
             }
         };
         Self {

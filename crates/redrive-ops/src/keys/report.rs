@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::collect::{AppliedVersion, CollectedKey, HeldRecordInfo, StateCollector};
 use super::hold_reason;
@@ -13,7 +14,7 @@ use redrive_core::config::tenant::Tenant;
 use redrive_core::record::position::Partition;
 use redrive_core::redact::{Redacted, Redactor};
 use redrive_core::state::guard::Version;
-use redrive_core::state::{Blocker, DeadPredecessor};
+use redrive_core::state::{Blocker, DeadPredecessor, Stop};
 use redrive_core::time::format_duration;
 
 /// The state of the requested keys.
@@ -26,6 +27,8 @@ pub struct KeysReport {
     pub forget_after: Option<String>,
     #[serde(skip)]
     pub uses_offsets: bool,
+    #[serde(skip)]
+    pub is_strict: bool,
 }
 
 /// A key without state.
@@ -59,6 +62,8 @@ pub struct KeyReport {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub aside: Vec<(i64, i64)>,
     pub dead: Option<OriginReport>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stop: Option<KeyStop>,
     pub held: Vec<HeldReport>,
     #[serde(skip)]
     pub held_count: usize,
@@ -72,6 +77,23 @@ pub struct KeyReport {
     /// The key as the argument of a suggested command.
     #[serde(skip)]
     pub argument: String,
+}
+
+/// The dead letter that has stopped a key under `guard = "strict"`.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct KeyStop {
+    /// The key continues when this case is replayed successfully or closed.
+    pub case: String,
+    pub since: i64,
+}
+
+impl From<&Stop> for KeyStop {
+    fn from(stop: &Stop) -> Self {
+        Self {
+            case: stop.case.to_string(),
+            since: stop.since.as_millis(),
+        }
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -135,6 +157,7 @@ impl KeysReport {
             unknown: unknown.collect(),
             forget_after: order.forget_after.map(format_duration),
             uses_offsets: order.uses_offsets(),
+            is_strict: order.is_strict,
         }
     }
 }
@@ -202,6 +225,7 @@ impl KeyReport {
                      ..
                  }| origin(of, *version),
             ),
+            stop: of_key.stop.as_ref().map(KeyStop::from),
             held: of_key
                 .held
                 .iter()

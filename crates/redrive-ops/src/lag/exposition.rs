@@ -13,6 +13,7 @@ use crate::lag::incident::IncidentKind;
 use crate::lag::report::{Cases, KeyStateReport, Lag, LagNumbers, PipelineLag};
 use crate::lag::sources::SourcesLag;
 use crate::lag::state::PipelineState;
+use crate::lag::stops::StoppedKeys;
 use crate::lag::tenants::TenantReport;
 use redrive_core::worker::forecast::approximate;
 
@@ -220,6 +221,24 @@ const OF_CASES: [Family<(u64, Option<f64>)>; 2] = [
     ),
 ];
 
+const OF_STOPS: [Family<StoppedKeys>; 3] = [
+    (
+        "redrive_stopped_keys",
+        "Keys that dead letters have stopped.",
+        |it| Some(approximate(it.count)),
+    ),
+    (
+        "redrive_stopped_key_records",
+        "Records that wait behind stopped keys.",
+        |it| Some(approximate(it.waiting)),
+    ),
+    (
+        "redrive_stopped_key_oldest_seconds",
+        "For how long the first of those keys has been stopped.",
+        |it| Some(it.oldest.first().map_or(0.0, |key| key.age_seconds)),
+    ),
+];
+
 const OF_TENANT: [Family<TenantReport>; 2] = [
     (
         "redrive_tenant_deferred_records",
@@ -287,6 +306,7 @@ impl fmt::Display for Exposition<'_> {
         let mut states = Vec::new();
         let mut cases = Vec::new();
         let mut incidents = Vec::new();
+        let mut stops = Vec::new();
         let mut tenants = Vec::new();
         let mut sources = Vec::new();
         let mut topics = Vec::new();
@@ -391,12 +411,17 @@ impl fmt::Display for Exposition<'_> {
                 // Parties with hidden names share a series.
                 *problems.entry(labels).or_insert(false) |= one.needs_attention;
             }
+            // Only workers know the stopped keys.
+            if !it.workers.is_empty() {
+                stops.push((of.clone(), it.stopped_keys.clone().unwrap_or_default()));
+            }
             pipelines.push((of, it));
         }
         write(f, &OF_PARTITION, &partitions)?;
         write(f, &COMPAT, &compat)?;
         write(f, &OF_TASK, &tasks)?;
         write(f, &OF_PIPELINE, &pipelines)?;
+        write(f, &OF_STOPS, &stops)?;
         write(f, &OF_TENANT, &tenants)?;
         write(f, &OF_SOURCES, &sources)?;
         write(f, &OF_SOURCE_TOPIC, &topics)?;

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use utoipa::ToSchema;
 
 use crate::lag::parties::PartySummary;
+use crate::lag::stops::StopSummary;
 use crate::lag::tenants::TenantSummary;
 use crate::lag::wait_reasons::{self, WaitReasons};
 use redrive_core::config::limits::Share;
@@ -74,6 +75,9 @@ pub struct Heartbeat {
     /// Older workers do not report it.
     #[serde(skip_serializing_if = "is_default")]
     pub wait_reasons: WaitReasons,
+    /// Older workers do not report it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub stopped_keys: StopSummary,
 }
 
 /// See [`redrive_telemetry::Totals`].
@@ -201,6 +205,7 @@ impl From<&Stats> for Heartbeat {
             },
             gauges: stats.gauges,
             wait_reasons: wait_reasons::named(&stats.waiting),
+            stopped_keys: StopSummary::from(&stats.stopped),
             ..Self::default()
         }
     }

@@ -68,7 +68,8 @@ pub(super) fn assess(lag: &mut PipelineLag) {
         }
     }
     lag.incident = find(lag, failing, dead_letters);
-    lag.needs_attention = lag.exit_code != 0 || lag.incident.is_some();
+    lag.needs_attention =
+        lag.exit_code != 0 || lag.incident.is_some() || lag.stopped_keys.is_some();
     let Some(incident) = &lag.incident else {
         lag.failure
             .take_if(|failure| failure.age_seconds > FAILURE_SHOWN_SECONDS);
@@ -94,7 +95,10 @@ fn find(lag: &PipelineLag, failing: Option<RecentCalls>, dead_letters: u64) -> O
         return Some(Incident {
             kind: IncidentKind::DeadLetters,
             reason: open?,
-            next: command("dlq groups"),
+            next: match &lag.stopped_keys {
+                Some(stopped) => stopped.next(&lag.pipeline),
+                None => command("dlq groups"),
+            },
             primary: lag.state > PipelineState::Behind,
             check_url: None,
         });

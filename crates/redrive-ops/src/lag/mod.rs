@@ -5,6 +5,7 @@
 //! `report` that every interface shows. `spans` computes the counts, `trend` the forecast, `state`
 //! the state, `calls` and `incident` the failures, and `warning` hung calls and blocked keys.
 //! `sources` adds the records that are not copied to the input topic yet, and `jobs` the open jobs.
+//! `stops` has the keys that dead letters have stopped.
 //! `parties` finds who fails, and `problems` ranks all of it for an operator.
 //! `monitor` keeps the latest report and the `history` in a [`Feed`].
 //! Nothing here affects the fate of a record.
@@ -29,6 +30,7 @@ pub mod sources;
 mod spans;
 pub mod stale;
 pub mod state;
+pub mod stops;
 pub mod task_list;
 pub mod tenants;
 mod tracker;

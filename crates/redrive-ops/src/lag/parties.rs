@@ -10,6 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::lag::calls::sum;
 use crate::lag::heartbeat::{FailureSummary, Heartbeat};
 use crate::lag::report::{PipelineLag, RecentCalls};
+use redrive_core::config::policy::Policy;
 use redrive_core::worker::party::Party;
 
 pub(super) mod burst;
@@ -127,10 +128,17 @@ pub struct Evidence {
     pub(super) since: BTreeMap<&'static str, Option<i64>>,
     /// Whether the problems may be served without a login.
     pub(super) is_public: bool,
+    /// Whether held records share the memory limit of deferred ones.
+    pub(super) is_strict: bool,
+    /// Whether records are also held behind one that only waits for its due time.
+    pub(super) delays_hold_keys: bool,
 }
 
 impl Evidence {
-    pub(super) fn of<'a>(workers: impl Iterator<Item = &'a Heartbeat> + Clone) -> Self {
+    pub(super) fn of<'a>(
+        workers: impl Iterator<Item = &'a Heartbeat> + Clone,
+        policy: &Policy,
+    ) -> Self {
         let reported = workers.clone().flat_map(|it| &it.parties);
         let calls = workers.filter_map(|it| it.recent.as_ref());
         let mut parties: BTreeMap<&Subject, PartySummary> = BTreeMap::new();
@@ -150,6 +158,8 @@ impl Evidence {
             bursts: calls.clone().flat_map(|it| it.bursts.clone()).collect(),
             success_age: calls.filter_map(|it| it.success_age).min(),
             rejection: rejections.min_by_key(|it| it.age).cloned(),
+            is_strict: policy.order.is_strict,
+            delays_hold_keys: policy.order.is_strict && policy.due.is_some(),
             ..Self::default()
         }
     }

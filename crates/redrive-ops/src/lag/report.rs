@@ -16,6 +16,7 @@ use crate::lag::parties::Evidence;
 use crate::lag::problems::{self, Problem};
 use crate::lag::sources::SourcesLag;
 use crate::lag::state::PipelineState;
+use crate::lag::stops::StoppedKeys;
 use crate::lag::tenants::Tenants;
 use crate::lag::warning::WarningKind;
 
@@ -96,7 +97,7 @@ pub struct PipelineLag {
     pub incident: Option<Incident>,
     /// Hung calls, blocked keys and data at risk. They change neither `state`, `exit_code` nor `needs_attention`.
     pub warnings: Vec<Warning>,
-    /// Whether `exit_code` is not 0, or there is an incident.
+    /// Whether `exit_code` is not 0, there is an incident, or a key is stopped.
     pub needs_attention: bool,
     /// Whether calls fail and none of the recent ones succeeded.
     pub nothing_succeeds: bool,
@@ -123,6 +124,8 @@ pub struct PipelineLag {
     /// `None` if the broker requests failed.
     pub format_2_partitions: Option<Vec<i32>>,
     pub held: Vec<KeyStateReport>,
+    /// `None` unless a worker reports a key that a dead letter has stopped.
+    pub stopped_keys: Option<StoppedKeys>,
     /// The records that wait for a call outside the tiers, as the live workers count them. The keys are
     /// the place (`memory`, `held`, `deferred`), and then the reason (`predecessor`, `key`, `capacity`,
     /// `outage`, `job-slot`, `schema`, `pause`). Those without records are left out.

@@ -20,6 +20,7 @@ mod jobs;
 mod problems;
 mod source_topics;
 mod sources;
+mod stops;
 mod traffic;
 mod warnings;
 mod world;

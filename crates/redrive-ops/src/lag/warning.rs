@@ -148,6 +148,17 @@ fn calls_hung(lag: &PipelineLag) -> Option<Warning> {
 }
 
 fn key_blocked(lag: &PipelineLag) -> Option<Warning> {
+    if let Some(stopped) = &lag.stopped_keys {
+        return Some(Warning {
+            kind: WarningKind::KeyBlocked,
+            reason: format!("{}: {}", stopped.title(), stopped.explanation()),
+            next: stopped.next(&lag.pipeline),
+        });
+    }
+    // A delay can hold a key for months. Only a failure shows that it is something else.
+    if lag.evidence.delays_hold_keys && lag.evidence.key.is_none() {
+        return None;
+    }
     let (tasks, durations): (Vec<_>, Vec<_>) = lag
         .held
         .iter()
@@ -184,9 +195,14 @@ fn source_trouble(lag: &PipelineLag) -> Option<Warning> {
 }
 
 fn deferral_full(lag: &PipelineLag) -> Option<Warning> {
+    let reason = if lag.evidence.is_strict {
+        "a worker has no memory for more held or deferred records, so its tasks that hold records pause their source; release the keys with the most records, or raise `memory-budget`"
+    } else {
+        "a worker has no memory for more deferred records, so one tenant, topic, route or key can hold up the others; drain the largest backlog, or raise `memory-budget`"
+    };
     lag.tenants.as_ref()?.is_full.then(|| Warning {
         kind: WarningKind::DeferralFull,
-        reason: "a worker has no memory for more deferred records, so one tenant, topic, route or key can hold up the others; drain the largest backlog, or raise `memory-budget`".to_owned(),
+        reason: reason.to_owned(),
         next: format!("redrive status {}", lag.pipeline),
     })
 }

@@ -10,6 +10,7 @@ use crate::lag::parties::Evidence;
 use crate::lag::report::{
     Blocked, Calls, DepartedWorker, KeyStateReport, Paused, PipelineLag, WorkerReport,
 };
+use crate::lag::stops::StoppedKeys;
 use crate::lag::task_list::grouped;
 use crate::lag::tenants::Tenants;
 use crate::lag::wait_reasons::{self, WaitReasons};
@@ -89,11 +90,15 @@ impl<'a> LiveWorkers<'a> {
             .reduce(f64::max)
     }
 
-    /// Leaves out a worker whose tasks have all moved, because their new owners count the same records.
     pub(super) fn wait_reasons(&self) -> WaitReasons {
+        wait_reasons::total(self.owning().into_iter().map(|it| &it.wait_reasons))
+    }
+
+    /// Leaves out a worker whose tasks have all moved, because their new owners count the same records.
+    fn owning(&self) -> Vec<&'a Heartbeat> {
         let owners: BTreeSet<_> = self.owners.values().collect();
         let heartbeats = owners.into_iter().filter_map(|name| self.workers.get(name));
-        wait_reasons::total(heartbeats.map(|heartbeat| &heartbeat.wait_reasons))
+        heartbeats.copied().collect()
     }
 
     /// The part of a report that is not about lanes. For a task without an owner it uses the
@@ -148,7 +153,7 @@ impl<'a> LiveWorkers<'a> {
             .filter_map(|worker| worker.recent.as_ref())
             .collect();
         PipelineLag {
-            evidence: Evidence::of(self.workers.values().copied()),
+            evidence: Evidence::of(self.workers.values().copied(), &pipeline.policy),
             departed_workers: self.departed.clone(),
             rate_per_second: self
                 .workers
@@ -166,6 +171,7 @@ impl<'a> LiveWorkers<'a> {
             warnings: warning::about_data(self.workers.values().copied()),
             tenants: Tenants::of(self.workers.values().filter_map(|it| it.tenants.as_ref())),
             held: keeping.map(|task| self.held(task, reading, now)).collect(),
+            stopped_keys: StoppedKeys::of(self.owning().iter().map(|it| &it.stopped_keys), now),
             wait_reasons: self.wait_reasons(),
             paused: paused
                 .into_iter()
@@ -238,7 +244,14 @@ impl<'a> LiveWorkers<'a> {
             let known = BlockedBy::ALL
                 .into_iter()
                 .find(|known| known.as_str() == by);
-            let why = known.map_or_else(|| format!("blocked by `{by}`"), describe);
+            let why = match known {
+                Some(BlockedBy::Held) if pipeline.policy.order.is_strict => {
+                    "held and deferred records have reached their memory limit, so the source is paused"
+                        .to_owned()
+                }
+                Some(known) => describe(known),
+                None => format!("blocked by `{by}`"),
+            };
             Some((
                 by.as_str(),
                 news.asks

@@ -19,7 +19,13 @@ fn list(log: &Log, limit: usize) -> HeldKeyList {
 
 fn text(list: &HeldKeyList) -> String {
     let mut out = Vec::new();
-    print_text(list, FileFlag::default(), &mut out).unwrap();
+    print_text(
+        list,
+        Timestamp::from_millis(AT + 90_000),
+        FileFlag::default(),
+        &mut out,
+    )
+    .unwrap();
     String::from_utf8(out).unwrap()
 }
 
@@ -67,4 +73,22 @@ fn oldest_keys_come_first_and_omitted_keys_are_counted() {
 fn an_empty_list_prints_a_message() {
     let printed = text(&list(&Log::default().applied(0, "done", 5, 1), 100));
     assert!(printed.starts_with("nothing is held"), "{printed}");
+}
+
+#[test]
+fn a_stopped_key_is_listed_without_a_held_record() {
+    let log = Log::default()
+        .stopped(0, "released", "orders/0/1#1")
+        .stopped(0, "a", "orders/0/2#1")
+        .stopped(0, "released", "");
+    let list = list(&log, 100);
+    assert_eq!(
+        text(&list),
+        "task 0  held 0  waiting 0  since 2023-11-14T22:13:20.000Z  stopped for 1m 30s by orders/0/2#1  `a`\n\
+         next: redrive versions KEY --pipeline payments shows why\n"
+    );
+    assert_eq!(
+        serde_json::json!(list)["keys"][0]["stop"],
+        serde_json::json!({ "case": "orders/0/2#1", "since": AT })
+    );
 }

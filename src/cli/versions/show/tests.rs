@@ -5,8 +5,11 @@ use std::collections::BTreeSet;
 use super::*;
 use redrive_core::config::policy::OrderPolicy;
 use redrive_core::config::policy::{First, OnExhausted, WhileRetrying};
+use redrive_core::record::class::{Class, Reason, Verdict};
+use redrive_core::record::headers::Payload;
+use redrive_core::record::headers::held_fate::HeldFate;
 use redrive_ops::keys::collect::{KeySelection, StateCollector};
-use redrive_ops::keys::fixture::{AT, Log, counting, latest, without_mask};
+use redrive_ops::keys::fixture::{AT, Log, counting, latest, strict, without_mask};
 
 fn shown(order: &OrderPolicy, keys: &[&str], log: &Log) -> KeysReport {
     let wanted: BTreeSet<Vec<u8>> = keys.iter().map(|key| key.as_bytes().to_vec()).collect();
@@ -191,4 +194,35 @@ fn an_attempted_version_is_shown_while_it_makes_other_versions_stale() {
     assert_eq!(attempted(&latest(), &log), Some(5));
     assert_eq!(attempted(&counting(First::Any), &log), None);
     assert_eq!(attempted(&latest(), &log.applied(0, "k", 5, 1)), None);
+}
+
+#[test]
+fn a_stopped_key_shows_its_case_and_the_fates_of_its_records() {
+    let poison = HeldFate::DeadLetter {
+        verdict: Verdict {
+            class: Class::Poison,
+            reason: Reason::DecodeFailed,
+        },
+        payload: Payload::Carried,
+        detail: "no JSON".to_owned(),
+    };
+    let log = Log::default()
+        .stopped(3, "a", "orders/3/9#2")
+        .held_with(3, "a", 0, &HeldFate::Due(Timestamp::from_millis(AT)))
+        .held_with(3, "a", 1, &poison);
+    assert_eq!(
+        text(&shown(&strict(), &["a"], &log)),
+        "`a`  task 3\n\
+         \x20 stopped  since 2023-11-14T22:13:20.000Z by case orders/3/9#2\n\
+         \x20 held     place 0 (orders/3/0) since 2023-11-14T22:13:21.000Z: case orders/3/9#2 has stopped its key; it is due at \
+         2023-11-14T22:13:20.000Z\n\
+         \x20 held     place 1 (orders/3/1) since 2023-11-14T22:13:22.000Z: case orders/3/9#2 has stopped its key; it will become \
+         a dead letter `decode-failed`\n\
+         \x20 next: redrive dlq show 'orders/3/9#2' --pipeline payments\n"
+    );
+    let parks = OrderPolicy {
+        is_strict: false,
+        ..strict()
+    };
+    assert!(text(&shown(&parks, &["a"], &log)).contains("held under a different `order`"));
 }

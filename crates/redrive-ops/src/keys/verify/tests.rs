@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::keys::fixture::{Log, counting, latest};
+use crate::keys::fixture::{Log, counting, latest, strict};
 use redrive_core::config::policy::{First, OrderKey, OrderPolicy};
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::state::guard::{KeyHash, Version};
@@ -186,4 +186,19 @@ fn misplaced_and_unreadable_attempts_are_found_until_they_are_deleted() {
     assert_eq!(kinds(&log), ["two-partitions", "unreadable"]);
     assert_eq!(problems(&log), [], "other guards ignore these entries");
     assert!(kinds(&log.raw(1, a, None).raw(1, b, None)).is_empty());
+}
+
+#[test]
+fn a_stop_is_a_live_key_that_only_the_strict_guard_accepts() {
+    let log = Log::default()
+        .stopped(0, "a", "orders/0/1#1")
+        .stopped(0, "released", "orders/0/2#1")
+        .stopped(0, "released", "");
+    let verifier = scan(&log, &strict());
+    assert_eq!((verifier.problems(), verifier.keys()), (vec![], 1));
+    let stopped = StateProblem::Stopped {
+        key: hash("a"),
+        place: at(0, 0),
+    };
+    assert_eq!(scan(&log, &latest()).problems(), [stopped]);
 }

@@ -45,6 +45,8 @@ pub enum StateProblem {
     },
     /// A record held under a different `order` setting.
     Misfit { key: KeyHash, place: EntryPosition },
+    /// A stopped key, although the guard is not `strict`.
+    Stopped { key: KeyHash, place: EntryPosition },
     /// An unfinished `topics grow`.
     Growing { place: EntryPosition },
     /// A held record of a key whose version sequence has not started.
@@ -63,6 +65,7 @@ impl StateProblem {
             Self::Unreadable { .. } => "unreadable",
             Self::Foreign { .. } => "foreign",
             Self::Misfit { .. } => "held-by-another-order",
+            Self::Stopped { .. } => "stopped-by-another-order",
             Self::Growing { .. } => "growing",
             Self::Passed { .. } => "held-and-passed",
             Self::Uncounted { .. } => "held-and-uncounted",
@@ -73,6 +76,7 @@ impl StateProblem {
         match self {
             Self::Apart { key, .. }
             | Self::Misfit { key, .. }
+            | Self::Stopped { key, .. }
             | Self::Passed { key, .. }
             | Self::Uncounted { key, .. } => Some(*key),
             Self::Unreadable { .. } | Self::Foreign { .. } | Self::Growing { .. } => None,
@@ -94,6 +98,9 @@ impl StateProblem {
             }
             Self::Misfit { .. } => {
                 "its task cannot start: run with the previous `order` until nothing is held"
+            }
+            Self::Stopped { .. } => {
+                "its task cannot start: run with `guard = \"strict\"` until its case is replayed or closed"
             }
             Self::Growing { .. } => {
                 "its task cannot start: unless `redrive topics grow` still runs, run it again"
@@ -134,6 +141,7 @@ struct PartitionKeyState {
     /// The number of held records.
     held: u32,
     blocked: bool,
+    stopped: bool,
     /// Whether a version may have taken effect without a committed success.
     attempted: bool,
     /// Whether `version` is applied.
@@ -149,7 +157,7 @@ pub(super) const BYTES_OF_KEY: usize = size_of::<PartitionKeyState>();
 
 impl PartitionKeyState {
     const fn is_live(&self) -> bool {
-        self.held > 0 || self.blocked || self.attempted || self.applies
+        self.held > 0 || self.blocked || self.stopped || self.attempted || self.applies
     }
 
     fn applied(&self) -> Option<Version> {
@@ -263,6 +271,13 @@ impl StateVerifier {
                     }
                 }
             }
+            Ok(StateEntry::Stop { key, stop }) => {
+                self.known(key, logged, stop.is_some()).stopped = stop.is_some();
+                found = (stop.is_some() && !self.order.is_strict).then(|| StateProblem::Stopped {
+                    key: self.hasher.hash(key),
+                    place: here,
+                });
+            }
             Ok(StateEntry::Stage) => found = value.map(|_| StateProblem::Growing { place: here }),
             Ok(
                 StateEntry::Position { .. }
@@ -304,6 +319,7 @@ impl StateVerifier {
             partition,
             held: 0,
             blocked: false,
+            stopped: false,
             attempted: false,
             applies: false,
             version: Version(0),

@@ -39,6 +39,7 @@ named! {
         SourceTrouble = "source-trouble",
         ReturnsUnread = "returns-unread",
         DeferralFull = "deferral-full",
+        KeyStopped = "key-stopped",
         KeyBlocked = "key-blocked",
         Paused = "paused",
         TenantPaused = "tenant-paused",

@@ -27,7 +27,8 @@ pub(super) fn find(lag: &PipelineLag) -> Vec<Problem> {
             .filter_map(|it| failing(lag, it)),
     );
     all.extend(paused.map(|it| paused_tenant(lag, it)));
-    all.extend(blocked_key(lag));
+    // Heartbeats do not show whether the blocked key is one of the stopped ones.
+    all.extend(stopped_keys(lag).or_else(|| blocked_key(lag)));
     for (topic, trouble) in lag.sources.iter().flat_map(|it| it.in_trouble()) {
         let title = format!("Source topic `{topic}` {}", trouble.text());
         let problem = Problem {
@@ -164,6 +165,26 @@ pub(super) fn paused_by(by: Option<&str>, ticket: Option<&str>) -> String {
         .map(|it| format!(", ticket {it}"))
         .unwrap_or_default();
     format!("paused by {}{ticket}", by.unwrap_or("an operator"))
+}
+
+fn stopped_keys(lag: &PipelineLag) -> Option<Problem> {
+    let stopped = lag.stopped_keys.as_ref()?;
+    let show = Action {
+        command: Some(stopped.next(&lag.pipeline)),
+        ..Action::new(lag, ActionKind::HeldKeys)
+    };
+    let actions = [show, Action::new(lag, ActionKind::DeadLetters)];
+    Some(Problem {
+        since: stopped.oldest.first().map(|key| key.since),
+        party: Party {
+            kind: PartyKind::Key,
+            name: None,
+        },
+        records: Some(stopped.waiting),
+        explanation: Some(stopped.explanation()),
+        actions: actions.into_iter().chain(Action::runbook(lag)).collect(),
+        ..Problem::new(lag, ProblemKind::KeyStopped, stopped.title())
+    })
 }
 
 fn blocked_key(lag: &PipelineLag) -> Option<Problem> {

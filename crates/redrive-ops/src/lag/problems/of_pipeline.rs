@@ -1,7 +1,9 @@
 //! The problems of a whole pipeline: its states, incidents and warnings that no party explains.
 
 use super::of_party::paused_by;
-use super::{Action, ActionKind, Example, Problem, ProblemKind, before, of_burst, of_instance};
+use super::{
+    Action, ActionKind, Example, PartyKind, Problem, ProblemKind, before, of_burst, of_instance,
+};
 use crate::lag::calls::sum;
 use crate::lag::incident::{IncidentKind, open_dead_letters, plural};
 use crate::lag::report::{Finding, PipelineLag, Warning};
@@ -21,7 +23,7 @@ pub(super) fn find(lag: &PipelineLag, of_parties: &[Problem]) -> Vec<Problem> {
     let has_failing_party = of_parties.iter().any(|it| it.kind.is_failing_party());
     let backlogs = of_parties
         .iter()
-        .filter(|it| it.kind != ProblemKind::KeyBlocked);
+        .filter(|it| it.party.kind != PartyKind::Key);
     let explained = backlogs
         .filter_map(|it| it.records)
         .fold(0, u64::saturating_add);
@@ -114,6 +116,9 @@ fn of_state(lag: &PipelineLag, finding: &Finding) -> Option<Problem> {
 fn of_warning(lag: &PipelineLag, warning: &Warning) -> Option<Problem> {
     use {ActionKind as A, ProblemKind as P};
     let (kind, what, action) = match warning.kind {
+        WarningKind::DeferralFull if lag.evidence.is_strict => {
+            (P::DeferralFull, "cannot hold more records", A::HeldKeys)
+        }
         WarningKind::DeferralFull => (P::DeferralFull, "cannot defer more records", A::Waiting),
         WarningKind::DataAtRisk => (P::DataAtRisk, "may leave wrong data behind", A::Workers),
         WarningKind::ReturnsUnread => (
@@ -233,7 +238,9 @@ fn dead_letters(lag: &PipelineLag) -> Option<Vec<Problem>> {
     let show = Action::new(lag, ActionKind::DeadLetters);
     let mut all = since.map_or_else(Vec::new, |since| of_burst::find(lag, open, since));
     let explained = sum(all.iter().filter_map(|it| it.records));
-    all.extend((explained < open).then(|| Problem {
+    // The problem of the stopped keys explains their cases.
+    let stopped = lag.stopped_keys.as_ref().map_or(0, |keys| keys.count);
+    all.extend((explained.max(stopped) < open).then(|| Problem {
         since,
         records: Some(open),
         // An earlier failure belongs to a case that is closed.

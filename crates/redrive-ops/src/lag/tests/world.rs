@@ -16,6 +16,7 @@ use crate::lag::warning::hung_calls;
 use crate::lag::workers::LiveWorkers;
 use redrive_core::config::policy::OwnConsumer;
 use redrive_core::config::tenant::Tenant;
+use redrive_core::record::HeaderName;
 use redrive_core::record::position::{Lane, Offset, Partition, TopicName};
 use redrive_core::state::commit_mark::{CommitMark, ResumeState};
 use redrive_core::state::deferred::{BackloggedTopics, DeferredSummary};
@@ -230,6 +231,17 @@ impl World {
                 ["oldest-held", age] => {
                     let keys = self.task("0").keys.get_or_insert_with(KeySummary::default);
                     keys.oldest_held = (age != "none").then(|| ago(age).as_millis());
+                }
+                ["strict"] => self.pipeline.policy.order.is_strict = true,
+                ["due"] => self.pipeline.policy.due = Some(HeaderName::new("at")),
+                ["stop-key", case, age, waiting] => {
+                    let oldest = [(ago(age).as_millis(), case, count(waiting))];
+                    let summary = serde_json::json!({ "count": 1, "waiting": count(waiting), "oldest": oldest });
+                    self.worker.stopped_keys = serde_json::from_value(summary).unwrap();
+                }
+                ["memory-full"] => {
+                    let summary = serde_json::json!({ "is_full": true });
+                    self.worker.tenants = serde_json::from_value(summary).unwrap();
                 }
                 ["hung-calls", calls] => {
                     let ages = std::iter::repeat_n(Duration::from_secs(20), count(calls));

@@ -14,7 +14,7 @@ use crate::dlq::filter::FilterArgs;
 use crate::http::operations::response::ApiError;
 use crate::http::operations::roles::Permission;
 use crate::http::operations::tokens::Role;
-use crate::request::{RequestPreview, RequestSender};
+use crate::request::{ReleasedKeys, RequestPreview, RequestSender};
 use redrive_core::operator::case::State;
 use redrive_topology::duration;
 
@@ -70,6 +70,8 @@ pub(in crate::http::operations) struct ChangePreview {
     refused: usize,
     /// Up to 100, those with an obstacle first.
     cases: Vec<PreviewedCase>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    releases: Option<ReleasedKeys>,
     digest: Digest,
 }
 
@@ -181,6 +183,7 @@ impl ChangeRequest {
                 matched: requests.len(),
                 refused: preview.refused,
                 cases: cases.collect(),
+                releases: ReleasedKeys::of(requests.iter().filter_map(|it| it.releases)),
                 digest: digest(&requests),
             }));
         }

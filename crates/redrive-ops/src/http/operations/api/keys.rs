@@ -13,7 +13,7 @@ use crate::http::operations::tokens::Role;
 use crate::keys::KeyReader;
 use crate::keys::blocker::{KeyBlocker, KeyBlockers};
 use crate::keys::key_format::KeyEncoding;
-use crate::keys::report::KeyReport;
+use crate::keys::report::{KeyReport, KeyStop};
 use redrive_core::config::policy::OrderKey;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::position::Partition;
@@ -90,6 +90,7 @@ struct KeyState {
     waiting: Vec<String>,
     /// The origin of a dead letter that blocks the key.
     dead: Option<String>,
+    stop: Option<KeyStop>,
     held_count: usize,
     /// The first 20.
     held: Vec<HeldRecord>,
@@ -201,6 +202,7 @@ fn read_keys(
         it.held
             .iter()
             .map(|held| held.since)
+            .chain(it.stop.as_ref().map(|stop| stop.since))
             .min()
             .unwrap_or(i64::MAX)
     });
@@ -292,6 +294,7 @@ impl KeyState {
             skip_to: text(report.skip_to),
             waiting: waiting.map(|it| it.origin.address().to_owned()).collect(),
             dead: report.dead.map(|it| it.origin.address().to_owned()),
+            stop: report.stop,
             held_count: report.held_count,
             held: held.collect(),
         }

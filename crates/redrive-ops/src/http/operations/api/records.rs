@@ -13,7 +13,7 @@ use crate::dlq::record_reader::RecordReader;
 use crate::dlq::view::BytesInput;
 use crate::http::operations::response::{ApiError, Reply};
 use crate::pending::{PendingAction, PendingRecords, PendingRetry, PendingSelection};
-use crate::request::RequestSender;
+use crate::request::{ReleasedKeys, RequestSender};
 use crate::search::{self, Trace, TraceRequest, TraceSubject};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::case::CaseId;
@@ -138,6 +138,8 @@ pub(in crate::http::operations) struct WithdrawPreview {
     filter: Box<FilterArgs>,
     /// Whether later versions of these keys stay blocked until their versions are skipped.
     leaves_keys_blocked: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    releases: Option<ReleasedKeys>,
     /// The deferred source records that only the lane `deferred` selects. Of the filter, only the tenant
     /// narrows this count.
     unselected_source: usize,
@@ -277,7 +279,8 @@ impl WithdrawRequest {
             selection.terms = selection.terms.read(&[], client.now())?.pinned();
         }
         let mut tiers = BTreeMap::new();
-        for name in records.names(&selection, action)?.waiting {
+        let selected = records.names(&selection, action)?;
+        for name in selected.waiting {
             *tiers.entry(name.topic.to_string()).or_default() += 1;
         }
         let matched = tiers.values().sum();
@@ -289,6 +292,7 @@ impl WithdrawRequest {
             unselected_source: records.unselected_source(&selection, Some(action))?,
             filter: Box::new(selection.terms),
             leaves_keys_blocked: records.leaves_keys_blocked(action),
+            releases: ReleasedKeys::of(selected.releasing.into_values()),
         }))
     }
 }
