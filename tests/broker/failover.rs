@@ -498,6 +498,51 @@ mod further {
     }
 
     #[test]
+    fn a_stopped_key_starts_again_in_order_or_stays_stopped_if_the_source_lacks_its_records() {
+        let healthy = content_draft().order("guard = \"strict\"");
+        let failing = healthy.clone().fail("bad", None, "permanent");
+        let mut scene = Scene::new(&failing.fail("old", None, "permanent"));
+        scene.send(&["old 1", "old 2", "bad 1", "bad 2", "old 3", "ok 1"]);
+        scene.work();
+        scene.mirror_with_lag(scene.test.source(), 0);
+        scene
+            .test
+            .kafka
+            .delete_before(scene.test.source(), 0, SHIFT + 2);
+        scene.test.change(|_| healthy);
+
+        scene.failover("--yes", "done");
+        scene.work_until(|| scene.test.outputs().len() == 3);
+        assert_eq!(scene.outputs(), ["bad 1", "bad 2", "ok 1"]);
+        let _process = scene.test.run(0);
+        let (code, printed) = scene.command("dlq replay --all --ticket OPS-1 --yes", None);
+        assert_eq!(code, Some(0), "{printed}");
+        scene.test.await_outputs(6);
+        assert_eq!(
+            scene.outputs(),
+            ["bad 1", "bad 2", "ok 1", "old 1", "old 2", "old 3"]
+        );
+    }
+
+    #[test]
+    fn a_held_record_that_the_source_does_not_have_yet_does_not_pass_those_that_start_again() {
+        let healthy = content_draft().order("guard = \"strict\"");
+        let mut scene = Scene::new(&healthy.clone().fail("bad", None, "permanent"));
+        scene.send(&["ok 1", "bad 1", "bad 2", "bad 3"]);
+        scene.work();
+        scene.mirror_with_lag(scene.test.source(), 1);
+        scene.test.change(|_| healthy);
+
+        scene.failover("--yes", "done");
+        scene.work_until(|| scene.test.outputs().len() == 3);
+        assert_eq!(scene.outputs(), ["bad 1", "bad 2", "ok 1"]);
+        scene.work_until(|| scene.test.dead_letters().len() == 2);
+
+        let (_, printed) = scene.command("dlq ls", None);
+        assert!(printed.contains("failover"), "{printed}");
+    }
+
+    #[test]
     fn case_numbers_stay_above_the_old_ones_after_the_cases_have_expired() {
         let scene = mirrored(&content_draft().fail("bad", None, "permanent"));
         scene.failover("--yes", "done");

@@ -91,6 +91,8 @@ mod sources;
 mod stale_positions;
 mod start_offsets;
 mod static_restart;
+mod stopped_keys;
+mod strict_order;
 mod templates;
 mod tenants;
 mod tenants_cancel;

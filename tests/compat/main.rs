@@ -19,6 +19,7 @@ mod out_of_order;
 mod recording;
 #[allow(dead_code, reason = "shared with offline.rs")]
 mod records;
+mod strict;
 mod take_over;
 mod tenants;
 mod upgrade;
@@ -27,7 +28,8 @@ use std::panic::catch_unwind;
 use std::path::Path;
 use std::process::ExitCode;
 
-const SCENARIOS: [&str; 7] = [
+const SCENARIOS: [&str; 8] = [
+    "strict",
     "upgrade",
     "rollback",
     "mixed",
@@ -99,6 +101,7 @@ fn run(name: &str, release: Release, released: &Path) {
                 "rollback", current, released,
             );
         }
+        "strict" => strict::the_release_stops_at_a_stopped_key(released, current),
         "open-work" => {
             assert!(release >= Release::V0_4, "`{name}` needs 0.4.0 or later");
             open_work::one_version_finishes_after_a_crash_of_the_other(

@@ -23,10 +23,11 @@ const group = name => [{ id: 'detail-00000000000000ab', name, count: 1200, first
 const job = more => ({
   id: 'replay-1', kind: 'replay', by: 'ada', ticket: 'OPS-1', filter: ['--reason=http-422'], options: {}, state: 'running', why: null, success: false,
   started: NOW, rate: 20, planned: 1197, sent: 300, under_way: 20, results: { recovered: 280 }, left_out: { claimed: 3 }, left: [], troubles: [],
-  differences: [], ...more,
+  applied: 280, summary: ['280 of 1197 applied'], differences: [], ...more,
 });
 const PREVIEW = {
   matched: 1200, to_send: 1197, groups: { 'permanent http-422': 1197 }, foreseen: { stale: 4 }, replayed_before: 0, left_out: { claimed: 3 },
+  forecast: { to_handler: 1193, not_called: [{ cause: 'stale', why: 'the guard drops them', count: 4, first: [ID] }] },
   left_out_first: [], destination: 'shop.payments.replay', rate: 20, seconds: 60, refusal: null,
 };
 const ONE_CHANGE = [200, { matched: 1, refused: 0, digest: 'd-3', cases: [{ subject: ID, obstacle: null }] }];
@@ -134,6 +135,15 @@ describe('the section of dead letters', () => {
     server.send(report('Second'));
     await says(page, /Second/);
     assert.equal(asked.filter(([what]) => what === 'POST keys/list').length, 1);
+  });
+
+  test('lists stopped keys with their cases, and loads the keys as text', async () => {
+    const stop = (id, waiting) => ({ case: id, waiting, since: 0, age_seconds: 120 });
+    answers['POST keys/list'] = [200, { keys: [{ key: '<b>order-7', stop: { case: ID } }, { key: null, stop: { case: 'payments/0/2#1' } }], more: 0, masked: false }];
+    server.send(lag(busy({ at: Date.now() + 3_600_000, stopped_keys: { count: 12, waiting: 30, oldest: [stop(ID, 1), stop('payments/0/2#1', 0)] } })));
+    await open();
+    await page.evaluate(() => { location.hash = '#pipeline-payments'; });
+    await says(page, /Stopped keys .* <b>order-7 \S+ 1 record 2m hidden payments\/0\/2#1 0 records 2m .*oldest of 12 keys/);
   });
 
   test('keeps selected rows across pages, and closes exactly those that were previewed', async () => {
@@ -266,9 +276,10 @@ describe('the section of dead letters', () => {
   });
 
   test('offers Edit only to an admin of a pipeline that allows it, and replays the previewed value', async () => {
+    const avro = { value: { hidden: '<20 bytes>' }, schema_id: 7, decoded_value: { masked: '{"card":"***","sum":9007199254740993}' } };
     for (const [role, allows_edit] of [['operator', true], ['admin', false], ['admin', true]]) {
       answers['GET session'] = [200, person(role)];
-      answers['POST show'] = [200, deadLetterDetails({ allows_edit }, { value: { masked: '{"card":"***","sum":9007199254740993}' } })];
+      answers['POST show'] = [200, deadLetterDetails({ allows_edit }, avro)];
       await page.goto('about:blank');
       await open('case?id=x');
       await says(page, /Timeline/);
@@ -284,7 +295,7 @@ describe('the section of dead letters', () => {
     await shows('edit', /1 of 1 would be sent .* Masked fields kept \/card/);
     answers['POST edit'] = [202, job()];
     await click('Replay with this value');
-    await says(page, /in flight/);
+    await says(page, /in flight .* 280 of 1197 applied/);
     assert.deepEqual(last('POST edit'), { case: ID, value, options: { verified: false }, digest: 'd-1', ticket: 'OPS-1', yes: true });
   });
 
@@ -310,7 +321,7 @@ describe('the section of dead letters', () => {
     await unfold(page);
     await fill('Canary', '5');
     await click('Preview');
-    await says(page, /1,197 of 1,200 would be sent .* 20\/s, for about 1m .* 4 stale .* 3 as another operator has claimed them/);
+    await says(page, /1,197 of 1,200 would be sent .* 20\/s, for about 1m .* 1,193 would reach it .* 4 stale: the guard drops them .* 3 as another operator has claimed them/);
     await fill('Canary', '50');
     assert.deepEqual(await buttons(), ['Preview']);
     await click('Preview');

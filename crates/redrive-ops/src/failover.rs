@@ -37,6 +37,7 @@ mod cuts;
 mod mirror;
 mod results;
 mod source;
+mod strict;
 
 /// What the operator asks for.
 #[derive(Debug)]

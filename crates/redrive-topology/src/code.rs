@@ -163,6 +163,8 @@ codes! {
     TenantsNeedKeys = "tenants-need-keys",
     /// `accepted` is combined with a setting under which jobs cannot work.
     AcceptedConflict = "accepted-conflict",
+    /// A setting contradicts `guard = "strict"`.
+    StrictConflict = "strict-conflict",
 }
 
 impl fmt::Display for Code {

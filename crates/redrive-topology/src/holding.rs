@@ -51,8 +51,7 @@ pub(super) fn read(
 ) -> (WhileRetrying, HeldBounds) {
     let on_exhausted = ON_EXHAUSTED.read(parser, section);
     let parks = WHILE_RETRYING.read(parser, section);
-    let per_key = HELD_PER_KEY.read(parser, section);
-    let bytes = usize::try_from(HELD_BYTES.read(parser, section)).unwrap_or(usize::MAX);
+    let bounds = read_bounds(parser, section);
     let is_contiguous = matches!(guard, Guard::Contiguous(_));
     if is_contiguous
         && parks
@@ -97,7 +96,13 @@ pub(super) fn read(
     } else {
         WhileRetrying::Overtake
     };
-    (retrying, HeldBounds::new(per_key, bytes))
+    (retrying, bounds)
+}
+
+pub(super) fn read_bounds(parser: &Parser<'_>, section: &Section<'_>) -> HeldBounds {
+    let per_key = HELD_PER_KEY.read(parser, section);
+    let bytes = usize::try_from(HELD_BYTES.read(parser, section)).unwrap_or(usize::MAX);
+    HeldBounds::new(per_key, bytes)
 }
 
 pub(crate) const GAP_TIMEOUT: Setting<Durations> = duration(

@@ -46,6 +46,7 @@ mod setting;
 mod shape;
 pub mod size;
 mod sources;
+mod strict;
 pub mod suggest;
 mod telemetry;
 pub mod tenants;

@@ -15,15 +15,16 @@ use crate::precision;
 use crate::section::{Field, Section};
 use crate::setting::{SwitchKey, WordKey, switch, word};
 use crate::shape::{Shape, TableKeys, key};
+use crate::strict;
 use crate::topics::TopicRef;
 use crate::value::or;
 use redrive_core::config::policy::{
-    Contiguous, Equal, Guard, HeldBounds, Latest, OrderKey, OrderPolicy, TombstoneVersion,
-    VersionSource, WhileRetrying,
+    Contiguous, Equal, Guard, HeldBounds, Latest, OnExhausted, OrderKey, OrderPolicy,
+    TombstoneVersion, VersionSource, WhileRetrying,
 };
 
 /// The keys that require a guard.
-const GUARD_KEYS: [&str; 5] = [
+pub(crate) const GUARD_KEYS: [&str; 5] = [
     "version",
     expiry::FORGET_AFTER.name(),
     EQUAL.name(),
@@ -51,6 +52,7 @@ enum Mode {
     None,
     Latest,
     Contiguous,
+    Strict,
 }
 
 impl OrderSection {
@@ -109,6 +111,10 @@ impl OrderSection {
                     stale_output: stale,
                 })
             }
+            Ok(Mode::Strict) => {
+                strict::check_keys(parser, &section, &key);
+                Guard::None
+            }
             Ok(Mode::None) => {
                 check_unguarded_keys(parser, &section, tombstone);
                 Guard::None
@@ -119,7 +125,13 @@ impl OrderSection {
         // Without a guard no record is stale, but `defaults` may still name a topic.
         let stale_output = stale_output.filter(|_| guard != Guard::None);
         let (retrying, held) = match mode {
-            Ok(_) => holding::read(parser, &section, &guard),
+            Ok(Mode::Strict) => (
+                WhileRetrying::Park(OnExhausted::Continue),
+                holding::read_bounds(parser, &section),
+            ),
+            Ok(Mode::None | Mode::Latest | Mode::Contiguous) => {
+                holding::read(parser, &section, &guard)
+            }
             Err(_) => (WhileRetrying::default(), HeldBounds::default()),
         };
         let forget = ForgetAfter::read(parser, &section).filter(|_| guard != Guard::None);
@@ -134,6 +146,7 @@ impl OrderSection {
                 retrying,
                 held,
                 forget_after,
+                is_strict: mode == Ok(Mode::Strict),
             },
             stale_output,
             forget,
@@ -247,7 +260,7 @@ fn check_offset_keys(parser: &Parser<'_>, section: &Section<'_>, mode: Mode) {
         .filter(|_| mode == Mode::Contiguous)
     {
         let message = format!("`{}`: the offsets of a key are not consecutive", field.path);
-        let hint = "to handle every record in order, set `guard = \"latest\"` and `while-retrying = \"park\"`";
+        let hint = "to handle every record in order, set `guard = \"strict\"` and remove `version`";
         parser.report_with_hint(Code::GuardWithoutVersion, &field.at, message, hint);
     }
     for name in [EQUAL.name(), TOMBSTONE.name()] {
@@ -316,8 +329,9 @@ const GUARD: WordKey<Mode> = word(
         ("none", Mode::None),
         ("latest", Mode::Latest),
         ("contiguous", Mode::Contiguous),
+        ("strict", Mode::Strict),
     ],
-    r#"`"latest"` handles only versions newer than the applied one. `"contiguous"` handles only the next version, and holds later ones. Default: {default}."#,
+    r#"`"latest"` handles only versions newer than the applied one. `"contiguous"` handles only the next version, and holds later ones. [`"strict"`](ordering.md#strict-order) handles every record in source order, and stops a key at a dead letter. Default: {default}."#,
 )
 .with_default(Mode::None);
 
@@ -360,7 +374,7 @@ pub(crate) const ORDER: TableKeys = TableKeys {
                 Shape::Words(&["offset"]),
                 Shape::OneOrMore(&Shape::Choice(&VERSION_SOURCE)),
             ]),
-            "[`\"offset\"`](ordering.md#the-offset-as-the-version), or the header, JSON pointer or [Avro path](payloads.md#places) of the record's version. With a list of up to 32, the first location that the record has is used. Required with a guard.",
+            "[`\"offset\"`](ordering.md#the-offset-as-the-version), or the header, JSON pointer or [Avro path](payloads.md#places) of the record's version. With a list of up to 32, the first location that the record has is used. Required with `\"latest\"` and `\"contiguous\"`.",
         ),
         precision::VERSION_PRECISION.key(),
         GUARD.key(),

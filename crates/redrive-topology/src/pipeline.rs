@@ -28,6 +28,7 @@ use crate::setting::{Durations, Setting, WordKey, duration, word};
 use crate::shape::OFF;
 use crate::shape::{Shape, TableKeys, key, required};
 use crate::sources::{self, SourceDraft, SourceKind};
+use crate::strict;
 use crate::timestamp;
 use crate::timestamp::ParsedTimestamp;
 use crate::topics::{self, CENTURY, TopicRef};
@@ -165,6 +166,9 @@ pub(crate) fn read(
         }),
         crash_limit: retry.crash_limit,
     };
+    if order.policy.is_strict {
+        strict::check_pipeline(parser, &section);
+    }
     let due = or(section.unless_off("due"), None, |field| {
         due(parser, &field, &retry).map(Some)
     });
@@ -605,6 +609,6 @@ const IDENTITY_SOURCE: TableKeys = TableKeys {
 pub(crate) const EXPIRES_AFTER: Setting<Durations> = duration(
     "expires-after",
     Duration::from_millis(1)..=CENTURY,
-    r#"A record that is older than this when its turn comes becomes a dead letter `expired`. Age counts from the source record's timestamp, even with `due`. Default: `"off"`."#,
+    r#"A record that is older than this when its turn comes becomes a dead letter `expired`. Age counts from the source record's timestamp, even with `due` and in a replay without `--ignore-expiry`. Default: `"off"`."#,
 )
 .with_shape(Shape::AnyOf(&[Shape::Duration, OFF]));

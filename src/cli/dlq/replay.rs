@@ -287,9 +287,14 @@ impl JobArgs {
             if order.kind == ReplayMode::Resend
                 && !context.client.pipeline().policy.order.is_guarded()
             {
+                let cause = if context.client.pipeline().policy.order.is_strict {
+                    "`strict` drops nothing"
+                } else {
+                    "the pipeline has no guard"
+                };
                 writeln!(
                     out,
-                    "the pipeline has no guard: every record is handled again, even if it already succeeded"
+                    "{cause}: every record is handled again, even if it already succeeded"
                 )?;
             }
         }

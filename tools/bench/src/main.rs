@@ -34,6 +34,7 @@ mod restore;
 mod scale;
 mod sources;
 mod stage;
+mod strict;
 mod tail;
 mod tenants;
 mod throughput;
@@ -168,6 +169,8 @@ enum Part {
     GuardKeys,
     /// What `version = "offset"` costs, and its memory with ten times the keys.
     OffsetGuard,
+    /// What `guard = "strict"` costs, and the other keys' latency beside 100,000 records of a stopped one.
+    Strict,
     /// What it costs to take key and version out of Avro.
     Avro,
     /// How long its keys take to be restored.
@@ -359,6 +362,10 @@ fn run(options: &Options) -> Result<()> {
             Part::OffsetGuard => {
                 tell(offset_guard::throughput(&stage)?);
                 tell(offset_guard::memory(&stage)?);
+            }
+            Part::Strict => {
+                tell(strict::throughput(&stage)?);
+                tell(strict::beside_stopped_key(&stage)?);
             }
             Part::Avro => tell(throughput::of_avro(&stage)?),
             Part::Restore => tell(restore::of_keys(&stage)?),

@@ -22,6 +22,7 @@ pub(crate) type Series = (&'static str, &'static str);
 pub(crate) const EMITTED: Series = ("redrive_records_total", "fate=\"emit\"");
 pub(crate) const RETRIED: Series = ("redrive_records_total", "fate=\"retry\"");
 pub(crate) const DEFERRED: Series = ("redrive_records_total", "fate=\"defer\"");
+pub(crate) const HELD: Series = ("redrive_records_total", "fate=\"hold\"");
 pub(crate) const DEAD: Series = ("redrive_records_total", "fate=\"dead-letter\"");
 pub(crate) const TRANSACTIONS: Series = ("redrive_transactions_total", "result=\"committed\"");
 pub(crate) const TASKS: Series = ("redrive_tasks", "state=\"running\"");

@@ -18,6 +18,8 @@ pub(super) enum NoCall {
     Rejected(Reason),
     /// It waits for earlier versions of its key.
     Gap,
+    /// It waits behind the dead letter or the retry of its key.
+    Held,
     /// The replay topic rejects it.
     TooLarge,
     /// Its referenced payload is deleted.
@@ -35,7 +37,7 @@ impl NoCall {
             Self::Retrying => Some(ReplayResult::Dropped),
             Self::Expired | Self::Rejected(_) => Some(ReplayResult::Failed),
             Self::Filtered => Some(ReplayResult::Recovered),
-            Self::Gap | Self::TooLarge | Self::PayloadLost | Self::Undecoded => None,
+            Self::Gap | Self::Held | Self::TooLarge | Self::PayloadLost | Self::Undecoded => None,
         }
     }
 
@@ -51,6 +53,9 @@ impl NoCall {
             Self::Rejected(_) => "they become dead letters with this reason",
             Self::Gap => {
                 "they wait for earlier versions of their key, and become dead letters if those do not arrive"
+            }
+            Self::Held => {
+                "they wait until an earlier dead letter or retry of their key is resolved"
             }
             Self::TooLarge => {
                 "they exceed `max.message.bytes` of the replay topic, and are not sent"
@@ -71,6 +76,7 @@ impl fmt::Display for NoCall {
             Self::Expired => Reason::Expired.fmt(f),
             Self::Rejected(reason) => reason.fmt(f),
             Self::Gap => Reason::VersionGap.fmt(f),
+            Self::Held => f.write_str("held"),
             Self::TooLarge => Reason::TooLarge.fmt(f),
             Self::PayloadLost => f.write_str("evidence-lost"),
             Self::Undecoded => f.write_str("schema-unavailable"),

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use crate::client::PipelineClient;
 use crate::dlq::DlqError;
-use crate::dlq::dead_letter::DeadLetter;
+use crate::dlq::dead_letter::{DeadLetter, header};
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::stored_origin::LastFailover;
 use crate::dlq::versions::Versions;
 use redrive_core::record::Record;
+use redrive_core::record::class::{RETRY_LOST, Reason};
 use redrive_core::record::headers::{PREFIX, foreign, name};
 use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
 use redrive_core::worker::consumer::FailureCopy;
@@ -74,14 +75,20 @@ impl<'a> PayloadRefChecker<'a> {
 
 impl RecordReader<'_> {
     /// Fetches the payload if the dead letter holds only a reference. `None` if it is deleted.
-    pub(super) fn with_payload(
-        &self,
-        mut letter: DeadLetter,
-    ) -> Result<Option<DeadLetter>, DlqError> {
+    pub(super) fn with_payload(&self, letter: DeadLetter) -> Result<Option<DeadLetter>, DlqError> {
         if letter.text(&name::PAYLOAD_REF).is_none() {
             return Ok(Some(letter));
         }
         let found = self.record_at(&letter.id.origin)?;
+        let policy = &self.client.pipeline.policy;
+        if letter.parsed(&name::REASON) == Some(Reason::Named(RETRY_LOST)) {
+            // With `sources`, the origin is a position in the input topic.
+            let found = found.filter(|_| policy.sources.is_none());
+            let is_old = LastFailover::of(self.client)?.is_some_and(|it| it.follows(&letter.id));
+            return Ok(found
+                .filter(|_| !is_old)
+                .and_then(|it| of_lost_retry(letter, it)));
+        }
         let Some(found) = found.filter(|found| may_be_source_of(found, &letter)) else {
             return Ok(None);
         };
@@ -91,14 +98,7 @@ impl RecordReader<'_> {
         let Some(found) = self.original_of(&letter, found)? else {
             return Ok(None);
         };
-        letter.record.key = found.key;
-        letter.record.value = found.value;
-        letter
-            .record
-            .headers
-            .retain(|header| header.name.as_str().starts_with(PREFIX));
-        letter.record.headers.splice(..0, foreign(found.headers));
-        Ok(Some(letter))
+        Ok(Some(with_content(letter, found)))
     }
 
     fn record_at(&self, origin: &Origin) -> Result<Option<Record>, DlqError> {
@@ -148,6 +148,30 @@ impl RecordReader<'_> {
     }
 }
 
+fn with_content(mut letter: DeadLetter, found: Record) -> DeadLetter {
+    letter.record.key = found.key;
+    letter.record.value = found.value;
+    let headers = &mut letter.record.headers;
+    headers.retain(|header| header.name.as_str().starts_with(PREFIX));
+    headers.splice(..0, foreign(found.headers));
+    letter
+}
+
+/// The worker knew only the position and the order key of a lost retry. Without the ids and the
+/// timestamp that it made up, the replay gets the idempotency key of the earlier attempts.
+fn of_lost_retry(mut letter: DeadLetter, found: Record) -> Option<DeadLetter> {
+    let has_other_key = letter.record.key.is_some() && letter.record.key != found.key;
+    if has_other_key || found.timestamp > letter.case.born.plus(CLOCK_SKEW) {
+        return None;
+    }
+    letter.case.born = found.timestamp;
+    let made_up = [name::EVENT_ID, name::OPERATION_ID, name::ORIGIN_TIMESTAMP];
+    let headers = &mut letter.record.headers;
+    headers.retain(|it| !made_up.contains(&it.name));
+    headers.push(header(name::ORIGIN_TIMESTAMP, found.timestamp.as_millis()));
+    Some(with_content(letter, found))
+}
+
 /// A recreated topic has a different record at the offset. Not every foreign system records the origin
 /// timestamp, so an import may have the time of its dead letter instead, which is later.
 fn may_be_source_of(found: &Record, letter: &DeadLetter) -> bool {
@@ -159,7 +183,7 @@ fn may_be_source_of(found: &Record, letter: &DeadLetter) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dlq::dead_letter::{header, record};
+    use crate::dlq::dead_letter::record;
     use redrive_core::time::Timestamp;
 
     #[test]
@@ -176,5 +200,24 @@ mod tests {
         let letter = DeadLetter::new(&TopicName::new("dlq"), Partition(0), imported);
         let may_be = [1, 61, 120].map(|it| may_be_source_of(&at(it, Vec::new()), &letter));
         assert_eq!(may_be, [true, true, false]);
+    }
+
+    #[test]
+    fn a_lost_retry_takes_its_ids_and_timestamp_from_a_record_of_its_key() {
+        let at = |millis, key: &'static str, headers| {
+            record(
+                Timestamp::from_millis(millis),
+                Some(key.into()),
+                None,
+                headers,
+            )
+        };
+        let stored = at(9_000, "k", vec![header(name::EVENT_ID, "orders/0/1")]);
+        let letter = DeadLetter::new(&TopicName::new("dlq"), Partition(0), stored);
+        assert!(of_lost_retry(letter.clone(), at(1_000, "other", Vec::new())).is_none());
+        assert!(of_lost_retry(letter.clone(), at(9_000_000, "k", Vec::new())).is_none());
+        let whole = of_lost_retry(letter, at(1_000, "k", Vec::new())).unwrap();
+        assert_eq!(whole.text(&name::EVENT_ID), None);
+        assert_eq!(whole.case.born.as_millis(), 1_000);
     }
 }

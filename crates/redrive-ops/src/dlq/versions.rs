@@ -1,6 +1,6 @@
 //! Reads the versions that a pipeline's guard has applied or attempted from its state topic.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use redrive_codec::{Awaited, Codec};
 use redrive_core::config::options::DefaultId;
 use redrive_core::config::policy::{Guard, Latest, OrderKey, Source};
 use redrive_core::ingest;
+use redrive_core::operator::case::CaseId;
 use redrive_core::record::cdc::PARTIAL_ROW;
 use redrive_core::record::class::{Reason, ReasonName};
 use redrive_core::record::completeness::Completeness;
@@ -28,7 +29,7 @@ use redrive_core::state::guard::{
     Entry, KeyHash, KeyHasher, Precision, SourcePosition, Version, fingerprint,
 };
 use redrive_core::state::source_scan::is_scannable;
-use redrive_core::state::{Attempts, Blockers, Floor, Forgotten, Keys, OffsetBase};
+use redrive_core::state::{Attempts, Blockers, Floor, Forgotten, Keys, OffsetBase, Stop};
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::control_client::random;
 use redrive_topology::model::Pipeline;
@@ -331,6 +332,32 @@ impl Versions<'_> {
     pub(super) fn is_blocker(&self, (task, key): (Partition, &[u8]), record: &Envelope) -> bool {
         self.blockers(task, key)
             .is_some_and(|blockers| blockers.waits(&input::position(record)))
+    }
+
+    /// Under `guard = "strict"`, whether a replay need not wait for a dead letter or a retry.
+    pub(super) fn is_head(&self, (task, key): (Partition, &[u8]), record: &Envelope) -> bool {
+        let Some(stop) = self.tasks.get(&task).and_then(|it| it.stops.get(key)) else {
+            return !self.is_parked(task, key);
+        };
+        let case = record.life.replay.as_ref().and_then(|replay| replay.case);
+        stop.case.origin == record.origin && case == Some(stop.case.number)
+    }
+
+    /// Predicts that a key is stopped, or released.
+    pub(super) fn assume_stop(&mut self, (task, key): (Partition, &[u8]), stop: Option<Stop>) {
+        let stops = &mut self.of_task(task).stops;
+        match stop {
+            Some(stop) => stops.insert(key.to_vec(), stop),
+            None => stops.remove(key),
+        };
+    }
+
+    /// The cases that stop keys, with their tasks.
+    pub(super) fn stopping_cases(&self) -> BTreeSet<(Partition, CaseId)> {
+        let tasks = self.tasks.iter();
+        tasks
+            .flat_map(|(task, keys)| keys.stops.values().map(|it| (*task, it.case.clone())))
+            .collect()
     }
 
     fn is_parked(&self, task: Partition, key: &[u8]) -> bool {

@@ -7,7 +7,8 @@ use bytes::Bytes;
 
 use super::mirror::Mirror;
 use super::results::{Results, replay_of};
-use super::source::{self, Matches, SourcePartition, SourceRecord};
+use super::source::{self, Matches, SourcePartition, SourceRecord, Waiting};
+use super::strict::{self, Repeats, StoppingLetters, Stops};
 use super::{FailoverCounts, FailoverReport, FailoverRequest, TaskReport, copies};
 use crate::dlq::DlqError;
 use crate::dlq::dead_letter::{parsed, record};
@@ -24,7 +25,8 @@ use redrive_core::state::recovery::RecoveryInfo;
 use redrive_core::state::repartition::{StateSnapshot, bases_above_lost_state};
 use redrive_core::state::returns::ReturnEntry;
 use redrive_core::state::{
-    GuardKey, LanePosition, PositionAccuracy, StateEntry, applied_key, base_on_mirror, position_key,
+    GuardKey, LanePosition, PositionAccuracy, StateEntry, applied_key, base_on_mirror,
+    position_key, stop_key,
 };
 use redrive_core::text::count::agreeing;
 use redrive_core::time::Timestamp;
@@ -44,6 +46,10 @@ pub(super) struct Changes {
     plans: BTreeMap<Partition, TaskPlan>,
     /// The copies that become dead letters.
     orphans: Vec<(Partition, Record)>,
+    /// Those that are held instead, by task.
+    held: BTreeMap<Partition, Vec<Record>>,
+    stops: Stops,
+
     floor: CaseFloor,
     now: Timestamp,
 }
@@ -61,17 +67,23 @@ impl Changes {
         let since = request.since;
         let now = mirror.client.now();
         let policy = &mirror.client.pipeline.policy;
-        let mut waiting = BTreeSet::new();
+        let mut waiting = Waiting::new();
         let mut oldest_waiting = BTreeMap::new();
-        copies::each(mirror, since, |task, copy| {
+        let mut note_waiting = |task, copy: &Record| {
             if let Some(written) =
-                copies::origin_timestamp(&copy).filter(|_| !copies::is_replay(&copy))
+                copies::origin_timestamp(copy).filter(|_| !copies::is_replay(copy))
             {
-                waiting.insert(copies::content(policy, &copy, written));
+                let content = copies::content(policy, copy, written);
+                waiting.insert(content, copies::origin_offset(copy));
                 let oldest = oldest_waiting.entry(task).or_insert(written);
                 *oldest = written.min(*oldest);
             }
-        })?;
+        };
+        copies::each(mirror, since, |task, copy| note_waiting(task, &copy))?;
+        let mut stopping = StoppingLetters::read(mirror)?;
+        for (task, letter) in stopping.letters() {
+            note_waiting(task, letter);
+        }
         let mut tasks = source::read(mirror, since, &oldest_waiting)?;
         let times = tasks
             .values()
@@ -79,6 +91,7 @@ impl Changes {
             .map(|it| it.record.timestamp);
         let from = since.map(|since| times.fold(since, Timestamp::min).minus(CLOCK_SKEW));
         let mut results = Results::read(mirror, from, &mut report.counts)?;
+        stopping.keep_unresolved(&mut results);
         let claims = tasks.values().flat_map(SourcePartition::claims);
         let ambiguous = results.discard_ambiguous(claims.collect());
         report.warnings.extend((ambiguous > 0).then(|| {
@@ -119,12 +132,16 @@ impl Changes {
         let mut changes = Self {
             plans: BTreeMap::new(),
             orphans: Vec::new(),
+            held: BTreeMap::new(),
+            stops: Stops::default(),
+
             floor: results
                 .floor
                 .map_or(floor, |old| floor.max(CaseFloor(old.0.saturating_add(1)))),
             now,
         };
         let mut in_source = BTreeSet::new();
+        let mut repeats = Repeats::default();
         for (partition, mut task) in tasks {
             // They are handled whatever their results are, so the guard must let them pass.
             task.records
@@ -132,19 +149,26 @@ impl Changes {
             let plan = plan_task(mirror, &task, since, report);
             for it in &task.records {
                 let is_repeat = plan.repeats.contains(&it.record.offset);
+                if is_repeat && policy.order.is_strict {
+                    repeats.add(partition, it, &waiting);
+                }
+
                 let keeps_key =
                     new_ids.is_none() && (it.has_portable_key || request.offsets_preserved);
                 let counts = &mut report.counts;
                 counts.new_keys_at_most += usize::from(is_repeat && !keeps_key);
                 counts.assumed_finished_at_least +=
                     usize::from(since.is_some() && !is_repeat && it.record.proof == Proof::Assumed);
-                if waiting.contains(&it.content) && in_source.insert(it.content) {
+                let copies = it.contents.iter().filter(|it| waiting.contains_key(it));
+                if copies.filter(|it| in_source.insert(**it)).count() > 0 {
                     counts.waiting_restarted +=
                         usize::from(is_repeat && it.record.proof == Proof::Missing);
                 }
             }
             changes.plans.insert(partition, plan);
         }
+
+        changes.stops = stopping.into_stops(mirror, &repeats, &mut results, now);
 
         // A record has a copy in every tier that it has passed.
         let mut orphans = BTreeMap::new();
@@ -172,9 +196,14 @@ impl Changes {
             results.lost_letters.remove(&case);
         }
         changes.orphans.extend(results.lost_letters.into_values());
-        changes
-            .orphans
-            .extend(orphans.into_iter().map(|((task, ..), copy)| (task, copy)));
+        for ((task, ..), copy) in orphans {
+            if strict::can_hold(task, &copy, &repeats, policy) {
+                report.counts.waiting_restarted += 1;
+                changes.held.entry(task).or_default().push(copy);
+            } else {
+                changes.orphans.push((task, copy));
+            }
+        }
         report.counts.waiting_dead_lettered = changes.orphans.len();
         count_requests(mirror, &mut report.counts);
         Ok(changes)
@@ -194,6 +223,11 @@ impl Changes {
         for (task, plan) in &self.plans {
             state.insert(*task, entries_of(mirror, *task, plan));
         }
+        for ((task, key), stop) in &self.stops.keys {
+            let entries = state.entry(*task).or_default();
+            entries.insert(stop_key(key), Some(stop.to_bytes()));
+        }
+
         let mut offsets: BTreeMap<TopicName, TopicOffsets> = BTreeMap::new();
         for lane in &mirror.lanes {
             let id = group.topic_id(&lane.topic)?;
@@ -256,6 +290,12 @@ impl Changes {
                     .map(write),
             );
         }
+        for (task, copies) in self.held {
+            let entries = strict::hold(copies, &pipeline.policy, now).into_iter();
+            records.extend(entries.map(|entry| (&pipeline.state.name, task, entry)));
+        }
+        let steps = self.stops.steps.into_iter();
+        records.extend(steps.map(|(task, step)| (&pipeline.cases.name, task, step)));
         let import = |(task, copy)| (&pipeline.replay.name, task, copies::import(copy, now));
         records.extend(self.orphans.into_iter().map(import));
         Ok((records, offsets))
@@ -387,6 +427,7 @@ fn entries_of(mirror: &Mirror<'_>, task: Partition, plan: &TaskPlan) -> Entries 
         StateEntry::Position { .. }
         | StateEntry::Held { .. }
         | StateEntry::Blockers { .. }
+        | StateEntry::Stop { .. }
         | StateEntry::Late(_)
         | StateEntry::Finished(_)
         | StateEntry::JobSlot(_)

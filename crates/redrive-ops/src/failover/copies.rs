@@ -13,13 +13,18 @@ use redrive_core::config::policy::Policy;
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::Record;
 use redrive_core::record::class::Class;
-use redrive_core::record::headers::{input, name};
+use redrive_core::record::headers::held_fate::HeldFate;
+use redrive_core::record::headers::{self, Payload, input, name};
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::record::replay::ReplayKind;
 use redrive_core::state::StateEntry;
 use redrive_core::state::deferred::read_body;
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::control_client::OpsError;
+
+/// The detail of the dead letter of a copy that the source lacks.
+pub(super) const MAY_BE_HANDLED: &str =
+    "it was waiting when its cluster was lost, and may have been handled there";
 
 /// Passes each copy to `take`, unless it was consumed and was due before the cut.
 pub(super) fn each(
@@ -54,11 +59,11 @@ pub(super) fn each(
                 held: Some(held), ..
             } = entry
             {
-                Some(Record {
+                Some(with_payload_ref(Record {
                     key: held.record_key.map(Bytes::copy_from_slice),
                     value: held.value.map(Bytes::copy_from_slice),
                     ..record.clone()
-                })
+                }))
             } else if matches!(entry, StateEntry::Deferred(_)) {
                 read_body(record.clone())
             } else {
@@ -68,6 +73,20 @@ pub(super) fn each(
         }
     }
     Ok(())
+}
+
+/// Marks a record that is held without its value, so that it is not taken for a tombstone.
+fn with_payload_ref(mut held: Record) -> Record {
+    if held.value.is_none()
+        && let Ok(envelope) = headers::read_held(&held)
+        && let Some(HeldFate::DeadLetter {
+            payload: Payload::AtOrigin,
+            ..
+        }) = HeldFate::of(&envelope)
+    {
+        held.headers = headers::with_payload_ref(held.headers, &envelope.origin);
+    }
+    held
 }
 
 /// The timestamp of a copy's source record.
@@ -80,8 +99,15 @@ pub(super) fn origin_offset(copy: &Record) -> Option<Offset> {
     parsed(copy, &name::ORIGIN_OFFSET).map(Offset)
 }
 
-/// Matches a copy with its source record, whatever their ids are.
-pub(super) fn content(policy: &Policy, record: &Record, written: Timestamp) -> u128 {
+/// Matches a copy with its source record, whatever their ids are. It is one of that record's
+/// [`contents`].
+pub(super) fn content(policy: &Policy, copy: &Record, written: Timestamp) -> u128 {
+    let [whole, reference] = contents(policy, copy, written);
+    text(copy, &name::PAYLOAD_REF).map_or(whole, |_| reference)
+}
+
+/// What a copy of a source record has: with the value, and by reference.
+pub(super) fn contents(policy: &Policy, record: &Record, written: Timestamp) -> [u128; 2] {
     let time = written.as_millis().to_be_bytes();
     let topic = policy
         .sources
@@ -89,7 +115,11 @@ pub(super) fn content(policy: &Policy, record: &Record, written: Timestamp) -> u
         .and_then(|_| input::topic_in(&record.headers));
     let key = record.key.as_deref();
     let value = record.value.as_deref();
-    hash(&[topic.map(str::as_bytes), Some(&time), key, value])
+    let topic = topic.map(str::as_bytes);
+    [
+        hash(&[topic, Some(&time), key, value]),
+        hash(&[topic, Some(&time), key]),
+    ]
 }
 
 /// Whether an operator has submitted the copy.
@@ -110,7 +140,6 @@ pub(super) fn is_lost_replay(copy: &Record, results: &Results) -> bool {
 
 /// The record for the replay lane that makes a worker write the copy as a dead letter.
 pub(super) fn import(mut copy: Record, now: Timestamp) -> Record {
-    let detail = "it was waiting when its cluster was lost, and may have been handled there";
     let own = [
         header(name::ERRAND, ReplayKind::Import),
         header(
@@ -123,7 +152,7 @@ pub(super) fn import(mut copy: Record, now: Timestamp) -> Record {
         ),
         header(name::CLASS, Class::Unknown),
         header(name::REASON, FAILOVER_REASON),
-        header(name::DETAIL, detail),
+        header(name::DETAIL, MAY_BE_HANDLED),
     ];
     let dropped = [name::DUE, name::GAP_DUE, name::CASE, name::FORCED];
     copy.headers

@@ -209,6 +209,13 @@ impl Results {
         unproven
     }
 
+    /// Makes the dead letter of a record prove nothing.
+    pub(super) fn discard_failure(&mut self, id: Id) {
+        if self.traces.get(&id).is_some_and(|trace| !trace.is_output) {
+            self.traces.remove(&id);
+        }
+    }
+
     /// The proof for a record with this portable id and record key, and the whole id of its result.
     /// Equal records at several offsets need a result each: `earlier` counts those before it.
     pub(super) fn proof(&self, portable: u128, earlier: usize, key: u64) -> Option<(Proof, u64)> {

@@ -22,6 +22,9 @@ use redrive_core::state::guard::fingerprint;
 use redrive_core::time::Timestamp;
 use redrive_topology::model::Pipeline;
 
+/// The waiting copies by their contents, each with its offset on the old cluster.
+pub(super) type Waiting = BTreeMap<u128, Option<Offset>>;
+
 /// The records of one task that may be unfinished.
 pub(super) struct SourcePartition {
     pub(super) log: OffsetRange,
@@ -42,10 +45,13 @@ pub(super) struct DeferredReferences {
 
 pub(super) struct SourceRecord {
     pub(super) record: MirroredRecord,
-    pub(super) content: u128,
+    pub(super) contents: [u128; 2],
+    /// The producer's timestamp, also in an input topic.
+    pub(super) born: Timestamp,
+
     /// Whether its idempotency key does not depend on its offset.
     pub(super) has_portable_key: bool,
-    id: Id,
+    pub(super) id: Id,
     /// Its id before the pipeline changed to content ids.
     earlier_id: Option<Id>,
     key_hash: u64,
@@ -133,6 +139,12 @@ pub(super) fn read(
 }
 
 impl SourceRecord {
+    /// Its entry among the waiting copies.
+    pub(super) fn copy_in(&self, waiting: &Waiting) -> Option<(u128, Option<Offset>)> {
+        let mut contents = self.contents.iter();
+        contents.find_map(|content| Some((*content, *waiting.get(content)?)))
+    }
+
     /// Reads a record of the tasks' source.
     pub(super) fn read(
         versions: &mut Versions<'_>,
@@ -164,7 +176,9 @@ impl SourceRecord {
                     Proof::Missing
                 },
             },
-            content: copies::content(policy, record, envelope.origin_timestamp),
+            contents: copies::contents(policy, record, envelope.origin_timestamp),
+            born: envelope.origin_timestamp,
+
             has_portable_key: default_id.is_content()
                 || envelope.identity.event_id.is_some()
                 || envelope.identity.operation_id.is_some(),
@@ -203,13 +217,8 @@ impl SourcePartition {
         })
     }
 
-    /// Sets the proof of each record. `waiting` has the contents of the waiting copies.
-    pub(super) fn prove(
-        &mut self,
-        results: &Results,
-        waiting: &BTreeSet<u128>,
-        matches: &mut Matches,
-    ) {
+    /// Sets the proof of each record.
+    pub(super) fn prove(&mut self, results: &Results, waiting: &Waiting, matches: &mut Matches) {
         let mut seen = BTreeSet::<Id>::new();
         for it in &mut self.records {
             let mut look_up = |id: Id| {
@@ -228,7 +237,7 @@ impl SourcePartition {
                 matches.moved += usize::from(has_moved);
             }
             if it.record.offset < self.finished_before
-                && !waiting.contains(&it.content)
+                && it.copy_in(waiting).is_none()
                 && !self.deferred.may_include(it.record.key.as_deref())
             {
                 it.record.proof = it.record.proof.max(Proof::Assumed);

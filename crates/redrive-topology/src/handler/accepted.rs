@@ -105,7 +105,7 @@ fn guard_conflict(order: &OrderPolicy) -> Option<(&'static str, &'static str)> {
         )),
         Guard::Contiguous(_) => Some((
             "`guard = \"contiguous\"`",
-            "an open job must park its key: use `guard = \"latest\"` with `while-retrying = \"park\"`",
+            "an open job must park its key: use `guard = \"strict\"`, or `\"latest\"` with `while-retrying = \"park\"`",
         )),
     }
 }

@@ -21,6 +21,7 @@ use redrive_core::record::Record;
 use redrive_core::record::headers::expiry::has_expired;
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::record::replay::ReplayResult;
+use redrive_core::state::Stop;
 use redrive_kafka::admin::max_message_bytes;
 use redrive_kafka::operator::control_client::OpsError;
 
@@ -162,6 +163,18 @@ impl<'a> Predictor<'a> {
         let key = policy.order.key_of(record).map(|key| (letter.task, key));
         if key.is_some_and(|key| self.versions.is_blocker(key, record)) {
             return Err(NoCall::Retrying);
+        }
+        if let Some(key) = key.filter(|_| policy.order.is_strict) {
+            if self.versions.is_head(key, record) {
+                let fails = reading.defect.is_some() && !reading.is_filtered;
+                let stop = fails.then(|| Stop {
+                    case: letter.id.clone(),
+                    since: self.client.now(),
+                });
+                self.versions.assume_stop(key, stop);
+            } else if !reading.is_filtered {
+                return Err(NoCall::Held);
+            }
         }
         // The contiguous guard counts the version of a record that the filter excludes.
         let is_counted =

@@ -16,13 +16,19 @@ use redrive_core::state::guard::{KeyHash, KeyHasher};
 use redrive_core::state::source_scan::{LastRecord, SourcePlace, SourceRank, scanned};
 use redrive_kafka::operator::control_client::random;
 
-/// `has_unknown_keys` says whether the guard has no state for the key of some record.
+/// `has_unknown_keys` says whether the guard has no state for the key of some record. Under `strict`,
+/// that is any record but the dead letter that stops its key.
+
 pub(super) fn warning(
     order: &OrderPolicy,
     is_forced: bool,
     has_unknown_keys: bool,
 ) -> Option<String> {
     let cause = match &order.guard {
+        Guard::None if order.is_strict && !has_unknown_keys => return None,
+        Guard::None if order.is_strict => {
+            "a record that does not stop its key is handled after the later ones"
+        }
         Guard::None if order.holds() => {
             "`park` does not stop an old record, and the pipeline has no guard"
         }

@@ -26,7 +26,7 @@ use crate::dlq::replay::{ParsedOptions, ReplayMode, ReplaySpec, copy};
 use crate::dlq::select::{CaseReader, DlqSource, NamedCases};
 use crate::dlq::stored_origin::{Fingerprint, LastFailover};
 use crate::dlq::versions::{OffsetOrder, Versions};
-use redrive_core::operator::case::{Case, State};
+use redrive_core::operator::case::{Case, CaseId, State};
 use redrive_core::record::class::{Class, Reason};
 use redrive_core::record::headers::name;
 use redrive_core::record::position::{Lane, Offset, Origin, Partition, TopicName};
@@ -199,6 +199,9 @@ struct Planner<'a, 'b> {
     unranked: Unranked,
     sought: PlaceSearch,
     has_unknown_keys: bool,
+    /// The cases that stop keys, with their tasks.
+    stopping: BTreeSet<(Partition, CaseId)>,
+
     /// Whether a matching case was closed by an operator.
     has_closed: bool,
     /// The value that an edit sends.
@@ -265,6 +268,7 @@ impl<'a> Replayer<'a> {
         let mut filter = order.filter.read(AWAITING, at)?;
         filter.exact_reason = resumed.is_some_and(|job| !job.matches_last_failure);
         let left = resumed.map(Job::ranges);
+        let versions = Versions::read(self.client)?;
         let mut planner = Planner {
             client: self.client,
             order,
@@ -276,7 +280,9 @@ impl<'a> Replayer<'a> {
             dead_elsewhere: BTreeSet::new(),
             failover: None,
             failed: Ok(()),
-            versions: Versions::read(self.client)?,
+            stopping: versions.stopping_cases(),
+            versions,
+
             payload_refs: PayloadRefChecker::new(self.client),
             committed: None,
             groups: BTreeMap::new(),
@@ -468,7 +474,13 @@ impl<'a> Planner<'a, '_> {
             format!("{} {}", letter.class(), letter.reason())
         };
         let next = u32::try_from(self.groups.len()).unwrap_or(u32::MAX);
-        self.has_unknown_keys |= key.is_some() && known_to.is_none();
+        self.has_unknown_keys |= if self.client.pipeline.policy.order.is_strict {
+            self.order.kind == ReplayMode::Resend
+                || !self.stopping.contains(&(task, letter.id.clone()))
+        } else {
+            key.is_some() && known_to.is_none()
+        };
+
         if let Some(key) = key.filter(|_| by_offset == Some(OffsetOrder::Scanned)) {
             let index = self.candidates.len();
             self.unranked.add(index, key, &letter, &mut self.versions);

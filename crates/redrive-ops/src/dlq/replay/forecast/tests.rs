@@ -18,10 +18,15 @@ const CONTIGUOUS: &str =
     "order = { guard = 'contiguous', version.json = '/v', first = 1, gap-timeout = '1h' }";
 
 fn client(keys: &str) -> PipelineClient {
+    let expiry = if keys.contains("strict") {
+        ""
+    } else {
+        "expires-after = '1h'"
+    };
     let text = format!(
         "edition = 2\napp = 'shop'\nkafka.bootstrap = ['127.0.0.1:1']\n\
          [pipeline.orders]\nsource = 'orders'\nstart = 'earliest'\nhandler.passthrough = {{}}\n\
-         retry.tiers = ['10m']\ndecode = 'json'\nexpires-after = '1h'\n{keys}"
+         retry.tiers = ['10m']\ndecode = 'json'\n{expiry}\n{keys}"
     );
     let topology = Topology::compile(&text, "f", &Process).unwrap_or_else(|it| panic!("{it}"));
     let now = Now {
@@ -99,6 +104,14 @@ fn a_record_that_a_worker_would_reject_has_that_reason_even_if_it_is_forced() {
             );
         }
     }
+}
+
+#[test]
+fn under_strict_a_record_that_would_fail_holds_the_later_ones_of_its_key() {
+    let mut letters = [letter("1", 0), letter("", 0), letter("2", 0)];
+    letters[2].id.origin.offset = Offset(2);
+    let found = fates("order.guard = 'strict'", "", &letters);
+    assert_eq!(found, ["called", "decode-failed", "held"]);
 }
 
 #[test]
