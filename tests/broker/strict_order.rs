@@ -159,8 +159,9 @@ mod full {
         eventually("the key is stopped", || !test.dead_letters().is_empty());
         assert_eq!(test.dead_letters()[0].text("redrive-reason"), "retry-lost");
         assert_eq!(test.outputs(), []);
-        let replay = ["dlq", "replay", "--all", "--ticket", "OPS-1", "--yes"];
-        assert_eq!(redrive(&test.text, &replay).0, Some(0));
+        let replay = "dlq replay --all --verified --ticket OPS-1 --yes";
+        let ended = redrive(&test.text, &Vec::from_iter(replay.split(' ')));
+        assert_eq!(ended.0, Some(0), "{ended:?}");
         test.await_outputs(2);
         let outputs = test.outputs();
         assert_eq!(outputs[0].value.as_deref(), Some(FAILS.as_bytes()));

@@ -73,6 +73,12 @@ impl<'a> PayloadRefChecker<'a> {
     }
 }
 
+impl DeadLetter {
+    pub(super) fn is_lost_retry(&self) -> bool {
+        self.parsed(&name::REASON) == Some(Reason::Named(RETRY_LOST))
+    }
+}
+
 impl RecordReader<'_> {
     /// Fetches the payload if the dead letter holds only a reference. `None` if it is deleted.
     pub(super) fn with_payload(&self, letter: DeadLetter) -> Result<Option<DeadLetter>, DlqError> {
@@ -81,7 +87,7 @@ impl RecordReader<'_> {
         }
         let found = self.record_at(&letter.id.origin)?;
         let policy = &self.client.pipeline.policy;
-        if letter.parsed(&name::REASON) == Some(Reason::Named(RETRY_LOST)) {
+        if letter.is_lost_retry() {
             // With `sources`, the origin is a position in the input topic.
             let found = found.filter(|_| policy.sources.is_none());
             let is_old = LastFailover::of(self.client)?.is_some_and(|it| it.follows(&letter.id));

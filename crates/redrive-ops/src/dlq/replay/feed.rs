@@ -129,6 +129,11 @@ impl PlanReader {
                 ReplayMode::Replay | ReplayMode::Resend => {
                     RecordReader::new(client).with_payload(letter)?
                 }
+                // Only its source record has the ids of its earlier attempts.
+                ReplayMode::Edit if letter.is_lost_retry() => {
+                    let whole = RecordReader::new(client).with_payload(letter.clone())?;
+                    whole.or(Some(letter))
+                }
                 ReplayMode::Edit => Some(letter),
             };
             if let Some(letter) = whole {
