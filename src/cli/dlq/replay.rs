@@ -423,7 +423,7 @@ fn progress_callback<'scope>(
                 && (STALLED_AFTER..STALLED_AFTER + every).contains(&now.since(changed))
             {
                 print_stderr(format_args!(
-                    "no new results: the records are waiting in a tier, are paused, have no worker, or were deleted; check `redrive status`"
+                    "no new results: the records are waiting in a tier or behind their key, are paused, have no worker, or were deleted; check `redrive status`"
                 ));
                 let topology = context.client.topology();
                 let pipeline = context.client.pipeline();

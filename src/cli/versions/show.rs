@@ -92,10 +92,15 @@ fn print_text(report: &KeysReport, file: FileFlag<'_>, out: &mut dyn Write) -> i
             forgets.as_deref().unwrap_or_default()
         )?;
     }
-    if report.uses_offsets && !report.unknown.is_empty() {
+    if (report.uses_offsets || report.is_strict) && !report.unknown.is_empty() {
+        let setting = if report.is_strict {
+            "guard = \"strict\""
+        } else {
+            "version = \"offset\""
+        };
         writeln!(
             out,
-            "next: with `version = \"offset\"`, only a key with a failed record has state; \
+            "next: with `{setting}`, only a key with a failed record has state; \
                  `redrive trace --key KEY --pipeline {}{file}` shows the records of any key",
             report.pipeline
         )?;

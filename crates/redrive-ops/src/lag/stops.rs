@@ -1,7 +1,7 @@
 //! The keys that dead letters have stopped: in a worker's heartbeat, and summed in the report.
 //!
-//! A key is record data, so a heartbeat has only its case. Whoever shows the key reads it from the
-//! state topic, with their own permissions and the masks.
+//! A key is record data, so a heartbeat has only its case. A command or page that shows the key
+//! reads it from the state topic, with the user's permissions and the masks.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

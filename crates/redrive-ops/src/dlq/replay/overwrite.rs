@@ -18,7 +18,6 @@ use redrive_kafka::operator::control_client::random;
 
 /// `has_unknown_keys` says whether the guard has no state for the key of some record. Under `strict`,
 /// that is any record but the dead letter that stops its key.
-
 pub(super) fn warning(
     order: &OrderPolicy,
     is_forced: bool,
@@ -26,9 +25,7 @@ pub(super) fn warning(
 ) -> Option<String> {
     let cause = match &order.guard {
         Guard::None if order.is_strict && !has_unknown_keys => return None,
-        Guard::None if order.is_strict => {
-            "a record that does not stop its key is handled after the later ones"
-        }
+        Guard::None if order.is_strict => "some of these records join the end of their key's line",
         Guard::None if order.holds() => {
             "`park` does not stop an old record, and the pipeline has no guard"
         }
