@@ -484,6 +484,11 @@ impl Deferral {
         }
         for offset in &compacted {
             self.picked.insert(*offset, Stage::Admitted);
+            // The next record of its key must now wait for the one before it.
+            if let Some(key) = self.stored.get(*offset).and_then(|it| it.key) {
+                self.keys.remove(key, *offset);
+                self.check_successor(key, *offset);
+            }
         }
         self.unwritten.remove(&compacted, &[]);
         None

@@ -230,8 +230,13 @@ impl Engine {
             Input::HeldLoaded(LoadedHeld {
                 partition,
                 epoch,
-                entries,
-            }) => release::on_reloaded(tasks.current(partition, epoch)?, entries, cx),
+                mut entries,
+            }) => {
+                for entry in &mut entries {
+                    intake::held::decode_again(entry, cx);
+                }
+                release::on_reloaded(tasks.current(partition, epoch)?, entries, cx);
+            }
             Input::ExpiryScanned(ExpiredKeys {
                 partition,
                 epoch,

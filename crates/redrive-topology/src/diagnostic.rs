@@ -11,7 +11,7 @@ use crate::code::Code;
 /// The maximum number of problems reported for one file.
 pub const MAX_SHOWN: usize = 25;
 /// The maximum length of a message or a hint, in characters. The keys of a pipeline must fit.
-const MAX_MESSAGE_LEN: usize = 500;
+const MAX_MESSAGE_LEN: usize = 450;
 /// The maximum width of an excerpt, and how many of its characters precede the caret.
 const MAX_EXCERPT_WIDTH: usize = 160;
 const LEAD: usize = 60;

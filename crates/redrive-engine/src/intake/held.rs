@@ -4,19 +4,36 @@
 
 use std::sync::Arc;
 
+use redrive_core::config::tenant::Tenant;
 use redrive_core::ingest;
 use redrive_core::record::Record;
 use redrive_core::record::completeness::Completeness;
 use redrive_core::record::decoded::Decoding;
 use redrive_core::record::envelope::Envelope;
+use redrive_core::record::headers::Packer;
+use redrive_core::record::headers::held_fate::HeldFate;
 use redrive_core::record::position::{Lane, Offset};
+use redrive_core::state::Held;
 
 use super::decode::{self, Admission, Inspection};
 use crate::context::Context;
 use crate::ordering::strict;
 
-/// The envelope and the held fate that the record would get if it arrived now.
-pub(crate) fn decode_again(stored: Envelope, decoding: Decoding, cx: &Context<'_>) -> Envelope {
+/// Gives a reloaded state entry the headers that it would get if its record arrived now.
+pub(crate) fn decode_again(entry: &mut Record, cx: &Context<'_>) {
+    let held = Held::in_entry(entry).filter(|_| HeldFate::is_unreadable(&entry.headers));
+    let Some(Ok(stored)) = held.map(|held| held.envelope(entry.headers.clone())) else {
+        return;
+    };
+    let envelope = admit(stored, entry.decoded.take(), cx);
+    let packed = Packer::default().of_held(&envelope);
+    let mut headers = Tenant::in_headers(&entry.headers).added_to(packed).to_vec();
+    Completeness::in_headers(&entry.headers).set(&mut headers);
+    entry.headers = headers;
+}
+
+/// The envelope of a source record, with its held fate.
+fn admit(stored: Envelope, decoding: Decoding, cx: &Context<'_>) -> Envelope {
     let record = Record {
         offset: Offset(0),
         timestamp: stored.origin_timestamp,

@@ -12,7 +12,7 @@ use redrive_core::ingest;
 use redrive_core::record::Record;
 use redrive_core::record::class::Reason;
 use redrive_core::record::completeness::Completeness;
-use redrive_core::record::headers::held_fate::HeldFate;
+
 use redrive_core::record::position::Lane;
 use redrive_core::record::source_key;
 use redrive_core::state::StateEntry;
@@ -27,7 +27,6 @@ use crate::context::Context;
 use crate::delivery::{ActiveDelivery, Disposition, ReadFrom, scheduled_as};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::failure;
-use crate::intake;
 
 use crate::outbox::Timer;
 use crate::state::ordering::held::NextRelease;
@@ -159,9 +158,7 @@ pub(crate) fn on_reloaded(task: &mut Task, entries: Vec<Record>, cx: &mut Contex
         let named = Tenant::in_headers(&record.headers);
         let completeness = Completeness::in_headers(&record.headers);
         let mut envelope = held?.envelope(record.headers).ok()?;
-        if HeldFate::is_unreadable(&envelope.foreign) {
-            envelope = intake::held::decode_again(envelope, record.decoded, cx);
-        }
+
         completeness.set(&mut envelope.foreign);
 
         let own_key = match cx.policy.sources {

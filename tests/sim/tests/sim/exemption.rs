@@ -179,7 +179,7 @@ exemptions! {
     FateOfRace: Unknown,
         "Timing decides whether a retry is overtaken or a gap closes, so a record's fate can differ between two runs.";
     DelayBehindRetry: Unknown,
-        "Which records of a key wait behind a retry or a job depends on the exact time of that retry or its poll.";
+        "Which records of a key wait behind a retry, a job or a dead letter that stops it depends on the exact time of that retry, its poll or the end of the case.";
     NoRoomToHold: Unknown,
         "Under `contiguous`, timing decides which versions find room to be held, and which pass through a tier.";
     RunsNotComparable: Unknown,

@@ -32,6 +32,13 @@ impl World {
 
     /// Starts a rebalance. Members notice it with their next heartbeat.
     pub(crate) fn begin_rebalance(&mut self) {
+        // A member whose sync is interrupted joins again. With faults, it hangs until it is expelled.
+        if self.plan.is_calm() && self.cluster.group.phase() == Phase::Completing {
+            for worker in &mut self.slots {
+                worker.awaits_news = false;
+            }
+        }
+
         if !self.cluster.group.prepare() {
             return self.complete_if_joined();
         }

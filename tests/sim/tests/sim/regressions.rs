@@ -163,6 +163,10 @@ pub(super) const SEEDS: &[u64] = &[
     2_000_000_080,
     // A deferred record that was parked was evaluated again, and rightly followed a later entry of its lane.
     500_000_061,
+    // A consumer's next failure lost the exemption of `--ignore-expiry`.
+    4_031_000_708,
+    // A deferred record passed an earlier one of its key, because compaction had removed the one between.
+    4_031_000_584,
 ];
 
 /// These seeds take long, so the full tier runs them.
@@ -186,4 +190,8 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     2_007_313_341,
     // A scheduled tombstone followed a stale record with a higher offset, which the checker ignored.
     2_018_430_134,
+    // A simulated member did not join again after an interrupted sync, which made a poll late.
+    4_031_000_647,
+    // The time at which an operator closed a case looked like a delay by tenants.
+    4_031_000_696,
 ];

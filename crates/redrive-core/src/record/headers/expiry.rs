@@ -6,7 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::BadControlHeader;
+use super::{BadControlHeader, input};
+
 use super::read::{ControlHeaders, parsed};
 use crate::record::envelope::Envelope;
 use crate::record::{Header, HeaderName};
@@ -30,15 +31,24 @@ pub fn remove_exemption(envelope: &mut Arc<Envelope>) {
     }
 }
 
-pub(super) fn exemption(envelope: &Envelope) -> Option<&Header> {
+pub(crate) fn exempt(envelope: &mut Envelope) {
+    let headers = &mut envelope.foreign;
+    headers.insert(input::visible_count(headers), header());
+}
+
+pub(crate) fn exemption(envelope: &Envelope) -> Option<&Header> {
     envelope.foreign.iter().find(|it| it.name == IGNORE_EXPIRY)
 }
 
 /// Parses the header of a stored record.
 pub(crate) fn stored(control: &ControlHeaders<'_>) -> Result<Option<Header>, BadControlHeader> {
     let is_exempt = control.optional(&IGNORE_EXPIRY, parsed)? == Some(true);
-    Ok(is_exempt.then(|| Header {
+    Ok(is_exempt.then(header))
+}
+
+fn header() -> Header {
+    Header {
         name: IGNORE_EXPIRY,
         value: Some("true".into()),
-    }))
+    }
 }

@@ -1,13 +1,16 @@
 //! The part of a returned record's state that its next failure continues, as a JSON array.
 
 use bytes::Bytes;
+use serde_json::Value;
 
 use crate::record::envelope::{Envelope, FirstFailure, Identity, RetryState};
+use crate::record::headers::expiry;
 use crate::record::position::Origin;
 use crate::record::replay::Replay;
 use crate::time::Timestamp;
 
 /// Origin and its timestamp, event id, operation id, first attempt, first failure, history, replay.
+/// With `--ignore-expiry`, the array has `true` as a further element.
 type Stored = (
     String,
     i64,
@@ -22,6 +25,9 @@ type Stored = (
 type StoredFailure = (i64, String, String, String);
 /// Id, count and case number.
 type StoredReplay = (String, u32, Option<u32>);
+
+/// The number of elements of [`Stored`].
+const ELEMENTS: usize = 8;
 
 pub fn encode(envelope: &Envelope) -> Option<Bytes> {
     let life = &envelope.life;
@@ -50,13 +56,24 @@ pub fn encode(envelope: &Envelope) -> Option<Bytes> {
             .as_ref()
             .map(|it| (it.id.to_string(), it.count, it.case)),
     );
-    serde_json::to_vec(&stored).ok().map(Bytes::from)
+    let mut array = serde_json::to_value(stored).ok()?;
+    let is_exempt = expiry::exemption(envelope).is_some();
+    array
+        .as_array_mut()?
+        .extend(is_exempt.then_some(Value::Bool(true)));
+    serde_json::to_vec(&array).ok().map(Bytes::from)
 }
 
 /// Gives the envelope of a failure the origin, the ids and the earlier failures of its record. Changes
 /// nothing if they cannot be read.
 pub fn apply(stored: &[u8], envelope: &mut Envelope) -> Option<()> {
-    let (origin, timestamp, event_id, operation_id, first_attempt, failure, history, replay): Stored = serde_json::from_slice(stored).ok()?;
+    let mut elements: Vec<Value> = serde_json::from_slice(stored).ok()?;
+    let is_exempt = elements.get(ELEMENTS) == Some(&Value::Bool(true));
+    elements.truncate(ELEMENTS);
+    let stored: Stored = serde_json::from_value(elements.into()).ok()?;
+    let (origin, timestamp, event_id, operation_id, first_attempt, failure, history, replay) =
+        stored;
+
     let first_failure = failure.and_then(|(at, class, reason, lane)| {
         Some(FirstFailure {
             at: Timestamp::from_millis(at),
@@ -87,5 +104,8 @@ pub fn apply(stored: &[u8], envelope: &mut Envelope) -> Option<()> {
         replay: replay.map(Into::into),
         ..RetryState::default()
     };
+    if is_exempt {
+        expiry::exempt(envelope);
+    }
     Some(())
 }

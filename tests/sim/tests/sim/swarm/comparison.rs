@@ -309,13 +309,21 @@ fn check_isolation(plan: &Plan, with: &Journal, without: &Journal) -> Result<(),
     let times = first_calls(with);
     let usual = first_calls(without);
     let saturated = saturated_by_new_hangs(plan, with);
+    let stops_its_key = |root: &RecordOrigin| {
+        let mut endings = with.endings.iter().filter(|it| it.root == *root);
+        plan.policy.order.is_strict && endings.any(|it| matches!(it.fate, Fate::Dead(_)))
+    };
+
     for line in with.lines(&plan.policy.order) {
         let is_troubled = line
             .iter()
             .any(|(_, it)| troubled.contains(&tenant_in(&it.headers)));
         // A job waits in a tier as a retry does.
-        let has_failure =
-            plan.policy.jobs.is_some() || line.iter().any(|(root, _)| with.failed.contains(root));
+        let has_failure = plan.policy.jobs.is_some()
+            || line
+                .iter()
+                .any(|(root, _)| with.failed.contains(root) || stops_its_key(root));
+
         // Versions without room to be held pass through the first tier even without tenants. The
         // number of rounds depends on which of them finds room, and all higher versions wait.
         let is_contiguous = plan.policy.order.gap_timeout().is_some();
