@@ -121,11 +121,7 @@ impl Codec {
         let Some(held) = held else {
             return true;
         };
-        let mut record = Record {
-            key: held.record_key.map(Bytes::copy_from_slice),
-            value: held.value.map(Bytes::copy_from_slice),
-            ..entry.clone()
-        };
+        let mut record = held.record(entry.offset, entry.timestamp, entry.headers.clone());
         if self.decode_lane(Lane::Replay, std::slice::from_mut(&mut record), awaited) == 0 {
             return false;
         }

@@ -153,15 +153,20 @@ impl<'a> Held<'a> {
     ///
     /// Returns the first invalid control header.
     pub fn envelope(&self, headers: Vec<Header>) -> Result<Envelope, BadControlHeader> {
-        headers::read_held(&Record {
-            offset: Offset(0),
-            timestamp: Timestamp::from_millis(0),
+        headers::read_held(&self.record(Offset(0), Timestamp::from_millis(0), headers))
+    }
+
+    /// The held record in the form of a copy, given the place and the headers of its entry.
+    pub fn record(&self, offset: Offset, timestamp: Timestamp, headers: Vec<Header>) -> Record {
+        Record {
+            offset,
+            timestamp,
             key: self.record_key.map(Bytes::copy_from_slice),
             value: self.value.map(Bytes::copy_from_slice),
             headers,
             unnamed_headers: 0,
             decoded: None,
-        })
+        }
     }
 }
 

@@ -90,7 +90,11 @@ pub(super) fn evaluate(
             return Evaluation::Dispatch;
         }
     };
-    let (newest, follows) = store.newest(key, (id.lane, id.offset));
+    let (newest, follows) = match cx.policy.order.guard {
+        // Without versions, a record gets its dependency when it is settled.
+        Guard::None => (None, None),
+        Guard::Latest(_) | Guard::Contiguous(_) => store.newest(key, (id.lane, id.offset)),
+    };
     pending.follows = follows;
     if let Some(version) = pending.envelope.version
         && cx.policy.version_precision == Precision::Microseconds

@@ -201,13 +201,15 @@ pub(crate) fn write_blockers(
         }
     }
     for settled in taken {
-        let Some((key, name)) = settled.key.zip(order.key_of(&settled.envelope)) else {
+        let Some(key) = settled.key else {
             continue;
         };
         let partition = settled.id.partition;
         if let Some((_, records)) = keys.get_mut(&(partition, key)) {
             records.push(settled);
-        } else if held(partition).is_some_and(|held| held.is_affected(key, settled)) {
+        } else if held(partition).is_some_and(|held| held.is_affected(key, settled))
+            && let Some(name) = order.key_of(&settled.envelope)
+        {
             keys.insert((partition, key), (name, vec![settled]));
         }
     }
@@ -309,11 +311,10 @@ pub(crate) fn on_committed(
         if let Some(check) = &mut store.held.orphan_check {
             check.mark_seen(settled);
         }
-        if let Some((key, name)) = settled.key.zip(order.key_of(&settled.envelope)) {
+        if let Some(key) = settled.key {
             store.unstage(key, (settled.id.lane, settled.id.offset));
-            store
-                .held
-                .on_committed(key, name, settled, stored.get(&settled.id).copied());
+            let stored = stored.get(&settled.id).copied();
+            store.held.on_committed(key, settled, stored, order);
         }
     }
     breaches

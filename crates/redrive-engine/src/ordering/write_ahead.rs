@@ -121,6 +121,10 @@ pub(super) fn on_settled(
     if let Some(key) = settled.key.filter(|_| is_predecessor && store.mode.holds()) {
         store.waiting.set_predecessor(key, at);
     }
+    // The rest concerns attempted versions.
+    if !matches!(order.guard, Guard::Latest(_)) {
+        return;
+    }
     let order_key = || order.key_of(&settled.envelope).filter(|_| is_outstanding);
     let Some(key) = settled
         .key

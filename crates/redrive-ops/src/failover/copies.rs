@@ -3,8 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
-
 use super::mirror::Mirror;
 use super::results::{Results, hash};
 use crate::dlq::dead_letter::{header, parsed, text};
@@ -59,11 +57,8 @@ pub(super) fn each(
                 held: Some(held), ..
             } = entry
             {
-                Some(with_payload_ref(Record {
-                    key: held.record_key.map(Bytes::copy_from_slice),
-                    value: held.value.map(Bytes::copy_from_slice),
-                    ..record.clone()
-                }))
+                let copy = held.record(record.offset, record.timestamp, record.headers.clone());
+                Some(with_payload_ref(copy))
             } else if matches!(entry, StateEntry::Deferred(_)) {
                 read_body(record.clone())
             } else {

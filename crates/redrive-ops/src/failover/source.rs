@@ -139,10 +139,10 @@ pub(super) fn read(
 }
 
 impl SourceRecord {
-    /// Its entry among the waiting copies.
-    pub(super) fn copy_in(&self, waiting: &Waiting) -> Option<(u128, Option<Offset>)> {
+    /// The offset that its waiting copy names, if it has such a copy.
+    pub(super) fn copy_in(&self, waiting: &Waiting) -> Option<Option<Offset>> {
         let mut contents = self.contents.iter();
-        contents.find_map(|content| Some((*content, *waiting.get(content)?)))
+        contents.find_map(|content| waiting.get(content).copied())
     }
 
     /// Reads a record of the tasks' source.
@@ -178,7 +178,6 @@ impl SourceRecord {
             },
             contents: copies::contents(policy, record, envelope.origin_timestamp),
             born: envelope.origin_timestamp,
-
             has_portable_key: default_id.is_content()
                 || envelope.identity.event_id.is_some()
                 || envelope.identity.operation_id.is_some(),

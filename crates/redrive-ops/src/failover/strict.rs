@@ -61,7 +61,7 @@ impl Repeats {
     pub(super) fn add(&mut self, task: Partition, record: &SourceRecord, waiting: &Waiting) {
         self.portable_ids.insert(record.id.portable);
         if let Some(key) = record.record.key.clone() {
-            let offset = record.copy_in(waiting).and_then(|(_, offset)| offset);
+            let offset = record.copy_in(waiting).flatten();
             let first = (record.born, offset);
             self.first.entry((task, key)).or_insert(first);
         }

@@ -72,6 +72,10 @@ impl VersionTable {
 
     /// Returns a key's entry.
     pub fn get(&self, key: KeyHash) -> Option<Entry> {
+        // The table stays empty unless records have versions, but a lookup would miss the CPU cache.
+        if self.len == 0 {
+            return None;
+        }
         self.shards.get(key.first_bits(SHARD_BITS))?.get(key)
     }
 

@@ -24,6 +24,7 @@ use blocking::update_blockers;
 use cache::HeldRecordCache;
 use gaps::{Gaps, HeldAt};
 use orphans::OrphanCheck;
+use redrive_core::config::policy::OrderPolicy;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::held_fate::HeldFate;
@@ -289,9 +290,9 @@ impl HeldRecords {
     pub(crate) fn on_committed(
         &mut self,
         key: KeyHash,
-        name: &[u8],
         settled: &Settled,
         stored: Option<Offset>,
+        order: &OrderPolicy,
     ) {
         self.stored = self.stored_after([settled]);
         if !self.is_affected(key, settled) {
@@ -302,6 +303,7 @@ impl HeldRecords {
         let state = self.keys.entry(key).or_default();
         update_blockers(&mut state.committed, settled);
         if state.committed.in_tiers() && state.name.is_empty() {
+            let name = order.key_of(&settled.envelope).unwrap_or_default();
             state.name = Bytes::copy_from_slice(name);
         }
         if let Some(position) = settled.read_from.held_position() {

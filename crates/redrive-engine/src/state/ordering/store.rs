@@ -78,6 +78,15 @@ pub(crate) struct Staged {
     pub(crate) newest: Option<Entry>,
 }
 
+impl Staged {
+    /// The record that the one at this offset must be committed with or after. A record that precedes
+    /// it in its own lane is left out, since it is committed first anyway.
+    fn dependency_of(&self, (lane, offset): LaneOffset) -> Option<LaneOffset> {
+        let precedes = self.at.0 == lane && self.at.1 < offset;
+        (!precedes).then_some(self.at)
+    }
+}
+
 impl OrderMode {
     /// Whether records are held. If so, the records of a key are committed in the order in which
     /// they were settled.
@@ -185,21 +194,21 @@ impl KeyStore {
         !self.worker_is_full && held < per_key
     }
 
-    /// Returns the newest version of a key, and the record that the one at this offset must be
-    /// committed with or after. A record that precedes it in its own lane is left out, since it is
-    /// committed first anyway.
+    /// Returns the newest version of a key, and the [dependency](Staged::dependency_of) of the record
+    /// at this offset.
     pub(crate) fn newest(
         &self,
         key: KeyHash,
-        (lane, offset): LaneOffset,
+        at: LaneOffset,
     ) -> (Option<Entry>, Option<LaneOffset>) {
-        // With offsets the table is empty, but a lookup would still miss the CPU cache.
-        let applied = || self.offsets.is_none().then(|| self.applied.get(key))?;
-        let Some(Staged { at, newest }) = self.staged.get(&key) else {
-            return (applied(), None);
-        };
-        let precedes = at.0 == lane && at.1 < offset;
-        (newest.or_else(applied), (!precedes).then_some(*at))
+        let applied = || self.applied.get(key);
+        match self.staged.get(&key) {
+            Some(staged) => (
+                staged.newest.or_else(applied),
+                staged.dependency_of(at),
+            ),
+            None => (applied(), None),
+        }
     }
 
     /// The newest version of a key, committed or not.
@@ -217,12 +226,17 @@ impl KeyStore {
         settled.dead_predecessor = self.dead_predecessor(settled, order);
         if let Some(key) = settled.key.filter(|_| self.mode.holds()) {
             // The records of a key are committed one after another, whatever their fates.
-            settled.follows = self.newest(key, at).1;
-            let newest = settled
-                .effect
-                .map(|effect| effect.newest)
-                .or_else(|| self.staged.get(&key)?.newest);
-            self.staged.insert(key, Staged { at, newest });
+            let newest = settled.effect.map(|effect| effect.newest);
+            settled.follows = match self.staged.entry(key) {
+                MapEntry::Occupied(mut staged) => {
+                    let newest = newest.or(staged.get().newest);
+                    staged.insert(Staged { at, newest }).dependency_of(at)
+                }
+                MapEntry::Vacant(staged) => {
+                    staged.insert(Staged { at, newest });
+                    None
+                }
+            };
             self.held
                 .on_settled(key, settled, self.mode == OrderMode::Contiguous);
             if order.is_strict && settled.fate.opens_case() {
