@@ -87,6 +87,14 @@ impl UnmaskArgs {
 }
 
 impl ActorArgs {
+    /// For a command that also runs without an operator name.
+    pub(super) fn actor_or(&self, default: &str) -> Result<Actor, BadInput> {
+        Ok(Actor {
+            by: name("--by", self.by.as_deref())?.unwrap_or_else(|| default.to_owned()),
+            ticket: name("--ticket", self.ticket.as_deref())?,
+        })
+    }
+
     /// Validates the operator name and the ticket.
     pub(super) fn requester(&self) -> Result<Requester, BadInput> {
         let by = name("--by", self.by.as_deref())?.ok_or(BadInput::Nobody)?;

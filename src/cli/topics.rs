@@ -9,7 +9,9 @@ use clap::{Args, Subcommand, ValueEnum};
 use crate::cli::print_stderr;
 use crate::runtime::{RunError, preflight};
 use redrive_core::text::count::counted;
-use redrive_ops::topics::{self, MatchedSource, Plan, PlanVerdict, Readiness, Step, Totals};
+use redrive_ops::topics::{
+    self, ChangeVerdict, MatchedSource, Plan, PlanVerdict, Readiness, Step, Totals,
+};
 use redrive_topology::model::Topology;
 
 mod export;
@@ -27,8 +29,8 @@ pub(crate) struct TopicsArgs {
 
 #[derive(Debug, Subcommand)]
 enum TopicsCommand {
-    /// List the topic changes that are needed or refused. Exit code 0: no changes, 1: changes, 2:
-    /// refused
+    /// Compare the topology with what is deployed, and list the changes. Exit code 0: no topic
+    /// changes, 1: topic changes, 2: refused
     Plan {
         /// Exit with 0 whenever `redrive run` would start, even if a source has gained partitions
         /// or no broker is reachable
@@ -37,7 +39,7 @@ enum TopicsCommand {
         #[command(flatten)]
         view: OutputArgs,
     },
-    /// Apply the plan. Never deletes or shrinks a topic. The only setting it changes is
+    /// Apply the plan to each pipeline that has no refusal. Never deletes or shrinks a topic. The only setting it changes is
     /// max.message.bytes of redrive's own topics
     Apply {
         /// Only list the changes, like `plan`
@@ -50,8 +52,8 @@ enum TopicsCommand {
         #[command(flatten)]
         view: OutputArgs,
     },
-    /// Repartition a pipeline's state after its source has gained partitions, or add partitions to
-    /// one with `sources` or `handler.consumer`. Stop the workers first
+    /// Continue a pipeline after its source has gained partitions, while workers and producers run.
+    /// Without --partitioner, add tasks to a stopped one with `sources` or `handler.consumer`
     Grow(grow::GrowArgs),
     /// Print redrive's own topics for Strimzi, Terraform or kafka-topics.sh. Does not connect to
     /// Kafka
@@ -114,24 +116,23 @@ pub(crate) fn run(
         } => {
             let plan = Plan::read(topology)?;
             print(&plan, view.output, out)?;
-            match plan.verdict() {
-                PlanVerdict::Nothing => Ok(ExitCode::SUCCESS),
-                PlanVerdict::Refused => {
-                    print_outcome(
-                        view.output,
-                        "no changes applied: resolve the refusals first",
-                        out,
-                    )?;
-                    Ok(exit_code(PlanVerdict::Refused))
-                }
-                PlanVerdict::Changes => {
-                    plan.apply().context(
-                        "some changes were not applied; `redrive topics plan` lists them",
-                    )?;
-                    print_outcome(view.output, "done", out)?;
-                    Ok(ExitCode::SUCCESS)
-                }
-            }
+            let has_changed = plan
+                .apply()
+                .context("some changes were not applied; `redrive topics plan` lists them")?;
+            let (outcome, verdict) = match plan.verdict() {
+                PlanVerdict::Nothing => return Ok(ExitCode::SUCCESS),
+                PlanVerdict::Changes => ("done", PlanVerdict::Nothing),
+                PlanVerdict::Refused if has_changed => (
+                    "only the pipelines without a refusal were changed",
+                    PlanVerdict::Refused,
+                ),
+                PlanVerdict::Refused => (
+                    "no changes applied: resolve the refusals first",
+                    PlanVerdict::Refused,
+                ),
+            };
+            print_outcome(view.output, outcome, out)?;
+            Ok(exit_code(verdict))
         }
     }
 }
@@ -143,7 +144,7 @@ fn before_run(
     output: PlanFormat,
     out: &mut dyn Write,
 ) -> anyhow::Result<ExitCode> {
-    let plan = Plan::read(topology);
+    let plan = Plan::of_topics(topology);
     plan.iter().try_for_each(|plan| print(plan, output, out))?;
     if let Readiness::Unreachable(why) = topics::readiness(plan).map_err(RunError::from)? {
         print_stderr(format_args!(
@@ -221,6 +222,19 @@ fn text(plan: &Plan<'_>, out: &mut dyn Write) -> io::Result<()> {
                 writeln!(out, "          {:width$}  hint: {hint}", "")?;
             }
         }
+    }
+    for change in plan.changes() {
+        let verdict = match change.verdict {
+            ChangeVerdict::Refused => "refuse",
+            ChangeVerdict::NeedsCommand => "needs a command",
+            ChangeVerdict::Warning => "warning",
+            ChangeVerdict::NotChecked => "not checked",
+            ChangeVerdict::Safe => "safe",
+        };
+        writeln!(out, "{verdict}: {}: {}", change.pipeline, change.text)?;
+    }
+    for leftover in plan.leftovers() {
+        writeln!(out, "left behind: {leftover}")?;
     }
     for warning in plan.warnings() {
         writeln!(out, "warning: {}: {}", warning.topic, warning.text)?;

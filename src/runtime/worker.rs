@@ -5,6 +5,7 @@
 //! returns its results, and logs through the [`Reporter`].
 
 use std::collections::{BTreeSet, VecDeque};
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::time::{Monotonic, Now};
 use redrive_core::worker::batch::BatchResult;
 use redrive_core::worker::event::StopReason;
-use redrive_core::worker::read::RestoredTask;
+use redrive_core::worker::read::{RestoredTask, TaskRestore};
 use redrive_engine::{Engine, Input};
 use redrive_kafka::GroupChange;
 use redrive_kafka::client::error::ClientError;
@@ -116,6 +117,8 @@ pub(crate) struct WorkerLoop {
     copier: Option<CopierThread>,
     /// Whether the stored start offsets are those of another list of `sources`.
     has_new_list: bool,
+    /// The last count that the engine has got.
+    source_partitions: Option<usize>,
     transactions: Transactions,
     fetcher: Fetcher,
     epochs: OwnedEpochs,
@@ -504,9 +507,11 @@ impl WorkerLoop {
                     self.reporter.out_of_range(id, topic, next, end);
                 }
             }
-            BackgroundResult::Source { partitions } => self
-                .distributor
-                .count(&self.settings.pipeline.name, partitions),
+            BackgroundResult::Source {
+                partitions,
+                asked_by,
+            } => self.on_source_partitions(partitions, asked_by),
+            BackgroundResult::CopierWaits(reason) => self.reporter.copier_waits(reason),
             BackgroundResult::Sources(sources) => {
                 self.membership.on_sources(sources);
                 self.update_membership();
@@ -545,6 +550,18 @@ impl WorkerLoop {
             BackgroundResult::Failed(error) => return Err(error.into()),
         }
         Ok(())
+    }
+
+    fn on_source_partitions(&mut self, partitions: usize, asked_by: Option<TaskRestore>) {
+        self.distributor
+            .count(&self.settings.pipeline.name, partitions);
+        let has_changed = self.source_partitions.replace(partitions) != Some(partitions);
+        let count = u32::try_from(partitions).ok().and_then(NonZeroU32::new);
+        // An input would keep an idle worker awake.
+        if let Some(count) = count.filter(|_| has_changed || asked_by.is_some()) {
+            self.inputs
+                .push_back(Input::SourcePartitions { count, asked_by });
+        }
     }
 
     /// Reports what a restore found, and passes it on unless the task has been closed since.

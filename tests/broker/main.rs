@@ -56,6 +56,7 @@ mod kill_points;
 mod lag;
 mod lateness;
 mod ledger_watch;
+mod live_changes;
 mod local_kafka;
 mod long_jobs;
 mod lost_records;

@@ -74,7 +74,6 @@ impl Repartition {
             "{}",
             log.contents()
         );
-        self.assert_grow(&[], 2, "has members");
         assert_eq!(process.end().code(), Some(0));
     }
 
@@ -163,7 +162,15 @@ fn a_repartition_requires_a_drained_source_and_keeps_the_versions_of_keys_from_v
     scene.send(&["6"]);
     scene.grow_source(3);
     scene.assert_grow(&[], 2, "keys that would move still have unread records");
-    scene.run_until_version("6");
+    // The tasks stop at the first record that Java's partitioner would have moved.
+    let process = Binary::run(&scene.text, 0);
+    eventually("the worker has joined", || {
+        scene.run(&["--dry-run"], None).0 == Some(1)
+    });
+    scene.assert_grow(&["--settle", "0s"], 0, "3 partitions");
+    eventually("every key has version 6", || scene.outputs("6") == 200);
+    assert_eq!(process.end().code(), Some(0));
+    scene.grow_source(6);
     let own = pipeline(&scene.topology);
     for topic in [
         &own.tiers[0].topic,
@@ -173,7 +180,7 @@ fn a_repartition_requires_a_drained_source_and_keeps_the_versions_of_keys_from_v
         &own.cases,
         &own.replay,
     ] {
-        Kafka::shared().grow(topic.name.as_str(), 3);
+        Kafka::shared().grow(topic.name.as_str(), 6);
     }
     scene.run_until_logged("is new, and other tasks have its keys", 1);
     scene.send(&["5", "7"]);

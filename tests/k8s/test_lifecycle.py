@@ -106,7 +106,12 @@ class Lifecycle(unittest.TestCase):
         with self.assertRaisesRegex(CommandError, "pre-upgrade hooks failed"):
             self.deploy(topology=UPGRADED + "retry.teirs = []\n")
         self.assertIn("unknown key `teirs`", kubectl("logs", "job/shop-redrive-topics"))
+        # This file is valid, but the running pipeline's state does not allow it.
+        with self.assertRaisesRegex(CommandError, "pre-upgrade hooks failed"):
+            self.deploy(topology=UPGRADED.replace('source           = "orders"', 'sources          = ["orders"]'))
+        self.assertIn("`source` has changed to `sources`", kubectl("logs", "job/shop-redrive-topics"))
         self.assertEqual(resource("statefulset/shop-redrive")["spec"], before)
+        self.wait_for_progress()
 
     def failed_upgrade_and_kill(self) -> None:
         self.deploy(topology=BROKEN)

@@ -16,6 +16,7 @@ pub use keys::{HeldEntry, Keys};
 pub use latest::{LatestState, SourceOrder};
 pub use offset_base::{OFFSET_BASE_KEY, OffsetBase, OffsetState, base_on_mirror, note_history};
 pub use pause::{PAUSE_KEY, Pause};
+pub use restored::has_unordered_retries;
 pub use setting::Setting;
 pub use stop::{Stop, stop_key};
 pub use withdrawn::{Withdrawn, withdrawn_key, withdrawn_value};
@@ -373,6 +374,14 @@ pub(crate) fn position_name(key: &[u8]) -> Option<&str> {
     let mut rest = PartReader(key);
     rest.part().filter(|kind| *kind == POSITION)?;
     str::from_utf8(rest.part().filter(|_| rest.0.is_empty())?).ok()
+}
+
+/// Whether the group's offset of one of redrive's own topics was set back behind its checkpoint. The
+/// records in between have their fates, and a finished retry would overwrite what followed it.
+///
+/// An offset within a log that has lost its end is an operator's repair.
+pub fn is_rewound(checkpoint: &LanePosition, committed: Offset, end: Offset) -> bool {
+    committed < checkpoint.offset && checkpoint.offset <= end
 }
 
 impl LanePosition {

@@ -145,6 +145,19 @@ impl Assignment {
     ) {
         let detail = format!("{breach}; this is a bug: save the log and restart the process");
         cx.outbox.report(Report::InvariantViolated(breach));
+        let then = Output::Block { partition, detail };
+        self.discard(partition, then, dispatcher, committer, cx);
+    }
+
+    /// Drops the state of a task, which commits nothing more. Emits `then`, unless the task is leaving.
+    pub(crate) fn discard(
+        &mut self,
+        partition: Partition,
+        then: Output,
+        dispatcher: &mut Dispatcher,
+        committer: &mut Committer,
+        cx: &mut Context<'_>,
+    ) {
         let Some(task) = self.tasks.get(partition) else {
             return;
         };
@@ -157,7 +170,7 @@ impl Assignment {
                 is_discarded: true,
                 ..Task::new(partition, epoch, self.seed, cx.policy.commit_order)
             });
-            cx.outbox.push(Output::Block { partition, detail });
+            cx.outbox.push(then);
         }
         dispatcher.rescale_limits(&self.tasks, cx.now.mono);
     }

@@ -55,6 +55,8 @@ pub(crate) struct Committer {
     blocked: UnwritableTasks,
     /// The tasks that have failed an [`offset_check`], until the engine blocks them.
     breaches: BTreeMap<Partition, Breach>,
+    /// The tasks that have committed that they are closed.
+    closed: Vec<Partition>,
     duplicates: DuplicateDetector,
     packer: Packer,
     reports_records: bool,
@@ -134,6 +136,7 @@ impl Committer {
             max_bytes: build::MAX_BYTES,
             blocked: UnwritableTasks::default(),
             breaches: BTreeMap::new(),
+            closed: Vec::new(),
             duplicates: DuplicateDetector::default(),
             packer: Packer::default(),
             garbage: Vec::new(),
@@ -217,6 +220,11 @@ impl Committer {
     /// Returns a task that must be blocked before the next transaction begins.
     pub(crate) fn pop_breach(&mut self) -> Option<(Partition, Breach)> {
         self.breaches.pop_first()
+    }
+
+    /// Returns a task that must be discarded before the next transaction begins.
+    pub(crate) fn pop_closed(&mut self) -> Option<Partition> {
+        self.closed.pop()
     }
 
     pub(crate) const fn is_idle(&self) -> bool {

@@ -213,6 +213,9 @@ impl Engine {
                 let task = tasks.current(load.partition, load.epoch)?;
                 intake::deferred::on_loaded(task, *load, dispatcher, cx);
             }
+            Input::SourcePartitions { count, asked_by } => {
+                intake::source_limit::on_count(tasks, count, asked_by, cx);
+            }
             Input::TopicRecreated => intake::restart_all(tasks, cx.outbox),
             Input::TopicDeleted { lane } => {
                 intake::set_presence(tasks, lane, LaneTopicState::Absent, cx);
@@ -363,6 +366,10 @@ impl Engine {
         loop {
             while let Some((partition, breach)) = committer.pop_breach() {
                 assignment.block(partition, breach, dispatcher, committer, cx);
+            }
+            while let Some(partition) = committer.pop_closed() {
+                let restart = Output::Restart(partition);
+                assignment.discard(partition, restart, dispatcher, committer, cx);
             }
             cx.memory.wake(cx.outbox);
             while let Some(partition) = cx.outbox.pop_dirty() {

@@ -1,5 +1,6 @@
 //! What the runtime passes to the engine.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use redrive_core::config::limits::{Limits, PartitionCounts};
@@ -17,7 +18,7 @@ use redrive_core::worker::batch::BatchResult;
 use redrive_core::worker::event::{TransactionId, TransactionResult};
 use redrive_core::worker::isolation::IsolationGrant;
 use redrive_core::worker::read::{
-    ExpiredKeys, FoundEnd, FoundRecord, LoadedCases, LoadedHeld, RestoredTask,
+    ExpiredKeys, FoundEnd, FoundRecord, LoadedCases, LoadedHeld, RestoredTask, TaskRestore,
 };
 
 #[cfg(doc)]
@@ -70,6 +71,11 @@ pub enum Input {
     TopicAvailable { lane: Lane },
     /// A lane's topic was deleted and recreated, which invalidates all positions.
     TopicRecreated,
+    /// The source's partition count has changed, or is the response to [`Output::CountPartitions`].
+    SourcePartitions {
+        count: NonZeroU32,
+        asked_by: Option<TaskRestore>,
+    },
     /// Response to [`Output::FindEnd`].
     EndOffset(FoundEnd),
     /// Response to [`Output::LoadHeld`].

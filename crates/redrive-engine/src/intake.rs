@@ -31,8 +31,8 @@ mod consumer;
 mod decode;
 pub(crate) mod deferred;
 pub(crate) mod held;
-
 mod replay;
+pub(crate) mod source_limit;
 
 /// How a record enters the window.
 struct Arrival {
@@ -57,6 +57,7 @@ pub(crate) fn admit(
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) {
+    source_limit::update(task, cx);
     for lane in admission_order(task) {
         if lane == Lane::Held {
             release::release_ready(task, held_bytes, dispatcher, cx);
@@ -173,6 +174,9 @@ pub(crate) fn on_passed(task: &mut Task, lane: Lane, next: Offset, cx: &mut Cont
         return;
     };
     state.pass(next);
+    if task.source_limit.unordered.is_some() {
+        cx.outbox.mark_dirty(task.partition);
+    }
     if task.has_uncommitted_empty_offsets() {
         cx.commit_queue.request_if_changed(task.partition);
     }
@@ -272,6 +276,9 @@ fn pop_due(task: &mut Task, lane: Lane, cx: &mut Context<'_>) -> Option<Buffered
     if !is_allowed || !task.can_admit(lane, cx) || task.order.has_tombstones() {
         return None;
     }
+    if lane == Lane::Source && !source_limit::allows_next(task, cx) {
+        return None;
+    }
     let timer = Timer::LaneDue(task.partition, task.epoch, lane);
     let state = task.lane_mut(lane)?;
     if let Some(due) = state.delayed_until(cx.now.mono).filter(|_| !is_withdrawn) {
@@ -317,7 +324,7 @@ fn fetch_more(task: &mut Task, lane: Lane, cx: &mut Context<'_>) {
 fn enter_window(
     task: &mut Task,
     arrival: Arrival,
-    admission: Admission,
+    mut admission: Admission,
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) {
@@ -330,6 +337,7 @@ fn enter_window(
         tenant,
         is_filtered,
     } = arrival;
+    source_limit::cover_retry(task, read_from.acts_as(id.lane), &mut admission, cx);
     match admission {
         Admission::Wait { record, remaining } => {
             let release = Some(cx.now.mono.plus(remaining));

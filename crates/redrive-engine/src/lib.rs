@@ -59,3 +59,4 @@ pub use dispatch::destination::Router;
 pub use engine::Engine;
 pub use input::Input;
 pub use output::{Committed, Output};
+pub use state::source_limit::SourceWait;

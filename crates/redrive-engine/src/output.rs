@@ -10,11 +10,13 @@ use redrive_core::state::deferred::DeferredLoad;
 use redrive_core::state::expiry::ExpiryScan;
 use redrive_core::state::source_scan::SourceScan;
 use redrive_core::worker::batch::Batch;
+use redrive_core::worker::copier::CopyLimit;
 use redrive_core::worker::event::{HandlerCall, Report, StopReason, Transaction, TransactionId};
 use redrive_core::worker::fate::FateCounts;
 use redrive_core::worker::read::{CaseLoad, EndLookup, HeldLoad, TaskRestore};
 
 use crate::delivery::Disposition;
+use crate::state::source_limit::SourceWait;
 
 /// One output of a worker's engine. The runtime executes outputs in the order in which it polls them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +33,15 @@ pub enum Output {
     },
     /// Look up the current end offset of a lane.
     FindEnd(EndLookup),
+    /// Look up the source's partition count, with a request that starts after this output.
+    CountPartitions(TaskRestore),
+    /// Report why a task does not read its source, or that it does again.
+    SourceWaits {
+        partition: Partition,
+        wait: Option<SourceWait>,
+    },
+    /// Pass a limit of `topics grow` to the copier.
+    CopyUntil(CopyLimit),
     /// Deliver up to `most` records of a lane once there are any. At most one fetch is pending per
     /// lane.
     Fetch {

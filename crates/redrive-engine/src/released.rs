@@ -461,6 +461,10 @@ impl Processor {
                 }
                 // The report of the broken invariant precedes it.
                 Output::Block { .. } => continue,
+                // The released state limits no source, and the released policy has no copier.
+                Output::CountPartitions(_) | Output::SourceWaits { .. } | Output::CopyUntil(_) => {
+                    continue;
+                }
                 Output::Committed(committed) => Action::Report(self.report_of(committed.counts)),
                 Output::Transact(transaction) => {
                     self.metadata = metadata_of(&transaction);

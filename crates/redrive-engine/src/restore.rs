@@ -15,6 +15,7 @@ use crate::context::Context;
 use crate::control::{loss, lost_offsets, pause, withdrawal};
 use crate::deferral::Deferral;
 use crate::dispatch::Dispatcher;
+use crate::intake::source_limit;
 use crate::lane::LaneState;
 use crate::ordering::{expiry, gap, orphan_check};
 use crate::task::{Task, TaskPhase};
@@ -49,6 +50,9 @@ pub(crate) fn start(
         cx.commit_queue.require(partition);
     }
     restore_deferrals(task, deferrals, cx);
+    for tenant in std::mem::take(&mut found.inherited_tenant_pauses) {
+        task.deferral.pause(tenant);
+    }
     if let Some(keys) = found.keys.take() {
         let first_deferred = task.deferral.stored().iter().next().map(|it| it.offset);
         task.order
@@ -61,6 +65,7 @@ pub(crate) fn start(
     }
     task.lanes = lanes_of(&found, cx.policy.commit_order, cx.now.mono);
     finished::restore(task, std::mem::take(&mut found.finished), cx);
+    source_limit::restore(task, &mut found);
     commit::schedule_recommit(task, cx);
     pause::restore(task, &mut found, cx);
     dispatcher.restore_task(task, &mut found, cx);

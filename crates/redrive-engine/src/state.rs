@@ -8,3 +8,4 @@ pub(crate) mod control;
 pub(crate) mod dispatch;
 pub(crate) mod job_slots;
 pub(crate) mod ordering;
+pub(crate) mod source_limit;

@@ -19,9 +19,10 @@ use crate::prefix::{self, LaneOffset};
 use crate::returns::Returns;
 use crate::state::commit::CommitState;
 use crate::state::commit::backoff::WriteBackoff;
-use crate::state::control::Control;
+use crate::state::control::{Closing, Control};
 use crate::state::dispatch::DispatchState;
 use crate::state::ordering::KeyOrder;
+use crate::state::source_limit::SourceLimit;
 use crate::window::Window;
 
 #[derive(Debug)]
@@ -33,7 +34,7 @@ pub(crate) struct Task {
     pub(crate) wind_down: Option<WindDown>,
     /// Whether the worker is draining, as opposed to losing this task in a rebalance.
     pub(crate) is_worker_shutting_down: bool,
-    /// Its state has failed a check and was dropped. It ignores all inputs until it is assigned again.
+    /// It is closed, or its state has failed a check. It ignores all inputs until it is assigned again.
     pub(crate) is_discarded: bool,
     /// By [`Lane::index`]; empty while restoring.
     pub(crate) lanes: Vec<LaneState>,
@@ -47,6 +48,7 @@ pub(crate) struct Task {
     pub(crate) dispatch: DispatchState,
     pub(crate) commit: CommitState,
     pub(crate) control: Control,
+    pub(crate) source_limit: SourceLimit,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,6 +94,7 @@ impl Task {
             dispatch: DispatchState::default(),
             commit: CommitState::default(),
             control: Control::default(),
+            source_limit: SourceLimit::default(),
         }
     }
 
@@ -147,7 +150,7 @@ impl Task {
 
     /// Whether admitted records may go to the handler.
     pub(crate) fn can_call(&self) -> bool {
-        self.is_running() && self.control.pause().is_none()
+        self.is_running() && self.control.pause().is_none() && self.control.closing.is_none()
     }
 
     /// Why a part of the task cannot commit, if it cannot.
@@ -166,7 +169,8 @@ impl Task {
 
     /// Whether the lane may admit records, if it has room.
     pub(crate) fn is_active(&self, lane: Lane) -> bool {
-        let allowed = self.control.allows_records() || lane == Lane::Control;
+        let allowed = self.control.allows_records()
+            || lane == Lane::Control && self.control.closing != Some(Closing::Answered);
         // Earlier requests are read even while they cannot be answered, because records wait for
         // them.
         let unblocked = self.backoff(lane.part()).is_none() || self.control.is_catching_up();

@@ -10,6 +10,7 @@ use redrive_core::record::class::{Reason, Verdict};
 use redrive_core::record::headers::{self, Packed, Packer, Payload};
 use redrive_core::record::position::{Partition, TierIndex};
 use redrive_core::state::deferred::{Deferred, body_entry, body_position};
+use redrive_core::state::repartition::{CLOSED_BY_TASK, STAGE_KEY};
 use redrive_core::state::{Held, PAUSE_KEY, Pause, held_key, withdrawn_value};
 use redrive_core::time::Timestamp;
 use redrive_core::worker::event::{Dropped, Target, Write};
@@ -149,6 +150,10 @@ fn write_reply(
             value,
             headers: headers.into(),
         });
+    }
+    if reply.closes_task {
+        let value = Some(CLOSED_BY_TASK.into());
+        writes.push(state_entry(partition, STAGE_KEY.into(), value, now));
     }
     if let Trace::Pause(pause) = &reply.trace {
         let key = Bytes::from_static(PAUSE_KEY);

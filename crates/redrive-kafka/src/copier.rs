@@ -9,7 +9,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use rdkafka::error::KafkaError;
 
 use crate::admin::plan::MAX_MESSAGE_BYTES;
@@ -26,14 +26,16 @@ use crate::transaction::producer::TransactionCallError;
 use redrive_core::config::sources::Sources;
 use redrive_core::record::position::{Epoch, Partition, TopicId, TopicName};
 use redrive_core::time::Monotonic;
-use redrive_core::worker::copier::{LIST_BYTES, Refusals};
+use redrive_core::worker::copier::{CopyLimit, LIST_BYTES, Refusals};
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::copier_log::CopierLog;
 use redrive_topology::model::TopicConfig;
 
 mod backlog;
 mod discovery;
+mod growth;
 mod lookup;
+mod member;
 mod origin_reader;
 mod session;
 mod size_limit;
@@ -54,6 +56,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct CopierThread {
     thread: BackgroundThread<Option<Lease>>,
+    limits: Sender<CopyLimit>,
     lease: Option<Lease>,
     /// The epoch in which task 0 was last started.
     started: Option<Epoch>,
@@ -72,6 +75,7 @@ impl CopierThread {
         let Some(sources) = settings.pipeline.policy.sources.clone() else {
             return Ok(None);
         };
+        let (limits, new_limits) = unbounded();
         let context = Context {
             settings: settings.clone(),
             named: sources.list.names().map(TopicName::new).collect(),
@@ -87,6 +91,9 @@ impl CopierThread {
             partitions: None,
             adopted: BTreeMap::new(),
             backlogs: BTreeMap::new(),
+            new_limits,
+            limits: BTreeMap::new(),
+            waits: BTreeMap::new(),
             answer: Box::new(answer),
         };
         let thread = BackgroundThread::start("copier".to_owned(), move |orders, ending| {
@@ -101,6 +108,7 @@ impl CopierThread {
         let client = "copier";
         Ok(Some(Self {
             thread: thread.map_err(|source| ClientError::Thread { client, source })?,
+            limits,
             lease: None,
             started: None,
         }))
@@ -112,6 +120,11 @@ impl CopierThread {
             self.lease = None;
             self.thread.order(None);
         }
+    }
+
+    /// Lets a grown topic continue. If the limit is lost, `topics grow` sends it again.
+    pub fn copy_until(&self, limit: CopyLimit) {
+        let _ = self.limits.send(limit);
     }
 
     /// A task commits nothing more, so it could not store the losses that the copier finds.
@@ -161,12 +174,30 @@ struct Context {
     /// The topics with committed offsets. The next session may not be allowed to see them.
     adopted: BTreeMap<TopicName, Option<TopicId>>,
     backlogs: BTreeMap<TopicName, backlog::Backlog>,
+    new_limits: Receiver<CopyLimit>,
+    limits: BTreeMap<TopicName, CopyLimit>,
+    /// The topics that wait for an operator, each with the reason.
+    waits: BTreeMap<TopicName, String>,
     answer: Box<dyn Fn(BackgroundResult) + Send>,
 }
 
 impl Context {
     fn now(&self) -> Monotonic {
         Monotonic::from_start(self.clock.elapsed())
+    }
+
+    /// Changes the topics that wait for an operator, and reports the first if that has changed.
+    fn update_waits(&mut self, change: impl FnOnce(&mut BTreeMap<TopicName, String>)) {
+        let first = |waits: &BTreeMap<TopicName, String>| {
+            let (topic, reason) = waits.first_key_value()?;
+            Some(format!("`{topic}` is not copied: {reason}"))
+        };
+        let before = first(&self.waits);
+        change(&mut self.waits);
+        let after = first(&self.waits);
+        if after != before {
+            (self.answer)(BackgroundResult::CopierWaits(after));
+        }
     }
 }
 
@@ -221,17 +252,23 @@ impl From<TransactionCallError> for Failure {
 }
 
 fn run(mut context: Context, mut ownership: Ownership) {
+    let mut member = None;
     while !ownership.ending.is_cancelled() {
         if std::mem::take(&mut ownership.is_new) {
             context.partitions = None;
             // Another copier may have continued meanwhile.
             context.backlogs.clear();
+            context.update_waits(BTreeMap::clear);
         }
         if !ownership.is_held() {
             if !ownership.is_new {
+                member = None;
                 ownership.wait(Duration::from_secs(3_600));
             }
             continue;
+        }
+        if member.is_none() {
+            member = member::join(&context.settings, &context.sources.group).ok();
         }
         match Session::run(&mut context, &mut ownership) {
             Ok(()) => context.log.stopped(),

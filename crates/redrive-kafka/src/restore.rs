@@ -1,5 +1,9 @@
 //! Restores the offsets and state of newly assigned tasks, and watches their topics.
 
+mod committed;
+mod comparison;
+pub mod deployment;
+mod entries;
 mod lazy_consumer;
 pub mod restorer;
 pub mod source_check;

@@ -1,52 +1,46 @@
-//! Repartitions per-key state after the source has gained partitions.
+//! Continues a pipeline after its source has gained partitions, by moving the state of its keys.
 //!
-//! 1. Check the preconditions. A refusal here writes nothing.
-//! 2. Add partitions to redrive's own topics and close all tasks, so that a worker that joins
-//!    later starts none.
-//! 3. Check again, since a worker may have joined earlier. A refusal reopens the tasks.
-//! 4. Record the partitioner, move each key atomically, and reopen all tasks in the last
-//!    transaction.
+//! 1. Wait until the producers use the new count, and the old tasks have finished the records and the
+//!    retries of the keys that leave them. Without workers, each such wait is a refusal.
+//! 2. Add partitions to redrive's own topics, and [close](tasks) all tasks.
+//! 3. Check again. If anything is in the way, reopen the tasks.
+//! 4. Move each key atomically, and reopen all tasks in the last transaction.
 //!
-//! With `sources`, the partitions are added only in step 4. The copier places records by the input
-//! topic's partition count, so it must not run between that change and the move.
+//! If old records lie behind those of keys that have moved, steps 2 to 4 run in several
+//! [rounds](redrive_core::state::repartition::Backlog).
+//!
+//! With `sources`, the same steps add tasks, but only while no worker runs. [`source_topics`] continues
+//! a source topic that has grown.
 
-use std::collections::BTreeMap;
 use std::num::{NonZeroU32, TryFromIntError};
+use std::thread;
+use std::time::Duration;
 
-use bytes::Bytes;
 use serde::Serialize;
 
-use redrive_core::config::policy::OrderKey;
-use redrive_core::config::sources::Placement;
-use redrive_core::record::headers::input::Copied;
-use redrive_core::record::position::{Partition, TopicName};
-use redrive_core::redact::{Redaction, Redactor};
-use redrive_core::state::repartition::{
-    KEYS_MOVED, KEYS_MOVED_KEY, Layout, Move, Partitioner, Put, STAGE_KEY, Stage, StateSnapshot,
-    bases_above_all_tasks, return_copies,
-};
-use redrive_core::text::count::{agreeing, counted};
-use redrive_core::time::Timestamp;
-use redrive_core::worker::copier;
-use redrive_kafka::admin::group_info::{GroupInfo, retry_request};
-use redrive_kafka::admin::offsets::Isolation;
+use self::progress::Progress;
+use self::survey::{Survey, Surveyor};
+use self::tasks::{Closure, Tasks};
+use crate::client::Clocks;
+use redrive_core::record::position::TopicName;
+use redrive_core::state::repartition::{Layout, NextStep, Partitioner};
 use redrive_kafka::admin::plan::{PlanVerdict, TopicAction, TopicPlan};
-use redrive_kafka::admin::repartition::RepartitionWriter;
 use redrive_kafka::admin::{self, AdminError};
-use redrive_kafka::operator::control_client::OpsError;
-use redrive_kafka::operator::producer::OpsProducer;
-use redrive_kafka::operator::range_reader::RangeReader;
-use redrive_kafka::operator::state_log::StateLog;
-use redrive_topology::model::{Kafka, Pipeline, Topology};
+use redrive_kafka::operator::control_client::{Actor, OpsError};
+use redrive_topology::model::{Pipeline, Topology};
 
+mod backlog;
+mod progress;
+pub mod source_topics;
+mod survey;
+mod tasks;
 mod tenants;
 
-/// Record and byte counts at which a transaction commits after the current key. They keep it well
-/// within the transaction timeout.
-const TRANSACTION_LIMITS: (usize, usize) = (5_000, 4 << 20);
+/// How often a wait is checked. Each check reads the unfinished records.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the operator asks for.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone)]
 pub struct RepartitionRequest {
     /// The partitioner of the source topic's producers.
     pub partitioner: Partitioner,
@@ -54,10 +48,13 @@ pub struct RepartitionRequest {
     pub partitions: Option<NonZeroU32>,
     /// Continue even if keys or unread source records are not where the partitioner puts them.
     pub accept_misplaced: bool,
-    /// Write nothing.
+    /// The producers have switched once no record has arrived by the old count for this long.
+    pub settle: Duration,
+    /// Write nothing, and do not wait.
     pub dry_run: bool,
-    /// The time of the request.
-    pub now: Timestamp,
+    /// Appears in the audit records of the requests to the workers.
+    pub actor: Actor,
+    pub clocks: Clocks,
 }
 
 /// The keys that move, or the reasons why none may.
@@ -68,7 +65,7 @@ pub struct RepartitionReport {
     pub source_partitions: u32,
     /// All keys that have state.
     pub keys: usize,
-    /// The keys whose state is rewritten.
+    /// The keys whose state is rewritten. A key counts in each round that moves it.
     pub moved: usize,
     /// The held records that move.
     pub held: usize,
@@ -77,13 +74,15 @@ pub struct RepartitionReport {
     /// The keys that are copied to all tasks because they have no record key.
     pub copied: usize,
     pub refusals: Vec<String>,
+    /// What a run would wait for now. Only a dry run ends with any.
+    pub waits: Vec<String>,
 }
 
 /// How a run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum RepartitionOutcome {
-    /// No state moved. The report has the reasons.
+    /// Some keys have not moved. The report has the reasons.
     Refused,
     /// A dry run found changes to make.
     WouldChange,
@@ -127,373 +126,143 @@ impl From<AdminError> for RepartitionError {
     }
 }
 
-struct Repartitioning<'a> {
-    request: &'a RepartitionRequest,
-    kafka: &'a Kafka,
-    pipeline: &'a Pipeline,
-    /// Has only this pipeline.
-    topology: &'a Topology,
-    plan: TopicPlan,
-    group: GroupInfo<'a>,
-    layout: Layout,
-    /// The number of tasks before an input topic grows.
-    tasks: NonZeroU32,
+impl RepartitionReport {
+    fn add_moves(&mut self, round: &Self) {
+        self.moved += round.moved;
+        self.held += round.held;
+        self.merged += round.merged;
+        self.copied += round.copied;
+    }
 }
 
 /// Repartitions the state of a pipeline that has per-key state or `sources`, or finishes an
-/// interrupted run.
+/// interrupted run. `on_wait` gets each new list of what the run waits for.
 pub fn run(
     topology: &Topology,
     pipeline: &Pipeline,
     request: &RepartitionRequest,
+    on_wait: &mut dyn FnMut(&[String]),
 ) -> Result<(RepartitionOutcome, RepartitionReport), RepartitionError> {
-    let kafka = &topology.kafka;
     let mut topology = topology.clone();
     topology.pipelines = vec![pipeline.clone()];
     let plan = admin::plan(&topology)?.released();
-    let counts = partition_counts(&plan, &pipeline.source)
-        .filter(|_| plan.verdict() != PlanVerdict::Refused);
-    let (tasks, source) = counts.ok_or(RepartitionError::TopicsDiffer)?;
-    let snapshot = snapshot(kafka, pipeline)?;
-    let partitions = snapshot
-        .unfinished()
-        .map(|(_, to)| to)
-        .or(request.partitions)
-        .unwrap_or(source);
+    let source = partition_count(&plan, &pipeline.source)
+        .filter(|_| plan.verdict() != PlanVerdict::Refused)
+        .ok_or(RepartitionError::TopicsDiffer)?;
+    let tasks = Tasks::open(&topology, pipeline, request)?;
+    let unfinished = tasks.state().unfinished();
+    let partitions = unfinished.map(|(_, to)| to).or(request.partitions);
     let layout = Layout {
         partitioner: request.partitioner,
-        partitions,
+        partitions: partitions.unwrap_or(source),
         source,
     };
-    let repartitioning = Repartitioning {
+    let mut repartitioning = Repartitioning {
         request,
-        kafka,
-        pipeline,
-        topology: &topology,
-        plan,
-        group: GroupInfo::open(kafka, pipeline)?,
-        layout,
+        surveyor: Surveyor::open(&topology.kafka, pipeline, request, &plan, layout)?,
         tasks,
+        plan: Some(plan),
+        progress: Progress::new(on_wait),
+        moved: RepartitionReport::default(),
     };
-    let mut report = repartitioning.check(&snapshot)?;
-    let is_closed = !snapshot.stages.is_empty();
-    let is_done =
-        !is_closed && report.moved == 0 && layout.all().all(|on| snapshot.placed.contains(&on));
-    // Even after a refusal, reopen tasks that an interrupted run closed before it moved anything,
-    // since lanes may have to be drained.
-    let should_run =
-        (report.refusals.is_empty() && !is_done) || (is_closed && snapshot.unfinished().is_none());
-    drop(snapshot);
-    if should_run && !request.dry_run {
-        if pipeline.policy.sources.is_none() {
-            admin::apply(&topology, &repartitioning.plan)?;
-        }
-        report = repartitioning
-            .execute()
-            .map_err(|error| RepartitionError::Unfinished(Box::new(error)))?;
-    }
-    let outcome = if !report.refusals.is_empty() {
-        RepartitionOutcome::Refused
-    } else if request.dry_run && !is_done {
-        RepartitionOutcome::WouldChange
-    } else if partitions < source {
-        RepartitionOutcome::SourceHasMorePartitions
-    } else {
-        RepartitionOutcome::Done
-    };
+    let (outcome, mut report) = repartitioning.run()?;
+    report.add_moves(&repartitioning.moved);
     Ok((outcome, report))
 }
 
-/// The partition count of the tasks' source before and after the plan.
-fn partition_counts(plan: &TopicPlan, source: &TopicName) -> Option<(NonZeroU32, NonZeroU32)> {
-    let step = plan.steps().iter().find(|it| it.topic == source.as_str())?;
-    let TopicAction::Grow { from, to } = step.change else {
-        return plan.kept(source).map(|it| (it, it));
-    };
-    let count = |it: usize| NonZeroU32::new(it.try_into().ok()?);
-    count(from).zip(count(to))
-}
-
-fn snapshot(kafka: &Kafka, pipeline: &Pipeline) -> Result<StateSnapshot, RepartitionError> {
-    let mut snapshot = StateSnapshot::default();
-    StateLog::open(kafka, pipeline)?.read(|it| {
-        snapshot.take(
-            it.partition,
-            it.key.unwrap_or_default(),
-            it.value,
-            it.headers,
-        )
-    })?;
-    Ok(snapshot)
+struct Repartitioning<'a> {
+    request: &'a RepartitionRequest,
+    surveyor: Surveyor<'a>,
+    tasks: Tasks<'a>,
+    /// The changes of the topics, until they are applied.
+    plan: Option<TopicPlan>,
+    progress: Progress<'a>,
+    /// The moves of the earlier rounds.
+    moved: RepartitionReport,
 }
 
 impl Repartitioning<'_> {
-    fn execute(&self) -> Result<RepartitionReport, RepartitionError> {
-        let Self {
-            kafka,
-            pipeline,
-            layout,
-            ..
-        } = *self;
-        let mark = |partitions, key, value: Option<Bytes>| {
-            let put = move |partition| Put {
-                partition,
-                key: Bytes::from_static(key),
-                value: value.clone(),
-                headers: Vec::new(),
-            };
-            Layout {
-                partitions,
-                ..layout
+    fn run(&mut self) -> Result<(RepartitionOutcome, RepartitionReport), RepartitionError> {
+        loop {
+            self.tasks.refresh()?;
+            let mut survey = self.surveyor.survey(&self.tasks)?;
+            let is_done = survey.is_done && self.plan.as_ref().is_none_or(needs_nothing);
+            let mut has_finished = is_done;
+            // Tasks that an interrupted run has closed must be reopened even after a refusal, since lanes
+            // may have to be drained.
+            let must_close = survey.may_move() && !is_done || self.tasks.is_any_closed();
+            if must_close && !self.request.dry_run {
+                survey = self
+                    .round()
+                    .map_err(|error| RepartitionError::Unfinished(Box::new(error)))?;
+                has_finished = survey.may_move() && survey.step == NextStep::Finish;
             }
-            .all()
-            .map(put)
-        };
-        let stage = |tasks, stage: Option<Stage>| {
-            mark(tasks, STAGE_KEY, stage.map(|stage| stage.to_bytes().into()))
-        };
-        let mut writer = RepartitionWriter::open(kafka, pipeline)?;
-        let settled = || {
-            retry_request(|| StateLog::open(kafka, pipeline)?.check_settled(kafka))?;
-            snapshot(kafka, pipeline)
-        };
-        let is_begun = settled()?.unfinished().is_some();
-        if !is_begun {
-            writer.write(stage(self.tasks, Some(Stage::Closed)))?;
-        }
-        // Check for members before reading the state: one that leaves in between may have written
-        // to it.
-        let members = self.members()?;
-        let has_copier = pipeline.policy.sources.is_some();
-        if has_copier && members.is_none() {
-            // A frozen process is no longer a member, but its copier could still commit.
-            OpsProducer::transactional(kafka, pipeline, format!("{}.copier", pipeline.group))?;
-        }
-        let snapshot = settled()?;
-        let mut report = self.check(&snapshot)?;
-        if report.refusals.is_empty() {
-            report.refusals.extend(members);
-        }
-        if !report.refusals.is_empty() {
-            if !is_begun {
-                writer.write(stage(self.tasks, None))?;
-            }
-            return Ok(report);
-        }
-        let moving = Some(Stage::Moving(layout.partitioner, layout.partitions));
-        if has_copier {
-            if !is_begun {
-                writer.write(stage(self.tasks, moving))?;
-            }
-            admin::apply(self.topology, &self.plan)?;
-            // The first writer does not know the new partitions.
-            writer = RepartitionWriter::open(kafka, pipeline)?;
-        }
-        let mut puts: Vec<Put> = stage(layout.source, moving).collect();
-        let mut bytes = 0;
-        let returns = return_copies(&snapshot, layout.partitions).map(|put| vec![put]);
-        for of_key in self.moves(&snapshot).map(|it| it.puts).chain(returns) {
-            bytes += of_key
-                .iter()
-                .flat_map(|put| &put.value)
-                .map(Bytes::len)
-                .sum::<usize>();
-            puts.extend(of_key);
-            if puts.len() >= TRANSACTION_LIMITS.0 || bytes >= TRANSACTION_LIMITS.1 {
-                writer.write(puts.drain(..))?;
-                bytes = 0;
-            }
-        }
-        puts.extend(snapshot.start_positions(&pipeline.policy, layout));
-        if pipeline.policy.order.uses_offsets() {
-            // A base that came after the mark below would hide the growth from its task.
-            puts.extend(bases_above_all_tasks(
-                &snapshot,
-                layout.partitions,
-                self.request.now,
-            ));
-        }
-        puts.extend(
-            mark(
-                layout.partitions,
-                KEYS_MOVED_KEY,
-                Some(Bytes::from_static(KEYS_MOVED)),
-            )
-            .chain(stage(layout.source, None)),
-        );
-        writer.write(puts)?;
-        Ok(report)
-    }
-
-    fn moves<'a>(&self, snapshot: &'a StateSnapshot) -> impl Iterator<Item = Move<'a>> + use<'a> {
-        let policy = &self.pipeline.policy;
-        let placement = policy.sources.as_ref().map(|it| it.placement);
-        snapshot.plan_moves_by(&policy.order, self.layout, placement)
-    }
-
-    fn members(&self) -> Result<Option<String>, RepartitionError> {
-        let group = &self.pipeline.group;
-        Ok(self.group.has_members()?.then(|| format!(
-            "group `{group}` has members\nhint: stop all workers; a killed or static one remains a member until its session times out"
-        )))
-    }
-
-    fn check(&self, snapshot: &StateSnapshot) -> Result<RepartitionReport, RepartitionError> {
-        let Layout {
-            partitioner,
-            partitions,
-            source,
-        } = self.layout;
-        let mut report = RepartitionReport {
-            partitions: partitions.get(),
-            source_partitions: source.get(),
-            ..RepartitionReport::default()
-        };
-        let mut conflicts = Vec::new();
-        let mut unexplained = 0;
-        for of_key in self.moves(snapshot) {
-            report.keys += 1;
-            report.moved += usize::from(!of_key.puts.is_empty());
-            report.held += of_key.held;
-            report.merged += usize::from(of_key.is_merged);
-            report.copied += usize::from(of_key.is_copied);
-            unexplained += usize::from(of_key.is_unexplained);
-            conflicts.extend(of_key.is_in_conflict.then_some(of_key.key));
-        }
-        let redactor =
-            Redactor::without_record(&self.pipeline.policy.dead_letters.mask, Redaction::Masked);
-        let shown = |key: &[u8]| redactor.name(&key.escape_ascii().to_string());
-        let refusals = &mut report.refusals;
-        refusals.extend(self.members()?);
-        refusals.extend(snapshot.unreadable.first().map(|(on, key)| format!(
-            "the entry `{}` of task `{on}` cannot be read\nhint: a newer redrive may have written it: run that version", shown(key)
-        )));
-        refusals.extend(tenants::refusal(snapshot, self.pipeline));
-        if let Some((by, to)) = snapshot.unfinished() {
-            // The other checks passed when the interrupted run began, and no task has run since.
-            let name = format!("{by:?}").to_lowercase();
-            refusals.extend(((by, to) != (partitioner, partitions)).then(|| format!(
-                "repartitioning to {to} partitions did not finish\nhint: finish it with `--partitioner {name}`"
-            )));
-            return Ok(report);
-        }
-        let begun = snapshot
-            .positions
-            .keys()
-            .map(|(_, on)| on)
-            .chain(&snapshot.placed);
-        let least = begun.max().map_or(1, |last| last.0.cast_unsigned() + 1);
-        refusals.extend((partitions > source || partitions.get() < least).then(|| format!(
-            "cannot repartition to {partitions} partitions\nhint: `--partitions` must be from {least} to {source}"
-        )));
-        refusals.extend(conflicts.first().map(|key| {
-            let keys = counted(conflicts.len(), "key");
-            let key = shown(key);
-            if self.pipeline.policy.order.is_strict {
-                return format!(
-                    "cannot move {keys} with a stop, or with held records in two tasks, such as `{key}`\n\
-                     hint: run the workers, and replay or close the case of each stopped key first: `redrive versions ls --held`"
-                );
-            }
-            format!(
-                "cannot merge the held records of {keys} with state in two tasks, such as `{key}`\n\
-                 hint: run the workers until those are released or their gaps time out: `redrive versions ls --held`"
-            )
-        }));
-        refusals.extend((unexplained > 0 && !self.request.accept_misplaced).then(|| {
-            if self.pipeline.policy.sources.is_some() {
-                return format!(
-                    "{} by source partition, which the state does not record\n\
-                     hint: restore `topics.partitions`, or drain the pipeline and recreate its state topic", agreeing(unexplained, "key is placed", "keys are placed")
-                );
-            }
-            format!(
-                "{} that this partitioner would not have chosen\n\
-             hint: pass the partitioner that the producers use; if this is correct, pass `--accept-misplaced`", agreeing(unexplained, "key is on a partition", "keys are on partitions")
-            )
-        }));
-        for step in self
-            .plan
-            .steps()
-            .iter()
-            .filter(|step| !matches!(step.change, TopicAction::Create(_)))
-        {
-            if let Some(lane) = step.lane(&self.pipeline.source) {
-                refusals.extend(self.unread(lane, &TopicName::new(&step.topic), snapshot)?);
-            }
-        }
-        Ok(report)
-    }
-
-    /// Returns a refusal if the lane has records that must be consumed before keys move.
-    fn unread(
-        &self,
-        lane: &str,
-        topic: &TopicName,
-        snapshot: &StateSnapshot,
-    ) -> Result<Option<String>, RepartitionError> {
-        let is_source = *topic == self.pipeline.source;
-        let sources = self.pipeline.policy.sources.as_ref();
-        if (self.pipeline.policy.order.key == OrderKey::Partition && sources.is_none())
-            || (is_source && self.request.accept_misplaced)
-        {
-            return Ok(None);
-        }
-        let offsets = self
-            .group
-            .offsets(topic, self.layout.source.get().try_into()?)?;
-        let from = |on| {
-            offsets
-                .get(&on)
-                .copied()
-                .or_else(|| Some(snapshot.positions.get(&(topic.clone(), on))?.offset))
-        };
-        let partitions: Vec<_> = offsets.keys().copied().collect();
-        let logs = RangeReader::open(self.kafka, self.pipeline, Isolation::Committed)?;
-        let committed = retry_request(|| logs.progress(lane, topic, &partitions))?;
-        let mut counts: BTreeMap<Partition, u64> = BTreeMap::new();
-        StateLog::of(self.kafka, self.pipeline, topic)?.read_from(from, |it| {
-            let is_in_the_way = if *topic == self.pipeline.policy.control {
-                // A task that has never started responds after the repartitioning.
-                from(it.partition).is_some()
-            } else if let Some(sources) = sources {
-                let count = self.layout.partitions;
-                let place =
-                    |copy: Copied| copier::place(sources.placement, &copy.origin, it.key, count);
-                // Placement by source partition also depends on how the source has grown.
-                sources.placement != Placement::Key
-                    || Copied::read(&(it.headers)()).ok().map(place) != Some(it.partition)
+            let has_moved = must_close && survey.may_move();
+            let report = survey.report;
+            let outcome = if !report.refusals.is_empty() {
+                RepartitionOutcome::Refused
+            } else if has_finished && report.partitions < report.source_partitions {
+                RepartitionOutcome::SourceHasMorePartitions
+            } else if has_finished {
+                RepartitionOutcome::Done
+            } else if self.request.dry_run {
+                RepartitionOutcome::WouldChange
             } else {
-                it.key
-                    .map_or(!is_source, |key| self.layout.strands(key, it.partition))
+                if has_moved {
+                    self.moved.add_moves(&report);
+                }
+                self.progress.show(&report.waits);
+                thread::sleep(POLL_INTERVAL);
+                continue;
             };
-            let progress = committed.get(&it.partition);
-            if is_in_the_way && progress.is_none_or(|progress| !progress.is_committed(it.offset)) {
-                *counts.entry(it.partition).or_default() += 1;
-            }
-        })?;
-        let places: Vec<_> = counts
-            .iter()
-            .map(|(on, count)| format!("`{count}` in `{topic}/{on}`"))
-            .collect();
-        let (what, more) = if is_source && sources.is_some() {
-            (
-                "the input topic is not drained",
-                "; pause the producers first, so that the copier adds none",
-            )
-        } else if is_source {
-            (
-                "keys that would move still have unread records",
-                "; if the source grew twice, apply the first increase with `--partitions`; if `start` skips these records, pass `--accept-misplaced`",
-            )
-        } else {
-            ("records wait", "")
-        };
-        Ok((!places.is_empty()).then(|| {
-            format!(
-                "{what}: {}\nhint: run the workers until they are handled{more}",
-                places.join(", ")
-            )
-        }))
+            return Ok((outcome, report));
+        }
     }
+
+    /// Closes the tasks, moves what may move, and reopens them. Returns what it has found in between.
+    fn round(&mut self) -> Result<Survey, RepartitionError> {
+        let has_copier = self.tasks.pipeline().policy.sources.is_some();
+        if !has_copier {
+            self.apply_plan()?;
+        }
+        let closure = self.tasks.close(&mut self.progress)?;
+        let mut survey = self.surveyor.survey(&self.tasks)?;
+        if let Closure::Refused(reason) = closure {
+            survey.report.refusals = vec![reason];
+        }
+        if !survey.may_move() {
+            self.tasks.reopen()?;
+            return Ok(survey);
+        }
+        if has_copier {
+            // The copier places records by the input topic's partition count, so it must not run
+            // between that change and the move.
+            self.tasks.begin_move(survey.layout)?;
+            self.apply_plan()?;
+        }
+        self.tasks.move_keys(&survey)?;
+        Ok(survey)
+    }
+
+    fn apply_plan(&mut self) -> Result<(), RepartitionError> {
+        if let Some(plan) = self.plan.take() {
+            admin::apply(self.tasks.topology(), &plan)?;
+        }
+        Ok(())
+    }
+}
+
+/// A limit that is too low does not concern the keys.
+fn needs_nothing(plan: &TopicPlan) -> bool {
+    let mut changes = plan.steps().iter().map(|step| &step.change);
+    changes.all(|it| matches!(it, TopicAction::Keep { .. } | TopicAction::Drain { .. }))
+}
+
+/// The partition count of the tasks' source after the plan.
+fn partition_count(plan: &TopicPlan, source: &TopicName) -> Option<NonZeroU32> {
+    let step = plan.steps().iter().find(|it| it.topic == source.as_str())?;
+    let TopicAction::Grow { to, .. } = step.change else {
+        return plan.kept(source);
+    };
+    NonZeroU32::new(to.try_into().ok()?)
 }

@@ -9,16 +9,19 @@ use redrive_kafka::admin::plan::{
     MAX_MESSAGE_BYTES, PlannedChange, Raise, SettingWarning, TopicAction, TopicPlan, format_drained,
 };
 use redrive_kafka::admin::{self, AdminError, VerifyError};
+use redrive_kafka::restore::deployment::Deployment;
 use redrive_topology::model::{Pipeline, Topology};
 
 pub use redrive_kafka::admin::offline::{NewTopic, OwnTopics};
 pub use redrive_kafka::admin::plan::{MatchedSource, PlanVerdict};
+pub use redrive_kafka::restore::deployment::{Change, ChangeVerdict, Leftover};
 
-/// The differences between a topology and the brokers' topics.
+/// The differences between a topology and what is deployed.
 #[derive(Debug)]
 pub struct Plan<'a> {
     topology: &'a Topology,
     changes: TopicPlan,
+    deployment: Deployment,
 }
 
 /// What a plan does with one topic.
@@ -56,19 +59,53 @@ pub enum Readiness {
 }
 
 impl<'a> Plan<'a> {
-    /// Compares the topology with the brokers' topics.
+    /// Compares the topology with the brokers' topics, and with the offsets and state of its pipelines.
     pub fn read(topology: &'a Topology) -> Result<Self, AdminError> {
-        let changes = admin::plan(topology)?;
-        Ok(Self { topology, changes })
+        let mut plan = Self::of_topics(topology)?;
+        plan.deployment = Deployment::compare(topology);
+        Ok(plan)
     }
 
-    /// Applies the changes, unless a topic is refused. Returns once the metadata shows them.
-    pub fn apply(&self) -> Result<(), AdminError> {
-        admin::apply(self.topology, &self.changes)
+    /// Compares the topology only with the brokers' topics.
+    pub fn of_topics(topology: &'a Topology) -> Result<Self, AdminError> {
+        Ok(Self {
+            topology,
+            changes: admin::plan(topology)?,
+            deployment: Deployment::default(),
+        })
+    }
+
+    /// Applies the changes of the pipelines that have no refusal. Returns whether there were any, once
+    /// the metadata shows them.
+    pub fn apply(&self) -> Result<bool, AdminError> {
+        if self.verdict() != PlanVerdict::Refused {
+            admin::apply(self.topology, &self.changes)?;
+            return Ok(self.verdict() == PlanVerdict::Changes);
+        }
+        let mut accepted = self.topology.clone();
+        accepted.pipelines.retain(|it| !self.refuses(&it.name));
+        if accepted.pipelines.is_empty() {
+            return Ok(false);
+        }
+        let changes = admin::plan(&accepted)?;
+        admin::apply(&accepted, &changes)?;
+        Ok(changes.verdict() == PlanVerdict::Changes)
     }
 
     pub fn verdict(&self) -> PlanVerdict {
+        if self.refused_changes().next().is_some() {
+            return PlanVerdict::Refused;
+        }
         self.changes.verdict()
+    }
+
+    /// The changes to pipelines that have run before.
+    pub fn changes(&self) -> &[Change] {
+        &self.deployment.changes
+    }
+
+    pub fn leftovers(&self) -> &[Leftover] {
+        &self.deployment.leftovers
     }
 
     pub fn warnings(&self) -> &[SettingWarning] {
@@ -97,6 +134,7 @@ impl<'a> Plan<'a> {
     pub fn totals(&self) -> Totals {
         let mut totals = Totals {
             raise: self.changes.raises().len(),
+            refused: self.refused_changes().count(),
             ..Totals::default()
         };
         for planned in self.changes.steps() {
@@ -110,6 +148,18 @@ impl<'a> Plan<'a> {
             }
         }
         totals
+    }
+
+    fn refused_changes(&self) -> impl Iterator<Item = &Change> {
+        let changes = self.changes().iter();
+        changes.filter(|it| it.verdict == ChangeVerdict::Refused)
+    }
+
+    fn refuses(&self, pipeline: &str) -> bool {
+        let steps = self.changes.steps().iter();
+        let mut steps = steps.filter(|it| it.pipeline == pipeline);
+        steps.any(|it| matches!(it.change, TopicAction::Refuse(_) | TopicAction::Hold { .. }))
+            || self.refused_changes().any(|it| it.pipeline == pipeline)
     }
 
     fn raise_of(&self, planned: &PlannedChange) -> Option<&Raise> {
@@ -131,6 +181,8 @@ impl Serialize for Plan<'_> {
             footprint: Option<Footprint>,
             #[serde(skip_serializing_if = "<[_]>::is_empty")]
             sources: &'a [MatchedSource],
+            changes: &'a [Change],
+            leftovers: &'a [Leftover],
         }
         let fields = Fields {
             verdict: self.verdict(),
@@ -139,6 +191,8 @@ impl Serialize for Plan<'_> {
             warnings: self.warnings(),
             footprint: self.footprint(),
             sources: self.sources(),
+            changes: self.changes(),
+            leftovers: self.leftovers(),
         };
         fields.serialize(serializer)
     }
@@ -178,7 +232,7 @@ fn steps<'a>(planned: &'a PlannedChange, raise: Option<&Raise>) -> Vec<Step<'a>>
     steps
 }
 
-/// Fails if workers would refuse to start, given the result of [`Plan::read`].
+/// Fails if workers would refuse to start, given the result of [`Plan::of_topics`].
 pub fn readiness(plan: Result<Plan<'_>, AdminError>) -> Result<Readiness, VerifyError> {
     let plan = plan.map_err(VerifyError::Admin);
     match plan.and_then(|plan| admin::check_runnable(plan.topology, &plan.changes)) {

@@ -121,7 +121,7 @@ impl CopierLog {
                 warn!(
                     pipeline, %topic, count, first,
                     "the partition count is no multiple of the first one: keys may move between \
-                     old partitions, so their records can be handled out of order"
+                     old partitions, and only a guard or `park` keeps their order"
                 );
             }
         }

@@ -107,7 +107,7 @@ pub(crate) struct ResendArgs {
     /// has an offset)
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Only records written before this age or time
+    /// Only records written before this age or time. The default is now
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
     /// Only records with this key. Write a binary key as base64:AP8B
@@ -295,6 +295,12 @@ impl JobArgs {
                 writeln!(
                     out,
                     "{cause}: every record is handled again, even if it already succeeded"
+                )?;
+            }
+            if order.kind == ReplayMode::Resend {
+                writeln!(
+                    out,
+                    "the records keep their idempotency keys, so a handler that deduplicates ignores those that it has applied"
                 )?;
             }
         }

@@ -3,16 +3,22 @@
 use std::io::{self, Write};
 use std::num::NonZeroU32;
 use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::ensure;
 use clap::{Args, ValueEnum};
 
 use super::{OutputArgs, PlanFormat, print_outcome};
-use crate::cli::{BadInput, pipeline_of};
+use crate::cli::args::ActorArgs;
+use crate::cli::{BadInput, pipeline_of, print_stderr};
 use crate::runtime::clock::Clock;
 use redrive_core::state::repartition::Partitioner;
 use redrive_core::text::count::counted;
-use redrive_ops::repartition::{self, RepartitionOutcome, RepartitionReport, RepartitionRequest};
+use redrive_ops::repartition::{
+    self, RepartitionOutcome, RepartitionReport, RepartitionRequest, source_topics,
+};
+use redrive_topology::duration;
 use redrive_topology::model::Topology;
 
 #[derive(Debug, Args)]
@@ -20,7 +26,8 @@ pub(super) struct GrowArgs {
     /// Pipeline name. Optional if the topology has only one pipeline
     #[arg(long)]
     pipeline: Option<String>,
-    /// Partitioner used by the source topic's producers. Required unless the pipeline has `sources`
+    /// Partitioner used by the source topic's producers. Omit it to add tasks to a pipeline with
+    /// `sources`
     #[arg(long, value_enum)]
     partitioner: Option<PartitionerArg>,
     /// Target partition count, if lower than the source's. Use it to follow several partition
@@ -28,9 +35,14 @@ pub(super) struct GrowArgs {
     #[arg(long)]
     partitions: Option<NonZeroU32>,
     /// Continue even if keys or unread source records are not on the partition that the partitioner
-    /// assigns
+    /// assigns, or if keys have returned to their old partitions
     #[arg(long)]
     accept_misplaced: bool,
+    /// While workers run, wait until no record has arrived by the old partition count for this long
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = read_duration)]
+    settle: Duration,
+    #[command(flatten)]
+    who: ActorArgs,
     /// Only report what would move. Exit code 0: no changes, 1: changes, 2: refused
     #[arg(long)]
     dry_run: bool,
@@ -61,17 +73,40 @@ pub(super) fn run(
             name: pipeline.name.clone()
         }
     );
+    let clock = Clock::start();
     let request = RepartitionRequest {
         partitioner: partitioner(args, has_sources)?,
         partitions: args.partitions,
         accept_misplaced: args.accept_misplaced,
+        settle: args.settle,
         dry_run: args.dry_run,
-        now: Clock::start().now().wall,
+        actor: args.who.actor_or("topics grow")?,
+        clocks: Arc::new(move || clock.now()),
     };
-    let (outcome, report) = repartition::run(topology, pipeline, &request)?;
-    print(&report, args.view.output, out)?;
+    let on_wait = &mut |waits: &[String]| {
+        for wait in waits {
+            print_stderr(format_args!("waiting: {wait}"));
+        }
+    };
+    let sources = pipeline.policy.sources.as_deref();
+    let sources = sources.filter(|_| args.partitioner.is_some());
+    let (outcome, report) = match sources {
+        Some(sources) => source_topics::run(topology, pipeline, sources, &request, on_wait)?,
+        None => repartition::run(topology, pipeline, &request, on_wait)?,
+    };
+    match args.view.output {
+        PlanFormat::Json => writeln!(out, "{}", serde_json::to_string_pretty(&report)?)?,
+        PlanFormat::Text if sources.is_some() => print_obstacles(&report, out)?,
+        PlanFormat::Text => {
+            print_moves(&report, out)?;
+            print_obstacles(&report, out)?;
+        }
+    }
     let (code, words) = match outcome {
-        RepartitionOutcome::Refused => (2, "no state moved: resolve the refusals first"),
+        RepartitionOutcome::Refused => (2, "not done: resolve the refusals first"),
+        RepartitionOutcome::Done if sources.is_some() => {
+            (0, "done: no source topic waits for this command")
+        }
         RepartitionOutcome::WouldChange => (1, "dry run: nothing is written"),
         RepartitionOutcome::SourceHasMorePartitions => (
             1,
@@ -79,7 +114,7 @@ pub(super) fn run(
         ),
         RepartitionOutcome::Done => (
             0,
-            "done: redrive's own topics and the state match the source; start the workers",
+            "done: redrive's own topics and the state match the source; all tasks can run",
         ),
     };
     print_outcome(args.view.output, words, out)?;
@@ -91,15 +126,17 @@ fn partitioner(args: &GrowArgs, has_sources: bool) -> Result<Partitioner, BadInp
         what: what.to_owned(),
         hint: hint.to_owned(),
     };
-    let has_flags = args.partitions.is_some() || args.accept_misplaced;
     match (has_sources, args.partitioner) {
-        (true, None) if !has_flags => Ok(Partitioner::Java),
-        (true, _) => Err(bad(
-            "`--partitioner`, `--partitions` and `--accept-misplaced` do not apply to a pipeline with `sources`",
-            "remove them, and set the partition count with `topics.partitions`",
+        (true, _) if args.partitions.is_some() => Err(bad(
+            "`--partitions` does not apply to a pipeline with `sources`",
+            "remove it, and set the number of tasks with `topics.partitions`",
         )),
-        (false, Some(PartitionerArg::Java)) => Ok(Partitioner::Java),
-        (false, Some(PartitionerArg::Librdkafka)) => Ok(Partitioner::Librdkafka),
+        (true, None) if args.accept_misplaced => Err(bad(
+            "`--accept-misplaced` does not apply to adding tasks",
+            "remove it, or pass `--partitioner` to continue a source topic that has grown",
+        )),
+        (true, None) | (_, Some(PartitionerArg::Java)) => Ok(Partitioner::Java),
+        (_, Some(PartitionerArg::Librdkafka)) => Ok(Partitioner::Librdkafka),
         (false, None) => Err(bad(
             "`--partitioner` is required",
             "pass the partitioner of the source's producers: `java` or `librdkafka`",
@@ -107,10 +144,11 @@ fn partitioner(args: &GrowArgs, has_sources: bool) -> Result<Partitioner, BadInp
     }
 }
 
-fn print(report: &RepartitionReport, output: PlanFormat, out: &mut dyn Write) -> io::Result<()> {
-    if output == PlanFormat::Json {
-        return writeln!(out, "{}", serde_json::to_string_pretty(report)?);
-    }
+fn read_duration(text: &str) -> Result<Duration, String> {
+    duration::read(text).map_err(|error| error.cause().to_string())
+}
+
+fn print_moves(report: &RepartitionReport, out: &mut dyn Write) -> io::Result<()> {
     let RepartitionReport {
         partitions,
         keys,
@@ -130,9 +168,15 @@ fn print(report: &RepartitionReport, output: PlanFormat, out: &mut dyn Write) ->
     writeln!(
         out,
         "{merged} merged from several tasks, {copied} copied to all tasks because they have no record key"
-    )?;
-    report
-        .refusals
-        .iter()
-        .try_for_each(|refusal| writeln!(out, "refuse: {refusal}"))
+    )
+}
+
+fn print_obstacles(report: &RepartitionReport, out: &mut dyn Write) -> io::Result<()> {
+    for wait in &report.waits {
+        writeln!(out, "wait: {wait}")?;
+    }
+    for refusal in &report.refusals {
+        writeln!(out, "refuse: {refusal}")?;
+    }
+    Ok(())
 }

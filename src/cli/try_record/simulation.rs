@@ -312,6 +312,9 @@ impl Worker {
             | Output::HeldMissing { .. }
             | Output::ScanExpiry(_)
             | Output::ScanSource(_)
+            | Output::CountPartitions(_)
+            | Output::SourceWaits { .. }
+            | Output::CopyUntil(_)
             | Output::Batch(_)
             | Output::ReadBack { .. }
             | Output::Release { .. }

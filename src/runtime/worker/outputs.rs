@@ -9,12 +9,14 @@ use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::retry::job::JobStatus;
 use redrive_core::worker::batch::Batch;
 use redrive_core::worker::event::HandlerCall;
-use redrive_engine::{Input, Output};
+use redrive_engine::{Input, Output, SourceWait};
+use redrive_kafka::admin::plan::HOLD_HINT;
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::fail_point;
 use redrive_kafka::restore::restorer::Loss;
 use redrive_kafka::task_reader::case_loader::LoadRequest;
 use redrive_telemetry::event::HeldMissing;
+use redrive_topology::model::Pipeline;
 
 impl WorkerLoop {
     /// Executes one output. Immediate results are queued as inputs.
@@ -52,6 +54,23 @@ impl WorkerLoop {
             Output::FindEnd(lookup) => {
                 if self.epochs.is_current(lookup.partition, lookup.epoch) {
                     self.restorer.find_end(lookup);
+                }
+            }
+            Output::CountPartitions(task) => {
+                if self.epochs.is_current(task.partition, task.epoch) {
+                    self.restorer.count_partitions(task);
+                }
+            }
+            Output::SourceWaits { partition, wait } => match wait {
+                Some(wait) => {
+                    let reason = describe_wait(wait, partition, &self.settings.pipeline);
+                    self.reporter.state_unusable(partition, reason);
+                }
+                None => self.reporter.state_loaded(partition),
+            },
+            Output::CopyUntil(limit) => {
+                if let Some(copier) = &self.copier {
+                    copier.copy_until(limit);
                 }
             }
             Output::LoadHeld(load) => self.held_reader.load_held(load)?,
@@ -228,5 +247,24 @@ impl WorkerLoop {
             }
         }
         Ok(())
+    }
+}
+
+/// The cause and the remedy. `status` takes a command at the end for the next step.
+fn describe_wait(wait: SourceWait, task: Partition, pipeline: &Pipeline) -> String {
+    match wait {
+        SourceWait::Grown => format!(
+            "the source has grown, and other tasks may have the keys of the next records; {HOLD_HINT}"
+        ),
+        SourceWait::Misplaced(offset) => format!(
+            "`{}/{task}/{offset}` is not in the partition of its key, so a producer may still use an \
+             earlier partition count; {HOLD_HINT}",
+            pipeline.source
+        ),
+        SourceWait::UnorderedRetries => format!(
+            "new records wait for the next attempt of the retries from before `order` changed; to make \
+             it now: redrive pending expedite --pipeline {}",
+            pipeline.name
+        ),
     }
 }

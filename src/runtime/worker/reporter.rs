@@ -15,6 +15,7 @@ use redrive_core::worker::event::{LaneStart, Part, Report, Restored, StopReason}
 use redrive_core::worker::fate::FateCounts;
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::consumer::source::NameTaken;
+use redrive_kafka::copier;
 use redrive_kafka::restore::restorer::{Loss, RestoreProgress};
 use redrive_ops::http::health::{WorkerHealth, set_required_action};
 use redrive_ops::lag::calls::CallHistory;
@@ -316,6 +317,7 @@ impl Reporter {
             BlockedScope::State,
             BlockedScope::Range,
             BlockedScope::Schemas,
+            BlockedScope::Copier,
         ]) {
             self.blocked.unblock(scope, &[partition]);
         }
@@ -430,6 +432,17 @@ impl Reporter {
             self.blocked
                 .block(BlockedScope::State, BlockedBy::StateUnusable, &[partition]);
             set_required_action(&self.health, partition, detail);
+        }
+    }
+
+    /// A source topic is not copied until an operator acts, or none is any more.
+    pub(crate) fn copier_waits(&mut self, reason: Option<String>) {
+        let task = copier::TASK;
+        self.blocked.unblock(BlockedScope::Copier, &[task]);
+        if let Some(reason) = reason.filter(|_| self.tasks.contains_key(&task)) {
+            self.blocked
+                .block(BlockedScope::Copier, BlockedBy::Source, &[task]);
+            set_required_action(&self.health, task, reason);
         }
     }
 

@@ -195,6 +195,7 @@ impl WorkerLoop {
             expiry_scanner,
             copier,
             has_new_list: false,
+            source_partitions: None,
             transactions: Transactions::new(
                 transactor,
                 pipeline.policy.flow.transaction_timeout,

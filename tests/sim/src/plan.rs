@@ -20,6 +20,7 @@ use super::runtime_inputs::Notice;
 use super::swarm::Swarm;
 use super::topic::Topic;
 use super::topic::topic_name;
+use crate::swarm::change::Change;
 
 /// The header with the event id, where a plan configures one.
 pub const EVENT_ID: &str = "ce-id";
@@ -330,6 +331,11 @@ impl Plan {
 
     /// The policy of a process that starts now.
     pub fn policy_at(&self, now: Duration) -> Arc<Policy> {
+        if let Some(Change::Order { at, before }) = self.change()
+            && now < *at
+        {
+            return Arc::clone(before);
+        }
         let policy = match &self.update {
             Some(update) if now < update.at => &update.before,
             Some(update) => &update.after,

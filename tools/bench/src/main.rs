@@ -14,6 +14,7 @@ mod dead_letters;
 mod distant;
 mod endpoint;
 mod expedite;
+mod growth;
 mod guard_keys;
 mod headline;
 mod hot_key;
@@ -175,6 +176,8 @@ enum Part {
     Avro,
     /// How long its keys take to be restored.
     Restore,
+    /// How long `topics grow` takes to move the state of 100,000 keys.
+    Growth,
     /// Groups and the first page of as many dead letters.
     DeadLetters,
     /// `dlq ls` with no open case, after 3% and 30% as many were recovered.
@@ -369,6 +372,7 @@ fn run(options: &Options) -> Result<()> {
             }
             Part::Avro => tell(throughput::of_avro(&stage)?),
             Part::Restore => tell(restore::of_keys(&stage)?),
+            Part::Growth => tell(growth::of_keys(&stage)?),
             Part::DeadLetters => tell(dead_letters::found(&stage)?),
             Part::Recovered => tell(dead_letters::none_open(&stage)?),
             Part::Search => {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
-use rdkafka::admin::{AdminClient, AdminOptions};
+use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use redrive_testkit::setup::{Retry, admin, apply_topics, create_topics, delete_topics};
@@ -453,6 +453,18 @@ workers.threads = {workers}
             .arg(self.folder.join(&output.name))
             .env("LISTEN", listen);
         command
+    }
+
+    pub(crate) fn grow(&self, topic: &Topic<'_>, partitions: usize) -> Result<()> {
+        let grown = NewPartitions::new(&topic.name, partitions);
+        let options = admin_options();
+        let request = self.admin.create_partitions([&grown], &options);
+        let results = self.runtime.block_on(request)?;
+        ensure!(
+            results.iter().all(Result::is_ok),
+            "cannot grow: {results:?}"
+        );
+        self.wait_for_leaders(&topic.name, partitions.try_into()?)
     }
 
     /// Waits until every partition has a leader. The broker creates the logs shortly after the

@@ -250,7 +250,10 @@ pub struct Reply {
     pub trace: Trace,
 }
 
-twin! { struct Reply = internal::Reply { head, place as origin, answer: Into::into, trace } }
+twin! {
+    struct Reply = internal::Reply { head, place as origin, answer: Into::into, trace }
+    without { closes_task }
+}
 
 impl Reply {
     /// Encodes the audit record as JSON.

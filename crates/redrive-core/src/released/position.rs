@@ -96,7 +96,7 @@ twin! {
     struct CommitMark = commit_mark::CommitMark {
         sequence, writer, founding as initial_partitions, topic, going as resume, paused,
         withdraws as has_withdrawals, custody as recovery: Into::into, lost,
-    } without { has_entries, deferred, jobs }
+    } without { has_unordered_retries, has_entries, deferred, jobs }
 }
 
 impl fmt::Display for CommitMark {

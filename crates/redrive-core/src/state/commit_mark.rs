@@ -27,6 +27,8 @@ pub struct CommitMark {
     pub paused: bool,
     /// Whether the tiers may have records to skip. The state topic lists them.
     pub has_withdrawals: bool,
+    /// Whether retries from before the current order settings may still wait.
+    pub has_unordered_retries: bool,
     /// The calls that the owner may have made, for crash recovery.
     pub recovery: RecoveryInfo,
     /// Unacknowledged data loss.
@@ -75,6 +77,9 @@ impl fmt::Display for CommitMark {
         } else {
             ""
         })?;
+        if self.has_unordered_retries {
+            f.write_str(" unordered")?;
+        }
         if let Some(lost) = self.lost {
             write!(f, " lost={lost}")?;
         }
@@ -111,6 +116,7 @@ impl FromStr for CommitMark {
         let mut topic = None;
         let mut resume = ResumeState::On;
         let mut has_withdrawals = false;
+        let mut has_unordered_retries = false;
         let mut paused = false;
         let mut recovery = RecoveryInfo::default();
         let mut lost = None;
@@ -133,6 +139,8 @@ impl FromStr for CommitMark {
                 paused = true;
             } else if word == "withdraws" {
                 has_withdrawals = true;
+            } else if word == "unordered" {
+                has_unordered_retries = true;
             } else {
                 recovery.read(word);
             }
@@ -146,6 +154,7 @@ impl FromStr for CommitMark {
                 resume,
                 paused,
                 has_withdrawals,
+                has_unordered_retries,
                 recovery,
                 lost,
                 has_entries,

@@ -61,7 +61,7 @@ pub struct OffsetState {
     pub(super) forgotten: super::Forgotten,
     pub(super) earlier: Option<super::EarlierBases>,
     /// Whether the handler may have versions even if no base is stored.
-    has_history: bool,
+    pub(super) has_history: bool,
 }
 
 /// Notes that a task continues earlier work. If it has no stored base, it takes one from the clock.
@@ -248,7 +248,9 @@ impl Restored {
             }
         });
         let base = base_above(state.highest.max(reached), clock);
-        let first = Version(base.saturating_add(start.0));
+        // Retries from before the state get their versions from this base, too.
+        let covers_retries = self.has_unordered_retries;
+        let first = Version(base.saturating_add(if covers_retries { 0 } else { start.0 }));
         OffsetBase {
             base,
             first: state.stored.map_or(first, |stored| stored.first),

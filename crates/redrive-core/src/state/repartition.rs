@@ -9,15 +9,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+pub use backlog::{Backlog, NextStep};
 pub use barrier::{Barrier, KEYS_MOVED, KEYS_MOVED_KEY, STAGE_KEY, Stage};
 pub use offset_bases::{bases_above_all_tasks, bases_above_lost_state};
 pub use partitioner::Partitioner;
+pub use placed::{BETWEEN_ROUNDS, CLOSED_BY_TASK, Placed, Reads};
+pub use placement_check::{PlacementCheck, PlacementVerdict};
 pub use returns::return_copies;
+pub use round::{has_closed_itself, opening_entries, placement_of, reopening_entry};
 
+mod backlog;
 mod barrier;
 mod offset_bases;
 mod partitioner;
+mod placed;
+mod placement_check;
 mod returns;
+mod round;
 
 use crate::config::policy::{Guard, OrderKey, OrderPolicy, Policy};
 use crate::config::sources::Placement;
@@ -54,16 +62,18 @@ impl Layout {
         !self.explains(key, on, self.partitions.get())
     }
 
+    /// Returns whether no partition count puts the key on partition `on`.
+    #[doc(hidden)]
+    pub fn is_unexplained(self, key: &[u8], on: Partition) -> bool {
+        !self.explains(key, on, 1)
+    }
+
     /// Returns whether the key maps to `on` for some partition count of at least `least`.
     fn explains(self, key: &[u8], on: Partition, least: u32) -> bool {
         let mut counts = (least..=self.source.get())
             .rev()
             .filter_map(NonZeroU32::new);
-        counts.any(|count| {
-            self.partitioner
-                .place(key, count)
-                .is_none_or(|partition| partition == on)
-        })
+        counts.any(|count| self.partitioner.explains(key, on, count))
     }
 }
 
@@ -110,6 +120,9 @@ pub struct StateSnapshot {
     pub positions: BTreeMap<(TopicName, Partition), LanePosition>,
     /// The keys of entries that cannot be read.
     pub unreadable: BTreeSet<(Partition, Vec<u8>)>,
+    placements: BTreeMap<Partition, Placed>,
+    /// Those of [`Self::stages`] that the task itself has closed.
+    closed_by_task: BTreeSet<Partition>,
     pauses: BTreeMap<Partition, Option<Pause>>,
     bases: BTreeMap<Partition, OffsetBase>,
     clocks: BTreeMap<Partition, Duration>,
@@ -167,6 +180,41 @@ impl KeyEntries<'_> {
             .then(|| (GuardKey::Late(key).to_bytes(), late_value(Offset(0))));
         attempts.into_iter().chain(late).collect()
     }
+}
+
+/// Where the state of each key goes.
+struct Destinations {
+    layout: Layout,
+    placement: Option<Placement>,
+    homes: BTreeMap<Bytes, Partition>,
+}
+
+impl Destinations {
+    fn of(&self, record_key: &[u8]) -> Option<Partition> {
+        let Layout {
+            partitioner,
+            partitions,
+            ..
+        } = self.layout;
+        let home = self.homes.get(record_key).copied();
+        home.or_else(|| partitioner.place(record_key, partitions))
+    }
+}
+
+/// Like [`StateSnapshot::plan_moves_by`], but the keys with [`Backlog::homes`] go there.
+pub fn plan_round<'a>(
+    snapshot: &'a StateSnapshot,
+    order: &OrderPolicy,
+    layout: Layout,
+    placement: Option<Placement>,
+    homes: BTreeMap<Bytes, Partition>,
+) -> impl Iterator<Item = Move<'a>> + use<'a> {
+    let destinations = Destinations {
+        layout,
+        placement,
+        homes,
+    };
+    snapshot.moves_to(order.clone(), destinations)
 }
 
 /// The deferred records of `source` and the paused tenants, for each task.
@@ -228,15 +276,13 @@ impl StateSnapshot {
                     Some(_) => self.placed.insert(on),
                     None => self.placed.remove(&on),
                 };
+                match value.and_then(Placed::read) {
+                    Some(placed) => self.placements.insert(on, placed),
+                    None => self.placements.remove(&on),
+                };
                 return;
             }
-            Ok(StateEntry::Stage) => {
-                return match value.map(Stage::read) {
-                    Some(Some(stage)) => drop(self.stages.insert(on, stage)),
-                    Some(None) => drop(self.unreadable.insert((on, key.to_vec()))),
-                    None => drop(self.stages.remove(&on)),
-                };
-            }
+            Ok(StateEntry::Stage) => return self.take_stage(on, value),
             Ok(StateEntry::OffsetBase) if key == OFFSET_BASE_KEY => {
                 return match value.map(OffsetBase::read) {
                     Some(Some(base)) => drop(self.bases.insert(on, base)),
@@ -271,6 +317,22 @@ impl StateSnapshot {
             ),
             None => self.entries.remove(&id),
         };
+    }
+
+    fn take_stage(&mut self, on: Partition, value: Option<&[u8]>) {
+        self.stages.remove(&on);
+        self.closed_by_task.remove(&on);
+        match value {
+            None | Some(BETWEEN_ROUNDS) => {}
+            Some(CLOSED_BY_TASK) => {
+                self.stages.insert(on, Stage::Closed);
+                self.closed_by_task.insert(on);
+            }
+            Some(value) => match Stage::read(value) {
+                Some(stage) => drop(self.stages.insert(on, stage)),
+                None => drop(self.unreadable.insert((on, STAGE_KEY.to_vec()))),
+            },
+        }
     }
 
     /// A task that has deferred records or paused tenants. Neither can move to another task.
@@ -346,7 +408,14 @@ impl StateSnapshot {
         layout: Layout,
         placement: Option<Placement>,
     ) -> impl Iterator<Item = Move<'a>> + use<'a> {
-        let order = order.clone();
+        plan_round(self, order, layout, placement, BTreeMap::new())
+    }
+
+    fn moves_to<'a>(
+        &'a self,
+        order: OrderPolicy,
+        destinations: Destinations,
+    ) -> impl Iterator<Item = Move<'a>> + use<'a> {
         let mut entries = self.entries.iter().peekable();
         std::iter::from_fn(move || {
             let ((key, ..), _) = *entries.peek()?;
@@ -369,7 +438,7 @@ impl StateSnapshot {
                     StateEntryKind::Stop => of.stops.push(*on),
                 }
             }
-            Some(self.decide(key, &of, &order, layout, placement))
+            Some(self.decide(key, &of, &order, &destinations))
         })
     }
 
@@ -378,9 +447,10 @@ impl StateSnapshot {
         key: &'a [u8],
         of: &KeyEntries<'_>,
         order: &OrderPolicy,
-        layout: Layout,
-        placement: Option<Placement>,
+        destinations: &Destinations,
     ) -> Move<'a> {
+        let layout = destinations.layout;
+        let placement = destinations.placement;
         let mut plan = Move {
             key,
             ..Move::default()
@@ -416,7 +486,7 @@ impl StateSnapshot {
             OrderKey::Value(_) => seen.find_map(|(on, key)| Some((on, key?))),
         };
         plan.is_unexplained =
-            placement.is_none() && seen.is_some_and(|(on, key)| !layout.explains(key, on, 1));
+            placement.is_none() && seen.is_some_and(|(on, key)| layout.is_unexplained(key, on));
         let put = |partition, key, value| Put {
             partition,
             key,
@@ -431,8 +501,7 @@ impl StateSnapshot {
                 .chain(of.guard_entries_for(order, key, to));
             entries.map(move |(key, value)| put(to, key, Some(value)))
         };
-        let Some(to) = seen.and_then(|(_, key)| layout.partitioner.place(key, layout.partitions))
-        else {
+        let Some(to) = seen.and_then(|(_, key)| destinations.of(key)) else {
             plan.puts.extend(layout.all().flat_map(version_for));
             plan.is_copied = !plan.puts.is_empty();
             return plan;

@@ -1,12 +1,17 @@
 //! The offsets and state that a worker restores for an assigned task.
 
+use std::collections::BTreeSet;
+
+use crate::config::policy::OrderPolicy;
+use crate::config::tenant::Tenant;
 use crate::record::position::{InitialPartitionCount, Offset, TopicId};
 use crate::state::case_floor::CaseFloor;
-use crate::state::commit_mark::CommitMark;
+use crate::state::commit_mark::{CommitMark, ResumeState};
 use crate::state::finished::RestoredFinished;
 use crate::state::job_slots::StoredJobSlots;
+use crate::state::repartition::PlacementCheck;
 use crate::state::returns::StoredReturns;
-use crate::state::{Keys, Pause, Withdrawn};
+use crate::state::{Keys, OffsetState, Pause, Withdrawn};
 
 /// A task's offsets and state, as read from Kafka on assignment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,6 +45,32 @@ pub struct Restored {
     pub case_floor: Option<CaseFloor>,
     /// The records of the returns to a team's own consumer.
     pub returns: StoredReturns,
+    /// Present if the task must stop at the records of other tasks' keys.
+    pub placement: Option<PlacementCheck>,
+    /// Whether retries may wait that the order state does not know. See [`has_unordered_retries`].
+    pub has_unordered_retries: bool,
+    /// For a new task, the tenants that are paused in the others.
+    pub inherited_tenant_pauses: BTreeSet<Tenant>,
+}
+
+/// Whether a new record could overtake a waiting retry of its key, because that retry is older than
+/// `park` or `version = "offset"`. Other guards find the version in the retry itself.
+///
+/// `had_offset_guard` is what the task's last owner has stored about that guard, if anything.
+pub fn has_unordered_retries(
+    order: &OrderPolicy,
+    mark: Option<CommitMark>,
+    keys: Option<&Keys>,
+    had_offset_guard: Option<bool>,
+) -> bool {
+    let is_unfinished = mark.is_some_and(|it| it.has_unordered_retries);
+    let has_not_held = mark.is_some_and(|it| it.resume == ResumeState::On);
+    let lacks_versions = |offsets: &OffsetState| {
+        offsets.stored.is_none() && offsets.has_history || had_offset_guard == Some(false)
+    };
+    let offsets = keys.and_then(|it| it.offsets.as_ref());
+    order.parks().is_some() && (is_unfinished || has_not_held)
+        || offsets.is_some_and(|it| is_unfinished || lacks_versions(it))
 }
 
 /// Where a lane resumes after an assignment.

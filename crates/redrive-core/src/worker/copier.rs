@@ -5,7 +5,7 @@
 //! transactional id, reads the stable offsets, creates it, and then repeats:
 //!
 //! 1. Every [`DISCOVERY_INTERVAL`]: [`Copier::discover`], and for each topic that it returns
-//!    [`Copier::plan`] and [`Copier::adopt`].
+//!    [`Copier::plan`], [`Plan::in_key_order`] and [`Copier::adopt`].
 //! 2. If [`Copier::needs_progress`]: [`Copier::on_progress`].
 //! 3. Apply [`Copier::fetch_changes`].
 //! 4. [`Copier::admit`] the fetched records, and commit their copies with [`Copier::take_offsets`].
@@ -23,6 +23,7 @@ use crate::record::position::{Offset, Origin, Partition, TopicId, TopicName};
 use crate::time::Monotonic;
 use crate::worker::consumer::FailureCopy;
 
+mod growth;
 mod lead;
 mod list_mark;
 mod mark;
@@ -30,6 +31,7 @@ mod placement;
 mod plan;
 mod refusals;
 
+pub use growth::{CopyLimit, GrowthRisk, KeyPartitions};
 use lead::Lead;
 pub use lead::{InputProgress, LEAD_RECORDS};
 use list_mark::IdleTopics;
@@ -102,6 +104,8 @@ struct Topic {
     cursors: Vec<Cursor>,
     /// The number of partitions that have not reached their end at the last growth.
     behind: usize,
+    /// See [`Plan::in_key_order`]. Its limits are not stored, and do not end when all are reached.
+    is_partial: bool,
     is_suspended: bool,
 }
 
@@ -128,7 +132,7 @@ impl Topic {
         // Later records may have been discarded, so the fetch has to start again.
         cursor.is_interrupted = true;
         self.behind = self.behind.saturating_sub(1);
-        if self.behind == 0 {
+        if self.behind == 0 && !self.is_partial {
             for cursor in &mut self.cursors {
                 cursor.until = None;
                 cursor.is_uncommitted = true;
@@ -252,6 +256,7 @@ impl Copier {
             id: plan.id,
             first_count: plan.first_count,
             behind: plan.cursors.iter().filter(is_behind).count(),
+            is_partial: plan.is_partial,
             cursors: plan.cursors,
             is_suspended: false,
         };
@@ -272,6 +277,12 @@ impl Copier {
     /// The topic's id at the last discovery.
     pub fn id_of(&self, name: &TopicName) -> Option<TopicId> {
         self.listed.get(name)?.id
+    }
+
+    /// Whether a topic is still as it was at the last discovery.
+    pub fn is_unchanged(&self, name: &TopicName, now: Listed) -> bool {
+        let listed = self.listed.get(name);
+        listed.is_some_and(|it| it.id == now.id && it.partitions >= now.partitions)
     }
 
     /// The next offset of each partition of an adopted topic.
@@ -434,7 +445,7 @@ impl Copier {
                     let mark = CopyMark {
                         topic: topic.id,
                         first_count: topic.first_count,
-                        until: cursor.until,
+                        until: cursor.until.filter(|_| !topic.is_partial),
                     };
                     let origin = Origin {
                         topic: name.clone(),

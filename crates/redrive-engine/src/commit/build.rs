@@ -497,6 +497,7 @@ fn mark_after(
         topic: task.commit.topic_id(Lane::Source),
         paused: pause::is_paused_after(task, counts),
         has_withdrawals: task.control.has_withdrawals(),
+        has_unordered_retries: task.source_limit.unordered.is_some(),
         lost: loss::lost_after(task, counts),
         recovery: recovery::info_after(task, counts, cx),
         resume,

@@ -246,6 +246,7 @@ impl Committer {
         }
         for settled in &committed {
             if let Disposition::Answered(reply) = &settled.fate {
+                self.closed.extend(reply.closes_task.then_some(partition));
                 cx.outbox.report(Report::Answered {
                     partition,
                     reply: reply.clone(),
@@ -268,6 +269,7 @@ impl Committer {
                     .push((settled.id, envelope, settled.fate.clone()));
             }
         }
+        task.source_limit.on_committed(&committed, &task.lanes);
         task.returns.on_committed(committed.iter().map(|it| it.id));
         if task.returns.has_expired() {
             cx.commit_queue.require(partition);

@@ -12,11 +12,13 @@ use redrive_core::state::Pause;
 use redrive_core::state::deferred::{DEFERRED_LANE, SOURCE_LANE};
 
 use super::{deferred_source, loss, lost_offsets, pause, withdrawal};
+use crate::Output;
 use crate::case_writer::StagedCases;
 use crate::context::Context;
 use crate::delivery::Disposition;
 use crate::dispatch::Dispatcher;
-use crate::ordering::{self, Skip};
+use crate::ordering::{self, Skip, gap};
+use crate::state::control::Closing;
 use crate::state::control::cases::SeenCase;
 use crate::task::Task;
 
@@ -43,6 +45,7 @@ pub(crate) fn handle(
     }
     let mut trace = Trace::Audit;
     let mut skip = None;
+    let closes_task = command == Ok(Command::CloseTask);
     let result = command.and_then(|command| {
         head.command = Some(command.describe(cx.policy));
         let applied = apply(task, origin.offset, &head, &command, dispatcher, cx);
@@ -58,6 +61,7 @@ pub(crate) fn handle(
             origin,
             answer,
             trace,
+            closes_task,
         }),
         skip,
     })
@@ -74,7 +78,7 @@ pub(super) fn traces<'a>(task: &'a Task, counts: &'a [usize]) -> impl Iterator<I
     })
 }
 
-/// Whether something must be read before a command can be decided.
+/// Whether something must be read, or must end, before a command can be decided.
 fn must_wait(
     task: &mut Task,
     command: &Command,
@@ -89,7 +93,13 @@ fn must_wait(
         Command::Expedite { lane, offset } | Command::Cancel { lane, offset } => {
             withdrawal::awaits_lookup(task, lane, *offset, cx)
         }
+        Command::CloseTask => {
+            task.control.closing = Some(Closing::Requested);
+            gap::update_clock(task, cx);
+            task.dispatch.in_flight() > 0
+        }
         Command::Pause
+        | Command::CopyUntil(_)
         | Command::Resume
         | Command::PauseTenant(_)
         | Command::ResumeTenant(_)
@@ -197,6 +207,15 @@ fn apply(
         Command::AcceptRepeats(ranges) => {
             lost_offsets::accept_repeats(task, ranges, cx).map_err(|why| why.to_string())?;
             (format!("task `{partition}` goes on"), Trace::Audit)
+        }
+        Command::CloseTask => {
+            task.control.closing = Some(Closing::Answered);
+            (format!("task `{partition}` is closed"), Trace::Audit)
+        }
+        Command::CopyUntil(limit) => {
+            cx.outbox.push(Output::CopyUntil(limit.clone()));
+            let message = format!("the copier continues with `{}`", limit.topic);
+            (message, Trace::Audit)
         }
         Command::SkipVersions { key, to } => {
             let message = ordering::check_skip(task, key, *to, cx.policy)?;

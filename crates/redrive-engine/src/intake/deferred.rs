@@ -352,7 +352,9 @@ fn next_ready(
     cx: &Context<'_>,
 ) -> Option<Offset> {
     let is_ready = |position, envelope: &Envelope| match Section::of(position) {
-        Section::Source => is_next_of_key(task, envelope, cx),
+        Section::Source => {
+            task.source_limit.unordered.is_none() && is_next_of_key(task, envelope, cx)
+        }
         Section::Front | Section::Back => can_get_key(task, envelope, cx),
     };
     task.deferral

@@ -158,6 +158,32 @@ pub(crate) fn order_replay(
     }
 }
 
+/// Gives a retry from before the guard its version. It is pending, unless a later retry of its key has
+/// succeeded: `newest` is the highest source offset among those that were read.
+pub(crate) fn adopt_retry(
+    keys: &mut KeyOrder,
+    key: KeyHash,
+    envelope: &mut Envelope,
+    newest: Offset,
+    cx: &Context<'_>,
+) {
+    let Some(store) = keys.store.as_deref_mut() else {
+        return;
+    };
+    let offset = input::offset(envelope);
+    envelope.version = store.offsets.as_ref().map(|it| it.base.version(offset));
+    if let Some(version) = envelope.version
+        && (offset == newest || store.attempts.get(key).is_some())
+    {
+        store.attempts.add_outstanding(Unapplied {
+            key,
+            version,
+            envelope,
+            order: &cx.policy.order,
+        });
+    }
+}
+
 /// Makes a replay pending, so that the next record of its key supersedes it.
 pub(crate) fn register(keys: &mut KeyOrder, envelope: &Envelope, cx: &Context<'_>) {
     let order = &cx.policy.order;

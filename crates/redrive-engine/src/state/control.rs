@@ -26,6 +26,7 @@ pub(crate) struct Control {
     /// Requests from before the assignment are still to be read, and one may be a pause.
     catching_up: bool,
     pub(crate) lost_offsets: Option<LostOffsets>,
+    pub(crate) closing: Option<Closing>,
     /// What the task has lost, until an acknowledgement is committed.
     lost: Option<Lost>,
     /// The offsets that the copier has lost, and that no committed mark includes.
@@ -47,7 +48,10 @@ impl Control {
 
     /// Whether lanes other than the control lane may be read.
     pub(crate) const fn allows_records(&self) -> bool {
-        self.lost_offsets.is_none() && self.pause.is_none() && !self.catching_up
+        self.lost_offsets.is_none()
+            && self.pause.is_none()
+            && !self.catching_up
+            && self.closing.is_none()
     }
 
     pub(crate) const fn lost(&self) -> Option<Lost> {
@@ -135,4 +139,13 @@ pub(crate) enum LostOffsets {
     Unaccepted(Vec<OffsetRange>),
     /// The acceptance is not committed yet.
     Accepted,
+}
+
+/// How far a task has got with the request to close.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Closing {
+    /// Its calls have to end.
+    Requested,
+    /// The transaction that takes the response is its last.
+    Answered,
 }

@@ -567,8 +567,7 @@ impl NewTopicSpec {
 }
 
 /// The hint for [`TopicAction::Hold`] in a pipeline with one source.
-pub const HOLD_HINT: &str =
-    "stop the workers, then run `redrive topics grow` with the `--partitioner` of the producers";
+pub const HOLD_HINT: &str = "run `redrive topics grow` with the `--partitioner` of the producers";
 
 /// Describes a tier that is being drained.
 pub fn format_drained(partitions: usize, waiting: Option<u64>) -> String {

@@ -219,6 +219,27 @@ pub(crate) fn copier_consumer(
         .done(kafka)
 }
 
+/// Only stays in the copier's group. Every broker has the classic protocol.
+pub(crate) fn copier_member(kafka: &Kafka, pipeline: &Pipeline, group: &str) -> ClientConfig {
+    let session = pipeline.workers.session_timeout;
+    Layers::of(kafka, &pipeline.group, "copier-member")
+        .without_telemetry()
+        .consumer_defaults(kafka)
+        .user(kafka)
+        .consumer(group)
+        .enforce("auto.offset.reset", "latest")
+        .enforce("session.timeout.ms", &millis(session))
+        .enforce(
+            "heartbeat.interval.ms",
+            &millis(heartbeat_interval(session)),
+        )
+        .enforce(
+            "max.poll.interval.ms",
+            &millis(session.max(MAX_POLL_INTERVAL)),
+        )
+        .done(kafka)
+}
+
 /// Like [`lane_consumer`], tuned for reading a partition from start to end.
 pub(crate) fn state_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
     let mut config = lane_consumer(kafka, pipeline);

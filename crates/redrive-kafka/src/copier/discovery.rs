@@ -7,7 +7,7 @@ use rdkafka::consumer::Consumer;
 use rdkafka::error::RDKafkaErrorCode;
 
 use super::session::{RETRY_AFTER, Session};
-use super::{Failure, TIMEOUT, backlog, start};
+use super::{Failure, TIMEOUT, backlog, growth, start};
 use crate::client::offsets::{self, Place};
 use crate::client::raw::{self, DescribedTopic};
 use crate::transaction::producer::TransactionCallError;
@@ -42,6 +42,8 @@ impl Session<'_> {
             log.trouble(name, &Trouble::Offline, now);
         }
         self.copier.held().for_each(|name| log.held(name, now));
+        self.context
+            .update_waits(|waits| waits.retain(|name, _| survey.listed.contains_key(name)));
         self.context.refusals.on_discovered(&survey.listed);
         let mut due = self.copier.discover(survey.listed.clone(), now);
         due.retain(|name| !self.waits_for_size_limit(name));
@@ -71,6 +73,8 @@ impl Session<'_> {
             self.context.adopted.insert(plan.topic.clone(), id);
             backlog::report_lost(self.context, &plan.topic, &plan.lost);
             self.context.log.adopted(plan);
+            self.context
+                .update_waits(|waits| drop(waits.remove(&plan.topic)));
         }
         self.apply_fetch_changes()?;
         // Otherwise it would look for the leaders of new topics only after a second.
@@ -143,7 +147,14 @@ impl Session<'_> {
                 start: starts.offsets.get(&place).copied(),
             });
             let refused = starts.refused.get(name).cloned();
-            match refused.map_or_else(|| self.copier.plan(name, &Vec::from_iter(facts)), Err) {
+            let plan = refused.map_or_else(|| self.copier.plan(name, &Vec::from_iter(facts)), Err);
+            let settings = &self.context.settings;
+            let limit = self.context.limits.get(name);
+            let plan = plan.and_then(|plan| {
+                let keys_in = |ranges: &_| growth::keys_in(settings, name, ranges).ok();
+                plan.in_key_order(&settings.pipeline.policy, limit, keys_in)
+            });
+            match plan {
                 Ok(plan) => plans.push(plan),
                 Err(trouble) => self.refuse(name, &trouble),
             }
@@ -179,6 +190,11 @@ impl Session<'_> {
     pub(super) fn refuse(&mut self, name: &TopicName, trouble: &Trouble) {
         let now = self.context.now();
         self.context.log.trouble(name, trouble, now);
+        if trouble.needs_operator() {
+            let reason = trouble.to_string().replace("\nhint: ", "; ");
+            self.context
+                .update_waits(|waits| drop(waits.insert(name.clone(), reason)));
+        }
         self.copier.suspend(name, now.plus(RETRY_AFTER));
     }
 }

@@ -122,6 +122,12 @@ impl<'a> Session<'a> {
         lookup::serve(self.fetches.consumer());
         self.lookup.close_if_unused();
         self.origins.release_unused();
+        while let Ok(limit) = self.context.new_limits.try_recv() {
+            // This also ends the wait of a refused topic.
+            self.discover_at = self.context.now();
+            self.copier.suspend(&limit.topic, self.discover_at);
+            self.context.limits.insert(limit.topic.clone(), limit);
+        }
         if self.context.now() >= self.discover_at {
             self.discover()?;
             self.discover_at = self.context.now().plus(DISCOVERY_INTERVAL);

@@ -23,7 +23,7 @@ use redrive_core::record::position::{Origin, TopicName};
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::time::Monotonic;
 use redrive_core::worker::consumer::{FailureCopy, OTHER_GROUP};
-use redrive_core::worker::copier::{Form, Trouble};
+use redrive_core::worker::copier::{Form, Listed, Trouble};
 use redrive_core::worker::event::RecordDefect;
 
 /// A transaction ends when no record is waiting, or at one of these limits. The next one cannot
@@ -336,13 +336,18 @@ impl Session<'_> {
     ///
     /// 1. The new topic grows past the position in the old one, and the consumer continues there.
     /// 2. The next discovery sees the new id, and starts at the beginning.
+    ///
+    /// In one that has grown, a key that has moved could be copied before its earlier records.
     fn check_topics(&self, offsets: &[(Origin, String)]) -> Result<(), Failure> {
         let input = &self.context.settings.pipeline.source;
         let mut names = Vec::from_iter(offsets.iter().map(|(next, _)| &next.topic));
         names.dedup();
         names.retain(|name| *name != input);
-        let is_same = |(name, found): (&&TopicName, DescribedTopic)| {
-            found != DescribedTopic::Missing && found.id() == self.copier.id_of(name)
+        let is_same = |(name, found): (&&TopicName, DescribedTopic)| match found {
+            DescribedTopic::There { id, partitions } => {
+                self.copier.is_unchanged(name, Listed { id, partitions })
+            }
+            DescribedTopic::Missing => false,
         };
         let are_same = names.iter().zip(self.describe(&names)?).all(is_same);
         are_same.then_some(()).ok_or(Failure::Outdated)

@@ -48,7 +48,7 @@ impl LaneProgress {
 }
 
 /// The group's offsets in one topic, with their metadata.
-pub(super) type GroupOffsets = BTreeMap<Partition, (Offset, String)>;
+pub type GroupOffsets = BTreeMap<Partition, (Offset, String)>;
 
 /// The entries of each task in the state topic.
 type Entries = BTreeMap<Partition, (FinishedEntries, StoredDeferrals)>;

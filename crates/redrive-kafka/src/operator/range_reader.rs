@@ -247,7 +247,8 @@ impl RangeReader {
         &self.pipeline.state.name
     }
 
-    pub(super) fn group_offsets(
+    /// Fetches the group's offsets with their metadata.
+    pub fn group_offsets(
         &self,
         topic: &TopicName,
         partitions: impl Iterator<Item = Partition>,
@@ -508,7 +509,7 @@ impl RangeReader {
             .collect())
     }
 
-    pub(super) fn committed_ranges(
+    pub(crate) fn committed_ranges(
         &self,
         topic: &TopicName,
         partitions: &[Partition],

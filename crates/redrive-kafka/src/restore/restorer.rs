@@ -34,9 +34,8 @@ use redrive_core::worker::copier::StartProgress;
 use redrive_core::worker::read::{EndLookup, FoundEnd, TaskRestore};
 use redrive_topology::model::{Kafka, Pipeline};
 
-mod change;
-mod entries;
 mod found;
+mod growth;
 mod restore;
 mod states;
 mod topic;
@@ -73,6 +72,7 @@ enum RestoreRequest {
         epoch: Epoch,
     },
     End(EndLookup),
+    Count(TaskRestore),
     Reach,
     StartOffsets,
 }
@@ -92,6 +92,7 @@ enum RequestKey {
     Task(Partition),
     Lane(LaneId),
     End(LaneId),
+    Count(Partition),
 }
 
 impl RequestKey {
@@ -99,6 +100,7 @@ impl RequestKey {
         match self {
             Self::Broker | Self::StartOffsets => false,
             Self::Task(of)
+            | Self::Count(of)
             | Self::End(LaneId { partition: of, .. })
             | Self::Lane(LaneId { partition: of, .. }) => of == partition,
         }
@@ -109,6 +111,7 @@ impl RequestKey {
         match self {
             Self::Broker | Self::StartOffsets => None,
             Self::Task(partition)
+            | Self::Count(partition)
             | Self::End(LaneId { partition, .. })
             | Self::Lane(LaneId { partition, .. }) => {
                 Some(BackgroundResult::Waits { partition, detail })
@@ -135,6 +138,7 @@ impl Restorer {
             source_check: RefCell::new(source_check),
             hasher,
             initial_partitions: Cell::new(None),
+            has_start: Cell::new(false),
             timeout: Cell::new(TRY),
             stable: LazyConsumer::default(),
             uncommitted: LazyConsumer::default(),
@@ -182,6 +186,12 @@ impl Restorer {
             .order(RestorerCommand::Ask(RestoreRequest::End(lookup)));
     }
 
+    /// Requests the source's partition count for a task.
+    pub fn count_partitions(&self, task: TaskRestore) {
+        self.0
+            .order(RestorerCommand::Ask(RestoreRequest::Count(task)));
+    }
+
     /// Requests a notification once any broker responds.
     pub fn reach(&self) {
         self.0.order(RestorerCommand::Ask(RestoreRequest::Reach));
@@ -210,6 +220,8 @@ struct RestoreLoop {
     /// Hashes the keys whose versions are restored.
     hasher: KeyHasher,
     initial_partitions: Cell<Option<InitialPartitionCount>>,
+    /// Whether the groups that `start` names were found to have offsets.
+    has_start: Cell<bool>,
     /// The timeout of one broker request. It follows the round trip.
     timeout: Cell<Duration>,
     /// A `read_committed` client for the offsets at which lanes resume.
@@ -339,6 +351,7 @@ impl RestoreLoop {
             RestoreRequest::Reach => RequestKey::Broker,
             RestoreRequest::StartOffsets => RequestKey::StartOffsets,
             RestoreRequest::Task(restore) => RequestKey::Task(restore.partition),
+            RestoreRequest::Count(task) => RequestKey::Count(task.partition),
             RestoreRequest::Position { id, .. } => RequestKey::Lane(*id),
             &RestoreRequest::End(EndLookup {
                 partition, lane, ..
@@ -450,6 +463,7 @@ impl RestoreLoop {
                 };
                 Ok(AttemptOutcome::Answered(BackgroundResult::End(found)))
             }),
+            RestoreRequest::Count(task) => Ok(self.count_partitions(*task)),
             RestoreRequest::StartOffsets => match &self.pipeline.policy.sources {
                 Some(sources) => Ok(self.copier_start(&sources.group, &sources.list)),
                 None => self.with_uncommitted(|RestoreConsumer(client)| {
@@ -542,13 +556,7 @@ impl RestoreLoop {
     }
 
     fn log(&self, topic: &TopicName, partition: Partition) -> Result<LogRange, KafkaError> {
-        let RestoreConsumer(client) = &*self.stable()?;
-        let (start, end) =
-            client.fetch_watermarks(topic.as_str(), partition.0, self.timeout.get())?;
-        Ok(LogRange {
-            start: Offset(start),
-            end: Offset(end),
-        })
+        LogRange::fetch(&self.stable()?.0, topic, partition, self.timeout.get())
     }
 }
 

@@ -37,7 +37,7 @@ pub struct StoredTopology {
     always_uses_key: bool,
 }
 
-/// The word `topology=<stores>.<lanes>.<ids>` of the offset metadata.
+/// The word `topology=<stores>.<lanes>.<ids>.<offset guard>` of the offset metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Hashes {
     /// The names of the state, cases and dead letter topics.
@@ -46,6 +46,8 @@ pub(crate) struct Hashes {
     pub(crate) lanes: u64,
     /// How a source record gets its idempotency key.
     pub(crate) ids: u64,
+    /// Whether versions are offsets. Versions before 0.5.0 do not say.
+    pub(crate) has_offset_guard: Option<bool>,
 }
 
 /// The settings in one state partition, or those that a worker writes there.
@@ -100,6 +102,7 @@ impl StoredTopology {
                 stores: hash(stores.map(|topic| topic.name.as_str())),
                 lanes: hash(lanes),
                 ids: hash([ids.as_str()]),
+                has_offset_guard: Some(order.uses_offsets()),
             },
             settings: Settings(settings),
             precision: policy.version_precision,
@@ -158,14 +161,25 @@ impl Hashes {
             stores: hashes.next()??,
             lanes: hashes.next()??,
             ids: hashes.next()??,
+            has_offset_guard: hashes.next().flatten().map(|it| it == 1),
         })
+    }
+
+    /// Whether topic names or ids differ.
+    pub(crate) fn differ_from(self, other: Self) -> bool {
+        (self.stores, self.lanes, self.ids) != (other.stores, other.lanes, other.ids)
     }
 }
 
 impl fmt::Display for Hashes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { stores, lanes, ids } = self;
-        write!(f, "{FIELD}{stores:x}.{lanes:x}.{ids:x}")
+        write!(
+            f,
+            "{FIELD}{:x}.{:x}.{:x}",
+            self.stores, self.lanes, self.ids
+        )?;
+        self.has_offset_guard
+            .map_or(Ok(()), |it| write!(f, ".{}", u8::from(it)))
     }
 }
 
@@ -345,7 +359,9 @@ mod tests {
         pipeline.policy.default_id = id;
         let stored = StoredTopology::of(&pipeline, None);
         let metadata = stored.add_hashes("");
-        assert_eq!(metadata, "1 topology=b68ff8e9.f559f8cb.84926548");
+        assert_eq!(metadata, "1 topology=b68ff8e9.f559f8cb.84926548.0");
+        let released = Hashes::read("1 topology=b68ff8e9.f559f8cb.84926548").unwrap();
+        assert!(!released.differ_from(stored.hashes) && released.has_offset_guard.is_none());
         assert_eq!(Hashes::read(&metadata), Some(stored.hashes));
         let mut settings = Settings::default();
         assert_eq!(Setting::Group.key(), b"\0\0\0\x01t\0\0\0\x05group");

@@ -229,6 +229,7 @@ fn transaction(number: u64, values: &[&[u8]]) -> Transaction {
     let offset = Offset(i64::try_from(number).unwrap());
     let mark = CommitMark {
         has_withdrawals: false,
+        has_unordered_retries: false,
         sequence: Sequence(number),
         writer: WriterId(0xab),
         initial_partitions: InitialPartitionCount::default(),

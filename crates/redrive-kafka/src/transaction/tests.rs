@@ -241,6 +241,7 @@ fn transaction(number: u64, writes: Vec<Write>) -> Transaction {
 fn mark(number: u64) -> CommitMark {
     CommitMark {
         has_withdrawals: false,
+        has_unordered_retries: false,
         sequence: Sequence(number),
         writer: WriterId(0xab),
         initial_partitions: InitialPartitionCount(1),

@@ -8,6 +8,7 @@ use redrive_kafka::admin::return_topic::Subscription;
 use redrive_kafka::admin::{self, AdminError};
 use redrive_kafka::client::cause::{Cause, Layer};
 use redrive_kafka::client::security;
+use redrive_kafka::restore::deployment::Deployment;
 use redrive_topology::model::{Kafka, Pipeline, Protocol, Topology};
 
 /// The checks that need a connection.
@@ -49,6 +50,7 @@ pub fn check_cluster<E>(
     report(or_failure(Check::Acls, probe.acls().map(acls)))?;
     let plan = admin::plan(topology).map(|plan| topics::findings(topology, &plan));
     let mut findings = or_failure(Check::Topics, plan);
+    findings.extend(topics::changes(&Deployment::compare(topology)));
     findings.extend(
         topology
             .pipelines

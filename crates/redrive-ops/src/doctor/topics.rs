@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::{Check, Finding};
 use redrive_core::text::count::counted;
 use redrive_kafka::admin::plan::{MAX_MESSAGE_BYTES, Raise, TopicAction, TopicPlan};
+use redrive_kafka::restore::deployment::{ChangeVerdict, Deployment};
 use redrive_topology::model::Topology;
 
 const APPLY: &str =
@@ -75,6 +76,24 @@ pub(super) fn findings(topology: &Topology, plan: &TopicPlan) -> Vec<Finding> {
     };
     findings.extend(warnings.messages().map(warning));
     findings
+}
+
+/// How the topology differs from the pipelines that have run.
+pub(super) fn changes(deployment: &Deployment) -> Vec<Finding> {
+    let changes = deployment.changes.iter().map(|change| {
+        let text = format!("pipeline `{}`: {}", change.pipeline, change.text);
+        match change.verdict {
+            ChangeVerdict::Refused => Check::Topics.failed(text),
+            ChangeVerdict::NeedsCommand | ChangeVerdict::Warning => Check::Topics.warning(text),
+            ChangeVerdict::NotChecked => Check::Topics.skipped(text),
+            ChangeVerdict::Safe => Check::Topics.ok(text),
+        }
+    });
+    let leftovers = deployment.leftovers.iter().map(|leftover| {
+        let hint = "unless another file declares it, finish its records and delete its topics";
+        Check::Topics.warning(leftover).hint(hint)
+    });
+    changes.chain(leftovers).collect()
 }
 
 /// The topics that have each problem, so that a common problem is reported once.

@@ -479,6 +479,7 @@ fn source_metadata(
         resume: ResumeState::On,
         paused: has(|it| matches!(it, StateEntry::Pause(_))),
         has_withdrawals: false,
+        has_unordered_retries: false,
         recovery: RecoveryInfo {
             in_doubt_count: if verifies { plan.repeats.len() } else { 0 },
             ..RecoveryInfo::default()

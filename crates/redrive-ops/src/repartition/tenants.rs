@@ -1,4 +1,4 @@
-//! The refusal to repartition while records are deferred or tenants are paused.
+//! The wait for deferred records, which cannot move to another task.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use redrive_core::state::repartition::{StateSnapshot, deferrals_in};
 use redrive_topology::model::Pipeline;
 
 /// Names the tenants with the most records, and the commands that remove the obstacle.
-pub(super) fn refusal(snapshot: &StateSnapshot, pipeline: &Pipeline) -> Option<String> {
+pub(super) fn wait(snapshot: &StateSnapshot, pipeline: &Pipeline) -> Option<String> {
     snapshot.task_with_deferrals()?;
     let mut tenants: BTreeMap<Tenant, (u64, bool)> = BTreeMap::new();
     for task in deferrals_in(snapshot, &pipeline.source) {
@@ -19,6 +19,10 @@ pub(super) fn refusal(snapshot: &StateSnapshot, pipeline: &Pipeline) -> Option<S
         for tenant in task.paused {
             tenants.entry(tenant).or_default().1 = true;
         }
+    }
+    // A new task takes over the pauses.
+    if !tenants.is_empty() && tenants.values().all(|(count, _)| *count == 0) {
+        return None;
     }
     let name = &pipeline.name;
     let are_tenants =
@@ -52,7 +56,7 @@ pub(super) fn refusal(snapshot: &StateSnapshot, pipeline: &Pipeline) -> Option<S
         .unwrap_or_default();
     let tenant = format!("--pipeline {name} --tenant NAME");
     Some(format!(
-        "pipeline `{name}` has deferred records or paused tenants{listed}{more}\n\
+        "pipeline `{name}` has deferred records{listed}{more}\n\
          hint: run the workers, resume each paused tenant with `redrive resume {name} --tenant NAME \
          --yes`, and wait until `redrive status` shows no deferred records\n\
          hint: if a tenant cannot catch up, first make its records dead letters with `redrive pending \

@@ -309,6 +309,7 @@ fn log_reply(t: &Telemetry, partition: Partition, reply: &Reply, now: Monotonic)
         origin,
         answer,
         trace,
+        ..
     } = reply;
     // A bulk request has one of these for each record, and the audit topic has them all.
     if matches!(trace, Trace::Case(_) | Trace::Withdrawn(_)) {

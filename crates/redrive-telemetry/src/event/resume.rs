@@ -13,6 +13,8 @@ pub enum ResumeWarning {
     SourceChanged(TopicName, Offset),
     /// This tier has records, but the task has no position in it.
     TierReread(TopicName),
+    /// A tool has set the group's offset in this topic of redrive back.
+    RewindIgnored(TopicName),
     /// This many deferred records can no longer be found.
     DeferredLost(u64),
 }
@@ -44,6 +46,14 @@ impl ResumeWarning {
                 hint = "restore the records if possible, then run `redrive lag ack`",
                 "deferred records are lost: the source was recreated, or the state topic \
                  no longer lists them"
+            ),
+            Self::RewindIgnored(topic) => warn!(
+                pipeline,
+                %partition,
+                %topic,
+                hint = "to handle records again, reset only the offsets of the source",
+                "the group's offset was set back behind finished records; resuming from the position \
+                 in the state topic"
             ),
             Self::TierReread(topic) => warn!(
                 pipeline,

@@ -31,6 +31,8 @@ pub(super) enum BlockedScope {
     Range,
     /// Some lanes, until their schemas are available.
     Schemas,
+    /// A source topic of the task's copier, until an operator acts.
+    Copier,
     /// One lane, until a corrupt batch can be read or is deleted.
     Corrupt(Lane),
 }
@@ -59,6 +61,7 @@ impl BlockedTasks {
                 | BlockedScope::State
                 | BlockedScope::Range
                 | BlockedScope::Schemas
+                | BlockedScope::Copier
                 | BlockedScope::Corrupt(_)
         ) {
             partitions

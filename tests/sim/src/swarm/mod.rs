@@ -6,6 +6,7 @@
 
 pub mod actions;
 pub mod burst;
+pub mod change;
 pub mod handlers;
 pub mod interruption;
 pub mod sources;
@@ -53,6 +54,7 @@ pub struct Swarm {
     /// Places the keys if the source grows. Otherwise each partition has keys of its own.
     pub partitioner: Option<Partitioner>,
     pub starts_at: Duration,
+    pub change: Option<change::Change>,
 }
 
 static DEFAULTS: LazyLock<Policy> = LazyLock::new(|| {
@@ -81,6 +83,7 @@ pub fn add(mut plan: Plan) -> Plan {
         burst: None,
         partitioner: None,
         starts_at: Duration::ZERO,
+        change: None,
     };
     if is_calm {
         remove_chance(&mut plan, &mut policy);

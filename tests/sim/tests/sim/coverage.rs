@@ -359,10 +359,8 @@ impl World {
             // The checker must detect a planted bug, not the engine itself.
             if self.bug.is_none() {
                 let detail = format!("the engine reports: {}", breach.detail);
-                self.check(Err(Breach {
-                    id: breach.id,
-                    detail,
-                }));
+                let id = breach.id;
+                self.breach.get_or_insert(Breach { id, detail });
             }
         }
     }

@@ -170,6 +170,8 @@ exemptions! {
         "The second phase lacks the cases of the first, but a stored return can name one.";
     ContinuedOrigin: Unknown,
         "A consumer's failure has the origin of its history, which only the check `history` knows.";
+    DeploymentChanged: Unknown,
+        "The models know one order setting and one task for each key. A run in which either changes is judged by the handler's rows and the outputs.";
     RewindWithoutGuard: Unknown,
         "Without a guard, a rewind takes the handler's rows back on purpose, so the model forgets them.";
     FateAfterTombstone: Unknown,

@@ -53,6 +53,10 @@ impl World {
             let wait = self.latency() + self.delay(5, 50);
             return self.worker_after(slot, wait, WorkerStep::Restore(partition, epoch));
         }
+        if self.awaits_keys(partition) {
+            let wait = Duration::from_secs(5);
+            return self.worker_after(slot, wait, WorkerStep::Restore(partition, epoch));
+        }
         let starts = places
             .iter()
             .map(|place| match self.cluster.committed(*place) {
@@ -92,6 +96,9 @@ impl World {
             let end = |place: &TopicPartition| Offset(self.cluster.log(*place).last_stable());
             found.ends = places.iter().map(end).collect();
         }
+        if self.plan.change().is_some() {
+            self.restore_change(slot, partition, &mut found);
+        }
         if self.plan.has_failure_policy() {
             self.taken_over(slot, (partition, epoch), &mut found);
         }
@@ -119,7 +126,7 @@ impl World {
                 .any(|at| self.cluster.committed(*at).is_none())
     }
 
-    fn restore_positions(
+    pub(crate) fn restore_positions(
         &self,
         partition: i32,
         lanes: &[Lane],

@@ -107,6 +107,12 @@ impl World {
         let id = delivery.id;
         let caller = (self.slots[slot].process(), id.partition.0, id.epoch);
         self.checker.note_call(caller, delivery, outcome, self.now);
+        if self.plan.change().is_some() && self.checker.is_owner(caller) {
+            let order = &self.plan.policy.order;
+            self.changes
+                .rows
+                .on_call(order, &delivery.envelope, outcome);
+        }
         let applied = self
             .checker
             .apply_to_handler_data(&self.cluster, caller, delivery, outcome);
@@ -141,6 +147,9 @@ impl World {
             self.counters
                 .0
                 .add(partition, &mut record, &mut self.counters.1);
+        }
+        if self.plan.change().is_some() {
+            return self.write_during_change(place, record);
         }
         // Now and then the producer is transactional, and its transaction may be aborted.
         if place.topic == Topic::Source && !self.plan.is_calm() && self.random.chance(15) {

@@ -185,6 +185,10 @@ pub(crate) enum Bug {
     BaseKeptOnMirror,
     /// A growth does not move the state of the keys.
     KeysNotMoved,
+    /// An old task reads on after the source has grown.
+    MovedKeysRead,
+    /// A task reads its source while retries from before the order setting wait.
+    EarlierRetriesIgnored,
     /// A failover repeats a record without the later successes of its key.
     LaterRecordsNotRepeated,
     /// The mirror gives the source records other timestamps.
@@ -281,7 +285,7 @@ impl Bug {
     ];
 
     /// The bugs that need a swarm seed, each with the check that must fail.
-    pub(crate) const IN_SWARM: [(Self, &'static str); 32] = [
+    pub(crate) const IN_SWARM: [(Self, &'static str); 34] = [
         (Self::DeferralNotWritten, "R1"),
         (Self::DeferralNotRemoved, "R1"),
         (Self::DeferredKeysForgotten, "R9"),
@@ -301,6 +305,8 @@ impl Bug {
         (Self::UnprovenSkipped, "lost in failover"),
         (Self::BaseKeptOnMirror, "R5"),
         (Self::KeysNotMoved, "moved version"),
+        (Self::MovedKeysRead, "changed"),
+        (Self::EarlierRetriesIgnored, "changed"),
         (Self::LaterRecordsNotRepeated, "newest version"),
         (Self::TimestampsNotMirrored, "idempotency key"),
         (Self::KeysNotJoined, "R5"),

@@ -279,7 +279,7 @@ proptest! {
             let read = Answer::read(&Answer::key(&id), Some(&answer.to_bytes()));
             prop_assert_eq!(read, Some((id, Ok(answer.clone()))));
         }
-        let audit = Reply { head, origin: origin(), answer, trace: Trace::Audit}.audit("orders");
+        let audit = Reply { head, origin: origin(), answer, trace: Trace::Audit, closes_task: false }.audit("orders");
         let line: serde_json::Value = serde_json::from_slice(&audit).unwrap();
         prop_assert!(line["by"].is_string() || line["result"] == "refused");
         prop_assert!(audit.len() < 8_000);
@@ -408,6 +408,7 @@ proptest! {
             resume: if stale { ResumeState::Stale } else { ResumeState::On },
             paused: false,
             has_withdrawals,
+            has_unordered_retries: false,
             recovery: Default::default(),
             has_entries: false,
             deferred: None,

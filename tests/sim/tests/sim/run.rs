@@ -19,7 +19,7 @@ use super::model::{Finding, Journal};
 use super::plan::Plan;
 use super::planted_bugs::Bug;
 use super::swarm::sources::burst;
-use super::swarm::{comparison, interruption};
+use super::swarm::{change, comparison, interruption};
 use super::world::{LagUnit, World};
 
 /// The most steps of a swarm seed in which no record gets its fate. The others may take ten times as
@@ -143,6 +143,10 @@ fn run_variants(plan: Plan, bug: Option<Bug>, lines: Option<usize>) -> Result<Pa
         comparison::check(&plan, &mut passed, bug, lines)?;
     }
     passed.reached.extend(interrupt(&plan, bug, lines)?);
+    if let Some(plan) = plan.with_change() {
+        let changed = change::run(plan, bug, lines).map_err(|it| it.named("with a change"))?;
+        passed.reached.extend(changed.reached);
+    }
     let jobs = plan.with_jobs();
     for (name, other) in [
         ("sources", plan.with_sources()),

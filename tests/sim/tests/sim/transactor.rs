@@ -17,6 +17,7 @@ use super::cluster::group::Process;
 use super::cluster::transactions::{ProducerEpoch, Refusal, TxnEnd, TxnNumber};
 use super::cluster::{Topic, TopicPartition};
 use super::coverage::of_result;
+use super::exemption::Exemption;
 use super::plan::{Identities, LostResponse, MicroStep};
 use super::planted_bugs::Bug;
 use super::random::mix;
@@ -494,8 +495,10 @@ impl World {
                     skew,
                     policy,
                 };
-                let checked = self.checker.committed(&self.cluster, serial, &by);
-                self.check(checked);
+                if !Exemption::DeploymentChanged.covers(self.plan.change().is_some()) {
+                    let checked = self.checker.committed(&self.cluster, serial, &by);
+                    self.check(checked);
+                }
                 if self.plan.policy.consumer.is_some() && self.breach.is_none() {
                     let checked = self.check_returns(serial);
                     self.judge(checked);

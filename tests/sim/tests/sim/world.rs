@@ -23,6 +23,7 @@ use super::cluster::{Cluster, TopicPartition};
 use super::coverage::{Reached, Situation, of_fate};
 use super::downstream::Downstream;
 use super::engine::describe;
+use super::exemption::Exemption;
 use super::held_records::Counters;
 use super::model::Finding;
 use super::offset_expiry::OffsetChange;
@@ -36,6 +37,7 @@ use super::slot::{ReadBackJob, Slot};
 use super::source;
 use super::source::HandlerHealth;
 use super::swarm::actions::Action;
+use super::swarm::change::Changes;
 use super::swarm::consumer::Consumer;
 use super::swarm::jobs::{JobCall, JobService};
 use super::swarm::sources::{Sources, value_keys};
@@ -55,6 +57,9 @@ pub(crate) enum Step {
     SourceRecord(TopicPartition, Box<Record>),
     /// A turn of the copiers.
     Copy,
+    /// The workers' next look at the partition count.
+    SeeGrowth,
+    CheckChange,
     Request(TopicPartition, Box<Record>),
     Operate(OperatorTarget),
     /// An operator attends to the dead letter at this offset, which has stopped its key.
@@ -167,6 +172,7 @@ pub(crate) struct World {
     pub(crate) sources: Option<Box<Sources>>,
     pub(crate) consumer: Consumer,
     pub(crate) service: JobService,
+    pub(crate) changes: Changes,
 }
 
 impl World {
@@ -205,6 +211,7 @@ impl World {
             sources: Sources::new(&plan),
             consumer: Consumer::default(),
             service: JobService::default(),
+            changes: Changes::default(),
             plan,
         };
         if world.plan.identities == Identities::Twins {
@@ -307,7 +314,9 @@ impl World {
 
     /// Keeps the first violation.
     pub(crate) fn check(&mut self, result: Result<(), Breach>) {
-        if let Err(breach) = result {
+        if let Err(breach) = result
+            && !Exemption::DeploymentChanged.covers(self.plan.change().is_some())
+        {
             self.breach.get_or_insert(breach);
         }
     }
@@ -345,6 +354,8 @@ impl World {
             }
             Step::SourceRecord(place, record) => self.write_source(place, *record),
             Step::Copy => self.copy(),
+            Step::SeeGrowth => self.see_growth(),
+            Step::CheckChange => self.check_change(),
             Step::Request(place, record) => self.write_request(place, *record),
             Step::Operate(aim) => self.operate(aim),
             Step::Resolve(place, offset) => self.resolve(place, offset),
@@ -533,6 +544,9 @@ impl World {
                 epoch,
                 lane,
             }) => self.find_end(slot, partition, epoch, lane),
+            Output::CountPartitions(task) => self.count_partitions(slot, Some(task)),
+            Output::SourceWaits { wait, .. } => self.source_waits(wait),
+            Output::CopyUntil(_) => unreachable!("no seed sends that request"),
             Output::ScanExpiry(scan) => self.scan_expiry(slot, &scan),
             Output::Job { call, poll: None } => self.post(slot, call),
             Output::Job {

@@ -14,10 +14,11 @@ use crate::config::policy::Policy;
 use crate::config::tenant::Tenant;
 use crate::operator::case::{CaseId, Change, State};
 use crate::record::class::UnknownWord;
-use crate::record::position::{Offset, OffsetRange};
+use crate::record::position::{Offset, OffsetRange, TopicName};
 use crate::redact::{Redaction, Redactor, masks_tenants, masks_versions, shown_version};
 use crate::state::guard::Version;
 use crate::time::{Timestamp, format_duration};
+use crate::worker::copier::CopyLimit;
 
 /// Notes are truncated to this many bytes.
 const LONGEST_NOTE: usize = 512;
@@ -33,6 +34,8 @@ pub(crate) mod name {
     pub(crate) const SKIP_VERSIONS: &str = "skip-versions";
     pub(crate) const EXPEDITE: &str = "expedite";
     pub(crate) const CANCEL: &str = "cancel";
+    pub(crate) const CLOSE_TASK: &str = "close-task";
+    pub(crate) const COPY_UNTIL: &str = "copy-until";
 }
 
 /// A command from an operator to a task's owner.
@@ -83,6 +86,10 @@ pub enum Command {
         /// The record's offset in that tier.
         offset: Offset,
     },
+    /// Finish the calls, commit for the last time, and restore once `topics grow` has moved the keys.
+    CloseTask,
+    /// Let the copier continue with a source topic that has grown.
+    CopyUntil(CopyLimit),
 }
 
 impl Command {
@@ -99,6 +106,8 @@ impl Command {
             Self::Case { change, .. } => change.word(),
             Self::Expedite { .. } => name::EXPEDITE,
             Self::Cancel { .. } => name::CANCEL,
+            Self::CloseTask => name::CLOSE_TASK,
+            Self::CopyUntil(_) => name::COPY_UNTIL,
         }
     }
 
@@ -122,14 +131,21 @@ impl Command {
             | Self::AcceptRepeats(_)
             | Self::Case { .. }
             | Self::Expedite { .. }
-            | Self::Cancel { .. } => self.to_string(),
+            | Self::Cancel { .. }
+            | Self::CloseTask
+            | Self::CopyUntil(_) => self.to_string(),
         };
         sanitize(&text, LONGEST_COMMAND)
     }
 
     pub(super) fn arguments(&self) -> Value {
         match self {
-            Self::Pause | Self::Resume => json!({}),
+            Self::Pause | Self::Resume | Self::CloseTask => json!({}),
+            Self::CopyUntil(limit) => {
+                let until = limit.until.as_ref();
+                let until = until.map(|offsets| Vec::from_iter(offsets.iter().map(|it| it.0)));
+                json!({ "topic": limit.topic.as_str(), "partitions": limit.partitions, "until": until })
+            }
             Self::PauseTenant(tenant) | Self::ResumeTenant(tenant) => {
                 json!({ "tenant": tenant.as_str() })
             }
@@ -216,6 +232,18 @@ impl Command {
                 lane: sanitize(text("lane")?, LONGEST_NAME),
                 offset: Offset(number("offset")?),
             }),
+            name::CLOSE_TASK => Ok(Self::CloseTask),
+            name::COPY_UNTIL => {
+                let until = arguments.get("until").cloned();
+                let until =
+                    until.and_then(|it| serde_json::from_value::<Option<Vec<i64>>>(it).ok());
+                let until = until.ok_or_else(|| bad("missing offsets `until`".to_owned()))?;
+                Ok(Self::CopyUntil(CopyLimit {
+                    topic: TopicName::new(&sanitize(text("topic")?, LONGEST_NAME)),
+                    partitions: number("partitions")?.try_into().unwrap_or(usize::MAX),
+                    until: until.map(|offsets| offsets.into_iter().map(Offset).collect()),
+                }))
+            }
             name::PAUSE => Ok(Self::Pause),
             name::RESUME => Ok(Self::Resume),
             name::PAUSE_TENANT => tenant().map(Self::PauseTenant),
@@ -266,6 +294,8 @@ impl fmt::Display for Command {
         match self {
             // A tenant's name is record data, which may be masked.
             Self::Pause | Self::Resume | Self::PauseTenant(_) | Self::ResumeTenant(_) => Ok(()),
+            Self::CloseTask => Ok(()),
+            Self::CopyUntil(limit) => write!(f, " in `{}`", limit.topic),
             Self::AcknowledgeLoss(until) => write!(f, " until {}", until.to_rfc3339()),
             Self::AcceptRepeats(ranges) => {
                 ranges.iter().try_for_each(|range| write!(f, " {range}"))

@@ -21,6 +21,8 @@ pub struct Reply {
     pub answer: Answer,
     /// What is written along with the response.
     pub trace: Trace,
+    /// Whether the transaction is the task's last one, and says so in the state topic.
+    pub closes_task: bool,
 }
 
 /// What a request writes besides its response. Every variant includes an audit record.

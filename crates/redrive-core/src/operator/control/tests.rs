@@ -296,6 +296,7 @@ fn junk_is_rejected_with_a_small_audit_record() {
             origin,
             answer,
             trace: Trace::Audit,
+            closes_task: false,
         }
         .audit("orders");
         assert!(audit.len() < 8_000, "{} bytes", audit.len());

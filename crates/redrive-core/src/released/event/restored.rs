@@ -36,5 +36,8 @@ twin! {
     struct Restored = internal::Restored {
         mark: optional, founding as initial_partitions, lanes, topics, keys, ends, pause, withdrawn,
         mark_is_gone as is_mark_missing, deleted,
-    } without { finished, job_slots, case_floor, returns }
+    } without {
+        finished, job_slots, case_floor, returns, placement, has_unordered_retries,
+        inherited_tenant_pauses
+    }
 }

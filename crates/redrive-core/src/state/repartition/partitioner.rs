@@ -23,6 +23,11 @@ impl Partitioner {
         };
         i32::try_from(hash % partitions).ok().map(Partition)
     }
+
+    /// Whether it can have put a record with this key into partition `on`.
+    pub(crate) fn explains(self, key: &[u8], on: Partition, partitions: NonZeroU32) -> bool {
+        self.place(key, partitions).is_none_or(|it| it == on)
+    }
 }
 
 /// With the constants of `org.apache.kafka.common.utils.Utils.murmur2`.

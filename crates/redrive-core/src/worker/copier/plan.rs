@@ -63,11 +63,21 @@ pub enum Trouble {
          allows {topic}\nhint: run `redrive topics apply` to raise the limit; copying then resumes"
     )]
     SizeLimit { topic: usize, input: usize },
+    #[error(
+        "the topic has grown from {from} to {to} partitions, and the order of the keys that have moved \
+         is not known\nhint: run `redrive topics grow` with the `--partitioner` of its producers"
+    )]
+    Grown { from: usize, to: usize },
     #[error("{0}")]
     Unreadable(String),
 }
 
 impl Trouble {
+    /// Whether only this message shows what an operator has to do. The offsets show the other causes.
+    pub fn needs_operator(&self) -> bool {
+        ["grown", "start"].contains(&self.kind())
+    }
+
     /// The label in metrics.
     pub const fn kind(&self) -> &'static str {
         match self {
@@ -75,6 +85,7 @@ impl Trouble {
             Self::Forbidden => "forbidden",
             Self::Offline => "offline",
             Self::OffsetsGone | Self::PastEnd(_) => "offsets",
+            Self::Grown { .. } => "grown",
             Self::GroupActive(_)
             | Self::GroupUnfinished(..)
             | Self::GroupRetries(..)
@@ -197,6 +208,9 @@ pub struct Plan {
     pub lost: Vec<(Partition, Range<Offset>)>,
     /// The new partition count, if the topic has grown.
     pub grown_to: Option<usize>,
+    pub(super) grown_from: Option<usize>,
+    /// The old partitions of a grown topic are copied up to limits, and then it is planned again.
+    pub(super) is_partial: bool,
     pub(super) id: Option<TopicId>,
     pub(super) cursors: Vec<Cursor>,
 }
@@ -281,6 +295,8 @@ impl Plan {
             first_count: first_count.ok_or(Trouble::Missing)?,
             lost,
             grown_to,
+            grown_from: known.filter(|_| grown_to.is_some()),
+            is_partial: false,
             id,
             cursors,
         })

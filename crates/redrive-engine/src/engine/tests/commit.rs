@@ -397,6 +397,7 @@ fn the_commit_mark_resolves_an_unknown_transaction_result() {
             resume: ResumeState::On,
             paused: false,
             has_withdrawals: false,
+            has_unordered_retries: false,
             lost: None,
             recovery: Default::default(),
             has_entries: false,

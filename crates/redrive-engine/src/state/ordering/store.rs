@@ -203,10 +203,7 @@ impl KeyStore {
     ) -> (Option<Entry>, Option<LaneOffset>) {
         let applied = || self.applied.get(key);
         match self.staged.get(&key) {
-            Some(staged) => (
-                staged.newest.or_else(applied),
-                staged.dependency_of(at),
-            ),
+            Some(staged) => (staged.newest.or_else(applied), staged.dependency_of(at)),
             None => (applied(), None),
         }
     }

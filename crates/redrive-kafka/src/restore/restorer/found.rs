@@ -9,7 +9,7 @@ use redrive_core::state::deferred::DeferredLoad;
 use redrive_core::state::source_scan::SourceScan;
 use redrive_core::state::write_log::WriteLog;
 use redrive_core::worker::read::{
-    ExpiredKeys, FoundEnd, FoundRecord, LoadedCases, LoadedHeld, RestoredTask,
+    ExpiredKeys, FoundEnd, FoundRecord, LoadedCases, LoadedHeld, RestoredTask, TaskRestore,
 };
 
 /// A result or report from a background thread.
@@ -72,7 +72,11 @@ pub enum BackgroundResult {
         end: Offset,
     },
     /// The source's partition count. Sent every few seconds, even to a worker without tasks.
-    Source { partitions: usize },
+    Source {
+        partitions: usize,
+        /// The task that has called [`super::Restorer::count_partitions`].
+        asked_by: Option<TaskRestore>,
+    },
     /// Whether the group's members consume the same source. Sent when that changes.
     Sources(Sources),
     /// A lane's topic was deleted.
@@ -98,6 +102,8 @@ pub enum BackgroundResult {
     OtherList,
     /// The copier has skipped this many offsets, which were deleted before it read them.
     LostUncopied { records: u64 },
+    /// Why the copier waits for an operator with a topic, or that it waits with none any more.
+    CopierWaits(Option<String>),
     /// The background thread has failed permanently.
     Failed(ClientError),
 }

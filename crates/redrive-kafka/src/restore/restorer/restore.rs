@@ -3,48 +3,29 @@
 
 use std::collections::BTreeMap;
 
-use rdkafka::error::KafkaError;
-use rdkafka::{Offset as ClientOffset, TopicPartitionList};
-
 use crate::admin::plan::HOLD_HINT;
 use crate::client::error::ClientError;
-use crate::client::offsets::fetch_committed;
 use crate::client::raw::DescribedTopic;
 use crate::consumer::reader::LaneId;
 use crate::fail_point;
-use crate::restore::restorer::entries::{NotRead, RestoredState};
+use crate::restore::committed::{Committed, LastPosition, PositionOrigin};
+use crate::restore::comparison::{Comparison, Owner};
+use crate::restore::entries::{NotRead, RestoredState};
+use crate::restore::restorer::growth::Pauses;
 use crate::restore::restorer::{AttemptOutcome, BackgroundResult, Loss, RestoreLoop, not_yet};
 use crate::restore::start::LogRange;
-use crate::restore::stored_topology::Hashes;
 use redrive_core::record::position::{
     Epoch, InitialPartitionCount, Lane, Offset, Partition, TopicId,
 };
-use redrive_core::state::commit_mark::{CommitMark, LaneMark, ResumeState};
-use redrive_core::state::deferred::{BackloggedTopics, SourceId};
+use redrive_core::state::commit_mark::ResumeState;
+use redrive_core::state::deferred::SourceId;
 use redrive_core::state::finished::{FinishedEntries, FinishedOffsets, RestoredFinished};
-use redrive_core::state::provenance::IdMatches;
 use redrive_core::state::write_log::WriteLog;
-use redrive_core::state::{LanePosition, PositionAccuracy, note_history};
+use redrive_core::state::{PositionAccuracy, has_unordered_retries, is_rewound, note_history};
 use redrive_core::worker::event::{LaneStart, Restored};
 use redrive_core::worker::read::RestoredTask;
 use redrive_telemetry::event::ResumeWarning;
 use redrive_topology::model::Start;
-
-/// The last known position of a lane.
-struct LastPosition {
-    offset: Offset,
-    known: PositionOrigin,
-    /// The id of the topic that the offset refers to.
-    id: Option<TopicId>,
-}
-
-/// The origin of a position.
-enum PositionOrigin {
-    /// The group's committed offset, with its metadata.
-    Committed(String),
-    /// The state topic.
-    Noted(PositionAccuracy),
-}
 
 impl RestoreLoop {
     pub(super) fn task(
@@ -79,7 +60,9 @@ impl RestoreLoop {
             return Err(NotRead::Yet(detail));
         }
         fail_point!(BeforeCommitted);
-        let mut committed = self.committed(partition)?;
+        let client = self.stable()?;
+        let timeout = self.timeout.get();
+        let mut committed = Committed::fetch(&client.0, &self.pipeline, partition, timeout)?;
         fail_point!(AfterCommitted);
         let mut mark = committed.mark;
         if mark.is_some_and(|mark| mark.resume == ResumeState::Stale) {
@@ -100,7 +83,7 @@ impl RestoreLoop {
                 detail,
             }));
         }
-        let has_changed = self.has_changed(&committed);
+        let has_changed = committed.differs_from(self.topology.hashes);
         let state = if self.pipeline.policy.order.keeps_state()
             // `topics grow` may have closed the task, to stop the copier.
             || self.pipeline.policy.sources.is_some()
@@ -112,7 +95,7 @@ impl RestoreLoop {
                     || mark.has_withdrawals
                     || matches!(mark.resume, ResumeState::Holding(_))
             })
-            || !lanes.iter().all(|lane| committed.has_offset(*lane))
+            || lanes.iter().any(|lane| !committed.has_offset(*lane) || committed.is_foreign(*lane))
         {
             let clients = (&self.kafka, &self.pipeline);
             self.states.borrow_mut().ask(
@@ -124,12 +107,24 @@ impl RestoreLoop {
         } else {
             RestoredState::default()
         };
-        self.check_cluster(&topics, &committed, &state)?;
-        self.check_changes(partition, &committed, &state)?;
+        let comparison = Comparison {
+            kafka: &self.kafka,
+            pipeline: &self.pipeline,
+            topology: &self.topology,
+            client: &client.0,
+            timeout,
+        };
+        comparison.check_cluster(&self.session, &topics, &committed, &state)?;
+        comparison.check(partition, &committed, &state, Owner::Stopped)?;
+        if committed.stood.is_empty() && state.positions.is_empty() && !self.has_start.get() {
+            comparison.check_start()?;
+            self.has_start.set(true);
+        }
         let RestoredState {
             positions: notes,
             mut keys,
             gate,
+            placed,
             pause,
             withdrawn,
             job_slots,
@@ -150,7 +145,7 @@ impl RestoreLoop {
         if let Some(mark) = mark.as_mut().filter(|_| old_source.is_some())
             && matches!(mark.resume, ResumeState::Holding(_))
         {
-            mark.resume = ResumeState::On;
+            mark.resume = ResumeState::Holding(0);
         }
         if let Some(keys) = keys.as_mut().filter(|keys| !keys.blockers.is_empty()) {
             keys.has_unread_tier = self.has_unread_tier(&notes)?;
@@ -202,12 +197,27 @@ impl RestoreLoop {
             None => WriteLog::EMPTY,
         };
         let is_mark_missing = mark.is_none() && !notes.is_empty();
+        let had_offset_guard = committed.had_offset_guard();
+        let has_unordered_retries =
+            has_unordered_retries(&policy.order, mark, keys.as_deref(), had_offset_guard);
+        let source = topics.get(&Lane::Source);
+        let placement = self.placement_check(source, initial_partitions, placed)?;
+        // `topics grow` writes a lone source position for a partition that has never run.
+        let has_never_run = mark.is_none() && notes.len() <= 1;
+        let inherited = if has_never_run && !initial_partitions.includes(partition) {
+            self.inherited_pauses(partition)?
+        } else {
+            Pauses::default()
+        };
         let mut task = Restored {
             mark,
+            placement,
+            has_unordered_retries,
+            inherited_tenant_pauses: inherited.tenants,
             initial_partitions,
             topics: ids.clone(),
             keys,
-            pause,
+            pause: pause.or(inherited.task),
             withdrawn,
             job_slots,
             is_mark_missing,
@@ -240,18 +250,21 @@ impl RestoreLoop {
             let note = notes
                 .get(&self.pipeline.policy.name_of(lane))
                 .filter(|note| note.topic == *topic);
-            let Some(stood) = committed
-                .stood
-                .remove(&lane)
-                .or_else(|| note.map(position_from_state))
-            else {
+            let is_set_by_tool = lane != Lane::Source && committed.is_foreign(lane);
+            let rewound = note.filter(|note| {
+                let stood = committed.stood.get(&lane).filter(|_| is_set_by_tool);
+                note.id == id && stood.is_some_and(|it| is_rewound(note, it.offset, log.end))
+            });
+            warnings.extend(rewound.map(|_| ResumeWarning::RewindIgnored(topic.clone())));
+            let stood = committed.stood.remove(&lane).filter(|_| rewound.is_none());
+            let Some(stood) = stood.or_else(|| note.map(LastPosition::from)) else {
                 let start = match lane {
                     Lane::Source => self
                         .resolver(&*self.stable()?, initial_partitions)
                         .resolve(partition, log)
                         .map_err(NotRead::Never)?,
                     Lane::Tier(_) => {
-                        warnings.extend(self.check_new_tier(topic, log)?);
+                        warnings.extend(comparison.check_new_tier(topic, log)?);
                         log.start
                     }
                     Lane::Control | Lane::Held | Lane::Replay => log.start,
@@ -277,10 +290,9 @@ impl RestoreLoop {
             }
             let lost = loss(at, stood.offset, log);
             let from = stood.offset.max(log.start);
-            // `topics grow` writes a lone source position for a partition that has never run.
             if lane == Lane::Source
                 && mark.is_none()
-                && notes.len() > 1
+                && !has_never_run
                 && matches!(stood.known, PositionOrigin::Noted(_))
             {
                 warnings.push(ResumeWarning::FromCheckpoint(from));
@@ -348,86 +360,6 @@ impl RestoreLoop {
                 stood.offset
             ))
         })
-    }
-
-    /// The stable committed offsets of all lanes of a task. Fails while a transaction holds one.
-    fn committed(&self, partition: Partition) -> Result<Committed, KafkaError> {
-        let lanes: Vec<Lane> = self.pipeline.policy.topic_lanes().collect();
-        let mut list = TopicPartitionList::with_capacity(lanes.len());
-        for lane in &lanes {
-            list.add_partition(self.pipeline.topic_of(*lane).as_str(), partition.0);
-        }
-        let client = self.stable()?;
-        let list = fetch_committed(&client.0, &list, self.timeout.get())?;
-        let mut committed = Committed {
-            mark: None,
-            write_log: None,
-            backlogged: BackloggedTopics::default(),
-            hashes: BTreeMap::new(),
-            stood: BTreeMap::new(),
-        };
-        for lane in lanes {
-            let found = list.find_partition(self.pipeline.topic_of(lane).as_str(), partition.0);
-            let Some(found) = found else {
-                return Err(KafkaError::NoMessageReceived);
-            };
-            let ClientOffset::Offset(offset) = found.offset() else {
-                continue;
-            };
-            let hashes = Hashes::read(found.metadata());
-            committed.hashes.extend(hashes.map(|hashes| (lane, hashes)));
-            // Foreign metadata, such as from an offset reset tool, counts as no mark.
-            let id = match lane {
-                Lane::Source => {
-                    committed.write_log = WriteLog::read(found.metadata());
-                    committed.backlogged = BackloggedTopics::read(found.metadata());
-                    committed.mark = found.metadata().parse().ok();
-                    committed.mark.and_then(|mark| mark.topic)
-                }
-                Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => {
-                    found.metadata().parse().ok().map(|LaneMark(id)| id)
-                }
-            };
-            committed.stood.insert(
-                lane,
-                LastPosition {
-                    offset: Offset(offset),
-                    known: PositionOrigin::Committed(found.metadata().to_owned()),
-                    id,
-                },
-            );
-        }
-        Ok(committed)
-    }
-}
-
-pub(super) struct Committed {
-    pub(super) mark: Option<CommitMark>,
-    write_log: Option<WriteLog>,
-    backlogged: BackloggedTopics,
-    pub(super) hashes: BTreeMap<Lane, Hashes>,
-    stood: BTreeMap<Lane, LastPosition>,
-}
-
-impl Committed {
-    pub(super) fn has_offset(&self, lane: Lane) -> bool {
-        self.stood.contains_key(&lane)
-    }
-
-    pub(super) fn id_matches(&self, topics: &BTreeMap<Lane, DescribedTopic>) -> IdMatches {
-        let mut matches = IdMatches::default();
-        for (lane, position) in &self.stood {
-            matches.add(*lane, position.id, topics.get(lane).and_then(|it| it.id()));
-        }
-        matches
-    }
-}
-
-fn position_from_state(note: &LanePosition) -> LastPosition {
-    LastPosition {
-        offset: note.offset,
-        known: PositionOrigin::Noted(note.standing),
-        id: note.id,
     }
 }
 

@@ -17,12 +17,13 @@ use rdkafka::{ClientConfig, Offset as ClientOffset, TopicPartitionList};
 
 use crate::client::config;
 use crate::client::context::CallbackContext;
+use crate::client::convert::Converter;
 use crate::client::error::{ClientError, is_corrupt};
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::retried;
 use crate::client::stopwatch::MonotonicTimer;
+use crate::restore::entries::{Entries, NotRead, RestoredState};
 use crate::restore::restorer::TRY;
-use crate::restore::restorer::entries::{Entries, NotRead, RestoredState};
 use redrive_core::config::policy::OrderPolicy;
 use redrive_core::record::position::{Epoch, Offset, Partition};
 use redrive_core::state::guard::KeyHasher;
@@ -176,7 +177,11 @@ impl StateReader {
                         reading.filter(|reading| reading.stage == ReadState::Reads)
                     {
                         reading.next = Offset(found.offset()).next();
-                        reading.entries.take(&found);
+                        let offset = Offset(found.offset());
+                        let headers = || Converter::default().record(&found).headers;
+                        reading
+                            .entries
+                            .take(offset, found.key(), found.payload(), headers);
                     }
                 }
                 // EOF is past everything that was stable when the read began, including `end`.

@@ -18,9 +18,10 @@ use crate::client::raw::DescribedTopic;
 use crate::client::retried;
 use crate::client::round_trip::{self, MEASURE_TIMEOUT};
 use crate::client::stopwatch::MonotonicTimer;
-use crate::restore::restorer::entries::Positions;
-use crate::restore::restorer::{BackgroundResult, RestoreLoop, TRY};
+use crate::restore::entries::Positions;
+use crate::restore::restorer::{AttemptOutcome, BackgroundResult, RestoreLoop, TRY, not_yet};
 use redrive_core::record::position::{Lane, Partition, TopicName};
+use redrive_core::worker::read::TaskRestore;
 
 /// The check interval. A recreated topic passes the old position within it only under a high write
 /// rate.
@@ -160,7 +161,10 @@ impl RestoreLoop {
             Ok(topics) => {
                 self.watched.borrow_mut().failing_since = None;
                 if let Some(&DescribedTopic::There { partitions, .. }) = topics.get(&Lane::Source) {
-                    answer(BackgroundResult::Source { partitions });
+                    answer(BackgroundResult::Source {
+                        partitions,
+                        asked_by: None,
+                    });
                 }
                 self.watched
                     .borrow_mut()
@@ -172,6 +176,19 @@ impl RestoreLoop {
                 retried::log("describe the topics", &error);
                 self.check_brokers(response, answer);
             }
+        }
+    }
+
+    pub(super) fn count_partitions(&self, task: TaskRestore) -> AttemptOutcome {
+        match self.topics_of(&[Lane::Source]).map(|mut it| it.pop_first()) {
+            Ok(Some((_, DescribedTopic::There { partitions, .. }))) => {
+                AttemptOutcome::Answered(BackgroundResult::Source {
+                    partitions,
+                    asked_by: Some(task),
+                })
+            }
+            Ok(_) => AttemptOutcome::NotYet("the source does not exist".to_owned()),
+            Err(error) => not_yet(&error),
         }
     }
 

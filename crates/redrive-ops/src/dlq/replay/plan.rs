@@ -390,10 +390,10 @@ fn check(
         ReplayMode::Edit if filter.cases.len() != 1 => "an edit needs exactly one case",
         ReplayMode::Resend
             if !has_offsets
-                && (since.is_none() || until.is_none())
+                && since.is_none()
                 && !(options.all && (origin.is_some() || source_topic.is_some())) =>
         {
-            "no range with a start and an end was given\nhint: --since TIME --until TIME, or --origin TOPIC/PARTITION/FROM-TO; for a whole topic or partition, --origin TOPIC[/PARTITION] --all"
+            "no range with a start and an end was given\nhint: --since TIME [--until TIME], or --origin TOPIC/PARTITION/FROM-TO; for a whole topic or partition, --origin TOPIC[/PARTITION] --all"
         }
         ReplayMode::Resend
             if *filter

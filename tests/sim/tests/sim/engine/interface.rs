@@ -194,6 +194,7 @@ fn event_of(input: Input, processor: &mut Processor) -> Event {
         Input::ExecutionExcluded(_) | Input::VerificationExcluded(_) => {
             unreachable!("the simulation has no codec")
         }
+        Input::SourcePartitions { .. } => unreachable!("the released interface limits no source"),
         Input::Assigned(value) => Event::Assigned(value),
         Input::Revoked(value) => Event::Revoked(value),
         Input::Lost(value) => Event::Lost(value),

@@ -99,6 +99,7 @@ fn empty_plan(policy: Policy, seed: u64, workers: usize, partitions: i32) -> Pla
             burst: None,
             partitioner: None,
             starts_at: Duration::ZERO,
+            change: None,
         }),
         policy: Arc::new(policy),
     }

@@ -25,12 +25,14 @@ macro_rules! command_names {
                 $(Command::$variant { .. } => stringify!($variant),)*
                 // The checker would take the skipped versions for a gap. `engine::tests::skip` sends it.
                 Command::SkipVersions { .. } => "SkipVersions",
+                // The simulated copier has no order to keep. `worker::copier::tests` has its limits.
+                Command::CopyUntil(_) => "CopyUntil",
             }
         }
     };
 }
 
-command_names! { Pause Resume PauseTenant ResumeTenant AcknowledgeLoss AcceptRepeats Case Expedite Cancel }
+command_names! { Pause Resume PauseTenant ResumeTenant AcknowledgeLoss AcceptRepeats Case Expedite Cancel CloseTask }
 
 /// The other inputs are required of the seeds with runtime inputs.
 pub(super) fn expected() -> impl Iterator<Item = Situation> {

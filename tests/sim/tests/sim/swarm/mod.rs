@@ -1,6 +1,7 @@
 //! Runs and checks the plans of [`redrive_sim::swarm`].
 
 pub(crate) mod actions;
+pub(crate) mod change;
 pub(crate) mod comparison;
 pub(crate) mod completeness;
 pub(crate) mod consumer;

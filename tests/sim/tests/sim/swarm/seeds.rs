@@ -16,7 +16,7 @@ use crate::{SEEDS, number_from, pinned};
 
 const IN_GATE: u64 = 120;
 
-const SITUATIONS: [&str; 43] = [
+const SITUATIONS: [&str; 49] = [
     "deferred",
     "deferred at rest",
     "stored",
@@ -60,6 +60,12 @@ const SITUATIONS: [&str; 43] = [
     "max-open reached",
     "key stopped",
     "held by reference",
+    "stopped at a moved key",
+    "stopped by a late producer",
+    "grown under load",
+    "grown in rounds",
+    "growth refused",
+    "earlier retries awaited",
 ];
 
 #[test]

@@ -172,6 +172,7 @@ fn mark(mirror: &Mirror, new: &World, task: i32, plan: &TaskPlan) -> String {
         resume: ResumeState::On,
         paused: entries().any(|it| matches!(it, StateEntry::Pause(_))),
         has_withdrawals: false,
+        has_unordered_retries: false,
         recovery: RecoveryInfo {
             in_doubt_count: if verifies { plan.repeats.len() } else { 0 },
             ..RecoveryInfo::default()

@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use rdkafka::error::KafkaError;
-use rdkafka::message::{BorrowedMessage, Message};
 
 use crate::admin::plan::HOLD_HINT;
-use crate::client::convert::Converter;
 use crate::client::error::ClientError;
 use crate::restore::stored_topology::Settings;
 use redrive_core::config::policy::OrderPolicy;
 use redrive_core::operator::case::CaseFloor;
+use redrive_core::record::Header;
 use redrive_core::record::mask::Mask;
 use redrive_core::record::position::Offset;
 use redrive_core::redact::{Redaction, Redactor};
@@ -18,7 +17,7 @@ use redrive_core::state::deferred::StoredDeferrals;
 use redrive_core::state::finished::FinishedEntries;
 use redrive_core::state::guard::KeyHasher;
 use redrive_core::state::job_slots::StoredJobSlots;
-use redrive_core::state::repartition::Barrier;
+use redrive_core::state::repartition::{BETWEEN_ROUNDS, Barrier, Placed};
 use redrive_core::state::returns::StoredReturns;
 use redrive_core::state::{
     BadStateEntry, Keys, LanePosition, Pause, Setting, StateEntry, Withdrawn, quoted_key,
@@ -35,6 +34,7 @@ pub(super) struct RestoredState {
     /// Per-key state. Present only if the pipeline has a guard or holds records.
     pub(super) keys: Option<Box<Keys>>,
     pub(super) gate: Barrier,
+    pub(super) placed: Option<Placed>,
     pub(super) pause: Option<Pause>,
     pub(super) withdrawn: Withdrawn,
     pub(super) job_slots: StoredJobSlots,
@@ -73,6 +73,7 @@ pub(super) struct Entries {
     positions: BTreeMap<String, Result<LanePosition, BadStateEntry>>,
     keys: Box<Keys>,
     gate: Barrier,
+    placed: Option<Placed>,
     pause: Option<Pause>,
     withdrawn: Withdrawn,
     job_slots: StoredJobSlots,
@@ -89,6 +90,7 @@ impl Entries {
             positions: BTreeMap::new(),
             keys: Box::new(Keys::for_order(*hasher, order)),
             gate: Barrier::default(),
+            placed: None,
             pause: None,
             withdrawn: Withdrawn::default(),
             job_slots: StoredJobSlots::default(),
@@ -98,6 +100,11 @@ impl Entries {
             case_floor: None,
             returns: StoredReturns::default(),
         }
+    }
+
+    /// Whether `topics grow` keeps the task from starting.
+    pub(super) const fn is_closed(&self) -> bool {
+        self.gate.is_closed
     }
 
     /// Returns the cause and the remedy if the state is unusable.
@@ -139,14 +146,14 @@ impl Entries {
     }
 
     /// Applies one record.
-    pub(super) fn take(&mut self, found: &BorrowedMessage<'_>) {
-        let key = found.key();
-        let value = found.payload();
-        let entry = self
-            .keys
-            .take_record(Offset(found.offset()), key, value, || {
-                Converter::default().record(found).headers
-            });
+    pub(super) fn take(
+        &mut self,
+        offset: Offset,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        headers: impl FnOnce() -> Vec<Header>,
+    ) {
+        let entry = self.keys.take_record(offset, key, value, headers);
         match entry {
             Ok(Some(StateEntry::Position {
                 lane,
@@ -159,8 +166,13 @@ impl Entries {
                 position: None,
             })) => drop(self.positions.remove(&lane)),
             Ok(Some(StateEntry::Pause(pause))) => self.pause = pause,
-            Ok(Some(StateEntry::Stage)) => self.gate.is_closed = value.is_some(),
-            Ok(Some(StateEntry::Placed)) => self.gate.is_placed = value.is_some(),
+            Ok(Some(StateEntry::Stage)) => {
+                self.gate.is_closed = value.is_some_and(|it| it != BETWEEN_ROUNDS);
+            }
+            Ok(Some(StateEntry::Placed)) => {
+                self.gate.is_placed = value.is_some();
+                self.placed = value.and_then(Placed::read);
+            }
             Ok(Some(StateEntry::Withdrawn(lane, offset))) => {
                 self.withdrawn.set(lane, offset, value)
             }
@@ -168,7 +180,7 @@ impl Entries {
             Ok(Some(StateEntry::JobSlot(id))) => self.job_slots.set(id, value),
             Ok(Some(StateEntry::Finished(lane))) => self.finished.set(lane, value),
             Ok(Some(StateEntry::Deferred(_) | StateEntry::PausedTenants)) => {
-                self.deferrals.take(Offset(found.offset()), key, value);
+                self.deferrals.take(offset, key, value);
             }
             Ok(Some(StateEntry::Setting(Setting::CaseFloor))) => {
                 self.case_floor = value.and_then(CaseFloor::from_value);
@@ -211,6 +223,7 @@ impl Entries {
             positions,
             keys: order.keeps_state().then_some(self.keys),
             gate: self.gate,
+            placed: self.placed,
             pause: self.pause,
             withdrawn: self.withdrawn,
             job_slots: self.job_slots,

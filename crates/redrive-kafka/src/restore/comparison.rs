@@ -1,36 +1,58 @@
 //! Compares the topology with the one under which a task last ran, and refuses a change that would
 //! lose, repeat or reorder records. docs/topology-changes.md lists the cases. It also refuses
 //! positions that come from another cluster.
+//!
+//! A starting task makes this comparison, and so does [the plan](super::deployment) before a rollout.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use rdkafka::TopicPartitionList;
+use rdkafka::consumer::{BaseConsumer, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
 use crate::admin::group_info;
-use crate::client::offsets::fetch_committed;
+use crate::client::config;
+use crate::client::context::CallbackContext;
+use crate::client::offsets::{self, Place, fetch_committed};
 use crate::client::raw::{self, DescribedTopic};
-use crate::restore::restorer::RestoreLoop;
-use crate::restore::restorer::entries::{NotRead, RestoredState};
-use crate::restore::restorer::restore::Committed;
+use crate::restore::committed::{self, Committed};
+use crate::restore::entries::{NotRead, RestoredState};
+use crate::restore::restorer::RestoreConsumer;
 use crate::restore::start::LogRange;
+use crate::restore::stored_topology::StoredTopology;
 use redrive_core::record::position::{Lane, Partition, TopicName};
 use redrive_core::state::Setting;
-use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::state::provenance::{IdMatches, Provenance};
 use redrive_core::state::{Blockers, LanePosition, PositionAccuracy};
 use redrive_telemetry::event::ResumeWarning;
+use redrive_topology::model::{Kafka, Pipeline, Start};
 
-impl RestoreLoop {
-    /// Whether an offset of the task was committed under other topic names or ids.
-    pub(super) fn has_changed(&self, committed: &Committed) -> bool {
-        let mut hashes = committed.hashes.values();
-        hashes.any(|hashes| *hashes != self.topology.hashes)
-    }
+/// A client for another group has to connect first.
+const OTHER_GROUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-    /// Refuses a mirror. Its topics would count as recreated, and be read again from the start.
+pub(super) struct Comparison<'a> {
+    pub(super) kafka: &'a Kafka,
+    pub(super) pipeline: &'a Pipeline,
+    pub(super) topology: &'a StoredTopology,
+    pub(super) client: &'a BaseConsumer<CallbackContext>,
+    pub(super) timeout: Duration,
+}
+
+/// The process that has last run a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Owner {
+    Stopped,
+    /// It will commit its calls when it shuts down.
+    Running,
+}
+
+impl Comparison<'_> {
+    /// Refuses a mirror. Its topics would count as recreated, and be read again from the start. `session`
+    /// reads the offsets of other tasks, and must not wait for their transactions.
     pub(super) fn check_cluster(
         &self,
+        session: &BaseConsumer<impl ConsumerContext>,
         topics: &BTreeMap<Lane, DescribedTopic>,
         committed: &Committed,
         state: &RestoredState,
@@ -45,7 +67,7 @@ impl RestoreLoop {
         let is_foreign = match Provenance::of(committed.id_matches(topics), checkpoints) {
             Provenance::ThisCluster => false,
             Provenance::OtherCluster => true,
-            Provenance::Unknown => self.has_foreign_mark(topics.get(&Lane::Source))?,
+            Provenance::Unknown => self.has_foreign_mark(session, topics.get(&Lane::Source))?,
         };
         if !is_foreign {
             return Ok(());
@@ -59,7 +81,11 @@ impl RestoreLoop {
     }
 
     /// Whether any task's mark names another source. A mirror may have copied only some of them.
-    fn has_foreign_mark(&self, source: Option<&DescribedTopic>) -> Result<bool, KafkaError> {
+    fn has_foreign_mark(
+        &self,
+        session: &BaseConsumer<impl ConsumerContext>,
+        source: Option<&DescribedTopic>,
+    ) -> Result<bool, KafkaError> {
         let Some(&DescribedTopic::There {
             id: Some(id),
             partitions,
@@ -67,32 +93,68 @@ impl RestoreLoop {
         else {
             return Ok(false);
         };
-        let all = group_info::listed(&self.pipeline.source, partitions);
-        let all = fetch_committed(&self.session, &all, self.timeout.get())?;
-        let elements = all.elements();
-        let mut marked = elements
-            .iter()
-            .filter_map(|it| it.metadata().parse::<CommitMark>().ok()?.topic);
+        let marks = committed::marks(session, &self.pipeline.source, partitions, self.timeout)?;
+        let mut marked = marks.into_values().filter_map(|mark| mark?.topic);
         Ok(marked.any(|marked| marked != id))
     }
 
-    pub(super) fn check_changes(
+    pub(super) fn check(
         &self,
         partition: Partition,
         committed: &Committed,
         state: &RestoredState,
+        owner: Owner,
     ) -> Result<(), NotRead> {
         self.check_sources(state)?;
         self.check_names(committed, state)?;
         self.check_source(state)?;
         self.check_order(state)?;
-        self.check_ids(partition, committed, state)?;
+        if owner == Owner::Stopped {
+            self.check_ids(partition, committed, state)?;
+        }
         let mut lanes = self.pipeline.policy.topic_lanes();
         // Offsets of versions before 0.3.0 have no hashes, but a renamed lane has no offset.
-        if self.has_changed(committed) || lanes.any(|lane| !committed.has_offset(lane)) {
+        if committed.differs_from(self.topology.hashes)
+            || lanes.any(|lane| !committed.has_offset(lane))
+        {
             self.check_abandoned_lanes(partition, state)?;
         }
         Ok(())
+    }
+
+    /// For a pipeline without positions. A misspelled group would start it at the beginning.
+    pub(super) fn check_start(&self) -> Result<(), NotRead> {
+        for group in self.start_groups() {
+            if self.has_read_a_source(group)? == Some(false) {
+                return refuse(&format!(
+                    "the start group `{group}` has no offsets for the source, so every record would be \
+                     handled; correct its name, or set `start = \"earliest\"`"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn start_groups(&self) -> Vec<&str> {
+        match (&self.pipeline.policy.sources, &self.pipeline.start) {
+            (Some(sources), _) => sources.start_groups.iter().map(String::as_str).collect(),
+            (None, Start::Group(group)) => vec![group],
+            (None, Start::Earliest | Start::Latest | Start::At(_)) => Vec::new(),
+        }
+    }
+
+    /// Whether a group has an offset for a source topic. `None` if no such topic exists.
+    pub(super) fn has_read_a_source(&self, group: &str) -> Result<Option<bool>, NotRead> {
+        let mut config = config::uncommitted_consumer(self.kafka, self.pipeline);
+        let client = RestoreConsumer::new(config.set("group.id", group), self.kafka)?;
+        let is_source = |(topic, _): &Place| match &self.pipeline.policy.sources {
+            Some(sources) => sources.matches(topic.as_str()),
+            None => *topic == self.pipeline.source,
+        };
+        let mut places = offsets::all_places(&client.0, OTHER_GROUP_TIMEOUT)?;
+        places.retain(is_source);
+        let found = offsets::committed(&client.0, &places, OTHER_GROUP_TIMEOUT)?;
+        Ok((!places.is_empty()).then_some(!found.is_empty()))
     }
 
     /// Checks a tier for which the task has no position. An owner commits one before it writes to a
@@ -116,7 +178,7 @@ impl RestoreLoop {
     }
 
     fn check_names(&self, committed: &Committed, state: &RestoredState) -> Result<(), NotRead> {
-        let now = &self.topology;
+        let now = self.topology;
         let group = &self.pipeline.group;
         let mut hashes = committed.hashes.values();
         if hashes.any(|hashes| hashes.stores != now.hashes.stores) {
@@ -269,9 +331,13 @@ impl RestoreLoop {
 
     /// Counts the uncommitted offsets of a checkpointed topic. A topic that an operator has deleted,
     /// or withdrawn access to, has none.
-    fn unread(&self, partition: Partition, position: &LanePosition) -> Result<u64, KafkaError> {
+    pub(super) fn unread(
+        &self,
+        partition: Partition,
+        position: &LanePosition,
+    ) -> Result<u64, KafkaError> {
         let topic = &position.topic;
-        let timeout = self.timeout.get();
+        let timeout = self.timeout;
         let exists = |it: &DescribedTopic| {
             *it != DescribedTopic::Missing
                 && it
@@ -279,8 +345,7 @@ impl RestoreLoop {
                     .zip(position.id)
                     .is_none_or(|(now, then)| now == then)
         };
-        let client = self.stable()?;
-        match raw::topics(&client.0, &[topic], timeout) {
+        match raw::topics(self.client, &[topic], timeout) {
             Ok(topics) if topics.iter().any(exists) => {}
             Ok(_) | Err(KafkaError::MetadataFetch(RDKafkaErrorCode::TopicAuthorizationFailed)) => {
                 return Ok(0);
@@ -289,9 +354,9 @@ impl RestoreLoop {
         }
         let mut list = TopicPartitionList::new();
         list.add_partition(topic.as_str(), partition.0);
-        let offsets = group_info::found(&fetch_committed(&client.0, &list, timeout)?)?;
+        let offsets = group_info::found(&fetch_committed(self.client, &list, timeout)?)?;
         let next = offsets.get(&partition).unwrap_or(&position.offset);
-        let log = self.log(topic, partition)?;
+        let log = LogRange::fetch(self.client, topic, partition, timeout)?;
         Ok(log.end.since(log.start.max(*next)))
     }
 }

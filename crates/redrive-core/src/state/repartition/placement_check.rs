@@ -1,0 +1,234 @@
+//! Stops a task at the first source record whose key may belong to another task.
+//!
+//! The partition count is polled, so a producer can use a new one before the worker knows it:
+//!
+//! 1. version 1 of a key waits in a tier of task 0;
+//! 2. the source grows, and version 2 goes to partition 1;
+//! 3. task 1 handles it, and the retry overwrites it.
+//!
+//! Such a record is not where its partitioner puts it by the old count. So each of the two usual
+//! partitioners is assumed until a record contradicts it, and that record waits for a fresh count.
+
+use std::num::NonZeroU32;
+
+use super::{Partitioner, Placed, Reads};
+use crate::record::position::{Offset, Partition};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlacementCheck {
+    /// The partition count by which the tasks have their keys.
+    tasks: NonZeroU32,
+    /// The source's partition count, as far as it is known.
+    source: NonZeroU32,
+    rule: Rule,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Rule {
+    Until(Offset),
+    /// `topics grow` has named the partitioner of the records from this offset on.
+    Known(Partitioner, Offset),
+    Assumed {
+        candidates: Vec<Partitioner>,
+        lookup: Lookup,
+    },
+}
+
+/// The lookup of the partition count that the next record waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lookup {
+    None,
+    Pending,
+    Answered,
+}
+
+/// What a task does with its next source record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use]
+pub enum PlacementVerdict {
+    Read,
+    /// Look up the partition count, and pass it to [`PlacementCheck::on_lookup`].
+    LookUp,
+    AwaitLookup,
+    /// The source has gained partitions, and not all keys have moved.
+    Grown,
+    /// The record is not where the partitioner puts it, although the keys have moved.
+    Misplaced,
+}
+
+impl PlacementCheck {
+    /// `started` is the number of tasks that have started, or belong to the first start.
+    pub fn new(started: u32, source: NonZeroU32, placed: Option<Placed>) -> Self {
+        let assumed = || Rule::Assumed {
+            candidates: vec![Partitioner::Java, Partitioner::Librdkafka],
+            lookup: Lookup::None,
+        };
+        let rule = placed.map_or_else(assumed, |placed| match placed.reads {
+            Reads::Until(offset) => Rule::Until(offset),
+            Reads::PlacedFrom(offset) => Rule::Known(placed.partitioner, offset),
+            Reads::All => assumed(),
+        });
+        let tasks = NonZeroU32::new(started).max(placed.map(|it| it.partitions));
+        Self {
+            tasks: tasks.unwrap_or(source).min(source),
+            source,
+            rule,
+        }
+    }
+
+    /// Whether some keys may be in tasks that do not get their records any more.
+    pub fn is_growing(&self) -> bool {
+        self.source > self.tasks || matches!(self.rule, Rule::Until(_))
+    }
+
+    /// Takes a count that may be older than the next record.
+    pub fn on_count(&mut self, source: NonZeroU32) {
+        self.source = self.source.max(source);
+    }
+
+    /// Takes the response to [`PlacementVerdict::LookUp`].
+    pub fn on_lookup(&mut self, source: NonZeroU32) {
+        self.on_count(source);
+        if let Rule::Assumed { lookup, .. } = &mut self.rule
+            && *lookup == Lookup::Pending
+        {
+            *lookup = Lookup::Answered;
+        }
+    }
+
+    pub fn check(&mut self, on: Partition, offset: Offset, key: Option<&[u8]>) -> PlacementVerdict {
+        let has_grown = self.source > self.tasks;
+        let explains = |partitioner: Partitioner, count| {
+            key.is_none_or(|key| partitioner.explains(key, on, count))
+        };
+        match &mut self.rule {
+            Rule::Until(until) if offset < *until => PlacementVerdict::Read,
+            Rule::Until(_) => PlacementVerdict::Grown,
+            Rule::Known(partitioner, from) => {
+                if offset < *from || explains(*partitioner, self.tasks) {
+                    PlacementVerdict::Read
+                } else if has_grown {
+                    PlacementVerdict::Grown
+                } else {
+                    PlacementVerdict::Misplaced
+                }
+            }
+            Rule::Assumed { candidates, .. } if has_grown => {
+                let has_moved_here =
+                    |it: &Partitioner| !explains(*it, self.tasks) && explains(*it, self.source);
+                if candidates.iter().any(has_moved_here) {
+                    return PlacementVerdict::Grown;
+                }
+                candidates.retain(|it| explains(*it, self.tasks));
+                // With a multiple, a hash moves keys only to the new partitions.
+                if candidates.is_empty() && self.source.get() % self.tasks != 0 {
+                    return PlacementVerdict::Grown;
+                }
+                PlacementVerdict::Read
+            }
+            Rule::Assumed { candidates, lookup } => {
+                let holds = |it: &Partitioner| explains(*it, self.tasks);
+                match lookup {
+                    Lookup::None if candidates.iter().all(holds) => PlacementVerdict::Read,
+                    Lookup::None => {
+                        *lookup = Lookup::Pending;
+                        PlacementVerdict::LookUp
+                    }
+                    Lookup::Pending => PlacementVerdict::AwaitLookup,
+                    Lookup::Answered => {
+                        *lookup = Lookup::None;
+                        candidates.retain(holds);
+                        PlacementVerdict::Read
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::PlacementVerdict::{AwaitLookup, Grown, LookUp, Misplaced, Read};
+    use super::*;
+
+    const TASK: Partition = Partition(1);
+
+    fn count(partitions: u32) -> NonZeroU32 {
+        NonZeroU32::new(partitions).unwrap()
+    }
+
+    /// A key that each partitioner puts into the task, or does not, by each count.
+    fn key(wanted: &[(Partitioner, u32, bool)]) -> Vec<u8> {
+        let fits = |key: &Vec<u8>| {
+            let mut wanted = wanted.iter();
+            wanted.all(|(by, of, is_here)| by.explains(key, TASK, count(*of)) == *is_here)
+        };
+        let mut keys = (0..).map(|number| format!("key-{number}").into_bytes());
+        keys.find(fits).unwrap()
+    }
+
+    fn verdict(check: &mut PlacementCheck, key: &[u8]) -> PlacementVerdict {
+        check.check(TASK, Offset(10), Some(key))
+    }
+
+    /// A task of two that has learnt that its producers use Java's partitioner.
+    fn with_java() -> PlacementCheck {
+        let mut check = PlacementCheck::new(2, count(2), None);
+        let java = key(&[
+            (Partitioner::Java, 2, true),
+            (Partitioner::Librdkafka, 2, false),
+        ]);
+        assert_eq!(verdict(&mut check, &java), LookUp);
+        check.on_count(count(2));
+        assert_eq!(verdict(&mut check, &java), AwaitLookup);
+        check.on_lookup(count(2));
+        assert_eq!(verdict(&mut check, &java), Read);
+        assert_eq!(verdict(&mut check, &java), Read);
+        check
+    }
+
+    #[test]
+    fn a_key_that_has_moved_here_is_not_read_before_the_growth_is_seen() {
+        let mut check = with_java();
+        let moved = key(&[(Partitioner::Java, 2, false), (Partitioner::Java, 3, true)]);
+        assert_eq!(verdict(&mut check, &moved), LookUp);
+        check.on_lookup(count(3));
+        assert_eq!(verdict(&mut check, &moved), Grown);
+    }
+
+    #[test]
+    fn records_that_are_placed_by_the_old_count_are_read_after_a_growth() {
+        let mut check = with_java();
+        check.on_count(count(3));
+        let leaving = key(&[(Partitioner::Java, 2, true), (Partitioner::Java, 3, false)]);
+        assert_eq!(verdict(&mut check, &leaving), Read);
+    }
+
+    #[test]
+    fn with_an_unknown_partitioner_only_a_multiple_is_read() {
+        for (partitions, expected) in [(3, Grown), (4, Read)] {
+            let mut check = PlacementCheck::new(2, count(partitions), None);
+            let unexplained = key(&[
+                (Partitioner::Java, 2, false),
+                (Partitioner::Java, partitions, false),
+                (Partitioner::Librdkafka, 2, false),
+                (Partitioner::Librdkafka, partitions, false),
+            ]);
+            assert_eq!(verdict(&mut check, &unexplained), expected);
+        }
+    }
+
+    #[test]
+    fn a_late_producer_stops_the_task_but_a_rewind_does_not() {
+        let placed = Placed {
+            partitioner: Partitioner::Java,
+            partitions: count(3),
+            reads: Reads::PlacedFrom(Offset(10)),
+            source: None,
+        };
+        let mut check = PlacementCheck::new(2, count(3), Some(placed));
+        let left = key(&[(Partitioner::Java, 2, true), (Partitioner::Java, 3, false)]);
+        assert_eq!(verdict(&mut check, &left), Misplaced);
+        assert_eq!(check.check(TASK, Offset(9), Some(&left)), Read);
+    }
+}

@@ -1,0 +1,40 @@
+//! Reads the keys of a grown topic's uncopied records.
+
+use std::ops::{ControlFlow, Range};
+
+use rdkafka::Message;
+use rdkafka::error::{KafkaError, KafkaResult};
+
+use super::TIMEOUT;
+use crate::client::config;
+use crate::client::stopwatch::MonotonicTimer;
+use crate::restore::restorer::RestoreConsumer;
+use crate::task_reader::partition_reader::PartitionReader;
+use crate::transaction::TransactorSettings;
+use redrive_core::record::position::{Offset, Partition, TopicName};
+use redrive_core::worker::copier::KeyPartitions;
+
+/// Fails unless all ranges are read within the time that other topics may wait.
+pub(super) fn keys_in(
+    settings: &TransactorSettings,
+    topic: &TopicName,
+    ranges: &[(Partition, Range<Offset>)],
+) -> KafkaResult<KeyPartitions> {
+    let clock = MonotonicTimer::start();
+    let config = config::origin_consumer(&settings.kafka, &settings.pipeline);
+    let client = RestoreConsumer::new(&config, &settings.kafka)
+        .map_err(|error| KafkaError::ClientCreation(error.to_string()))?;
+    let mut keys = KeyPartitions::default();
+    for (partition, range) in ranges {
+        let reader = PartitionReader::assign(&client, topic, *partition, range.start, TIMEOUT)?;
+        let has_time = || clock.elapsed() < TIMEOUT;
+        reader.read_to(range.end, has_time, |record| {
+            keys.add(*partition, record.key());
+            ControlFlow::Continue(())
+        })?;
+        if !has_time() {
+            return Err(KafkaError::Canceled);
+        }
+    }
+    Ok(keys)
+}

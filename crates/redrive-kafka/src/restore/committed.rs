@@ -1,0 +1,145 @@
+//! What the group's offsets say about a task.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rdkafka::consumer::{BaseConsumer, ConsumerContext};
+use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::{Offset as ClientOffset, TopicPartitionList};
+
+use crate::admin::group_info;
+use crate::client::offsets::fetch_committed;
+use crate::client::raw::DescribedTopic;
+use crate::restore::stored_topology::Hashes;
+use redrive_core::record::position::{Lane, Offset, Partition, TopicId, TopicName};
+use redrive_core::state::commit_mark::{CommitMark, LaneMark};
+use redrive_core::state::deferred::BackloggedTopics;
+use redrive_core::state::provenance::IdMatches;
+use redrive_core::state::write_log::WriteLog;
+use redrive_core::state::{LanePosition, PositionAccuracy};
+use redrive_topology::model::Pipeline;
+
+/// The committed offsets of all lanes of a task.
+#[derive(Default)]
+pub(super) struct Committed {
+    pub(super) mark: Option<CommitMark>,
+    pub(super) write_log: Option<WriteLog>,
+    pub(super) backlogged: BackloggedTopics,
+    pub(super) hashes: BTreeMap<Lane, Hashes>,
+    pub(super) stood: BTreeMap<Lane, LastPosition>,
+}
+
+/// The last known position of a lane.
+pub(super) struct LastPosition {
+    pub(super) offset: Offset,
+    pub(super) known: PositionOrigin,
+    /// The id of the topic that the offset refers to.
+    pub(super) id: Option<TopicId>,
+}
+
+pub(super) enum PositionOrigin {
+    /// The group's committed offset, with its metadata.
+    Committed(String),
+    /// The state topic.
+    Noted(PositionAccuracy),
+}
+
+impl From<&LanePosition> for LastPosition {
+    fn from(note: &LanePosition) -> Self {
+        Self {
+            offset: note.offset,
+            known: PositionOrigin::Noted(note.standing),
+            id: note.id,
+        }
+    }
+}
+
+impl Committed {
+    /// With `read_committed`, this fails while a transaction holds one of the offsets.
+    pub(super) fn fetch(
+        client: &BaseConsumer<impl ConsumerContext>,
+        pipeline: &Pipeline,
+        partition: Partition,
+        timeout: Duration,
+    ) -> KafkaResult<Self> {
+        let lanes: Vec<Lane> = pipeline.policy.topic_lanes().collect();
+        let mut list = TopicPartitionList::with_capacity(lanes.len());
+        for lane in &lanes {
+            list.add_partition(pipeline.topic_of(*lane).as_str(), partition.0);
+        }
+        let list = fetch_committed(client, &list, timeout)?;
+        let mut committed = Self::default();
+        for lane in lanes {
+            let found = list.find_partition(pipeline.topic_of(lane).as_str(), partition.0);
+            let Some(found) = found else {
+                return Err(KafkaError::NoMessageReceived);
+            };
+            if let ClientOffset::Offset(offset) = found.offset() {
+                committed.add(lane, Offset(offset), found.metadata());
+            }
+        }
+        Ok(committed)
+    }
+
+    pub(super) fn has_offset(&self, lane: Lane) -> bool {
+        self.stood.contains_key(&lane)
+    }
+
+    /// Whether an offset was committed under other topic names or ids.
+    pub(super) fn differs_from(&self, now: Hashes) -> bool {
+        self.hashes.values().any(|it| it.differ_from(now))
+    }
+
+    /// Whether a tool, or a version before 0.3.0, has committed the offset of this lane.
+    pub(super) fn is_foreign(&self, lane: Lane) -> bool {
+        self.has_offset(lane) && !self.hashes.contains_key(&lane)
+    }
+
+    pub(super) fn had_offset_guard(&self) -> Option<bool> {
+        self.hashes.get(&Lane::Source)?.has_offset_guard
+    }
+
+    pub(super) fn id_matches(&self, topics: &BTreeMap<Lane, DescribedTopic>) -> IdMatches {
+        let mut matches = IdMatches::default();
+        for (lane, position) in &self.stood {
+            matches.add(*lane, position.id, topics.get(lane).and_then(|it| it.id()));
+        }
+        matches
+    }
+
+    fn add(&mut self, lane: Lane, offset: Offset, metadata: &str) {
+        let hashes = Hashes::read(metadata);
+        self.hashes.extend(hashes.map(|hashes| (lane, hashes)));
+        // Foreign metadata, such as from an offset reset tool, counts as no mark.
+        let id = match lane {
+            Lane::Source => {
+                self.write_log = WriteLog::read(metadata);
+                self.backlogged = BackloggedTopics::read(metadata);
+                self.mark = metadata.parse().ok();
+                self.mark.and_then(|mark| mark.topic)
+            }
+            Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => {
+                metadata.parse().ok().map(|LaneMark(id)| id)
+            }
+        };
+        let known = PositionOrigin::Committed(metadata.to_owned());
+        self.stood.insert(lane, LastPosition { offset, known, id });
+    }
+}
+
+/// The tasks that have a source offset, each with its commit mark.
+pub(super) fn marks(
+    client: &BaseConsumer<impl ConsumerContext>,
+    source: &TopicName,
+    partitions: usize,
+    timeout: Duration,
+) -> KafkaResult<BTreeMap<Partition, Option<CommitMark>>> {
+    let all = fetch_committed(client, &group_info::listed(source, partitions), timeout)?;
+    let elements = all.elements();
+    let started = elements
+        .iter()
+        .filter(|it| matches!(it.offset(), ClientOffset::Offset(_)));
+    Ok(started
+        .map(|it| (Partition(it.partition()), it.metadata().parse().ok()))
+        .collect())
+}

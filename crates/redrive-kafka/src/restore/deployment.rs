@@ -1,0 +1,340 @@
+//! Compares a topology with what is deployed, before a rollout.
+//!
+//! The refusals are those of a [starting task](super::comparison). This module adds the changes that a
+//! task accepts, and what an operator should know about them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use crate::admin::plan::HOLD_HINT;
+use crate::client::config;
+use crate::client::raw::group::{self, AssignedTopics};
+use crate::client::raw::{self, DescribedTopic};
+use crate::operator::control_client::OpsError;
+use crate::operator::state_log::StateLog;
+use crate::restore::committed::Committed;
+use crate::restore::comparison::{Comparison, Owner};
+use crate::restore::entries::{Entries, NotRead, RestoredState};
+use crate::restore::restorer::RestoreConsumer;
+use crate::restore::stored_topology::StoredTopology;
+use redrive_core::record::position::{Lane, Partition};
+use redrive_core::state::guard::KeyHasher;
+use redrive_core::state::repartition::Placed;
+use redrive_core::state::{Setting, has_unordered_retries, note_history};
+use redrive_topology::config::PipelineConfig;
+use redrive_topology::model::{Pipeline, Topology};
+
+mod leftovers;
+
+pub use leftovers::{Leftover, LeftoverTopic};
+
+/// The first request also has to connect.
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How a topology differs from what is deployed.
+#[derive(Debug, Default)]
+pub struct Deployment {
+    pub changes: Vec<Change>,
+    pub leftovers: Vec<Leftover>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Change {
+    pub pipeline: String,
+    pub verdict: ChangeVerdict,
+    /// What differs, and what to do about it.
+    pub text: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ChangeVerdict {
+    /// The tasks would not start.
+    Refused,
+    /// Some work waits, and the text names the command that continues it.
+    NeedsCommand,
+    /// The tasks run, with a consequence that may not be intended.
+    Warning,
+    NotChecked,
+    Safe,
+}
+
+impl Deployment {
+    /// Never fails: what cannot be read is reported as not checked.
+    pub fn compare(topology: &Topology) -> Self {
+        let leftovers = leftovers::find(topology);
+        let mut changes = Vec::new();
+        for pipeline in &topology.pipelines {
+            let mut found = Findings::default();
+            let others = leftovers.as_deref().unwrap_or_default();
+            if let Err(error) = found.compare(topology, pipeline, others) {
+                found.add_failure(error);
+            }
+            if let Err(error) = &leftovers {
+                found.not_checked("removed pipelines", error);
+            }
+            changes.extend(found.0.into_iter().map(|(verdict, text)| Change {
+                pipeline: pipeline.name.clone(),
+                verdict,
+                text,
+            }));
+        }
+        Self {
+            changes,
+            leftovers: leftovers.unwrap_or_default(),
+        }
+    }
+}
+
+/// The changes of one pipeline. Most are the same in all of its tasks.
+#[derive(Default)]
+struct Findings(BTreeSet<(ChangeVerdict, String)>);
+
+impl Findings {
+    fn compare(
+        &mut self,
+        topology: &Topology,
+        pipeline: &Pipeline,
+        leftovers: &[Leftover],
+    ) -> Result<(), NotRead> {
+        let kafka = &topology.kafka;
+        let client = RestoreConsumer::new(&config::uncommitted_consumer(kafka, pipeline), kafka)?;
+        let comparison = Comparison {
+            kafka,
+            pipeline,
+            topology: &StoredTopology::of(pipeline, PipelineConfig::of(topology, pipeline).unwrap),
+            client: &client.0,
+            timeout: TIMEOUT,
+        };
+        let lanes = Vec::from_iter(pipeline.policy.topic_lanes());
+        let names = lanes.iter().map(|lane| pipeline.topic_of(*lane));
+        let names = Vec::from_iter(names.chain([&pipeline.state.name]));
+        let mut described = raw::topics(&client.0, &names, TIMEOUT)?;
+        let state_partitions = described.pop().map_or(0, partitions_of);
+        let topics = BTreeMap::from_iter(lanes.into_iter().zip(described));
+        let count = |lane| topics.get(&lane).copied().map_or(0, partitions_of);
+        let tasks = state_partitions.max(count(Lane::Control));
+
+        let mut states = BTreeMap::new();
+        if state_partitions > 0 {
+            match read_states(topology, pipeline) {
+                Ok(read) => states = read,
+                Err(error) => self.not_checked("changes of `source` and `order`", &error),
+            }
+        }
+        let owner = match group::describe(kafka, pipeline, &pipeline.group, TIMEOUT) {
+            Ok(AssignedTopics::NoMembers) => Owner::Stopped,
+            Ok(AssignedTopics::Known(_) | AssignedTopics::Rebalancing) | Err(_) => Owner::Running,
+        };
+        let mut has_positions = false;
+        for partition in (0..).take(tasks.max(1)).map(Partition) {
+            let committed = Committed::fetch(&client.0, pipeline, partition, TIMEOUT)?;
+            let mut state = self.usable_state(states.remove(&partition), pipeline);
+            has_positions |= !committed.stood.is_empty() || !state.positions.is_empty();
+            if let Err(NotRead::Unusable(text)) =
+                comparison.check_cluster(&client.0, &topics, &committed, &state)
+            {
+                self.0.insert((ChangeVerdict::NeedsCommand, text));
+                continue;
+            }
+            let compared = comparison
+                .check(partition, &committed, &state, owner)
+                .and_then(|()| self.add_accepted(&comparison, partition, &committed, &mut state));
+            if let Err(error) = compared {
+                self.add_failure(error);
+            }
+        }
+        if pipeline.policy.jobs.is_some() && (1..count(Lane::Source)).contains(&tasks) {
+            self.warn(
+                "the source has grown, and the new tasks get their share of `max-open` at once; it is \
+                 exceeded until the jobs that are open now have ended",
+            );
+        }
+        self.add_other_readers(&comparison, topology, leftovers)?;
+        if !has_positions {
+            comparison.check_start()?;
+        }
+        Ok(())
+    }
+
+    fn usable_state(&mut self, entries: Option<Entries>, pipeline: &Pipeline) -> RestoredState {
+        let Some(entries) = entries else {
+            return RestoredState::default();
+        };
+        let policy = &pipeline.policy;
+        if let Some(text) = entries.unusable(&policy.dead_letters.mask) {
+            let verdict = if entries.is_closed() {
+                ChangeVerdict::NeedsCommand
+            } else {
+                ChangeVerdict::Refused
+            };
+            self.0.insert((verdict, text));
+        }
+        entries.into_state(&policy.order)
+    }
+
+    /// Adds the changes with which a task starts.
+    fn add_accepted(
+        &mut self,
+        comparison: &Comparison<'_>,
+        partition: Partition,
+        committed: &Committed,
+        state: &mut RestoredState,
+    ) -> Result<(), NotRead> {
+        let policy = &comparison.pipeline.policy;
+        let now = comparison.topology.hashes;
+        let hashes = committed.hashes.get(&Lane::Control);
+        let source = state.positions.get(&policy.name_of(Lane::Source));
+        match source.filter(|it| it.topic != policy.source) {
+            Some(old) if comparison.unread(partition, old)? > 0 => self.warn(format!(
+                "`source` has changed, and `{}` has unread records, to which the pipeline does not return",
+                old.topic
+            )),
+            Some(old) => self.safe(format!("`source` has changed from `{}`", old.topic)),
+            None if hashes.is_some_and(|it| it.lanes != now.lanes) => {
+                self.safe("the retry tiers or their topics have changed");
+            }
+            None => {}
+        }
+        if hashes.is_some_and(|it| it.ids != now.ids) {
+            self.warn(
+                "`identity` or `edition` changes the idempotency keys, so the handler cannot \
+                 deduplicate a call that repeats; stop the producers and let the lag reach 0 first",
+            );
+        }
+        for (setting, name) in [(Setting::Key, "key"), (Setting::Version, "version")] {
+            let settings = &comparison.topology.settings;
+            if let Some(change) = state.settings.change_to(settings, setting) {
+                self.safe(format!("`order.{name}` has changed {change}"));
+            }
+        }
+        let offset = committed.stood.get(&Lane::Source).map(|it| it.offset);
+        let is_rewound = committed.is_foreign(Lane::Source)
+            && source.is_some_and(|it| it.topic == policy.source && offset < Some(it.offset));
+        if is_rewound && !policy.order.versions().is_empty() {
+            self.warn(
+                "the source is rewound, and the guard drops the repeated records as stale; to handle \
+                 them again, recreate the state topic",
+            );
+        }
+        if state.placed.and_then(Placed::until).is_some() {
+            let text = format!("some keys have not moved to their new partitions; {HOLD_HINT}");
+            self.0.insert((ChangeVerdict::NeedsCommand, text));
+        }
+        self.add_new_order(comparison, partition, committed, state)
+    }
+
+    fn add_new_order(
+        &mut self,
+        comparison: &Comparison<'_>,
+        partition: Partition,
+        committed: &Committed,
+        state: &mut RestoredState,
+    ) -> Result<(), NotRead> {
+        let policy = &comparison.pipeline.policy;
+        let offsets = state.keys.as_mut().and_then(|it| it.offsets.as_mut());
+        if let Some(offsets) = offsets.filter(|_| !state.positions.is_empty()) {
+            note_history(offsets);
+        }
+        let keys = state.keys.as_deref();
+        let had_offset_guard = committed.had_offset_guard();
+        if !has_unordered_retries(&policy.order, committed.mark, keys, had_offset_guard) {
+            return Ok(());
+        }
+        let tiers = policy
+            .topic_lanes()
+            .filter(|it| matches!(it, Lane::Tier(_)));
+        for tier in tiers.filter_map(|it| state.positions.get(&policy.name_of(it))) {
+            if comparison.unread(partition, tier)? > 0 {
+                let text = format!(
+                    "`order` does not know the retries that wait, so their tasks read no new record \
+                     before their next attempt; `redrive pending expedite --pipeline {}` ends that wait",
+                    policy.name
+                );
+                self.0.insert((ChangeVerdict::NeedsCommand, text));
+                return Ok(());
+            }
+        }
+        self.safe("`order` is turned on; a task in which retries wait by then handles those first");
+        Ok(())
+    }
+
+    /// A pipeline that this one replaces handles the same records as long as it runs.
+    fn add_other_readers(
+        &mut self,
+        comparison: &Comparison<'_>,
+        topology: &Topology,
+        leftovers: &[Leftover],
+    ) -> Result<(), NotRead> {
+        let start_groups = comparison.start_groups();
+        for other in &topology.pipelines {
+            if other.name != comparison.pipeline.name
+                && start_groups.contains(&other.group.as_str())
+            {
+                self.warn(format!(
+                    "it starts where pipeline `{}` stops, which is still in the file; whenever both \
+                     run, both handle every record",
+                    other.name
+                ));
+            }
+        }
+        for other in leftovers {
+            if comparison.has_read_a_source(&other.group)? == Some(true) {
+                self.warn(format!(
+                    "pipeline `{}` has read the same source; if this one replaces it, stop it first, \
+                     or both handle every record",
+                    other.pipeline
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn add_failure(&mut self, error: NotRead) {
+        match error {
+            NotRead::Unusable(text) => drop(self.0.insert((ChangeVerdict::Refused, text))),
+            NotRead::Yet(detail) => self.not_checked("the deployed pipeline", &detail),
+            NotRead::Never(error) => self.not_checked("the deployed pipeline", &error),
+        }
+    }
+
+    fn not_checked(&mut self, what: &str, cause: &impl Display) {
+        let cause = cause.to_string();
+        let cause = cause.lines().next().unwrap_or_default();
+        self.0
+            .insert((ChangeVerdict::NotChecked, format!("{what}: {cause}")));
+    }
+
+    fn warn(&mut self, text: impl Into<String>) {
+        self.0.insert((ChangeVerdict::Warning, text.into()));
+    }
+
+    fn safe(&mut self, text: impl Into<String>) {
+        self.0.insert((ChangeVerdict::Safe, text.into()));
+    }
+}
+
+fn read_states(
+    topology: &Topology,
+    pipeline: &Pipeline,
+) -> Result<BTreeMap<Partition, Entries>, OpsError> {
+    // No hash leaves this process.
+    let order = (KeyHasher::new(0), pipeline.policy.order.clone());
+    let mut states = BTreeMap::new();
+    StateLog::open(&topology.kafka, pipeline)?.read(|record| {
+        let entries = states.entry(record.partition);
+        let entries = entries.or_insert_with(|| Entries::new(&order));
+        entries.take(record.offset, record.key, record.value, record.headers);
+    })?;
+    Ok(states)
+}
+
+const fn partitions_of(topic: DescribedTopic) -> usize {
+    match topic {
+        DescribedTopic::There { partitions, .. } => partitions,
+        DescribedTopic::Missing => 0,
+    }
+}

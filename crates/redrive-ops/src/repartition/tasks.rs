@@ -1,0 +1,320 @@
+//! Closes and reopens the tasks of a pipeline, and writes their state in between.
+//!
+//! No task starts while its state partition has a stage. Without workers, this module writes that.
+//! Otherwise each task writes it in its last transaction, since a paused task would still commit.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::thread;
+
+use bytes::Bytes;
+
+use super::progress::Progress;
+use super::survey::Survey;
+use super::{POLL_INTERVAL, RepartitionError, RepartitionRequest, backlog};
+use crate::lag::task_list::named;
+use redrive_core::operator::control::{self, Command, Decision};
+use redrive_core::record::position::{Offset, Partition};
+use redrive_core::state::repartition::{
+    Layout, Put, Reads, STAGE_KEY, Stage, StateSnapshot, has_closed_itself, opening_entries,
+    reopening_entry, return_copies,
+};
+use redrive_kafka::admin::group_info::{GroupInfo, retry_request};
+use redrive_kafka::admin::offsets::Isolation;
+use redrive_kafka::admin::repartition::RepartitionWriter;
+use redrive_kafka::operator::control_client::{ControlClient, RequestState};
+use redrive_kafka::operator::producer::OpsProducer;
+use redrive_kafka::operator::range_reader::RangeReader;
+use redrive_kafka::operator::state_log::StateLog;
+use redrive_topology::model::{Pipeline, Topology};
+
+/// Record and byte counts at which a transaction commits after the current key. They keep it well
+/// within the transaction timeout.
+const TRANSACTION_LIMITS: (usize, usize) = (5_000, 4 << 20);
+
+pub(super) struct Tasks<'a> {
+    /// Has only this pipeline.
+    topology: &'a Topology,
+    pipeline: &'a Pipeline,
+    request: &'a RepartitionRequest,
+    group: GroupInfo<'a>,
+    logs: RangeReader,
+    state: StateSnapshot,
+    /// How far `state` has read each partition.
+    read_to: BTreeMap<Partition, Offset>,
+    /// The tasks that have started, or may start before their keys have moved.
+    started: u32,
+    has_workers: bool,
+    /// Fences other runs. It exists once [`Self::close`] is called, before which nothing is written.
+    writer: Option<RepartitionWriter<'a>>,
+}
+
+#[must_use]
+pub(super) enum Closure {
+    Closed,
+    Refused(String),
+}
+
+impl<'a> Tasks<'a> {
+    pub(super) fn open(
+        topology: &'a Topology,
+        pipeline: &'a Pipeline,
+        request: &'a RepartitionRequest,
+    ) -> Result<Self, RepartitionError> {
+        let mut tasks = Self {
+            topology,
+            pipeline,
+            request,
+            group: GroupInfo::open(&topology.kafka, pipeline)?,
+            logs: RangeReader::open(&topology.kafka, pipeline, Isolation::Committed)?,
+            state: StateSnapshot::default(),
+            read_to: BTreeMap::new(),
+            started: 0,
+            has_workers: false,
+            writer: None,
+        };
+        tasks.refresh()?;
+        Ok(tasks)
+    }
+
+    pub(super) const fn topology(&self) -> &'a Topology {
+        self.topology
+    }
+
+    pub(super) const fn pipeline(&self) -> &'a Pipeline {
+        self.pipeline
+    }
+
+    pub(super) const fn state(&self) -> &StateSnapshot {
+        &self.state
+    }
+
+    pub(super) const fn started(&self) -> u32 {
+        self.started
+    }
+
+    pub(super) const fn has_workers(&self) -> bool {
+        self.has_workers
+    }
+
+    pub(super) fn is_any_closed(&self) -> bool {
+        !self.state.stages.is_empty()
+    }
+
+    /// Reads what has changed since the last call.
+    pub(super) fn refresh(&mut self) -> Result<(), RepartitionError> {
+        // A member that leaves between the two reads may have written to the state.
+        self.has_workers = self.group.has_members()?;
+        let from = self.read_to.clone();
+        let log = StateLog::open(&self.topology.kafka, self.pipeline)?;
+        log.read_from(
+            |task| from.get(&task).copied(),
+            |it| {
+                let key = it.key.unwrap_or_default();
+                self.state.take(it.partition, key, it.value, it.headers);
+                self.read_to.insert(it.partition, it.offset.next());
+            },
+        )?;
+        let source = &self.pipeline.source;
+        let count = self.logs.partitions(source)?.unwrap_or(0);
+        let offsets = self
+            .logs
+            .committed(source, (0..).take(count).map(Partition))?;
+        let noted = self.state.positions.keys().map(|(_, task)| task);
+        let last = noted.chain(&self.state.placed).chain(offsets.keys()).max();
+        let marks = offsets.values().filter_map(|(_, mark)| *mark);
+        let initial = marks.map(|mark| mark.initial_partitions.0).max();
+        let begun = last.map(|task| task.0.unsigned_abs() + 1);
+        self.started = begun.max(initial).unwrap_or(0);
+        Ok(())
+    }
+
+    /// Returns once no task commits, and [`Self::state`] is final.
+    pub(super) fn close(
+        &mut self,
+        progress: &mut Progress<'_>,
+    ) -> Result<Closure, RepartitionError> {
+        self.writer = Some(RepartitionWriter::open(
+            &self.topology.kafka,
+            self.pipeline,
+        )?);
+        let mut asked = BTreeSet::new();
+        let mut refused = BTreeMap::new();
+        loop {
+            self.refresh()?;
+            if self.state.unfinished().is_some() {
+                break;
+            }
+            let open = self.running()?;
+            if !self.has_workers {
+                self.write(open.iter().map(|task| stage(*task, Stage::Closed)))?;
+                if !self.group.has_members()? {
+                    break;
+                }
+                continue;
+            }
+            // A task may have started before an earlier run wrote its stage.
+            let unconfirmed = open.iter().filter(|it| self.state.stages.contains_key(it));
+            self.write(unconfirmed.map(|task| reopening_entry(&self.state, *task)))?;
+            let open = Vec::from_iter(open.into_iter().filter(|it| !refused.contains_key(it)));
+            if open.is_empty() {
+                break;
+            }
+            // A second request would close the task again after the move.
+            asked.extend(self.with_unread_request()?);
+            let unasked = open.iter().copied().filter(|task| asked.insert(*task));
+            refused.extend(self.ask(unasked.map(|task| (task, Command::CloseTask)).collect())?);
+            let numbers = Vec::from_iter(open.iter().map(|task| task.0));
+            progress.show(&[format!("{} to close", named(&numbers))]);
+            thread::sleep(POLL_INTERVAL / 4);
+        }
+        if let Some(refusal) = refused.into_values().next() {
+            return Ok(Closure::Refused(refusal));
+        }
+        let kafka = &self.topology.kafka;
+        if self.pipeline.policy.sources.is_some() {
+            // A frozen process is no longer a member, but its copier could still commit.
+            let id = format!("{}.copier", self.pipeline.group);
+            OpsProducer::transactional(kafka, self.pipeline, id)?;
+        }
+        retry_request(|| StateLog::open(kafka, self.pipeline)?.check_settled(kafka))?;
+        self.refresh()?;
+        Ok(Closure::Closed)
+    }
+
+    /// Lets the closed tasks start as they were, unless their keys have begun to move.
+    pub(super) fn reopen(&self) -> Result<(), RepartitionError> {
+        if self.state.unfinished().is_some() {
+            return Ok(());
+        }
+        let closed = self.state.stages.keys();
+        self.write(closed.map(|task| reopening_entry(&self.state, *task)))?;
+        self.await_own_writes()
+    }
+
+    /// From here on, the run must be finished.
+    pub(super) fn begin_move(&self, layout: Layout) -> Result<(), RepartitionError> {
+        let moving = Stage::Moving(layout.partitioner, layout.partitions);
+        self.write(self.state.stages.keys().map(|task| stage(*task, moving)))
+    }
+
+    pub(super) fn move_keys(&mut self, survey: &Survey) -> Result<(), RepartitionError> {
+        let layout = survey.layout;
+        if self.pipeline.policy.sources.is_some() {
+            // The first writer does not know the new partitions.
+            self.writer = Some(RepartitionWriter::open(
+                &self.topology.kafka,
+                self.pipeline,
+            )?);
+        }
+        let moving = Stage::Moving(layout.partitioner, layout.partitions);
+        let all = (0..layout.source.get().cast_signed()).map(Partition);
+        let mut puts = Vec::from_iter(all.map(|task| stage(task, moving)));
+        let mut bytes = 0;
+        let moves = survey.moves(&self.state, &self.pipeline.policy);
+        let returns = return_copies(&self.state, layout.partitions).map(|put| vec![put]);
+        for of_key in moves.map(|it| it.puts).chain(returns) {
+            let values = of_key.iter().flat_map(|put| &put.value);
+            bytes += values.map(Bytes::len).sum::<usize>();
+            puts.extend(of_key);
+            if puts.len() >= TRANSACTION_LIMITS.0 || bytes >= TRANSACTION_LIMITS.1 {
+                self.write(puts.drain(..))?;
+                bytes = 0;
+            }
+        }
+        self.start(puts, layout, |task| survey.reads(task))
+    }
+
+    /// Writes `puts`, and lets all tasks start in the same transaction.
+    pub(super) fn start(
+        &self,
+        mut puts: Vec<Put>,
+        layout: Layout,
+        reads: impl Fn(Partition) -> Reads,
+    ) -> Result<(), RepartitionError> {
+        let policy = &self.pipeline.policy;
+        let now = (self.request.clocks)().wall;
+        puts.extend(opening_entries(&self.state, policy, layout, reads, now));
+        self.write(puts)?;
+        self.await_own_writes()
+    }
+
+    /// Sends requests. Returns the tasks that refuse theirs, each with the reason.
+    pub(super) fn ask(
+        &self,
+        commands: Vec<(Partition, Command)>,
+    ) -> Result<BTreeMap<Partition, String>, RepartitionError> {
+        if commands.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let now = (self.request.clocks)().wall;
+        let client = ControlClient::open(self.topology, self.pipeline)?;
+        let tasks = Vec::from_iter(commands.iter().map(|(task, _)| *task));
+        let responses = client.ask(&self.request.actor, now, commands, |_| {})?;
+        let refusal = |(task, (_, state)): (Partition, (_, RequestState))| match state {
+            RequestState::Answered(answer) if answer.decision == Decision::Refused => {
+                let reason = format!(
+                    "task {task} runs in a worker that cannot take part: {}\n\
+                     hint: upgrade all workers, or stop them",
+                    answer.message
+                );
+                Some((task, reason))
+            }
+            RequestState::Answered(_)
+            | RequestState::Unreadable(_)
+            | RequestState::Queued(_)
+            | RequestState::NotSent => None,
+        };
+        let responses = tasks.into_iter().zip(responses);
+        Ok(responses.filter_map(refusal).collect())
+    }
+
+    /// The tasks that may commit. A pipeline that has never run has as many as its state topic.
+    fn running(&self) -> Result<Vec<Partition>, RepartitionError> {
+        let existing = self
+            .logs
+            .partitions(&self.pipeline.state.name)?
+            .unwrap_or(0);
+        let started = usize::try_from(self.started)?;
+        let may_start_all = started == 0 || self.pipeline.policy.sources.is_some();
+        let count = if may_start_all { existing } else { started };
+        let tasks = (0..).take(count.min(existing)).map(Partition);
+        Ok(Vec::from_iter(
+            tasks.filter(|task| !has_closed_itself(&self.state, *task)),
+        ))
+    }
+
+    fn with_unread_request(&self) -> Result<BTreeSet<Partition>, RepartitionError> {
+        let mut tasks = BTreeSet::new();
+        let topic = &self.pipeline.control.name;
+        backlog::each_waiting(&self.logs, "control", topic, |task, record| {
+            if control::read(&record).1 == Ok(Command::CloseTask) {
+                tasks.insert(task);
+            }
+        })?;
+        Ok(tasks)
+    }
+
+    /// A commit returns before its markers are written, and until then the tasks would look closed.
+    fn await_own_writes(&self) -> Result<(), RepartitionError> {
+        let closed = Vec::from_iter(self.state.stages.keys().copied());
+        self.logs.settled(&self.pipeline.state.name, &closed)?;
+        Ok(())
+    }
+
+    fn write(&self, puts: impl IntoIterator<Item = Put>) -> Result<(), RepartitionError> {
+        let mut puts = puts.into_iter().peekable();
+        match &self.writer {
+            Some(writer) if puts.peek().is_some() => Ok(writer.write(puts)?),
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+fn stage(partition: Partition, stage: Stage) -> Put {
+    Put {
+        partition,
+        key: Bytes::from_static(STAGE_KEY),
+        value: Some(stage.to_bytes().into()),
+        headers: Vec::new(),
+    }
+}

@@ -1,0 +1,244 @@
+//! The source gains partitions while the workers run.
+
+use std::sync::atomic::Ordering;
+use std::thread;
+use std::time::Duration;
+
+use super::{KEYS, OFFSET_GUARD, Scene, assert_printed};
+use crate::binary::Binary;
+use crate::support::Kafka;
+
+const GROW: &str = "topics grow --settle 1s --partitioner java";
+const JAVA: [&str; 2] = ["java", "murmur2_random"];
+
+/// Each producer has keys of its own, and switches to the new count later than the one before it.
+fn grow_under_load([from, to]: [u8; 2], [flag, partitioner]: [&str; 2], producers: u32) {
+    let scene = Scene::new(from.into(), OFFSET_GUARD);
+    scene.table.is_flaky.store(true, Ordering::SeqCst);
+    let _processes = [scene.run(), Binary::run(&scene.text(), 1)];
+    let old = scene.writer(partitioner, from.into());
+    old.send(0..KEYS, 1);
+    scene.assert_rows(KEYS, 1);
+    Kafka::shared().grow(&scene.source, to.into());
+    let new = scene.writer(partitioner, to.into());
+    let send = |revision: u32| {
+        for producer in 0..producers {
+            let writer = if revision > 3 * (producer + 1) {
+                &new
+            } else {
+                &old
+            };
+            writer.send(
+                (0..KEYS).filter(|key| key % producers == producer),
+                revision,
+            );
+        }
+    };
+    let mut last = 3 * producers + 1;
+    (2..=last).for_each(send);
+    thread::scope(|scope| {
+        let arguments = format!("topics grow --settle 1s --partitioner {flag}");
+        let text = scene.text();
+        let command = scope.spawn(move || super::command(&text, &arguments));
+        // The number of records does not matter, only that some arrive during each step.
+        while !command.is_finished() && last < 40 {
+            last += 1;
+            send(last);
+            thread::sleep(Duration::from_millis(500));
+        }
+        assert_printed(command.join().unwrap(), 0, "all tasks can run");
+    });
+    scene.assert_rows(KEYS * last, last);
+    assert!(scene.table.failures.load(Ordering::SeqCst) >= KEYS * last / 5);
+}
+
+#[test]
+fn two_producers_that_switch_at_different_times_keep_their_order() {
+    grow_under_load([2, 3], JAVA, 2);
+}
+
+#[test]
+fn a_key_that_moves_waits_for_its_retry_and_status_names_the_command() {
+    let scene = Scene::new(2, OFFSET_GUARD);
+    let _process = scene.run();
+    scene.fail_first_revision(2);
+    Kafka::shared().grow(&scene.source, 3);
+    scene.send(3, 2);
+    scene.await_status("redrive topics grow");
+    assert_printed(
+        scene.command(&format!("{GROW} --dry-run")),
+        1,
+        "wait: records wait",
+    );
+    assert!(scene.table.rows.lock().unwrap().is_empty());
+    scene.heal();
+    assert_printed(scene.command(GROW), 0, "all tasks can run");
+    scene.assert_rows(2 * KEYS, 2);
+}
+
+mod full {
+    use super::*;
+    use crate::process::eventually;
+
+    const LIBRDKAFKA: [&str; 2] = ["librdkafka", "consistent_random"];
+
+    #[test]
+    fn from_two_to_three_with_one_java_producer() {
+        grow_under_load([2, 3], JAVA, 1);
+    }
+
+    #[test]
+    fn from_two_to_three_with_one_librdkafka_producer() {
+        grow_under_load([2, 3], LIBRDKAFKA, 1);
+    }
+
+    #[test]
+    fn from_two_to_three_with_two_librdkafka_producers() {
+        grow_under_load([2, 3], LIBRDKAFKA, 2);
+    }
+
+    #[test]
+    fn from_six_to_eight_with_one_java_producer() {
+        grow_under_load([6, 8], JAVA, 1);
+    }
+
+    #[test]
+    fn from_six_to_eight_with_two_java_producers() {
+        grow_under_load([6, 8], JAVA, 2);
+    }
+
+    #[test]
+    fn from_six_to_eight_with_one_librdkafka_producer() {
+        grow_under_load([6, 8], LIBRDKAFKA, 1);
+    }
+
+    #[test]
+    fn from_six_to_eight_with_two_librdkafka_producers() {
+        grow_under_load([6, 8], LIBRDKAFKA, 2);
+    }
+
+    #[test]
+    fn to_a_multiple() {
+        grow_under_load([2, 4], JAVA, 2);
+    }
+
+    #[test]
+    fn keys_that_return_to_their_old_partitions_are_refused_and_listed() {
+        let scene = Scene::new(2, OFFSET_GUARD);
+        let _process = scene.run();
+        let old = scene.writer(JAVA[1], 2);
+        old.send(0..KEYS, 1);
+        scene.assert_rows(KEYS, 1);
+        Kafka::shared().grow(&scene.source, 3);
+        scene.send(3, 2);
+        scene.await_status("redrive topics grow");
+        old.send(0..KEYS, 3);
+        assert_printed(scene.command(GROW), 2, "so no order is known: `key-");
+        let accepted = scene.command(&format!("{GROW} --accept-misplaced"));
+        assert_printed(accepted, 0, "all tasks can run");
+    }
+
+    #[test]
+    fn a_producer_that_switches_after_the_command_stops_its_tasks_until_the_next() {
+        let scene = Scene::new(2, OFFSET_GUARD);
+        let _process = scene.run();
+        let old = scene.writer(JAVA[1], 2);
+        old.send(0..KEYS, 1);
+        scene.assert_rows(KEYS, 1);
+        Kafka::shared().grow(&scene.source, 3);
+        scene.writer(JAVA[1], 3);
+        assert_printed(scene.command(GROW), 0, "all tasks can run");
+        old.send(0..KEYS, 2);
+        scene.await_status("is not in the partition of its key");
+        assert_printed(scene.command(GROW), 0, "all tasks can run");
+        scene.send(3, 3);
+        scene.assert_rows(3 * KEYS, 3);
+    }
+
+    #[test]
+    fn a_command_that_is_killed_while_the_tasks_are_closed_is_finished_by_the_next() {
+        let scene = Scene::new(2, OFFSET_GUARD);
+        let _process = scene.run();
+        scene.send(2, 1);
+        scene.assert_rows(KEYS, 1);
+        Kafka::shared().grow(&scene.source, 3);
+        scene.send(3, 2);
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, scene.text()).unwrap();
+        let killed = std::process::Command::new(env!("CARGO_BIN_EXE_redrive"))
+            .args(GROW.split(' '))
+            .env("REDRIVE_TOPOLOGY", file.path())
+            .env("REDRIVE_FAIL_POINT", "before-commit=kill")
+            .status();
+        assert_eq!(killed.unwrap().code(), None);
+        assert_printed(scene.command(GROW), 0, "all tasks can run");
+        scene.assert_rows(2 * KEYS, 2);
+    }
+
+    #[test]
+    fn a_source_topic_with_a_backlog_waits_for_the_command() {
+        let scene = Scene::with_sources(2, OFFSET_GUARD);
+        let process = scene.run();
+        let old = scene.writer(JAVA[1], 2);
+        old.send(0..KEYS, 1);
+        scene.assert_rows(KEYS, 1);
+        process.end();
+        Kafka::shared().grow(&scene.source, 3);
+        let new = scene.writer(JAVA[1], 3);
+        for revision in 2..=6 {
+            let has_switched = |key: &u32| revision > 2 + 2 * (key % 2);
+            new.send((0..KEYS).filter(has_switched), revision);
+            old.send((0..KEYS).filter(|key| !has_switched(key)), revision);
+        }
+        let _process = scene.run();
+        scene.await_status("has grown from 2 to 3 partitions");
+        assert_printed(scene.command(GROW), 0, "no source topic waits");
+        scene.assert_rows(6 * KEYS, 6);
+    }
+
+    #[test]
+    fn a_source_topic_whose_keys_change_tasks_waits_for_their_retries() {
+        let mut scene = Scene::with_sources(2, OFFSET_GUARD);
+        scene.draft = scene.draft.clone().key("tenants.key.header", "'tenant'");
+        let _process = scene.run();
+        scene.fail_first_revision(2);
+        Kafka::shared().grow(&scene.source, 3);
+        scene.send(3, 2);
+        scene.await_status("has grown from 2 to 3 partitions");
+        scene.heal();
+        assert_printed(scene.command(GROW), 0, "no source topic waits");
+        scene.assert_rows(2 * KEYS, 2);
+    }
+
+    #[test]
+    fn a_drained_source_topic_needs_no_command() {
+        let scene = Scene::with_sources(2, OFFSET_GUARD);
+        let process = scene.run();
+        scene.send(2, 1);
+        scene.assert_rows(KEYS, 1);
+        process.end();
+        Kafka::shared().grow(&scene.source, 3);
+        scene.send(3, 2);
+        let _process = scene.run();
+        scene.assert_rows(2 * KEYS, 2);
+    }
+
+    #[test]
+    fn a_new_partition_of_a_paused_pipeline_is_paused() {
+        let scene = Scene::new(1, "");
+        let _process = scene.run();
+        scene.send(1, 1);
+        scene.assert_rows(KEYS, 1);
+        assert_printed(scene.command("pause --by ada --yes"), 0, "");
+        Kafka::shared().grow(&scene.source, 2);
+        scene.send(2, 2);
+        scene.draft.apply(Kafka::shared());
+        eventually("both tasks are paused", || {
+            let (code, printed) = scene.command("status");
+            code == 0 && printed.contains("PAUSED") && !printed.contains("partly")
+        });
+        assert_eq!(scene.table.successes.load(Ordering::SeqCst), KEYS);
+        assert_printed(scene.command("resume --by ada --yes"), 0, "");
+        scene.assert_rows(2 * KEYS, 2);
+    }
+}

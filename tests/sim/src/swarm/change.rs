@@ -1,0 +1,114 @@
+//! Changes to a running deployment: more source partitions, or an order setting that is turned on.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use redrive_core::config::policy::{Guard, OrderKey, OrderPolicy, Policy};
+use redrive_core::state::repartition::Partitioner;
+
+use crate::plan::{Fault, Plan};
+use crate::random::Random;
+
+#[derive(Clone, Debug)]
+pub enum Change {
+    Growth(Growth),
+    /// The processes that start before `at` have the policy `before`, which keeps no order state. They
+    /// are then restarted one at a time.
+    Order {
+        at: Duration,
+        before: Arc<Policy>,
+    },
+}
+
+/// The source grows to the plan's partition count under load.
+#[derive(Clone, Debug)]
+pub struct Growth {
+    pub at: Duration,
+    pub from: i32,
+    /// When each producer learns the new count.
+    pub switches: Vec<Duration>,
+    /// Whether several producers write one key, which then returns to its old partition.
+    pub shares_keys: bool,
+    /// When `topics grow` starts, and its `--settle`.
+    pub command_at: Duration,
+    pub settle: Duration,
+}
+
+impl Plan {
+    /// The same plan with a change, for some swarm seeds. It keeps the faults of workers, of the group
+    /// and of the handler. Uses its own random stream.
+    pub fn with_change(&self) -> Option<Self> {
+        let random = &mut Random::new(self.seed ^ 0xc4_a26e);
+        let order = &self.policy.order;
+        // A guard that has forgotten a key rightly accepts its old versions.
+        let has_keys = order.keeps_state() && order.key == OrderKey::Record && !self.forgets();
+        if self.swarm.is_none() || !has_keys || !random.chance(50) {
+            return None;
+        }
+        let mut plan = self.clone();
+        plan.update = None;
+        plan.has_history = false;
+        plan.external_records = 0;
+        plan.requests.clear();
+        plan.features.operators = false;
+        plan.faults.retain(|(_, fault)| {
+            !matches!(
+                fault,
+                Fault::OffsetsExpire(_) | Fault::Retention | Fault::Refuse { .. }
+            )
+        });
+        // A scheduled record joins its key late.
+        Arc::make_mut(&mut plan.policy).due = None;
+        let at = random.time(plan.faults_end / 5, plan.faults_end * 3 / 4);
+        let can_turn_on = !matches!(order.guard, Guard::Contiguous(_));
+        let change = if can_turn_on && random.chance(35) {
+            plan.turn_on_order(at, random)
+        } else {
+            plan.partitions = random.between(3, 5) as i32;
+            Change::Growth(Growth::draw(at, plan.partitions, random))
+        };
+        let swarm = plan.swarm.as_mut()?;
+        swarm.actions.clear();
+        swarm.partitioner = Some(*random.pick(&[Partitioner::Java, Partitioner::Librdkafka]));
+        swarm.change = Some(change);
+        Some(plan)
+    }
+
+    pub fn change(&self) -> Option<&Change> {
+        self.swarm.as_ref()?.change.as_ref()
+    }
+
+    fn turn_on_order(&mut self, at: Duration, random: &mut Random) -> Change {
+        for slot in 0..self.workers {
+            let restart = random.millis(0, 3_000);
+            let stop_at = at + random.millis(1, 5_000);
+            self.faults.push((stop_at, Fault::Drain { slot, restart }));
+        }
+        let before = Policy {
+            order: OrderPolicy::default(),
+            partial_rows: false,
+            ..Policy::clone(&self.policy)
+        };
+        Change::Order {
+            at,
+            before: Arc::new(before),
+        }
+    }
+}
+
+impl Growth {
+    fn draw(at: Duration, to: i32, random: &mut Random) -> Self {
+        let producers = random.between(1, 3);
+        let most = *random.pick(&[0, 2_000, 30_000]);
+        Self {
+            at,
+            from: random.between(2, to as u64 - 1) as i32,
+            switches: (0..producers)
+                .map(|_| at + random.millis(0, most))
+                .collect(),
+            shares_keys: random.chance(20),
+            command_at: at + random.millis(0, 40_000),
+            settle: random.millis(0, 10_000),
+        }
+    }
+}

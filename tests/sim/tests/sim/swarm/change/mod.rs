@@ -1,0 +1,184 @@
+//! Runs a plan in which the source grows, or an order setting is turned on, under load.
+//!
+//! The checker's models know one order setting and one task for each key, so they cannot follow such a
+//! run. It is judged at the handler, across tasks, and by the outputs.
+
+mod grow;
+mod rows;
+
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use redrive_core::record::Record;
+use redrive_core::record::position::{Lane, Partition};
+use redrive_core::state::guard::fingerprint;
+use redrive_core::state::repartition::{PlacementCheck, placement_of};
+use redrive_core::state::{has_unordered_retries, note_history};
+use redrive_core::worker::event::Restored;
+use redrive_core::worker::read::TaskRestore;
+use redrive_engine::{Input, SourceWait};
+use redrive_sim::swarm::change::{Change, Growth};
+
+use self::grow::Command;
+use self::rows::Rows;
+use crate::cluster::TopicPartition;
+use crate::coverage::Situation;
+use crate::lineage::RecordOrigin;
+use crate::plan::Plan;
+use crate::planted_bugs::Bug;
+use crate::run::{Failure, Passed, advance, run_world, wrong};
+use crate::slot::Slot;
+use crate::world::{Faults, LagUnit, Step, WorkerStep, World};
+
+/// How often a worker reads the partition count.
+const WATCH_EVERY: Duration = Duration::from_secs(3);
+
+#[derive(Default)]
+pub(crate) struct Changes {
+    command: Command,
+    pub(crate) rows: Rows,
+    /// The result of the last check for the end of the run.
+    has_ended: bool,
+}
+
+pub(crate) fn run(plan: Plan, bug: Option<Bug>, lines: Option<usize>) -> Result<Passed, Failure> {
+    run_world(&mut World::new(plan, bug, lines), |world| {
+        world.schedule(Duration::ZERO, Step::CheckChange);
+        if let Some(at) = world.growth().map(|growth| growth.at) {
+            let delay = world.random.time(Duration::ZERO, WATCH_EVERY);
+            world.schedule(at + delay, Step::SeeGrowth);
+        }
+        let patience = world.plan.faults_end + world.plan.settle_timeout() * 4;
+        advance(world, patience, |it| it.changes.has_ended)?;
+        if world.changes.command.has_refused {
+            world.reached.insert(Situation::Swarm("growth refused"));
+            return Ok(());
+        }
+        world.changes.rows.check(world).map_err(wrong)
+    })
+}
+
+impl World {
+    fn growth(&self) -> Option<&Growth> {
+        match self.plan.change()? {
+            Change::Growth(growth) => Some(growth),
+            Change::Order { .. } => None,
+        }
+    }
+
+    fn source_partitions(&self) -> NonZeroU32 {
+        let before = self.growth().filter(|it| self.now < it.at);
+        count(before.map_or(self.plan.partitions, |it| it.from))
+    }
+
+    /// Writes a record by the partition count that its producer knows.
+    pub(crate) fn write_during_change(&mut self, place: TopicPartition, mut record: Record) {
+        let mut known = self.plan.partitions;
+        if let Some(growth) = self.growth().cloned() {
+            let producer = if growth.shares_keys {
+                self.random.next()
+            } else {
+                fingerprint(record.key.as_deref())
+            };
+            if self.now < growth.switches[producer as usize % growth.switches.len()] {
+                known = growth.from;
+            }
+        }
+        let partitioner = self.plan.partitioner().expect("keys are placed");
+        // Such a key has no partition, and so no order.
+        record
+            .key
+            .take_if(|key| partitioner.place(key, count(known)).is_none());
+        let placed = record.key.as_deref();
+        let placed = placed.and_then(|key| partitioner.place(key, count(known)));
+        let partition = placed.map_or(place.partition % known, |it| it.0);
+        if self
+            .plan
+            .partition_of(record.key.as_deref())
+            .is_some_and(|it| it != partition)
+        {
+            self.changes.command.stranded_at = self.now;
+        }
+        record.timestamp = Slot::new(0).wall(self.now);
+        let place = TopicPartition::lane(Lane::Source, partition);
+        let offset = self.cluster.append_plain(place, record);
+        let root = RecordOrigin { place, offset };
+        self.checker.root_written(root, &self.plan, self.now);
+        let mut machines = self.slots.iter().flat_map(|slot| &slot.machine);
+        let is_ordered = self.plan.policy_at(self.now).order.keeps_state()
+            && machines.all(|it| it.policy().order.keeps_state());
+        self.changes.rows.on_written(root, is_ordered);
+    }
+
+    /// Whether a task is closed, or is new and lacks its keys.
+    pub(crate) fn awaits_keys(&self, partition: i32) -> bool {
+        self.growth().is_some_and(|growth| {
+            let state = self.state_snapshot();
+            let task = Partition(partition);
+            state.stages.contains_key(&task)
+                || partition >= growth.from && !state.placed.contains(&task)
+        })
+    }
+
+    /// Adds what the restorer finds out about a change.
+    pub(crate) fn restore_change(&self, slot: usize, partition: i32, found: &mut Restored) {
+        let machine = self.slots[slot].machine.as_ref().expect("a running worker");
+        let order = &machine.policy().order;
+        found.keys.take_if(|_| !order.keeps_state());
+        let offsets = found.keys.as_mut().and_then(|it| it.offsets.as_mut());
+        if let Some(offsets) = offsets.filter(|_| found.mark.is_some()) {
+            note_history(offsets);
+        }
+        if self.bug != Some(Bug::EarlierRetriesIgnored) {
+            found.has_unordered_retries =
+                has_unordered_retries(order, found.mark, found.keys.as_deref(), None);
+        }
+        if let Some(growth) = self.growth()
+            && self.bug != Some(Bug::MovedKeysRead)
+        {
+            let placed = placement_of(&self.state_snapshot(), Partition(partition));
+            let source = self.source_partitions();
+            found.placement = Some(PlacementCheck::new(growth.from as u32, source, placed));
+        }
+    }
+
+    pub(crate) fn count_partitions(&mut self, slot: usize, asked_by: Option<TaskRestore>) {
+        let count = self.source_partitions();
+        let input = Box::new(Input::SourcePartitions { count, asked_by });
+        let wait = self.latency();
+        self.worker_after(slot, wait, WorkerStep::Deliver(input));
+    }
+
+    pub(crate) fn see_growth(&mut self) {
+        (0..self.slots.len()).for_each(|slot| self.count_partitions(slot, None));
+    }
+
+    pub(crate) fn source_waits(&mut self, wait: Option<SourceWait>) {
+        self.reached.extend(wait.map(|wait| {
+            Situation::Swarm(match wait {
+                SourceWait::Grown => "stopped at a moved key",
+                SourceWait::Misplaced(_) => "stopped by a late producer",
+                SourceWait::UnorderedRetries => "earlier retries awaited",
+            })
+        }));
+    }
+
+    /// Takes the next step of `topics grow`, and looks whether anything is left to do.
+    pub(crate) fn check_change(&mut self) {
+        let is_running = self.growth().is_none_or(|it| self.now >= it.command_at);
+        let has_grown = is_running && (self.growth().is_none() || self.continue_growth());
+        let is_at_rest = || {
+            self.faults == Faults::Over
+                && self.lag(LagUnit::Records) == 0
+                && !self.cluster.transactions.any_open()
+                && self.state_snapshot().task_with_deferrals().is_none()
+                && !self.has_releasable_records()
+        };
+        self.changes.has_ended = self.changes.command.has_refused || has_grown && is_at_rest();
+        self.after(Duration::from_secs(1), Step::CheckChange);
+    }
+}
+
+fn count(partitions: i32) -> NonZeroU32 {
+    NonZeroU32::new(partitions as u32).unwrap()
+}

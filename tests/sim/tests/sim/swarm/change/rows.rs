@@ -1,0 +1,101 @@
+//! The handler's rows in a run with a change, whichever task writes them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use redrive_core::config::policy::OrderPolicy;
+use redrive_core::failure::outcome::Outcome;
+use redrive_core::record::envelope::Envelope;
+
+use crate::cluster::{Topic, TopicPartition};
+use crate::lineage::{RecordOrigin, origin_of};
+use crate::model::{Finding, found};
+use crate::world::World;
+
+#[derive(Default)]
+pub(crate) struct Rows {
+    /// The order in which the source records were written.
+    serials: BTreeMap<RecordOrigin, i64>,
+    /// The records that were written while every process had the order setting.
+    ordered: BTreeSet<RecordOrigin>,
+    /// The calls that may have taken effect, in their order.
+    writes: BTreeMap<Bytes, Vec<Write>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Write {
+    root: RecordOrigin,
+    /// The record's own version, or else its place among all source records.
+    age: Option<i64>,
+    /// Its `Redrive-Version`.
+    version: Option<i64>,
+}
+
+impl Rows {
+    pub(super) fn on_written(&mut self, root: RecordOrigin, is_ordered: bool) {
+        self.serials.insert(root, self.serials.len() as i64);
+        self.ordered.extend(is_ordered.then_some(root));
+    }
+
+    /// Takes a call of the task's rightful owner.
+    pub(crate) fn on_call(&mut self, order: &OrderPolicy, envelope: &Envelope, outcome: &Outcome) {
+        let takes_effect = match outcome {
+            Outcome::Done(_) => true,
+            Outcome::Failed(failure) => !failure.had_no_effect(),
+        };
+        let root = RecordOrigin::of(envelope);
+        let version = envelope.version.map(|it| it.0);
+        let age = if order.versions().is_empty() {
+            Some(self.serials[&root])
+        } else {
+            version
+        };
+        if let Some(key) = envelope.key.clone().filter(|_| takes_effect) {
+            let write = Write { root, age, version };
+            self.writes.entry(key).or_default().push(write);
+        }
+    }
+
+    /// No row is older than an ordered record whose output is committed. That holds for a handler that
+    /// overwrites, and for one that writes only higher versions.
+    pub(super) fn check(&self, world: &World) -> Result<(), Finding> {
+        let succeeded = succeeded(world)?;
+        for (key, writes) in &self.writes {
+            let counts =
+                |it: &&Write| self.ordered.contains(&it.root) && succeeded.contains(&it.root);
+            let Some(newest) = writes.iter().filter(counts).max_by_key(|it| it.age) else {
+                continue;
+            };
+            let highest = writes.iter().max_by_key(|it| it.version);
+            let rows = writes.last().into_iter().chain(highest);
+            if let Some(row) = rows
+                .min_by_key(|it| it.age)
+                .filter(|it| it.age < newest.age)
+            {
+                return found(
+                    "changed",
+                    format!("{key:?} ends with {row:?}, not {newest:?}"),
+                );
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The records with outputs. Those of one record must be in one transaction.
+fn succeeded(world: &World) -> Result<BTreeSet<RecordOrigin>, Finding> {
+    let mut writers = BTreeMap::new();
+    for partition in 0..world.plan.partitions {
+        let topic = Topic::Output;
+        let log = world.cluster.log(TopicPartition { topic, partition });
+        for (_, stored) in log.data(0, log.end()) {
+            let root = origin_of(&stored.record).expect("an output");
+            if world.cluster.counts(stored.by)
+                && *writers.entry(root).or_insert(stored.by) != stored.by
+            {
+                return found("changed", format!("{root:?} has its outputs twice"));
+            }
+        }
+    }
+    Ok(writers.into_keys().collect())
+}
