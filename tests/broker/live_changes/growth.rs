@@ -199,7 +199,11 @@ mod full {
     #[test]
     fn a_source_topic_whose_keys_change_tasks_waits_for_their_retries() {
         let mut scene = Scene::with_sources(2, OFFSET_GUARD);
-        scene.draft = scene.draft.clone().key("tenants.key.header", "'tenant'");
+        scene.draft = scene
+            .draft
+            .clone()
+            .key("tenants.key.header", "'tenant'")
+            .key("tenants.partitioned", "true");
         let _process = scene.run();
         scene.fail_first_revision(2);
         Kafka::shared().grow(&scene.source, 3);

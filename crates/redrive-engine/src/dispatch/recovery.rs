@@ -104,8 +104,10 @@ pub(super) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
             .lanes
             .iter()
             .any(|lane| matches!(lane, LaneStart::Stale { .. }));
-        // Another client may have set the offsets back by any distance.
-        let is_position_unknown = has_lost_offsets || found.is_mark_missing;
+        // Another client may have set the offsets back by any distance, even before the first checkpoint.
+        let is_given =
+            found.mark.is_none() && matches!(found.lanes.first(), Some(LaneStart::Committed(_)));
+        let is_position_unknown = has_lost_offsets || found.is_mark_missing || is_given;
         inherited.in_doubt_count = if is_position_unknown {
             usize::MAX
         } else {

@@ -605,7 +605,16 @@ impl RangeReader {
             return Ok(BTreeMap::new());
         }
         self.with_retries(topic, || {
-            found(&client.offsets_for_times(listed(topic, at.iter().copied())?, self.timeout)?)
+            let list = listed(topic, at.iter().copied())?;
+            let offsets = found(&client.offsets_for_times(list, self.timeout)?);
+            if matches!(
+                offsets,
+                Err(KafkaError::OffsetFetch(RDKafkaErrorCode::UnknownPartition))
+            ) {
+                // librdkafka keeps the partition count of a topic for 15 minutes.
+                client.fetch_metadata(Some(topic.as_str()), self.timeout)?;
+            }
+            offsets
         })
     }
 

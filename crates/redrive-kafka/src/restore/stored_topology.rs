@@ -46,7 +46,7 @@ pub(crate) struct Hashes {
     pub(crate) lanes: u64,
     /// How a source record gets its idempotency key.
     pub(crate) ids: u64,
-    /// Whether versions are offsets. Versions before 0.5.0 do not say.
+    /// Whether versions are offsets. Versions up to 0.4.0 do not say.
     pub(crate) has_offset_guard: Option<bool>,
 }
 

@@ -19,6 +19,7 @@ use redrive_core::record::position::{Lane, Partition};
 use redrive_core::state::commit_mark::ResumeState;
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::offsets::OffsetSnapshot;
+use redrive_kafka::admin::plan::HOLD_HINT;
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_telemetry::blocked::{BlockedBy, unread};
 use redrive_topology::model::Pipeline;
@@ -303,10 +304,13 @@ impl<'a> LiveWorkers<'a> {
         let by = unread(&pipeline.policy, id.lane);
         match (reading.partitions.get(&id.lane), reading.offsets.get(&id)) {
             (None, _) => Some((by?, format!("there is no topic `{topic}`"))),
-            (Some(count), None) if count < tasks => Some((
-                BlockedBy::Partitions,
-                format!("`{topic}` has {count} of the source's {tasks} partitions"),
-            )),
+            (Some(count), None) if count < tasks => {
+                let mut why = format!("`{topic}` has {count} of the source's {tasks} partitions");
+                if pipeline.policy.order.keeps_state() && pipeline.policy.sources.is_none() {
+                    why = format!("{why}; {HOLD_HINT}");
+                }
+                Some((BlockedBy::Partitions, why))
+            }
             (Some(_), None) => Some((
                 BlockedBy::Broker,
                 format!("their partitions of `{topic}` have no leader"),

@@ -83,6 +83,9 @@ impl<'a> SourceScanner<'a> {
                 ControlFlow::Continue(())
             })?;
         }
+        if self.request.accept_misplaced {
+            backlog.accept_returned();
+        }
         Ok(ScannedSource {
             backlog,
             unexplained,
@@ -109,7 +112,7 @@ impl ScannedSource {
         let returned = (!returned.is_empty()).then(|| {
             format!(
                 "in `{topic}`, {} to an old partition, so no order is known: {}\n\
-                 hint: pass `--accept-misplaced` to handle the old partition first, and then check \
+                 hint: pass `--accept-misplaced` to handle their records in any order, and then check \
                  these keys in the handler's data",
                 agreeing(returned.len(), "key has returned", "keys have returned"),
                 list_keys(&returned, policy)

@@ -21,7 +21,8 @@ pub struct Backlog {
     /// The partition count before the growth.
     before: NonZeroU32,
     keys: BTreeMap<Bytes, KeyRecords>,
-    partitions: BTreeMap<Partition, PartitionRecords>,
+    /// The first unread record of each partition.
+    firsts: BTreeMap<Partition, Offset>,
     ends: BTreeMap<Partition, Offset>,
     /// Whether a key may move between two old partitions, or has returned to one.
     stops_tasks: bool,
@@ -42,15 +43,10 @@ struct KeyRecords {
 struct Span {
     on: Partition,
     first: Offset,
+    count: u64,
     earliest: Timestamp,
     latest: Timestamp,
     is_stranded: bool,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-struct PartitionRecords {
-    first: Option<Offset>,
-    stranded: u64,
 }
 
 /// What to do next.
@@ -96,7 +92,7 @@ impl Backlog {
             layout,
             before,
             keys: BTreeMap::new(),
-            partitions: BTreeMap::new(),
+            firsts: BTreeMap::new(),
             ends,
             stops_tasks: layout.source.get() % before != 0,
         }
@@ -104,23 +100,23 @@ impl Backlog {
 
     /// Takes the source records that are not finished, in the order of each partition.
     pub fn add_unread(&mut self, on: Partition, offset: Offset, key: Option<&[u8]>, at: Timestamp) {
-        let partition = self.partitions.entry(on).or_default();
-        partition.first.get_or_insert(offset);
+        self.firsts.entry(on).or_insert(offset);
         let Some(key) = key else {
             return;
         };
         let is_stranded = self.layout.strands(key, on);
-        partition.stranded += u64::from(is_stranded);
         self.stops_tasks |= is_stranded && !self.layout.partitioner.explains(key, on, self.before);
         let unread = &mut self.of(key).unread;
         match unread.iter_mut().find(|span| span.on == on) {
             Some(span) => {
+                span.count += 1;
                 span.earliest = span.earliest.min(at);
                 span.latest = span.latest.max(at);
             }
             None => unread.push(Span {
                 on,
                 first: offset,
+                count: 1,
                 earliest: at,
                 latest: at,
                 is_stranded,
@@ -158,15 +154,59 @@ impl Backlog {
 
     /// The number of stranded records in each partition that has any.
     pub fn stranded(&self) -> impl Iterator<Item = (Partition, u64)> {
-        let counts = self.partitions.iter().map(|(on, it)| (*on, it.stranded));
-        counts.filter(|(_, count)| *count > 0)
+        let mut counts: BTreeMap<Partition, u64> = BTreeMap::new();
+        let spans = self.keys.values().flat_map(|records| &records.unread);
+        for span in spans.filter(|span| span.is_stranded) {
+            *counts.entry(span.on).or_default() += span.count;
+        }
+        counts.into_iter()
     }
 
-    /// The keys that had a record in their new partition, and then one in their old partition. Only
-    /// the timestamps show that, so no order of their records is known.
+    /// The keys that had a record in their new partition, and then one in their old partition, so that
+    /// no order of their records is known. The timestamps show that, or partitions that wait for each other.
     pub fn returned(&self) -> impl Iterator<Item = &[u8]> {
-        let returned = self.keys.iter().filter(|(_, it)| it.has_returned());
+        let deadlocked = self.deadlocked();
+        let returned = self
+            .keys
+            .iter()
+            .filter(move |(key, it)| it.has_returned() || deadlocked.contains(key));
         returned.map(|(key, _)| &key[..])
+    }
+
+    /// Lets the tasks read the records of the [returned](Self::returned) keys in any order.
+    pub fn accept_returned(&mut self) {
+        loop {
+            let returned = Vec::from_iter(self.returned().map(Bytes::copy_from_slice));
+            if returned.is_empty() {
+                return;
+            }
+            for key in returned {
+                let records = self.of(&key);
+                records.unread.clear();
+                records.is_overtaken = false;
+            }
+        }
+    }
+
+    /// The keys of the first records, if every partition with stranded records begins with one that
+    /// must follow a stranded record elsewhere.
+    fn deadlocked(&self) -> Vec<&Bytes> {
+        let stranded = BTreeSet::from_iter(self.stranded().map(|(on, _)| on));
+        let blocks = |records: &KeyRecords, span: &Span| {
+            stranded.contains(&span.on)
+                && self.firsts.get(&span.on) == Some(&span.first)
+                && records.oldest_stranded().is_some_and(|it| it.on != span.on)
+        };
+        let blocking = self.keys.iter().flat_map(|(key, records)| {
+            let spans = records.unread.iter().filter(|span| blocks(records, span));
+            spans.map(move |_| key)
+        });
+        let blocking = Vec::from_iter(blocking);
+        if blocking.len() == stranded.len() {
+            blocking
+        } else {
+            Vec::new()
+        }
     }
 
     /// The keys that cannot move to their new partition yet, each with the task that keeps it.
@@ -205,7 +245,7 @@ impl Backlog {
             return NextStep::Finish;
         }
         let is_freed = |(on, limit): (Partition, Offset)| {
-            let first = self.partitions.get(&on).and_then(|it| it.first);
+            let first = self.firsts.get(&on).copied();
             let Some(first) = first.filter(|_| stranded.contains(&on)) else {
                 return false;
             };

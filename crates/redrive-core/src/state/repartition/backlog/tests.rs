@@ -147,3 +147,17 @@ fn an_unread_record_is_overtaken_only_by_a_later_one_in_the_other_partition() {
         }
     }
 }
+
+#[test]
+fn partitions_that_wait_for_each_other_count_as_returned_keys_even_with_equal_timestamps() {
+    let mut keys = (0..).map(|number| format!("key-{number}"));
+    let back = keys.find(|key| (place(key, 2), place(key, 3)) == (Partition(1), Partition(0)));
+    let keys = [moving_key(), back.unwrap()];
+    let sent = [3, 2].map(|partitions| keys.clone().map(|key| (key, partitions, 1)));
+    let mut backlog = Source::new(2, 3, sent.concat()).backlog();
+    assert_eq!(backlog.returned().count(), 2);
+    assert_eq!(backlog.next_step(|_| None), NextStep::Wait);
+
+    backlog.accept_returned();
+    assert_eq!(backlog.next_step(|_| None), NextStep::Finish);
+}
