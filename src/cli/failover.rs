@@ -23,6 +23,10 @@ pub(super) struct FailoverArgs {
     /// Pipeline name. The default is all pipelines
     #[arg(long)]
     pipeline: Option<String>,
+    /// Only check whether a failover would succeed now, while the mirror runs. Writes nothing. Exit code
+    /// 0: it would, 2: it would be refused
+    #[arg(long, conflicts_with = "yes")]
+    check: bool,
     /// Take source records before this time, such as `1h`, as finished and their results as mirrored
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
@@ -77,6 +81,7 @@ pub(super) fn run(
         keep_origin_ids: args.keep_origin_ids,
         accept_new_keys: args.accept_new_keys,
         ignore_heartbeats: args.ignore_heartbeats,
+        is_rehearsal: args.check,
         quiet_for: duration::read(&args.quiet_for).map_err(|error| {
             bad(
                 "--quiet-for",
@@ -104,7 +109,7 @@ pub(super) fn run(
         worst = worst.max(report.outcome);
     }
     Ok(ExitCode::from(match worst {
-        FailoverOutcome::NotNeeded | FailoverOutcome::Done => 0,
+        FailoverOutcome::NotNeeded | FailoverOutcome::Ready | FailoverOutcome::Done => 0,
         FailoverOutcome::DryRun => 1,
         FailoverOutcome::Refused => 2,
     }))
@@ -114,7 +119,8 @@ pub(super) fn run(
 fn print(report: &FailoverReport, unused: &[Option<&str>], out: &mut dyn Write) -> io::Result<()> {
     let words = match report.outcome {
         FailoverOutcome::NotNeeded => "nothing to do: its positions belong to this cluster",
-        FailoverOutcome::Done => "done: start the workers, then switch the producers",
+        FailoverOutcome::Ready => "ready: a failover would succeed now",
+        FailoverOutcome::Done => "done: start the workers",
         FailoverOutcome::DryRun => "dry run: pass --yes to fail over",
         FailoverOutcome::Refused => "refused: nothing has changed",
     };
@@ -127,6 +133,9 @@ fn print(report: &FailoverReport, unused: &[Option<&str>], out: &mut dyn Write) 
         let at = task.resume_at;
         let end = task.end;
         write!(out, "  task {partition:<8} resumes at offset {at} of {end}")?;
+        if let Some(until) = &task.complete_until {
+            write!(out, ", is complete until {until}")?;
+        }
         if let Some(oldest) = &task.oldest_repeat {
             let count = task.repeats_at_most;
             write!(
@@ -156,10 +165,12 @@ fn print(report: &FailoverReport, unused: &[Option<&str>], out: &mut dyn Write) 
     Ok(())
 }
 
-fn lines(counts: &FailoverCounts) -> [(&'static str, String); 10] {
+fn lines(counts: &FailoverCounts) -> [(&'static str, String); 11] {
     let FailoverCounts {
         repeats_at_most,
         new_keys_at_most,
+        keeps_keys,
+        ids_confirmed,
         assumed_finished_at_least,
         waiting_restarted,
         waiting_dead_lettered,
@@ -178,7 +189,13 @@ fn lines(counts: &FailoverCounts) -> [(&'static str, String); 10] {
     } = counts;
     let copied = copied_again_at_most.unwrap_or(0);
     let cases: usize = cases.values().sum();
+    let ids = match (keeps_keys, ids_confirmed) {
+        (false, _) => "a repeat can get a new idempotency key".to_owned(),
+        (true, 0) => "a repeat should keep its idempotency key, but the mirror has no result to check that with".to_owned(),
+        (true, count) => format!("a repeat keeps its idempotency key, as checked for {}", counted(count, "record")),
+    };
     [
+        ("ids", ids),
         (
             "repeats",
             format!(
@@ -200,7 +217,7 @@ fn lines(counts: &FailoverCounts) -> [(&'static str, String); 10] {
         (
             "--since",
             format!(
-                "at least {} taken as finished without a result",
+                "at least {} taken as finished",
                 agreeing(assumed_finished_at_least, "record is", "records are")
             ),
         ),

@@ -12,10 +12,7 @@ const MOVED: [(&str, &str); 18] = [
     ("kafka::gauge", "redrive_kafka::admin::offsets"),
     ("kafka::lanes", "redrive_kafka::consumer::lanes"),
     ("kafka::logs", "redrive_kafka::operator::range_reader"),
-    (
-        "kafka::lookup::noted",
-        "redrive_kafka::restore::restorer::entries",
-    ),
+    ("kafka::lookup::noted", "redrive_kafka::restore::entries"),
     ("kafka::lookup", "redrive_kafka::restore::restorer"),
     (
         "kafka::producer::ledger",
@@ -36,7 +33,11 @@ const MOVED: [(&str, &str); 18] = [
 ];
 
 /// Modules that have moved since version 0.3.0, and today's paths.
-const MOVED_IN_CRATE: [(&str, &str); 2] = [
+const MOVED_IN_CRATE: [(&str, &str); 3] = [
+    (
+        "redrive_kafka::restore::restorer::entries",
+        "redrive_kafka::restore::entries",
+    ),
     ("redrive_kafka::ops", "redrive_kafka::operator"),
     (
         "redrive_kafka::restore::case_loader",

@@ -1,9 +1,11 @@
 //! `redrive failover`. A test replaces its topics and offsets with the copies that a mirror would
 //! make: with other topic ids and offsets, and with the old offset metadata.
 
+mod mirrors;
 mod procedures;
 mod soak;
 
+use std::ops::Range;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -108,6 +110,45 @@ pub(crate) fn run_command(topology: &str, line: &str, fail: Option<&str>) -> (Op
     (ran.status.code(), String::from_utf8(ran.stdout).unwrap())
 }
 
+/// The offset of the pipeline's group, with its metadata.
+pub(crate) fn committed(
+    test: &TestPipeline,
+    (topic, partition): (&str, i32),
+) -> Option<(i64, String)> {
+    let mut list = TopicPartitionList::new();
+    list.add_partition(topic, partition);
+    let client = test.kafka.group_client(&test.pipeline.group);
+    let list = client.committed_offsets(list, BROKER_TIMEOUT).ok()?;
+    let found = list.find_partition(topic, partition)?;
+    let Offset::Offset(offset) = found.offset() else {
+        return None;
+    };
+    Some((offset, found.metadata().to_owned()))
+}
+
+pub(crate) fn commit(
+    test: &TestPipeline,
+    (topic, partition): (&str, i32),
+    offset: i64,
+    metadata: &str,
+) {
+    let mut offsets = TopicPartitionList::new();
+    let mut element = offsets.add_partition(topic, partition);
+    element.set_offset(Offset::Offset(offset)).unwrap();
+    element.set_metadata(metadata);
+    let client = test.kafka.group_client(&test.pipeline.group);
+    eventually("the offset is copied", || {
+        client.commit(&offsets, CommitMode::Sync).is_ok()
+    });
+}
+
+/// A topic as a mirror reads it.
+struct Original {
+    topic: String,
+    records: Vec<FetchedRecord>,
+    committed: Option<(i64, String)>,
+}
+
 impl Scene {
     fn new(draft: &TopologyBuilder) -> Self {
         Self {
@@ -120,15 +161,7 @@ impl Scene {
     }
 
     fn committed(&self, topic: &str) -> Option<(i64, String)> {
-        let mut list = TopicPartitionList::new();
-        list.add_partition(topic, 0);
-        let client = self.test.kafka.group_client(&self.test.pipeline.group);
-        let list = client.committed_offsets(list, BROKER_TIMEOUT).ok()?;
-        let found = list.find_partition(topic, 0)?;
-        let Offset::Offset(offset) = found.offset() else {
-            return None;
-        };
-        Some((offset, found.metadata().to_owned()))
+        committed(&self.test, (topic, 0))
     }
 
     /// Runs a worker until it has committed the whole source, and `is_done` holds.
@@ -156,8 +189,17 @@ impl Scene {
     /// Replaces each topic with a copy of as many records as `keep` returns for its name and length.
     /// With `None`, its offsets are not copied either.
     fn mirror(&self, keep: impl Fn(&str, usize) -> Option<usize>) {
+        let old = self.originals();
+        self.recreate(&old);
+        for original in &old {
+            if let Some(count) = keep(&original.topic, original.records.len()) {
+                self.copy(original, 0..count);
+            }
+        }
+    }
+
+    fn originals(&self) -> Vec<Original> {
         let test = &self.test;
-        let kafka = self.test.kafka;
         let pipeline = &self.test.pipeline;
         let own = [
             &pipeline.state,
@@ -168,35 +210,49 @@ impl Scene {
         let topics = [test.source(), test.tier(0), test.dlq()].into_iter();
         let topics = topics.chain(pipeline.output.iter().map(|it| it.as_str()));
         let topics = topics.chain(own.map(|it| it.name.as_str()));
-        let old = Vec::from_iter(topics.map(|it| (it, kafka.read_stable(it), self.committed(it))));
-        old.iter().for_each(|(topic, ..)| kafka.delete(topic));
-        eventually("the old offsets are deleted", || {
-            old.iter()
-                .all(|(topic, ..)| self.committed(topic).is_none())
-        });
-        test.draft.create(kafka);
-        write(test.source(), &records(&["expired 1", "expired 2"], now()));
-        kafka.delete_before(test.source(), 0, SHIFT);
+        Vec::from_iter(topics.map(|topic| Original {
+            topic: topic.to_owned(),
+            records: test.kafka.read_stable(topic),
+            committed: self.committed(topic),
+        }))
+    }
 
-        let mut offsets = TopicPartitionList::new();
-        for (topic, all, committed) in &old {
-            let Some(count) = keep(topic, all.len()) else {
-                continue;
-            };
-            write(topic, &all[..count]);
-            if let Some((offset, metadata)) = committed {
-                let before = all[..count].iter().filter(|it| it.offset < *offset).count();
-                let first = if *topic == test.source() { SHIFT } else { 0 };
-                let translated = Offset::Offset(first + i64::try_from(before).unwrap());
-                let mut element = offsets.add_partition(topic, 0);
-                element.set_offset(translated).unwrap();
-                element.set_metadata(metadata);
-            }
-        }
-        eventually("the offsets are copied", || {
-            let client = kafka.group_client(&pipeline.group);
-            offsets.count() == 0 || client.commit(&offsets, CommitMode::Sync).is_ok()
+    fn recreate(&self, old: &[Original]) {
+        let test = &self.test;
+        old.iter().for_each(|it| test.kafka.delete(&it.topic));
+        eventually("the old offsets are deleted", || {
+            old.iter().all(|it| self.committed(&it.topic).is_none())
         });
+        test.draft.create(test.kafka);
+        write(test.source(), &records(&["expired 1", "expired 2"], now()));
+        test.kafka.delete_before(test.source(), 0, SHIFT);
+    }
+
+    /// Appends these records of a topic to its mirror, and translates its offset.
+    fn copy(&self, original: &Original, range: Range<usize>) {
+        let topic = original.topic.as_str();
+        let copied = &original.records[range];
+        write(topic, copied);
+        if let Some((offset, metadata)) = &original.committed {
+            let unread = copied.iter().filter(|it| it.offset >= *offset).count();
+            let first = if topic == self.test.source() {
+                SHIFT
+            } else {
+                0
+            };
+            let end = self
+                .test
+                .kafka
+                .read_stable(topic)
+                .last()
+                .map_or(first, |it| it.offset + 1);
+            commit(
+                &self.test,
+                (topic, 0),
+                end - i64::try_from(unread).unwrap(),
+                metadata,
+            );
+        }
     }
 
     /// A mirror that lacks the last `lag` records of one topic.
@@ -220,6 +276,7 @@ impl Scene {
         assert_eq!(report["outcome"], outcome, "{report}");
         let codes = [
             ("done", 0),
+            ("ready", 0),
             ("not-needed", 0),
             ("dry-run", 1),
             ("refused", 2),
@@ -256,22 +313,30 @@ impl Scene {
 }
 
 #[test]
-fn a_mirror_blocks_the_task_until_a_failover_repeats_only_the_records_without_an_output() {
-    let scene = Scene::new(&draft().order("guard = \"latest\"\nversion = { header = \"rev\" }"));
-    let sent = ["a 1", "a 2", "a 3", "b 1", "b 2", "c 1"];
-    scene.send(&sent);
+fn a_mirror_blocks_the_task_until_a_failover_repeats_the_records_after_its_complete_point() {
+    let order = "guard = \"latest\"\nversion = { header = \"rev\" }\nwhile-retrying = \"park\"";
+    let scene = Scene::new(&draft().order(order).fail("bad", None, "permanent"));
+    write(
+        scene.test.source(),
+        &records(&["a 1", "b 1"], now() - 60_000),
+    );
     scene.work();
-    scene.mirror_with_lag(scene.test.output(), 3);
-    scene.assert_blocked(|| {});
+    scene.send(&["bad 1", "a 2", "a 3"]);
+    scene.work();
+    scene.mirror_with_lag(scene.test.dlq(), 1);
+    scene.assert_blocked(|| drop(scene.failover("--check --accept-new-keys", "ready")));
 
-    let planned = scene.failover("", "refused");
+    let planned = scene.failover("--check", "refused");
     assert_eq!(planned["repeats_at_most"], 3);
     assert_eq!(planned["new_keys_at_most"], 3);
-    assert_eq!(scene.outputs().len(), 3);
     scene.failover("--accept-new-keys --yes", "done");
     scene.send(&["d 1"]);
     scene.work();
-    assert_eq!(scene.outputs(), [&sent[..], &["d 1"]].concat());
+    assert_eq!(
+        scene.outputs(),
+        ["a 1", "a 2", "a 3", "a 2", "a 3", "b 1", "d 1"]
+    );
+    assert_eq!(scene.test.dead_letters().len(), 1);
     assert!(
         !scene
             .committed(scene.test.source())
@@ -300,11 +365,11 @@ mod further {
         scene.assert_blocked(|| scene.assert_refused("--accept-new-keys --yes", "has members"));
 
         let is_over = AtomicBool::new(false);
-        let source = scene.test.source();
+        let dlq = scene.test.dlq();
         let report = thread::scope(|scope| {
             scope.spawn(|| {
                 while !is_over.load(Ordering::SeqCst) {
-                    write(source, &records(&["b 1"], now()));
+                    write(dlq, &records(&["b 1"], now()));
                 }
             });
             let report = scene.command("failover --accept-new-keys --quiet-for=5s --yes", None);
@@ -322,29 +387,11 @@ mod further {
 
     #[test]
     fn ten_times_the_history_causes_no_more_repeats() {
-        const LAG: usize = 5;
-        let latest = "guard = \"latest\"\nversion = { header = \"rev\" }";
-        for (order, history) in [("", 30), ("", 300), (latest, 30), (latest, 300)] {
-            let scene = Scene::new(&content_draft().order(order));
-            let text = |number: usize| format!("key-{} {}", number % 10, number / 10 + 1);
-            let texts = Vec::from_iter((0..history).map(text));
-            scene.send(&Vec::from_iter(texts.iter().map(String::as_str)));
-            scene.work();
-            let complete = scene.outputs();
-            scene.mirror_with_lag(scene.test.output(), LAG);
-
-            let report = scene.failover("--yes", "done");
-            assert_eq!(report["repeats_at_most"], LAG, "{history} records, {order}");
-            scene.work();
-            // Any further repeat would be a duplicate.
-            assert_eq!(scene.outputs(), complete, "{history} records, {order}");
-        }
-    }
-
-    #[test]
-    fn ten_times_the_history_causes_no_more_repeats_without_an_output() {
-        for history in [30, 300] {
-            let draft = content_draft().without_output();
+        let drafts = || [content_draft(), content_draft().without_output()];
+        for (history, draft) in [30, 300]
+            .into_iter()
+            .flat_map(|it| drafts().map(|draft| (it, draft)))
+        {
             let scene = Scene::new(&draft.fail("bad", None, "permanent"));
             let texts = Vec::from_iter((0..history).map(|number| format!("key-{number} 1")));
             let texts = Vec::from_iter(texts.iter().map(String::as_str));
@@ -389,7 +436,7 @@ mod further {
         scene.mirror_with_lag(scene.test.output(), 1);
         write(scene.test.output(), &foreign);
 
-        assert_eq!(scene.failover("--yes", "done")["repeats_at_most"], 1);
+        assert_eq!(scene.failover("--yes", "done")["repeats_at_most"], 2);
     }
 
     #[test]
@@ -401,6 +448,7 @@ mod further {
                 test: TestPipeline::on(kafka, &content_draft()),
             };
             write_to(kafka, scene.test.source(), &records(&["a 1"], now()));
+            scene.failover("--since=1h --yes", "done");
             scene.work();
             assert_eq!(scene.outputs(), ["a 1"]);
             scene.committed(scene.test.source()).unwrap().1
@@ -416,11 +464,11 @@ mod further {
         let scene = mirrored(&content_draft());
         let killed = scene.command("failover --quiet-for=1ms --yes", Some("before-commit=kill"));
         assert_eq!(killed.0, None);
-        assert_eq!(scene.failover("", "dry-run")["repeats_at_most"], 1);
+        assert_eq!(scene.failover("", "dry-run")["repeats_at_most"], 3);
         assert_eq!(scene.failover("--yes", "done")["new_keys_at_most"], 0);
         scene.failover("--yes", "not-needed");
         scene.work();
-        assert_eq!(scene.outputs(), ["a 1", "a 2", "a 3"]);
+        assert_eq!(scene.outputs(), ["a 1", "a 2", "a 1", "a 2", "a 3"]);
         let audit = scene
             .test
             .kafka
@@ -430,7 +478,8 @@ mod further {
 
     #[test]
     fn a_mirror_of_only_the_source_needs_since_and_keeps_content_ids_and_rising_versions() {
-        let scene = Scene::new(&content_draft().order("guard = \"latest\"\nversion = \"offset\""));
+        let draft = content_draft().retry("deadline", "'40m'");
+        let scene = Scene::new(&draft.order("guard = \"latest\"\nversion = \"offset\""));
         write(
             scene.test.source(),
             &records(&["a 1", "b 1"], now() - 7_200_000),
@@ -498,7 +547,7 @@ mod further {
     }
 
     #[test]
-    fn a_stopped_key_starts_again_in_order_or_stays_stopped_if_the_source_lacks_its_records() {
+    fn a_stopped_key_stays_stopped_whether_or_not_the_source_has_its_records() {
         let healthy = content_draft().order("guard = \"strict\"");
         let failing = healthy.clone().fail("bad", None, "permanent");
         let mut scene = Scene::new(&failing.fail("old", None, "permanent"));
@@ -512,8 +561,9 @@ mod further {
         scene.test.change(|_| healthy);
 
         scene.failover("--yes", "done");
-        scene.work_until(|| scene.test.outputs().len() == 3);
-        assert_eq!(scene.outputs(), ["bad 1", "bad 2", "ok 1"]);
+        scene.work();
+        assert_eq!(scene.outputs(), ["ok 1"]);
+        assert_eq!(scene.test.dead_letters().len(), 2);
         let _process = scene.test.run(0);
         let (code, printed) = scene.command("dlq replay --all --ticket OPS-1 --yes", None);
         assert_eq!(code, Some(0), "{printed}");
@@ -534,9 +584,8 @@ mod further {
         scene.test.change(|_| healthy);
 
         scene.failover("--yes", "done");
-        scene.work_until(|| scene.test.outputs().len() == 3);
-        assert_eq!(scene.outputs(), ["bad 1", "bad 2", "ok 1"]);
         scene.work_until(|| scene.test.dead_letters().len() == 2);
+        assert_eq!(scene.outputs(), ["ok 1"]);
 
         let (_, printed) = scene.command("dlq ls", None);
         assert!(printed.contains("failover"), "{printed}");
@@ -562,7 +611,7 @@ mod further {
         let scene = mirrored(&content_draft().order("guard = \"latest\"\nversion = \"offset\""));
         scene.failover("--yes", "done");
         let (process, log) = scene.test.run_captured(0);
-        eventually("the repeat has its output", || scene.outputs().len() == 3);
+        eventually("the repeats have outputs", || scene.outputs().len() > 2);
         assert_eq!(process.end().code(), Some(0));
         assert!(!log.contents().contains("knows no version"));
     }

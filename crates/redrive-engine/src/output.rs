@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use redrive_core::operator::control::CopyLimit;
 use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::headers::job::JobLocation;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
@@ -10,7 +11,6 @@ use redrive_core::state::deferred::DeferredLoad;
 use redrive_core::state::expiry::ExpiryScan;
 use redrive_core::state::source_scan::SourceScan;
 use redrive_core::worker::batch::Batch;
-use redrive_core::worker::copier::CopyLimit;
 use redrive_core::worker::event::{HandlerCall, Report, StopReason, Transaction, TransactionId};
 use redrive_core::worker::fate::FateCounts;
 use redrive_core::worker::read::{CaseLoad, EndLookup, HeldLoad, TaskRestore};

@@ -1,7 +1,7 @@
 //! Continues a pipeline on a mirror of its cluster.
 //!
 //! 1. Read the mirror, and check that nothing writes to it meanwhile.
-//! 2. Plan each task from the results that the mirror has. No stored offset is trusted.
+//! 2. Find the point up to which the mirror is complete for each task, and plan to repeat the rest.
 //! 3. Commit the state, the offsets and the audit record in one transaction. A run that is killed
 //!    changes nothing, and workers stay blocked.
 
@@ -22,7 +22,6 @@ use redrive_core::text::count::counted;
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin;
 use redrive_kafka::admin::failover::FailoverClient;
-use redrive_kafka::admin::group_info::GroupInfo;
 use redrive_kafka::admin::plan::{TopicAction, TopicPlan};
 use redrive_kafka::operator::control_client::OpsError;
 
@@ -34,7 +33,9 @@ mod changes;
 mod copier;
 mod copies;
 mod cuts;
+mod ids;
 mod mirror;
+mod refusals;
 mod results;
 mod source;
 mod strict;
@@ -53,6 +54,8 @@ pub struct FailoverRequest {
     pub quiet_for: Duration,
     /// The cluster's heartbeats are those of another mirror.
     pub ignore_heartbeats: bool,
+    /// Only say whether a failover would succeed. The mirror and the workers may run.
+    pub is_rehearsal: bool,
     /// `None` for a dry run.
     pub actor: Option<Actor>,
 }
@@ -64,6 +67,8 @@ pub enum FailoverOutcome {
     /// The pipeline's positions belong to this cluster.
     #[default]
     NotNeeded,
+    /// A rehearsal has found no obstacle.
+    Ready,
     Done,
     DryRun,
     /// Only the refusal was written, to the audit log.
@@ -92,6 +97,8 @@ pub struct TaskReport {
     /// An offset of the mirror's source.
     pub resume_at: i64,
     pub end: i64,
+    /// The time up to which the mirror has everything that the task has written.
+    pub complete_until: Option<String>,
     /// The timestamp of the oldest record that is read again.
     pub oldest_repeat: Option<String>,
     pub repeats_at_most: usize,
@@ -104,7 +111,11 @@ pub struct FailoverCounts {
     pub repeats_at_most: usize,
     /// Those that may get another idempotency key.
     pub new_keys_at_most: usize,
-    /// The records without a result that are skipped because of `--since`. It skips older ones unread.
+    /// Whether a repeat keeps its idempotency key, as far as the mirror shows.
+    pub keeps_keys: bool,
+    /// The source records whose id the mirror confirms with an output, a retry or a dead letter.
+    pub ids_confirmed: usize,
+    /// The records that are skipped because of `--since`. It skips older ones unread.
     pub assumed_finished_at_least: usize,
     /// The retries, held records and stored deferred records that start again from the source.
     pub waiting_restarted: usize,
@@ -145,6 +156,10 @@ pub fn run(client: &PipelineClient, request: &FailoverRequest) -> Result<Failove
     };
     let mut mirror = Mirror::read(client, &group, &topics, request)?;
     if mirror.provenance() == Provenance::ThisCluster {
+        if request.is_rehearsal {
+            report.refusals.push(refusals::NO_MIRROR.to_owned());
+            report.outcome = FailoverOutcome::Refused;
+        }
         return Ok(report);
     }
     check_topics(&topics, &mut report);
@@ -159,7 +174,9 @@ pub fn run(client: &PipelineClient, request: &FailoverRequest) -> Result<Failove
             pipeline.group
         ));
     }
-    report.refusals.extend(mirror.refusals(request));
+    report
+        .refusals
+        .extend(refusals::before_plan(&mirror, request));
     if !report.refusals.is_empty() {
         return refuse(client, request, report);
     }
@@ -177,52 +194,31 @@ pub fn run(client: &PipelineClient, request: &FailoverRequest) -> Result<Failove
     if request.since.is_none() {
         mirror.set_cuts(cuts::read(&mirror)?)?;
     }
-    if pipeline.output.is_none() && pipeline.outputs.is_empty() && !mirror.has_all_cuts() {
-        report.refusals.push(format!(
-            "the pipeline has no output, and its mirrored offsets do not show which records are finished: \
-             they are missing, too old or limited by `offset.metadata.max.bytes`, or the source has records from before an upgrade from 0.3.0 or earlier, \
-             an offset reset or a failover\n{}",
-            mirror::SINCE_HINT
-        ));
+    report.refusals.extend(refusals::without_cut(&mirror));
+    if !report.refusals.is_empty() {
         return refuse(client, request, report);
     }
+    report.warnings.extend(mirror.widening());
     let mut copier = Copier::plan(&mirror, &group, request, &mut report)?;
     let missing = copier.as_mut().map(Copier::take_missing);
     let missing = missing.unwrap_or_default();
     let changes = Changes::plan(&mirror, &group, &topics, request, missing, &mut report)?;
-    thread::sleep(
-        request
-            .quiet_for
-            .saturating_sub(client.monotonic().since(started)),
-    );
-    let changed = copier.as_ref().map(Copier::changed_topic).transpose()?;
-    if let Some(topic) = mirror.changed_topic(&group)?.or(changed.flatten()) {
-        let hint = if mirror::is_heartbeat(topic.as_str()) {
-            "or pass --ignore-heartbeats if that is another mirror's topic"
-        } else {
-            "and switch the producers only after the failover"
-        };
-        report.refusals.push(format!(
-            "`{topic}` or its group offsets are still being written\nhint: stop the mirror, {hint}"
-        ));
-    }
-    if client.logs.partitions(&pipeline.state.name)?.is_some()
-        && GroupInfo::open(kafka, pipeline)
-            .and_then(|group| group.has_members())
-            .map_err(OpsError::from)?
-    {
-        report.refusals.push(format!(
-            "group `{}` has members\n\
-             hint: stop all workers; a killed or static one remains a member until its session times out",
-            pipeline.group
-        ));
+    if !request.is_rehearsal {
+        let waited = client.monotonic().since(started);
+        thread::sleep(request.quiet_for.saturating_sub(waited));
+        let changed = copier.as_ref().map(Copier::changed_topic).transpose()?;
+        let changed = mirror.changed_topic(&group, request)?.or(changed.flatten());
+        report.refusals.extend(changed.map(refusals::still_written));
+        report.refusals.extend(refusals::members(client)?);
     }
     advise(request, &mut report);
     let Some((actor, producer)) = request.actor.as_ref().zip(producer) else {
-        report.outcome = if report.refusals.is_empty() {
-            FailoverOutcome::DryRun
-        } else {
+        report.outcome = if !report.refusals.is_empty() {
             FailoverOutcome::Refused
+        } else if request.is_rehearsal {
+            FailoverOutcome::Ready
+        } else {
+            FailoverOutcome::DryRun
         };
         return Ok(report);
     };
@@ -290,6 +286,18 @@ fn advise(request: &FailoverRequest, report: &mut FailoverReport) {
             "up to {} would be handled again under a new idempotency key\n\
              hint: pass --accept-new-keys if the handler tolerates that, or --offsets-preserved if the mirror keeps offsets", counted(new_keys, "record")
         ));
+    }
+    // The real failover will have repeats, even if there are none now.
+    if request.is_rehearsal
+        && new_keys == 0
+        && !report.counts.keeps_keys
+        && !request.accept_new_keys
+    {
+        report.refusals.push(
+            "a repeated record would get a new idempotency key\n\
+             hint: use ids that survive a mirror, as in docs/ids.md, or pass --accept-new-keys if the handler tolerates that"
+                .to_owned(),
+        );
     }
     report.warnings.extend(request.keep_origin_ids.then(|| {
         "change `identity.default-id` from \"origin\" after the catch-up and before you switch the producers, \

@@ -542,11 +542,15 @@ fn identity(
         event_id: read("event-id", Some("redrive-event-id")),
         operation_id: read("operation-id", None),
     };
+    let ignored = or(section.field("ignore-headers"), Vec::new(), |field| {
+        let items = field.items(parser)?;
+        items.iter().map(|item| item.string(parser)).collect()
+    });
     let scope = group.to_owned();
     let default_id = match kind {
         IdKind::Origin => DefaultId::Origin,
         IdKind::Unique => DefaultId::Unique { scope },
-        IdKind::Content => DefaultId::Content { scope },
+        IdKind::Content => DefaultId::Content { scope, ignored },
     };
     (policy, default_id)
 }
@@ -598,6 +602,11 @@ pub(crate) const IDENTITY: TableKeys = TableKeys {
             "The location of the id that identifies the business operation. It is the idempotency key of every attempt. A record without a value there becomes a dead letter `no-operation-id`. Default: the event id.",
         ),
         DEFAULT_ID.key(),
+        key(
+            "ignore-headers",
+            Shape::List(&Shape::Text),
+            r#"With `default-id = "content"`, further headers that [do not change the id](ids.md#content-ids), such as one that a mirror adds. Default: `[]`."#,
+        ),
     ],
 };
 

@@ -83,7 +83,10 @@ pub(crate) fn read(
         report_unused(parser, names.own_field("input"));
         report_unused(parser, config.own_field("input"));
     }
-    let group = group?;
+    let prefix = or(section.field("prefix"), String::new(), |field| {
+        field.string(parser)
+    });
+    let group = format!("{prefix}{}", group?);
     let tiers = tiers?;
     let labels: Vec<String> = tiers
         .iter()
@@ -243,7 +246,18 @@ impl Pipeline {
     /// Returns the delay if `topic` is named like a tier of this pipeline, even one that is not in
     /// the retry schedule.
     pub fn delay_of_tier_topic(&self, topic: &str) -> Option<Duration> {
+        let topic = topic.strip_prefix(self.topic_prefix()).unwrap_or(topic);
         tier_delay(topic.strip_prefix(self.group.as_str())?.strip_prefix('.')?)
+    }
+
+    /// What precedes the default name of the state topic.
+    pub fn topic_prefix(&self) -> &str {
+        let default = format!("{}.state", self.group);
+        self.state
+            .name
+            .as_str()
+            .strip_suffix(&default)
+            .unwrap_or_default()
     }
 }
 
@@ -324,6 +338,11 @@ pub(crate) const TOPICS: TableKeys = TableKeys {
         ),
         PARTITIONS.key(),
         TIER_RETENTION.key(),
+        key(
+            "prefix",
+            Shape::Text,
+            r#"Precedes the default names of the pipeline's topics, as on [a mirror that renames them](failover.md#with-prefixed-topic-names). Default: `""`."#,
+        ),
         key(
             "names",
             Shape::TableWithTiers(&TOPIC_NAMES),

@@ -88,7 +88,7 @@ impl<'a> Source<'a> {
                 "Kafka rejected a record of {size} bytes: {detail}\nhint: the limit is about 1 MB"
             ))
             .into(),
-            WriteError::Failed(_) => OpsError::from(error).into(),
+            WriteError::MetadataTooLarge(_) | WriteError::Failed(_) => OpsError::from(error).into(),
         }
             })
     }

@@ -25,6 +25,7 @@ use crate::cli::{print_stderr, tenants};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::replay::ReplayId;
 use redrive_core::redact::Redacted;
+use redrive_core::text::count::counted;
 use redrive_core::time::lasting;
 use redrive_ops::audit::{Actor, AuditAction, AuditLog};
 use redrive_ops::dlq::DlqError;
@@ -297,7 +298,13 @@ impl JobArgs {
                     "{cause}: every record is handled again, even if it already succeeded"
                 )?;
             }
-            if order.kind == ReplayMode::Resend {
+            if preview.new_keys_at_most > 0 {
+                writeln!(
+                    out,
+                    "warning: {} from before a failover can have a new idempotency key, so the handler may apply it twice",
+                    counted(preview.new_keys_at_most, "record")
+                )?;
+            } else if order.kind == ReplayMode::Resend {
                 writeln!(
                     out,
                     "the records keep their idempotency keys, so a handler that deduplicates ignores those that it has applied"

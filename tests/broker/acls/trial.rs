@@ -1,6 +1,8 @@
 //! Runs the commands of one role with a given set of ACLs.
 
 use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions};
+use rdkafka::consumer::{CommitMode, Consumer};
+use rdkafka::{Offset, TopicPartitionList};
 use serde_json::Value;
 
 use crate::authorizer::{LOGIN, acls_of, grant, locked_broker};
@@ -66,6 +68,14 @@ impl Trial {
         // These follow the ACLs in the metadata log, so the broker has the ACLs once it has them.
         kafka.create(&trial.topic("-in"), 1, &[]);
         kafka.create(&trial.topic("-out"), 1, &[]);
+        let mut start = TopicPartitionList::new();
+        start
+            .add_partition_offset(&trial.topic("-in"), 0, Offset::Offset(0))
+            .unwrap();
+        let old = kafka.group_client(&trial.topic("-old"));
+        eventually("the start group has an offset", || {
+            old.commit(&start, CommitMode::Sync).is_ok()
+        });
         trial
     }
 

@@ -305,12 +305,16 @@ fn a_source_range_is_resent_only_to_this_pipeline() {
     incident.send(20);
     eventually("all are handled", || incident.fixture.outputs().len() == 20);
     let source = &incident.fixture.pipeline.source;
-    assert_contains(&incident.run(2, "resend --since 1h"), &["no range"]);
+    assert_contains(&incident.run(2, "resend --until 1h"), &["no range"]);
     eventually("the group has committed them", || {
         incident
             .run(0, &format!("resend --origin {source}/0/0-30"))
             .contains("20 to ")
     });
+    assert_contains(
+        &incident.run(0, "resend --since 1h"),
+        &["20 to ", "a handler that deduplicates"],
+    );
     assert_contains(
         &incident.run(0, "resend --since 1h --until 0s"),
         &[

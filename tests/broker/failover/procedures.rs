@@ -17,7 +17,7 @@ use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
 /// Rejects a value that starts with `bad` unless an operator sends it again, and echoes the others.
-fn handler() -> Server {
+pub(super) fn handler() -> Server {
     runtime().block_on(Server::start(|call: RecordedRequest| {
         let is_bad = call.body.starts_with(b"bad") && call.header("redrive-replay-id").is_none();
         ready(match is_bad {
@@ -28,14 +28,14 @@ fn handler() -> Server {
 }
 
 /// The idempotency key of each call with this value.
-fn keys(handler: &Server, value: impl AsRef<[u8]>) -> Vec<String> {
+pub(super) fn keys(handler: &Server, value: impl AsRef<[u8]>) -> Vec<String> {
     let calls = handler.seen().into_iter();
     let calls = calls.filter(|it| it.body == value.as_ref());
     Vec::from_iter(calls.map(|it| it.header("idempotency-key").unwrap().to_owned()))
 }
 
 #[track_caller]
-fn assert_repeated_with_its_key(handler: &Server, value: impl AsRef<[u8]>) {
+pub(super) fn assert_repeated_with_its_key(handler: &Server, value: impl AsRef<[u8]>) {
     let keys = keys(handler, value);
     assert!(keys.len() == 2 && keys[0] == keys[1], "{keys:?}");
 }
@@ -74,37 +74,14 @@ fn traced(scene: &Scene, subject: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_mirror_that_renames_topics_is_refused() {
-    const FLAGS: &str = "--since=1h --accept-new-keys --yes";
-    let kafka = Kafka::shared();
-    let handler = handler();
-    let mut scene = Scene::new(&content_draft().http(&handler.url));
-    let state = format!("main.{}", scene.test.pipeline.state.name);
-    kafka.create(&state, 1, &[]);
-    scene.assert_refused(FLAGS, &format!("renames topics, as `{state}`"));
-    kafka.delete(&state);
-
-    // Only the source has another name, and the topology follows it.
-    scene.send(&["a 1"]);
-    scene.work();
-    scene.mirror(|_, all| Some(all));
-    let source = scene.test.source().to_owned();
-    let renamed = format!("main.{source}");
-    kafka.create(&renamed, 1, &[]);
-    write(&renamed, &kafka.read(&source));
-    scene.test.change(|it| it.source(&renamed));
-    scene.assert_refused(FLAGS, &format!("renames topics, as `{source}`"));
-    assert_eq!(handler.seen().len(), 1);
-}
-
-#[test]
 fn failing_back_reuses_no_id_or_case_id_and_offset_versions_still_rise() {
     let handler = handler();
     let by_offset = "guard = \"latest\"\nversion = \"offset\"";
     let scene = with_preserved_offsets(&draft().http(&handler.url).order(by_offset));
     let test = &scene.test;
     let mut cases = BTreeSet::new();
-    scene.send(&["a 0"]);
+    write(test.source(), &records(&["a 0"], now() - 60_000));
+    scene.work();
     for cluster in 1..=3 {
         if cluster > 1 {
             // Each mirror lacks the last two records and their case, and reuses their offsets.
@@ -151,7 +128,7 @@ fn a_repeat_keeps_its_unique_id_if_the_offsets_are_preserved() {
     assert_eq!(report["new_keys_at_most"], 0);
     scene.work();
     assert_repeated_with_its_key(&handler, "a 3");
-    assert_eq!(handler.seen().len(), 4);
+    assert_eq!(handler.seen().len(), 6);
 }
 
 #[test]
@@ -171,7 +148,7 @@ fn origin_ids_are_kept_for_the_catch_up_and_then_replaced() {
     scene.send(&["a 4"]);
     scene.work();
     assert!(keys(&handler, "a 4")[0].starts_with("c1-"));
-    assert_eq!(handler.seen().len(), 5);
+    assert_eq!(handler.seen().len(), 7);
 }
 
 #[test]

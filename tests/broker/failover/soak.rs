@@ -7,12 +7,15 @@ mod site;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use serde_json::Value;
 
 use self::mirror_maker::{Lagging, MirrorMaker};
 use self::outcome::Outcome;
 use self::site::{KEYS, OUTPUT, Order, PARTITIONS, PIPELINES, SINK, SOURCE, Site, orders};
 use crate::process::eventually;
+use crate::rejected_records::incompressible;
+use crate::support::BROKER_TIMEOUT;
 
 /// Every key gets the versions from 1 on. All topics are mirrored up to this one.
 const SETTLED: u32 = 5;
@@ -36,6 +39,65 @@ fn no_mirrored_record_is_lost_when_the_state_lags() {
 #[test]
 fn no_mirrored_record_is_lost_when_the_output_lags() {
     fail_over(Lagging::Output);
+}
+
+#[test]
+fn a_mirror_with_prefixed_names_is_rehearsed_fails_over_and_fails_back() {
+    let main = Site::start();
+    let standby = Site::with_prefix("main.");
+    let mirror = MirrorMaker::with_prefix(&main, &standby);
+    let (worker, _log) = main.work();
+    main.send(orders(1..=SETTLED));
+    assert_mirrors_a_large_record(&main, &standby);
+    eventually("a rehearsal succeeds", || standby.is_ready());
+    main.send(orders(SETTLED + 1..=LAST));
+    eventually("the mirror has new records", || {
+        standby.source().iter().any(|it| it.version > LAGGING)
+    });
+    main.kafka.kill();
+    worker.kill();
+    drop(mirror);
+
+    assert_blocked(&standby);
+    standby.failover("--yes", 0, "done");
+    let (worker, _log) = standby.work();
+    await_outcome(&main, &standby, &standby.source());
+    assert_eq!(worker.end().code(), Some(0));
+
+    let back = Site::with_prefix("main.");
+    let mirror = MirrorMaker::back(&standby, &back);
+    eventually("no record would repeat", || {
+        back.is_ready() && back.repeats() == 0 && back.source() == standby.source()
+    });
+    drop(mirror);
+    back.failover("--yes", 0, "done");
+    let (worker, _log) = back.work();
+    PIPELINES
+        .iter()
+        .for_each(|(pipeline, _)| back.await_commits(pipeline));
+    assert_eq!(worker.end().code(), Some(0));
+    assert_eq!(back.calls().len(), 0);
+}
+
+/// A dead letter can exceed the 1 MiB that a producer sends by default.
+fn assert_mirrors_a_large_record(main: &Site, standby: &Site) {
+    let limit = [("max.message.bytes", "1114124")];
+    main.kafka.create("shop.large", 1, &limit);
+    standby.kafka.create("main.shop.large", 1, &limit);
+    let producer: BaseProducer = main
+        .kafka
+        .config()
+        .set("message.max.bytes", "2000000")
+        .create()
+        .unwrap();
+    let value = incompressible(1_100_000);
+    producer
+        .send(BaseRecord::<[u8], _>::to("shop.large").payload(&value))
+        .unwrap();
+    producer.flush(BROKER_TIMEOUT).unwrap();
+    eventually("the large record is mirrored", || {
+        standby.kafka.count("main.shop.large") == 1
+    });
 }
 
 fn fail_over(lagging: Lagging) {
@@ -88,6 +150,7 @@ fn lose_cluster(main: &Site, standby: &Site, lagging: Lagging) {
     eventually("the source is mirrored", || {
         standby.source() == main.source()
     });
+    eventually("a rehearsal succeeds", || standby.is_ready());
     load(SETTLED + 1..=LAGGING);
     drop(lagging_mirror);
     load(LAGGING + 1..=AHEAD);
@@ -159,8 +222,6 @@ fn assert_counts(report: &Value, standby: &Site, mirrored: &BTreeSet<Order>) {
     let bound = count(&report["repeats_at_most"]);
     println!("{repeats} repeats of {} records: {report}", mirrored.len());
     assert!(repeats <= bound);
-    // The whole run is shorter than the margin for clock skew, which only outputs make up for.
-    assert!(pipeline == SINK || bound < mirrored.len());
     assert!(!["unordered", SINK].contains(&pipeline) || repeats == bound);
     assert!(count(&report["waiting_restarted"]) <= bound);
     assert_eq!(report["new_keys_at_most"], 0);

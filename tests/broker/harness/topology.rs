@@ -42,6 +42,7 @@ pub(crate) struct TopologyBuilder {
     retry: Vec<String>,
     /// Further keys of the pipeline.
     keys: Vec<String>,
+    topic_prefix: String,
     /// The keys of `order`.
     order: String,
     properties: Vec<String>,
@@ -76,6 +77,7 @@ impl TopologyBuilder {
             tiers: Vec::new(),
             retry: Vec::new(),
             keys: Vec::new(),
+            topic_prefix: String::new(),
             order: String::new(),
             properties: Vec::new(),
             registry: String::new(),
@@ -245,6 +247,11 @@ impl TopologyBuilder {
         self
     }
 
+    pub(crate) fn topic_prefix(mut self, prefix: &str) -> Self {
+        prefix.clone_into(&mut self.topic_prefix);
+        self
+    }
+
     /// Reads every topic that [`Self::one_of_sources`] names. The test creates them.
     pub(crate) const fn sources(mut self) -> Self {
         self.has_sources = true;
@@ -287,12 +294,15 @@ impl TopologyBuilder {
             registry,
             ..
         } = self;
-        let (source, topics) = if self.has_sources {
+        let (source, mut topics) = if self.has_sources {
             let sources = format!("sources = [{:?}]", self.one_of_sources("*"));
             (sources, format!("partitions = {}\n", self.partitions))
         } else {
             (format!("source = {:?}", self.source_topic()), String::new())
         };
+        if !self.topic_prefix.is_empty() {
+            topics += &format!("prefix = {:?}\n", self.topic_prefix);
+        }
         let passthrough = || format!("passthrough = {{ fail = [{}] }}", self.fail.join(", "));
         let handler = self.handler.clone().unwrap_or_else(passthrough);
         let handler_keys: String = self

@@ -7,14 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, TryRecvError};
 use std::thread;
 
-use redrive_core::time::Timestamp;
 use serde_json::Value;
 
 use super::Scene;
 use crate::binary::Binary;
-use crate::failover::{run_command, write_to_partition};
+use crate::failover::{commit, committed, run_command, write_to_partition};
 use crate::fixture::{TestPipeline, runtime};
-use crate::handler::now;
 use crate::process::eventually;
 use crate::server::{RecordedRequest, Server, answer};
 use crate::support::Kafka;
@@ -112,9 +110,9 @@ fn an_input_topic_with_unread_records_does_not_grow() {
     assert!(report.contains("\"hold\""), "{report}");
 }
 
-/// Recreates all topics, which deletes the groups' offsets, and copies as many records of each
-/// partition as `keep` returns for its topic, number and length. Source offsets change.
-fn mirror(scene: &Scene, keep: impl Fn(&str, i32, usize) -> usize) {
+/// Recreates all topics, and copies as many records of each partition as `keep` returns for its topic,
+/// number and length. Source offsets change, and the copier's group loses its offsets.
+fn mirror(scene: &mut Scene, prefix: &str, keep: impl Fn(&str, i32, usize) -> usize) {
     let test = &scene.test;
     let kafka = scene.test.kafka;
     let pipeline = &scene.test.pipeline;
@@ -126,20 +124,50 @@ fn mirror(scene: &Scene, keep: impl Fn(&str, i32, usize) -> usize) {
         .chain([test.source(), test.dlq(), test.output()])
         .chain(pipeline.tiers.iter().map(|it| it.topic.name.as_str()))
         .chain(sources.iter().map(|it| it.0.as_str()));
-    let old = Vec::from_iter(topics.map(|topic| (topic, kafka.read_stable(topic))));
-    old.iter().for_each(|(topic, _)| kafka.delete(topic));
+    let old = Vec::from_iter(topics.map(|topic| {
+        let offsets = (0..test.draft.partitions).map(|task| committed(test, (topic, task)));
+        (
+            topic.to_owned(),
+            kafka.read_stable(topic),
+            Vec::from_iter(offsets),
+        )
+    }));
+    old.iter().for_each(|(topic, ..)| kafka.delete(topic));
     for (topic, partitions) in &sources {
-        kafka.create(topic, *partitions, &[]);
-        kafka.produce(topic, Some(0), &[(None, Some(b"expired"))]);
-        kafka.delete_before(topic, 0, 1);
+        for topic in BTreeSet::from([topic.clone(), format!("{prefix}{topic}")]) {
+            kafka.create(&topic, *partitions, &[]);
+            kafka.produce(&topic, Some(0), &[(None, Some(b"expired"))]);
+            kafka.delete_before(&topic, 0, 1);
+        }
     }
-    test.draft.create(kafka);
-    for (topic, all) in &old {
-        for partition in BTreeSet::from_iter(all.iter().map(|it| it.partition)) {
+    if !prefix.is_empty() {
+        kafka.create(
+            &format!("{prefix}{}", test.output()),
+            test.draft.partitions,
+            &[],
+        );
+        scene.test.change(|it| it.topic_prefix(prefix));
+    }
+    scene.test.draft.create(kafka);
+    for (topic, all, offsets) in &old {
+        let mirrored = format!("{prefix}{topic}");
+        for partition in 0..3 {
             let records = all.iter().filter(|it| it.partition == partition);
             let mut records = Vec::from_iter(records.cloned());
-            records.truncate(keep(topic, partition, records.len()));
-            write_to_partition(kafka, (topic, partition), &records);
+            if !records.is_empty() {
+                records.truncate(keep(topic, partition, records.len()));
+                write_to_partition(kafka, (&mirrored, partition), &records);
+            }
+            if let Some(Some((offset, metadata))) = offsets.get(usize::try_from(partition).unwrap())
+            {
+                let read = records.iter().filter(|it| it.offset < *offset).count();
+                commit(
+                    &scene.test,
+                    (&mirrored, partition),
+                    read.try_into().unwrap(),
+                    metadata,
+                );
+            }
         }
     }
 }
@@ -155,12 +183,12 @@ fn fail_over(scene: &Scene, flags: &str, outcome: &str) -> Value {
 #[test]
 fn a_failover_copies_only_what_a_lagging_input_partition_lacks() {
     const LAG: usize = 5;
-    for order in [BY_REVISION, BY_OFFSET] {
-        let scene = scene_with(2, order);
+    for (order, prefix) in [(BY_REVISION, ""), (BY_OFFSET, ""), (BY_OFFSET, "main.")] {
+        let mut scene = scene_with(2, order);
         (1..=3).for_each(|revision| send_revision(&scene, revision));
         work_until(&scene, 3);
-        let input = scene.test.source();
-        mirror(&scene, |topic, partition, all| {
+        let input = scene.test.source().to_owned();
+        mirror(&mut scene, prefix, |topic, partition, all| {
             all - LAG * usize::from(topic == input && partition == 1)
         });
         let (process, log) = Binary::run_captured_with(&scene.test.text, 0, "info", &[]);
@@ -176,35 +204,64 @@ fn a_failover_copies_only_what_a_lagging_input_partition_lacks() {
         assert_eq!(report["repeats_at_most"], LAG, "{report}");
         send_revision(&scene, 4);
         work_until(&scene, 4);
-        assert_eq!(scene.test.kafka.read(input).len(), 4 * 2 * KEYS);
+        assert_eq!(
+            scene.test.kafka.read(scene.test.source()).len(),
+            4 * 2 * KEYS
+        );
         // The guard has not dropped the records that were copied again.
-        assert_eq!(scene.test.outputs().len(), 4 * 2 * KEYS + LAG, "{order}");
+        let revisions = if prefix.is_empty() { 4 } else { 1 };
+        assert_eq!(
+            scene.test.outputs().len(),
+            revisions * 2 * KEYS + LAG,
+            "{order}"
+        );
     }
 }
 
 #[test]
-fn without_internal_topics_the_copier_starts_at_since() {
+fn without_internal_topics_a_pipeline_that_parks_is_copied_from_the_beginning() {
     let scene = scene_with(2, BY_OFFSET);
-    send_revision(&scene, 1);
-    let second = now() / 1_000 + 1;
-    eventually("a second has passed", || now() > second * 1_000);
-    send_revision(&scene, 2);
+    (1..=2).for_each(|revision| send_revision(&scene, revision));
     fail_over(&scene, "--accept-new-keys", "refused");
 
-    let since = Timestamp::from_millis(second * 1_000).to_rfc3339();
-    let flags = format!("--accept-new-keys --since={since}");
-    let report = fail_over(&scene, &flags, "done");
-    assert_eq!(report["copied_again_at_most"], 2 * KEYS);
+    let report = fail_over(&scene, "--accept-new-keys --since=1ms", "done");
+    assert_eq!(report["copied_again_at_most"], 2 * 2 * KEYS);
     work_until(&scene, 2);
-    assert_every_row_has(&scene, &[2]);
+    assert_every_row_has(&scene, &[1, 2]);
+}
+
+#[test]
+fn after_a_failover_a_record_is_traced_once_and_a_resend_warns_of_its_new_key() {
+    let mut scene = scene_with(1, "");
+    send_revision(&scene, 1);
+    work_until(&scene, 1);
+    mirror(&mut scene, "", |_, _, all| all);
+    fail_over(&scene, "--accept-new-keys", "done");
+
+    let traced = scene.command("trace --key=0 --output=json").1;
+    assert_eq!(
+        traced
+            .lines()
+            .filter(|it| !it.contains("\"verdict\":null"))
+            .count(),
+        2,
+        "{traced}"
+    );
+    let preview = scene
+        .command(&format!("resend --origin={}/0/1-3", scene.topic("a")))
+        .1;
+    assert!(
+        preview.contains("can have a new idempotency key"),
+        "{preview}"
+    );
 }
 
 #[test]
 fn a_topic_that_is_created_after_a_failover_starts_at_its_beginning() {
-    let scene = scene_with(1, BY_REVISION);
+    let mut scene = scene_with(1, BY_REVISION);
     send_revision(&scene, 1);
     work_until(&scene, 1);
-    mirror(&scene, |_, _, all| all);
+    mirror(&mut scene, "", |_, _, all| all);
     fail_over(&scene, "--accept-new-keys", "done");
     scene.test.kafka.create(&scene.topic("c"), 1, &[]);
     scene.send("c", &[("0", r#"{"row":"c0","rev":1}"#)]);

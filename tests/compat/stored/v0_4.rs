@@ -246,8 +246,12 @@ fn released_deferred_records_are_restored_from_journals_and_bodies() {
 fn a_released_write_log_names_the_last_write_to_a_tier() {
     let (_, metadata) = RELEASED.commit(OFFSETS, "shop-videos");
     let log = WriteLog::read(&metadata).unwrap();
-    assert_eq!(log.unknown_before(), None);
     let tier = TopicName::new("shop.videos.retry.1h");
+    let own = [Destination::new(&tier, Partition(0))];
+    assert!(
+        log.cut((&own, &[]), |_| None).is_some(),
+        "it covers all commits"
+    );
     let last = with_value(tier.as_str(), "second");
     let is_named = |value: &[u8]| {
         let digest = || Digest::of(last.key.as_deref(), Some(value), Some(&event_id(&last)[..]));

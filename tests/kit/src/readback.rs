@@ -66,7 +66,7 @@ pub fn rules(pipeline: &Pipeline) -> Rules {
         default_id: match &policy.default_id {
             options::DefaultId::Origin => DefaultId::Origin,
             options::DefaultId::Unique { .. } => DefaultId::Unique,
-            options::DefaultId::Content { scope } => DefaultId::Content(scope.clone()),
+            options::DefaultId::Content { scope, .. } => DefaultId::Content(scope.clone()),
         },
         output: OutputValue::AsSource,
         order: Order::FirstTries,

@@ -122,6 +122,8 @@ pub enum DefaultId {
     Content {
         /// As in [`Self::Unique`].
         scope: String,
+        /// The headers that are not hashed, besides those that never are.
+        ignored: Vec<String>,
     },
 }
 
@@ -133,12 +135,13 @@ impl DefaultId {
             _ if envelope.identity.event_id.is_some() => None,
             Self::Origin => None,
             // Without their values, different records could have the same content.
-            Self::Content { scope } if !envelope.life.is_by_reference => {
+            Self::Content { scope, ignored } if !envelope.life.is_by_reference => {
                 let topic = &envelope.origin.topic;
                 let of_topic = input::is_copy(envelope).then(|| format!("{scope}/{topic}"));
-                Some(content_id::of(envelope, of_topic.as_ref().unwrap_or(scope)))
+                let scope = of_topic.as_ref().unwrap_or(scope);
+                Some(content_id::of(envelope, scope, ignored))
             }
-            Self::Unique { scope } | Self::Content { scope } => {
+            Self::Unique { scope } | Self::Content { scope, .. } => {
                 Some(unique_id::of(envelope, scope))
             }
         }
@@ -146,11 +149,16 @@ impl DefaultId {
 
     /// The id that a record had before its pipeline changed to content ids, if it was a unique one.
     pub fn before_content(&self, envelope: &Envelope) -> Option<Bytes> {
-        let Self::Content { scope } = self else {
+        let Self::Content { scope, .. } = self else {
             return None;
         };
         let has_default = envelope.identity.event_id.is_none();
         has_default.then(|| unique_id::of(envelope, scope))
+    }
+
+    /// Whether a header with this name changes the id of its record.
+    pub fn hashes_header(&self, name: &str) -> bool {
+        matches!(self, Self::Content { ignored, .. } if content_id::is_hashed(name, ignored))
     }
 
     /// Whether ids are hashes of the content, which several records can share.

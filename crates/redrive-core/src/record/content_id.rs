@@ -9,7 +9,6 @@ use std::fmt::Write;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
-use crate::record::Header;
 use crate::record::envelope::Envelope;
 use crate::record::headers::PREFIX;
 
@@ -61,7 +60,7 @@ pub fn is_content_id(id: &[u8]) -> bool {
 }
 
 /// The id of an unmodified source record.
-pub(crate) fn of(envelope: &Envelope, scope: &str) -> Bytes {
+pub(crate) fn of(envelope: &Envelope, scope: &str, ignored: &[String]) -> Bytes {
     let mut hash = Sha256::new();
     hash.update(envelope.origin_timestamp.as_millis().to_be_bytes());
     let mut add = |part: Option<&[u8]>| {
@@ -72,7 +71,8 @@ pub(crate) fn of(envelope: &Envelope, scope: &str) -> Bytes {
     add(Some(scope.as_bytes()));
     add(envelope.key.as_deref());
     add(envelope.value.as_deref());
-    for header in envelope.foreign.iter().filter(|it| is_hashed(it)) {
+    let headers = envelope.foreign.iter();
+    for header in headers.filter(|it| is_hashed(it.name.as_str(), ignored)) {
         add(Some(header.name.as_str().as_bytes()));
         add(header.value.as_deref());
     }
@@ -85,8 +85,7 @@ pub(crate) fn of(envelope: &Envelope, scope: &str) -> Bytes {
     id.into()
 }
 
-fn is_hashed(header: &Header) -> bool {
-    let name = header.name.as_str();
+pub(crate) fn is_hashed(name: &str, ignored: &[String]) -> bool {
     let has_prefix = |prefix: &&str| {
         name.get(..prefix.len())
             .is_some_and(|start| start.eq_ignore_ascii_case(prefix))
@@ -95,6 +94,7 @@ fn is_hashed(header: &Header) -> bool {
     !name.starts_with(PREFIX)
         && !IGNORED_NAMES.iter().any(|it| name.eq_ignore_ascii_case(it))
         && !IGNORED_PREFIXES.iter().any(has_prefix)
+        && !ignored.iter().any(|it| name.eq_ignore_ascii_case(it))
 }
 
 #[cfg(test)]
@@ -105,6 +105,7 @@ mod tests {
     use crate::config::options::DefaultId;
     use crate::config::policy::IdentityPolicy;
     use crate::ingest::from_source;
+    use crate::record::Header;
     use crate::record::mask::{MASKED, Mask};
     use crate::record::position::{Offset, Origin};
     use crate::record::{HeaderName, Record};
@@ -141,7 +142,12 @@ mod tests {
 
     fn id(envelope: &Envelope) -> Bytes {
         let scope = "shop.orders".to_owned();
-        DefaultId::Content { scope }.of(envelope).unwrap()
+        DefaultId::Content {
+            scope,
+            ignored: Vec::new(),
+        }
+        .of(envelope)
+        .unwrap()
     }
 
     /// The example of `docs/ids.md`, computed with Python's `hashlib`.
@@ -177,8 +183,16 @@ mod tests {
             envelope(None, None, &[("__TypeId__", None)]),
         ];
         let mut ids: BTreeSet<_> = records.iter().map(id).collect();
-        ids.insert(of(&records[0], "shop.receipts"));
+        ids.insert(of(&records[0], "shop.receipts", &[]));
         assert_eq!(ids.len(), records.len() + 1);
+    }
+
+    #[test]
+    fn a_further_header_is_ignored_only_if_it_is_listed() {
+        let plain = of(&envelope(None, None, &[]), "shop.orders", &[]);
+        let mirrored = envelope(None, None, &[("__mskmr", None)]);
+        assert_ne!(of(&mirrored, "shop.orders", &[]), plain);
+        assert_eq!(of(&mirrored, "shop.orders", &["__MSKMR".to_owned()]), plain);
     }
 
     #[test]

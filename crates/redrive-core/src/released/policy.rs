@@ -209,7 +209,7 @@ impl From<options::DefaultId> for DefaultId {
     fn from(id: options::DefaultId) -> Self {
         match id {
             options::DefaultId::Origin => Self::Origin,
-            options::DefaultId::Unique { scope } | options::DefaultId::Content { scope } => {
+            options::DefaultId::Unique { scope } | options::DefaultId::Content { scope, .. } => {
                 Self::Unique { scope }
             }
         }

@@ -1,7 +1,8 @@
 //! Plans where a task continues on a mirror, from what the mirror proves about each source record.
 //!
-//! A record without a proven result is handled again, and so are the later records of its key. All
-//! others become [finished offsets](FinishedOffsets). The applied versions are then made to agree.
+//! A record is finished if it is before the [cut](crate::state::write_log::Cut) of its task, or has a
+//! dead letter. Any other is handled again, and so are the later successes of its key. The rest become
+//! [finished offsets](FinishedOffsets). The applied versions are then made to agree.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,6 +16,8 @@ use crate::state::guard::{SourcePosition, Version};
 use crate::state::{Applied, StoredAttempts};
 use crate::time::Timestamp;
 
+mod writes;
+
 /// How far the clocks of producers and workers may differ.
 pub const CLOCK_SKEW: Duration = Duration::from_secs(300);
 
@@ -25,15 +28,12 @@ const MOST_RANGES: usize = 50_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Proof {
     Missing,
-    /// Nothing, but it is before the [cut](crate::state::write_log::Cut) of its task.
-    Assumed,
+    /// It is before the cut of its task, or its case is recovered.
+    Finished,
     /// The filter excludes it.
     Filtered,
-    /// A dead letter, or a copy in the topic of stale records.
+    /// It has a dead letter.
     Failed,
-    Output,
-    /// An output that the mirror copied after all earlier outputs of its key.
-    OrderedOutput,
 }
 
 /// A record of the mirror's source.
@@ -174,7 +174,7 @@ impl<'a> KeyHistory<'a> {
     /// Whether the record's version was applied, if the record is finished.
     fn has_succeeded(&self, record: &MirroredRecord) -> bool {
         match record.proof {
-            Proof::Assumed | Proof::Output | Proof::OrderedOutput => true,
+            Proof::Finished => true,
             Proof::Filtered => self.is_contiguous(),
             Proof::Missing | Proof::Failed => false,
         }
@@ -195,14 +195,12 @@ impl<'a> KeyHistory<'a> {
     fn unproven(&self, before: Option<Applied<'_>>) -> Vec<&'a MirroredRecord> {
         let is_latest = matches!(self.order.guard, Guard::Latest(_));
         let overtakes = is_latest && self.order.parks().is_none();
-        let with_proof = |least| self.records.iter().filter(move |it| it.proof >= least);
-        let ordered = || with_proof(Proof::OrderedOutput);
-        let highest = ordered().filter_map(|it| it.version).max();
-        let last = ordered().map(|it| it.offset).max();
-        let unversioned = ordered().filter(|it| it.version.is_none());
+        let finished = || self.records.iter().filter(|it| it.proof == Proof::Finished);
+        let highest = finished().filter_map(|it| it.version).max();
+        let last = finished().map(|it| it.offset).max();
+        let unversioned = finished().filter(|it| it.version.is_none());
         let last_unversioned = unversioned.map(|it| it.offset).max();
-        let reached = with_proof(Proof::Output).filter_map(|it| it.version).max();
-        let reached = reached.max(self.stored.map(|stored| stored.version));
+        let reached = highest.max(self.stored.map(|stored| stored.version));
 
         let before = before.map(|it| (it.version, it.fingerprint));
         let mut succeeded: BTreeMap<Version, u64> = before.into_iter().collect();
@@ -307,7 +305,9 @@ impl<'a> KeyHistory<'a> {
     /// The entry for `version`, with an offset of the mirror. That is 0 if its record was not read.
     fn entry(&self, version: Version, log: &'a OffsetRange, now: Timestamp) -> Option<Applied<'a>> {
         let of_version = self.records.iter().filter(|it| it.version == Some(version));
-        let record = of_version.max_by_key(|it| it.proof).copied();
+        let record = of_version
+            .max_by_key(|it| (self.has_succeeded(it), it.proof))
+            .copied();
         let same = self.stored.filter(|stored| stored.version == version);
         let first = self.is_contiguous().then(|| {
             let succeeded = self.records.iter().filter(|it| self.has_succeeded(it));

@@ -2,6 +2,9 @@
 //!
 //! Every release stores topic ids with a task's group offsets and checkpoints. A recreated topic
 //! changes one of them. A mirror copies the stored ids, but none of its topics has one of them.
+//!
+//! A mirror that continues after a failover, as in a drill, replaces only the positions of the lanes
+//! that move on the other cluster. That looks like recreated topics, and is taken for a mirror.
 
 use crate::record::position::{Lane, TopicId};
 
@@ -35,12 +38,27 @@ impl IdMatches {
         }
     }
 
+    pub const fn has_match(self) -> bool {
+        self.same > 0
+    }
+
     pub const fn has_difference(self) -> bool {
         self.different > 0
     }
 }
 
 impl Provenance {
+    /// For a task whose state shows an earlier failover.
+    pub fn after_failover(offsets: IdMatches, checkpoints: IdMatches) -> Self {
+        let has_continued =
+            |store: IdMatches| store.is_source_same == Some(false) || store.different > 1;
+        if has_continued(offsets) || has_continued(checkpoints) {
+            Self::OtherCluster
+        } else {
+            Self::of(offsets, checkpoints)
+        }
+    }
+
     pub fn of(offsets: IdMatches, checkpoints: IdMatches) -> Self {
         let is_foreign = |store: IdMatches| store.same == 0 && store.different > 1;
         // No worker commits a mark that is older than its checkpoint, but a running mirror does.
@@ -63,19 +81,27 @@ mod tests {
     use super::*;
 
     /// A store has `=` or `x` for the source, the control topic and the replay topic, or `-` for no id.
+    fn store(text: &str) -> IdMatches {
+        let mut matches = IdMatches::default();
+        for (lane, sign) in [Lane::Source, Lane::Control, Lane::Replay]
+            .into_iter()
+            .zip(text.bytes())
+        {
+            let stored = (sign != b'-').then_some(TopicId([sign; 16]));
+            matches.add(lane, stored, Some(TopicId([b'='; 16])));
+        }
+        matches
+    }
+
     fn judge(offsets: &str, checkpoints: &str) -> Provenance {
-        let store = |text: &str| {
-            let mut matches = IdMatches::default();
-            for (lane, sign) in [Lane::Source, Lane::Control, Lane::Replay]
-                .into_iter()
-                .zip(text.bytes())
-            {
-                let stored = (sign != b'-').then_some(TopicId([sign; 16]));
-                matches.add(lane, stored, Some(TopicId([b'='; 16])));
-            }
-            matches
-        };
         Provenance::of(store(offsets), store(checkpoints))
+    }
+
+    #[test]
+    fn an_idle_lane_does_not_hide_a_mirror_that_has_continued_after_a_failover() {
+        let judge = |ids| Provenance::after_failover(store(ids), store(ids));
+        assert_eq!(["x==", "=xx"].map(judge), [Provenance::OtherCluster; 2]);
+        assert_eq!(["===", "==x"].map(judge), [Provenance::ThisCluster; 2]);
     }
 
     #[test]

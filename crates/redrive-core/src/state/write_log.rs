@@ -18,6 +18,9 @@ mod text;
 
 /// The longest word. A longer one is left out.
 pub const MOST_BYTES: usize = 1_600;
+/// A mirror is assumed to have a write this long before a commit that it shows, unless a log names a
+/// write to that partition which it lacks. Nothing else tells an idle partition from one that lags.
+pub const UNNAMED_LAG: Duration = Duration::from_secs(3_600);
 /// With this many partitions, further output partitions are not listed.
 const MOST_PARTITIONS: usize = 20;
 const MOST_STEPS: usize = 12;
@@ -33,8 +36,6 @@ pub struct CommitSummary {
     pub at: Timestamp,
     /// The oldest timestamp of its source records, or due time of its tier records.
     pub oldest_due: Option<Timestamp>,
-    /// Whether one of its records has more than one output.
-    pub has_several_outputs: bool,
 }
 
 /// A partition of a topic, which is named by a hash.
@@ -73,7 +74,6 @@ pub struct WriteLog {
     began: Option<Timestamp>,
     /// Whether the task made commits before that.
     is_partial: bool,
-    has_several_outputs: bool,
     /// The first and the last commit with an output that `partitions` does not account for.
     unlisted: Option<(Timestamp, Timestamp)>,
     /// Both times rise.
@@ -131,11 +131,34 @@ impl WriteLog {
             at: EARLIEST,
             began: None,
             is_partial,
-            has_several_outputs: false,
             unlisted: None,
             steps: Vec::new(),
             partitions: BTreeMap::new(),
         }
+    }
+
+    /// The log with which a failover leaves a task. It names the last record of each partition, with
+    /// its timestamp, so that the next mirror can show that it has all that this one had.
+    pub fn after_failover(now: Timestamp, last_records: &[(LastWrite, Timestamp)]) -> Self {
+        let mut log = Self {
+            at: now,
+            began: Some(now),
+            ..Self::EMPTY
+        };
+        log.add_step(EARLIEST);
+        for (write, timestamp) in last_records {
+            let Some((to, digest)) = log.listed(*write) else {
+                log.unlisted = Some((EARLIEST, now));
+                continue;
+            };
+            let writes = Writes {
+                last: (now.min(*timestamp).max(EARLIEST), digest),
+                resumed: EARLIEST,
+                before_pause: None,
+            };
+            log.partitions.insert(to, writes);
+        }
+        log
     }
 
     /// The time of the last commit.
@@ -143,18 +166,9 @@ impl WriteLog {
         self.at
     }
 
-    /// The log says nothing about the commits before this time.
-    pub fn unknown_before(&self) -> Option<Timestamp> {
-        self.began.filter(|_| self.is_partial)
-    }
-
     /// Whether one log continues the other. A commit without a log starts a new history.
     pub fn has_history_of(&self, other: &Self) -> bool {
         self.began == other.began
-    }
-
-    pub const fn has_several_outputs(&self) -> bool {
-        self.has_several_outputs
     }
 
     /// Adds a commit.
@@ -162,22 +176,13 @@ impl WriteLog {
         let at = self.at.max(commit.at);
         self.at = at;
         self.began.get_or_insert(at);
-        self.has_several_outputs |= commit.has_several_outputs;
         if let Some(oldest_due) = commit.oldest_due {
             self.add_step(oldest_due.clamp(EARLIEST, at));
         }
         for write in writes {
-            match *write {
-                LastWrite::Own(to, digest) => self.add_write(to, digest),
-                LastWrite::Output(to, digest)
-                    if self.partitions.len() < MOST_PARTITIONS
-                        || self.partitions.contains_key(&to) =>
-                {
-                    self.add_write(to, digest);
-                }
-                LastWrite::Output(..) | LastWrite::Unplaced => {
-                    self.unlisted = Some((self.unlisted.map_or(at, |(first, _)| first), at));
-                }
+            match self.listed(*write) {
+                Some((to, digest)) => self.add_write(to, digest),
+                None => self.unlisted = Some((self.unlisted.map_or(at, |(first, _)| first), at)),
             }
         }
     }
@@ -198,13 +203,24 @@ impl WriteLog {
         Some(at.plus(MILLISECOND))
     }
 
-    /// `reached` returns the time before which a mirror has all writes to a partition. `outputs` are
-    /// all partitions of the output topics.
+    /// The time of the first write to a partition that a mirror may lack, if the log names one.
+    pub fn missing_from(&self, to: Destination, reached: Option<Timestamp>) -> Option<Timestamp> {
+        let writes = self.partitions.get(&to)?;
+        writes.missing_from(reached.unwrap_or(EARLIEST))
+    }
+
+    /// `reached` returns the time before which a mirror has all writes to a partition. `own` are the
+    /// task's partitions of redrive's topics, and `outputs` all partitions of the output topics.
+    /// Returns `None` if the mirror may lack a write from before the log began.
     pub fn cut(
         &self,
-        outputs: &[Destination],
+        (own, outputs): (&[Destination], &[Destination]),
         reached: impl Fn(Destination) -> Option<Timestamp>,
-    ) -> Cut {
+    ) -> Option<Cut> {
+        let mut all = own.iter().chain(outputs);
+        if self.is_partial && all.any(|to| reached(*to) <= self.began) {
+            return None;
+        }
         let reached = |to| reached(to).unwrap_or(EARLIEST);
         let listed = self
             .partitions
@@ -220,9 +236,19 @@ impl WriteLog {
             .chain(unlisted)
             .fold(self.at.plus(MILLISECOND), Timestamp::min);
         let step = self.steps.iter().find(|step| step.until >= written);
-        Cut {
-            written,
-            due: step.map(|step| step.oldest_due),
+        let due = step.map(|step| step.oldest_due);
+        let is_before_failover = due == Some(EARLIEST) && Some(written) <= self.began;
+        (!is_before_failover).then_some(Cut { written, due })
+    }
+
+    /// Returns `None` for an output that has no room in the list, or no partition yet.
+    fn listed(&self, write: LastWrite) -> Option<(Destination, Digest)> {
+        let has_room =
+            |to| self.partitions.len() < MOST_PARTITIONS || self.partitions.contains_key(&to);
+        match write {
+            LastWrite::Own(to, digest) => Some((to, digest)),
+            LastWrite::Output(to, digest) => has_room(to).then_some((to, digest)),
+            LastWrite::Unplaced => None,
         }
     }
 

@@ -31,7 +31,7 @@ mod placement;
 mod plan;
 mod refusals;
 
-pub use growth::{CopyLimit, GrowthRisk, KeyPartitions};
+pub use growth::{GrowthRisk, KeyPartitions};
 use lead::Lead;
 pub use lead::{InputProgress, LEAD_RECORDS};
 use list_mark::IdleTopics;

@@ -20,7 +20,7 @@ use crate::commit_queue::{CommitQueue, MAX_RECORDS};
 use crate::context::Context;
 use crate::control::{loss, lost_offsets, pause, withdrawal};
 use crate::deferral::{DeferralChanges, JournalUse};
-use crate::delivery::{Disposition, Settled};
+use crate::delivery::Settled;
 use crate::dispatch::job_slots::SlotChanges;
 use crate::dispatch::recovery;
 use crate::lane::{self, LaneState, LaneTopicState};
@@ -512,7 +512,6 @@ fn mark_after(
 
 fn summary(lanes: &[LaneState], counts: &[usize], cx: &Context<'_>) -> CommitSummary {
     let mut oldest_due = None;
-    let mut has_several_outputs = false;
     let lanes = lanes.iter().zip(counts);
     let taken = lanes.flat_map(|(lane, count)| lane.window.ready_with_timestamps().take(*count));
     for (settled, in_lane) in taken {
@@ -528,11 +527,9 @@ fn summary(lanes: &[LaneState], counts: &[usize], cx: &Context<'_>) -> CommitSum
             Lane::Control | Lane::Held | Lane::Replay => None,
         };
         oldest_due = oldest_due.into_iter().chain(due).min();
-        has_several_outputs |= matches!(&settled.fate, Disposition::Emit(it) if it.len() > 1);
     }
     CommitSummary {
         at: cx.now.wall,
         oldest_due,
-        has_several_outputs,
     }
 }

@@ -36,7 +36,7 @@ pub(crate) fn needs_commit(task: &Task, cx: &Context<'_>) -> bool {
 pub(crate) fn info_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> RecoveryInfo {
     let state = &task.dispatch.recovery;
     let has_claimed = state.in_flight_marker != InFlightMarker::None;
-    let is_ending = task.is_revoking() || task.control.closing.is_some();
+    let is_ending = task.is_revoking() || task.control.is_closing();
     let ends_cleanly = is_ending && task.dispatch.in_flight() == 0;
     let mut info = RecoveryInfo {
         suspect: state.suspect,

@@ -54,6 +54,10 @@ impl Control {
             && self.closing.is_none()
     }
 
+    pub(crate) const fn is_closing(&self) -> bool {
+        self.closing.is_some()
+    }
+
     pub(crate) const fn lost(&self) -> Option<Lost> {
         self.lost
     }

@@ -18,6 +18,7 @@ use crate::operator::control_client::OpsError;
 use crate::operator::producer::{OpsProducer, OutgoingRecord, WriteError};
 use crate::restore::stored_topology::{Hashes, StoredTopology};
 use redrive_core::record::position::{Offset, Partition, TopicId, TopicName};
+use redrive_core::state::write_log::WriteLog;
 use redrive_topology::model::{Kafka, Pipeline, Unwrap};
 
 /// The transaction has a write for every key of a guard. This is a third of the brokers' default
@@ -95,20 +96,33 @@ impl<'a> FailoverClient<'a> {
     }
 
     /// Commits the records and the offsets of each client's group in one transaction. A record that
-    /// is too large is sent again, as long as `shrink` can make it smaller.
+    /// is too large is sent again, as long as `shrink` can make it smaller. Offsets whose metadata
+    /// is too large are sent again without their write logs.
     pub fn commit(
         producer: &OpsProducer,
         records: &mut [OutgoingRecord<'_>],
         groups: &[(&Self, BTreeMap<TopicName, TopicOffsets>)],
         shrink: impl Fn(&mut OutgoingRecord<'_>) -> bool,
     ) -> Result<(), OpsError> {
-        let lists = groups.iter().map(|(group, offsets)| group.list(offsets));
-        let lists = lists.collect::<Result<Vec<_>, _>>()?;
+        let lists = |kept: fn(&str) -> &str| {
+            let lists = groups
+                .iter()
+                .map(|(group, offsets)| group.list(offsets, kept));
+            lists.collect::<Result<Vec<_>, _>>()
+        };
+        let mut offsets = lists(|metadata| metadata)?;
+        let mut without_logs = Some(lists(WriteLog::removed_from)?);
         loop {
-            let result = producer.transact(records, &lists);
+            let result = producer.transact(records, &offsets);
+            if matches!(result, Err(WriteError::MetadataTooLarge(_)))
+                && let Some(shorter) = without_logs.take()
+            {
+                offsets = shorter;
+                continue;
+            }
             let refused = match &result {
                 Err(WriteError::Refused { too_large, .. }) => *too_large,
-                Ok(()) | Err(WriteError::Failed(_)) => None,
+                Ok(()) | Err(WriteError::MetadataTooLarge(_) | WriteError::Failed(_)) => None,
             };
             if !refused
                 .and_then(|it| records.get_mut(it))
@@ -122,12 +136,13 @@ impl<'a> FailoverClient<'a> {
     fn list(
         &self,
         offsets: &BTreeMap<TopicName, TopicOffsets>,
+        kept: fn(&str) -> &str,
     ) -> Result<(TopicPartitionList, ConsumerGroupMetadata), OpsError> {
         let mut list = TopicPartitionList::new();
         for (topic, of_topic) in offsets {
             for (partition, (offset, metadata)) in of_topic {
                 let mut element = list.add_partition(topic.as_str(), partition.0);
-                element.set_metadata(metadata);
+                element.set_metadata(kept(metadata));
                 let set = element.set_offset(ClientOffset::Offset(offset.0));
                 set.map_err(|error| unreachable(&self.consumer, &error))?;
             }

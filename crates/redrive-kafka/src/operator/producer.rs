@@ -48,6 +48,9 @@ pub enum WriteError {
         /// The index of the record, if it is too large.
         too_large: Option<usize>,
     },
+    /// The broker rejected the metadata of an offset. Nothing was committed, and the producer is still
+    /// usable.
+    MetadataTooLarge(OpsError),
     /// The outcome is unknown, and the producer is unusable.
     Failed(OpsError),
 }
@@ -56,7 +59,7 @@ impl From<WriteError> for OpsError {
     fn from(error: WriteError) -> Self {
         match error {
             WriteError::Refused { topic, detail, .. } => Self::Topic { topic, detail },
-            WriteError::Failed(error) => error,
+            WriteError::MetadataTooLarge(error) | WriteError::Failed(error) => error,
         }
     }
 }
@@ -137,6 +140,17 @@ impl OpsProducer {
                     let sent = self
                         .producer
                         .send_offsets_as_non_member(offsets, group, WITHIN);
+                    if let Err(TransactionCallError::Abort {
+                        code: RDKafkaErrorCode::OffsetMetadataTooLarge,
+                        detail,
+                        ..
+                    }) = sent
+                    {
+                        self.producer.abort(WITHIN).map_err(failed)?;
+                        let id = id.clone();
+                        let error = OpsError::Transaction { id, detail };
+                        return Err(WriteError::MetadataTooLarge(error));
+                    }
                     sent.map_err(failed)?;
                     fail_point!(BeforeCommit);
                 }

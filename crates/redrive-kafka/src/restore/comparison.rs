@@ -61,10 +61,17 @@ impl Comparison<'_> {
         let mut checkpoints = IdMatches::default();
         for (lane, topic) in topics {
             let noted = state.positions.get(&policy.name_of(*lane));
-            let noted = noted.filter(|noted| noted.topic == *policy.topic_of(*lane));
+            // A mirror may give the topics a prefix.
+            let name = policy.topic_of(*lane).as_str();
+            let noted = noted.filter(|noted| name.ends_with(noted.topic.as_str()));
             checkpoints.add(*lane, noted.and_then(|noted| noted.id), topic.id());
         }
-        let is_foreign = match Provenance::of(committed.id_matches(topics), checkpoints) {
+        let offsets = committed.id_matches(topics);
+        let provenance = match state.case_floor {
+            Some(_) => Provenance::after_failover(offsets, checkpoints),
+            None => Provenance::of(offsets, checkpoints),
+        };
+        let is_foreign = match provenance {
             Provenance::ThisCluster => false,
             Provenance::OtherCluster => true,
             Provenance::Unknown => self.has_foreign_mark(session, topics.get(&Lane::Source))?,

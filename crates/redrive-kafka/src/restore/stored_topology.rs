@@ -310,7 +310,10 @@ mod tests {
         let ids = [
             DefaultId::Origin,
             DefaultId::Unique { scope: scope() },
-            DefaultId::Content { scope: scope() },
+            DefaultId::Content {
+                scope: scope(),
+                ignored: Vec::new(),
+            },
         ];
         let hashes = ids.map(|id| {
             let mut pipeline = fixture::pipeline("p");

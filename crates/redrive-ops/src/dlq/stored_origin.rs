@@ -113,6 +113,16 @@ impl<'a> LastFailover<'a> {
         })
     }
 
+    /// Whether a source record may have had another idempotency key on the old cluster.
+    pub(crate) fn may_change_key(self, source: &DeadLetter, versions: &mut Versions<'_>) -> bool {
+        if self.floor.precedes(source.record.timestamp) {
+            return false;
+        }
+        let ([id, ..], operation_id) = versions.ids(source, self.default_id);
+        let origin = str::from_utf8(&id).ok().and_then(unique_id::origin_in);
+        operation_id.is_none() && origin.is_some()
+    }
+
     fn name(self, id: &[u8], record: &Record) -> Name {
         let text = str::from_utf8(id).unwrap_or_default();
         match text.rsplit_once('-') {

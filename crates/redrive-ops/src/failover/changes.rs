@@ -5,28 +5,26 @@ use std::num::NonZeroU32;
 
 use bytes::Bytes;
 
+use super::ids::StoredIds;
 use super::mirror::Mirror;
 use super::results::{Results, replay_of};
-use super::source::{self, Matches, SourcePartition, SourceRecord, Waiting};
+use super::source::{self, SourcePartition, SourceRecord, Waiting};
 use super::strict::{self, Repeats, StoppingLetters, Stops};
-use super::{FailoverCounts, FailoverReport, FailoverRequest, TaskReport, copies};
+use super::{FailoverCounts, FailoverReport, FailoverRequest, TaskReport, copies, cuts};
 use crate::dlq::DlqError;
 use crate::dlq::dead_letter::{parsed, record};
 use redrive_core::operator::case::{CaseFloor, CaseId};
 use redrive_core::record::Record;
 use redrive_core::record::headers::name;
 use redrive_core::record::position::{
-    InitialPartitionCount, Offset, Partition, Sequence, TopicId, TopicName, WriterId,
+    InitialPartitionCount, Offset, Partition, TopicId, TopicName,
 };
-use redrive_core::state::commit_mark::{CommitMark, LaneMark, ResumeState};
+use redrive_core::state::commit_mark::{CommitMark, LaneMark};
 use redrive_core::state::failover::{CLOCK_SKEW, MirroredTask, Proof, TaskPlan};
-use redrive_core::state::finished::{FinishedField, finished_entry};
-use redrive_core::state::recovery::RecoveryInfo;
 use redrive_core::state::repartition::{StateSnapshot, bases_above_lost_state};
-use redrive_core::state::returns::ReturnEntry;
+use redrive_core::state::write_log::WriteLog;
 use redrive_core::state::{
-    GuardKey, LanePosition, PositionAccuracy, StateEntry, applied_key, base_on_mirror,
-    position_key, stop_key,
+    LanePosition, PositionAccuracy, StateEntry, base_on_mirror, position_key, stop_key,
 };
 use redrive_core::text::count::agreeing;
 use redrive_core::time::Timestamp;
@@ -34,7 +32,6 @@ use redrive_kafka::admin::failover::{FailoverClient, TopicOffsets};
 use redrive_kafka::admin::plan::TopicPlan;
 use redrive_kafka::operator::control_client::OpsError;
 use redrive_kafka::operator::producer::OutgoingRecord;
-use redrive_topology::config::PipelineConfig;
 
 /// The last write of each state entry of a task. `None` deletes it.
 type Entries = BTreeMap<Bytes, Option<Bytes>>;
@@ -64,7 +61,7 @@ impl Changes {
         mut missing: BTreeMap<Partition, Vec<SourceRecord>>,
         report: &mut FailoverReport,
     ) -> Result<Self, DlqError> {
-        let since = request.since;
+        let since = mirror.since;
         let now = mirror.client.now();
         let policy = &mirror.client.pipeline.policy;
         let mut waiting = Waiting::new();
@@ -79,54 +76,57 @@ impl Changes {
                 *oldest = written.min(*oldest);
             }
         };
-        copies::each(mirror, since, |task, copy| note_waiting(task, &copy))?;
+        let mut ids = StoredIds::default();
+        copies::each(mirror, |task, copy| {
+            ids.add_copy(policy, &copy);
+            note_waiting(task, &copy);
+        })?;
         let mut stopping = StoppingLetters::read(mirror)?;
         for (task, letter) in stopping.letters() {
             note_waiting(task, letter);
         }
-        let mut tasks = source::read(mirror, since, &oldest_waiting)?;
+        let mut tasks = source::read(mirror, &oldest_waiting)?;
         let times = tasks
             .values()
             .flat_map(|it| &it.records)
             .map(|it| it.record.timestamp);
         let from = since.map(|since| times.fold(since, Timestamp::min).minus(CLOCK_SKEW));
-        let mut results = Results::read(mirror, from, &mut report.counts)?;
-        stopping.keep_unresolved(&mut results);
-        let claims = tasks.values().flat_map(SourcePartition::claims);
-        let ambiguous = results.discard_ambiguous(claims.collect());
-        report.warnings.extend((ambiguous > 0).then(|| {
-            format!(
-                "{} id with another record, so its result proves nothing",
-                agreeing(ambiguous, "record shares its", "records share their")
-            )
-        }));
-        let mut matches = Matches::default();
-        for task in tasks.values_mut() {
-            task.prove(&results, &waiting, &mut matches);
+        let mut results = Results::read(mirror, from, &mut ids, &mut report.counts)?;
+        stopping.keep_unresolved(&results);
+        let letters = stopping.letters();
+        let stopped = letters.filter_map(|(_, letter)| copies::content_of(policy, letter));
+        let stopped = BTreeSet::from_iter(stopped);
+        for (partition, task) in &mut tasks {
+            task.prove(&results, &waiting, &stopped);
+            // They are handled whatever their results are, so the guard must let them pass.
+            task.records
+                .extend(missing.remove(partition).into_iter().flatten());
         }
-        if request.offsets_preserved && matches.moved > 0 {
+        let records = || tasks.values().flat_map(|it| &it.records);
+        let ids = ids.check(mirror, (group, topics), records());
+        if request.offsets_preserved && ids.moved > 0 {
             report.refusals.push(format!(
                 "{} than on the old cluster\nhint: remove --offsets-preserved",
                 agreeing(
-                    matches.moved,
+                    ids.moved,
                     "record has another offset",
                     "records have other offsets"
                 )
             ));
         }
-        let is_uncut =
-            |it: &SourcePartition| !it.records.is_empty() && mirror.cut(it.log.partition).is_none();
-        if matches.found == 0 && tasks.values().any(is_uncut) {
-            report.refusals.push(
-                "no source record has a result on the mirror, so all would be handled again\n\
-                 hint: pass --since, such as `1h`; a time before the oldest record accepts that"
-                    .to_owned(),
-            );
-        }
-        let new_ids = why_ids_differ(mirror, group, topics, &results, matches);
+        let why = ids.difference.iter();
         report
             .warnings
-            .extend(new_ids.map(|why| format!("all repeats count as new keys: {why}")));
+            .extend(why.map(|why| format!("all repeats count as new keys: {why}")));
+        // An id with an offset also has the name of the topic.
+        let keeps_origins =
+            request.offsets_preserved && (policy.sources.is_some() || !mirror.has_prefix());
+        let keeps_key = |is_portable| ids.difference.is_none() && (is_portable || keeps_origins);
+        let identity = &policy.identity;
+        let has_own_ids = identity.event_id.is_some() || identity.operation_id.is_some();
+        report.counts.keeps_keys = keeps_key(has_own_ids || policy.default_id.is_content())
+            && records().all(|it| keeps_key(it.has_portable_key));
+        report.counts.ids_confirmed = ids.confirmed;
 
         let floor = CaseFloor::at(now);
         let mut changes = Self {
@@ -142,23 +142,19 @@ impl Changes {
         };
         let mut in_source = BTreeSet::new();
         let mut repeats = Repeats::default();
-        for (partition, mut task) in tasks {
-            // They are handled whatever their results are, so the guard must let them pass.
-            task.records
-                .extend(missing.remove(&partition).into_iter().flatten());
-            let plan = plan_task(mirror, &task, since, report);
+        for (partition, task) in tasks {
+            let plan = plan_task(mirror, &task, report);
             for it in &task.records {
                 let is_repeat = plan.repeats.contains(&it.record.offset);
                 if is_repeat && policy.order.is_strict {
                     repeats.add(partition, it, &waiting);
                 }
-
-                let keeps_key =
-                    new_ids.is_none() && (it.has_portable_key || request.offsets_preserved);
                 let counts = &mut report.counts;
-                counts.new_keys_at_most += usize::from(is_repeat && !keeps_key);
-                counts.assumed_finished_at_least +=
-                    usize::from(since.is_some() && !is_repeat && it.record.proof == Proof::Assumed);
+                counts.new_keys_at_most +=
+                    usize::from(is_repeat && !keeps_key(it.has_portable_key));
+                counts.assumed_finished_at_least += usize::from(
+                    since.is_some() && !is_repeat && it.record.proof == Proof::Finished,
+                );
                 let copies = it.contents.iter().filter(|it| waiting.contains_key(it));
                 if copies.filter(|it| in_source.insert(**it)).count() > 0 {
                     counts.waiting_restarted +=
@@ -168,19 +164,18 @@ impl Changes {
             changes.plans.insert(partition, plan);
         }
 
-        changes.stops = stopping.into_stops(mirror, &repeats, &mut results, now);
+        changes.stops = stopping.into_stops(mirror, (&repeats, &in_source), &mut results, now);
 
         // A record has a copy in every tier that it has passed.
         let mut orphans = BTreeMap::new();
-        copies::each(mirror, since, |task, copy| {
-            let content =
-                copies::origin_timestamp(&copy).map(|it| copies::content(policy, &copy, it));
+        copies::each(mirror, |task, copy| {
+            let content = copies::content_of(policy, &copy);
             let id = if copies::is_replay(&copy) {
                 replay_of(&copy).filter(|_| copies::is_lost_replay(&copy, &results))
             } else {
                 content.filter(|content| !in_source.contains(content))
             };
-            if let Some(id) = id.filter(|_| !results.has_ended(&copy)) {
+            if let Some(id) = id.filter(|_| !results.has_ended(policy, &copy)) {
                 let origin = (
                     copies::origin_timestamp(&copy),
                     copies::origin_offset(&copy),
@@ -298,16 +293,17 @@ impl Changes {
         records.extend(steps.map(|(task, step)| (&pipeline.cases.name, task, step)));
         let import = |(task, copy)| (&pipeline.replay.name, task, copies::import(copy, now));
         records.extend(self.orphans.into_iter().map(import));
+        let logs = cuts::next_logs(mirror, &records, now)?;
+        for (task, (_, metadata)) in offsets.values_mut().flatten() {
+            if let Some(word) = logs.get(task).and_then(WriteLog::to_word) {
+                *metadata = format!("{metadata} {word}");
+            }
+        }
         Ok((records, offsets))
     }
 }
 
-fn plan_task(
-    mirror: &Mirror<'_>,
-    task: &SourcePartition,
-    since: Option<Timestamp>,
-    report: &mut FailoverReport,
-) -> TaskPlan {
+fn plan_task(mirror: &Mirror<'_>, task: &SourcePartition, report: &mut FailoverReport) -> TaskPlan {
     let partition = task.log.partition;
     let counts = &mut report.counts;
     let mut applied = BTreeMap::new();
@@ -333,7 +329,7 @@ fn plan_task(
         applied,
         attempts,
         checkpointed_at: mirror.checkpoint(partition, "source").map(|it| it.at),
-        since,
+        since: mirror.since,
     };
     let mut plan = mirrored.plan(&mirror.client.pipeline.policy.order, mirror.client.now());
     // The offsets of the records that an input topic still lacks are only estimates.
@@ -355,6 +351,7 @@ fn plan_task(
         partition: partition.0,
         resume_at: plan.resume.unwrap_or(task.log.to).0,
         end: task.log.to.0,
+        complete_until: mirror.cut(partition).map(|cut| cut.written.to_rfc3339()),
         oldest_repeat: repeats
             .map(|it| it.timestamp)
             .min()
@@ -362,44 +359,6 @@ fn plan_task(
         repeats_at_most: plan.repeats.len(),
     });
     plan
-}
-
-/// Why even a key that does not depend on the offset may differ from that on the old cluster.
-fn why_ids_differ(
-    mirror: &Mirror<'_>,
-    group: &FailoverClient<'_>,
-    topics: &TopicPlan,
-    results: &Results,
-    matches: Matches,
-) -> Option<&'static str> {
-    let pipeline = &mirror.client.pipeline;
-    let unwrap = PipelineConfig::of(&mirror.client.topology, pipeline).unwrap;
-    let mut committed = mirror
-        .source()
-        .iter()
-        .filter_map(|it| mirror.committed(it.partition));
-    let policy = &pipeline.policy;
-    let has_default_keys = policy.identity.operation_id.is_none();
-    let is_source = |topic: &str| topic == pipeline.source.as_str() || mirror.is_copied(topic);
-    let has_new_timestamps = topics
-        .warnings()
-        .iter()
-        .any(|it| is_source(&it.topic) && it.text.contains("LogAppendTime"));
-    if committed.any(|(_, metadata)| group.has_other_ids(metadata, unwrap))
-        || has_default_keys && policy.default_id.is_content() && results.has_offsets_in_ids()
-    {
-        Some("the old cluster ran with another `identity`")
-    } else if has_new_timestamps {
-        Some("the source replaces timestamps")
-    } else if has_default_keys
-        && matches.found == 0
-        && !results.is_empty()
-        && !mirror.outputs.is_empty()
-    {
-        Some("no source record has the id of a mirrored result")
-    } else {
-        None
-    }
 }
 
 fn count_requests(mirror: &Mirror<'_>, counts: &mut FailoverCounts) {
@@ -411,56 +370,15 @@ fn count_requests(mirror: &Mirror<'_>, counts: &mut FailoverCounts) {
     }
 }
 
-/// Deletes the entries that have offsets of the old cluster or would suppress a repeat.
 fn entries_of(mirror: &Mirror<'_>, task: Partition, plan: &TaskPlan) -> Entries {
-    let uses_offsets = mirror.client.pipeline.policy.order.uses_offsets();
-    let is_obsolete = |entry: &StateEntry<'_>, record: &Record| match entry {
-        StateEntry::Return(_) => {
-            let stored = record
-                .value
-                .as_deref()
-                .and_then(ReturnEntry::read)
-                .zip(mirror.cut(task));
-            !stored.is_some_and(|(it, cut)| it.survives_failover(cut.written))
-        }
-        StateEntry::Attempts(key) => uses_offsets || plan.repeated_keys.contains(*key),
-        StateEntry::Position { .. }
-        | StateEntry::Held { .. }
-        | StateEntry::Blockers { .. }
-        | StateEntry::Stop { .. }
-        | StateEntry::Late(_)
-        | StateEntry::Finished(_)
-        | StateEntry::JobSlot(_)
-        | StateEntry::Withdrawn(..)
-        | StateEntry::Deferred(_) => true,
-        StateEntry::Applied { .. }
-        | StateEntry::Clock(_)
-        | StateEntry::Pause(_)
-        | StateEntry::OffsetBase
-        | StateEntry::Forgotten(_)
-        | StateEntry::VersionPrecision
-        | StateEntry::PausedTenants
-        | StateEntry::Stage
-        | StateEntry::Placed
-        | StateEntry::Setting(_)
-        | StateEntry::Unknown => false,
-    };
-    let obsolete = mirror
-        .entries(task)
-        .filter(|(entry, it)| is_obsolete(entry, it));
-    let mut entries: Entries = obsolete
-        .filter_map(|(_, it)| Some((it.key.clone()?, None)))
-        .collect();
-    entries.extend(
-        plan.applied
-            .iter()
-            .map(|(key, value)| (applied_key(key), value.clone())),
-    );
-    for (key, value) in &plan.attempts {
-        entries.insert(GuardKey::Attempts(key).to_bytes(), Some(value.clone()));
-    }
-    entries.extend([finished_entry("source", &plan.finished)]);
-    entries
+    let mirrored = mirror.entries(task);
+    let mirrored = mirrored.filter_map(|(_, it)| it.key.as_ref().zip(it.value.as_ref()));
+    let complete_until = mirror.cut(task).map(|cut| cut.written);
+    plan.entries(
+        &mirror.client.pipeline.policy.order,
+        mirrored,
+        complete_until,
+    )
 }
 
 fn source_metadata(
@@ -469,36 +387,13 @@ fn source_metadata(
     plan: &TaskPlan,
     topic: Option<TopicId>,
 ) -> String {
-    let has = |is_it: fn(&StateEntry<'_>) -> bool| mirror.entries(task).any(|(it, _)| is_it(&it));
-    let verifies = mirror.client.pipeline.policy.verifies();
-    let mark = CommitMark {
-        sequence: Sequence::default(),
-        writer: WriterId(0),
-        initial_partitions,
+    let mut entries = mirror.entries(task);
+    plan.metadata(CommitMark {
         topic,
-        resume: ResumeState::On,
-        paused: has(|it| matches!(it, StateEntry::Pause(_))),
-        has_withdrawals: false,
-        has_unordered_retries: false,
-        recovery: RecoveryInfo {
-            in_doubt_count: if verifies { plan.repeats.len() } else { 0 },
-            ..RecoveryInfo::default()
-        },
+        paused: entries.any(|(it, _)| matches!(it, StateEntry::Pause(_))),
         lost: mirror.mark(task).and_then(|mark| mark.lost),
-        // The state topic has the case floor.
-        has_entries: true,
-        deferred: None,
-        jobs: None,
-    };
-    // The state entry has the list.
-    let finished = FinishedField {
-        count: plan.finished.count(),
-        ..FinishedField::default()
-    };
-    match finished.count {
-        0 => mark.to_string(),
-        _ => format!("{mark} {finished}"),
-    }
+        ..plan.mark(&mirror.client.pipeline.policy, initial_partitions)
+    })
 }
 
 /// The entries that show how far the versions of `version = "offset"` have come.

@@ -9,13 +9,14 @@ use std::mem;
 use std::num::NonZeroU32;
 use std::ops::ControlFlow;
 
-use super::mirror::{Mirror, SINCE_HINT, offsets_of};
+use super::mirror::{Mirror, log_of, offsets_of};
+use super::refusals::SINCE_HINT;
 use super::results::hash;
 use super::source::SourceRecord;
 use super::{FailoverReport, FailoverRequest};
 use crate::dlq::DlqError;
 use crate::dlq::versions::Versions;
-use redrive_core::config::sources::Placement;
+use redrive_core::config::sources::{Placement, Sources};
 use redrive_core::record::Record;
 use redrive_core::record::class::Reason;
 use redrive_core::record::headers::Packer;
@@ -101,8 +102,9 @@ impl<'a> Copier<'a> {
         let has_old_origins = pipeline.policy.consumer.is_some() && !request.offsets_preserved;
         for (topic, logs) in mirror.copied_logs() {
             let mirrored = offsets_of(&copier.group, logs)?;
-            let first_count = input.first_count(topic, logs.len(), &mirrored);
-            let logs = unassumed(mirror, logs, &mirrored, request.since)?;
+            let old_name = mirror.old_name(topic);
+            let first_count = input.first_count(&old_name, logs.len(), &mirrored);
+            let logs = unassumed(mirror, logs, &mirrored)?;
             let mut seen = input.match_with(mirror, &logs, first_count)?;
             let waiting = new_partitions(&logs, &mirrored);
             let id = copier.group.topic_id(topic)?;
@@ -119,8 +121,11 @@ impl<'a> Copier<'a> {
                     .rfind(|it| it.copied.is_some())
                     .map(|it| it.offset);
                 let first = missing.iter().find(|it| Some(**it) > last);
-                // A task verifies only the records that its source has when it starts.
-                let next = first.filter(|_| !pipeline.policy.verifies() && !has_old_origins);
+                // A task verifies only the records that its source has when it starts. The copier does
+                // not read a topic with a prefix.
+                let copies_all =
+                    pipeline.policy.verifies() || has_old_origins || mirror.has_prefix();
+                let next = first.filter(|_| !copies_all);
                 let next = next.copied().unwrap_or(log.to);
                 let until = if waiting.contains(&log.partition) {
                     next
@@ -152,7 +157,7 @@ impl<'a> Copier<'a> {
                     let offset = record.offset;
                     let gap = gaps.get(&partition);
                     if let Some((_, next)) = gap.filter(|(missing, _)| missing.contains(&offset)) {
-                        let origin = origin_of(topic, partition, &record);
+                        let origin = origin_of(&old_name, partition, &record);
                         let (task, copy) = match FailureCopy::of(&record, &pipeline.policy) {
                             Some(mut failure) => {
                                 if has_old_origins {
@@ -176,6 +181,9 @@ impl<'a> Copier<'a> {
             copier
                 .mirrored
                 .insert(topic.clone(), (logs.len(), mirrored));
+        }
+        if mirror.has_prefix() {
+            copier.start_local_topics(mirror, sources, &input)?;
         }
         // Without the list, a topic that is created before the next start would wait for offsets.
         let exists = |name: &str| copier.offsets.contains_key(&TopicName::new(name));
@@ -204,6 +212,28 @@ impl<'a> Copier<'a> {
                 )
             }));
         Ok(Some(copier))
+    }
+
+    /// Starts the source topics of this cluster at their beginnings, behind their mirrored records.
+    fn start_local_topics(
+        &mut self,
+        mirror: &Mirror<'_>,
+        sources: &Sources,
+        input: &Input,
+    ) -> Result<(), OpsError> {
+        let names = mirror.topic_names.iter();
+        for name in names.filter(|it| sources.matches(it) && !mirror.is_copied(it)) {
+            let topic = TopicName::new(name);
+            let logs = log_of(mirror.client, &topic)?;
+            let mark = CopyMark {
+                topic: self.group.topic_id(&topic)?,
+                first_count: input.first_count(&topic, logs.len(), &TopicOffsets::new()),
+                until: None,
+            };
+            let start = |log: &OffsetRange| (log.partition, (log.from, mark.to_string()));
+            self.offsets.insert(topic, logs.iter().map(start).collect());
+        }
+        Ok(())
     }
 
     /// Adds a missing record behind those of its task. Returns it with the time of the copy.
@@ -331,11 +361,11 @@ impl Input {
         first_count: NonZeroU32,
     ) -> Result<BTreeMap<Partition, Vec<Seen>>, OpsError> {
         let mut seen: BTreeMap<Partition, Vec<Seen>> = BTreeMap::new();
-        let Some(topic) = logs.first().map(|log| &log.topic) else {
+        let Some(topic) = logs.first().map(|log| mirror.old_name(&log.topic)) else {
             return Ok(seen);
         };
         mirror.client.logs.read(logs, |partition, record| {
-            let origin = origin_of(topic, partition, &record);
+            let origin = origin_of(&topic, partition, &record);
             let (task, record) = match FailureCopy::of(&record, &mirror.client.pipeline.policy) {
                 Some(it) => (
                     it.wanted()
@@ -366,17 +396,22 @@ impl Input {
 
     /// The records of a source partition that the input topic is not known to have passed. It has
     /// passed one whose task has a later record of the partition, or is past the time of its copy.
+    /// A record that is newer than all copied ones may be from a producer that has moved.
     fn missing(&self, seen: &[Seen]) -> BTreeSet<Offset> {
         let mut missing = BTreeSet::new();
         let mut passed = BTreeSet::new();
         let mut copied_by = None;
+        let copied = seen.iter().filter(|it| it.copied.is_some());
+        let newest = copied.map(|it| it.timestamp).max();
         for it in seen.iter().rev() {
             if let Some(copied) = it.copied {
                 passed.extend((it.task != UNKNOWN_TASK).then_some(it.task));
                 copied_by = Some(copied.plus(CLOCK_SKEW));
             }
             let reached = self.reached.get(&it.task).copied();
-            if !passed.contains(&it.task) && copied_by.is_none_or(|by| reached <= Some(by)) {
+            let is_ahead =
+                !passed.contains(&it.task) && copied_by.is_none_or(|by| reached <= Some(by));
+            if is_ahead || Some(it.timestamp) > newest {
                 missing.insert(it.offset);
             }
         }
@@ -409,9 +444,8 @@ fn unassumed(
     mirror: &Mirror<'_>,
     whole: &[OffsetRange],
     mirrored: &TopicOffsets,
-    since: Option<Timestamp>,
 ) -> Result<Vec<OffsetRange>, OpsError> {
-    let Some(since) = since else {
+    let Some(since) = mirror.since else {
         return Ok(whole.to_vec());
     };
     let mut logs = mirror.client.logs.since(whole.to_vec(), |_| since)?;

@@ -27,7 +27,6 @@ pub(super) const MAY_BE_HANDLED: &str =
 /// Passes each copy to `take`, unless it was consumed and was due before the cut.
 pub(super) fn each(
     mirror: &Mirror<'_>,
-    since: Option<Timestamp>,
     mut take: impl FnMut(Partition, Record),
 ) -> Result<(), OpsError> {
     let lanes = mirror.lanes.iter();
@@ -39,7 +38,7 @@ pub(super) fn each(
         mirror.each(&lane.topic, None, |task, record| {
             let cut = mirror
                 .cut(task)
-                .filter(|_| since.is_some() || with_cut.contains(&task));
+                .filter(|_| mirror.since.is_some() || with_cut.contains(&task));
             let due = parsed(&record, &name::DUE).map_or(record.timestamp, Timestamp::from_millis);
             let is_unread = lane
                 .offsets
@@ -99,6 +98,11 @@ pub(super) fn origin_offset(copy: &Record) -> Option<Offset> {
 pub(super) fn content(policy: &Policy, copy: &Record, written: Timestamp) -> u128 {
     let [whole, reference] = contents(policy, copy, written);
     text(copy, &name::PAYLOAD_REF).map_or(whole, |_| reference)
+}
+
+/// The [`content`] of a copy that shows the timestamp of its record.
+pub(super) fn content_of(policy: &Policy, copy: &Record) -> Option<u128> {
+    Some(content(policy, copy, origin_timestamp(copy)?))
 }
 
 /// What a copy of a source record has: with the value, and by reference.

@@ -1,97 +1,172 @@
-//! Finds each task's [`Cut`]: looks on the mirror for the writes that the task's commits name.
+//! Finds each task's [`Cut`]: looks on the mirror for the writes that the task's commits name. Also
+//! starts the logs with which the next mirror is judged.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use super::mirror::Mirror;
+use super::mirror::{Mirror, log_of, outputs_of};
 use redrive_core::record::Record;
 use redrive_core::record::headers::name;
-use redrive_core::record::position::Partition;
+use redrive_core::record::position::{Partition, TopicName};
 use redrive_core::state::failover::CLOCK_SKEW;
-use redrive_core::state::write_log::{Cut, Destination, Digest, WriteLog};
+use redrive_core::state::write_log::{Cut, Destination, Digest, LastWrite, UNNAMED_LAG, WriteLog};
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::operator::producer::OutgoingRecord;
 use redrive_kafka::operator::range_reader::Stop;
-use redrive_topology::model::{Cleanup, OwnTopic};
+use redrive_topology::model::{Cleanup, OwnTopic, Pipeline};
+
+/// The times before which the mirror has all writes to a partition.
+#[derive(Default)]
+struct Progress {
+    /// By the timestamps of its records.
+    passed: BTreeMap<Destination, Timestamp>,
+    /// By the writes that the log of a task names.
+    named: BTreeMap<(Partition, Destination), Timestamp>,
+    /// No earlier commit of a task has finished a record that the source still has.
+    starts: BTreeMap<Partition, Timestamp>,
+}
 
 /// The cuts of the tasks whose commits account for all of their source records.
 pub(super) fn read(mirror: &Mirror<'_>) -> Result<BTreeMap<Partition, Cut>, OpsError> {
     let pipeline = &mirror.client.pipeline;
-    let now = mirror.client.now();
-    // No commit before this time has finished a record that the source still has.
-    let mut starts = BTreeMap::new();
-    mirror
-        .client
-        .logs
-        .read_until(mirror.source(), |task, record| {
-            starts.insert(task, record.timestamp.minus(CLOCK_SKEW));
-            ControlFlow::Break(Stop::Partition)
-        })?;
-    let logs = BTreeMap::from_iter(starts.iter().filter_map(|(task, start)| {
-        let log = mirror.write_log(*task)?;
-        (log.unknown_before() < Some(*start)).then_some((*task, log))
-    }));
+    let tasks = mirror.source().iter().map(|log| log.partition);
+    let logs = BTreeMap::from_iter(tasks.filter_map(|task| Some((task, mirror.write_log(task)?))));
     if logs.is_empty() {
         return Ok(BTreeMap::new());
     }
-
-    let expired_before = |topic: &OwnTopic| match topic.cleanup {
-        Cleanup::Delete(retention) => Some(now.minus(retention)),
-        Cleanup::Compact | Cleanup::CompactDelete(_) => None,
-    };
-    let tiers = pipeline.tiers.iter().map(|tier| &tier.topic);
-    let own = tiers.chain([&pipeline.replay, &pipeline.dead_letter, &pipeline.state]);
-    let own = own.map(|topic| (&topic.name, expired_before(topic)));
-    // Records are not in the order of their timestamps: workers' clocks differ, and a write can
-    // take as long as its transaction.
-    let margin = CLOCK_SKEW.saturating_add(pipeline.policy.flow.transaction_timeout);
-    let shows_progress = mirror.shows_progress();
-    let mut passed = BTreeMap::new();
-    let mut named = BTreeMap::new();
-    for (topic, expired) in own.chain(mirror.outputs.keys().map(|topic| (topic, None))) {
-        let is_shared = mirror.outputs.contains_key(topic) || *topic == pipeline.replay.name;
-        let mut newest = BTreeMap::new();
-        mirror.each(topic, None, |partition, record| {
-            if !is_shared || shows_progress(&record) {
-                newest.insert(partition, record.timestamp.minus(margin));
-            }
-            let to = Destination::new(topic, partition);
-            let key = record.key.as_deref();
-            let value = record.value.as_deref();
-            let digest = || Digest::of(key, value, event_id(&record));
-            for (task, log) in &logs {
-                if let Some(reached) = log.reached_with(to, record.timestamp, digest) {
-                    let known = named.entry((*task, to)).or_insert(reached);
-                    *known = reached.max(*known);
-                }
-            }
-        })?;
-        for partition in mirror.log(topic).iter().map(|log| log.partition) {
-            let reached = newest.get(&partition).copied().max(expired);
-            passed.extend(reached.map(|it| (Destination::new(topic, partition), it)));
-        }
-    }
-
+    let progress = Progress::read(mirror, &logs)?;
+    let place = |topic, partition| Destination::new(&mirror.old_name(topic), partition);
     let outputs = mirror.outputs.values().flatten();
-    let outputs = Vec::from_iter(outputs.map(|log| Destination::new(&log.topic, log.partition)));
+    let outputs = Vec::from_iter(outputs.map(|log| place(&log.topic, log.partition)));
     // Before this time, the copy of a retry that was waiting may have expired since.
     let has_retries_from: Option<Timestamp> = pipeline
         .tiers
         .iter()
-        .filter_map(|tier| Some(expired_before(&tier.topic)?.plus(tier.delay)))
+        .filter_map(|tier| Some(expired_before(mirror, &tier.topic)?.plus(tier.delay)))
         .max();
-    let cut = |(task, log): (&Partition, &WriteLog)| {
-        let cut = log.cut(&outputs, |to| {
-            let times = [passed.get(&to), named.get(&(*task, to)), starts.get(task)];
-            times.into_iter().flatten().max().copied()
-        });
-        let has_ended_retries = cut.due.is_none() && !mirror.has_expired_retries(*task);
-        (has_ended_retries || Some(cut.written) > has_retries_from).then_some((*task, cut))
+    let cut = |(&task, log): (&Partition, &WriteLog)| {
+        let own = Vec::from_iter(logged_topics(pipeline).map(|topic| place(&topic.name, task)));
+        let assumed = log.at().minus(UNNAMED_LAG);
+        let cut = log.cut((&own, &outputs), |to| {
+            let lags = logs.iter().any(|(task, log)| {
+                let missing = log.missing_from(to, progress.reached(*task, to));
+                missing.is_some_and(|from| from < assumed)
+            });
+            progress.reached(task, to).max((!lags).then_some(assumed))
+        })?;
+        let has_ended_retries = cut.due.is_none() && !mirror.has_expired_retries(task);
+        (has_ended_retries || Some(cut.written) > has_retries_from).then_some((task, cut))
     };
     Ok(logs.iter().filter_map(cut).collect())
 }
 
-fn event_id(record: &Record) -> Option<&[u8]> {
-    let header = record.headers.iter().find(|it| it.name == name::EVENT_ID)?;
-    header.value.as_deref()
+/// The log of each task after the failover has written `records`.
+pub(super) fn next_logs(
+    mirror: &Mirror<'_>,
+    records: &[OutgoingRecord<'_>],
+    now: Timestamp,
+) -> Result<BTreeMap<Partition, WriteLog>, OpsError> {
+    let pipeline = &mirror.client.pipeline;
+    let last_in = |topic: &TopicName| mirror.last_records(log_of(mirror.client, topic)?);
+    let mut writes: BTreeMap<Partition, Vec<(LastWrite, Timestamp)>> = BTreeMap::new();
+    for topic in logged_topics(pipeline).map(|it| &it.name) {
+        let stored = last_in(topic)?;
+        let mut last = BTreeMap::from_iter(stored.iter().map(|(task, record)| (*task, record)));
+        let written = records.iter().filter(|(to, ..)| *to == topic);
+        last.extend(written.map(|(_, task, record)| (*task, record)));
+        for (task, record) in last {
+            let write = LastWrite::Own(Destination::new(topic, task), digest(record));
+            writes
+                .entry(task)
+                .or_default()
+                .push((write, record.timestamp));
+        }
+    }
+    for topic in outputs_of(pipeline) {
+        for (partition, record) in last_in(topic)? {
+            let write = LastWrite::Output(Destination::new(topic, partition), digest(&record));
+            for of_task in writes.values_mut() {
+                of_task.push((write, record.timestamp));
+            }
+        }
+    }
+    let logs = writes.into_iter();
+    Ok(logs
+        .map(|(task, writes)| (task, WriteLog::after_failover(now, &writes)))
+        .collect())
+}
+
+impl Progress {
+    fn read(mirror: &Mirror<'_>, logs: &BTreeMap<Partition, WriteLog>) -> Result<Self, OpsError> {
+        let pipeline = &mirror.client.pipeline;
+        let mut progress = Self::default();
+        mirror
+            .client
+            .logs
+            .read_until(mirror.source(), |task, record| {
+                progress
+                    .starts
+                    .insert(task, record.timestamp.minus(CLOCK_SKEW));
+                ControlFlow::Break(Stop::Partition)
+            })?;
+        let own = logged_topics(pipeline).map(|topic| (&topic.name, expired_before(mirror, topic)));
+        // Records are not in the order of their timestamps: workers' clocks differ, and a write can
+        // take as long as its transaction.
+        let margin = CLOCK_SKEW.saturating_add(pipeline.policy.flow.transaction_timeout);
+        let shows_progress = mirror.shows_progress();
+        for (topic, expired) in own.chain(mirror.outputs.keys().map(|topic| (topic, None))) {
+            let is_shared = mirror.outputs.contains_key(topic) || *topic == pipeline.replay.name;
+            let old_name = mirror.old_name(topic);
+            let mut newest = BTreeMap::new();
+            mirror.each(topic, None, |partition, record| {
+                if !is_shared || shows_progress(&record) {
+                    newest.insert(partition, record.timestamp.minus(margin));
+                }
+                let to = Destination::new(&old_name, partition);
+                for (task, log) in logs {
+                    if let Some(reached) =
+                        log.reached_with(to, record.timestamp, || digest(&record))
+                    {
+                        let known = progress.named.entry((*task, to)).or_insert(reached);
+                        *known = reached.max(*known);
+                    }
+                }
+            })?;
+            for partition in mirror.log(topic).iter().map(|log| log.partition) {
+                let reached = newest.get(&partition).copied().max(expired);
+                let to = Destination::new(&old_name, partition);
+                progress.passed.extend(reached.map(|it| (to, it)));
+            }
+        }
+        Ok(progress)
+    }
+
+    fn reached(&self, task: Partition, to: Destination) -> Option<Timestamp> {
+        let times = [
+            self.passed.get(&to),
+            self.named.get(&(task, to)),
+            self.starts.get(&task),
+        ];
+        times.into_iter().flatten().max().copied()
+    }
+}
+
+/// The topics of redrive whose writes a log names.
+fn logged_topics(pipeline: &Pipeline) -> impl Iterator<Item = &OwnTopic> {
+    let tiers = pipeline.tiers.iter().map(|tier| &tier.topic);
+    tiers.chain([&pipeline.replay, &pipeline.dead_letter, &pipeline.state])
+}
+
+fn expired_before(mirror: &Mirror<'_>, topic: &OwnTopic) -> Option<Timestamp> {
+    match topic.cleanup {
+        Cleanup::Delete(retention) => Some(mirror.client.now().minus(retention)),
+        Cleanup::Compact | Cleanup::CompactDelete(_) => None,
+    }
+}
+
+fn digest(record: &Record) -> Digest {
+    let event_id = record.headers.iter().find(|it| it.name == name::EVENT_ID);
+    let event_id = event_id.and_then(|header| header.value.as_deref());
+    Digest::of(record.key.as_deref(), record.value.as_deref(), event_id)
 }

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::FailoverRequest;
 use crate::client::PipelineClient;
-use redrive_core::config::options::DefaultId;
+use redrive_core::config::policy::Policy;
 use redrive_core::record::Record;
 use redrive_core::record::headers::name;
 use redrive_core::record::headers::report::RETURN;
@@ -16,13 +17,17 @@ use redrive_core::state::commit_mark::{CommitMark, LaneMark};
 use redrive_core::state::failover::CLOCK_SKEW;
 use redrive_core::state::provenance::{IdMatches, Provenance};
 use redrive_core::state::write_log::{Cut, WriteLog};
-use redrive_core::state::{LanePosition, StateEntry, position_key};
-use redrive_core::time::Timestamp;
+use redrive_core::state::{LanePosition, Setting, StateEntry, position_key};
+use redrive_core::time::{Timestamp, format_duration};
 use redrive_kafka::admin::failover::{FailoverClient, TopicOffsets};
 use redrive_kafka::admin::plan::TopicPlan;
 use redrive_kafka::operator::control_client::OpsError;
+use redrive_topology::model::Pipeline;
 
-pub(super) const SINCE_HINT: &str = "hint: pass --since, such as `1h`, with a time before which all records were finished and mirrored";
+const EARLIEST: Timestamp = Timestamp::from_millis(0);
+
+/// The offsets that are read at first to find the last record of a partition.
+const TAIL_OFFSETS: i64 = 64;
 
 /// The topic of a lane, which may be a tier that the topology no longer has.
 pub(super) struct MirroredLane {
@@ -40,7 +45,11 @@ pub(super) struct Mirror<'a> {
     logs: BTreeMap<TopicName, Vec<OffsetRange>>,
     /// The ranges of the outputs, which others may write to meanwhile.
     pub(super) outputs: BTreeMap<TopicName, Vec<OffsetRange>>,
-    topic_names: BTreeSet<String>,
+    pub(super) topic_names: BTreeSet<String>,
+    /// What the mirror has put before the names of the topics.
+    prefix: String,
+    /// `--since`, or an earlier time if the mirror lacks the records that were waiting then.
+    pub(super) since: Option<Timestamp>,
     /// What `--since` states, or else what the commits prove.
     cuts: BTreeMap<Partition, Cut>,
     /// The live entries of each task, by key.
@@ -48,6 +57,12 @@ pub(super) struct Mirror<'a> {
     /// The held and deferred entries that were live at the cut, but are no longer. Their records
     /// can be much older than that, and still have results that the mirror lacks.
     released: BTreeMap<Partition, Vec<Record>>,
+}
+
+impl MirroredLane {
+    fn is_tier(&self) -> bool {
+        !["source", "control", "replay"].contains(&self.name.as_str())
+    }
 }
 
 impl<'a> Mirror<'a> {
@@ -64,6 +79,8 @@ impl<'a> Mirror<'a> {
             logs: BTreeMap::new(),
             outputs: BTreeMap::new(),
             topic_names: group.topic_names()?,
+            prefix: String::new(),
+            since: None,
             cuts: BTreeMap::new(),
             state: BTreeMap::new(),
             released: BTreeMap::new(),
@@ -85,6 +102,15 @@ impl<'a> Mirror<'a> {
             let log = log_of(client, &topic.name)?;
             mirror.logs.insert(topic.name.clone(), log);
         }
+        mirror.assume_finished_before(request.since);
+        mirror.read_state()?;
+        if mirror.lacks_waiting_records() {
+            let wait = longest_wait(&pipeline.policy);
+            let widened =
+                |since: Timestamp| wait.map_or(EARLIEST, |it| since.minus(it).max(EARLIEST));
+            mirror.assume_finished_before(request.since.map(widened));
+        }
+        mirror.prefix = mirror.find_prefix();
         for name in &mirror.topic_names {
             if is_heartbeat(name) && !request.ignore_heartbeats || mirror.is_copied(name) {
                 let topic = TopicName::new(name);
@@ -92,17 +118,96 @@ impl<'a> Mirror<'a> {
                 mirror.logs.insert(topic, log);
             }
         }
-        let outputs = pipeline.output.iter().chain(pipeline.outputs.values());
-        for topic in outputs.chain(pipeline.policy.order.stale_output()) {
-            mirror.outputs.insert(topic.clone(), log_of(client, topic)?);
+        for topic in outputs_of(pipeline) {
+            let prefixed = format!("{}{topic}", mirror.prefix);
+            let mirrored = mirror.topic_names.get(&prefixed);
+            let topic = mirrored.map_or_else(|| topic.clone(), |it| TopicName::new(it));
+            let log = log_of(client, &topic)?;
+            mirror.outputs.insert(topic, log);
         }
-        if let Some(written) = request.since {
-            let due = Some(written);
-            let cut = |log: &OffsetRange| (log.partition, Cut { written, due });
-            mirror.cuts = mirror.source().iter().map(cut).collect();
-        }
-        mirror.read_state()?;
         Ok(mirror)
+    }
+
+    fn assume_finished_before(&mut self, since: Option<Timestamp>) {
+        self.since = since;
+        if let Some(written) = since {
+            let cut = Cut {
+                written,
+                due: since,
+            };
+            self.cuts = self
+                .source()
+                .iter()
+                .map(|log| (log.partition, cut))
+                .collect();
+        }
+    }
+
+    /// Whether the state or a tier was not mirrored at all.
+    fn lacks_waiting_records(&self) -> bool {
+        let is_missing = |lane: &MirroredLane| {
+            let has_read = |log: &OffsetRange| {
+                let position = self.checkpoint(log.partition, &lane.name);
+                position.is_some_and(|it| it.offset > Offset(0))
+            };
+            self.log(&lane.topic).iter().all(|log| log.to == Offset(0))
+                && self.source().iter().any(has_read)
+        };
+        !self.has_state() || self.lanes.iter().filter(|it| it.is_tier()).any(is_missing)
+    }
+
+    /// The warning that more is repeated than `--since` says.
+    pub(super) fn widening(&self) -> Option<String> {
+        self.since.filter(|_| self.lacks_waiting_records())?;
+        let from = match longest_wait(&self.client.pipeline.policy) {
+            Some(wait) => format!(
+                "`retry.deadline` ({}) before --since",
+                format_duration(wait)
+            ),
+            None => {
+                "the beginning of the source, because a record can wait for any time".to_owned()
+            }
+        };
+        Some(format!(
+            "the waiting records were not mirrored, so the repeats start at {from}"
+        ))
+    }
+
+    fn find_prefix(&self) -> String {
+        let pipeline = &self.client.pipeline;
+        let prefixes = self
+            .old_sources()
+            .filter_map(|old| pipeline.source.as_str().strip_suffix(old.as_str()));
+        // After a drill, some checkpoints have the names of this cluster.
+        let longest = prefixes.max_by_key(|it| it.len());
+        longest
+            .unwrap_or_else(|| pipeline.topic_prefix())
+            .to_owned()
+    }
+
+    pub(super) const fn has_prefix(&self) -> bool {
+        !self.prefix.is_empty()
+    }
+
+    /// The name that a mirrored topic had on the old cluster.
+    pub(super) fn old_name(&self, topic: &TopicName) -> TopicName {
+        let name = topic.as_str();
+        TopicName::new(name.strip_prefix(&self.prefix).unwrap_or(name))
+    }
+
+    /// The source that each task's checkpoint names.
+    pub(super) fn old_sources(&self) -> impl Iterator<Item = TopicName> {
+        let logs = self.source().iter();
+        logs.filter_map(|log| Some(self.checkpoint(log.partition, "source")?.topic))
+    }
+
+    pub(super) fn has_state(&self) -> bool {
+        self.old_sources().next().is_some()
+    }
+
+    pub(super) fn has_unreadable_state(&self) -> bool {
+        let mut all = self.state.values().flat_map(BTreeMap::values);
+        all.any(|it| entry_of(it).is_none() && !is_foreign(it))
     }
 
     /// Returns the tasks of which compaction has removed a record that was held after the cut.
@@ -139,13 +244,6 @@ impl<'a> Mirror<'a> {
         self.cuts.get(&task).copied()
     }
 
-    /// Whether every task with source records has a cut.
-    pub(super) fn has_all_cuts(&self) -> bool {
-        self.source()
-            .iter()
-            .all(|log| log.from == log.to || self.cut(log.partition).is_some())
-    }
-
     /// The newest log of a task, which covers the offsets of all lanes that have one.
     pub(super) fn write_log(&self, task: Partition) -> Option<WriteLog> {
         let logs = self
@@ -180,9 +278,7 @@ impl<'a> Mirror<'a> {
 
     /// Whether retention has deleted retries of a task that the mirrored offsets have not passed.
     pub(super) fn has_expired_retries(&self, task: Partition) -> bool {
-        let is_tier =
-            |it: &&MirroredLane| !["source", "control", "replay"].contains(&it.name.as_str());
-        self.lanes.iter().filter(is_tier).any(|lane| {
+        self.lanes.iter().filter(|it| it.is_tier()).any(|lane| {
             let next = lane.offsets.get(&task).map_or(Offset(0), |(next, _)| *next);
             self.log(&lane.topic)
                 .iter()
@@ -200,14 +296,14 @@ impl<'a> Mirror<'a> {
         self.log(&self.client.pipeline.source)
     }
 
-    /// Whether the topic is one of the pipeline's `sources`.
+    /// Whether the topic is the mirror of one of the pipeline's `sources`.
     pub(super) fn is_copied(&self, topic: &str) -> bool {
-        self.client
-            .pipeline
-            .policy
-            .sources
-            .as_ref()
-            .is_some_and(|it| it.matches(topic))
+        let pipeline = &self.client.pipeline;
+        let old = topic.strip_prefix(&self.prefix);
+        let is_own =
+            |name: &str| self.has_prefix() && name.starts_with(&format!("{}.", pipeline.group));
+        let found = pipeline.policy.sources.as_ref().zip(old);
+        found.is_some_and(|(sources, old)| sources.matches(old) && !is_own(old))
     }
 
     /// The ranges of the topics that `sources` matches.
@@ -232,6 +328,30 @@ impl<'a> Mirror<'a> {
             take(partition, record);
             ControlFlow::Continue(())
         })
+    }
+
+    /// The last record in each range that has any. Transaction markers and aborted records can follow it.
+    pub(super) fn last_records(
+        &self,
+        mut ranges: Vec<OffsetRange>,
+    ) -> Result<BTreeMap<Partition, Record>, OpsError> {
+        let mut last = BTreeMap::new();
+        let mut length = TAIL_OFFSETS;
+        ranges.retain(|range| range.from < range.to);
+        while !ranges.is_empty() {
+            let tail = |range: &OffsetRange| OffsetRange {
+                from: range.from.max(Offset(range.to.0.saturating_sub(length))),
+                ..range.clone()
+            };
+            let tails = Vec::from_iter(ranges.iter().map(tail));
+            self.client.logs.read(&tails, |partition, record| {
+                last.insert(partition, record);
+                ControlFlow::Continue(())
+            })?;
+            ranges.retain(|it| !last.contains_key(&it.partition) && tail(it).from > it.from);
+            length = length.saturating_mul(TAIL_OFFSETS);
+        }
+        Ok(last)
     }
 
     /// The live state entries of a task, without those that cannot be read.
@@ -271,86 +391,65 @@ impl<'a> Mirror<'a> {
 
     /// The pipeline is from another cluster if any of its tasks is.
     pub(super) fn provenance(&self) -> Provenance {
-        let of_task = |task: Partition| {
-            let mut offsets = IdMatches::default();
-            let mut checkpoints = IdMatches::default();
-            for lane in &self.lanes {
-                let (kind, committed) = if lane.name == "source" {
-                    (Lane::Source, self.mark(task).and_then(|mark| mark.topic))
-                } else {
-                    let mark = lane.offsets.get(&task).and_then(|it| it.1.parse().ok());
-                    (Lane::Replay, mark.map(|LaneMark(id)| id))
-                };
-                offsets.add(kind, committed, lane.id);
-                let noted = self.checkpoint(task, &lane.name);
-                let noted = noted.filter(|noted| noted.topic == lane.topic);
-                checkpoints.add(kind, noted.and_then(|noted| noted.id), lane.id);
+        let of_task = |task| {
+            let (offsets, checkpoints) = self.id_matches(task);
+            if self.has_failed_over(task) {
+                Provenance::after_failover(offsets, checkpoints)
+            } else {
+                Provenance::of(offsets, checkpoints)
             }
-            Provenance::of(offsets, checkpoints)
         };
         let tasks = self.source().iter().map(|log| of_task(log.partition));
         tasks.max().unwrap_or(Provenance::Unknown)
     }
 
-    /// The reasons why no plan can be made.
-    pub(super) fn refusals(&self, request: &FailoverRequest) -> Vec<String> {
-        let pipeline = &self.client.pipeline;
-        let mut refusals = Vec::new();
-        let tasks = || self.source().iter().map(|log| log.partition);
-        let noted = || tasks().filter_map(|task| self.checkpoint(task, "source"));
-
-        let mut suffixes = vec![format!(".{}", pipeline.state.name)];
-        suffixes.extend(
-            self.source()
-                .iter()
-                .all(|log| log.to == Offset(0))
-                .then(|| format!(".{}", pipeline.source)),
-        );
-        let has_prefix = |name: &String| suffixes.iter().any(|it| name.ends_with(it));
-        let has_state = noted().next().is_some();
-        let renamed = self.topic_names.iter().find(|it| has_prefix(it)).cloned();
-        let old_source = noted()
-            .map(|it| it.topic.to_string())
-            .find(|it| it != pipeline.source.as_str());
-        refusals.extend(renamed.filter(|_| !has_state).or(old_source).map(|name| format!(
-            "the mirror renames topics, as `{name}` shows\n\
-             hint: mirror them under their own names; in MirrorMaker 2, use `IdentityReplicationPolicy`"
-        )));
-        if pipeline.policy.default_id == DefaultId::Origin && !request.keep_origin_ids {
-            refusals.push(
-                "the default ids are offsets, so new records would take ids that the old cluster has used\n\
-                 hint: set `identity.default-id = \"content\"` for this cluster, and pass --since; if the mirror keeps \
-                 offsets, pass --offsets-preserved --keep-origin-ids, and set it only after the catch-up"
-                    .to_owned(),
-            );
-        }
-        if pipeline.policy.sources.is_some() && self.source().is_empty() {
-            refusals.push(format!(
-                "the input topic `{}` is missing\nhint: run `redrive topics apply`",
-                pipeline.source
-            ));
-        }
-        if !has_state && request.since.is_none() {
-            refusals.push(format!(
-                "the mirror has no state of the pipeline\n{SINCE_HINT}"
-            ));
-        }
-        let mut all = self.state.values().flat_map(BTreeMap::values);
-        let is_unreadable = |it: &&Record| entry_of(it).is_none() && !is_foreign(it);
-        refusals.extend(all.find(is_unreadable).map(|_| format!(
-            "`{}` has entries that cannot be read\nhint: a newer redrive may have written them: run that version",
-            pipeline.state.name
-        )));
-        refusals
+    /// Whether some position was stored on this cluster.
+    pub(super) fn has_local_positions(&self) -> bool {
+        self.source().iter().any(|log| {
+            let (offsets, checkpoints) = self.id_matches(log.partition);
+            offsets.has_match() || checkpoints.has_match()
+        })
     }
 
-    /// A topic whose end or group offsets have moved since the mirror was read.
+    /// Those of the group's offsets, and those of the checkpoints.
+    fn id_matches(&self, task: Partition) -> (IdMatches, IdMatches) {
+        let mut offsets = IdMatches::default();
+        let mut checkpoints = IdMatches::default();
+        for lane in &self.lanes {
+            let (kind, committed) = if lane.name == "source" {
+                (Lane::Source, self.mark(task).and_then(|mark| mark.topic))
+            } else {
+                let mark = lane.offsets.get(&task).and_then(|it| it.1.parse().ok());
+                (Lane::Replay, mark.map(|LaneMark(id)| id))
+            };
+            offsets.add(kind, committed, lane.id);
+            let noted = self.checkpoint(task, &lane.name);
+            let noted = noted.filter(|noted| lane.topic.as_str().ends_with(noted.topic.as_str()));
+            checkpoints.add(kind, noted.and_then(|noted| noted.id), lane.id);
+        }
+        (offsets, checkpoints)
+    }
+
+    fn has_failed_over(&self, task: Partition) -> bool {
+        let entries = self.state.get(&task);
+        entries.is_some_and(|it| it.contains_key(Setting::CaseFloor.key()))
+    }
+
+    /// A topic whose end or group offsets have moved since the mirror was read. Producers may write to
+    /// a source, unless its records would take old ids, or it is one that the copier will not read.
     pub(super) fn changed_topic(
         &self,
         group: &FailoverClient<'_>,
+        request: &FailoverRequest,
     ) -> Result<Option<&TopicName>, OpsError> {
+        let pipeline = &self.client.pipeline;
+        let is_source = |topic: &TopicName| match pipeline.policy.sources {
+            Some(_) => self.is_copied(topic.as_str()) && !self.has_prefix(),
+            None => *topic == pipeline.source,
+        };
         let ends = |log: &[OffsetRange]| Vec::from_iter(log.iter().map(|range| range.to));
-        for (topic, log) in &self.logs {
+        let watched = self.logs.iter();
+        for (topic, log) in watched.filter(|(it, _)| request.keep_origin_ids || !is_source(it)) {
             if ends(&log_of(self.client, topic)?) != ends(log) {
                 return Ok(Some(topic));
             }
@@ -364,13 +463,30 @@ impl<'a> Mirror<'a> {
     }
 }
 
+/// How long a record can wait after it was first read. `Retry-After` can lengthen any schedule.
+fn longest_wait(policy: &Policy) -> Option<Duration> {
+    let is_unbounded = policy.order.holds() || policy.due.is_some() || policy.tenants.is_some();
+    (!is_unbounded).then_some(policy.deadline)
+}
+
+/// The topics that the pipeline writes its results to.
+pub(super) fn outputs_of(pipeline: &Pipeline) -> BTreeSet<&TopicName> {
+    let outputs = pipeline.output.iter().chain(pipeline.outputs.values());
+    outputs
+        .chain(pipeline.policy.order.stale_output())
+        .collect()
+}
+
 /// Whether MirrorMaker 2 writes to this topic, which it does even if it has no record to copy.
 pub(super) fn is_heartbeat(topic: &str) -> bool {
     topic == "heartbeats" || topic.ends_with(".checkpoints.internal")
 }
 
 /// The range of each partition. Empty if the topic is missing.
-fn log_of(client: &PipelineClient, topic: &TopicName) -> Result<Vec<OffsetRange>, OpsError> {
+pub(super) fn log_of(
+    client: &PipelineClient,
+    topic: &TopicName,
+) -> Result<Vec<OffsetRange>, OpsError> {
     match client.logs.partitions(topic)? {
         Some(_) => client.logs.bounds(topic),
         None => Ok(Vec::new()),

@@ -1,4 +1,4 @@
-//! Reads the mirror's source, and looks up the result of each record.
+//! Reads the mirror's source, and decides which records are finished.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -7,14 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::copies;
+use super::ids::{Id, MSK_HEADER};
 use super::mirror::Mirror;
-use super::results::{Claim, Id, Results, hash, key_hash};
+use super::results::Results;
 use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::versions::Versions;
-use redrive_core::config::options::DefaultId;
 use redrive_core::record::Record;
-use redrive_core::record::envelope::Envelope;
 use redrive_core::record::position::{Offset, OffsetRange, Partition};
 use redrive_core::state::deferred::{KeyDigest, SourceId, StoredDeferrals};
 use redrive_core::state::failover::{CLOCK_SKEW, MirroredRecord, Proof};
@@ -53,31 +52,25 @@ pub(super) struct SourceRecord {
     pub(super) has_portable_key: bool,
     pub(super) id: Id,
     /// Its id before the pipeline changed to content ids.
-    earlier_id: Option<Id>,
-    key_hash: u64,
-    operation: u128,
-}
-
-/// What the ids of the results say about the mirror.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Matches {
-    /// The source records that have a result.
-    pub(super) found: usize,
-    /// Those whose result has an id with another offset.
-    pub(super) moved: usize,
+    pub(super) earlier_id: Option<Id>,
+    pub(super) has_msk_header: bool,
 }
 
 /// Reads the source. A task with a cut is read from there, from its group offset or from its oldest
 /// waiting record, whichever is first.
 pub(super) fn read(
     mirror: &Mirror<'_>,
-    since: Option<Timestamp>,
     oldest_waiting: &BTreeMap<Partition, Timestamp>,
 ) -> Result<BTreeMap<Partition, SourcePartition>, DlqError> {
     let client = mirror.client;
     let policy = &mirror.client.pipeline.policy;
+    let moved_from = moved_producers(mirror)?;
     let due = |task| match mirror.cut(task) {
-        Some(cut) => cut.due.unwrap_or(cut.written),
+        Some(cut) => {
+            let due = cut.due.unwrap_or(cut.written);
+            let moved_from = moved_from.get(&task);
+            moved_from.map_or(due, |it| due.min(cut.written.minus(CLOCK_SKEW).max(*it)))
+        }
         None => Timestamp::from_millis(0),
     };
     let recent = client.logs.since(mirror.source().to_vec(), due)?;
@@ -93,7 +86,8 @@ pub(super) fn read(
     };
     let waiting = client.logs.since(mirror.source().to_vec(), oldest)?;
     // Old records are needed to check the ids against the outputs, and the versions of a guard.
-    let reads_all = since.is_none() && (!mirror.outputs.is_empty() || policy.order.is_guarded());
+    let reads_all =
+        mirror.since.is_none() && (!mirror.outputs.is_empty() || policy.order.is_guarded());
     let mut tasks = BTreeMap::new();
     for ((whole, recent), waiting) in mirror.source().iter().zip(recent).zip(waiting) {
         let deferred = DeferredReferences::read(mirror, whole.partition);
@@ -136,6 +130,26 @@ pub(super) fn read(
     })?;
     versions.check_decoded()?;
     Ok(tasks)
+}
+
+/// Producers that have moved can write between the last records that the mirror copies, and so below
+/// the group's offset. Returns the earliest time of such a record: after the last that a task has read.
+fn moved_producers(mirror: &Mirror<'_>) -> Result<BTreeMap<Partition, Timestamp>, DlqError> {
+    let is_shared = mirror.client.pipeline.policy.sources.is_none() && !mirror.has_prefix();
+    let read = mirror
+        .source()
+        .iter()
+        .filter(|_| is_shared)
+        .filter_map(|log| {
+            let (committed, _) = mirror.committed(log.partition)?;
+            Some(OffsetRange {
+                to: log.to.min(*committed),
+                ..log.clone()
+            })
+        });
+    let last = mirror.last_records(read.collect())?.into_iter();
+    let after = |record: Record| record.timestamp.plus(Duration::from_millis(1));
+    Ok(last.map(|(task, record)| (task, after(record))).collect())
 }
 
 impl SourceRecord {
@@ -183,63 +197,44 @@ impl SourceRecord {
                 || envelope.identity.operation_id.is_some(),
             id: Id::of(&id),
             earlier_id: default_id.before_content(&envelope).map(|id| Id::of(&id)),
-            key_hash: key_hash(record),
-            operation: operation_of(&envelope),
+            has_msk_header: record
+                .headers
+                .iter()
+                .any(|it| it.name.as_str() == MSK_HEADER),
         }
     }
 }
 
-/// Hashes what tells two records with one id apart. A producer that sends an event again may change
-/// its timestamp and headers, so those count only for a record without an event id.
-fn operation_of(envelope: &Envelope) -> u128 {
-    let scope = String::new();
-    let content = DefaultId::Content { scope }.of(envelope);
-    let version = envelope.version.map(|it| it.0.to_be_bytes());
-    hash(&[
-        content.as_deref(),
-        envelope.key.as_deref(),
-        envelope.value.as_deref(),
-        envelope.identity.operation_id.as_deref(),
-        version.as_ref().map(<[u8; 8]>::as_slice),
-    ])
-}
-
 impl SourcePartition {
-    pub(super) fn claims(&self) -> impl Iterator<Item = Claim> + '_ {
-        self.records.iter().flat_map(|it| {
-            let ids = it.earlier_id.into_iter().chain([it.id]);
-            ids.map(move |id| Claim {
-                portable: id.portable,
-                written: it.record.timestamp,
-                operation: it.operation,
-            })
-        })
-    }
-
-    /// Sets the proof of each record.
-    pub(super) fn prove(&mut self, results: &Results, waiting: &Waiting, matches: &mut Matches) {
-        let mut seen = BTreeSet::<Id>::new();
+    /// Sets the proof of each record. `stopping` has the contents of those that may have stopped their keys.
+    pub(super) fn prove(
+        &mut self,
+        results: &Results,
+        waiting: &Waiting,
+        stopping: &BTreeSet<u128>,
+    ) {
+        let mut counts: BTreeMap<u128, usize> = BTreeMap::new();
+        let contents = self.records.iter().flat_map(|it| it.contents);
+        for content in contents.filter(|it| results.has_letter(*it)) {
+            *counts.entry(content).or_default() += 1;
+        }
+        let mut repeated_keys = BTreeSet::new();
         for it in &mut self.records {
-            let mut look_up = |id: Id| {
-                let with = |whole| Id { whole, ..id };
-                let equals = seen.range(with(0)..=with(u64::MAX));
-                let earlier = equals.filter(|other| **other != id).count();
-                seen.insert(id);
-                let (proof, whole) = results.proof(id.portable, earlier, it.key_hash)?;
-                // Equal records may have got each other's result.
-                Some((proof, whole != id.whole && !results.has(id)))
-            };
-            let found = look_up(it.id).max(it.earlier_id.and_then(&mut look_up));
-            if let Some((proof, has_moved)) = found {
-                it.record.proof = it.record.proof.max(proof);
-                matches.found += 1;
-                matches.moved += usize::from(has_moved);
+            let of_content = |content: &u128| results.proof(*content, *counts.get(content)?);
+            let mut proof = it.contents.iter().find_map(of_content);
+            // A key stays stopped only by a record that no repeat must precede.
+            if it.contents.iter().any(|it| stopping.contains(it)) {
+                proof = proof.filter(|proof| {
+                    *proof == Proof::Failed && !repeated_keys.contains(&it.record.key)
+                });
             }
-            if it.record.offset < self.finished_before
+            let is_before_cut = it.record.offset < self.finished_before
                 && it.copy_in(waiting).is_none()
-                && !self.deferred.may_include(it.record.key.as_deref())
-            {
-                it.record.proof = it.record.proof.max(Proof::Assumed);
+                && !self.deferred.may_include(it.record.key.as_deref());
+            let proof = proof.or(is_before_cut.then_some(Proof::Finished));
+            it.record.proof = it.record.proof.max(proof.unwrap_or(Proof::Missing));
+            if it.record.proof == Proof::Missing && !stopping.is_empty() {
+                repeated_keys.insert(it.record.key.clone());
             }
         }
     }

@@ -1,8 +1,7 @@
 //! Keeps the keys of `guard = "strict"` in order across a failover.
 //!
-//! The dead letter that stops a key is no result of its record. That is read again, after the
-//! earlier records that repeat, and stops the key again if it fails. Its old case is closed. If the
-//! source no longer has the record, the key stays stopped by the old case.
+//! A stopped key stays stopped by its case, unless an earlier record of the key is read again. Then so
+//! is the record of the dead letter, which stops the key again if it fails. Its old case is closed.
 //!
 //! A record that the source lacks can also be newer than those that are read again, because the
 //! mirror lags. It cannot be put behind them, so it does not hold their key.
@@ -14,7 +13,7 @@ use bytes::Bytes;
 
 use super::copies;
 use super::mirror::Mirror;
-use super::results::{Id, Results};
+use super::results::Results;
 use super::source::{SourceRecord, Waiting};
 use crate::dlq::dead_letter::{parsed, record, text};
 use crate::dlq::stored_origin::FAILOVER_REASON;
@@ -40,7 +39,7 @@ pub(super) struct StoppingLetters(BTreeMap<(Partition, Origin), BTreeMap<u32, Re
 /// The source records that are read again. Empty under any other guard.
 #[derive(Debug, Default)]
 pub(super) struct Repeats {
-    portable_ids: BTreeSet<u128>,
+    contents: BTreeSet<u128>,
     /// The first of each key: its timestamp, and its offset on the old cluster if that is known.
     first: BTreeMap<TaskKey, (Timestamp, Option<Offset>)>,
 }
@@ -59,7 +58,7 @@ type TaskKey = (Partition, Bytes);
 impl Repeats {
     /// Takes the records of a task in order.
     pub(super) fn add(&mut self, task: Partition, record: &SourceRecord, waiting: &Waiting) {
-        self.portable_ids.insert(record.id.portable);
+        self.contents.extend(record.contents);
         if let Some(key) = record.record.key.clone() {
             let offset = record.copy_in(waiting).flatten();
             let first = (record.born, offset);
@@ -144,28 +143,25 @@ impl StoppingLetters {
         records.flat_map(|((task, _), letters)| letters.values().map(|letter| (*task, letter)))
     }
 
-    /// Keeps the records whose last case is unresolved, and discards their dead letters as results.
-    pub(super) fn keep_unresolved(&mut self, results: &mut Results) {
+    /// Keeps the records whose last case is unresolved.
+    pub(super) fn keep_unresolved(&mut self, results: &Results) {
         self.0.retain(|(_, origin), letters| {
-            let Some((&number, letter)) = letters.last_key_value() else {
+            let Some((&number, _)) = letters.last_key_value() else {
                 return false;
             };
             let origin = origin.clone();
             let id = CaseId { origin, number };
-            let is_unresolved = !results.cases.get(&id).is_some_and(is_resolved)
-                || results.lost_letters.contains_key(&id);
-            if let Some(id) = event_id(letter).filter(|_| is_unresolved) {
-                results.discard_failure(id);
-            }
-            is_unresolved
+            !results.cases.get(&id).is_some_and(is_resolved)
+                || results.lost_letters.contains_key(&id)
         });
     }
 
-    /// Closes the cases of the records that are read again, and stops the keys of the others.
+    /// Closes the cases of the records that are read again, and stops the keys of the others. `in_source`
+    /// has the contents of the dead letters and waiting records that the source has.
     pub(super) fn into_stops(
         self,
         mirror: &Mirror<'_>,
-        repeats: &Repeats,
+        (repeats, in_source): (&Repeats, &BTreeSet<u128>),
         results: &mut Results,
         now: Timestamp,
     ) -> Stops {
@@ -180,8 +176,8 @@ impl StoppingLetters {
                 mirrored.insert((task, stop.case.origin.clone()), (key, stop));
             }
         }
-        let is_repeated = |letter: &Record| {
-            event_id(letter).is_some_and(|id| repeats.portable_ids.contains(&id.portable))
+        let is_in = |contents: &BTreeSet<u128>, letter: &Record| {
+            copies::content_of(policy, letter).is_some_and(|it| contents.contains(&it))
         };
         for ((task, origin), letters) in self.0 {
             let before = mirrored.remove(&(task, origin.clone()));
@@ -189,8 +185,10 @@ impl StoppingLetters {
                 origin: origin.clone(),
                 number,
             };
-            if letters.values().any(is_repeated) {
-                for (number, letter) in letters.iter().filter(|(_, it)| is_repeated(it)) {
+            if let Some(repeated) = letters.values().find(|it| is_in(&repeats.contents, it)) {
+                // The dead letter of an edit has another value.
+                let is_same = |it| text(it, &name::EVENT_ID) == text(repeated, &name::EVENT_ID);
+                for (number, letter) in letters.iter().filter(|(_, it)| is_same(*it)) {
                     let id = case_id(*number);
                     results.lost_letters.remove(&id);
                     let born = copies::origin_timestamp(letter).unwrap_or(letter.timestamp);
@@ -212,8 +210,10 @@ impl StoppingLetters {
             };
             // The dead letter of a lost retry does not have the timestamp of its record.
             let is_lost_retry = parsed(letter, &name::REASON) == Some(Reason::Named(RETRY_LOST));
-            if (before.is_some() || !is_import)
-                && (is_lost_retry || repeats.follow(&key, &envelope))
+            let has_record = letters.values().any(|it| is_in(in_source, it));
+            if has_record
+                || (before.is_some() || !is_import)
+                    && (is_lost_retry || repeats.follow(&key, &envelope))
             {
                 let since = before.as_ref().map_or(letter.timestamp, |(_, it)| it.since);
                 let key = before.map_or(key, |(key, _)| (task, key));
@@ -302,10 +302,6 @@ fn with_key(
 /// A failed replay leaves its record to the next case.
 fn is_resolved(case: &Case) -> bool {
     case.state.is_finished() && !(case.state == State::Failed && case.replay().is_some())
-}
-
-fn event_id(letter: &Record) -> Option<Id> {
-    text(letter, &name::EVENT_ID).map(|id| Id::of(id.as_bytes()))
 }
 
 fn stops_in<'a>(

@@ -15,12 +15,12 @@ use super::{
     tenants,
 };
 use redrive_core::config::sources::Sources;
-use redrive_core::operator::control::Command;
+use redrive_core::operator::control::{Command, CopyLimit};
 use redrive_core::record::headers::input;
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::record::source_key;
 use redrive_core::state::repartition::{Layout, Partitioner, Reads};
-use redrive_core::worker::copier::{CopyLimit, CopyMark, GrowthRisk};
+use redrive_core::worker::copier::{CopyMark, GrowthRisk};
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::copier;
 use redrive_kafka::operator::range_reader::RangeReader;

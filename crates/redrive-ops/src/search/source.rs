@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::evidence::{RecordId, SourceState};
+use super::mirrored::written_at;
 use super::snapshot::Progress;
 use super::{Search, each_record};
 use crate::dlq::DlqError;
@@ -214,9 +215,27 @@ impl Search<'_> {
         let known = self.found.get(&RecordId::of(letter));
         if known.is_none_or(|it| it.source.is_none())
             && let Some(event_ids) = self.ids_if_wanted(letter)
+            && !self.has_mirrored_copy(letter)
         {
             self.add_source(letter, state, event_ids);
         }
+    }
+
+    /// Whether a found copy names the record by its offset on the cluster before a failover.
+    fn has_mirrored_copy(&mut self, letter: &DeadLetter) -> bool {
+        let Some(failover) = self.failover else {
+            return false;
+        };
+        let [own, ..] = failover.of_source(letter, &mut self.versions);
+        let topic = &letter.id.origin.topic;
+        written_at(&self.found, own.written).any(|(id, it)| {
+            let is_copy = it
+                .source
+                .is_some_and(|it| !matches!(it, SourceState::WithoutCopy | SourceState::NotCopied));
+            is_copy
+                && it.fingerprints.contains(&own)
+                && id.origin.iter().any(|it| it.topic == *topic)
+        })
     }
 
     fn take_source(&mut self, task: Partition, record: Record, progress: &Progress) {

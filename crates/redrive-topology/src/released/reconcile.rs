@@ -116,7 +116,7 @@ pub fn config_of(topology: &Topology, pipeline: &Pipeline) -> PipelineConfig {
             config.pipeline.policy.jobs = None;
         }
         // Copies of one pipeline must not share idempotency keys.
-        if let DefaultId::Unique { scope } | DefaultId::Content { scope } =
+        if let DefaultId::Unique { scope } | DefaultId::Content { scope, .. } =
             &mut config.pipeline.policy.default_id
             && pipeline.name != compiled.pipeline.name
         {

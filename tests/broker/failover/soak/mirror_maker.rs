@@ -49,6 +49,20 @@ impl MirrorMaker {
         Self::start(&properties.replace("main", "lagging"))
     }
 
+    /// With MirrorMaker's default policy.
+    pub(super) fn with_prefix(from: &Site, to: &Site) -> Self {
+        Self::start(
+            &documented(from, to).replace("IdentityReplicationPolicy", "DefaultReplicationPolicy"),
+        )
+    }
+
+    /// From a cluster whose topics have a prefix.
+    pub(super) fn back(from: &Site, to: &Site) -> Self {
+        let properties = documented(from, to).replace("main", "old");
+        let topics = "main[.]orders, orders[.]done, main[.]shop[.].*";
+        Self::start(&format!("{properties}old->standby.topics = {topics}\n"))
+    }
+
     fn start(properties: &str) -> Self {
         let folder = TempDir::new().unwrap();
         let arguments = ["run", folder.path().to_str().unwrap(), properties];

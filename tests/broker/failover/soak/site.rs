@@ -27,10 +27,11 @@ pub(super) const KEYS: u32 = 12;
 pub(super) const SINK: &str = "sink";
 
 /// The names of the pipelines, and the settings in which they differ.
-pub(super) const PIPELINES: [(&str, &str); 7] = [
+pub(super) const PIPELINES: [(&str, &str); 8] = [
     ("unordered", ""),
     (SINK, ""),
     ("park", r#"order.while-retrying = "park""#),
+    ("strict", r#"order.guard = "strict""#),
     (
         "latest",
         r#"order = { guard = "latest", version = { header = "rev" } }"#,
@@ -103,6 +104,8 @@ impl Call {
 
 pub(super) struct Site {
     pub(super) kafka: Kafka,
+    /// That of the mirrored topics.
+    prefix: &'static str,
     handler: Server,
     text: String,
     topology: Topology,
@@ -111,6 +114,10 @@ pub(super) struct Site {
 impl Site {
     /// Starts the broker and the handler, and creates the topics.
     pub(super) fn start() -> Self {
+        Self::with_prefix("")
+    }
+
+    pub(super) fn with_prefix(prefix: &'static str) -> Self {
         let kafka = Kafka::start();
         let handler = runtime().block_on(Server::start(|request: RecordedRequest| {
             let call = Call::of(&request);
@@ -135,7 +142,8 @@ impl Site {
             text += &format!(
                 r#"
                 [pipeline.{name}]
-                source = "{SOURCE}"
+                source = "{prefix}{SOURCE}"
+                topics.prefix = "{prefix}"
                 {output}
                 start = "earliest"
                 identity.default-id = "content"
@@ -147,13 +155,19 @@ impl Site {
         }
         let topology = Topology::compile(&text, "shop.toml", &Process);
         let topology = topology.unwrap_or_else(|diagnostics| panic!("{diagnostics}"));
-        for topic in [SOURCE, OUTPUT] {
-            kafka.create(topic, PARTITIONS, &[]);
+        let topics = [
+            format!("{prefix}{SOURCE}"),
+            format!("{prefix}{OUTPUT}"),
+            OUTPUT.to_owned(),
+        ];
+        for topic in BTreeSet::from(topics) {
+            kafka.create(&topic, PARTITIONS, &[]);
         }
         let (code, told) = run_command(&text, "topics apply", None);
         assert_eq!(code, Some(0), "{told}");
         Self {
             kafka,
+            prefix,
             handler,
             text,
             topology,
@@ -183,6 +197,19 @@ impl Site {
         text.lines().map(report).collect()
     }
 
+    pub(super) fn is_ready(&self) -> bool {
+        run_command(&self.text, "failover --check", None).0 == Some(0)
+    }
+
+    /// The repeats that a rehearsal reports for all pipelines.
+    pub(super) fn repeats(&self) -> u64 {
+        let reports = self.failover("--check", 0, "ready");
+        reports
+            .iter()
+            .map(|it| it["repeats_at_most"].as_u64().unwrap())
+            .sum()
+    }
+
     pub(super) fn send(&self, orders: impl Iterator<Item = Order>) {
         let texts = Vec::from_iter(orders.map(|Order { key, version }| {
             let headers = [("rev", version), ("tenant", key % 2)].into_iter();
@@ -208,12 +235,17 @@ impl Site {
     }
 
     pub(super) fn source(&self) -> BTreeSet<Order> {
-        self.read(SOURCE, "").into_iter().collect()
+        self.read(&format!("{}{SOURCE}", self.prefix), "")
+            .into_iter()
+            .collect()
     }
 
     /// The records that have an output from this pipeline, in order for each key.
     pub(super) fn outputs(&self, pipeline: &str) -> Vec<Order> {
-        self.read(OUTPUT, &format!("{pipeline} "))
+        let mut topics = vec![format!("{}{OUTPUT}", self.prefix), OUTPUT.to_owned()];
+        topics.dedup();
+        let of_topic = |topic: &String| self.read(topic, &format!("{pipeline} "));
+        topics.iter().flat_map(of_topic).collect()
     }
 
     /// The records in the first tier.

@@ -341,6 +341,9 @@ fn query(scenario: &Scenario, worker: &Worker, release: Release, released: Optio
 fn run_query(scenario: &Scenario, code: i32, line: &str) {
     if matches!((code, line), (0, "lag" | "status")) {
         scenario.run_report(line);
+    } else if line.starts_with("topics grow") {
+        // Releases up to 0.4.0 refuse beside any worker. All refuse this count.
+        scenario.run_with(code, line, &["--partitions=9"]);
     } else {
         scenario.run(code, line);
     }

@@ -166,8 +166,15 @@ impl Scenario {
     /// Runs a command with `--output json`, notes its fields and returns what it printed.
     #[track_caller]
     pub fn run(&self, code: i32, line: &str) -> Vec<Value> {
+        self.run_with(code, line, &[])
+    }
+
+    /// Like [`Self::run`], with arguments that are not part of the command's name in the baselines.
+    #[track_caller]
+    pub fn run_with(&self, code: i32, line: &str, arguments: &[&str]) -> Vec<Value> {
         let output = self
             .command(line)
+            .args(arguments)
             .args(["--output", "json"])
             .output()
             .unwrap();

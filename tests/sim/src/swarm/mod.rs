@@ -32,6 +32,9 @@ use super::plan::{Fault, Plan, Update};
 use super::random::Random;
 use super::{batches, failure_policy, versions};
 
+/// A header that the mirror adds to the source records of a pipeline with content ids.
+pub const MIRROR_HEADER: &str = "__mskmr";
+
 pub const FIRST_SEED: u64 = 2_000_000_001;
 
 /// With a short `forget-after`, operators find no dead letter that is older.
@@ -157,7 +160,10 @@ fn draw_policy(plan: &Plan, random: &mut Random) -> Policy {
     if let DefaultId::Unique { scope } = policy.default_id.clone()
         && Random::new(plan.seed ^ 0xc0_47e7).chance(40)
     {
-        policy.default_id = DefaultId::Content { scope };
+        policy.default_id = DefaultId::Content {
+            scope,
+            ignored: vec![MIRROR_HEADER.to_owned()],
+        };
     }
     policy
 }

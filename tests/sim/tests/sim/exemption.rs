@@ -50,8 +50,6 @@ exemptions! {
         "A replayed, resent or rewound record, and one with a due time, takes its place in the order of its key only when it is due.";
     RejectedOutput: Limit(4),
         "If the broker rejects an output under a guard, the records of its key that depended on it are evaluated again, after later ones.";
-    KeyMovedToOldPartition: Limit(4),
-        "With `sources`, a key loses its order if a growth moves it to a partition that existed before. Grow to a multiple of the count.";
     GrowthBeforeFirstCopy: Limit(4),
         "With `sources`, a key loses its order if it leaves a partition that the copier has not seen yet.";
     UnorderedReturn: Limit(4),
@@ -170,6 +168,8 @@ exemptions! {
         "The second phase lacks the cases of the first, but a stored return can name one.";
     ContinuedOrigin: Unknown,
         "A consumer's failure has the origin of its history, which only the check `history` knows.";
+    KeyMovedToOldPartition: Unknown,
+        "The simulated copier does not wait for `topics grow` when keys move between old partitions. Unit and broker tests run that wait.";
     DeploymentChanged: Unknown,
         "The models know one order setting and one task for each key. A run in which either changes is judged by the handler's rows and the outputs.";
     RewindWithoutGuard: Unknown,

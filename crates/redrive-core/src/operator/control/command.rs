@@ -18,10 +18,19 @@ use crate::record::position::{Offset, OffsetRange, TopicName};
 use crate::redact::{Redaction, Redactor, masks_tenants, masks_versions, shown_version};
 use crate::state::guard::Version;
 use crate::time::{Timestamp, format_duration};
-use crate::worker::copier::CopyLimit;
 
 /// Notes are truncated to this many bytes.
 const LONGEST_NOTE: usize = 512;
+
+/// How far `topics grow` lets the copier read a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopyLimit {
+    pub topic: TopicName,
+    /// The partition count that the limit is meant for.
+    pub partitions: usize,
+    /// By partition. `None` once no record is left in the old partition of its key.
+    pub until: Option<Vec<Offset>>,
+}
 
 /// The stored names of the commands. [`Change::word`] has those for cases.
 pub(crate) mod name {

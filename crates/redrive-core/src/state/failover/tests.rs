@@ -1,4 +1,4 @@
-use super::Proof::{Assumed, Failed, Filtered, Missing, OrderedOutput, Output};
+use super::Proof::{Failed, Filtered, Finished, Missing};
 use super::*;
 use crate::config::policy::{
     Contiguous, Equal, Latest, OnExhausted, Source, TombstoneVersion, VersionSource, WhileRetrying,
@@ -99,11 +99,11 @@ fn applied(plan: &TaskPlan) -> Option<(i64, i64)> {
 #[test]
 fn a_record_without_a_result_is_repeated_with_the_later_successes_of_its_key() {
     let records = [
-        ("a", 0, Output),
+        ("a", 0, Finished),
         ("a", 0, Missing),
-        ("b", 0, Output),
+        ("b", 0, Finished),
         ("a", 0, Failed),
-        ("a", 0, OrderedOutput),
+        ("a", 0, Finished),
         ("c", 0, Filtered),
     ];
     let plan = plan(&OrderPolicy::default(), &records, None);
@@ -118,7 +118,7 @@ fn a_record_without_a_result_is_repeated_with_the_later_successes_of_its_key() {
 fn ten_times_the_history_causes_no_more_repeats() {
     for history in [100, 1_000] {
         let mut records = vec![("old", 0, Missing)];
-        records.extend(vec![("a", 0, OrderedOutput); history]);
+        records.extend(vec![("a", 0, Finished); history]);
         records.extend([("a", 0, Missing); 3]);
         assert_eq!(
             plan(&OrderPolicy::default(), &records, None).repeats.len(),
@@ -129,11 +129,7 @@ fn ten_times_the_history_causes_no_more_repeats() {
 
 #[test]
 fn a_mirrored_version_is_lowered_below_a_record_whose_output_is_missing() {
-    let records = [
-        ("a", 1, OrderedOutput),
-        ("a", 2, Missing),
-        ("a", 3, Missing),
-    ];
+    let records = [("a", 1, Finished), ("a", 2, Missing), ("a", 3, Missing)];
     for order in [latest(), contiguous()] {
         let plan = plan(&order, &records, Some((3, WRITTEN)));
         assert_eq!((repeats(&plan), applied(&plan)), (vec![1, 2], Some((1, 0))));
@@ -142,8 +138,8 @@ fn a_mirrored_version_is_lowered_below_a_record_whose_output_is_missing() {
 }
 
 #[test]
-fn a_version_follows_the_outputs_if_the_state_lags_and_the_source_if_that_lags() {
-    let records = [("a", 1, Assumed), ("a", 2, OrderedOutput)];
+fn a_version_follows_the_finished_records_if_the_state_lags_and_the_source_if_that_lags() {
+    let records = [("a", 1, Finished), ("a", 2, Finished)];
     for order in [latest(), contiguous()] {
         for stored in [None, Some((1, WRITTEN)), Some((5, WRITTEN))] {
             let plan = plan(&order, &records, stored);
@@ -169,35 +165,35 @@ fn a_record_from_a_fast_clock_is_no_duplicate_of_its_own_version() {
 }
 
 #[test]
-fn only_an_ordered_output_under_latest_shows_that_a_retry_was_overtaken() {
+fn only_a_finished_record_under_latest_shows_that_a_retry_was_overtaken() {
     let parking = OrderPolicy {
         retrying: WhileRetrying::Park(OnExhausted::Continue),
         ..latest()
     };
     let of = |order, proof| repeats(&plan(&order, &[("a", 1, Missing), ("a", 2, proof)], None));
-    assert_eq!(of(latest(), OrderedOutput), [0; 0]);
-    assert_eq!(of(latest(), Output), [0, 1]);
-    assert_eq!(of(parking, OrderedOutput), [0, 1]);
-    assert_eq!(of(contiguous(), OrderedOutput), [0, 1]);
+    assert_eq!(of(latest(), Finished), [0; 0]);
+    assert_eq!(of(latest(), Missing), [0, 1]);
+    assert_eq!(of(parking, Finished), [0, 1]);
+    assert_eq!(of(contiguous(), Finished), [0, 1]);
 }
 
 #[test]
 fn a_tombstone_without_a_result_is_not_suppressed_by_its_own_version() {
-    let records = [("a", 4, OrderedOutput), ("a", 0, Missing), ("a", 6, Output)];
+    let records = [("a", 4, Finished), ("a", 0, Missing), ("a", 6, Missing)];
     let plan = plan(&latest(), &records, Some((6, WRITTEN)));
     assert_eq!((repeats(&plan), applied(&plan)), (vec![1, 2], Some((4, 0))));
 }
 
 #[test]
 fn a_filtered_version_behind_a_gap_is_read_again() {
-    let records = [("a", 1, OrderedOutput), ("a", 3, Filtered)];
+    let records = [("a", 1, Finished), ("a", 3, Filtered)];
     let plan = plan(&contiguous(), &records, Some((1, WRITTEN)));
     assert_eq!((repeats(&plan), applied(&plan)), (vec![1], Some((1, 0))));
 }
 
 #[test]
 fn records_beyond_the_longest_list_of_finished_offsets_are_repeated() {
-    let records = [("a", 0, Missing), ("b", 0, Output)].repeat(MOST_RANGES + 2);
+    let records = [("a", 0, Missing), ("b", 0, Finished)].repeat(MOST_RANGES + 2);
     let plan = plan(&OrderPolicy::default(), &records, None);
     assert_eq!(plan.finished.ranges().len(), MOST_RANGES);
     assert_eq!(plan.repeats.len(), MOST_RANGES + 4);
@@ -227,7 +223,7 @@ fn a_floor_gets_an_offset_of_the_mirror_unless_its_key_is_repeated() {
         (("a", 5, Missing), false, None),
     ] {
         let old = entry("old", 9_000, is_tombstone);
-        let mut task = task(&[("b", 1, Output), record], None);
+        let mut task = task(&[("b", 1, Finished), record], None);
         task.attempts.insert(b"a", &old);
         let new = task.plan(&latest(), WRITTEN).attempts.remove(&b"a"[..]);
         assert_eq!(

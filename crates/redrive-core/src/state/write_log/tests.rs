@@ -42,7 +42,6 @@ fn log_of(commits: &[Commit]) -> WriteLog {
         let summary = CommitSummary {
             at: time(it.at),
             oldest_due: Some(time(it.at - it.age)),
-            has_several_outputs: false,
         };
         let write = |to: &i32| LastWrite::Output(destination(*to), digest(it.at));
         log.add(summary, &Vec::from_iter(it.partitions.iter().map(write)));
@@ -63,7 +62,8 @@ fn cut(commits: &[Commit], end: impl Fn(i32) -> i64) -> Cut {
         }
     }
     let outputs = Vec::from_iter((0..30).map(destination));
-    log.cut(&outputs, |to| reached.get(&to).copied().flatten())
+    log.cut((&[], &outputs), |to| reached.get(&to).copied().flatten())
+        .unwrap()
 }
 
 /// A commit every minute. The first also writes to partition 1.
@@ -94,14 +94,48 @@ fn a_named_write_does_not_prove_an_unplaced_one_of_its_commit() {
     let summary = CommitSummary {
         at: time(0),
         oldest_due: Some(time(-1)),
-        has_several_outputs: false,
     };
     log.add(
         summary,
         &[LastWrite::Unplaced, LastWrite::Output(to, digest(0))],
     );
-    let cut = log.cut(&[to], |to| log.reached_with(to, time(0), || digest(0)));
-    assert_eq!(cut.due, Some(time(-1)));
+    let cut = log.cut((&[], &[to]), |to| {
+        log.reached_with(to, time(0), || digest(0))
+    });
+    assert_eq!(cut.unwrap().due, Some(time(-1)));
+}
+
+#[test]
+fn a_log_that_began_late_has_a_cut_once_every_partition_has_passed_its_beginning() {
+    let mut log = WriteLog::PARTIAL;
+    let summary = CommitSummary {
+        at: time(0),
+        oldest_due: None,
+    };
+    log.add(summary, &[]);
+    let partitions = [destination(0), destination(1)];
+    let cut = |idle| {
+        log.cut(partitions.split_at(1), |to| {
+            Some(time(if to == partitions[0] { idle } else { 9 }))
+        })
+    };
+    assert_eq!(cut(0), None);
+    assert_eq!(cut(1).unwrap().due, None);
+}
+
+#[test]
+fn after_a_failover_the_next_mirror_must_show_the_last_record_of_each_partition() {
+    let to = destination(0);
+    let last = (LastWrite::Output(to, digest(-DAY)), time(-DAY));
+    let log = WriteLog::after_failover(time(0), &[last]);
+    assert_eq!(WriteLog::read(&log.to_word().unwrap()).unwrap(), log);
+    let cut = |at| {
+        log.cut((&[], &[to]), |to| {
+            log.reached_with(to, time(at), || digest(at))
+        })
+    };
+    assert_eq!(cut(-DAY).unwrap().due, None);
+    assert_eq!(cut(-2 * DAY), None);
 }
 
 #[test]

@@ -9,16 +9,15 @@ use crate::record::position::Partition;
 use crate::time::Timestamp;
 
 const FIELD: &str = "writes=";
+/// Version 0.4.0 also sets the flag 2.
 const IS_PARTIAL: u64 = 1;
-const HAS_SEVERAL_OUTPUTS: u64 = 2;
 
 impl WriteLog {
     /// The word for the offset metadata. `None` if it is too long, or the log has no commit.
     pub fn to_word(&self) -> Option<String> {
         let at = self.at.as_millis();
         let age = |time: Timestamp| at.abs_diff(time.as_millis());
-        let flags = (u64::from(self.is_partial) * IS_PARTIAL)
-            | (u64::from(self.has_several_outputs) * HAS_SEVERAL_OUTPUTS);
+        let flags = u64::from(self.is_partial) * IS_PARTIAL;
         let mut head = vec![at.unsigned_abs(), flags, age(self.began?)];
         head.extend(self.unlisted.iter().flat_map(|it| [age(it.0), age(it.1)]));
         let steps = self
@@ -38,6 +37,12 @@ impl WriteLog {
         word.push(';');
         write_items(&mut word, partitions)?;
         (word.len() < MOST_BYTES).then_some(word)
+    }
+
+    /// The metadata without a log at its end.
+    pub fn removed_from(metadata: &str) -> &str {
+        let rest = metadata.split_once(FIELD).map(|(rest, _)| rest.trim_end());
+        rest.unwrap_or(metadata)
     }
 
     /// Returns `None` if the metadata has no log that this version can read.
@@ -75,7 +80,6 @@ impl WriteLog {
             at,
             began: Some(time(began)),
             is_partial: flags & IS_PARTIAL != 0,
-            has_several_outputs: flags & HAS_SEVERAL_OUTPUTS != 0,
             unlisted: optional_pair(unlisted)?.map(|(first, last)| (first, time(last))),
             steps: steps.iter().map(step).collect::<Option<_>>()?,
             partitions: partitions.iter().map(partition).collect::<Option<_>>()?,

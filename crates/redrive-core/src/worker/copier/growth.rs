@@ -13,20 +13,11 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{Plan, Trouble};
 use crate::config::policy::{OrderKey, Policy};
 use crate::config::sources::Placement;
-use crate::record::position::{Offset, Partition, TopicName};
+use crate::operator::control::CopyLimit;
+use crate::record::position::{Offset, Partition};
 
 /// The most offsets that the copier reads to find that it needs no command. All topics wait meanwhile.
 const MOST_INSPECTED: u64 = 50_000;
-
-/// How far `topics grow` lets the copier read a topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CopyLimit {
-    pub topic: TopicName,
-    /// The partition count that the limit is meant for.
-    pub partitions: usize,
-    /// By partition. `None` once no record is left in the old partition of its key.
-    pub until: Option<Vec<Offset>>,
-}
 
 /// What a new partition count of a source topic does to a pipeline's order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,6 +117,7 @@ mod tests {
     use super::*;
     use crate::config::policy::{OnExhausted, WhileRetrying, fixture};
     use crate::config::sources::{Sources, TopicList};
+    use crate::record::position::TopicName;
     use crate::worker::copier::{Beginning, PartitionFacts, StoredOffset};
 
     fn policy(placement: Placement) -> Policy {

@@ -345,7 +345,10 @@ fn a_unique_id_is_the_same_in_a_replay_and_in_a_resend() {
 
 fn content_ids() -> Deployment {
     let scope = "shop.orders".to_owned();
-    let default_id = DefaultId::Content { scope };
+    let default_id = DefaultId::Content {
+        scope,
+        ignored: Vec::new(),
+    };
     let policy = Policy {
         default_id,
         ..once(policy(&[1]))

@@ -211,7 +211,10 @@ fn the_producer_of_a_plain_source_cannot_set_a_position() {
 fn content_ids_differ_between_topics() {
     let mut policy = once(policy(&[5]));
     let scope = "t.p".to_owned();
-    policy.default_id = DefaultId::Content { scope };
+    policy.default_id = DefaultId::Content {
+        scope,
+        ignored: Vec::new(),
+    };
     let mut task = with_sources(policy);
     let [a, b, again] = ["a/0/1", "b/0/1", "a/4/2"]
         .map(|origin| send(&mut task, origin, 1, done())[0].envelope.event_id());

@@ -344,7 +344,10 @@ fn a_source_with_append_times_is_a_warning_only_with_content_ids() {
             .any(|it| it.text.contains("content ids"))
     };
     let scope = "t.p".to_owned();
-    let content = DefaultId::Content { scope };
+    let content = DefaultId::Content {
+        scope,
+        ignored: Vec::new(),
+    };
     assert!(warns(content.clone(), "LogAppendTime"));
     assert!(!warns(content, "CreateTime"));
     assert!(!warns(DefaultId::Origin, "LogAppendTime"));

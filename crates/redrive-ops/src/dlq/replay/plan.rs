@@ -112,6 +112,8 @@ pub struct Preview {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]
     pub kept_masked: Vec<Redacted>,
+    /// The resent records from before a failover whose ids have their offsets, and so may have changed.
+    pub new_keys_at_most: u64,
     /// Why the replay could overwrite newer data.
     pub overwrite_warning: Option<String>,
     /// Why the replay would be refused.
@@ -467,6 +469,12 @@ impl<'a> Planner<'a, '_> {
             self.preview
                 .leave_out(why, || self.order.kind.name_of(&letter));
             return ControlFlow::Continue(());
+        }
+        // A copy in the input topic has its origin on the old cluster.
+        let is_source_record = self.committed.is_some() && letter.place == letter.id.origin;
+        if let Some(failover) = self.failover.filter(|_| is_source_record) {
+            let is_new = failover.may_change_key(&letter, &mut self.versions);
+            self.preview.new_keys_at_most += u64::from(is_new);
         }
         let name = if self.committed.is_some() {
             format!("{}/{}", letter.id.origin.topic, letter.id.origin.partition)

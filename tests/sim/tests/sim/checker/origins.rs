@@ -44,9 +44,12 @@ impl Checker {
         let (origin, timestamp) = root.in_source(original);
         let origin = Origin::read(&origin).expect("an origin");
         let default_id = match policy.default_id.clone() {
-            DefaultId::Content { scope } if policy.sources.is_some() => DefaultId::Content {
-                scope: format!("{scope}/{}", origin.topic),
-            },
+            DefaultId::Content { scope, ignored } if policy.sources.is_some() => {
+                DefaultId::Content {
+                    scope: format!("{scope}/{}", origin.topic),
+                    ignored,
+                }
+            }
             other => other,
         };
         let record = Record {

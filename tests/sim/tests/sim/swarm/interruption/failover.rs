@@ -1,24 +1,21 @@
-//! What `redrive failover` writes. It follows the command in `redrive-ops`, and uses the same planner.
+//! What `redrive failover` writes. It follows the command in `redrive-ops`, and uses the same plan, state entries and mark.
 
 use std::num::NonZeroU32;
 
 use bytes::Bytes;
 use redrive_core::record::position::{
-    InitialPartitionCount, Lane, Offset, OffsetRange, Partition, Sequence, TopicName, WriterId,
+    InitialPartitionCount, Lane, Offset, OffsetRange, Partition, TopicName,
 };
-use redrive_core::state::commit_mark::{CommitMark, ResumeState};
+use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::state::failover::{MirroredRecord, MirroredTask, Proof, TaskPlan};
-use redrive_core::state::finished::{FinishedField, finished_entry};
 use redrive_core::state::guard::{Version, fingerprint};
-use redrive_core::state::recovery::RecoveryInfo;
 use redrive_core::state::repartition::bases_above_lost_state;
-use redrive_core::state::returns::ReturnEntry;
 use redrive_core::state::{
-    GuardKey, LanePosition, PositionAccuracy, StateEntry, applied_key, base_on_mirror, position_key,
+    GuardKey, LanePosition, PositionAccuracy, StateEntry, base_on_mirror, position_key,
 };
 
 use super::mirror::Mirror;
-use super::{Offsets, State, entry};
+use super::{Offsets, State};
 use crate::cluster::{Topic, TopicPartition};
 use crate::coverage::Situation;
 use crate::exemption::Exemption;
@@ -38,41 +35,14 @@ pub(super) fn plan(mirror: &Mirror, new: &mut World) -> (State, Offsets) {
     let tasks = 0..new.plan.partitions;
     let plans: Vec<_> = tasks.map(|it| plan_task(mirror, new, it)).collect();
     let mut state = State(mirror.state.0.clone());
-    state.retain(|task, entry| match entry {
-        StateEntry::Attempts(key) => {
-            !policy.order.uses_offsets() && !plans[task as usize].repeated_keys.contains(*key)
-        }
-        StateEntry::Position { .. }
-        | StateEntry::Held { .. }
-        | StateEntry::Blockers { .. }
-        | StateEntry::Stop { .. }
-        | StateEntry::Late(_)
-        | StateEntry::Finished(_)
-        | StateEntry::JobSlot(_)
-        | StateEntry::Withdrawn(..)
-        | StateEntry::Deferred(_) => false,
-        _ => true,
-    });
     let until = mirror.complete_until(&policy);
-    state.0.retain(|(_, key, value)| {
-        let stored = ReturnEntry::read(value).zip(until);
-        !matches!(entry(key, value), StateEntry::Return(_))
-            || stored.is_some_and(|(it, until)| it.survives_failover(until))
-    });
     let mut offsets = Offsets::new();
     for (task, plan) in (0..).zip(&plans) {
-        for (key, value) in &plan.applied {
-            state.put(task, applied_key(key), value.clone());
+        let mirrored = mirror.state.0.iter().filter(|it| it.0 == task);
+        let mirrored = mirrored.map(|(_, key, value)| (key, value));
+        for (key, value) in plan.entries(&policy.order, mirrored, until) {
+            state.put(task, key, value);
         }
-        for (key, value) in &plan.attempts {
-            state.put(
-                task,
-                GuardKey::Attempts(key).to_bytes(),
-                Some(value.clone()),
-            );
-        }
-        let (key, value) = finished_entry("source", &plan.finished);
-        state.put(task, key, value);
         for lane in new.cluster.lanes() {
             let place = TopicPartition::lane(lane, task);
             let end = Offset(new.cluster.log(place).end());
@@ -116,7 +86,7 @@ fn plan_task(mirror: &Mirror, new: &World, task: i32) -> TaskPlan {
         let key = order_key(&policy.order, &it.record).map(Bytes::from);
         let proof = match mirror.proof(it.origin, policy) {
             Proof::Missing if new.plan.excludes(Topic::Source, root.offset) => Proof::Filtered,
-            Proof::Missing if new.bug == Some(Bug::UnprovenSkipped) => Proof::Assumed,
+            Proof::Missing if new.bug == Some(Bug::UnprovenSkipped) => Proof::Finished,
             proof => proof,
         };
         MirroredRecord {
@@ -163,32 +133,12 @@ fn plan_task(mirror: &Mirror, new: &World, task: i32) -> TaskPlan {
 
 fn mark(mirror: &Mirror, new: &World, task: i32, plan: &TaskPlan) -> String {
     let entries = || mirror.state.entries(task);
-    let verifies = new.plan.policy.verifies();
-    let mark = CommitMark {
-        sequence: Sequence::default(),
-        writer: WriterId(0),
-        initial_partitions: InitialPartitionCount(new.plan.partitions as u32),
-        topic: None,
-        resume: ResumeState::On,
+    let count = InitialPartitionCount(new.plan.partitions as u32);
+    plan.metadata(CommitMark {
         paused: entries().any(|it| matches!(it, StateEntry::Pause(_))),
-        has_withdrawals: false,
-        has_unordered_retries: false,
-        recovery: RecoveryInfo {
-            in_doubt_count: if verifies { plan.repeats.len() } else { 0 },
-            ..RecoveryInfo::default()
-        },
-        lost: None,
+        // The simulated failover writes no case floor.
         has_entries: !plan.finished.is_empty()
             || entries().any(|it| it == StateEntry::PausedTenants),
-        deferred: None,
-        jobs: None,
-    };
-    let finished = FinishedField {
-        count: plan.finished.count(),
-        ..FinishedField::default()
-    };
-    match finished.count {
-        0 => mark.to_string(),
-        _ => format!("{mark} {finished}"),
-    }
+        ..plan.mark(&new.plan.policy, count)
+    })
 }

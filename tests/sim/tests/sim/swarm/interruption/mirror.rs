@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use redrive_core::config::policy::{First, OrderKey, Policy};
+use redrive_core::config::policy::{First, Policy};
 use redrive_core::operator::case::Step;
 use redrive_core::record::Record;
 use redrive_core::state::StateEntry;
 use redrive_core::state::failover::Proof;
 use redrive_core::time::Timestamp;
+use redrive_sim::swarm::MIRROR_HEADER;
 
 use super::{State, committed};
 use crate::cluster::Topic;
@@ -30,9 +31,8 @@ pub(super) struct Mirror {
     pub(super) state: State,
     /// When the first output of each record was written, by its old position.
     outputs: BTreeMap<RecordOrigin, Timestamp>,
-    /// The records with a dead letter or a stale copy, likewise.
+    /// The records with a dead letter, likewise.
     failed: BTreeSet<RecordOrigin>,
-    has_several_outputs: bool,
     /// The key and the value of each output.
     contents: BTreeSet<(Option<Bytes>, Option<Bytes>)>,
     /// The time of the last output of the partition that lags most.
@@ -67,6 +67,9 @@ impl Mirror {
                 if lineage::text(&record.headers, STAMP).is_some() {
                     set_header(&mut record, STAMP, root.to_string());
                 }
+                if old.plan.policy.default_id.is_content() {
+                    set_header(&mut record, MIRROR_HEADER, "main".to_owned());
+                }
                 mirror.source.insert(root, Mirrored { origin, record });
             }
             mirror.state.take(partition, &copy(Topic::State));
@@ -75,10 +78,9 @@ impl Mirror {
             for it in outputs {
                 let root = origin_of(&it).expect("it has a source record");
                 mirror.outputs.entry(root).or_insert(it.timestamp);
-                mirror.contents.insert((it.key, it.value.clone()));
-                mirror.has_several_outputs |= it.value.is_some_and(|it| it.ends_with(b" 1"));
+                mirror.contents.insert((it.key, it.value));
             }
-            let mut failed = [copy(Topic::DeadLetter), copy(Topic::StaleOutput)].concat();
+            let mut failed = copy(Topic::DeadLetter);
             if old.plan.policy.order.is_strict {
                 keep_resolved(&mut failed, &copy(Topic::Cases));
             }
@@ -94,16 +96,12 @@ impl Mirror {
         self.outputs_until.map(|it| it.minus(timeout))
     }
 
-    /// Unlike the command, this finds a record's results by its origin and not by its id.
+    /// Unlike the command, this takes the cut from the outputs, and matches records by their origins.
     pub(super) fn proof(&self, origin: RecordOrigin, policy: &Policy) -> Proof {
-        let complete_until = self.complete_until(policy);
         match self.outputs.get(&origin) {
             None if self.failed.contains(&origin) => Proof::Failed,
-            None => Proof::Missing,
-            Some(written) if Some(*written) < complete_until => Proof::OrderedOutput,
-            Some(_) if self.has_several_outputs => Proof::Missing,
-            Some(_) if policy.order.key == OrderKey::Record => Proof::OrderedOutput,
-            Some(_) => Proof::Output,
+            Some(written) if Some(*written) < self.complete_until(policy) => Proof::Finished,
+            None | Some(_) => Proof::Missing,
         }
     }
 
