@@ -250,6 +250,12 @@ impl Pipeline {
         tier_delay(topic.strip_prefix(self.group.as_str())?.strip_prefix('.')?)
     }
 
+    /// Whether `topic` has the name `old`, possibly behind a prefix that the pipeline's own topics have too.
+    pub fn may_mirror(&self, topic: &TopicName, old: &TopicName) -> bool {
+        let prefix = topic.as_str().strip_suffix(old.as_str());
+        prefix.is_some_and(|prefix| self.topic_prefix().starts_with(prefix))
+    }
+
     /// What precedes the default name of the state topic.
     pub fn topic_prefix(&self) -> &str {
         let default = format!("{}.state", self.group);

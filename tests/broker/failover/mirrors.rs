@@ -131,16 +131,18 @@ fn a_mirror_with_prefixed_topics_continues_and_then_changes_to_the_local_source(
 fn the_records_of_producers_that_have_moved_are_handled() {
     let handler = handler();
     let scene = Scene::new(&content_draft().http(&handler.url));
-    let sent = now() - 60_000;
+    // The last commit is long after the move, and the clock of the producer that has moved is behind.
+    let sent = now() - 1_200_000;
     write(scene.test.source(), &records(&["a 1"], sent));
     scene.work();
     let old = scene.originals();
     scene.recreate(&old);
     // It arrives before the mirror's last record, and so lies below the group's offset.
-    write(scene.test.source(), &records(&["early 1"], sent + 1_000));
+    write(scene.test.source(), &records(&["early 1"], sent - 2_000));
     old.iter()
         .for_each(|it| scene.copy(it, 0..it.records.len()));
 
+    scene.send(&["late 1"]);
     thread::scope(|scope| {
         let command = scope.spawn(|| scene.failover("--quiet-for=2s --yes", "done"));
         while !command.is_finished() {

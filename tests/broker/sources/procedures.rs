@@ -248,7 +248,7 @@ fn after_a_failover_a_record_is_traced_once_and_a_resend_warns_of_its_new_key() 
         "{traced}"
     );
     let preview = scene
-        .command(&format!("resend --origin={}/0/1-3", scene.topic("a")))
+        .command(&format!("resend --origin={}/0/12-13", scene.topic("a")))
         .1;
     assert!(
         preview.contains("can have a new idempotency key"),

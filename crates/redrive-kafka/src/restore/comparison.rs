@@ -61,9 +61,8 @@ impl Comparison<'_> {
         let mut checkpoints = IdMatches::default();
         for (lane, topic) in topics {
             let noted = state.positions.get(&policy.name_of(*lane));
-            // A mirror may give the topics a prefix.
-            let name = policy.topic_of(*lane).as_str();
-            let noted = noted.filter(|noted| name.ends_with(noted.topic.as_str()));
+            let name = policy.topic_of(*lane);
+            let noted = noted.filter(|noted| self.pipeline.may_mirror(name, &noted.topic));
             checkpoints.add(*lane, noted.and_then(|noted| noted.id), topic.id());
         }
         let offsets = committed.id_matches(topics);

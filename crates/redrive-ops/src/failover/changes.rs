@@ -166,6 +166,14 @@ impl Changes {
 
         changes.stops = stopping.into_stops(mirror, (&repeats, &in_source), &mut results, now);
 
+        let released = changes.stops.released.iter();
+        report.warnings.extend(released.map(|case| {
+            format!(
+                "case `{case}` no longer stops its key, because the source lacks its record and earlier ones repeat\n\
+                 hint: replay it after the catch-up, and before the producers write that key again"
+            )
+        }));
+
         // A record has a copy in every tier that it has passed.
         let mut orphans = BTreeMap::new();
         copies::each(mirror, |task, copy| {

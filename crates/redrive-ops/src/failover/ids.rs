@@ -127,6 +127,7 @@ impl StoredIds {
                 name.escape_debug()
             ))
         } else if policy.default_id.is_content()
+            && policy.identity.event_id.is_none()
             && self.newest.is_some_and(|(_, has_offset)| has_offset)
         {
             Some(OTHER_IDENTITY.to_owned())

@@ -54,7 +54,7 @@ pub(super) struct Mirror<'a> {
     cuts: BTreeMap<Partition, Cut>,
     /// The live entries of each task, by key.
     state: BTreeMap<Partition, BTreeMap<Bytes, Record>>,
-    /// The held and deferred entries that were live at the cut, but are no longer. Their records
+    /// The held, deferred and stop entries that were live at the cut, but are no longer. Their records
     /// can be much older than that, and still have results that the mirror lacks.
     released: BTreeMap<Partition, Vec<Record>>,
 }
@@ -161,7 +161,7 @@ impl<'a> Mirror<'a> {
         self.since.filter(|_| self.lacks_waiting_records())?;
         let from = match longest_wait(&self.client.pipeline.policy) {
             Some(wait) => format!(
-                "`retry.deadline` ({}) before --since",
+                "`retry.deadline` ({}) before --since, which must precede any pause or outage",
                 format_duration(wait)
             ),
             None => {
@@ -424,7 +424,8 @@ impl<'a> Mirror<'a> {
             };
             offsets.add(kind, committed, lane.id);
             let noted = self.checkpoint(task, &lane.name);
-            let noted = noted.filter(|noted| lane.topic.as_str().ends_with(noted.topic.as_str()));
+            let noted =
+                noted.filter(|noted| self.client.pipeline.may_mirror(&lane.topic, &noted.topic));
             checkpoints.add(kind, noted.and_then(|noted| noted.id), lane.id);
         }
         (offsets, checkpoints)
@@ -503,7 +504,7 @@ pub(super) fn offsets_of(
     }
 }
 
-/// Applies a record of the state topic. Returns the held or deferred entry that it replaces, if that
+/// Applies a record of the state topic. Returns the held, deferred or stop entry that it replaces, if that
 /// was live at `since`.
 fn apply(
     entries: &mut BTreeMap<Bytes, Record>,
@@ -520,7 +521,7 @@ fn apply(
     let is_released = was_live
         && matches!(
             entry_of(&old)?,
-            StateEntry::Held { .. } | StateEntry::Deferred(_)
+            StateEntry::Held { .. } | StateEntry::Stop { .. } | StateEntry::Deferred(_)
         );
     is_released.then_some(old)
 }

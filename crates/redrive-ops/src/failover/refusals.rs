@@ -57,7 +57,7 @@ pub(super) fn without_cut(mirror: &Mirror<'_>) -> Option<String> {
     let tasks = filled.filter(|log| mirror.cut(log.partition).is_none());
     let tasks = Vec::from_iter(tasks.map(|log| log.partition.0));
     (!tasks.is_empty()).then(|| format!(
-        "{}: the mirror does not show which records are finished: the group's offsets are missing, too old or limited by \
+        "{}: the mirror does not show which records are finished: retries or held records have expired, or the group's offsets are missing, too old or limited by \
          `offset.metadata.max.bytes`, or are from the first hour after an offset reset or an upgrade from 0.3.0 or earlier\n{SINCE_HINT}",
         named(&tasks)
     ))

@@ -19,6 +19,7 @@ use redrive_core::state::deferred::{KeyDigest, SourceId, StoredDeferrals};
 use redrive_core::state::failover::{CLOCK_SKEW, MirroredRecord, Proof};
 use redrive_core::state::guard::fingerprint;
 use redrive_core::time::Timestamp;
+use redrive_kafka::operator::range_reader::Stop;
 use redrive_topology::model::Pipeline;
 
 /// The waiting copies by their contents, each with its offset on the old cluster.
@@ -68,8 +69,7 @@ pub(super) fn read(
     let due = |task| match mirror.cut(task) {
         Some(cut) => {
             let due = cut.due.unwrap_or(cut.written);
-            let moved_from = moved_from.get(&task);
-            moved_from.map_or(due, |it| due.min(cut.written.minus(CLOCK_SKEW).max(*it)))
+            moved_from.get(&task).map_or(due, |it| due.min(*it))
         }
         None => Timestamp::from_millis(0),
     };
@@ -133,23 +133,35 @@ pub(super) fn read(
 }
 
 /// Producers that have moved can write between the last records that the mirror copies, and so below
-/// the group's offset. Returns the earliest time of such a record: after the last that a task has read.
+/// the group's offset. Returns the earliest time of such a record. It is newer than the mirrored
+/// ones, of which one lies next to that offset.
 fn moved_producers(mirror: &Mirror<'_>) -> Result<BTreeMap<Partition, Timestamp>, DlqError> {
     let is_shared = mirror.client.pipeline.policy.sources.is_none() && !mirror.has_prefix();
-    let read = mirror
-        .source()
-        .iter()
-        .filter(|_| is_shared)
-        .filter_map(|log| {
-            let (committed, _) = mirror.committed(log.partition)?;
-            Some(OffsetRange {
-                to: log.to.min(*committed),
-                ..log.clone()
-            })
-        });
-    let last = mirror.last_records(read.collect())?.into_iter();
+    let split = |log: &OffsetRange| {
+        let next = mirror.committed(log.partition)?.0.clamp(log.from, log.to);
+        let read = OffsetRange {
+            to: next,
+            ..log.clone()
+        };
+        let unread = OffsetRange {
+            from: next,
+            ..log.clone()
+        };
+        Some((read, unread))
+    };
+    let logs = mirror.source().iter().filter(|_| is_shared);
+    let (read, unread): (Vec<_>, Vec<_>) = logs.filter_map(split).unzip();
+    let last = mirror.last_records(read)?.into_iter();
     let after = |record: Record| record.timestamp.plus(Duration::from_millis(1));
-    Ok(last.map(|(task, record)| (task, after(record))).collect())
+    let mut times = BTreeMap::from_iter(last.map(|(task, record)| (task, after(record))));
+    // A drained source shows no producer whose clock could be behind.
+    mirror.client.logs.read_until(&unread, |task, record| {
+        if let Some(time) = times.get_mut(&task) {
+            *time = record.timestamp.min(*time).minus(CLOCK_SKEW);
+        }
+        ControlFlow::Break(Stop::Partition)
+    })?;
+    Ok(times)
 }
 
 impl SourceRecord {

@@ -48,6 +48,8 @@ pub(super) struct Repeats {
 #[derive(Debug, Default)]
 pub(super) struct Stops {
     pub(super) keys: BTreeMap<TaskKey, Stop>,
+    /// The cases whose records the source lacks, and that earlier repeats must not wait for.
+    pub(super) released: Vec<CaseId>,
     /// The entries of the cases that change.
     pub(super) steps: Vec<(Partition, Record)>,
 }
@@ -219,6 +221,8 @@ impl StoppingLetters {
                 let key = before.map_or(key, |(key, _)| (task, key));
                 let case = case_id(*number);
                 stops.stop(key, Stop { case, since }, results, now);
+            } else if before.is_some() {
+                stops.released.push(case_id(*number));
             }
         }
         // The mirror has no dead letter of these, or their cases are resolved.
