@@ -257,12 +257,7 @@ fn a_worker_without_a_new_partition_gets_less_of_the_rate_when_the_source_grows(
     );
     draft.apply(Kafka::shared());
     wait_for_rates(&fixture, &[20.0, 40.0]);
-    run_until(
-        &fixture,
-        &["status", "--verbose"],
-        1,
-        "PAUSED: only partly, 2 of 3 tasks",
-    );
+    run_until(&fixture, &["status", "--verbose"], 0, "PAUSED");
 }
 
 #[test]

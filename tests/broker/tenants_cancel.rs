@@ -25,7 +25,13 @@ fn apply(payments: &TestPipeline, command: &str) {
 fn the_backlog_of_a_paused_tenant_is_cancelled_only_on_request_and_can_be_replayed() {
     let guarded = draft().order("guard = 'latest'\nversion = 'offset'");
     let payments = TestPipeline::of(&with_tenants(&guarded, ""));
-    let grow = || redrive(&payments.text, &["topics", "grow", "--partitioner", "java"]).1;
+    let grow = || {
+        redrive(
+            &payments.text,
+            &["topics", "grow", "--partitioner", "java", "--dry-run"],
+        )
+        .1
+    };
     request(&payments, "pause");
     let keys: Vec<_> = (0..BACKLOG).map(|n| n.to_string()).collect();
     let backlog: Vec<_> = keys.iter().map(|key| (key.as_str(), ACME)).collect();

@@ -144,6 +144,11 @@ impl Task {
         self.phase == TaskPhase::Running
     }
 
+    pub(crate) fn has_buffered_retry(&self) -> bool {
+        let mut lanes = self.lanes();
+        lanes.any(|(lane, it)| matches!(lane, Lane::Tier(_)) && !it.buffered().is_empty())
+    }
+
     pub(crate) const fn is_revoking(&self) -> bool {
         matches!(self.phase, TaskPhase::Revoking { .. })
     }

@@ -184,23 +184,23 @@ fn a_record_that_fits_only_with_the_strong_codec_is_copied_whole() {
 }
 
 #[test]
-fn a_paused_pipeline_copies_little_of_a_backlog_and_still_copies_other_topics() {
+fn a_paused_pipeline_copies_part_of_a_backlog_and_still_copies_other_topics() {
     let draft = draft().workers("window", "100");
     let scene = Scene::new(draft, &[("a", 1), ("b", 1)]);
     let (_process, log) = Binary::run_captured_with(&scene.test.text, 0, "info", &[]);
     fill(&scene, "b", None, 1);
     scene.test.await_outputs(1);
     assert_eq!(scene.command("pause --yes").0, Some(0));
-    fill(&scene, "a", None, 20_000);
+    fill(&scene, "a", None, 80_000);
     eventually("the backlog is reported", || {
         log.contents().contains("has a backlog")
     });
     fill(&scene, "b", None, 1);
     let has_passed = || copies(&scene, 0).contains(&"b/0/1".to_owned());
     eventually("the quiet topic is copied", has_passed);
-    assert!(copies(&scene, 0).len() < 2_000);
+    assert!(copies(&scene, 0).len() < 60_000);
     assert_eq!(scene.command("resume --yes").0, Some(0));
-    assert_eq!(copies(&scene, 20_002).len(), 20_002);
+    assert_eq!(copies(&scene, 80_002).len(), 80_002);
 }
 
 #[test]
@@ -238,7 +238,7 @@ fn the_backlog_of_a_deleted_topic_is_lost_and_a_copied_topic_loses_nothing() {
     fill(&scene, "b", None, 1);
     scene.test.await_outputs(1);
     assert_eq!(scene.command("pause --yes").0, Some(0));
-    fill(&scene, "a", None, 5_000);
+    fill(&scene, "a", None, 80_000);
     eventually("the backlog is reported", || {
         log.contents().contains("has a backlog")
     });

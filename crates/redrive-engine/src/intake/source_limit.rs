@@ -74,8 +74,11 @@ pub(super) fn allows_next(task: &mut Task, cx: &mut Context<'_>) -> bool {
     false
 }
 
-/// Reports the wait for earlier retries, or ends it.
+/// Reports the wait for earlier retries, or ends it. During any wait, the gap clock follows the waiting records.
 pub(super) fn update(task: &mut Task, cx: &mut Context<'_>) {
+    if task.source_limit.hides_records() {
+        gap::update_clock(task, cx);
+    }
     if task.source_limit.unordered.is_none() || !task.is_running() {
         return;
     }
@@ -87,10 +90,7 @@ pub(super) fn update(task: &mut Task, cx: &mut Context<'_>) {
         return report(task, None, cx);
     }
     // The rest of a tier is often only transaction markers.
-    let has_retry = task
-        .lanes()
-        .any(|(lane, it)| matches!(lane, Lane::Tier(_)) && !it.buffered().is_empty());
-    if has_retry {
+    if task.has_buffered_retry() {
         report(task, Some(SourceWait::UnorderedRetries), cx);
     }
 }

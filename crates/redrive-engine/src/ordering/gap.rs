@@ -15,9 +15,11 @@ use crate::tasks::Tasks;
 
 /// Starts or stops the gap clock. It runs only while the task can process records.
 pub(crate) fn update_clock(task: &mut Task, cx: &mut Context<'_>) {
-    let runs = task.is_active(Lane::Held)
-        && !*cx.is_blocked_by_breaker
-        && !task.source_limit.hides_records();
+    // `topics grow` waits for deferred records and for those in tiers, which may wait for a gap.
+    let awaits_keys = task.source_limit.hides_records()
+        && task.deferral.stored().is_empty()
+        && !task.has_buffered_retry();
+    let runs = task.is_active(Lane::Held) && !*cx.is_blocked_by_breaker && !awaits_keys;
     let can_save = task.can_write_state();
     if let Some(store) = task.order.store.as_deref_mut()
         && store.clock.set_running(runs, cx.now.mono)

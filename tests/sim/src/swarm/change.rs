@@ -61,6 +61,10 @@ impl Plan {
         Arc::make_mut(&mut plan.policy).due = None;
         let at = random.time(plan.faults_end / 5, plan.faults_end * 3 / 4);
         let can_turn_on = !matches!(order.guard, Guard::Contiguous(_));
+        // Without room to be held, the many early versions of a calm plan pass through a tier for hours.
+        if !can_turn_on && self.is_calm() {
+            Arc::make_mut(&mut plan.policy).order.held = OrderPolicy::default().held;
+        }
         let change = if can_turn_on && random.chance(35) {
             plan.turn_on_order(at, random)
         } else {

@@ -71,6 +71,7 @@ generated! { |plan, options|
     "identity.event-id" => plan.policy.identity.event_id,
     "identity.operation-id" => plan.policy.identity.operation_id,
     "identity.default-id" => plan.policy.default_id,
+    "identity.ignore-headers" => plan.policy.default_id.is_content(),
     "order.key" => plan.policy.order.key,
     "order.version" => rules(&plan.policy.order)?.version,
     "order.guard" => (std::mem::discriminant::<Guard>(&plan.policy.order.guard), plan.with_strict_order().is_some()),

@@ -120,15 +120,20 @@ impl World {
     /// Whether a held record is left that no dead letter stops.
     pub(super) fn has_releasable_records(&self) -> bool {
         (0..self.plan.partitions).any(|partition| {
-            let mut keys = Keys::for_order(KeyHasher::new(0), &self.plan.policy.order);
-            for it in self.committed_records(Topic::State, partition) {
-                let headers = || it.headers.clone();
-                keys.take_record(it.offset, it.key.as_deref(), it.value.as_deref(), headers)
-                    .expect("a readable entry");
-            }
+            let keys = self.keys_of(partition);
             let mut held = keys.held.keys();
             held.any(|(key, _)| !keys.stops.contains_key(key))
         })
+    }
+
+    pub(super) fn keys_of(&self, partition: i32) -> Keys {
+        let mut keys = Keys::for_order(KeyHasher::new(0), &self.plan.policy.order);
+        for it in self.committed_records(Topic::State, partition) {
+            let headers = || it.headers.clone();
+            keys.take_record(it.offset, it.key.as_deref(), it.value.as_deref(), headers)
+                .expect("a readable entry");
+        }
+        keys
     }
 
     /// Also returns the source position of each task.

@@ -174,8 +174,17 @@ impl World {
                 && self.state_snapshot().task_with_deferrals().is_none()
                 && !self.has_releasable_records()
         };
-        self.changes.has_ended = self.changes.command.has_refused || has_grown && is_at_rest();
-        self.after(Duration::from_secs(1), Step::CheckChange);
+        let has_ended = has_grown && is_at_rest();
+        // Only an operator releases the deferred records of a stopped key, and the command says so.
+        let needs_operator = self.faults == Faults::Over
+            && self.plan.policy.order.is_strict
+            && self.state_snapshot().task_with_deferrals().is_some()
+            && (0..self.plan.partitions).any(|task| !self.keys_of(task).stops.is_empty());
+        self.changes.command.has_refused |= needs_operator;
+        self.changes.has_ended = self.changes.command.has_refused || has_ended;
+        // Each check reads all logs, and a long schedule can take days.
+        let pause = self.now.saturating_sub(self.plan.faults_end) / 20;
+        self.after(pause.max(Duration::from_secs(1)), Step::CheckChange);
     }
 }
 
