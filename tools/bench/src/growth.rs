@@ -30,14 +30,15 @@ pub(crate) fn of_keys(stage: &Bench) -> Result<Table> {
         let words = [
             "topics",
             "grow",
-            "--partitioner=librdkafka",
+            "--partitioner=java",
             "--settle=0s",
             "--output=json",
         ];
         let begun = now();
         let ran = stage.command(&words, &output, "127.0.0.1:0").output()?;
         let took = now() - begun;
-        let errors = String::from_utf8_lossy(&ran.stderr);
+        let printed = [ran.stdout.as_slice(), &ran.stderr].concat();
+        let errors = String::from_utf8_lossy(&printed);
         ensure!(ran.status.success(), "`topics grow` failed: {errors}");
         let report: serde_json::Value = serde_json::from_slice(&ran.stdout)?;
         let moved = report.get("moved").and_then(serde_json::Value::as_u64);

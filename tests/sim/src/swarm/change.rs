@@ -103,7 +103,9 @@ impl Plan {
 impl Growth {
     fn draw(at: Duration, to: i32, random: &mut Random) -> Self {
         let producers = random.between(1, 3);
-        let most = *random.pick(&[0, 2_000, 30_000]);
+        let most = *random.pick(&[0, 2_000, 30_000, 30_000]);
+        // A hasty operator is done before the last producer has switched.
+        let patience = *random.pick(&[1_000, 40_000]);
         Self {
             at,
             from: random.between(2, to as u64 - 1) as i32,
@@ -111,8 +113,8 @@ impl Growth {
                 .map(|_| at + random.millis(0, most))
                 .collect(),
             shares_keys: random.chance(20),
-            command_at: at + random.millis(0, 40_000),
-            settle: random.millis(0, 10_000),
+            command_at: at + random.millis(0, patience),
+            settle: random.millis(0, patience / 4),
         }
     }
 }

@@ -143,7 +143,12 @@ fn run_variants(plan: Plan, bug: Option<Bug>, lines: Option<usize>) -> Result<Pa
         comparison::check(&plan, &mut passed, bug, lines)?;
     }
     passed.reached.extend(interrupt(&plan, bug, lines)?);
-    if let Some(plan) = plan.with_change() {
+    // The checks that find the other bugs do not judge a run with a change.
+    let is_judged = matches!(
+        bug,
+        None | Some(Bug::MovedKeysRead | Bug::EarlierRetriesIgnored)
+    );
+    if let Some(plan) = plan.with_change().filter(|_| is_judged) {
         let changed = change::run(plan, bug, lines).map_err(|it| it.named("with a change"))?;
         passed.reached.extend(changed.reached);
     }

@@ -175,10 +175,11 @@ impl World {
                 && !self.has_releasable_records()
         };
         let has_ended = has_grown && is_at_rest();
-        // Only an operator releases the deferred records of a stopped key, and the command says so.
+        // Only an operator releases a stopped key, whose records can be deferred or pause their partition.
+        let is_late = self.now > self.plan.faults_end + self.plan.settle_timeout();
         let needs_operator = self.faults == Faults::Over
             && self.plan.policy.order.is_strict
-            && self.state_snapshot().task_with_deferrals().is_some()
+            && (is_late || self.state_snapshot().task_with_deferrals().is_some())
             && (0..self.plan.partitions).any(|task| !self.keys_of(task).stops.is_empty());
         self.changes.command.has_refused |= needs_operator;
         self.changes.has_ended = self.changes.command.has_refused || has_ended;
