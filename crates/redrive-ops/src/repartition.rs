@@ -2,7 +2,7 @@
 //!
 //! 1. Wait until the producers use the new count, and the old tasks have finished the records and the
 //!    retries of the keys that leave them. Without workers, each such wait is a refusal.
-//! 2. Add partitions to redrive's own topics, and [close](tasks) all tasks.
+//! 2. Add partitions to redrive's own topics, and close all tasks.
 //! 3. Check again. If anything is in the way, reopen the tasks.
 //! 4. Move each key atomically, and reopen all tasks in the last transaction.
 //!

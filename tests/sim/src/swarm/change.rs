@@ -69,7 +69,12 @@ impl Plan {
             plan.turn_on_order(at, random)
         } else {
             plan.partitions = random.between(3, 5) as i32;
-            Change::Growth(Growth::draw(at, plan.partitions, random))
+            let draw = if self.seed.is_multiple_of(2) {
+                Growth::draw_hasty
+            } else {
+                Growth::draw
+            };
+            Change::Growth(draw(at, plan.partitions, random))
         };
         let swarm = plan.swarm.as_mut()?;
         swarm.actions.clear();
@@ -103,9 +108,25 @@ impl Plan {
 impl Growth {
     fn draw(at: Duration, to: i32, random: &mut Random) -> Self {
         let producers = random.between(1, 3);
+        let most = *random.pick(&[0, 2_000, 30_000]);
+        Self::with(at, to, (producers, most, 40_000), random)
+    }
+
+    /// The command may be done before the last producer has switched.
+    fn draw_hasty(at: Duration, to: i32, random: &mut Random) -> Self {
+        let producers = random.between(1, 3);
         let most = *random.pick(&[0, 2_000, 30_000, 30_000]);
-        // A hasty operator is done before the last producer has switched.
         let patience = *random.pick(&[1_000, 40_000]);
+        Self::with(at, to, (producers, most, patience), random)
+    }
+
+    /// The producers switch within `most` milliseconds, and the command starts within `patience`.
+    fn with(
+        at: Duration,
+        to: i32,
+        (producers, most, patience): (u64, u64, u64),
+        random: &mut Random,
+    ) -> Self {
         Self {
             at,
             from: random.between(2, to as u64 - 1) as i32,
