@@ -167,6 +167,10 @@ pub(super) const SEEDS: &[u64] = &[
     4_031_000_708,
     // A deferred record passed an earlier one of its key, because compaction had removed the one between.
     4_031_000_584,
+    // A call was not verified after a crash and an offset reset, because its task had no checkpoint yet.
+    4_032_001_912,
+    // A commit that only changes the count of open jobs was taken for an empty one.
+    4_032_001_921,
 ];
 
 /// These seeds take long, so the full tier runs them.
