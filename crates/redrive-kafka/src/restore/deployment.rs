@@ -1,6 +1,6 @@
 //! Compares a topology with what is deployed, before a rollout.
 //!
-//! The refusals are those of a [starting task](super::comparison). This module adds the changes that a
+//! The refusals are those of a starting task. This module adds the changes that a
 //! task accepts, and what an operator should know about them.
 
 use std::collections::{BTreeMap, BTreeSet};
