@@ -545,6 +545,15 @@ impl Deferral {
             .is_some_and(|it| !it.loaded.is_empty())
     }
 
+    /// Whether a tenant's front is still to be picked, and only later records are loaded.
+    pub(crate) fn lacks_front(&self, tenant: &Tenant) -> bool {
+        let is_front = |at: &Offset| Section::of(*at) == Section::Front;
+        self.backlogs.get(tenant).is_some_and(|backlog| {
+            backlog.to_revisit.first().is_some_and(is_front)
+                && !backlog.loaded.keys().next().is_some_and(is_front)
+        })
+    }
+
     /// The first loaded record of a tenant that is next for its key and `is_ready`.
     pub(crate) fn next_loaded(
         &self,

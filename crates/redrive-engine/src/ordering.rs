@@ -212,30 +212,38 @@ fn dequeue(
 ) -> Option<Completion> {
     let is_excess =
         id.lane == Lane::Source && is_deferred_instead_of_parked(task, id, dispatcher, cx);
+    let order = &cx.policy.order;
+    let is_last = order.is_strict
+        && id.lane == Lane::Replay
+        && task.waiting(id).is_some_and(|it| {
+            it.decided.is_none() && strict::follows_deferred(task, &it.envelope, order)
+        });
     let window = &mut task.lanes.get_mut(id.lane.index())?.window;
     window.leave_key_queue();
     let stage = &mut window.entry(id.offset)?.stage;
     let waiting = stage.waiting()?;
     let deferral = &mut task.deferral;
-    let key = cx.policy.order.key_of(&waiting.envelope);
+    let key = order.key_of(&waiting.envelope);
     let before = |position| deferral.last_deferred_before(key?, position);
+    let store_at = |position| Disposition::Store {
+        position,
+        due: waiting.due.unwrap_or(cx.now.wall),
+        blocks_key: false,
+    };
     let deferred = match (waiting.read_from.deferred_at(), id.lane) {
         (Some(position), _) => before(position)
             .filter(|it| !deferral.is_admitted(*it))
             .map(|_| Disposition::Defer),
         (None, Lane::Source) if is_excess => Some(Disposition::Defer),
         (None, Lane::Source) => before(id.offset).map(|_| Disposition::Defer),
+        (None, Lane::Replay) if is_last => Some(store_at(deferral.new_position(Section::Back))),
         (None, Lane::Tier(_) | Lane::Replay)
             if waiting.decided.is_none()
                 && HeldFate::of(&waiting.envelope).is_none()
                 && !job::is_open(&waiting.envelope)
-                && !task.order.is_set_aside(&waiting.envelope, &cx.policy.order) =>
+                && !task.order.is_set_aside(&waiting.envelope, order) =>
         {
-            before(Section::Source.start()).map(|_| Disposition::Store {
-                position: deferral.new_position(Section::Front),
-                due: waiting.due.unwrap_or(cx.now.wall),
-                blocks_key: false,
-            })
+            before(Section::Source.start()).map(|_| store_at(deferral.new_position(Section::Front)))
         }
         (None, Lane::Control | Lane::Held | Lane::Tier(_) | Lane::Replay) => None,
     };

@@ -4,9 +4,9 @@
 //! 2. The slot is committed to the state topic, and only then is the record posted.
 //! 3. The slot is deleted with the record's final fate, or with any other that leaves no open job.
 //!
-//! Only polls free slots, so no waiting record may hold them up. The source and the deferred records
-//! are no longer admitted once enough of them wait. The tiers and the replay lane also carry polls
-//! and cancellations, so their further records wait in the first tier instead.
+//! Only polls free slots, so no waiting record may hold them up. Source records, deferred or not,
+//! are no longer admitted once enough of them wait. Retries and replays can be ahead of polls,
+//! cancellations and records that have a slot, so further ones wait in the first tier instead.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -63,7 +63,8 @@ pub(super) fn check(
     let is_poll = job::is_open(&pending.envelope);
     let slot = JobSlotId::of(&pending.envelope);
     let tenant = pending.tenant.clone();
-    let must_leave = matches!(id.lane, Lane::Tier(_) | Lane::Replay)
+    let lane = pending.read_from.acts_as(id.lane);
+    let must_leave = matches!(lane, Lane::Tier(_) | Lane::Replay)
         && !task.has_room_for_slot_waiter(id.lane, cx)
         && !cx.policy.schedule.delays.is_empty();
     let slots = &mut task.dispatch.job_slots;

@@ -44,7 +44,7 @@ pub(super) fn check_source_record(
     let delays_commits = || {
         task.commit_order == CommitOrder::Partition
             && cx.policy.topics_take_turns()
-            && next_ready(task, tenant, |_| true, cx).is_some()
+            && next_ready(task, tenant, |_, _| true, cx).is_some()
     };
     let queues = || {
         turns.is_out_of_turn(task, tenant, envelope, cx)
@@ -150,6 +150,10 @@ pub(super) fn release(
             let key = |envelope: &Envelope| task.order.overfull_key(envelope, cx.policy);
             task.deferral.park(&tenant, key);
         }
+        // A stored retry may have the job slot for which the loaded records wait.
+        if !task.has_room_for_slot_waiter(Lane::Held, cx) && task.deferral.lacks_front(&tenant) {
+            task.deferral.unload(&tenant);
+        }
         if demand.to_load == 0 {
             task.deferral.unload(&tenant);
         } else if may_pick && task.deferral.may_load(&tenant, cx.now.mono) {
@@ -160,7 +164,7 @@ pub(super) fn release(
             };
             let before = offsets.len();
             task.deferral.pick(&tenant, budget, end, &mut offsets);
-            if offsets.len() == before && next_ready(task, &tenant, |_| true, cx).is_none() {
+            if offsets.len() == before && next_ready(task, &tenant, |_, _| true, cx).is_none() {
                 let key = |envelope: &Envelope| task.order.owned_key(envelope, &cx.policy.order);
                 task.deferral
                     .pick_other_keys(&tenant, budget, end, key, &mut offsets);
@@ -317,8 +321,11 @@ fn admit_next(
         return None;
     }
     let has_room = task.has_room_for_slot_waiter(Lane::Held, cx);
-    let fits =
-        |envelope: &Envelope| has_room || task.dispatch.passes_slot_waiters(envelope, tenant);
+    let can_leave =
+        |at| Section::of(at) != Section::Source && !cx.policy.schedule.delays.is_empty();
+    let fits = |at, envelope: &Envelope| {
+        has_room || can_leave(at) || task.dispatch.passes_slot_waiters(envelope, tenant)
+    };
     let offset = next_ready(task, tenant, fits, cx)?;
     let Loaded {
         envelope,
@@ -348,7 +355,7 @@ fn admit_next(
 fn next_ready(
     task: &Task,
     tenant: &Tenant,
-    fits: impl Fn(&Envelope) -> bool,
+    fits: impl Fn(Offset, &Envelope) -> bool,
     cx: &Context<'_>,
 ) -> Option<Offset> {
     let is_ready = |position, envelope: &Envelope| match Section::of(position) {
@@ -358,7 +365,7 @@ fn next_ready(
         Section::Front | Section::Back => can_get_key(task, envelope, cx),
     };
     task.deferral
-        .next_loaded(tenant, |at, it| fits(it) && is_ready(at, it))
+        .next_loaded(tenant, |at, it| fits(at, it) && is_ready(at, it))
 }
 
 fn can_get_key(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool {

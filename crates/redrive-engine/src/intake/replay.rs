@@ -24,6 +24,7 @@ use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition};
 use crate::failure;
 use crate::ordering::offsets::{self, ReplayOrder};
+use crate::ordering::strict;
 use crate::ordering::write_ahead::{self, ReplayWait};
 use crate::state::control::cases::Reservation;
 use crate::state::ordering::KeyOrder;
@@ -210,11 +211,21 @@ fn drop_or_delay(
     if task.order.is_blocker(envelope, &cx.policy.order) {
         return Admission::withdrawn(Arc::clone(envelope));
     }
-    if follows.is_some() && matches!(admission, Admission::Deliver { .. }) {
-        let due = wait.map(|wait| cx.now.wall.plus(wait));
-        return super::deferred::store(task, Section::Back, Arc::clone(envelope), due, cx);
+    if follows.is_none() {
+        return delay(admission, wait, cx);
     }
-    delay(admission, wait, cx)
+    let mut envelope = Arc::clone(envelope);
+    let due = if let Admission::Settle { fate, .. } = &admission {
+        let fate = strict::fate_for_head(Lane::Replay, &envelope, fate);
+        let Some(fate) = fate.filter(|_| cx.policy.order.is_strict) else {
+            return admission;
+        };
+        fate.set(&mut envelope);
+        None
+    } else {
+        wait.map(|wait| cx.now.wall.plus(wait))
+    };
+    super::deferred::store(task, Section::Back, envelope, due, cx)
 }
 
 /// Sends a replay that would be delivered to a tier, if `wait` is set.

@@ -335,11 +335,8 @@ pub(crate) fn replay_wait(
 ) -> Option<ReplayWait> {
     let order = &cx.policy.order;
     if order.is_strict {
-        // Only the dead letter that has stopped its key is older than the deferred records.
-        let stops = &task.order.store.as_deref()?.stops;
-        let is_last = task.deferral.has_key(order.key_of(envelope)?)
-            && !stops.is_replayed_by(task.order.key_of(envelope, order)?, envelope);
-        return is_last.then_some(ReplayWait::Deferred);
+        return super::strict::follows_deferred(task, envelope, order)
+            .then_some(ReplayWait::Deferred);
     }
     let (Guard::Latest(rules), Some(store), Some(source)) =
         (&order.guard, &task.order.store, task.lane(Lane::Source))

@@ -70,6 +70,8 @@ exemptions! {
         "If retention or compaction deletes an attempted version, it leaves no dead letter, and older versions stay stale.";
     KeyForgotten: Limit(9),
         "After `forget-after`, a key accepts any version.";
+    BehindHangingCall: Limit(10),
+        "With `commit-order = \"partition\"`, a call that hangs can delay the later records of its task, also those of other topics, until it times out.";
 
     UncountedExecution: Intended,
         "A failure of a whole batch, or during a flood of dead letters, is not an execution of its record.";

@@ -171,6 +171,12 @@ pub(super) const SEEDS: &[u64] = &[
     4_032_001_912,
     // A commit that only changes the count of open jobs was taken for an empty one.
     4_032_001_921,
+    // The stored body of a tombstone with a held fate was due in 1970.
+    4_032_003_062,
+    // A simulated transaction never timed out, because the group had refused its offsets.
+    4_032_003_462,
+    // Which records followed a conflict of versions looked like an effect of tenants.
+    4_032_002_470,
 ];
 
 /// These seeds take long, so the full tier runs them.
@@ -198,4 +204,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_031_000_647,
     // The time at which an operator closed a case looked like a delay by tenants.
     4_031_000_696,
+    // A stored retry had the only usable job slot, and was never loaded behind records that waited for it.
+    4_032_003_324,
 ];

@@ -380,7 +380,16 @@ impl World {
                 };
                 self.next_stage(slot, next);
             }
-            Err(refusal) => self.refused(slot, refusal),
+            Err(refusal) => {
+                // The broker begins the transaction before the group refuses its offsets.
+                if let Some(serial) = self.cluster.transactions.open(producer.0)
+                    && self.cluster.transactions.of(serial).writes.is_empty()
+                {
+                    let wait = self.plan.policy.flow.transaction_timeout;
+                    self.after(wait, Step::TransactionTimeout(serial));
+                }
+                self.refused(slot, refusal);
+            }
         }
     }
 

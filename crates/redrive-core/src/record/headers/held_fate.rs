@@ -2,7 +2,7 @@
 //!
 //! Only the first unfinished record of a key may wait in a tier or become a dead letter. A later one
 //! is held with this header, and gets the fate when it is released. [`Envelope`] is released and
-//! cannot gain a field. Only the entry of a held record stores the header, and no handler sees it.
+//! cannot gain a field. Only the state topic stores the header, and no handler sees it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -131,11 +131,10 @@ pub(super) fn header(envelope: &Envelope) -> Option<&Header> {
 /// Adds the header of a stored record to its envelope.
 pub(super) fn restore(
     control: &ControlHeaders<'_>,
-    envelope: Envelope,
+    mut envelope: Envelope,
 ) -> Result<Envelope, BadControlHeader> {
-    let mut envelope = Arc::new(envelope);
     if let Some(fate) = control.optional(&HELD_FATE, HeldFate::read)? {
-        fate.set(&mut envelope);
+        fate.set_in(&mut envelope.foreign);
     }
-    Ok(Arc::unwrap_or_clone(envelope))
+    Ok(envelope)
 }

@@ -90,6 +90,7 @@ pub fn read_tier_record(
             topic(name)
         }
     })?;
+    let envelope = held_fate::restore(&control, envelope)?;
     let due = control.required(&name::DUE, time)?;
     let max_due = match envelope.life.executions {
         0 => envelope

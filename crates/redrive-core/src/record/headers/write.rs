@@ -27,12 +27,16 @@ impl Packer {
     pub fn of_waiting(&mut self, envelope: &Envelope, due: Timestamp) -> Packed {
         self.unfinished(envelope);
         self.number(&name::DUE, due.as_millis());
-        self.finish()
+        self.finish_with_fate(envelope)
     }
 
     /// Builds the headers of a held record: those of a tier record without the due time.
     pub fn of_held(&mut self, envelope: &Envelope) -> Packed {
         self.unfinished(envelope);
+        self.finish_with_fate(envelope)
+    }
+
+    fn finish_with_fate(&mut self, envelope: &Envelope) -> Packed {
         if let Some(fate) = held_fate::header(envelope) {
             self.header(fate);
         }

@@ -47,7 +47,12 @@ pub fn body_entry(
     let mut value = BytesMut::from(&[NEW_FORMAT][..]);
     put_part(&mut value, record.tenant.as_str().as_bytes());
     value.put_slice(&record.key.map_or([0; 6], |key| key.0));
-    value.put_slice(&Held::of(envelope, due.since(UNIX_EPOCH)).to_bytes());
+    let due = due.since(UNIX_EPOCH);
+    let held = Held {
+        due,
+        ..Held::of(envelope, due)
+    };
+    value.put_slice(&held.to_bytes());
     (body_key(record.offset), Some(value.freeze()))
 }
 

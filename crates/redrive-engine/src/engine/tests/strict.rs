@@ -5,8 +5,10 @@ use super::guard_fixture::{GuardFixture, parking};
 use super::orphan_check::{copy_is_deleted, run_orphan_check};
 use super::park::{arrive, echo_offset};
 use super::replay::copy_of;
+use super::tenants::task;
 use super::*;
 use redrive_core::config::policy::{OnExhausted, Source};
+use redrive_core::config::tenant::Tenant;
 use redrive_core::record::HeaderName;
 use redrive_core::state::guard::KeyHasher;
 use redrive_core::state::{Keys, Stop};
@@ -290,4 +292,39 @@ fn the_source_pauses_at_the_limit_of_the_deferred_list_and_resumes_with_the_key(
     close_first_case(&mut fixture);
     fixture.run(echo_offset);
     assert_eq!(fixture.effects(), Vec::from_iter(1..14));
+}
+
+#[test]
+fn a_resend_that_is_delayed_or_unreadable_waits_behind_the_deferred_records_of_its_key() {
+    for at in [(WALL + 6_000).to_string(), "soon".to_owned()] {
+        let mut fixture = GuardFixture::new(Policy {
+            tenants: Some(Arc::default()),
+            due: Some(HeaderName::from_static("at")),
+            ..strict()
+        });
+        assert!(task(&mut fixture.worker).deferral.pause(Tenant::default()));
+        fixture.fetch(Lane::Source, record(0, "k"));
+        fixture.run(echo_offset);
+        let mut resend = with_header(0, "at", &at);
+        let own = [
+            ("origin-topic", "orders"),
+            ("origin-partition", "0"),
+            ("origin-offset", "1"),
+            ("origin-timestamp", "1"),
+            ("replay-id", "resend-1"),
+            ("replays", "1"),
+        ];
+        resend.headers.extend(own.map(|(name, value)| Header {
+            name: HeaderName::new(&format!("redrive-{name}")),
+            value: Some(value.into()),
+        }));
+        fixture.fetch(Lane::Replay, resend);
+        fixture.run(echo_offset);
+        assert_eq!(
+            (fixture.copies.len(), fixture.letters.len()),
+            (0, 0),
+            "{at}"
+        );
+        assert_eq!(task(&mut fixture.worker).deferral.count_of_key(b"k"), 2);
+    }
 }

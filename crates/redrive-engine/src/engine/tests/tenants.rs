@@ -3,7 +3,7 @@
 use super::*;
 use redrive_core::config::tenant::Tenant;
 
-fn task(worker: &mut Worker) -> &mut Task {
+pub(super) fn task(worker: &mut Worker) -> &mut Task {
     worker.engine.assignment.tasks_mut().get_mut(P).unwrap()
 }
 

@@ -6,7 +6,7 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::config::options::BreakerCounts;
+use redrive_core::config::options::{BreakerCounts, CommitOrder};
 use redrive_core::config::policy::{OnExhausted, TombstoneVersion};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::failure::outcome::Cause;
@@ -166,6 +166,7 @@ pub(crate) fn check_first_calls(
         if let Some((at, usual)) = called(with).zip(called(without))
             && at > usual + MAX_DELAY
             && !Exemption::FirstCallsHang.covers(awaits_first_success(plan, with, usual..at))
+            && !Exemption::BehindHangingCall.covers(awaits_timeout(plan, with, root, at))
         {
             return found(
                 "isolation",
@@ -174,6 +175,18 @@ pub(crate) fn check_first_calls(
         }
     }
     Ok(())
+}
+
+/// Whether a record is called when a call has timed out that its task must commit first.
+fn awaits_timeout(plan: &Plan, journal: &Journal, root: RecordOrigin, at: Duration) -> bool {
+    let has_just_ended = |call: &Call| {
+        let end = call.at + plan.policy.handler_timeout;
+        call.has_failed && (end..end + MAX_DELAY).contains(&at)
+    };
+    let is_earlier = |call: &&Call| call.root.place == root.place && call.root < root;
+    plan.policy.commit_order == CommitOrder::Partition
+        && plan.burst() == Some(Burst::Hanging)
+        && journal.calls.iter().filter(is_earlier).any(has_just_ended)
 }
 
 /// Whether a delay beside hanging calls lasts no longer than the limit takes to rise without a success.
@@ -255,7 +268,14 @@ fn determined(plan: &Plan, line: &Line<'_>, without: &Journal) -> Vec<RecordOrig
             .map(|(root, _)| *root)
             .collect();
     }
-    if !line.iter().any(fails) || !order.is_guarded() && !follows {
+    // A conflict of versions is a dead letter too, which the records that it holds then follow.
+    let conflict = Fate::Dead("version-conflict".to_owned());
+    let is_followed = follows
+        && without
+            .endings_of(line)
+            .iter()
+            .any(|it| it.fate == conflict);
+    if !line.iter().any(fails) && !is_followed || !order.is_guarded() && !follows {
         return line.iter().map(|(root, _)| *root).collect();
     }
     if follows || rules(order).is_none_or(|it| it.tombstone == TombstoneVersion::Next) {
