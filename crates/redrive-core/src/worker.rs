@@ -12,6 +12,7 @@ pub mod forecast;
 pub mod gauge;
 pub mod invariant;
 pub mod isolation;
+pub mod last_writes;
 pub mod party;
 pub mod read;
 pub mod status;

@@ -12,7 +12,10 @@ use serde_json::Value;
 
 use self::mirror_maker::{Lagging, MirrorMaker};
 use self::outcome::Outcome;
-use self::site::{KEYS, OUTPUT, Order, PARTITIONS, PIPELINES, SINK, SOURCE, Site, orders};
+use self::site::{
+    COPIED, Call, KEYS, OUTPUT, Order, PARTITIONS, PIPELINES, REJECTED, SINK, SOURCE, STOPPED,
+    Site, orders,
+};
 use crate::process::eventually;
 use crate::rejected_records::incompressible;
 use crate::support::BROKER_TIMEOUT;
@@ -61,6 +64,7 @@ fn a_mirror_with_prefixed_names_is_rehearsed_fails_over_and_fails_back() {
     assert_blocked(&standby);
     standby.failover("--yes", 0, "done");
     let (worker, _log) = standby.work();
+    standby.release_stopped_key();
     await_outcome(&main, &standby, &standby.source());
     assert_eq!(worker.end().code(), Some(0));
 
@@ -110,6 +114,7 @@ fn fail_over(lagging: Lagging) {
     assert_eq!(standby.failover("--yes", 0, "done"), planned);
     let mirrored = standby.source();
     let (worker, _log) = standby.work();
+    standby.release_stopped_key();
     await_outcome(&main, &standby, &mirrored);
     for report in &planned {
         assert_counts(report, &standby, &mirrored);
@@ -143,7 +148,9 @@ fn lose_cluster(main: &Site, standby: &Site, lagging: Lagging) {
     for (pipeline, _) in PIPELINES {
         eventually(&format!("`{pipeline}` is mirrored"), || {
             let outputs = standby.outputs(pipeline);
-            (pipeline == SINK || orders(SETTLED..=SETTLED).all(|it| outputs.contains(&it)))
+            let is_stopped = |it: &Order| pipeline == STOPPED && it.key == REJECTED.key;
+            let mut settled = orders(SETTLED..=SETTLED).filter(|it| !is_stopped(it));
+            (pipeline == SINK || settled.all(|it| outputs.contains(&it)))
                 && standby.has_positions(pipeline)
         });
     }
@@ -217,7 +224,8 @@ fn assert_counts(report: &Value, standby: &Site, mirrored: &BTreeSet<Order>) {
     let count = |value: &Value| usize::try_from(value.as_u64().unwrap()).unwrap();
     let pipeline = report["pipeline"].as_str().unwrap();
     let calls = standby.calls().into_iter();
-    let calls = calls.filter(|it| it.pipeline == pipeline);
+    let is_replay = |it: &Call| pipeline == STOPPED && it.order == REJECTED;
+    let calls = calls.filter(|it| it.pipeline == pipeline && !is_replay(it));
     let repeats = BTreeSet::from_iter(calls.map(|it| it.order)).len();
     let bound = count(&report["repeats_at_most"]);
     println!("{repeats} repeats of {} records: {report}", mirrored.len());
@@ -228,20 +236,22 @@ fn assert_counts(report: &Value, standby: &Site, mirrored: &BTreeSet<Order>) {
     assert_eq!(report["assumed_finished_at_least"], 0);
 
     let source = standby.kafka.read(SOURCE);
-    for partition in 0..PARTITIONS {
+    for partition in (0..PARTITIONS).filter(|_| pipeline != COPIED) {
         let tasks = report["tasks"].as_array().unwrap();
         let task = tasks.iter().find(|it| it["partition"] == partition);
         let last = source.iter().rfind(|it| it.partition == partition);
         assert_eq!(task.unwrap()["end"], last.unwrap().offset + 1);
     }
     // The handler's failures never exhaust the retries.
-    assert_eq!(report["dead_letters"], 0);
+    let rejected = usize::from(pipeline == STOPPED);
+    assert_eq!(report["dead_letters"], rejected);
     let dlq = standby.pipeline(pipeline).dead_letter.name.as_str();
     let expected = count(&report["waiting_dead_lettered"]);
     eventually("the dead letters are written", || {
-        standby.kafka.count(dlq) >= expected
+        standby.kafka.count(dlq) >= rejected + expected
     });
     let letters = standby.kafka.read_stable(dlq);
     let reasons = Vec::from_iter(letters.iter().map(|it| it.text("redrive-reason")));
+    let reasons = Vec::from_iter(reasons.into_iter().filter(|it| *it != "http-422"));
     assert_eq!(reasons, vec!["failover"; expected]);
 }

@@ -10,10 +10,15 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use crate::record::Record;
+use crate::record::headers::name;
 use crate::record::position::{Partition, TopicName};
 use crate::state::guard::fingerprint;
 use crate::time::Timestamp;
 
+pub use progress::MirrorProgress;
+
+mod progress;
 mod text;
 
 /// The longest word. A longer one is left out.
@@ -113,7 +118,26 @@ impl Destination {
     }
 }
 
+impl Cut {
+    /// The source records before the first one of this time or later are finished, if the group's offset
+    /// has passed them and they have no waiting copy.
+    pub fn source_time(self) -> Timestamp {
+        self.due.unwrap_or(self.written)
+    }
+
+    /// Whether the mirror has the result of a consumed tier record with this due time and timestamp.
+    pub fn covers_retry(self, due: Timestamp, written: Timestamp) -> bool {
+        self.due.is_none_or(|from| due.max(written) < from)
+    }
+}
+
 impl Digest {
+    pub fn of_record(record: &Record) -> Self {
+        let event_id = record.headers.iter().find(|it| it.name == name::EVENT_ID);
+        let event_id = event_id.and_then(|header| header.value.as_deref());
+        Self::of(record.key.as_deref(), record.value.as_deref(), event_id)
+    }
+
     pub fn of(key: Option<&[u8]>, value: Option<&[u8]>, event_id: Option<&[u8]>) -> Self {
         let parts = [key, value, event_id].map(|it| fingerprint(it).to_be_bytes());
         Self(fingerprint(Some(parts.as_flattened())) >> 32)

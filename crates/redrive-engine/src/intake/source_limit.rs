@@ -61,6 +61,11 @@ pub(super) fn allows_next(task: &mut Task, cx: &mut Context<'_>) -> bool {
         return true;
     };
     let offset = next.record.offset;
+    // An earlier owner has read it, and knew more about the partitioner. The deferred record waits for it.
+    let last_deferred = task.deferral.stored().iter().next_back();
+    if last_deferred.is_some_and(|it| it.offset >= offset) {
+        return true;
+    }
     match check.check(task.partition, offset, next.record.key.as_deref()) {
         PlacementVerdict::Read => return true,
         PlacementVerdict::LookUp => cx.outbox.push(Output::CountPartitions(TaskRestore {
@@ -141,6 +146,9 @@ fn has_read_earlier_retries(task: &Task) -> bool {
 
 fn report(task: &mut Task, wait: Option<SourceWait>, cx: &mut Context<'_>) {
     if std::mem::replace(&mut task.source_limit.wait, wait) != wait {
+        if let Some(store) = task.order.store.as_deref_mut() {
+            store.source_waits = wait.is_some();
+        }
         let partition = task.partition;
         cx.outbox.push(Output::SourceWaits { partition, wait });
         gap::update_clock(task, cx);

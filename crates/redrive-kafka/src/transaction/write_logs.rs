@@ -1,13 +1,12 @@
-//! Keeps the [`WriteLog`] of each task, and works out what a transaction adds to it.
+//! Keeps the [`WriteLog`] of each task.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::transaction::TransactorSettings;
-use redrive_core::record::headers::name;
 use redrive_core::record::position::{Epoch, Partition};
-use redrive_core::state::StateEntry;
-use redrive_core::state::write_log::{Destination, Digest, LastWrite, WriteLog};
-use redrive_core::worker::event::{Target, Transaction, Write};
+use redrive_core::state::write_log::WriteLog;
+use redrive_core::worker::event::Transaction;
+use redrive_core::worker::last_writes::last_writes;
 
 #[derive(Debug, Default)]
 pub(super) struct WriteLogs(BTreeMap<Partition, (Epoch, WriteLog)>);
@@ -28,35 +27,7 @@ impl WriteLogs {
         placed: &[Option<Partition>],
         settings: &TransactorSettings,
     ) -> Self {
-        let mut last: BTreeMap<Partition, Vec<LastWrite>> = BTreeMap::new();
-        let mut seen = BTreeSet::new();
-        let mut targets = BTreeSet::new();
-        for (index, write) in transaction.writes.iter().enumerate().rev() {
-            let (partition, kind): (_, fn(Destination, Digest) -> LastWrite) = match write.target {
-                Target::Output | Target::Named(_) | Target::StaleOutput => {
-                    (placed.get(index).copied().flatten(), LastWrite::Output)
-                }
-                Target::Tier(_) | Target::Replay | Target::DeadLetter | Target::State => {
-                    (Some(write.partition), LastWrite::Own)
-                }
-                // No record is lost with these.
-                Target::Cases | Target::Audit => continue,
-            };
-            let key = (write.partition, partition, write.target);
-            if targets.contains(&key) || is_checkpoint(write) {
-                continue;
-            }
-            targets.insert(key);
-            // Two targets can have one topic.
-            let topic = settings.topic(write.target);
-            if seen.insert((write.partition, partition, topic)) {
-                let to = topic
-                    .zip(partition)
-                    .map(|(topic, at)| Destination::new(topic, at));
-                let found = to.map_or(LastWrite::Unplaced, |to| kind(to, digest(write)));
-                last.entry(write.partition).or_default().push(found);
-            }
-        }
+        let mut last = last_writes(&transaction.writes, placed, |it| settings.topic(it));
         let logs = transaction.tasks.iter().filter_map(|task| {
             let known = self.0.get(&task.partition);
             let (epoch, mut log) = known.filter(|(epoch, _)| *epoch == task.epoch)?.clone();
@@ -76,27 +47,4 @@ impl WriteLogs {
     pub(super) fn word(&self, task: Partition) -> Option<String> {
         self.0.get(&task)?.1.to_word()
     }
-}
-
-/// Whether a failover does without the write, so that a state topic that lags costs no repeats.
-fn is_checkpoint(write: &Write) -> bool {
-    write.target == Target::State
-        && matches!(
-            StateEntry::read(write.key.as_deref(), None),
-            Ok(StateEntry::Position { .. }
-                | StateEntry::Finished(_)
-                | StateEntry::JobSlot(_)
-                | StateEntry::Setting(_)
-                | StateEntry::VersionPrecision
-                | StateEntry::Clock(_))
-        )
-}
-
-fn digest(write: &Write) -> Digest {
-    let event_id = write
-        .headers
-        .iter()
-        .find(|(it, _)| *it == name::EVENT_ID.as_str());
-    let event_id = event_id.and_then(|(_, value)| value);
-    Digest::of(write.key.as_deref(), write.value.as_deref(), event_id)
 }

@@ -308,7 +308,8 @@ impl<'a> Importer<'a> {
         if attempts > 0 && letter.text(&name::EXECUTIONS).is_none() {
             // Other systems record only the attempt count. A record with attempts needs these
             // headers too.
-            let at = letter.record.timestamp;
+            let at = Some(letter.record.timestamp).filter(|at| at.as_millis() > 0);
+            let at = at.unwrap_or_else(|| self.client.now());
             own.extend(
                 [
                     name::FIRST_ATTEMPT_AT,

@@ -44,8 +44,7 @@ pub(super) fn each(
                 .offsets
                 .get(&task)
                 .is_some_and(|(next, _)| record.offset >= *next);
-            let is_recent = |from| due.max(record.timestamp) >= from;
-            if is_unread || cut.is_none_or(|cut| cut.due.is_some_and(is_recent)) {
+            if is_unread || !cut.is_some_and(|cut| cut.covers_retry(due, record.timestamp)) {
                 take(task, record);
             }
         })?;

@@ -5,37 +5,27 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use super::mirror::{Mirror, log_of, outputs_of};
-use redrive_core::record::Record;
-use redrive_core::record::headers::name;
 use redrive_core::record::position::{Partition, TopicName};
 use redrive_core::state::failover::CLOCK_SKEW;
-use redrive_core::state::write_log::{Cut, Destination, Digest, LastWrite, UNNAMED_LAG, WriteLog};
+use redrive_core::state::write_log::{
+    Cut, Destination, Digest, LastWrite, MirrorProgress, WriteLog,
+};
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::control_client::OpsError;
 use redrive_kafka::operator::producer::OutgoingRecord;
 use redrive_kafka::operator::range_reader::Stop;
 use redrive_topology::model::{Cleanup, OwnTopic, Pipeline};
 
-/// The times before which the mirror has all writes to a partition.
-#[derive(Default)]
-struct Progress {
-    /// By the timestamps of its records.
-    passed: BTreeMap<Destination, Timestamp>,
-    /// By the writes that the log of a task names.
-    named: BTreeMap<(Partition, Destination), Timestamp>,
-    /// No earlier commit of a task has finished a record that the source still has.
-    starts: BTreeMap<Partition, Timestamp>,
-}
-
 /// The cuts of the tasks whose commits account for all of their source records.
 pub(super) fn read(mirror: &Mirror<'_>) -> Result<BTreeMap<Partition, Cut>, OpsError> {
     let pipeline = &mirror.client.pipeline;
-    let tasks = mirror.source().iter().map(|log| log.partition);
-    let logs = BTreeMap::from_iter(tasks.filter_map(|task| Some((task, mirror.write_log(task)?))));
+    let tasks = || mirror.source().iter().map(|log| log.partition);
+    let logs =
+        BTreeMap::from_iter(tasks().filter_map(|task| Some((task, mirror.write_log(task)?))));
     if logs.is_empty() {
         return Ok(BTreeMap::new());
     }
-    let progress = Progress::read(mirror, &logs)?;
+    let progress = read_progress(mirror, logs)?;
     let place = |topic, partition| Destination::new(&mirror.old_name(topic), partition);
     let outputs = mirror.outputs.values().flatten();
     let outputs = Vec::from_iter(outputs.map(|log| place(&log.topic, log.partition)));
@@ -45,20 +35,13 @@ pub(super) fn read(mirror: &Mirror<'_>) -> Result<BTreeMap<Partition, Cut>, OpsE
         .iter()
         .filter_map(|tier| Some(expired_before(mirror, &tier.topic)?.plus(tier.delay)))
         .max();
-    let cut = |(&task, log): (&Partition, &WriteLog)| {
+    let cut = |task| {
         let own = Vec::from_iter(logged_topics(pipeline).map(|topic| place(&topic.name, task)));
-        let assumed = log.at().minus(UNNAMED_LAG);
-        let cut = log.cut((&own, &outputs), |to| {
-            let lags = logs.iter().any(|(task, log)| {
-                let missing = log.missing_from(to, progress.reached(*task, to));
-                missing.is_some_and(|from| from < assumed)
-            });
-            progress.reached(task, to).max((!lags).then_some(assumed))
-        })?;
+        let cut = progress.cut(task, &own, &outputs)?;
         let has_ended_retries = cut.due.is_none() && !mirror.has_expired_retries(task);
         (has_ended_retries || Some(cut.written) > has_retries_from).then_some((task, cut))
     };
-    Ok(logs.iter().filter_map(cut).collect())
+    Ok(tasks().filter_map(cut).collect())
 }
 
 /// The log of each task after the failover has written `records`.
@@ -76,7 +59,7 @@ pub(super) fn next_logs(
         let written = records.iter().filter(|(to, ..)| *to == topic);
         last.extend(written.map(|(_, task, record)| (*task, record)));
         for (task, record) in last {
-            let write = LastWrite::Own(Destination::new(topic, task), digest(record));
+            let write = LastWrite::Own(Destination::new(topic, task), Digest::of_record(record));
             writes
                 .entry(task)
                 .or_default()
@@ -85,7 +68,10 @@ pub(super) fn next_logs(
     }
     for topic in outputs_of(pipeline) {
         for (partition, record) in last_in(topic)? {
-            let write = LastWrite::Output(Destination::new(topic, partition), digest(&record));
+            let write = LastWrite::Output(
+                Destination::new(topic, partition),
+                Digest::of_record(&record),
+            );
             for of_task in writes.values_mut() {
                 of_task.push((write, record.timestamp));
             }
@@ -97,59 +83,41 @@ pub(super) fn next_logs(
         .collect())
 }
 
-impl Progress {
-    fn read(mirror: &Mirror<'_>, logs: &BTreeMap<Partition, WriteLog>) -> Result<Self, OpsError> {
-        let pipeline = &mirror.client.pipeline;
-        let mut progress = Self::default();
-        mirror
-            .client
-            .logs
-            .read_until(mirror.source(), |task, record| {
-                progress
-                    .starts
-                    .insert(task, record.timestamp.minus(CLOCK_SKEW));
-                ControlFlow::Break(Stop::Partition)
-            })?;
-        let own = logged_topics(pipeline).map(|topic| (&topic.name, expired_before(mirror, topic)));
-        // Records are not in the order of their timestamps: workers' clocks differ, and a write can
-        // take as long as its transaction.
-        let margin = CLOCK_SKEW.saturating_add(pipeline.policy.flow.transaction_timeout);
-        let shows_progress = mirror.shows_progress();
-        for (topic, expired) in own.chain(mirror.outputs.keys().map(|topic| (topic, None))) {
-            let is_shared = mirror.outputs.contains_key(topic) || *topic == pipeline.replay.name;
-            let old_name = mirror.old_name(topic);
-            let mut newest = BTreeMap::new();
-            mirror.each(topic, None, |partition, record| {
-                if !is_shared || shows_progress(&record) {
-                    newest.insert(partition, record.timestamp.minus(margin));
-                }
-                let to = Destination::new(&old_name, partition);
-                for (task, log) in logs {
-                    if let Some(reached) =
-                        log.reached_with(to, record.timestamp, || digest(&record))
-                    {
-                        let known = progress.named.entry((*task, to)).or_insert(reached);
-                        *known = reached.max(*known);
-                    }
-                }
-            })?;
-            for partition in mirror.log(topic).iter().map(|log| log.partition) {
-                let reached = newest.get(&partition).copied().max(expired);
-                let to = Destination::new(&old_name, partition);
-                progress.passed.extend(reached.map(|it| (to, it)));
+fn read_progress(
+    mirror: &Mirror<'_>,
+    logs: BTreeMap<Partition, WriteLog>,
+) -> Result<MirrorProgress, OpsError> {
+    let pipeline = &mirror.client.pipeline;
+    let mut progress = MirrorProgress::new(logs);
+    mirror
+        .client
+        .logs
+        .read_until(mirror.source(), |task, record| {
+            progress.add_first_source_record(task, &record);
+            ControlFlow::Break(Stop::Partition)
+        })?;
+    let own = logged_topics(pipeline).map(|topic| (&topic.name, expired_before(mirror, topic)));
+    // Records are not in the order of their timestamps: workers' clocks differ, and a write can
+    // take as long as its transaction.
+    let margin = CLOCK_SKEW.saturating_add(pipeline.policy.flow.transaction_timeout);
+    let shows_progress = mirror.shows_progress();
+    for (topic, expired) in own.chain(mirror.outputs.keys().map(|topic| (topic, None))) {
+        let is_shared = mirror.outputs.contains_key(topic) || *topic == pipeline.replay.name;
+        let old_name = mirror.old_name(topic);
+        let mut newest = BTreeMap::new();
+        mirror.each(topic, None, |partition, record| {
+            if !is_shared || shows_progress(&record) {
+                newest.insert(partition, record.timestamp.minus(margin));
+            }
+            progress.add(Destination::new(&old_name, partition), &record);
+        })?;
+        for partition in mirror.log(topic).iter().map(|log| log.partition) {
+            if let Some(passed) = newest.get(&partition).copied().max(expired) {
+                progress.set_passed(Destination::new(&old_name, partition), passed);
             }
         }
-        Ok(progress)
     }
-
-    fn reached(&self, task: Partition, to: Destination) -> Option<Timestamp> {
-        let times = [
-            self.passed.get(&to),
-            self.named.get(&(task, to)),
-            self.starts.get(&task),
-        ];
-        times.into_iter().flatten().max().copied()
-    }
+    Ok(progress)
 }
 
 /// The topics of redrive whose writes a log names.
@@ -163,10 +131,4 @@ fn expired_before(mirror: &Mirror<'_>, topic: &OwnTopic) -> Option<Timestamp> {
         Cleanup::Delete(retention) => Some(mirror.client.now().minus(retention)),
         Cleanup::Compact | Cleanup::CompactDelete(_) => None,
     }
-}
-
-fn digest(record: &Record) -> Digest {
-    let event_id = record.headers.iter().find(|it| it.name == name::EVENT_ID);
-    let event_id = event_id.and_then(|header| header.value.as_deref());
-    Digest::of(record.key.as_deref(), record.value.as_deref(), event_id)
 }

@@ -68,7 +68,7 @@ pub(super) fn read(
     let moved_from = moved_producers(mirror)?;
     let due = |task| match mirror.cut(task) {
         Some(cut) => {
-            let due = cut.due.unwrap_or(cut.written);
+            let due = cut.source_time();
             moved_from.get(&task).map_or(due, |it| due.min(*it))
         }
         None => Timestamp::from_millis(0),

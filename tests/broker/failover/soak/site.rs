@@ -26,12 +26,21 @@ pub(super) const KEYS: u32 = 12;
 /// The pipeline without an output.
 pub(super) const SINK: &str = "sink";
 
+/// The pipeline whose handler rejects [`REJECTED`], except in a replay.
+pub(super) const STOPPED: &str = "stopped";
+pub(super) const REJECTED: Order = Order { key: 0, version: 3 };
+
+/// The pipeline with `sources`.
+pub(super) const COPIED: &str = "copied";
+
 /// The names of the pipelines, and the settings in which they differ.
-pub(super) const PIPELINES: [(&str, &str); 8] = [
+pub(super) const PIPELINES: [(&str, &str); 10] = [
     ("unordered", ""),
     (SINK, ""),
     ("park", r#"order.while-retrying = "park""#),
     ("strict", r#"order.guard = "strict""#),
+    (STOPPED, r#"order.guard = "strict""#),
+    (COPIED, r#"order.while-retrying = "park""#),
     (
         "latest",
         r#"order = { guard = "latest", version = { header = "rev" } }"#,
@@ -80,6 +89,7 @@ pub(super) struct Call {
     /// `Redrive-Version`.
     pub(super) guard_version: Option<u64>,
     pub(super) succeeds: bool,
+    is_rejected: bool,
 }
 
 impl Call {
@@ -89,15 +99,19 @@ impl Call {
         let attempt: u32 = request.header("redrive-attempt").unwrap().parse().unwrap();
         let mut hasher = DefaultHasher::new();
         (pipeline, &request.body, attempt).hash(&mut hasher);
+        let order = Order::read(&request.body);
+        let is_rejected = (pipeline, order) == (STOPPED, REJECTED)
+            && request.header("redrive-replay-id").is_none();
         Self {
             pipeline: pipeline.to_owned(),
-            order: Order::read(&request.body),
+            order,
+            is_rejected,
             idempotency_key: request.header("idempotency-key").unwrap().to_owned(),
             guard_version: request
                 .header("redrive-version")
                 .map(|it| it.parse().unwrap()),
             // One call in five fails, but never the last attempt.
-            succeeds: attempt > 2 || !hasher.finish().is_multiple_of(5),
+            succeeds: !is_rejected && (attempt > 2 || !hasher.finish().is_multiple_of(5)),
         }
     }
 }
@@ -125,6 +139,7 @@ impl Site {
             ready(match (call.succeeds, call.pipeline == SINK) {
                 (true, true) => answer(204, &[], b""),
                 (true, false) => answer(200, &[], &output),
+                (false, _) if call.is_rejected => answer(422, &[], b""),
                 (false, _) => answer(500, &[], &output),
             })
         }));
@@ -139,10 +154,18 @@ impl Site {
         for (name, settings) in PIPELINES {
             let output = (name != SINK).then(|| format!("output = \"{OUTPUT}\""));
             let output = output.unwrap_or_default();
+            let source = if name == COPIED {
+                format!(
+                    r#"sources = ["{SOURCE}"]
+                           topics.partitions = {PARTITIONS}"#
+                )
+            } else {
+                format!(r#"source = "{prefix}{SOURCE}""#)
+            };
             text += &format!(
                 r#"
                 [pipeline.{name}]
-                source = "{prefix}{SOURCE}"
+                {source}
                 topics.prefix = "{prefix}"
                 {output}
                 start = "earliest"
@@ -158,6 +181,7 @@ impl Site {
         let topics = [
             format!("{prefix}{SOURCE}"),
             format!("{prefix}{OUTPUT}"),
+            SOURCE.to_owned(),
             OUTPUT.to_owned(),
         ];
         for topic in BTreeSet::from(topics) {
@@ -195,6 +219,16 @@ impl Site {
             report
         };
         text.lines().map(report).collect()
+    }
+
+    /// The key is still stopped after a failover, and one replay releases it.
+    pub(super) fn release_stopped_key(&self) {
+        self.await_commits(STOPPED);
+        let mut calls = self.calls().into_iter().filter(|it| it.pipeline == STOPPED);
+        assert!(!calls.any(|it| it.order.key == REJECTED.key && it.order > REJECTED));
+        let line = "dlq replay --pipeline stopped --reason http-422 --ticket OPS-1 --yes";
+        let (code, told) = run_command(&self.text, line, None);
+        assert_eq!(code, Some(0), "{told}");
     }
 
     pub(super) fn is_ready(&self) -> bool {
@@ -263,7 +297,12 @@ impl Site {
     pub(super) fn has_positions(&self, pipeline: &str) -> bool {
         let pipeline = self.pipeline(pipeline);
         let state = self.kafka.read(pipeline.state.name.as_str());
-        let marks = group::marks(&self.kafka, &pipeline.group, SOURCE, PARTITIONS);
+        let marks = group::marks(
+            &self.kafka,
+            &pipeline.group,
+            pipeline.source.as_str(),
+            PARTITIONS,
+        );
         (0..PARTITIONS).all(|task| state.iter().any(|it| it.partition == task))
             && marks.is_some_and(|marks| i32::try_from(marks.len()) == Ok(PARTITIONS))
     }

@@ -190,8 +190,8 @@ exemptions! {
         "A late rebalance, or other source records, delay one of two compared runs only.";
     FilteredOnMirror: Unknown,
         "The simulated filter goes by the offset, which a mirror changes.";
-    FailoverImitated: Unknown,
-        "The command needs a broker, so the simulation shares only its planner. The broker tests run the rest.";
+    StopsNotMirrored: Unknown,
+        "A simulated failover keeps no cases, so it repeats the record of each stopped key. The broker tests keep such keys stopped.";
     StatusUnavailable: Unknown,
         "The worker reports no status for the task, so its held and waiting counts are not compared.";
 }

@@ -179,7 +179,7 @@ pub(crate) enum Bug {
     OverriddenConcurrencyIgnored,
     /// Some calls fail before they reach the handler, so later records pass one that did not fail.
     CallNotPassedOn,
-    /// A failover takes the records without a result for finished.
+    /// A failover takes all records below the offset of the group for finished.
     UnprovenSkipped,
     /// A failover leaves the base of the versions as it is, although the mirror's offsets are lower.
     BaseKeptOnMirror,

@@ -177,6 +177,10 @@ pub(super) const SEEDS: &[u64] = &[
     4_032_003_462,
     // Which records followed a conflict of versions looked like an effect of tenants.
     4_032_002_470,
+    // A new owner stopped for a growth before a deferred record, for which `topics grow` waited.
+    4_033_000_157,
+    // Versions without room to be held passed through a tier, for which `topics grow` waited.
+    4_033_000_234,
 ];
 
 /// These seeds take long, so the full tier runs them.

@@ -22,6 +22,7 @@ use super::plan::{Identities, LostResponse, MicroStep};
 use super::planted_bugs::Bug;
 use super::random::mix;
 use super::slot::Job;
+use super::swarm::interruption::cuts::LoggedCommit;
 use super::versions::rules;
 use super::world::{Step, WorkerStep, World};
 
@@ -63,6 +64,7 @@ pub(crate) struct SentCommit {
     tasks: Vec<(i32, Epoch)>,
     /// The sender's policy.
     policy: Arc<Policy>,
+    logged: Vec<LoggedCommit>,
 }
 
 /// Whether the client receives the result of its commit.
@@ -448,6 +450,7 @@ impl World {
             .as_ref()
             .map(|machine| Arc::clone(machine.policy()));
         let policy = policy.unwrap_or_else(|| Arc::clone(&self.plan.policy));
+        let logged = self.logged_commits(slot, &self.job(slot).transaction);
         if let Some(job) = &mut self.slots[slot].job {
             job.stage = TxnStage::Sent;
         }
@@ -462,6 +465,7 @@ impl World {
                 reply,
                 tasks,
                 policy,
+                logged: logged.clone(),
             };
             self.after(wait, Step::EndArrives(commit));
         }
@@ -488,6 +492,7 @@ impl World {
             reply,
             ref tasks,
             ref policy,
+            logged,
         } = commit;
         let id = self.slots[slot].id(turn);
         let ended = self.cluster.end((id, epoch), TxnEnd::Committed);
@@ -496,6 +501,7 @@ impl World {
             Ok(Some(serial)) => {
                 self.ended(serial, TxnEnd::Committed);
                 self.counts.commits += 1;
+                self.commits.extend(logged);
                 let skew = self.slots[slot].largest_skew(Duration::ZERO);
                 let by = CommitAuthor {
                     now: self.now,

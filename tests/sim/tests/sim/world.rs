@@ -39,6 +39,7 @@ use super::source::HandlerHealth;
 use super::swarm::actions::Action;
 use super::swarm::change::Changes;
 use super::swarm::consumer::Consumer;
+use super::swarm::interruption::cuts::LoggedCommit;
 use super::swarm::jobs::{JobCall, JobService};
 use super::swarm::sources::{Sources, value_keys};
 use super::trace::Trace;
@@ -173,6 +174,8 @@ pub(crate) struct World {
     pub(crate) consumer: Consumer,
     pub(crate) service: JobService,
     pub(crate) changes: Changes,
+    /// What the write logs of the tasks are made of.
+    pub(crate) commits: Vec<LoggedCommit>,
 }
 
 impl World {
@@ -212,6 +215,7 @@ impl World {
             consumer: Consumer::default(),
             service: JobService::default(),
             changes: Changes::default(),
+            commits: Vec::new(),
             plan,
         };
         if world.plan.identities == Identities::Twins {

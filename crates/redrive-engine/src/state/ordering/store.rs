@@ -44,6 +44,8 @@ pub(crate) struct KeyStore {
     pub(crate) stops: Stops,
     /// Whether the worker has reached its limit of held records.
     pub(crate) worker_is_full: bool,
+    /// Whether the task reads no further source record until its keys have moved.
+    pub(crate) source_waits: bool,
     /// Whether the source is read at a limit. A record that finds no room to be parked is then deferred.
     pub(crate) reads_when_full: bool,
     /// Whether the last report said that the source is paused.
@@ -158,6 +160,7 @@ impl KeyStore {
             held,
             stops,
             worker_is_full: false,
+            source_waits: false,
             reads_when_full: policy.defers_overflow(),
             reported_full: false,
             clock: GapClock::stopped_at(clock),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::BufRead;
+use std::ops::Range;
 
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
@@ -23,6 +24,9 @@ use redrive_topology::text_file::{self, TextError};
 
 /// Fits a 20 MiB value in base64, which is twenty times Kafka's default record limit.
 const LONGEST_LINE: u64 = 32 << 20;
+
+/// The years 2001 to 2286 in seconds. As milliseconds, they are in 1970.
+const SECONDS: Range<i64> = 1_000_000_000..10_000_000_000;
 
 /// One line that is not blank.
 pub struct ImportLine {
@@ -94,6 +98,9 @@ impl Fields {
         let value = self
             .value
             .ok_or("`value` is missing\nhint: a tombstone has `\"value\": null`")?;
+        if SECONDS.contains(&self.at) {
+            return Err("`at` is in seconds\nhint: it takes milliseconds since 1970".to_owned());
+        }
         let bytes = |shown: Option<BytesInput>| shown.map(BytesInput::into_bytes).transpose();
         let header = |(name, value): (String, _)| {
             Ok(Header {
@@ -239,6 +246,12 @@ mod tests {
             let read: Vec<_> = entries(bytes.as_slice()).map(read).collect();
             assert_eq!(read, [(1, Some("ключ".into())), (3, Some("ключ".into()))]);
         }
+    }
+
+    #[test]
+    fn a_time_in_seconds_is_refused() {
+        let message = refusal(LINE.replace('}', r#","at":1700000000}"#).as_bytes());
+        assert!(message.contains("`at` is in seconds"), "{message}");
     }
 
     #[test]

@@ -16,7 +16,7 @@ use crate::{SEEDS, number_from, pinned};
 
 const IN_GATE: u64 = 120;
 
-const SITUATIONS: [&str; 49] = [
+const SITUATIONS: [&str; 50] = [
     "deferred",
     "deferred at rest",
     "stored",
@@ -31,6 +31,7 @@ const SITUATIONS: [&str; 49] = [
     "isolation",
     "failover",
     "version lowered",
+    "finished before the cut",
     "growth",
     "state loss",
     "source created",

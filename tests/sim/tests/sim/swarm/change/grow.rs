@@ -31,6 +31,12 @@ pub(super) struct Command {
 impl World {
     /// Returns whether the command has nothing to do.
     pub(super) fn continue_growth(&mut self) -> bool {
+        // The command reads stable offsets.
+        let mut sources =
+            (0..self.plan.partitions).map(|it| TopicPartition::lane(Lane::Source, it));
+        if sources.any(|it| self.cluster.has_pending_offsets(it)) {
+            return false;
+        }
         let growth = self.growth().expect("a growth").clone();
         let state = self.state_snapshot();
         let started = if state.placed.is_empty() {
@@ -76,6 +82,10 @@ impl World {
                 tasks().for_each(|task| self.ask(task.0, Request::CloseTask));
                 self.changes.command.has_asked = true;
             }
+            let deferring = state.task_with_deferrals();
+            self.log_line(format_args!(
+                "topics grow sees {step:?}, deferred in {deferring:?}"
+            ));
             return is_done;
         }
         self.changes.command.has_asked = false;

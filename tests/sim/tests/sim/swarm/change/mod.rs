@@ -176,13 +176,12 @@ impl World {
         };
         let has_ended = has_grown && is_at_rest();
         // Only an operator releases a stopped key, whose records can be deferred or pause their partition.
-        let is_late = self.now > self.plan.faults_end + self.plan.settle_timeout();
+        let is_late = self.now > self.plan.faults_end + Duration::from_secs(3_600);
         let needs_operator = self.faults == Faults::Over
             && self.plan.policy.order.is_strict
             && (is_late || self.state_snapshot().task_with_deferrals().is_some())
             && (0..self.plan.partitions).any(|task| !self.keys_of(task).stops.is_empty());
-        self.changes.command.has_refused |= needs_operator;
-        self.changes.has_ended = self.changes.command.has_refused || has_ended;
+        self.changes.has_ended = self.changes.command.has_refused || needs_operator || has_ended;
         // Each check reads all logs, and a long schedule can take days.
         let pause = self.now.saturating_sub(self.plan.faults_end) / 20;
         self.after(pause.max(Duration::from_secs(1)), Step::CheckChange);

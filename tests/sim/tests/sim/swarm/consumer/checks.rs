@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use redrive_core::record::{Header, Record};
 use redrive_core::worker::event::HandlerCall;
+use redrive_sim::swarm::MIRROR_HEADER;
 use redrive_sim::swarm::interruption::Event;
 
 use super::{MESSAGE, Publisher, Return, TOKEN};
@@ -88,7 +89,7 @@ impl World {
         let headers = &record.headers;
         let is_faithful = (&record.key, &record.value) == (&original.key, &original.value)
             && lineage::foreign(headers)
-                .filter(|it| it.name.as_str() != STAMP)
+                .filter(|it| ![STAMP, MIRROR_HEADER].contains(&it.name.as_str()))
                 .eq(lineage::foreign(&original.headers))
             && lineage::text(headers, TOKEN).is_some()
             && headers.len() == lineage::foreign(headers).count() + 1;

@@ -26,7 +26,9 @@ use crate::world::World;
 
 /// Writes the mirror's source to `new`. Returns its state and its offsets.
 pub(super) fn plan(mirror: &Mirror, new: &mut World) -> (State, Offsets) {
-    Exemption::FailoverImitated.count();
+    if new.plan.policy.order.is_strict {
+        Exemption::StopsNotMirrored.count();
+    }
     for (root, it) in &mirror.source {
         new.cluster.append_plain(root.place, it.record.clone());
     }
@@ -35,11 +37,14 @@ pub(super) fn plan(mirror: &Mirror, new: &mut World) -> (State, Offsets) {
     let tasks = 0..new.plan.partitions;
     let plans: Vec<_> = tasks.map(|it| plan_task(mirror, new, it)).collect();
     let mut state = State(mirror.state.0.clone());
-    let until = mirror.complete_until(&policy);
+    let skipped = Situation::Swarm("finished before the cut");
+    new.reached
+        .extend((!mirror.cuts.finished.is_empty()).then_some(skipped));
     let mut offsets = Offsets::new();
     for (task, plan) in (0..).zip(&plans) {
         let mirrored = mirror.state.0.iter().filter(|it| it.0 == task);
         let mirrored = mirrored.map(|(_, key, value)| (key, value));
+        let until = mirror.cuts.by_task.get(&task).map(|cut| cut.written);
         for (key, value) in plan.entries(&policy.order, mirrored, until) {
             state.put(task, key, value);
         }
@@ -84,9 +89,8 @@ fn plan_task(mirror: &Mirror, new: &World, task: i32) -> TaskPlan {
     let records = mirror.source.iter().filter(|(root, _)| root.place == place);
     let records = records.map(|(root, it)| {
         let key = order_key(&policy.order, &it.record).map(Bytes::from);
-        let proof = match mirror.proof(it.origin, policy) {
+        let proof = match mirror.proof(it.origin) {
             Proof::Missing if new.plan.excludes(Topic::Source, root.offset) => Proof::Filtered,
-            Proof::Missing if new.bug == Some(Bug::UnprovenSkipped) => Proof::Finished,
             proof => proof,
         };
         MirroredRecord {

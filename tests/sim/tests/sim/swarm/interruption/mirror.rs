@@ -6,13 +6,14 @@ use bytes::Bytes;
 use redrive_core::config::policy::{First, Policy};
 use redrive_core::operator::case::Step;
 use redrive_core::record::Record;
+use redrive_core::record::position::Lane;
 use redrive_core::state::StateEntry;
 use redrive_core::state::failover::Proof;
-use redrive_core::time::Timestamp;
 use redrive_sim::swarm::MIRROR_HEADER;
 
+use super::cuts::{Cuts, Logs};
 use super::{State, committed};
-use crate::cluster::Topic;
+use crate::cluster::{Topic, TopicPartition};
 use crate::exemption::Exemption;
 use crate::held_records::count;
 use crate::lineage::{self, RecordOrigin, STAMP, origin_of};
@@ -29,14 +30,13 @@ pub(super) struct Mirror {
     /// By their positions on the mirror.
     pub(super) source: BTreeMap<RecordOrigin, Mirrored>,
     pub(super) state: State,
-    /// When the first output of each record was written, by its old position.
-    outputs: BTreeMap<RecordOrigin, Timestamp>,
+    pub(super) cuts: Cuts,
+    /// The records with an output, by their old positions.
+    outputs: BTreeSet<RecordOrigin>,
     /// The records with a dead letter, likewise.
     failed: BTreeSet<RecordOrigin>,
     /// The key and the value of each output.
     contents: BTreeSet<(Option<Bytes>, Option<Bytes>)>,
-    /// The time of the last output of the partition that lags most.
-    outputs_until: Option<Timestamp>,
 }
 
 pub(super) struct Mirrored {
@@ -49,14 +49,24 @@ impl Mirror {
     pub(super) fn of(old: &World) -> Self {
         let mut random = Random::new(old.plan.seed ^ 0x3177_0e02);
         let mut mirror = Self::default();
-        let mut reached = Vec::new();
+        let mut logs = Logs::new();
+        let mut stopping = BTreeSet::new();
         for partition in 0..old.plan.partitions {
             let mut copy = |topic| {
                 let mut records = committed(old, topic, partition);
-                let most = *random.pick(&[0, 3, 10, records.len()]);
+                let most = *random.pick(&[0, 0, 0, 0, 3, 10, records.len()]);
                 records.truncate(records.len().saturating_sub(random.index(most + 1)));
+                if topic != Topic::Cases {
+                    logs.insert(TopicPartition { topic, partition }, records.clone());
+                }
                 records
             };
+            for lane in old.cluster.lanes() {
+                if matches!(lane, Lane::Tier(_) | Lane::Replay) {
+                    copy(lane.into());
+                }
+            }
+            copy(Topic::StaleOutput);
             for (offset, mut record) in (0..).zip(copy(Topic::Source)) {
                 let origin = RecordOrigin::source(partition, record.offset.0);
                 record.offset.0 = offset;
@@ -73,35 +83,31 @@ impl Mirror {
                 mirror.source.insert(root, Mirrored { origin, record });
             }
             mirror.state.take(partition, &copy(Topic::State));
-            let outputs = copy(Topic::Output);
-            reached.push(outputs.last().map(|it| it.timestamp));
-            for it in outputs {
-                let root = origin_of(&it).expect("it has a source record");
-                mirror.outputs.entry(root).or_insert(it.timestamp);
+            for it in copy(Topic::Output) {
+                mirror
+                    .outputs
+                    .insert(origin_of(&it).expect("it has a source record"));
                 mirror.contents.insert((it.key, it.value));
             }
             let mut failed = copy(Topic::DeadLetter);
             if old.plan.policy.order.is_strict {
+                stopping.extend(failed.iter().filter_map(origin_of));
                 keep_resolved(&mut failed, &copy(Topic::Cases));
             }
             mirror.failed.extend(failed.iter().filter_map(origin_of));
         }
-        mirror.outputs_until = reached.into_iter().min().flatten();
+        mirror.cuts = Cuts::find(old, &logs, &mut random);
+        mirror.cuts.finished.retain(|it| !stopping.contains(it));
         mirror
     }
 
-    /// The time before which the mirror has every output.
-    pub(super) fn complete_until(&self, policy: &Policy) -> Option<Timestamp> {
-        let timeout = policy.flow.transaction_timeout;
-        self.outputs_until.map(|it| it.minus(timeout))
-    }
-
-    /// Unlike the command, this takes the cut from the outputs, and matches records by their origins.
-    pub(super) fn proof(&self, origin: RecordOrigin, policy: &Policy) -> Proof {
-        match self.outputs.get(&origin) {
-            None if self.failed.contains(&origin) => Proof::Failed,
-            Some(written) if Some(*written) < self.complete_until(policy) => Proof::Finished,
-            None | Some(_) => Proof::Missing,
+    pub(super) fn proof(&self, origin: RecordOrigin) -> Proof {
+        if self.failed.contains(&origin) && !self.outputs.contains(&origin) {
+            Proof::Failed
+        } else if self.cuts.finished.contains(&origin) {
+            Proof::Finished
+        } else {
+            Proof::Missing
         }
     }
 
@@ -111,7 +117,10 @@ impl Mirror {
         let order = &new.plan.policy.order;
         let before = old.checker.journal(&old.cluster);
         let after = new.checker.journal(&new.cluster);
-        let has_output = |it: &Mirrored| self.outputs.contains_key(&it.origin);
+        let has_output = |it: &Mirrored| self.outputs.contains(&it.origin);
+        let results = (0..old.plan.partitions)
+            .flat_map(|task| [Topic::Output, Topic::DeadLetter].map(|it| committed(old, it, task)));
+        let results = BTreeSet::from_iter(results.flatten().filter_map(|it| origin_of(&it)));
         for (root, it) in &self.source {
             let Mirrored { origin, record } = it;
             let keys = [before.keys.get(origin), after.keys.get(root)];
@@ -147,7 +156,8 @@ impl Mirror {
                 && of_key
                     .clone()
                     .any(|(_, other)| has_output(other) && !is_older(&other.record));
-            let has_result = has_output(it) || self.failed.contains(origin);
+            let needs_none = !results.contains(origin) && fates(&before, *origin).count() > 0;
+            let has_result = has_output(it) || self.failed.contains(origin) || needs_none;
             let first = self.first_version(policy, root.place.partition, key.as_deref());
             let is_early = version_of(record).is_some_and(|version| Some(version) < first);
             let is_duplicate = policy.consumer.is_some() && self.is_reported_again(record, &after);

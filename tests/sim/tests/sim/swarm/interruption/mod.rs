@@ -3,6 +3,7 @@
 //! The second phase is a new world with all the usual checks. Its cluster has the source, the state
 //! and the offsets that the event leaves, but no earlier outputs, dead letters or cases.
 
+pub(crate) mod cuts;
 mod failover;
 mod mirror;
 
