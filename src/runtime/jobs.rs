@@ -30,12 +30,7 @@ pub(crate) fn finish(status: &mut JobStatus, encoder: Option<&OutputEncoder>, re
             encoder.iter().for_each(|it| it.handled(outcome));
             outcome::pass_on_trace(&record.foreign, outcome);
         }
-        JobStatus::NoAnswer(failure) => scrub(failure),
-        JobStatus::Lost { reason, detail } => {
-            let mut failure = JobStatus::unknown(reason.clone(), std::mem::take(detail));
-            scrub(&mut failure);
-            *detail = failure.detail;
-        }
+        JobStatus::NotFound(failure) | JobStatus::NoAnswer(failure) => scrub(failure),
     }
 }
 

@@ -14,7 +14,7 @@ use redrive_core::record::pointer::Pointer;
 use redrive_core::record::position::{Lane, TierIndex, TopicName};
 use redrive_core::time::Timestamp;
 
-pub use accepted::{Accepted, PollMeaning};
+pub use accepted::{Accepted, BodyField, JobName, JobRule, Poll, PollMeaning, PollUrl};
 pub use id_basis::IdBasis;
 pub use login::{ClientAuth, ClientCertificate, ClientLogin, OAuth2, Proxy, RegistryOptions};
 pub use oidc::{Oidc, OidcRoles};

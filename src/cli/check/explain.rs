@@ -24,7 +24,7 @@ use redrive_core::time::format_duration;
 use redrive_core::worker::batch;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{
-    Accepted, HandlerSpec, Pipeline, PollMeaning, Topology, VerifyStatus,
+    Accepted, BodyField, HandlerSpec, Pipeline, PollMeaning, Topology, VerifyStatus,
 };
 use schedule::{FailurePath, TimedStep};
 
@@ -143,15 +143,24 @@ impl Explanation {
                 // Rules apply to successful responses only with the HTTP handler.
                 let is_http = matches!(pipeline.handler, HandlerSpec::Http(_));
                 if is_2xx(&response.cause) && (failure.rule.is_none() || !is_http) {
-                    if config.accepted.is_some()
-                        && matches!(response.cause, Cause::Status { status: 202, .. })
-                    {
-                        return if_called(
+                    return match job_meaning(config, response) {
+                        None | Some(PollMeaning::Succeeded) => {
+                            if_called("success", "the record is done")
+                        }
+                        Some(PollMeaning::Failed) => {
+                            Self::of_poll(config, question, response.clone())
+                        }
+                        Some(
+                            PollMeaning::Running
+                            | PollMeaning::Unlisted
+                            | PollMeaning::Vanished
+                            | PollMeaning::SeeOther
+                            | PollMeaning::Inconclusive,
+                        ) => if_called(
                             "in-progress",
                             "the record is stored as an open job, and polled",
-                        );
-                    }
-                    return if_called("success", "the record is done");
+                        ),
+                    };
                 }
                 if is_http && matches!(response.cause, Cause::Named { .. }) {
                     return plain("impossible", "an HTTP handler cannot return a class");
@@ -208,13 +217,8 @@ impl Explanation {
         mut response: Failure,
     ) -> Result<Self> {
         let plain = |outcome, meaning| Ok(Self::Plain(outcome, meaning));
-        let Some(accepted) = &config.accepted else {
+        let Some(meaning) = job_meaning(config, &response) else {
             return plain("impossible", "this pipeline has no `accepted`");
-        };
-        let meaning = if let Cause::Status { status, code, .. } = &response.cause {
-            accepted.meaning(*status, code.clone())
-        } else {
-            PollMeaning::Inconclusive
         };
         let rules = &config.pipeline.policy.failure.rules;
         match meaning {
@@ -227,14 +231,23 @@ impl Explanation {
                     "the poll is repeated until the deadline; the record is not posted again",
                 );
             }
+            PollMeaning::Unlisted => {
+                return plain(
+                    "unlisted",
+                    "the job stays open, and `status` shows a warning",
+                );
+            }
             PollMeaning::SeeOther => {
                 return plain(
                     "redirect",
-                    "the result is read from the Location, if that is on the same server",
+                    "the result is read from the Location, if the topology names its server",
                 );
             }
             PollMeaning::Vanished => {
-                return plain("vanished", "dead letter (job-vanished) of class unknown");
+                return plain(
+                    "vanished",
+                    "after a minute of such responses, dead letter (job-vanished) of class unknown",
+                );
             }
             PollMeaning::Succeeded if classify(rules, &response).rule.is_none() => {
                 return plain(
@@ -369,6 +382,22 @@ impl FailurePath {
             }
         }
     }
+}
+
+/// What a response says about a job, if the pipeline has jobs. Its body has only the code.
+fn job_meaning(config: &PipelineConfig, response: &Failure) -> Option<PollMeaning> {
+    let accepted = config.accepted.as_ref()?;
+    let Cause::Status { status, code, .. } = &response.cause else {
+        return Some(PollMeaning::Inconclusive);
+    };
+    let place = accepted
+        .code
+        .as_ref()
+        .or(accepted.pointers().first().copied());
+    Some(accepted.meaning(*status, |at| {
+        let code = code.clone().filter(|_| Some(at) == place);
+        code.map_or(BodyField::Absent, BodyField::Code)
+    }))
 }
 
 #[cfg(test)]

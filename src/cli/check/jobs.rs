@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use super::redact_query;
-use redrive_core::failure::rule::Condition;
 use redrive_core::time::format_duration;
 use redrive_topology::config::PipelineConfig;
+use redrive_topology::model::{JobName, JobRule, Poll, PollUrl};
 
 pub(super) fn describe(config: &PipelineConfig) -> Vec<(&'static str, String)> {
     let policy = &config.pipeline.policy;
@@ -16,15 +16,16 @@ pub(super) fn describe(config: &PipelineConfig) -> Vec<(&'static str, String)> {
     ) else {
         return Vec::new();
     };
-    let place = accepted
-        .poll
-        .as_deref()
-        .map_or_else(|| "its Location".to_owned(), redact_query);
+    let place = if accepted.poll == Poll::default() {
+        "its Location".to_owned()
+    } else {
+        describe_poll(&accepted.poll)
+    };
     let [interval, deadline] = [*interval, policy.deadline].map(format_duration);
-    let with = |built_in: &str, rules: &[Condition]| {
+    let with = |built_in: &str, rules: &[JobRule]| {
         let all = [built_in.to_owned()]
             .into_iter()
-            .chain(rules.iter().map(describe_rule));
+            .chain(describe_rules(rules));
         all.collect::<Vec<_>>().join("; ")
     };
     let most = limits.max_open;
@@ -40,26 +41,51 @@ pub(super) fn describe(config: &PipelineConfig) -> Vec<(&'static str, String)> {
         ("running", with("202", &accepted.running)),
         ("failed", with("400, 422", &accepted.failed)),
     ];
-    if accepted.reads_code() && accepted.running.is_empty() {
-        let warning = "`accepted` has no `running` rule, so a 200 for a job that still runs is its success; list those states in `running`";
+    if !accepted.succeeded.is_empty() {
+        lines.push(("succeeded", describe_rules(&accepted.succeeded).join("; ")));
+    } else if accepted.rules().next().is_some() {
+        let warning = "`accepted` has no `succeeded` rule, so any 2xx that no rule lists is a success, also for a job that is cancelled or still runs; list the states of a success in `succeeded`";
         lines.push(("warning", warning.to_owned()));
+    }
+    if !accepted.origins.is_empty() {
+        let origins = accepted.origins.join(", ");
+        lines.push(("origins", format!("{origins}, without credentials")));
     }
     lines
 }
 
 pub(super) fn to_json(config: &PipelineConfig) -> Option<Value> {
     let accepted = config.accepted.as_ref()?;
-    let rules = |rules: &[Condition]| rules.iter().map(describe_rule).collect::<Vec<_>>();
     Some(json!({
-        "poll": redact_query(accepted.poll.as_deref().unwrap_or("location")),
+        "poll": describe_poll(&accepted.poll),
+        "origins": accepted.origins,
         "max_open": config.pipeline.policy.jobs?.max_open,
         "code": accepted.code.as_ref().map(|pointer| pointer.as_str()),
-        "running": rules(&accepted.running),
-        "failed": rules(&accepted.failed),
+        "running": describe_rules(&accepted.running),
+        "failed": describe_rules(&accepted.failed),
+        "succeeded": describe_rules(&accepted.succeeded),
     }))
 }
 
-fn describe_rule(when: &Condition) -> String {
+fn describe_poll(poll: &Poll) -> String {
+    let (name, url) = match poll {
+        Poll::ByOperation(path) => return redact_query(path),
+        Poll::Named(..) if *poll == Poll::default() => return "location".to_owned(),
+        Poll::Named(JobName::Header(name), url) => (format!("the header {name}"), url),
+        Poll::Named(JobName::Json(place), url) => (format!("the field {place}"), url),
+    };
+    match url {
+        PollUrl::Same => format!("the URL in {name}"),
+        PollUrl::OwnServer => format!("the path in {name}"),
+        PollUrl::WithId(path) => format!("{} with {name}", redact_query(path)),
+    }
+}
+
+fn describe_rules(rules: &[JobRule]) -> Vec<String> {
+    rules.iter().map(describe_rule).collect()
+}
+
+fn describe_rule(JobRule { when, json, exists }: &JobRule) -> String {
     let statuses = when.status.iter().map(|range| match range.start() {
         only if only == range.end() => only.to_string(),
         first => format!("{}xx", first / 100),
@@ -68,8 +94,13 @@ fn describe_rule(when: &Condition) -> String {
     if text.is_empty() {
         text.push_str("2xx");
     }
+    let field = json.as_ref().map_or("code", |it| it.as_str());
     if !when.code.is_empty() {
-        text = format!("{text} with code {}", when.code.join(", "));
+        return format!("{text} with {field} {}", when.code.join(", "));
     }
-    text
+    match exists {
+        Some(true) => format!("{text} with {field}"),
+        Some(false) => format!("{text} without {field}"),
+        None => text,
+    }
 }

@@ -177,10 +177,10 @@ impl Caller {
         let result = match status.clone() {
             _ if is_poll => CallResult::Polled(status.clone()),
             JobStatus::Ended(outcome) => CallResult::Handled(outcome),
-            JobStatus::NoAnswer(failure) => CallResult::Handled(Outcome::Failed(failure)),
-            status @ (JobStatus::Running { .. } | JobStatus::Lost { .. }) => {
-                CallResult::Accepted(status)
+            JobStatus::NotFound(failure) | JobStatus::NoAnswer(failure) => {
+                CallResult::Handled(Outcome::Failed(failure))
             }
+            status @ JobStatus::Running { .. } => CallResult::Accepted(status),
         };
         self.record(result, took);
         (status, took)

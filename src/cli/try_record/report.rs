@@ -202,19 +202,11 @@ impl CallView {
             JobStatus::Running { .. } => (kind, running, None),
             JobStatus::Ended(Outcome::Done(_)) => (kind, "success", None),
             JobStatus::Ended(failed) => (kind, "job-failed", failure_in(&failed)),
-            JobStatus::NoAnswer(failure) => (
+            JobStatus::NotFound(failure) | JobStatus::NoAnswer(failure) => (
                 kind,
                 "failure",
                 Some(view(&failure, classify_unverified(&[], &failure))),
             ),
-            JobStatus::Lost { reason, detail } => {
-                let failure = JobStatus::unknown(reason, detail);
-                (
-                    kind,
-                    "failure",
-                    Some(view(&failure, classify(&[], &failure))),
-                )
-            }
         };
         let (kind, outcome, failure) = match &call.result {
             CallResult::Accepted(status) => of_job("handler", "accepted", status),

@@ -1,13 +1,16 @@
 //! The 202 that opens a job, and the meaning of each response to a poll.
 
+use std::future::ready;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use redrive_core::failure::classify::classify;
-use redrive_core::failure::outcome::Outcome;
+use redrive_core::failure::outcome::{Cause, Failure, Outcome};
 use redrive_core::record::headers::job::JobLocation;
 use redrive_core::retry::job::JobStatus;
 use redrive_handler::AnyHandler;
 use redrive_handler::http::call_job;
+use redrive_testkit::repository_path;
 
 use super::place::{declared, deliver, delivery, envelope};
 use super::server::{Server, answer, bytes};
@@ -32,7 +35,11 @@ fn summary(status: JobStatus) -> String {
         JobStatus::Running { location, .. } => format!("running {}", location.as_str()),
         JobStatus::Ended(Outcome::Done(_)) => "done".to_owned(),
         JobStatus::Ended(Outcome::Failed(it)) => classify(&[], &it).verdict.reason.to_string(),
-        JobStatus::Lost { reason, .. } => reason.as_str().to_owned(),
+        JobStatus::NotFound(_) => "not found".to_owned(),
+        JobStatus::NoAnswer(Failure {
+            cause: Cause::Named { reason, .. },
+            ..
+        }) => reason.as_str().to_owned(),
         JobStatus::NoAnswer(_) => "no answer".to_owned(),
     }
 }
@@ -66,18 +73,16 @@ async fn a_202_opens_a_job_only_with_the_table() {
 }
 
 #[tokio::test]
-async fn a_missing_or_foreign_location_loses_the_job() {
+async fn a_job_with_a_missing_or_foreign_location_stays_open_and_is_not_polled() {
     let other = Server::with_response(bytes(200, &[], b"")).await;
     let foreign = format!("location: {}", other.url);
-    for (status, poll) in [(202, None), (303, Some("/jobs/7"))] {
-        for header in [foreign.as_str(), "server: test"] {
-            let server = Server::with_response(bytes(status, &[header], b"")).await;
-            let poll = poll.map(|path| origin(&server) + path);
-            assert_eq!(
-                summary(call(&accepting(&server, ""), poll.as_deref()).await),
-                "job-location"
-            );
-        }
+    for header in [foreign.as_str(), "server: test"] {
+        let server = Server::with_response(bytes(202, &[header], b"")).await;
+        let handler = accepting(&server, "");
+        assert_eq!(open_and_poll(&handler, &handler).await, "job-location");
+        let server = Server::with_response(bytes(303, &[header], b"")).await;
+        let polled = call(&accepting(&server, ""), Some(&server.url)).await;
+        assert_eq!(summary(polled), "job-location");
     }
     assert!(other.seen().is_empty());
 }
@@ -109,8 +114,8 @@ async fn statuses_and_rules_give_a_poll_its_meaning() {
         ("/303", "done"),
         ("/400", "http-400"),
         ("/422", "http-422"),
-        ("/404", "job-vanished"),
-        ("/410", "job-vanished"),
+        ("/404", "not found"),
+        ("/410", "not found"),
         ("/401", "no answer"),
         ("/409", "running /409"),
         ("/200/busy", "running /200/busy"),
@@ -171,7 +176,7 @@ async fn a_state_that_cannot_be_read_is_no_success() {
     let keys = "handler.http.max-response-size = '1KiB'\n\
                 handler.http.accepted = { code = '/state', running.code = 'busy' }";
     let handler = declared(&server.url, keys);
-    assert_eq!(open_and_poll(&handler, &handler).await, "no answer");
+    assert_eq!(open_and_poll(&handler, &handler).await, "job-state");
 }
 
 #[tokio::test]
@@ -179,11 +184,179 @@ async fn a_state_can_be_a_boolean_and_is_not_guessed_from_broken_json() {
     for (body, expected) in [
         (r#"{"done":false}"#, "running"),
         (r#"{"done":true}"#, "done"),
-        (r#"{"done":false,"progress":NaN}"#, "no answer"),
+        (r#"{"done":false,"progress":NaN}"#, "job-state"),
     ] {
         let server = Server::with_response(bytes(200, &[], body.as_bytes())).await;
         let handler = accepting(&server, "code = '/done', running.code = 'false'");
         let found = summary(call(&handler, Some(&server.url)).await);
         assert!(found.starts_with(expected), "{body}: {found}");
+    }
+}
+
+/// The `accepted` table under a heading of docs/jobs.md.
+fn recipe(heading: &str) -> String {
+    let page = std::fs::read_to_string(repository_path("docs/jobs.md")).unwrap();
+    let (_, section) = page.split_once(&format!("### {heading}\n")).unwrap();
+    let (_, table) = section.split_once("accepted]\n").unwrap();
+    let (keys, _) = table.split_once("```").unwrap();
+    keys.lines().collect::<Vec<_>>().join(", ")
+}
+
+/// A service that opens a job with `opened`, and answers its polls at `path` with `polls` in turn.
+async fn service(
+    opened: (u16, &'static str, &'static str),
+    path: &'static str,
+    polls: Vec<&'static str>,
+) -> Server {
+    let polls = Arc::new(Mutex::new(polls.into_iter()));
+    Server::start(move |seen| {
+        let response = if seen.line.starts_with("POST") {
+            let host = seen.header("host").unwrap();
+            answer(
+                opened.0,
+                &[&opened.1.replace("HOST", host)],
+                opened.2.as_bytes(),
+            )
+        } else if seen.line.split(' ').nth(1) == Some(path) {
+            answer(200, &[], polls.lock().unwrap().next().unwrap().as_bytes())
+        } else {
+            answer(404, &[], b"")
+        };
+        ready(response)
+    })
+    .await
+}
+
+async fn assert_states(
+    keys: &str,
+    opened: (u16, &'static str, &'static str),
+    path: &'static str,
+    states: &[(&'static str, &str)],
+) {
+    let server = service(opened, path, states.iter().map(|it| it.0).collect()).await;
+    let handler = accepting(&server, keys);
+    for (body, expected) in states {
+        let found = open_and_poll(&handler, &handler).await;
+        assert!(found.starts_with(expected), "{body}: {found}");
+    }
+}
+
+#[tokio::test]
+async fn the_recipe_for_azure_follows_its_status_monitor() {
+    let header = "Operation-Location: http://HOST/operations/7?api-version=1";
+    let states = [
+        (r#"{"id":"7","status":"NotStarted"}"#, "running"),
+        (r#"{"id":"7","status":"Running"}"#, "running"),
+        (r#"{"id":"7","status":"Succeeded","result":{}}"#, "done"),
+        (
+            r#"{"id":"7","status":"Failed","error":{"code":"X"}}"#,
+            "job-failed",
+        ),
+        (r#"{"id":"7","status":"Canceled"}"#, "job-failed"),
+        (r#"{"id":"7","status":"Paused"}"#, "job-state"),
+        ("<html>Sign in</html>", "job-state"),
+    ];
+    let path = "/operations/7?api-version=1";
+    assert_states(&recipe("Azure"), (202, header, ""), path, &states).await;
+}
+
+#[tokio::test]
+async fn the_recipe_for_google_follows_its_operation() {
+    let opened = r#"{"name":"projects/p/operations/a b"}"#;
+    let states = [
+        (r#"{"name":"x","metadata":{}}"#, "running"),
+        (r#"{"name":"x","done":false}"#, "running"),
+        (r#"{"name":"x","done":true,"response":{}}"#, "done"),
+        (r#"{"name":"x","done":true,"error":null}"#, "done"),
+        (
+            r#"{"name":"x","done":true,"error":{"code":1}}"#,
+            "job-failed",
+        ),
+        ("<html>Sign in</html>", "job-state"),
+    ];
+    let path = "/v1/projects/p/operations/a%20b";
+    assert_states(
+        &recipe("Google"),
+        (200, "server: test", opened),
+        path,
+        &states,
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_job_is_named_by_an_id_or_by_a_url_with_a_public_host() {
+    let done = [("{}", "done")];
+    let by_id = "poll = { json = '/id', url = '/jobs/{id}' }";
+    assert_states(
+        by_id,
+        (202, "server: test", r#"{"id":7}"#),
+        "/jobs/7",
+        &done,
+    )
+    .await;
+    let outside = (202, "server: test", r#"{"id":"../admin"}"#);
+    assert_states(by_id, outside, "/admin", &[("{}", "job-location")]).await;
+    let by_path = "poll = { header = 'Location', url = '{path}' }";
+    let public = (202, "location: https://jobs.invalid/jobs/7?a=b", "");
+    assert_states(by_path, public, "/jobs/7?a=b", &done).await;
+}
+
+#[tokio::test]
+async fn the_rules_apply_to_the_response_that_opens_a_job() {
+    let rules =
+        "code = '/status', running.code = 'running', failed.code = 'failed', succeeded.code = 'ok'";
+    for (status, state, expected) in [
+        (201, "running", "running"),
+        (200, "running", "running"),
+        (200, "cancelled", "running"),
+        (200, "failed", "job-failed"),
+        (200, "ok", "done"),
+        (500, "running", "http-500"),
+    ] {
+        let body = format!(r#"{{"status":"{state}"}}"#);
+        let server = Server::with_response(bytes(status, &["location: /7"], body.as_bytes())).await;
+        let found = summary(call(&accepting(&server, rules), None).await);
+        assert!(found.starts_with(expected), "{status} {state}: {found}");
+    }
+    let server = Server::with_response(bytes(202, &["location: /7"], b"")).await;
+    let found = summary(call(&accepting(&server, "succeeded.status = '2xx'"), None).await);
+    assert!(found.starts_with("running"), "{found}");
+}
+
+#[tokio::test]
+async fn a_redirect_needs_its_origin_and_its_status_listed_and_takes_no_credentials_along() {
+    let storage = Server::start(|seen| {
+        let is_expired = seen.line.contains("expired");
+        ready(answer(
+            if is_expired { 400 } else { 200 },
+            &[],
+            b"the result",
+        ))
+    })
+    .await;
+    let origins = format!("origins = '{}'", origin(&storage));
+    let both = format!("{origins}, succeeded.status = 302");
+    for (status, path, keys, expected) in [
+        (303, "/7", "", "job-location"),
+        (303, "/7", &origins, "done"),
+        (303, "/expired", &origins, "no answer"),
+        (302, "/7", &origins, "job-state"),
+        (302, "/7", &both, "done"),
+        (303, "/7", &both, "job-state"),
+    ] {
+        let location = format!("location: {}{path}", origin(&storage));
+        let server = Server::with_response(bytes(status, &[&location], b"")).await;
+        let keys = format!(
+            "handler.http.headers.x-api-key = 'sesame'\nhandler.http.accepted = {{ {keys} }}"
+        );
+        let polled = call(&declared(&server.url, &keys), Some(&server.url)).await;
+        assert_eq!(summary(polled), expected, "{status} {keys}");
+    }
+    assert_eq!(storage.seen().len(), 3);
+    for seen in storage.seen() {
+        for name in ["x-api-key", "idempotency-key", "authorization"] {
+            assert_eq!(seen.header(name), None);
+        }
     }
 }

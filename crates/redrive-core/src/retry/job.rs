@@ -16,8 +16,14 @@ pub const JOB_FAILED: ReasonName = ReasonName::from_static("job-failed");
 pub const JOB_VANISHED: ReasonName = ReasonName::from_static("job-vanished");
 /// The handler has named no location that may be polled.
 pub const JOB_LOCATION: ReasonName = ReasonName::from_static("job-location");
+/// No rule lists the response to a poll.
+pub const JOB_STATE: ReasonName = ReasonName::from_static("job-state");
 /// The job was still open when the pipeline stopped accepting jobs.
 pub const JOB_ABANDONED: ReasonName = ReasonName::from_static("job-abandoned");
+
+/// How long every poll must say that a job is unknown. An ingress says so during a deploy, and a
+/// replica before it has learned of the job.
+pub const VANISHES_AFTER: Duration = Duration::from_secs(60);
 
 /// Starts the detail of an open job whose last poll has failed.
 pub const POLL_FAILED: &str = "the last poll failed";
@@ -33,21 +39,19 @@ pub enum JobStatus {
     },
     /// The job has ended like this, or the request has opened none.
     Ended(Outcome),
-    /// The outcome of the job cannot be found out any more.
-    Lost { reason: ReasonName, detail: String },
+    /// The server does not know the job.
+    NotFound(Failure),
     /// The poll itself has failed, which says nothing about the job. For a request, this is its failure.
     NoAnswer(Failure),
 }
 
-impl JobStatus {
-    /// Describes a [lost](Self::Lost) job to code that only knows failures.
-    pub const fn unknown(reason: ReasonName, detail: String) -> Failure {
-        let class = Class::Unknown;
-        Failure {
-            cause: Cause::Named { class, reason },
-            detail,
-            retry_after: None,
-        }
+/// The failure of a poll that cannot be made, or whose response has no meaning.
+pub const fn unknown_state(reason: ReasonName, detail: String) -> Failure {
+    let class = Class::Unknown;
+    Failure {
+        cause: Cause::Named { class, reason },
+        detail,
+        retry_after: None,
     }
 }
 

@@ -30,6 +30,8 @@ pub enum DataWarningKind {
     SmallDueTime,
     FilterFieldMissing,
     FilterNotation,
+    JobState,
+    JobLocation,
 }
 
 impl DataWarningKind {
@@ -45,6 +47,8 @@ impl DataWarningKind {
             Self::SmallDueTime => "small-due-time",
             Self::FilterFieldMissing => "filter-field-missing",
             Self::FilterNotation => "filter-notation",
+            Self::JobState => "job-state",
+            Self::JobLocation => "job-location",
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use redrive_core::failure::classify::classify;
 use redrive_core::failure::outcome::{Cause, Failure, Outcome, VerifyResult};
-use redrive_core::record::class::{Class, Reason};
+use redrive_core::record::class::Class;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::headers::{input, job};
 use redrive_core::retry::job::JobStatus;
@@ -93,53 +93,30 @@ impl Dispatcher {
         if job::is_open(&running.envelope) {
             return self.on_polled(task, id, slot, status, cx);
         }
-        let (mut pending, next);
         match status {
-            JobStatus::Ended(outcome @ Outcome::Done(_)) => {
-                return self.on_handled(task, id, outcome, cx);
-            }
-            JobStatus::Ended(Outcome::Failed(failure)) | JobStatus::NoAnswer(failure) => {
+            JobStatus::Ended(outcome @ Outcome::Done(_)) => self.on_handled(task, id, outcome, cx),
+            JobStatus::Ended(Outcome::Failed(failure))
+            | JobStatus::NotFound(failure)
+            | JobStatus::NoAnswer(failure) => {
                 if may_have_effect(&failure, cx) {
                     task.dispatch.job_slots.mark_in_use(slot);
                 }
-                return self.on_handled(task, id, Outcome::Failed(failure), cx);
+                self.on_handled(task, id, Outcome::Failed(failure), cx)
             }
             JobStatus::Running {
                 location,
                 retry_after,
             } => {
                 task.dispatch.job_slots.mark_in_use(slot);
-                pending = self.end_accepted_call(task, id, cx)?;
-                next = self.outcome_rules().job_opened(
-                    id.lane,
-                    &mut pending,
-                    location,
-                    retry_after,
-                    cx,
-                );
-            }
-            JobStatus::Lost { reason, detail } => {
-                pending = self.end_accepted_call(task, id, cx)?;
-                let reason = Reason::Named(reason);
-                next = self
-                    .outcome_rules()
-                    .job_lost(id.lane, &mut pending, reason, detail, cx);
+                let mut pending = self.end_call(task, id, cx)?;
+                self.adapt_to_execution(&pending, Load::Success, cx.now.mono);
+                task.dispatch
+                    .clear_evidence(input::offset(&pending.envelope));
+                let mut rules = self.outcome_rules();
+                let next = rules.job_opened(id.lane, &mut pending, location, retry_after, cx);
+                self.proceed(task, id, pending, next, cx)
             }
         }
-        self.proceed(task, id, pending, next, cx)
-    }
-
-    fn end_accepted_call(
-        &mut self,
-        task: &mut Task,
-        id: DeliveryId,
-        cx: &mut Context<'_>,
-    ) -> Option<Box<ActiveDelivery>> {
-        let pending = self.end_call(task, id, cx)?;
-        self.adapt_to_execution(&pending, Load::Success, cx.now.mono);
-        task.dispatch
-            .clear_evidence(input::offset(&pending.envelope));
-        Some(pending)
     }
 
     fn on_polled(
@@ -153,6 +130,9 @@ impl Dispatcher {
         let mut pending = self.end_call(task, id, cx)?;
         task.dispatch
             .clear_evidence(input::offset(&pending.envelope));
+        if !matches!(status, JobStatus::NotFound(_)) {
+            job::set_not_found_since(&mut pending.envelope, None);
+        }
         let mut rules = self.outcome_rules();
         let lane = id.lane;
         let next = match status {
@@ -163,9 +143,7 @@ impl Dispatcher {
                 task.dispatch.job_slots.mark_unused(slot);
                 rules.job_ended(lane, &mut pending, outcome, cx)
             }
-            JobStatus::Lost { reason, detail } => {
-                rules.job_lost(lane, &mut pending, Reason::Named(reason), detail, cx)
-            }
+            JobStatus::NotFound(failure) => rules.job_not_found(lane, &mut pending, failure, cx),
             JobStatus::NoAnswer(failure) => rules.poll_failed(lane, &mut pending, failure, cx),
         };
         self.proceed(task, id, pending, next, cx)

@@ -62,6 +62,22 @@ pub(super) fn new(
     })
 }
 
+/// An HTTP/1.1 client for another server than the handler's, without its certificate.
+pub(super) fn anonymous(
+    spec: &HttpHandler,
+    options: &HttpOptions,
+    url: &Url,
+) -> Result<EndpointClient, BuildHandlerError> {
+    let login = ClientLogin {
+        proxy: options.login.proxy.clone(),
+        ..ClientLogin::default()
+    };
+    let ca_file = spec.ca_file.as_deref();
+    let connector = connector(url, ca_file, &login, HttpProtocol::Http1, spec.timeout / 2)?;
+    let client = Http1::new(connector, options.max_connection_age);
+    Ok(EndpointClient::Http1(Box::new(client)))
+}
+
 /// An HTTP/1.1 client for one call at a time.
 pub fn single(
     url: &Url,

@@ -8,6 +8,7 @@ use crate::http::response_body::{FullResponse, ResponseBody};
 use redrive_core::record::filter::json_at;
 use redrive_core::record::pointer::Pointer;
 use redrive_core::text::invisible::without_bom;
+use redrive_topology::model::BodyField;
 
 /// The string, number or boolean at a pointer into the body. `None` if the body has none there.
 ///
@@ -18,6 +19,18 @@ pub(super) fn read(
     place: &Pointer,
     max_size: usize,
 ) -> Result<Option<String>, String> {
+    Ok(match field(response, place, max_size)? {
+        BodyField::Code(code) => Some(code),
+        BodyField::Unknown | BodyField::Absent | BodyField::Structure => None,
+    })
+}
+
+/// Like [`read`], and tells why there is no code.
+pub(super) fn field(
+    response: &FullResponse,
+    place: &Pointer,
+    max_size: usize,
+) -> Result<BodyField, String> {
     // A successful response stays compressed if the topology sets `Accept-Encoding`.
     let decoded = response.headers.contains_key(CONTENT_ENCODING).then(|| {
         let mut copy = response.clone();
@@ -33,7 +46,7 @@ pub(super) fn read(
     }
 }
 
-fn in_body(body: &[u8], place: &Pointer) -> Result<Option<String>, String> {
+fn in_body(body: &[u8], place: &Pointer) -> Result<BodyField, String> {
     // A message in another character set must not hide the code beside it.
     let text = String::from_utf8_lossy(without_bom(body));
     if let Err(error) = serde_json::from_str::<&RawValue>(&text) {
@@ -41,7 +54,7 @@ fn in_body(body: &[u8], place: &Pointer) -> Result<Option<String>, String> {
         let opening = if is_in_list { '[' } else { '{' };
         // Plain text, such as `OK`, has no code.
         if !text.trim_start().starts_with(opening) {
-            return Ok(None);
+            return Ok(BodyField::Unknown);
         }
         return Err(format!(
             "that is not valid JSON at line {}, column {}, so `{place}` cannot be read",
@@ -50,9 +63,11 @@ fn in_body(body: &[u8], place: &Pointer) -> Result<Option<String>, String> {
         ));
     }
     let found = json_at(text.as_bytes(), place).and_then(|json| serde_json::from_str(json).ok());
-    Ok(found.and_then(|value| match value {
-        Value::String(text) => Some(text),
-        Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
-        Value::Null | Value::Array(_) | Value::Object(_) => None,
-    }))
+    Ok(match found {
+        Some(Value::String(text)) => BodyField::Code(text),
+        Some(value @ (Value::Number(_) | Value::Bool(_))) => BodyField::Code(value.to_string()),
+        Some(Value::Array(_) | Value::Object(_)) => BodyField::Structure,
+        Some(Value::Null) | None if text.trim_start().starts_with(['{', '[']) => BodyField::Absent,
+        Some(Value::Null) | None => BodyField::Unknown,
+    })
 }

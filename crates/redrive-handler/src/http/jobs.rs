@@ -1,28 +1,34 @@
-//! Jobs that finish later: the 202 that opens one, and its polls.
+//! Jobs that finish later: the request that opens one, and its polls.
 //!
-//! A poll carries the handler's login. So it only goes to the server that has opened the job, and only
-//! while the topology names that server, whatever a response or a stored header says.
+//! A poll carries the handler's login. So that only goes to a server of the handler, and only while the
+//! topology names that server, whatever a response or a stored header says. A server in
+//! `accepted.origins` gets a request without a login and without headers.
 
 use std::any::Any;
 use std::sync::Arc;
 
-use hyper::header::LOCATION;
-use hyper::{StatusCode, Uri};
-use url::{Position, Url};
+use hyper::Uri;
+use url::{Origin, Url};
 
-use crate::http::client::EndpointClient;
+use self::location::{Locator, redirected, request_url};
+use self::state::JobState;
+use crate::http::client::{self, EndpointClient, HttpRequest};
 use crate::http::response_body::FullResponse;
 use crate::http::signature::Nonce;
-use crate::http::url_template::OperationUrl;
-use crate::http::{EndpointHandler, code, error_message};
+use crate::http::{EndpointHandler, request};
 use crate::{AnyHandler, BuildHandlerError, Delivery};
 use redrive_auth::retry_after;
 use redrive_core::failure::outcome::{Failure, Outcome, UNROUTABLE};
+use redrive_core::record::class::ReasonName;
 use redrive_core::record::headers::job::JobLocation;
-use redrive_core::retry::job::{JOB_ABANDONED, JOB_LOCATION, JOB_VANISHED, JobStatus};
-use redrive_topology::model::{Accepted, PollMeaning, VerifyMethod};
+use redrive_core::retry::job::{JOB_ABANDONED, JOB_LOCATION, JOB_STATE, JobStatus, unknown_state};
+use redrive_core::worker::data_warning::{DataWarningKind, Name};
+use redrive_topology::model::{Accepted, HttpHandler, HttpOptions, PollMeaning, VerifyMethod};
 
-/// The most 303 responses that one poll follows, as RFC 2068 recommended.
+mod location;
+mod state;
+
+/// The most redirects that one poll follows, as RFC 2068 recommended.
 const MAX_REDIRECTS: usize = 5;
 
 /// Polls the job at `poll`. Without a location, sends the record, which may open a job.
@@ -37,10 +43,10 @@ pub async fn call_job(
     match (any.downcast::<EndpointHandler>().ok(), poll) {
         (Some(http), Some(location)) => http.jobs.poll(&http, &delivery, location).await,
         (Some(http), None) => http.jobs.submit(&http, delivery).await,
-        (None, Some(_)) => JobStatus::Lost {
-            reason: JOB_ABANDONED,
-            detail: "only an HTTP handler can poll a job".to_owned(),
-        },
+        (None, Some(_)) => no_answer(
+            JOB_ABANDONED,
+            "only an HTTP handler can poll a job".to_owned(),
+        ),
         (None, None) => handler.handle(delivery).await.into(),
     }
 }
@@ -48,27 +54,41 @@ pub async fn call_job(
 #[derive(Debug)]
 pub(super) struct Jobs {
     spec: Accepted,
-    /// `None` if the `Location` header says where to poll.
-    url: Option<OperationUrl>,
+    locator: Locator,
+    /// The servers of `accepted.origins`.
+    others: Vec<(Origin, EndpointClient)>,
+}
+
+/// The server of a poll.
+#[derive(Clone, Copy)]
+enum Server<'a> {
+    Own(&'a EndpointClient),
+    Other(&'a EndpointClient),
 }
 
 impl Jobs {
-    pub(super) fn new(spec: Accepted, handler: &Url) -> Result<Self, BuildHandlerError> {
-        let url = |path: &String| OperationUrl::new(&on_server(handler, path));
+    pub(super) fn new(
+        spec: Accepted,
+        (handler, options): (&HttpHandler, &HttpOptions),
+        url: &Url,
+    ) -> Result<Self, BuildHandlerError> {
+        let connect = |origin: &String| {
+            let (url, _) = request::url(origin)?;
+            Ok((url.origin(), client::anonymous(handler, options, &url)?))
+        };
         Ok(Self {
-            url: spec.poll.as_ref().map(url).transpose()?,
+            locator: Locator::new(&spec.poll, url)?,
+            others: spec
+                .origins
+                .iter()
+                .map(connect)
+                .collect::<Result<_, BuildHandlerError>>()?,
             spec,
         })
     }
 
     async fn submit(&self, http: &EndpointHandler, mut delivery: Delivery) -> JobStatus {
-        let fill = |url: &OperationUrl| {
-            let url = url.fill(&delivery.envelope)?;
-            JobLocation::new(url.path_and_query()?.to_string())
-        };
-        // A job that could not be polled must not be opened.
-        let configured = self.url.as_ref().map(fill);
-        if configured == Some(None) {
+        if self.locator.excludes(&delivery.envelope) {
             return JobStatus::Ended(Outcome::Failed(Failure {
                 cause: UNROUTABLE,
                 detail: "with this operation id the path of `accepted.poll` would point to another resource: put `{operation-id}` into its query".to_owned(),
@@ -79,25 +99,29 @@ impl Jobs {
             Ok(answered) => answered,
             Err(outcome) => return outcome.into(),
         };
-        if response.status != StatusCode::ACCEPTED
-            || http.reader.failure_by_rule(&response).is_some()
-        {
-            return http.result(response, &delivery.envelope).into();
+        if let Some(failure) = http.reader.failure_by_rule(&response) {
+            return Outcome::Failed(failure).into();
         }
-        let location = match configured.flatten() {
-            Some(path) => Url::parse(&url.to_string())
-                .ok()
-                .and_then(|server| JobLocation::new(on_server(&server, path.as_str())))
-                .ok_or_else(|| "the URL of `accepted.poll` is too long".to_owned()),
-            None => location_in(&response, &url),
-        };
-        match location {
-            Ok(location) => running(location, &response),
-            Err(detail) => JobStatus::Lost {
-                reason: JOB_LOCATION,
-                detail,
-            },
+        let max_size = http.max_response_size;
+        let state = JobState::read(&self.spec, &response, max_size);
+        match state.meaning {
+            PollMeaning::Succeeded => return http.result(response, &delivery.envelope).into(),
+            PollMeaning::Failed => return Outcome::Failed(state.failure(http, &response)).into(),
+            PollMeaning::Running => {}
+            PollMeaning::Unlisted
+            | PollMeaning::Vanished
+            | PollMeaning::SeeOther
+            | PollMeaning::Inconclusive => warn_of_state(http, &state.describe(&response)),
         }
+        let found = self
+            .locator
+            .find((&response, &url), &delivery.envelope, max_size);
+        let location = found.unwrap_or_else(|why| {
+            let hint = "set `accepted.poll` to the part of the response that names the job; then end these jobs with `redrive pending cancel`";
+            warn_of_location(http, &format!("the handler returned {why}"), hint);
+            JobLocation::UNKNOWN
+        });
+        running(location, &response)
     }
 
     async fn poll(
@@ -106,14 +130,98 @@ impl Jobs {
         delivery: &Delivery,
         job: JobLocation,
     ) -> JobStatus {
-        let lost = |reason, detail| JobStatus::Lost { reason, detail };
-        let mut location = job.clone();
-        let mut redirects = 0;
-        loop {
-            let Some((client, url)) = endpoint(http, &location) else {
-                let detail = "the job's location is invalid, or on a server that the handler's `url` and routes no longer name";
-                return lost(JOB_LOCATION, detail.to_owned());
+        let Ok(mut url) = Url::parse(job.as_str()) else {
+            let detail = "the response that opened the job did not say where to poll it";
+            return no_answer(JOB_LOCATION, detail.to_owned());
+        };
+        let mut has_left = false;
+        for redirects in 0..=MAX_REDIRECTS {
+            let Some((server, uri)) = self.server_of(http, &url) else {
+                let origin = url.origin().ascii_serialization();
+                let why = format!(
+                    "a job or its result is at {}, which the topology does not name",
+                    Name(&origin)
+                );
+                let hint = r#"add it to `accepted.origins`; if it is another name of the handler, set `url = "{path}"` in `accepted.poll`"#;
+                warn_of_location(http, &why, hint);
+                return no_answer(JOB_LOCATION, why);
             };
+            // Another server must not choose a request that has the handler's login.
+            if has_left && matches!(server, Server::Own(_)) {
+                let detail = "another server redirects to the handler".to_owned();
+                return no_answer(JOB_LOCATION, detail);
+            }
+            has_left = matches!(server, Server::Other(_));
+            let mut response = match get(http, server, uri, delivery).await {
+                Ok(response) => response,
+                Err(failure) => return JobStatus::NoAnswer(failure),
+            };
+            if redirects == 0 && !self.spec.pointers().is_empty() {
+                response.decode(http.max_response_size);
+            }
+            let state = match redirects {
+                0 => JobState::read(&self.spec, &response, http.max_response_size),
+                _ => JobState::after_redirect(&response),
+            };
+            // A link to a storage server can expire, which says nothing about the job.
+            let is_about_job = redirects == 0 || !has_left;
+            return match state.meaning {
+                PollMeaning::Running => running(job, &response),
+                PollMeaning::Succeeded => http.result(response, &delivery.envelope).into(),
+                PollMeaning::Failed if is_about_job => {
+                    Outcome::Failed(state.failure(http, &response)).into()
+                }
+                PollMeaning::Vanished if is_about_job => {
+                    JobStatus::NotFound(http.reader.failure(&response))
+                }
+                PollMeaning::SeeOther => match redirected(&response, &url) {
+                    Ok(next) => {
+                        url = next;
+                        continue;
+                    }
+                    Err(why) => no_answer(JOB_LOCATION, why),
+                },
+                PollMeaning::Unlisted if redirects == 0 => {
+                    let described = state.describe(&response);
+                    warn_of_state(http, &described);
+                    let detail = format!("{described}, which no rule lists");
+                    JobStatus::NoAnswer(Failure {
+                        retry_after: retry_after::read(&response.headers),
+                        ..unknown_state(JOB_STATE, detail)
+                    })
+                }
+                PollMeaning::Failed
+                | PollMeaning::Vanished
+                | PollMeaning::Unlisted
+                | PollMeaning::Inconclusive => JobStatus::NoAnswer(http.reader.failure(&response)),
+            };
+        }
+        no_answer(JOB_LOCATION, format!("more than {MAX_REDIRECTS} redirects"))
+    }
+
+    /// The routes may have changed since the job was opened, and another server could have another job
+    /// at the same path.
+    fn server_of<'a>(&'a self, http: &'a EndpointHandler, url: &Url) -> Option<(Server<'a>, Uri)> {
+        let origin = url.origin();
+        let server = if origin == http.template.url().origin() {
+            Server::Own(&http.client)
+        } else if let Some(client) = http.routes.client_for(&origin) {
+            Server::Own(client)
+        } else {
+            Server::Other(&self.others.iter().find(|(it, _)| *it == origin)?.1)
+        };
+        Some((server, Uri::try_from(request_url(url)).ok()?))
+    }
+}
+
+async fn get(
+    http: &EndpointHandler,
+    server: Server<'_>,
+    url: Uri,
+    delivery: &Delivery,
+) -> Result<FullResponse, Failure> {
+    match server {
+        Server::Own(client) => {
             // A handler that deduplicates by message id would repeat an earlier response.
             let nonce = Nonce::random();
             let request = || {
@@ -124,94 +232,22 @@ impl Jobs {
                 request
             };
             let subject = (&url, &delivery.envelope.origin);
-            let mut response = match http.send(client, http.timeout, subject, request).await {
-                Ok(response) => response,
-                Err(failure) => return JobStatus::NoAnswer(failure),
+            http.send(client, http.timeout, subject, request).await
+        }
+        Server::Other(client) => {
+            let request = || {
+                let mut request = HttpRequest::default();
+                *request.uri_mut() = url.clone();
+                request
             };
-            // The rules describe the job's status, and not the result that a 303 leads to.
-            let status = response.status.as_u16();
-            let (meaning, state) = if redirects == 0 {
-                let state = self.state_in(&mut response, http.max_response_size);
-                let code = state.clone().unwrap_or_default();
-                (self.spec.meaning(status, code), state)
-            } else {
-                (PollMeaning::of_status(status), Ok(None))
-            };
-            return match meaning {
-                PollMeaning::Running => running(job, &response),
-                PollMeaning::Succeeded => match state {
-                    Ok(_) => http.result(response, &delivery.envelope).into(),
-                    // The state may say that the job is running or has failed.
-                    Err(why) => {
-                        let mut failure = http.reader.failure(&response);
-                        failure.detail = format!("{} with a body {why}", failure.detail);
-                        JobStatus::NoAnswer(failure)
-                    }
-                },
-                PollMeaning::Failed => {
-                    Outcome::Failed(job_failure(http, &response, state.unwrap_or_default())).into()
-                }
-                PollMeaning::Vanished => {
-                    let detail = http.reader.failure(&response).detail;
-                    lost(JOB_VANISHED, format!("poll: {detail}"))
-                }
-                PollMeaning::SeeOther if redirects < MAX_REDIRECTS => {
-                    match location_in(&response, &url) {
-                        Ok(next) => {
-                            location = next;
-                            redirects += 1;
-                            continue;
-                        }
-                        Err(detail) => lost(JOB_LOCATION, detail),
-                    }
-                }
-                PollMeaning::SeeOther => JobStatus::NoAnswer(Failure {
-                    detail: format!("more than {MAX_REDIRECTS} redirects"),
-                    ..http.reader.failure(&response)
-                }),
-                PollMeaning::Inconclusive => JobStatus::NoAnswer(http.reader.failure(&response)),
-            };
+            http.exchange(client, request, http.limits(http.timeout))
+                .await
         }
     }
-
-    /// The job's state, if a rule needs it.
-    fn state_in(
-        &self,
-        response: &mut FullResponse,
-        max_size: usize,
-    ) -> Result<Option<String>, String> {
-        let Some(place) = self.spec.code.as_ref().filter(|_| self.spec.reads_code()) else {
-            return Ok(None);
-        };
-        // The state is read, whatever `Accept-Encoding` the topology sets.
-        response.decode(max_size);
-        code::read(response, place, max_size)
-    }
 }
 
-/// The client and the URL for a poll. The routes may have changed since the job was opened, and
-/// another server could have another job at the same path.
-fn endpoint<'a>(
-    http: &'a EndpointHandler,
-    location: &JobLocation,
-) -> Option<(&'a EndpointClient, Uri)> {
-    let url = Url::parse(location.as_str()).ok()?;
-    let origin = url.origin();
-    let client: &EndpointClient = if origin == http.template.url().origin() {
-        &http.client
-    } else {
-        http.routes.client_for(&origin)?
-    };
-    Some((client, Uri::try_from(request_url(&url)).ok()?))
-}
-
-/// Leaves out a login and a fragment.
-fn request_url(url: &Url) -> String {
-    on_server(url, &url[Position::BeforePath..Position::AfterQuery])
-}
-
-fn on_server(server: &Url, path: &str) -> String {
-    format!("{}{path}", server.origin().ascii_serialization())
+fn no_answer(reason: ReasonName, detail: String) -> JobStatus {
+    JobStatus::NoAnswer(unknown_state(reason, detail))
 }
 
 fn running(location: JobLocation, response: &FullResponse) -> JobStatus {
@@ -222,47 +258,20 @@ fn running(location: JobLocation, response: &FullResponse) -> JobStatus {
     }
 }
 
-fn job_failure(http: &EndpointHandler, response: &FullResponse, state: Option<String>) -> Failure {
-    let mut failure = http.reader.failure(response);
-    Accepted::name_failure(&mut failure);
-    // The detail of any other status has the message already.
-    if response.status.is_success()
-        && let Some(message) = error_message::of(response)
-    {
-        failure.detail = format!("{}: {message}", failure.detail);
-    }
-    let state = state.as_deref().and_then(error_message::one_line);
-    let state = state
-        .map(|it| format!(" with the state `{it}`"))
-        .unwrap_or_default();
-    failure.detail = format!("the job failed{state}: {}", failure.detail);
-    failure
+fn warn_of_state(http: &EndpointHandler, described: &str) {
+    http.warnings.raise(DataWarningKind::JobState, described, || {
+        (
+            format!("the handler returned {described} for a job; no rule lists that, so the job stays open"),
+            "add it to `running`, `failed` or `succeeded` in `accepted`".to_owned(),
+        )
+    });
 }
 
-/// Resolves the `Location` of the response to a request for `url`. The error never quotes a path or a
-/// query, which may hold secrets.
-fn location_in(response: &FullResponse, url: &Uri) -> Result<JobLocation, String> {
-    let status = response.status;
-    let text = response
-        .headers
-        .get(LOCATION)
-        .map(|it| it.to_str().map(str::trim));
-    let Some(text) = text.filter(|it| !matches!(it, Ok(""))) else {
-        return Err(format!(
-            "{status} without a `Location`: send one, or set `accepted.poll`"
-        ));
-    };
-    let invalid = || format!("{status} with a `Location` that is invalid or too long");
-    let base = Url::parse(&url.to_string()).map_err(|_| invalid())?;
-    let target = text
-        .ok()
-        .and_then(|text| base.join(text).ok())
-        .ok_or_else(invalid)?;
-    if target.origin() != base.origin() {
-        let [other, own] = [&target, &base].map(|it| it.origin().ascii_serialization());
-        return Err(format!(
-            "{status} with a `Location` at {other}, but polls only go to {own}: send a relative one"
-        ));
-    }
-    JobLocation::new(request_url(&target)).ok_or_else(invalid)
+fn warn_of_location(http: &EndpointHandler, why: &str, hint: &str) {
+    http.warnings.raise(DataWarningKind::JobLocation, why, || {
+        (
+            format!("{why}, so the job cannot be polled, and keeps its slot until its deadline"),
+            hint.to_owned(),
+        )
+    });
 }

@@ -118,7 +118,11 @@ impl EndpointHandler {
         Ok(Self {
             routes: Routes::new(&options.routes, (template.url(), &client), connect)?,
             delete_check: DeleteCheck::new(config),
-            jobs: Jobs::new(config.accepted.clone().unwrap_or_default(), template.url())?,
+            jobs: Jobs::new(
+                config.accepted.clone().unwrap_or_default(),
+                (spec, options),
+                template.url(),
+            )?,
             warnings: config.data_warnings.clone(),
             body_part: options.body_part.clone(),
             client,
@@ -143,6 +147,14 @@ impl EndpointHandler {
         })
     }
 
+    fn limits(&self, timeout: Duration) -> CallLimits {
+        CallLimits {
+            timeout,
+            deadline: Instant::now() + timeout,
+            max_response_size: self.max_response_size,
+        }
+    }
+
     /// Makes a call, and repeats it once if the token was rejected and a newer one exists.
     async fn send(
         &self,
@@ -151,19 +163,16 @@ impl EndpointHandler {
         (url, records): (&Uri, impl Hash),
         request: impl Fn() -> HttpRequest,
     ) -> Result<FullResponse, Failure> {
-        let limits = || CallLimits {
-            timeout,
-            deadline: Instant::now() + timeout,
-            max_response_size: self.max_response_size,
-        };
         let Some(token) = &self.token else {
-            return self.call(client, &request, None, limits()).await;
+            return self
+                .call(client, &request, None, self.limits(timeout))
+                .await;
         };
         // Pipelines can reach different services through one gateway.
         let id = CallId::new((self.template.uri(), url.authority()), records);
         // Waiting for a token does not count toward the timeout: the outcome would be unknown.
         let bearer = token.current().await.map_err(no_token)?;
-        let mut bounds = limits();
+        let mut bounds = self.limits(timeout);
         let sent_at = Instant::now();
         let response = self
             .call(client, &request, Some(bearer.clone()), bounds)
@@ -282,6 +291,16 @@ impl EndpointHandler {
             }
             request
         };
+        self.exchange(client, request, bounds).await
+    }
+
+    /// Sends a request as it is.
+    async fn exchange(
+        &self,
+        client: &EndpointClient,
+        request: impl Fn() -> HttpRequest + Copy,
+        bounds: CallLimits,
+    ) -> Result<FullResponse, Failure> {
         let mut result = match client {
             EndpointClient::Http1(client) => client.call(request, bounds).await,
             // Boxed, so that the future of every HTTP/1.1 call stays small.

@@ -4,9 +4,10 @@ use crate::address;
 use crate::code::Code;
 use crate::failure::{CODES, STATUS, condition};
 use crate::field_source::any_pointer;
+use crate::handler::http::check_token;
 use crate::handler::routes::origin;
 use crate::handler::verify::placeholder_problem;
-use crate::model::{Accepted, HttpHandler, Route};
+use crate::model::{Accepted, HttpHandler, JobName, JobRule, Poll, PollUrl, Route};
 use crate::parser::{ParseResult, Parser};
 use crate::retry::Retry;
 use crate::section::{Field, Section};
@@ -18,7 +19,7 @@ use crate::workers::COMMIT_ORDER;
 use redrive_core::config::jobs::JobLimits;
 use redrive_core::config::options::CommitOrder;
 use redrive_core::config::policy::{Guard, OrderPolicy, Policy};
-use redrive_core::failure::rule::Condition;
+use redrive_core::record::pointer::Pointer;
 
 /// The settings of a pipeline that its jobs depend on.
 pub(crate) struct JobContext<'a> {
@@ -74,20 +75,25 @@ pub(crate) fn read(
     });
 
     let accepted = Accepted {
-        poll: or(section.field("poll"), None, |field| {
+        poll: or(section.field("poll"), Poll::default(), |field| {
             poll(parser, &field, context)
         }),
+        origins: origins(parser, &section),
         code: or(
             section.field("code"),
             context.handler.code.clone(),
-            |field| any_pointer(parser, &field, &field.resolved(parser)?).map(Some),
+            |field| pointer(parser, &field).map(Some),
         ),
         running: rules(parser, &section, "running"),
         failed: rules(parser, &section, "failed"),
+        succeeded: rules(parser, &section, "succeeded"),
     };
-    if accepted.reads_code() && accepted.code.is_none() && section.field("code").is_none() {
+    let needs_code = accepted
+        .rules()
+        .any(|rule| rule.reads_body() && rule.json.is_none());
+    if needs_code && accepted.code.is_none() && section.field("code").is_none() {
         let message = format!(
-            "`{}` has a rule with `code`, but no pointer to it",
+            "`{}` has a rule with `code` or `exists`, but no pointer to its field",
             section.path
         );
         let hint = "add a JSON pointer like `code = \"/status\"` to `accepted`";
@@ -110,16 +116,63 @@ fn guard_conflict(order: &OrderPolicy) -> Option<(&'static str, &'static str)> {
     }
 }
 
-/// Returns the path and the query, or `None` for `"location"`.
-fn poll(
+fn poll(parser: &Parser<'_>, field: &Field<'_>, context: &JobContext<'_>) -> ParseResult<Poll> {
+    if field.value.is_table() {
+        return named_job(parser, field, context);
+    }
+    let resolved = field.resolved(parser)?;
+    if resolved.text.trim().eq_ignore_ascii_case("location") {
+        return Ok(Poll::default());
+    }
+    let path = own_path(parser, field, context, placeholder_problem)?;
+    Ok(Poll::ByOperation(path))
+}
+
+fn named_job(
     parser: &Parser<'_>,
     field: &Field<'_>,
     context: &JobContext<'_>,
-) -> ParseResult<Option<String>> {
-    let mut resolved = field.resolved(parser)?;
-    if resolved.text.trim().eq_ignore_ascii_case("location") {
-        return Ok(None);
+) -> ParseResult<Poll> {
+    let section = field.section(parser, NAMED_JOB)?;
+    let name = match (section.field("header"), section.field("json")) {
+        (Some(header), None) => {
+            let name = header.string(parser)?;
+            check_token(parser, &header.at, &name)?;
+            JobName::Header(name)
+        }
+        (None, Some(json)) => JobName::Json(pointer(parser, &json)?),
+        (Some(_), Some(_)) | (None, None) => {
+            let message = format!("`{}` takes either `header` or `json`", field.path);
+            let hint = r#"write `{ header = "Operation-Location" }` or `{ json = "/id", url = "/jobs/{id}" }`"#;
+            return Err(parser.report_with_hint(Code::MissingKey, &field.at, message, hint));
+        }
+    };
+    let url = match section.field("url") {
+        None => PollUrl::Same,
+        Some(url) if url.is_word(Poll::PATH) => PollUrl::OwnServer,
+        Some(url) => PollUrl::WithId(own_path(parser, &url, context, id_problem)?),
+    };
+    Ok(Poll::Named(name, url))
+}
+
+fn id_problem(url: &str) -> Option<&'static str> {
+    match url.split_once(Poll::ID) {
+        None => Some("has no `{id}`: every job would get the same response"),
+        Some((before, after)) => [before, after]
+            .iter()
+            .any(|it| it.contains(['{', '}']))
+            .then_some("has braces other than one `{id}`"),
     }
+}
+
+/// Returns the path and the query of a URL on the handler's server.
+fn own_path(
+    parser: &Parser<'_>,
+    field: &Field<'_>,
+    context: &JobContext<'_>,
+    placeholder_problem: fn(&str) -> Option<&'static str>,
+) -> ParseResult<String> {
+    let mut resolved = field.resolved(parser)?;
     let own = origin(&context.handler.url);
     let is_path = resolved.text.starts_with('/');
     if is_path {
@@ -137,28 +190,63 @@ fn poll(
         .then_some("is not on the server that gets the record, and a poll goes nowhere else");
     if let Some(wrong) = foreign.or(placeholder_problem(&url)) {
         let message = format!("`{}` {wrong}", field.path);
-        let hint = "write `\"location\"`, or a path like `\"/jobs?id={operation-id}\"`";
+        let hint = r#"`poll` takes `"location"`, a path like `"/jobs?id={operation-id}"`, or a table like `{ json = "/id", url = "/jobs/{id}" }`"#;
         return Err(parser.report_with_hint(Code::BadUrl, &field.at, message, hint));
     }
-    Ok(url.strip_prefix(origin(&url)).map(str::to_owned))
+    Ok(url.replacen(origin(&url), "", 1))
 }
 
-fn rules(parser: &Parser<'_>, section: &Section<'_>, name: &str) -> Vec<Condition> {
-    let rule = |item: Field<'_>| {
-        let rule = item.section(parser, POLL_RULE).ok()?;
-        if POLL_RULE.names().all(|name| rule.field(name).is_none()) {
-            let message = format!("`{}` has no condition", item.path);
-            let hint = "add `status` or `code`";
-            parser.report_with_hint(Code::RuleWithoutCondition, &item.at, message, hint);
-            return None;
+fn origins(parser: &Parser<'_>, section: &Section<'_>) -> Vec<String> {
+    let read = |item: Field<'_>| {
+        let url = address::url(parser, &item.resolved(parser)?)?;
+        if url.trim_end_matches('/') != origin(&url) || url.contains(['@', '*']) {
+            let message = format!("`{}` is not an origin", item.path);
+            let hint = r#"write only the scheme, the host and the port, as in `"https://files.example.com"`"#;
+            return Err(parser.report_with_hint(Code::BadUrl, &item.at, message, hint));
         }
-        condition(parser, &rule).ok()
+        Ok(origin(&url).to_owned())
+    };
+    let field = section.field("origins").into_iter();
+    let items = field.flat_map(|it| it.one_or_more(parser));
+    items.filter_map(|item| read(item).ok()).collect()
+}
+
+fn pointer(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Pointer> {
+    any_pointer(parser, field, &field.resolved(parser)?)
+}
+
+fn rules(parser: &Parser<'_>, section: &Section<'_>, name: &str) -> Vec<JobRule> {
+    let rule = |item: Field<'_>| {
+        let rule = item.section(parser, POLL_RULE)?;
+        let json = rule.field("json").map(|it| pointer(parser, &it));
+        let exists = rule
+            .field("exists")
+            .map(|it| it.switch(parser, false, true));
+        let found = JobRule {
+            when: condition(parser, &rule)?,
+            json: json.transpose()?,
+            exists: exists.transpose()?,
+        };
+        if !found.reads_body() && (found.when.status.is_empty() || found.json.is_some()) {
+            let message = format!("`{}` has no condition", item.path);
+            let hint = match found.json {
+                Some(_) => "add `code` or `exists`",
+                None => "add `status`, `code` or `exists`",
+            };
+            return Err(parser.report_with_hint(
+                Code::RuleWithoutCondition,
+                &item.at,
+                message,
+                hint,
+            ));
+        }
+        Ok(found)
     };
     let items = section
         .field(name)
         .into_iter()
         .flat_map(|it| it.one_or_more(parser));
-    items.filter_map(rule).collect()
+    items.filter_map(|item| rule(item).ok()).collect()
 }
 
 const MAX_OPEN: NumberKey<u32> = number(
@@ -175,7 +263,38 @@ const POLL_RULE: TableKeys = TableKeys {
         key(
             "code",
             CODES,
-            "Matches a response with one of these values at `accepted.code`. Without `status`, it must be a 2xx response.",
+            "Matches a response with one of these values in the field. Without `status`, it must be a 2xx response.",
+        ),
+        key(
+            "exists",
+            Shape::Boolean,
+            "Matches a JSON response that has the field, or that lacks it. A null counts as missing.",
+        ),
+        key(
+            "json",
+            Shape::Text,
+            "A JSON pointer to the field of `code` and `exists`. Default: `accepted.code`.",
+        ),
+    ],
+};
+
+const NAMED_JOB: TableKeys = TableKeys {
+    id: "named-job",
+    keys: &[
+        key(
+            "header",
+            Shape::Text,
+            "The response header that names the job.",
+        ),
+        key(
+            "json",
+            Shape::Text,
+            "A JSON pointer to the name of the job in the response's body.",
+        ),
+        key(
+            "url",
+            Shape::Text,
+            r#"A path or URL on the handler's server, in which `{id}` stands for that name. Or `"{path}"`, if the name is a URL whose path and query are polled on the handler's server. Default: the name is the URL."#,
         ),
     ],
 };
@@ -185,24 +304,34 @@ const ACCEPTED: TableKeys = TableKeys {
     keys: &[
         key(
             "poll",
-            Shape::Text,
-            r#"Where a job is polled: `"location"` for the `Location` header of the 202, or a path or URL on the handler's server with `{operation-id}`. Default: `"location"`."#,
+            Shape::AnyOf(&[Shape::Text, Shape::Table(&NAMED_JOB)]),
+            r#"Where a job is polled: `"location"` for the `Location` header of the response that opens it, a table for another part of that response, or a path or URL on the handler's server with `{operation-id}`. Default: `"location"`."#,
+        ),
+        key(
+            "origins",
+            Shape::OneOrMore(&Shape::Text),
+            "Further origins to which a job's location or a redirect may lead. They get no credentials and no headers. Default: `[]`.",
         ),
         MAX_OPEN.key(),
         key(
             "code",
             Shape::Text,
-            "A JSON pointer to the job's state in the body of a poll's response. Default: `handler.http.code`.",
+            "A JSON pointer to the job's state in the body of a response. Default: `handler.http.code`.",
         ),
         key(
             "running",
             Shape::OneOrMore(&Shape::Table(&POLL_RULE)),
-            "Further responses to a poll that mean that the job is still running. Default: `[]`.",
+            "Further responses that mean that the job is still running. They take precedence over `succeeded`. Default: `[]`.",
         ),
         key(
             "failed",
             Shape::OneOrMore(&Shape::Table(&POLL_RULE)),
-            "Further responses to a poll that mean that the job has failed. They take precedence over `running`. Default: `[]`.",
+            "Further responses that mean that the job has failed. They take precedence over `running`. Default: `[]`.",
+        ),
+        key(
+            "succeeded",
+            Shape::OneOrMore(&Shape::Table(&POLL_RULE)),
+            "The only responses that mean that the job has succeeded. A redirect among them leads to the result. Default: 303, and any other 2xx than 202.",
         ),
     ],
 };

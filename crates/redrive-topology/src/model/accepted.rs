@@ -1,4 +1,4 @@
-//! Settings of a handler that answers with 202, and finishes the job later.
+//! Settings of a handler that accepts records as jobs, and what its responses say about a job.
 
 use redrive_core::failure::outcome::{Cause, Failure};
 use redrive_core::failure::rule::{Condition, Stage};
@@ -8,15 +8,68 @@ use redrive_core::retry::job::JOB_FAILED;
 /// The `handler.http.accepted` table. Its `max-open` is in the policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Accepted {
-    /// The path and query to poll, with placeholders. `None` if the `Location` header has them.
-    pub poll: Option<String>,
-    /// The location of the job's state in the body of a poll's response.
+    pub poll: Poll,
+    /// Further servers that polls may reach, without credentials.
+    pub origins: Vec<String>,
+    /// The location of the job's state in the body of a response.
     pub code: Option<Pointer>,
-    pub running: Vec<Condition>,
-    pub failed: Vec<Condition>,
+    pub running: Vec<JobRule>,
+    pub failed: Vec<JobRule>,
+    /// If it has any rule, nothing else is a success.
+    pub succeeded: Vec<JobRule>,
 }
 
-/// What the response to a poll says about its job.
+/// Where a job is polled.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Poll {
+    /// A path and query with `{operation-id}`.
+    ByOperation(String),
+    /// The response that opens the job names it.
+    Named(JobName, PollUrl),
+}
+
+/// The part of a response that names its job.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum JobName {
+    Header(String),
+    Json(Pointer),
+}
+
+/// How the name of a job leads to the URL of its polls.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PollUrl {
+    /// The name is that URL.
+    Same,
+    /// The name is a URL, whose path and query are polled on the handler's server.
+    OwnServer,
+    /// The name replaces [`Poll::ID`] in this path and query.
+    WithId(String),
+}
+
+/// One rule of `running`, `failed` or `succeeded`. Every part that is given must hold.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct JobRule {
+    /// The statuses and the codes.
+    pub when: Condition,
+    /// Replaces [`Accepted::code`].
+    pub json: Option<Pointer>,
+    pub exists: Option<bool>,
+}
+
+/// What the body of a response has at a pointer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BodyField {
+    /// The body is no JSON object or list, or cannot be read.
+    Unknown,
+    /// The field is missing or null.
+    Absent,
+    /// A string, number or boolean.
+    Code(String),
+    /// An object or a list.
+    Structure,
+}
+
+/// What a response says about its job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PollMeaning {
     Running,
@@ -25,36 +78,55 @@ pub enum PollMeaning {
     Vanished,
     /// The result is at the response's `Location`.
     SeeOther,
+    /// It may be a state of the job, but no rule lists it.
+    Unlisted,
     /// Nothing: the poll has failed.
     Inconclusive,
 }
 
 impl Accepted {
-    /// Interprets the response to a poll. `code` is the value at [`Self::code`].
-    pub fn meaning(&self, status: u16, code: Option<String>) -> PollMeaning {
-        let cause = Cause::Status {
-            status,
-            reason: None,
-            code,
-            headers: Vec::new(),
-        };
-        // The body of an error is not about the job, unless the rule names its status.
-        let matches = |when: &Condition| {
-            (status < 300 || !when.status.is_empty()) && when.matches(Stage::Response, Some(&cause))
+    /// Interprets the response to a poll, or a 2xx response to the record's request.
+    pub fn meaning(&self, status: u16, field: impl Fn(&Pointer) -> BodyField) -> PollMeaning {
+        let matches = |rule: &JobRule| {
+            let found = self.pointer_of(rule).map_or(BodyField::Unknown, &field);
+            rule.matches(status, found)
         };
         if self.failed.iter().any(matches) {
-            PollMeaning::Failed
-        } else if self.running.iter().any(matches) {
-            PollMeaning::Running
-        } else {
-            PollMeaning::of_status(status)
+            return PollMeaning::Failed;
         }
+        if self.running.iter().any(matches) {
+            return PollMeaning::Running;
+        }
+        // A rule for all of 2xx does not mean that accepted jobs are done.
+        let can_end = |rule: &&JobRule| status != 202 || rule.reads_body();
+        if self.succeeded.iter().filter(can_end).any(matches) {
+            return match status {
+                300..400 => PollMeaning::SeeOther,
+                _ => PollMeaning::Succeeded,
+            };
+        }
+        let meaning = PollMeaning::of_status(status);
+        let is_success = matches!(meaning, PollMeaning::Succeeded | PollMeaning::SeeOther);
+        if is_success && !self.succeeded.is_empty() {
+            return PollMeaning::Unlisted;
+        }
+        meaning
     }
 
-    /// Whether a rule looks into the body.
-    pub fn reads_code(&self) -> bool {
-        let mut rules = self.running.iter().chain(&self.failed);
-        rules.any(|when| !when.code.is_empty())
+    /// The places in the body that the rules look at, without repeats.
+    pub fn pointers(&self) -> Vec<&Pointer> {
+        let mut pointers = Vec::new();
+        for pointer in self.rules().filter_map(|rule| self.pointer_of(rule)) {
+            if !pointers.contains(&pointer) {
+                pointers.push(pointer);
+            }
+        }
+        pointers
+    }
+
+    pub fn rules(&self) -> impl Iterator<Item = &JobRule> {
+        let lists = [&self.succeeded, &self.running, &self.failed];
+        lists.into_iter().flatten()
     }
 
     /// Names the failure of a job that a 2xx response reports, whose status would say nothing.
@@ -68,6 +140,48 @@ impl Accepted {
             reason.get_or_insert(JOB_FAILED);
         }
     }
+
+    fn pointer_of<'a>(&'a self, rule: &'a JobRule) -> Option<&'a Pointer> {
+        let pointer = rule.json.as_ref().or(self.code.as_ref());
+        pointer.filter(|_| rule.reads_body())
+    }
+}
+
+impl Poll {
+    pub const ID: &str = "{id}";
+    pub const PATH: &str = "{path}";
+}
+
+impl Default for Poll {
+    fn default() -> Self {
+        Self::Named(JobName::Header("Location".to_owned()), PollUrl::Same)
+    }
+}
+
+impl JobRule {
+    pub const fn reads_body(&self) -> bool {
+        !self.when.code.is_empty() || self.exists.is_some()
+    }
+
+    fn matches(&self, status: u16, field: BodyField) -> bool {
+        let (exists, code) = match field {
+            BodyField::Unknown => (None, None),
+            BodyField::Absent => (Some(false), None),
+            BodyField::Code(code) => (Some(true), Some(code)),
+            BodyField::Structure => (Some(true), None),
+        };
+        let cause = Cause::Status {
+            status,
+            reason: None,
+            code,
+            headers: Vec::new(),
+        };
+        let has_condition = self.when != Condition::default();
+        // The body of an error is not about the job, unless the rule names its status.
+        (status < 300 || !self.when.status.is_empty())
+            && (self.exists.is_none() || self.exists == exists)
+            && (!has_condition || self.when.matches(Stage::Response, Some(&cause)))
+    }
 }
 
 impl PollMeaning {
@@ -77,6 +191,8 @@ impl PollMeaning {
             202 => Self::Running,
             200..300 => Self::Succeeded,
             303 => Self::SeeOther,
+            // It may lead to a login page.
+            302 => Self::Unlisted,
             400 | 422 => Self::Failed,
             404 | 410 => Self::Vanished,
             _ => Self::Inconclusive,

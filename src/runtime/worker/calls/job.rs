@@ -72,7 +72,6 @@ fn outcome_of_call(status: &JobStatus) -> Outcome {
     match status.clone() {
         JobStatus::Running { .. } => Outcome::done(),
         JobStatus::Ended(outcome) => outcome,
-        JobStatus::NoAnswer(failure) => Outcome::Failed(failure),
-        JobStatus::Lost { reason, detail } => Outcome::Failed(JobStatus::unknown(reason, detail)),
+        JobStatus::NotFound(failure) | JobStatus::NoAnswer(failure) => Outcome::Failed(failure),
     }
 }

@@ -179,6 +179,8 @@ pub(crate) enum Bug {
     OverriddenConcurrencyIgnored,
     /// Some calls fail before they reach the handler, so later records pass one that did not fail.
     CallNotPassedOn,
+    /// A job in a state that no rule lists is a success.
+    UnlistedStateSucceeds,
     /// A failover takes all records below the offset of the group for finished.
     UnprovenSkipped,
     /// A failover leaves the base of the versions as it is, although the mirror's offsets are lower.
@@ -285,7 +287,7 @@ impl Bug {
     ];
 
     /// The bugs that need a swarm seed, each with the check that must fail.
-    pub(crate) const IN_SWARM: [(Self, &'static str); 34] = [
+    pub(crate) const IN_SWARM: [(Self, &'static str); 35] = [
         (Self::DeferralNotWritten, "R1"),
         (Self::DeferralNotRemoved, "R1"),
         (Self::DeferredKeysForgotten, "R9"),
@@ -320,6 +322,7 @@ impl Bug {
         (Self::TopicsMerged(Burst::Import), "isolation"),
         (Self::TopicsMerged(Burst::Hanging), "isolation"),
         (Self::StopsForgotten, "R9"),
+        (Self::UnlistedStateSucceeds, "job end"),
     ];
 
     /// The first seed of the range that can reveal the bug.

@@ -12,17 +12,24 @@ use super::read::ControlHeaders;
 use crate::record::envelope::Envelope;
 use crate::record::mask::MASKED;
 use crate::record::{Header, HeaderName};
+use crate::time::Timestamp;
 
 /// The [`JobLocation`].
 pub const JOB: HeaderName = HeaderName::from_static("redrive-job");
 
-/// The URL of a poll, on the server that has opened the job. Only the handler interprets it.
+/// Precedes the time since which a job is not found. Every release ignores the fragment of a location.
+const NOT_FOUND_SINCE: &str = "#not-found-since=";
+
+/// The URL of a poll. Only the handler interprets it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobLocation(Bytes);
 
 impl JobLocation {
     /// In bytes. Common servers accept twice as much in a request line.
     pub const LONGEST: usize = 4_096;
+
+    /// That of a job which may run, but for which the handler has named none.
+    pub const UNKNOWN: Self = Self(Bytes::from_static(b"unknown"));
 
     /// Returns `None` unless `text` is visible ASCII, and neither empty nor too long.
     pub fn new(text: impl Into<Bytes>) -> Option<Self> {
@@ -33,7 +40,14 @@ impl JobLocation {
     }
 
     pub fn as_str(&self) -> &str {
-        str::from_utf8(&self.0).unwrap_or_default()
+        self.parts().0
+    }
+
+    /// The URL, and the time since which the job is not found.
+    fn parts(&self) -> (&str, Option<&str>) {
+        let text = str::from_utf8(&self.0).unwrap_or_default();
+        let parts = text.split_once(NOT_FOUND_SINCE);
+        parts.map_or((text, None), |(url, since)| (url, Some(since)))
     }
 }
 
@@ -53,6 +67,25 @@ pub fn open(envelope: &mut Arc<Envelope>, location: JobLocation) {
         Arc::make_mut(envelope)
             .foreign
             .insert(0, Header { name, value });
+    }
+}
+
+/// When the first of the last polls in a row was made that have not found the job.
+pub fn not_found_since(envelope: &Envelope) -> Option<Timestamp> {
+    let millis = location(envelope)?.parts().1?.parse().ok()?;
+    Some(Timestamp::from_millis(millis))
+}
+
+/// A location that has no room for the time keeps its job open until the deadline.
+pub fn set_not_found_since(envelope: &mut Arc<Envelope>, since: Option<Timestamp>) {
+    let Some(old) = location(envelope).filter(|_| not_found_since(envelope) != since) else {
+        return;
+    };
+    let fragment = since.map(|it| format!("{NOT_FOUND_SINCE}{}", it.as_millis()));
+    let text = format!("{}{}", old.as_str(), fragment.unwrap_or_default());
+    if let Some(new) = JobLocation::new(text) {
+        close(envelope);
+        open(envelope, new);
     }
 }
 

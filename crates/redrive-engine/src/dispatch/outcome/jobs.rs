@@ -12,7 +12,9 @@ use redrive_core::record::headers::job::{self, JobLocation};
 use redrive_core::record::position::Lane;
 use redrive_core::redact::Redactor;
 use redrive_core::retry::Step;
-use redrive_core::retry::job::{POLL_FAILED, next_poll};
+use redrive_core::retry::job::{
+    JOB_LOCATION, JOB_VANISHED, POLL_FAILED, VANISHES_AFTER, next_poll,
+};
 use redrive_core::worker::calls::FailureKind;
 
 use super::{AfterCall, OutcomeHandler, check_outputs, failure_fate};
@@ -59,7 +61,24 @@ impl OutcomeHandler<'_> {
             last.detail.clear();
         }
         let detail = "the job was still running at its deadline".to_owned();
-        self.poll_again(lane, pending, retry_after, detail, cx)
+        self.poll_again(lane, pending, retry_after, (Reason::Deadline, detail), cx)
+    }
+
+    /// The job keeps its slot until no poll has found it for [`VANISHES_AFTER`].
+    pub(in crate::dispatch) fn job_not_found(
+        &mut self,
+        lane: Lane,
+        pending: &mut ActiveDelivery,
+        failure: Failure,
+        cx: &Context<'_>,
+    ) -> AfterCall {
+        let since = job::not_found_since(&pending.envelope).unwrap_or(cx.now.wall);
+        if cx.now.wall.since(since) >= VANISHES_AFTER {
+            let detail = format!("poll: {}", failure.detail);
+            return self.job_lost(lane, pending, Reason::Named(JOB_VANISHED), detail, cx);
+        }
+        job::set_not_found_since(&mut pending.envelope, Some(since));
+        self.poll_failed(lane, pending, failure, cx)
     }
 
     /// A failed poll is logged, but is no failure of the record. It never opens the circuit breaker,
@@ -72,6 +91,11 @@ impl OutcomeHandler<'_> {
         cx: &Context<'_>,
     ) -> AfterCall {
         let Verdict { class, reason } = classify_unverified(&[], &failure).verdict;
+        let at_deadline = if reason == Reason::Named(JOB_LOCATION) {
+            reason.clone()
+        } else {
+            Reason::Deadline
+        };
         let redactor = Redactor::for_envelope(&pending.envelope, &cx.policy.dead_letters.mask);
         let detail: String = redactor.detail(&format!("poll: {}", failure.detail)).into();
         // Operators read this in the tier. An earlier attempt keeps its class and its reason.
@@ -106,7 +130,13 @@ impl OutcomeHandler<'_> {
             self.counts.failed_polls += 1;
         }
         let detail = format!("the job did not end before its deadline; {detail}");
-        self.poll_again(lane, pending, failure.retry_after, detail, cx)
+        self.poll_again(
+            lane,
+            pending,
+            failure.retry_after,
+            (at_deadline, detail),
+            cx,
+        )
     }
 
     /// A failure of the job ends the attempt, so that a transient one is posted again from a tier.
@@ -139,7 +169,7 @@ impl OutcomeHandler<'_> {
 
     /// Dead-letters a job whose outcome stays unknown, whatever `retry.unknown` says: it may still be
     /// running.
-    pub(in crate::dispatch) fn job_lost(
+    fn job_lost(
         &mut self,
         lane: Lane,
         pending: &mut ActiveDelivery,
@@ -159,19 +189,19 @@ impl OutcomeHandler<'_> {
         AfterCall::Settle(failure_fate(pending, step, verdict, cx.now.wall))
     }
 
-    /// `detail` is that of the dead letter, if the deadline has passed.
+    /// `reason` and `detail` are those of the dead letter, if the deadline has passed.
     fn poll_again(
         &mut self,
         lane: Lane,
         pending: &mut ActiveDelivery,
         retry_after: Option<Duration>,
-        detail: String,
+        (reason, detail): (Reason, String),
         cx: &Context<'_>,
     ) -> AfterCall {
         let has_time = pending.envelope.life.deadline_at > Some(cx.now.wall);
         match wait_for_poll(pending, retry_after, cx).filter(|_| has_time) {
             Some(fate) => AfterCall::Settle(fate),
-            None => self.job_lost(lane, pending, Reason::Deadline, detail, cx),
+            None => self.job_lost(lane, pending, reason, detail, cx),
         }
     }
 }

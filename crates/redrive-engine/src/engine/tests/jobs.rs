@@ -14,7 +14,7 @@ use redrive_core::config::sources::{Sources, TopicList};
 use redrive_core::config::tenant::{TENANT_HEADER, Tenant};
 use redrive_core::operator::control::Command;
 use redrive_core::record::headers::job::JobLocation;
-use redrive_core::retry::job::{JOB_VANISHED, JobStatus};
+use redrive_core::retry::job::{JOB_LOCATION, JobStatus, unknown_state};
 use redrive_core::state::deferred::{Chunk, ChunkId, Deferred, KeyDigest};
 
 fn with_jobs(max_open: u32, policy: Policy) -> Policy {
@@ -68,10 +68,8 @@ fn slots(deployment: &Deployment) -> usize {
 #[test]
 fn every_result_of_a_poll_has_its_next_step() {
     let silent = || JobStatus::NoAnswer(failure(Cause::status(500)));
-    let vanished = JobStatus::Lost {
-        reason: JOB_VANISHED,
-        detail: String::new(),
-    };
+    let missing = || JobStatus::NotFound(failure(Cause::status(404)));
+    let untracked = JobStatus::NoAnswer(unknown_state(JOB_LOCATION, String::new()));
     for (polls, calls, letter) in [
         (vec![running(), done().into()], "x1 ?1 ?1", ""),
         (vec![silent(), silent(), done().into()], "x1 ?1 ?1 ?1", ""),
@@ -81,7 +79,8 @@ fn every_result_of_a_poll_has_its_next_step() {
             "x1 ?1 x2 ?2",
             "",
         ),
-        (vec![vanished], "x1 ?1", "unknown job-vanished"),
+        (vec![missing(), done().into()], "x1 ?1 ?1", ""),
+        (vec![untracked; 9], "x1 ?1 ?1 ?1 ?1", "unknown job-location"),
         (vec![], "x1 ?1 ?1 ?1 ?1", "unknown deadline"),
         (vec![silent(); 9], "x1 ?1 ?1 ?1 ?1", "unknown deadline"),
     ] {
@@ -101,6 +100,26 @@ fn every_result_of_a_poll_has_its_next_step() {
             assert_eq!(slots(&deployment), 0, "{calls}");
         }
     }
+}
+
+#[test]
+fn a_job_vanishes_only_if_no_poll_finds_it_for_a_minute_also_across_a_crash() {
+    let missing = || vec![JobStatus::NotFound(failure(Cause::status(404))); 10];
+    let polls = [
+        vec![running()],
+        missing(),
+        vec![running()],
+        missing(),
+        missing(),
+    ];
+    let mut deployment = scripted(policy(&[5]), polls.concat());
+    deployment.run(100_000);
+    deployment.restart();
+    deployment.run(15_000);
+    assert_eq!((dead(&deployment).as_str(), slots(&deployment)), ("", 1));
+    deployment.run(15_000);
+    assert_eq!(dead(&deployment), "unknown job-vanished");
+    assert_eq!(slots(&deployment), 0);
 }
 
 #[test]

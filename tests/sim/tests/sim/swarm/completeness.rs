@@ -143,7 +143,8 @@ const NOT_GENERATED: &[(&str, &str)] = &[
          handler.http.cert-file handler.http.key-file handler.http.oauth2 handler.http.proxy \
          handler.http.signing-secrets handler.http.forward-headers handler.http.trace-context \
          handler.http.body handler.http.code handler.http.accepted.poll handler.http.accepted.code \
-         handler.http.accepted.running handler.http.accepted.failed",
+         handler.http.accepted.running handler.http.accepted.failed handler.http.accepted.succeeded \
+         handler.http.accepted.origins",
     ),
     ("it becomes a `failure` rule", "retry.transient-statuses"),
     (

@@ -7,20 +7,25 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use redrive_core::failure::outcome::{Cause, Failure, Outcome, VerifyResult};
+use redrive_core::failure::rule::Condition;
+use redrive_core::record::class::ReasonName;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::headers::job::JobLocation;
-use redrive_core::retry::job::{JOB_LOCATION, JOB_VANISHED, JobStatus};
+use redrive_core::retry::job::{JOB_LOCATION, JOB_STATE, JOB_VANISHED, JobStatus, unknown_state};
 use redrive_core::worker::event::HandlerCall;
 use redrive_engine::Input;
+use redrive_topology::model::{Accepted, BodyField, JobRule, PollMeaning};
 
 use super::comparison;
 use super::sources::burst::is_in_burst;
 use crate::cluster::Topic;
+use crate::cluster::log::Stored;
 use crate::cluster::transactions::TxnNumber;
 use crate::coverage::Situation;
 use crate::exemption::Exemption;
 use crate::lineage::{self, RecordOrigin};
 use crate::model::{Finding, found};
+use crate::planted_bugs::Bug;
 use crate::random::Random;
 use crate::source;
 use crate::world::{WorkerStep, World};
@@ -41,8 +46,9 @@ struct Job {
     posted_at: Duration,
     ends_at: Duration,
     retry_after: Option<Duration>,
-    /// `None` if it vanishes.
+    /// `None` if it vanishes or is cancelled.
     outcome: Option<Outcome>,
+    is_cancelled: bool,
     /// redrive has committed it as open.
     is_stored: bool,
     is_open: bool,
@@ -78,6 +84,29 @@ impl JobService {
     }
 }
 
+fn index_in(location: &str) -> Option<usize> {
+    location.strip_prefix('/')?.split('#').next()?.parse().ok()
+}
+
+fn job_rules() -> Accepted {
+    let rule = |code: &str| {
+        vec![JobRule {
+            when: Condition {
+                code: vec![code.to_owned()],
+                ..Condition::default()
+            },
+            ..JobRule::default()
+        }]
+    };
+    Accepted {
+        code: Some("/state".parse().expect("a pointer")),
+        running: rule("running"),
+        failed: rule("failed"),
+        succeeded: rule("done"),
+        ..Accepted::default()
+    }
+}
+
 impl World {
     pub(crate) fn post(&mut self, slot: usize, call: HandlerCall) {
         let (mut outcome, takes) = self.handler_response(&call);
@@ -99,19 +128,23 @@ impl World {
     }
 
     pub(crate) fn poll_job(&mut self, slot: usize, call: HandlerCall, location: &JobLocation) {
-        let root = RecordOrigin::of(&call.envelope);
         self.called(slot, &call);
         let started = self
             .checker
             .poll_starts(&self.cluster, &self.slots[slot], &call, self.now);
         self.check(started);
-        let index: usize = location.as_str()[1..].parse().expect("a location");
+        let Some(index) = index_in(location.as_str()) else {
+            self.reached
+                .insert(Situation::Swarm("job without a location"));
+            let status = self.slow_failure(JOB_LOCATION);
+            let step = WorkerStep::JobCallEnds(Box::new(JobCall { call, status }));
+            return self.worker_after(slot, Duration::ZERO, step);
+        };
         let checked = self.check_poll(&call, index);
         self.judge(checked);
         let is_heard = self.is_by_owner(slot, &call)
             && self.mood.0 == source::HandlerHealth::Well
             && (self.plan.is_calm() || self.random.chance(90));
-        let job = &mut self.service.jobs[index];
         let status = if !is_heard {
             self.reached.insert(Situation::Swarm("poll failed"));
             let causes = [Cause::NotSent, Cause::TimedOut, Cause::status(500)];
@@ -120,20 +153,63 @@ impl World {
                 detail: String::new(),
                 retry_after: None,
             })
-        } else if self.now < job.ends_at {
-            self.service.running(index)
         } else {
-            job.is_open = false;
-            self.reached.insert(Situation::Swarm("job ended"));
-            let reason = JOB_VANISHED;
-            let detail = root.to_string();
-            job.outcome
-                .clone()
-                .map_or(JobStatus::Lost { reason, detail }, JobStatus::Ended)
+            self.answer_poll(index, &call)
         };
         let takes = self.delay(1, 50);
         let step = WorkerStep::JobCallEnds(Box::new(JobCall { call, status }));
         self.worker_after(slot, takes, step);
+    }
+
+    /// The service answers with a status and a state, and the topology's rules give them their meaning.
+    fn answer_poll(&mut self, index: usize, call: &HandlerCall) -> JobStatus {
+        let job = &mut self.service.jobs[index];
+        let is_disturbed = !self.plan.is_calm() && self.random.chance(10);
+        let is_new = self.now < job.posted_at + Duration::from_secs(5);
+        let has_ended = self.now >= job.ends_at;
+        let (status, state) = match &job.outcome {
+            _ if is_disturbed && is_new => (404, ""),
+            _ if !has_ended && is_disturbed => (200, "paused"),
+            _ if !has_ended => *self.random.pick(&[(202, ""), (200, "running")]),
+            Some(Outcome::Done(_)) => (200, "done"),
+            Some(Outcome::Failed(_)) => (200, "failed"),
+            None if job.is_cancelled => (200, "cancelled"),
+            None => (404, ""),
+        };
+        if has_ended && !(is_disturbed && is_new) {
+            job.is_open = false;
+            self.reached.insert(Situation::Swarm("job ended"));
+        }
+        let outcome = job.outcome.clone().filter(|_| has_ended);
+        let mut rules = job_rules();
+        if self.bug == Some(Bug::UnlistedStateSucceeds) {
+            rules.succeeded.clear();
+        }
+        match rules.meaning(status, |_| BodyField::Code(state.to_owned())) {
+            PollMeaning::Running => self.service.running(index),
+            PollMeaning::Succeeded | PollMeaning::Failed => {
+                let root = RecordOrigin::of(&call.envelope);
+                JobStatus::Ended(outcome.unwrap_or_else(|| source::done(&self.plan, root, call)))
+            }
+            PollMeaning::Vanished => {
+                self.reached.insert(Situation::Swarm("job not found"));
+                JobStatus::NotFound(Failure {
+                    cause: Cause::status(status),
+                    detail: String::new(),
+                    retry_after: None,
+                })
+            }
+            _ if has_ended => self.slow_failure(JOB_STATE),
+            _ => JobStatus::NoAnswer(unknown_state(JOB_STATE, String::new())),
+        }
+    }
+
+    /// The result of all polls until the deadline, of which a run can afford only a few.
+    fn slow_failure(&self, reason: ReasonName) -> JobStatus {
+        JobStatus::NoAnswer(Failure {
+            retry_after: Some(self.plan.policy.deadline / 5),
+            ..unknown_state(reason, String::new())
+        })
     }
 
     pub(crate) fn job_call_ends(&mut self, slot: usize, JobCall { call, status }: JobCall) {
@@ -141,8 +217,7 @@ impl World {
         let delivery = call.id;
         let outcome = match &status {
             JobStatus::Ended(outcome) => Some(outcome.clone()),
-            JobStatus::Lost { .. } => Some(source::failed(Cause::Cut, None)),
-            JobStatus::Running { .. } | JobStatus::NoAnswer(_) => None,
+            JobStatus::Running { .. } | JobStatus::NotFound(_) | JobStatus::NoAnswer(_) => None,
         };
         if !matches!(status, JobStatus::Ended(_)) {
             let root = RecordOrigin::of(&call.envelope);
@@ -159,11 +234,16 @@ impl World {
 
     /// Notes the jobs that a committed transaction stores, and forgets those whose records end.
     pub(crate) fn note_jobs(&mut self, serial: TxnNumber) {
+        let checked = self.check_job_ends(serial);
+        self.judge(checked);
         let JobService { jobs, current } = &mut self.service;
         for tier in self.plan.policy.topic_lanes().map(Topic::from) {
             for (.., copy) in self.cluster.written(serial, tier) {
                 if let Some(location) = lineage::text(&copy.record.headers, "redrive-job") {
-                    jobs[location[1..].parse::<usize>().expect("a location")].is_stored = true;
+                    let of_record = || current.get(&copy.origin?).copied();
+                    if let Some(index) = index_in(location).or_else(of_record) {
+                        jobs[index].is_stored = true;
+                    }
                 }
             }
         }
@@ -175,6 +255,34 @@ impl World {
             }
             !has_ended
         });
+    }
+
+    /// A stored job succeeds or vanishes only if it has done so at the service.
+    fn check_job_ends(&self, serial: TxnNumber) -> Result<(), Finding> {
+        let stored_job = |record: &Stored| {
+            let job = &self.service.jobs[*self.service.current.get(&record.origin?)?];
+            job.is_stored.then_some(job)
+        };
+        for (.., output) in self.cluster.written(serial, Topic::Output) {
+            if let Some(job) = stored_job(output).filter(|it| it.is_open || it.outcome.is_none()) {
+                return found(
+                    "job end",
+                    format!("{:?} succeeds without its job", job.root),
+                );
+            }
+        }
+        for (.., letter) in self.cluster.written(serial, Topic::DeadLetter) {
+            let reason = lineage::text(&letter.record.headers, "redrive-reason");
+            if let Some(job) = stored_job(letter).filter(|_| reason == Some(JOB_VANISHED.as_str()))
+                && (job.outcome.is_some() || job.is_open)
+            {
+                return found(
+                    "job end",
+                    format!("the job of {:?} has not vanished", job.root),
+                );
+            }
+        }
+        Ok(())
     }
 
     fn is_by_owner(&self, slot: usize, call: &HandlerCall) -> bool {
@@ -219,11 +327,12 @@ impl World {
             return None;
         }
         let index = self.open_job(call, outcome.clone());
-        let reason = JOB_LOCATION;
-        let detail = root.to_string();
-        Some(match !self.plan.is_calm() && self.random.chance(2) {
-            true => JobStatus::Lost { reason, detail },
-            false => self.service.running(index),
+        if self.plan.is_calm() || self.random.chance(98) {
+            return Some(self.service.running(index));
+        }
+        Some(JobStatus::Running {
+            location: JobLocation::UNKNOWN,
+            retry_after: None,
         })
     }
 
@@ -246,6 +355,7 @@ impl World {
             ends_at: self.now + lasts,
             retry_after,
             outcome: (self.plan.is_calm() || self.random.chance(97)).then_some(outcome),
+            is_cancelled: self.random.chance(50),
             is_stored: false,
             is_open: true,
         });

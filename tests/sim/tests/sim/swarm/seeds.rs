@@ -16,7 +16,9 @@ use crate::{SEEDS, number_from, pinned};
 
 const IN_GATE: u64 = 120;
 
-const SITUATIONS: [&str; 50] = [
+const SITUATIONS: [&str; 52] = [
+    "job without a location",
+    "job not found",
     "deferred",
     "deferred at rest",
     "stored",
