@@ -4,6 +4,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use crate::cli::check::OutputFormat;
+use crate::runtime::clock::Clock;
 use redrive_ops::doctor::check_cluster;
 use redrive_topology::model::Topology;
 
@@ -31,7 +32,8 @@ pub(crate) fn run(
     out: &mut dyn Write,
 ) -> anyhow::Result<ExitCode> {
     let mut report = Report::new(args.output, out);
-    check_cluster(topology, |findings| report.add(findings))?;
+    let now = Clock::start().now().wall;
+    check_cluster(topology, now, |findings| report.add(findings))?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

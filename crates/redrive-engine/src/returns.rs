@@ -11,11 +11,11 @@ use redrive_core::config::policy::Policy;
 use redrive_core::failure::outcome::{Output, OutputName};
 use redrive_core::record::class::Reason;
 use redrive_core::record::envelope::{DeliveryId, Envelope};
-use redrive_core::record::headers;
 use redrive_core::record::headers::report::{FailureReport, HistoryId, ReturnToken, Returned};
+use redrive_core::record::headers::{self, first_origin};
 use redrive_core::record::position::{Origin, Partition};
 use redrive_core::state::returns::{
-    PlacementHash, ReturnEntry, StoredReturns, content_hash, history, origin_hash,
+    PlacementHash, ReturnEntry, StoredReturns, content_hash, history, identity_hash, origin_hash,
 };
 use redrive_core::time::Timestamp;
 use redrive_core::worker::event::Write;
@@ -82,13 +82,18 @@ impl Returns {
         policy: &Policy,
     ) -> Match {
         let fingerprint = content_hash(envelope);
-        let named = match report.returned {
+        let origin = report.origin.as_ref();
+        let identities = match report.returned {
             Returned::As(token) => return self.find_by_token(token, fingerprint),
-            Returned::Unidentified => None,
-            // Another origin shows that it is another record with the same content.
-            Returned::Unknown => report.origin.as_ref().map(origin_hash),
+            Returned::Unidentified => [None; 2],
+            // Another origin or other headers show that it is another record with the same content.
+            Returned::Unknown => {
+                let of_release = origin.map_or(0, origin_hash);
+                [identity_of(envelope, origin, policy), of_release].map(Some)
+            }
         };
-        if let Some((id, entry)) = self.table.open_with(fingerprint, named) {
+        let open_with = |identity| self.table.open_with(fingerprint, identity);
+        if let Some((id, entry)) = identities.into_iter().find_map(open_with) {
             let closed = ReturnEntry {
                 is_open: false,
                 history: None,
@@ -96,12 +101,13 @@ impl Returns {
             };
             return Match::Earlier(entry.clone(), Some((id, closed)));
         }
-        match self.table.closed_with(fingerprint, named) {
+        let closed_with = |identity| self.table.closed_with(fingerprint, identity);
+        match identities.into_iter().find_map(closed_with) {
             _ if report.returned == Returned::Unidentified => Match::Unmatched,
-            // A publisher that drops the token and names a new origin each time would loop.
+            // A publisher that drops the token, and has a new origin or header each time, would loop.
             None if self.table.has_unconfirmed(fingerprint, most_equal(policy)) => Match::Unmatched,
             None => Match::New,
-            Some(_) if named.is_some() => Match::Duplicate,
+            Some(_) if origin.is_some() => Match::Duplicate,
             // It may be an equal record, which must not be lost, or a second report, which must not
             // start again.
             Some((_, entry)) => Match::Earlier(entry.clone(), None),
@@ -124,7 +130,13 @@ impl Returns {
         }
         let mut earlier = entry.clone();
         let mut after = entry.clone();
-        after.confirmed = token.number;
+        if token.number == entry.confirmed.saturating_add(1) {
+            after.confirmed = token.number;
+        } else {
+            // The earlier return may be that of an equal record, whose failure must still count. So a
+            // second report of this one cannot be told, and must use up an attempt.
+            after.attempt = entry.attempt.saturating_add(1);
+        }
         if token.number == entry.returns {
             after.is_open = false;
             after.history = None;
@@ -144,7 +156,7 @@ impl Returns {
         cx: &Context<'_>,
     ) -> Change {
         let (id, mut entry) = self.entry_of(envelope, cx);
-        entry.first_origin = origin_hash(named);
+        entry.identity = identity_of(envelope, Some(named), cx.policy);
         (id, entry)
     }
 
@@ -173,6 +185,7 @@ impl Returns {
         };
         self.stage(delivery, (id, entry));
         let mut headers = headers::foreign(envelope.foreign.clone());
+        headers.extend(first_origin::of(envelope).cloned());
         headers.push(token.header());
         Disposition::Emit(vec![Output {
             to: OutputName::Main,
@@ -259,7 +272,8 @@ impl Returns {
             confirmed: earlier.map_or(0, |it| it.confirmed),
             is_open: false,
             fingerprint: content_hash(envelope),
-            first_origin: earlier.map_or(0, |it| it.first_origin),
+            identity: earlier
+                .map_or_else(|| identity_of(envelope, None, cx.policy), |it| it.identity),
             placement: PlacementHash::of(envelope.key.as_deref(), envelope.value.as_deref()),
             at: now,
             attempt: envelope.life.attempt,
@@ -271,6 +285,15 @@ impl Returns {
         };
         (id, entry)
     }
+}
+
+fn identity_of(envelope: &Envelope, origin: Option<&Origin>, policy: &Policy) -> u64 {
+    let consumer = policy.consumer.as_ref();
+    identity_hash(
+        envelope,
+        origin,
+        consumer.map_or(&[], |it| &it.ignored_headers),
+    )
 }
 
 /// How many equal records may be with the consumer before another failure counts as a loop. A loop

@@ -4,6 +4,7 @@
 pub mod acls;
 pub mod audit;
 pub mod client;
+mod consumer;
 pub mod control;
 pub mod dlq;
 pub mod doctor;

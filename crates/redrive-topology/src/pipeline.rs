@@ -542,10 +542,7 @@ fn identity(
         event_id: read("event-id", Some("redrive-event-id")),
         operation_id: read("operation-id", None),
     };
-    let ignored = or(section.field("ignore-headers"), Vec::new(), |field| {
-        let items = field.items(parser)?;
-        items.iter().map(|item| item.string(parser)).collect()
-    });
+    let ignored = ignored_headers(parser, &section);
     let scope = group.to_owned();
     let default_id = match kind {
         IdKind::Origin => DefaultId::Origin,
@@ -553,6 +550,13 @@ fn identity(
         IdKind::Content => DefaultId::Content { scope, ignored },
     };
     (policy, default_id)
+}
+
+pub(crate) fn ignored_headers(parser: &Parser<'_>, identity: &Section<'_>) -> Vec<String> {
+    or(identity.field("ignore-headers"), Vec::new(), |field| {
+        let items = field.items(parser)?;
+        items.iter().map(|item| item.string(parser)).collect()
+    })
 }
 
 pub(crate) const START: TableKeys = TableKeys {
@@ -605,7 +609,7 @@ pub(crate) const IDENTITY: TableKeys = TableKeys {
         key(
             "ignore-headers",
             Shape::List(&Shape::Text),
-            r#"With `default-id = "content"`, further headers that [do not change the id](ids.md#content-ids), such as one that a mirror adds. Default: `[]`."#,
+            r#"With `default-id = "content"`, further headers that [do not change the id](ids.md#content-ids), such as one that a mirror adds. With `handler.consumer`, those that [do not tell failures apart](consumers.md#how-failures-are-matched). Default: `[]`."#,
         ),
     ],
 };

@@ -117,6 +117,9 @@ pub(crate) struct ResendArgs {
     /// Only records with this header value. May be repeated
     #[arg(long, value_name = "NAME=VALUE")]
     header: Vec<String>,
+    /// With handler.consumer, only the failures that were skipped because they name another group
+    #[arg(long, value_parser = ["other-group"])]
+    reason: Option<String>,
     /// Output format
     #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
     output: OutputFormat,
@@ -186,6 +189,7 @@ pub(crate) fn resend(
         until,
         key: args.key.clone(),
         header: args.header.clone(),
+        reason: args.reason.clone(),
         ..FilterArgs::default()
     };
     let done = args.job.execute(

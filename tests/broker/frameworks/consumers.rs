@@ -2,11 +2,16 @@
 
 mod soak {
     use super::billing::Consumer;
-    use super::scenario::retries_dead_letters_and_a_replay;
+    use super::scenario::{recovery_from_an_outage, retries_dead_letters_and_a_replay};
 
     #[test]
     fn a_spring_kafka_application_gets_retries_dead_letters_and_a_replay() {
         retries_dead_letters_and_a_replay(Consumer::Spring);
+    }
+
+    #[test]
+    fn a_spring_kafka_application_with_retry_topics_recovers_from_an_outage() {
+        recovery_from_an_outage();
     }
 
     #[test]

@@ -1,10 +1,15 @@
 //! The failures of a team's own consumer, which each test publishes itself.
 
+use rdkafka::consumer::{CommitMode, Consumer};
 use rdkafka::message::{Header, OwnedHeaders};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
+use rdkafka::{Offset, TopicPartitionList};
 
 use super::Scene;
+use crate::binary::Binary;
+use crate::failover::run_command;
 use crate::process::eventually;
-use crate::support::{FetchedRecord, Kafka};
+use crate::support::{BROKER_TIMEOUT, FetchedRecord, Kafka};
 use crate::topology::TopologyBuilder;
 
 fn scene() -> Scene {
@@ -28,10 +33,10 @@ fn returned(scene: &Scene, number: usize) -> FetchedRecord {
     scene.test.await_outputs(number);
     let record = scene.test.outputs().remove(number - 1);
     assert_eq!(record.value.as_deref(), Some(&b"v"[..]));
-    assert_eq!(
-        (record.text("own").as_str(), record.headers.len()),
-        ("1", 2)
-    );
+    let names = record.headers.iter().map(|(name, _)| name.as_str());
+    let names = Vec::from_iter(names.filter(|it| !it.starts_with("redrive-first-")));
+    assert_eq!(names, ["own", "redrive-return"]);
+    assert_eq!(record.text("own"), "1");
     record
 }
 
@@ -129,4 +134,101 @@ fn a_share_group_failure_gets_its_payload_from_its_origin() {
     scene.command("dlq replay --reason no-payload --ticket OPS-1 --yes");
     assert_eq!(process.end().code(), Some(0));
     assert_eq!(scene.test.outputs().len(), 1);
+}
+
+/// Produces a record of the year 2023.
+fn publish_old(topic: &str) {
+    let producer: BaseProducer = Kafka::shared().config().create().unwrap();
+    let record = BaseRecord::to(topic)
+        .key("k")
+        .payload("old")
+        .timestamp(1_700_000_000_000);
+    producer.send(record).unwrap();
+    producer.flush(BROKER_TIMEOUT).unwrap();
+}
+
+#[test]
+fn an_old_failure_keeps_its_time_and_a_skipped_one_is_shown_and_recovered() {
+    let draft = TopologyBuilder::new(Kafka::shared(), 1).consumer();
+    let scene = Scene::new(draft.tiers(&[]), &[("dlt", 1)]);
+    let dlt = scene.topic("dlt");
+    Kafka::shared().alter(&dlt, "retention.ms", "-1");
+    publish_old(&dlt);
+    publish(&dlt, Some(b"new"), &[]);
+    for group in ["billing-2", "audit"] {
+        let headers = [("kafka_dlt-original-consumer-group", group)];
+        publish(&dlt, Some(group.as_bytes()), &headers);
+    }
+    let process = scene.test.run(0);
+    dead_letter(&scene, "1#1");
+    let listed = scene.command("dlq ls --state open --output json").1;
+    assert!(listed.contains(r#""at":1700000000000"#), "{listed}");
+    eventually("status names the skipped groups", || {
+        scene
+            .command("status")
+            .1
+            .contains("`audit`, `billing-2` are skipped")
+    });
+    let renamed = scene.test.text.replace("'billing'", "'billing-2'");
+    for line in [
+        "dlq replay --since 1h --ticket OPS-1 --yes",
+        "resend --all --ticket OPS-1 --yes --origin DLT/0/2",
+        "resend --reason other-group --ticket OPS-1 --yes --origin DLT/0/3",
+    ] {
+        let (code, told) = run_command(&renamed, &line.replace("DLT", &dlt), None);
+        assert_eq!(code, Some(0), "{line}: {told}");
+    }
+    assert_eq!(process.end().code(), Some(0));
+    let values = scene.test.outputs().into_iter().filter_map(|it| it.value);
+    assert_eq!(
+        Vec::from_iter(values),
+        [&b"new"[..], b"billing-2", b"audit"]
+    );
+}
+
+#[test]
+fn a_live_source_is_refused_and_unread_returns_and_failures_are_problems() {
+    let scene = scene();
+    let kafka = Kafka::shared();
+    let live = scene.topic("live");
+    let returns = scene.test.output();
+    let unlisted = format!("{returns}-dlt");
+    kafka.create(&live, 1, &[]);
+    kafka.create(&unlisted, 1, &[]);
+    kafka.alter(returns, "retention.ms", "-1");
+    publish_old(returns);
+    for topic in [&live, &unlisted, &scene.topic("dlt")] {
+        publish(topic, Some(b"v"), &[]);
+    }
+    let mut offsets = TopicPartitionList::new();
+    for topic in [&live, returns] {
+        offsets
+            .add_partition_offset(topic, 0, Offset::Offset(0))
+            .unwrap();
+    }
+    let client = kafka.group_client(&live);
+    eventually("the group commits", || {
+        client.commit(&offsets, CommitMode::Sync).is_ok()
+    });
+    let text = scene.test.text.replace("'billing'", &format!("'{live}'"));
+    let (worker, log) = Binary::run_captured(&text, 0);
+    scene.test.await_outputs(2);
+    eventually("the worker refuses the topic", || {
+        log.contents().contains("its records are no failures")
+    });
+    let (code, doctor) = run_command(&text, "doctor", None);
+    assert_ne!(code, Some(0));
+    let status = run_command(&text, "status", None).1;
+    for words in [
+        "would be handled twice",
+        "has no members",
+        "which are not retried",
+    ] {
+        assert!(
+            doctor.contains(words) && status.contains(words),
+            "{words}: {doctor}{status}"
+        );
+    }
+    assert_eq!(worker.end().code(), Some(0));
+    assert_eq!(scene.test.outputs().len(), 2);
 }

@@ -348,14 +348,14 @@ async fn a_redirect_needs_its_origin_and_its_status_listed_and_takes_no_credenti
         let location = format!("location: {}{path}", origin(&storage));
         let server = Server::with_response(bytes(status, &[&location], b"")).await;
         let keys = format!(
-            "handler.http.headers.x-api-key = 'sesame'\nhandler.http.accepted = {{ {keys} }}"
+            "handler.http.headers.x-account = 'sesame'\nhandler.http.accepted = {{ {keys} }}"
         );
         let polled = call(&declared(&server.url, &keys), Some(&server.url)).await;
         assert_eq!(summary(polled), expected, "{status} {keys}");
     }
     assert_eq!(storage.seen().len(), 3);
     for seen in storage.seen() {
-        for name in ["x-api-key", "idempotency-key", "authorization"] {
+        for name in ["x-account", "idempotency-key", "authorization"] {
             assert_eq!(seen.header(name), None);
         }
     }

@@ -279,6 +279,17 @@ impl Policy {
 pub struct OwnConsumer {
     /// Its consumer group.
     pub group: String,
+    /// Further headers in which two failures of one record may differ.
+    pub ignored_headers: Vec<String>,
+}
+
+impl OwnConsumer {
+    pub const fn new(group: String) -> Self {
+        Self {
+            group,
+            ignored_headers: Vec::new(),
+        }
+    }
 }
 
 /// The outputs of a pipeline.

@@ -121,6 +121,11 @@ impl Sources {
         self.is_listed(topic) && !self.is_presumed_internal(topic)
     }
 
+    /// Whether the pipeline reads this topic although `sources` does not have its name.
+    pub fn matches_by_glob(&self, topic: &str) -> bool {
+        self.matches(topic) && self.list.names().all(|name| name != topic)
+    }
+
     /// Whether a glob would match this topic if it were not named like one of redrive's.
     pub fn skips(&self, topic: &str) -> bool {
         self.is_listed(topic) && self.is_presumed_internal(topic)

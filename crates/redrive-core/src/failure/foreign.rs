@@ -160,6 +160,9 @@ pub struct ForeignMetadata {
     pub headers: Vec<Header>,
     /// Whether key and value are those of the record that failed.
     pub has_payload: bool,
+    /// Whether the system itself says that it could not deserialise the record. An exception of a parser
+    /// can also be about the response of another service.
+    pub is_undecodable: bool,
     /// The consumer group in which it failed, if the system records that.
     pub group: Option<String>,
 }

@@ -8,7 +8,7 @@ use crate::record::headers::read::{
     ControlHeaders, HeaderProblem, LONGEST_WAIT, decimal, id, last_failure, non_negative, origin,
     parsed, read_held, read_retry_state, time, topic,
 };
-use crate::record::headers::{BadControlHeader, expiry, input, name, replay};
+use crate::record::headers::{BadControlHeader, expiry, first_origin, input, name, replay};
 use crate::record::replay::{Replay, ReplayKind};
 use crate::record::version::Version;
 use crate::time::Timestamp;
@@ -120,6 +120,11 @@ pub fn read_replay_record(
         ..found
     };
     envelope.foreign.extend(expiry::stored(&control)?);
+    if policy.consumer.is_some() {
+        envelope
+            .foreign
+            .extend(first_origin::stored(&record.headers)?);
+    }
     if policy.sources.is_some() {
         envelope.foreign.extend(input::stored(&control)?);
         // An offset in the input topic of another pipeline means nothing here.

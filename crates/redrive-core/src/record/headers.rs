@@ -7,6 +7,7 @@ use crate::record::Header;
 
 mod copy;
 pub mod expiry;
+pub mod first_origin;
 pub mod held_fate;
 pub mod input;
 pub mod job;

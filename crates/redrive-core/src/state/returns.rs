@@ -1,6 +1,6 @@
 //! A task's record of the returns of one history: a record's failures in a team's own consumer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -10,6 +10,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::guard::fingerprint;
 use super::repartition::Partitioner;
 use super::{PartReader, StateEntry, key_of};
+use crate::record::Header;
+use crate::record::content_id::is_hashed;
 use crate::record::envelope::Envelope;
 use crate::record::headers::report::HistoryId;
 use crate::record::position::{Origin, Partition};
@@ -31,14 +33,14 @@ pub struct ReturnEntry {
     pub secret: u64,
     /// The number of returns.
     pub returns: u32,
-    /// The last return whose failure has arrived with its token.
+    /// The failures of all returns up to this one have arrived with their tokens.
     pub confirmed: u32,
     /// Whether the last return has not been reported as failed.
     pub is_open: bool,
     /// See [`content_hash`].
     pub fingerprint: u64,
-    /// The [hash](origin_hash) of the origin that the first failure has named, or 0.
-    pub first_origin: u64,
+    /// The [`identity_hash`] of the first failure. 0.4.0 stored the [`origin_hash`], or 0 without an origin.
+    pub identity: u64,
     pub placement: PlacementHash,
     /// The time of the last return, or else of the first failure.
     pub at: Timestamp,
@@ -102,7 +104,7 @@ impl ReturnEntry {
         value.put_u32(self.confirmed);
         value.put_u8(self.is_open.into());
         value.put_u64(self.fingerprint);
-        value.put_u64(self.first_origin);
+        value.put_u64(self.identity);
         value.put_u32(self.placement.0);
         value.put_i64(self.at.as_millis());
         value.put_u32(self.attempt);
@@ -120,7 +122,7 @@ impl ReturnEntry {
             confirmed: u32::from_be_bytes(rest.array()?),
             is_open: u8::from_be_bytes(rest.array()?) == 1,
             fingerprint: u64::from_be_bytes(rest.array()?),
-            first_origin: u64::from_be_bytes(rest.array()?),
+            identity: u64::from_be_bytes(rest.array()?),
             placement: PlacementHash(u32::from_be_bytes(rest.array()?)),
             at: Timestamp::from_millis(i64::from_be_bytes(rest.array()?)),
             attempt: u32::from_be_bytes(rest.array()?),
@@ -150,6 +152,20 @@ impl StoredReturns {
 pub fn content_hash(envelope: &Envelope) -> u64 {
     let parts = [&envelope.key, &envelope.value].map(|it| fingerprint(it.as_deref()).to_be_bytes());
     xxh3_64(parts.as_flattened())
+}
+
+/// Tells apart failures with equal keys and values: by their user headers, and the origin that they name.
+/// Publishers may reorder or repeat headers.
+pub fn identity_hash(envelope: &Envelope, origin: Option<&Origin>, ignored: &[String]) -> u64 {
+    let headers = envelope.foreign.iter();
+    let headers = headers.filter(|it| is_hashed(it.name.as_str(), ignored));
+    let parts =
+        |it: &Header| [Some(it.name.as_str().as_bytes()), it.value.as_deref()].map(fingerprint);
+    let hashes = BTreeSet::from_iter(headers.map(parts))
+        .into_iter()
+        .flatten();
+    let bytes = Vec::from_iter(hashes.flat_map(u64::to_be_bytes));
+    xxh3_64_with_seed(&bytes, origin.map_or(0, origin_hash))
 }
 
 /// Never 0.

@@ -43,6 +43,20 @@ pub struct FailureCopy {
 impl FailureCopy {
     /// Reads a record of a source topic. Returns `None` unless the pipeline has `handler.consumer`.
     pub fn of(failure: &Record, policy: &Policy) -> Option<Self> {
+        let mut copy = Self::of_any_group(failure, policy)?;
+        if copy.report.other_group.is_some() {
+            copy.record.key = None;
+            copy.record.value = None;
+            copy.record.headers = Vec::new();
+            copy.record.unnamed_headers = 0;
+            copy.not_copied = Some(OTHER_GROUP);
+            copy.wants_origin = false;
+        }
+        Some(copy)
+    }
+
+    /// Like [`Self::of`], for a failure that an operator has chosen.
+    pub fn of_any_group(failure: &Record, policy: &Policy) -> Option<Self> {
         let (consumer, return_to) = policy.consumer.as_ref().zip(policy.return_to())?;
         let system = ForeignSystem::of(failure);
         let plain = plain::read(&failure.headers);
@@ -55,7 +69,21 @@ impl FailureCopy {
         let error = published
             .filter(|_| plain.detail.is_empty())
             .map_or(&plain.detail, |it| &it.detail);
-        let is_poison = plain.is_poison || published.is_some_and(|it| it.class == Class::Poison);
+        let is_poison = plain.is_poison || published.is_some_and(|it| it.is_undecodable);
+        let returned = Returned::of(&failure.headers, origin.as_ref(), return_to);
+        // Connect names only the connector, which says nothing about an overridden `group.id`.
+        let knows_group =
+            system != Some(ForeignSystem::Connect) || consumer.group.starts_with("connect-");
+        // These name no group, and keep the headers of a record that has failed elsewhere before.
+        let may_be_stale = plain.is_given
+            || [ForeignSystem::SmallRye, ForeignSystem::CloudStream]
+                .into_iter()
+                .any(|it| it.has_marker_header(failure));
+        // Only the consumer reads `return-to`, whatever its group is called now.
+        let is_returned = origin.as_ref().is_some_and(|it| it.topic == *return_to);
+        let group = published.and_then(|it| it.group.as_deref());
+        let other_group = group
+            .filter(|it| knows_group && !may_be_stale && !is_returned && *it != consumer.group);
         let report = FailureReport {
             class: if is_poison {
                 Class::Poison
@@ -69,32 +97,19 @@ impl FailureCopy {
             },
             detail: located(error, origin.as_ref()),
             retry_after: plain.retry_after,
-            returned: Returned::of(&failure.headers, origin.as_ref(), return_to),
             origin,
+            origin_timestamp: published.and_then(|it| it.origin_timestamp),
+            returned,
+            other_group: other_group.map(|it| cut_detail(it.to_owned())),
         };
         let mut record = failure.clone();
         if let Some(published) = published {
             record.headers.clone_from(&published.headers);
         }
 
-        // Connect names only the connector, which says nothing about an overridden `group.id`.
-        let knows_group =
-            system != Some(ForeignSystem::Connect) || consumer.group.starts_with("connect-");
-        // These name no group, and keep the headers of a record that has failed elsewhere before.
-        let may_be_stale = [ForeignSystem::SmallRye, ForeignSystem::CloudStream]
-            .into_iter()
-            .any(|it| it.has_marker_header(failure));
-        let group = published
-            .and_then(|it| it.group.as_ref())
-            .filter(|_| knows_group && !may_be_stale);
         let has_payload = published.is_none_or(|it| it.has_payload)
             && (record.key.is_some() || record.value.is_some());
-        let not_copied = if group.is_some_and(|it| *it != consumer.group) {
-            record.key = None;
-            record.headers = Vec::new();
-            record.unnamed_headers = 0;
-            Some(OTHER_GROUP)
-        } else if has_payload {
+        let not_copied = if has_payload {
             (record.unnamed_headers > 0).then_some(Reason::BadHeaderName)
         } else {
             Some(NO_PAYLOAD)
@@ -117,8 +132,7 @@ impl FailureCopy {
                         .is_some_and(|it| !it.is_internal(&origin.topic))
             }
         };
-        let wants_origin =
-            not_copied != Some(OTHER_GROUP) && report.origin.as_ref().is_some_and(is_wanted);
+        let wants_origin = report.origin.as_ref().is_some_and(is_wanted);
         Some(Self {
             record,
             report,
@@ -163,6 +177,7 @@ impl FailureCopy {
         if has_payload && !is_same {
             return;
         }
+        self.report.origin_timestamp = Some(found.timestamp);
         if is_return {
             self.report.returned = Returned::of(&found.headers, Some(&origin), &self.return_to);
         }

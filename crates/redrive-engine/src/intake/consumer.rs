@@ -33,7 +33,12 @@ pub(super) fn decode(
     cx: &Context<'_>,
 ) -> (Admission, Option<Change>) {
     let mut report = FailureReport::read(&record.headers);
-    let admission = decode_source(keys, record, found, position, cx);
+    let mut admission = decode_source(keys, record, found, position, cx);
+    if let Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } = &mut admission
+        && let Some(first) = report.as_ref().ok().and_then(FailureReport::first_origin)
+    {
+        first.set(Arc::make_mut(envelope));
+    }
     if let Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } = &admission
         && let Ok(report) = &mut report
         && !can_mask(envelope, cx)

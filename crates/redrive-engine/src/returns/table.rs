@@ -10,7 +10,7 @@ use redrive_core::time::Timestamp;
 /// An entry without its history takes 152 bytes in the three trees, whose nodes are partly filled.
 const ENTRY_BYTES: usize = 256;
 
-/// Fingerprint, whether it is open, first origin and attempt.
+/// Fingerprint, whether it is open, identity and attempt.
 type Content = (u64, bool, u64, u32, HistoryId);
 
 #[derive(Debug, Default)]
@@ -28,22 +28,22 @@ impl Table {
         self.entries.get(&id)
     }
 
-    /// An open entry with this fingerprint, and with this first origin if one is given.
+    /// An open entry with this fingerprint, and with this identity if one is given.
     pub(super) fn open_with(
         &self,
         fingerprint: u64,
-        origin: Option<u64>,
+        identity: Option<u64>,
     ) -> Option<(HistoryId, &ReturnEntry)> {
-        self.last_with((fingerprint, true), origin)
+        self.last_with((fingerprint, true), identity)
     }
 
-    /// Like [`Self::open_with`]. Of the entries of one origin, it is the one with the most attempts.
+    /// Like [`Self::open_with`]. Of the entries of one identity, it is the one with the most attempts.
     pub(super) fn closed_with(
         &self,
         fingerprint: u64,
-        origin: Option<u64>,
+        identity: Option<u64>,
     ) -> Option<(HistoryId, &ReturnEntry)> {
-        self.last_with((fingerprint, false), origin)
+        self.last_with((fingerprint, false), identity)
     }
 
     /// Whether this many entries with this fingerprint are open, and no failure has brought their tokens.
@@ -96,13 +96,13 @@ impl Table {
     fn last_with(
         &self,
         (fingerprint, is_open): (u64, bool),
-        origin: Option<u64>,
+        identity: Option<u64>,
     ) -> Option<(HistoryId, &ReturnEntry)> {
-        let first = (fingerprint, is_open, origin.unwrap_or(0), 0, HistoryId(0));
+        let first = (fingerprint, is_open, identity.unwrap_or(0), 0, HistoryId(0));
         let last = (
             fingerprint,
             is_open,
-            origin.unwrap_or(u64::MAX),
+            identity.unwrap_or(u64::MAX),
             u32::MAX,
             HistoryId(u64::MAX),
         );
@@ -123,7 +123,7 @@ const fn content_of(id: HistoryId, entry: &ReturnEntry) -> Content {
     (
         entry.fingerprint,
         entry.is_open,
-        entry.first_origin,
+        entry.identity,
         entry.attempt,
         id,
     )

@@ -1,4 +1,8 @@
-//! Finds out whether a team's own consumer reads the topic to which records are returned.
+//! Finds out which topics a team's own consumer reads, above all the one to which records are returned.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rdkafka::error::RDKafkaErrorCode::GroupAuthorizationFailed;
 
 use crate::admin::offsets::WITHIN;
 use crate::client::config;
@@ -6,7 +10,7 @@ use crate::client::offsets::{self, CHUNK};
 use crate::client::raw::group::{self, AssignedTopics};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::restore::restorer::RestoreConsumer;
-use redrive_core::record::position::TopicName;
+use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// Whether the group reads `return-to`, with a sentence for operators.
@@ -34,6 +38,59 @@ impl Subscription {
                 )),
             },
         )
+    }
+}
+
+/// What the consumer's group reads of some topics.
+#[derive(Debug)]
+pub struct ConsumerGroup {
+    members: AssignedTopics,
+    offsets: BTreeMap<(TopicName, Partition), Offset>,
+}
+
+impl ConsumerGroup {
+    /// Needs DESCRIBE on the group. `None` for other handlers, and without that ACL.
+    pub fn read(
+        kafka: &Kafka,
+        pipeline: &Pipeline,
+        is_wanted: impl Fn(&TopicName) -> bool,
+    ) -> Result<Option<Self>, String> {
+        let Some(consumer) = &pipeline.policy.consumer else {
+            return Ok(None);
+        };
+        let client = group_client(kafka, pipeline, &consumer.group)?;
+        let fetched = offsets::all_places(&client.0, WITHIN).and_then(|mut places| {
+            places.retain(|(topic, _)| is_wanted(topic));
+            offsets::committed(&client.0, &places, WITHIN)
+        });
+        let stored = match fetched {
+            Ok(stored) => stored,
+            Err(error) if error.rdkafka_error_code() == Some(GroupAuthorizationFailed) => {
+                return Ok(None);
+            }
+            Err(error) => return Err(error.to_string()),
+        };
+        Ok(Some(Self {
+            members: group::describe(kafka, pipeline, &consumer.group, WITHIN)?,
+            offsets: stored.into_iter().map(|(at, it)| (at, it.next)).collect(),
+        }))
+    }
+
+    pub fn has_members(&self) -> bool {
+        self.members != AssignedTopics::NoMembers
+    }
+
+    /// The topics that are assigned to a member, and the wanted ones in which it has offsets.
+    pub fn topics(&self) -> BTreeSet<TopicName> {
+        let mut topics = BTreeSet::from_iter(self.offsets.keys().map(|(topic, _)| topic.clone()));
+        if let AssignedTopics::Known(assigned) = &self.members {
+            topics.extend(assigned.iter().map(|it| TopicName::new(it)));
+        }
+        topics
+    }
+
+    pub fn offset(&self, topic: &TopicName, partition: Partition) -> Option<Offset> {
+        self.offsets.get(&(topic.clone(), partition)).copied()
     }
 }
 
@@ -81,9 +138,7 @@ fn committed_topics(
     group: &str,
     expected: &TopicName,
 ) -> Result<Vec<String>, String> {
-    let mut config = config::uncommitted_consumer(kafka, pipeline);
-    config.set("group.id", group);
-    let client = RestoreConsumer::new(&config, kafka).map_err(|error| error.to_string())?;
+    let client = group_client(kafka, pipeline, group)?;
     let mut places = offsets::all_places(&client.0, WITHIN).map_err(|error| error.to_string())?;
     places.sort_by_key(|(topic, _)| topic != expected);
     let clock = MonotonicTimer::start();
@@ -96,6 +151,16 @@ fn committed_topics(
         }
     }
     Ok(Vec::new())
+}
+
+fn group_client(
+    kafka: &Kafka,
+    pipeline: &Pipeline,
+    group: &str,
+) -> Result<RestoreConsumer, String> {
+    let mut config = config::uncommitted_consumer(kafka, pipeline);
+    config.set("group.id", group);
+    RestoreConsumer::new(&config, kafka).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

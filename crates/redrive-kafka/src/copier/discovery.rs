@@ -8,6 +8,7 @@ use rdkafka::error::RDKafkaErrorCode;
 
 use super::session::{RETRY_AFTER, Session};
 use super::{Failure, TIMEOUT, backlog, growth, start};
+use crate::admin::return_topic::ConsumerGroup;
 use crate::client::offsets::{self, Place};
 use crate::client::raw::{self, DescribedTopic};
 use crate::transaction::producer::TransactionCallError;
@@ -139,6 +140,7 @@ impl Session<'_> {
         let starts = start::resolve(self.fetches.consumer(), settings, &starting);
         // Topics that have offsets continue without their logs, as if those were offline.
         let mut logs = self.lookup.logs(settings, &places).unwrap_or_default();
+        let mut live = self.live_topics(due.iter().filter(|it| !known.contains(it)));
         let mut plans = Vec::new();
         for name in due {
             let facts = offsets::places(name, count(name)).map(|place| PartitionFacts {
@@ -146,7 +148,9 @@ impl Session<'_> {
                 log: logs.remove(&place),
                 start: starts.offsets.get(&place).copied(),
             });
-            let refused = starts.refused.get(name).cloned();
+            let refused = live
+                .remove(name)
+                .or_else(|| starts.refused.get(name).cloned());
             let plan = refused.map_or_else(|| self.copier.plan(name, &Vec::from_iter(facts)), Err);
             let settings = &self.context.settings;
             let limit = self.context.limits.get(name);
@@ -160,6 +164,34 @@ impl Session<'_> {
             }
         }
         Ok(plans)
+    }
+
+    /// The new topics that a glob matches, and that the team's own consumer reads or may read. It would
+    /// get each of their records twice.
+    fn live_topics<'a>(
+        &self,
+        new: impl Iterator<Item = &'a TopicName>,
+    ) -> BTreeMap<TopicName, Trouble> {
+        let settings = &self.context.settings;
+        let mut names = BTreeSet::from_iter(new.cloned());
+        names.retain(|it| self.context.sources.matches_by_glob(it.as_str()));
+        if names.is_empty() {
+            return BTreeMap::new();
+        }
+        let read =
+            ConsumerGroup::read(&settings.kafka, &settings.pipeline, |it| names.contains(it));
+        let (refused, trouble) = match read {
+            Ok(group) => (
+                group.map(|it| it.topics()).unwrap_or_default(),
+                Trouble::ReadByConsumer,
+            ),
+            Err(why) => {
+                let detail = format!("cannot check whether the consumer reads this topic: {why}");
+                (names.clone(), Trouble::Unreadable(detail))
+            }
+        };
+        let refused = refused.intersection(&names);
+        refused.map(|it| (it.clone(), trouble.clone())).collect()
     }
 
     /// The topics whose offsets would fail a transaction. The error does not name them, so they are

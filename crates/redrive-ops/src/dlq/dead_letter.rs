@@ -32,6 +32,10 @@ pub struct DeadLetter {
     pub(crate) is_history_lost: bool,
     /// It is a source record in which a team's own consumer reports the failure of a return.
     pub(crate) is_repeat_failure: bool,
+    /// It is such a failure, and names another group than the topology does now.
+    pub(crate) is_of_other_group: bool,
+    /// The time that operators see and select it by.
+    pub(crate) failed_at: Timestamp,
 }
 
 impl DeadLetter {
@@ -63,7 +67,9 @@ impl DeadLetter {
             task: partition,
             id,
             case: Case::open(record.timestamp, born),
+            failed_at: record.timestamp,
             record,
+            is_of_other_group: false,
             is_lost: false,
             is_history_lost: false,
             is_repeat_failure: false,
@@ -133,6 +139,15 @@ impl DeadLetter {
                 ..record
             },
         )
+    }
+
+    /// A team's own consumer may have reported its only failure long before redrive has read it.
+    pub(crate) fn with_time_of_report(mut self) -> Self {
+        let is_first = self.parsed::<u32>(&name::ATTEMPT) <= Some(1) && self.replays() == 0;
+        if is_first && self.case.born.as_millis() > 0 {
+            self.failed_at = self.failed_at.min(self.case.born);
+        }
+        self
     }
 
     /// Like `orders/3/17@1700000000000`, the same in every tier. The timestamp tells the source record

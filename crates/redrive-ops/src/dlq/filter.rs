@@ -372,7 +372,7 @@ impl Filter {
                     .last_failure()
                     .is_some_and(|last| last.eq_ignore_ascii_case(wanted))
         };
-        self.matches_id_and_time(&letter.id, record.timestamp)
+        self.matches_id_and_time(&letter.id, letter.failed_at)
             && (self.records.is_empty() || self.records.contains(&letter.record_id()))
             && self
                 .classes

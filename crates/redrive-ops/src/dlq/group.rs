@@ -94,7 +94,7 @@ impl CaseReader<'_> {
             );
             let tenant = RecordReader::new(self.client).shown_tenant(&letter, Redaction::Hidden);
             if let Some(name) = tenant {
-                let at = letter.record.timestamp;
+                let at = letter.failed_at;
                 counts.add_to(GroupKind::Tenant, name.as_str(), &letter.id, at);
             }
             ControlFlow::Continue(())
@@ -219,7 +219,7 @@ impl Counts {
         self.total += 1;
         for kind in GroupKind::ALL {
             if let Some(name) = kind.name_of(letter, mask, now) {
-                self.add_to(kind, &name, &letter.id, letter.record.timestamp);
+                self.add_to(kind, &name, &letter.id, letter.failed_at);
             }
         }
     }

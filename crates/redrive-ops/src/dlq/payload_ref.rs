@@ -123,7 +123,8 @@ impl RecordReader<'_> {
     /// With `handler.consumer`, a source record is a failure. Returns the record that has failed, or
     /// `None` if it cannot be had whole.
     fn original_of(&self, letter: &DeadLetter, source: Record) -> Result<Option<Record>, DlqError> {
-        let Some(mut failure) = FailureCopy::of(&source, &self.client.pipeline.policy) else {
+        let Some(mut failure) = FailureCopy::of_any_group(&source, &self.client.pipeline.policy)
+        else {
             return Ok(Some(source));
         };
         if LastFailover::of(self.client)?.is_some_and(|it| !it.trusts_origin(letter)) {

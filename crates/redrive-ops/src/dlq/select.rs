@@ -404,7 +404,12 @@ impl<'a> CaseReader<'a> {
         Ok(self.client.logs.read(ranges, |partition, record| {
             each(match dlq_source {
                 DlqSource::Own => {
-                    DeadLetter::new(&self.client.pipeline.dead_letter.name, partition, record)
+                    let pipeline = &self.client.pipeline;
+                    let letter = DeadLetter::new(&pipeline.dead_letter.name, partition, record);
+                    match pipeline.policy.consumer {
+                        Some(_) => letter.with_time_of_report(),
+                        None => letter,
+                    }
                 }
                 DlqSource::Foreign(topic, system) => {
                     DeadLetter::foreign(topic, partition, record, *system)

@@ -4,12 +4,13 @@
 use crate::dlq::dead_letter::{DeadLetter, header, origin_headers};
 use redrive_core::config::policy::{Policy, Source};
 use redrive_core::ingest::from_source;
+use redrive_core::record::headers::first_origin::FirstOrigin;
 use redrive_core::record::headers::input::{Copied, POSITION};
 use redrive_core::record::headers::name;
 use redrive_core::record::headers::report::FailureReport;
 use redrive_core::record::position::{Origin, Partition, TopicName};
 use redrive_core::record::{Header, Record};
-use redrive_core::worker::consumer::FailureCopy;
+use redrive_core::worker::consumer::{FailureCopy, OTHER_GROUP};
 
 impl DeadLetter {
     /// Reads a record of the topic that the tasks read. A copy in the input topic gets the origin and
@@ -22,8 +23,8 @@ impl DeadLetter {
         let Some(copied) = copied else {
             return Self::of_producer(policy, &policy.source, task, record);
         };
-        let is_repeat_failure = policy.consumer.is_some()
-            && FailureReport::read(&record.headers).is_ok_and(|it| it.is_repeat());
+        let consumer = policy.consumer.as_ref();
+        let report = consumer.and_then(|_| FailureReport::read(&record.headers).ok());
         let record = Self::of_producer(policy, &policy.source, task, record).record;
         let mut headers = record.headers;
         headers.extend(origin_headers(&copied.origin, copied.timestamp));
@@ -39,8 +40,22 @@ impl DeadLetter {
         };
         let mut letter = Self::new(&policy.source, task, record);
         letter.set_position(&letter.place.clone());
-        letter.is_repeat_failure = is_repeat_failure;
+        if let Some((consumer, report)) = consumer.zip(report) {
+            letter.add_report(&report);
+            // The topology may have got the group's name since.
+            letter.is_of_other_group = copied.not_copied == Some(OTHER_GROUP)
+                && report.other_group.as_ref() != Some(&consumer.group);
+        }
         letter
+    }
+
+    fn add_report(&mut self, report: &FailureReport) {
+        self.is_repeat_failure = report.is_repeat();
+        self.is_of_other_group = report.other_group.is_some();
+        let first = report.first_origin().into_iter();
+        self.record
+            .headers
+            .extend(first.flat_map(FirstOrigin::into_headers));
     }
 
     /// As [`Self::outside`], but it keeps a `redrive-event-id` that a worker would use.
@@ -70,7 +85,7 @@ impl DeadLetter {
         record: Record,
     ) -> Self {
         let failure = FailureCopy::of(&record, policy);
-        let is_repeat_failure = failure.as_ref().is_some_and(|it| it.report.is_repeat());
+        let report = failure.as_ref().map(|it| it.report.clone());
         let (record, is_partial, reason) = match failure {
             Some(it) => {
                 let is_partial = it.wanted().is_some() || it.not_copied.is_some();
@@ -79,7 +94,9 @@ impl DeadLetter {
             None => (record, false, None),
         };
         let mut letter = Self::of_producer(policy, topic, partition, record);
-        letter.is_repeat_failure = is_repeat_failure;
+        if let Some(report) = &report {
+            letter.add_report(report);
+        }
         let reference = is_partial.then(|| header(name::PAYLOAD_REF, &letter.place));
         let reason = reason.map(|it| header(name::REASON, it));
         letter

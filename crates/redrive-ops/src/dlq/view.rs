@@ -155,7 +155,7 @@ impl DeadLetterView {
                 .and(case.lease_end())
                 .map(Timestamp::as_millis),
             replay_id: case.replay().map(str::to_owned),
-            at: record.timestamp.as_millis(),
+            at: letter.failed_at.as_millis(),
             place: place.to_string(),
             source_topic: id.origin.topic.to_string(),
             tenant: None,

@@ -1,6 +1,8 @@
 //! The checks of the Kafka cluster.
 
 use super::{Check, Finding, topics};
+use crate::consumer::{self, Concern};
+use redrive_core::time::Timestamp;
 use redrive_kafka::admin::probe::{
     AclReport, ClusterProbe, MissingAcl, OffsetMetadata, Release, TransactionProbeError,
 };
@@ -25,6 +27,7 @@ const CHECKS: [Check; 7] = [
 /// Runs the checks, and passes the findings of each to `report` as soon as it ends.
 pub fn check_cluster<E>(
     topology: &Topology,
+    now: Timestamp,
     mut report: impl FnMut(Vec<Finding>) -> Result<(), E>,
 ) -> Result<(), E> {
     let kafka = &topology.kafka;
@@ -55,7 +58,7 @@ pub fn check_cluster<E>(
         topology
             .pipelines
             .iter()
-            .filter_map(|it| subscription(kafka, it)),
+            .flat_map(|it| own_consumer(kafka, it, now)),
     );
     report(findings)?;
     for pipeline in &topology.pipelines {
@@ -187,6 +190,20 @@ fn acls(AclReport { missing, unchecked }: AclReport) -> Vec<Finding> {
         );
     }
     findings
+}
+
+fn own_consumer(kafka: &Kafka, pipeline: &Pipeline, now: Timestamp) -> Vec<Finding> {
+    let subscription = subscription(kafka, pipeline);
+    let concerns = consumer::concerns(kafka, pipeline, now);
+    let is_known = |text: &str| subscription.as_ref().is_some_and(|it| it.message == text);
+    let concerns = concerns.into_iter().filter(|(_, text)| !is_known(text));
+    let findings = Vec::from_iter(concerns.map(|(concern, text)| match concern {
+        Concern::LiveSource => Check::Topics.failed(text),
+        Concern::ReturnsUnread | Concern::FailuresUnread | Concern::FailuresSkipped => {
+            Check::Topics.warning(text)
+        }
+    }));
+    subscription.into_iter().chain(findings).collect()
 }
 
 fn subscription(kafka: &Kafka, pipeline: &Pipeline) -> Option<Finding> {

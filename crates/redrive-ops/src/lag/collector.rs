@@ -16,7 +16,6 @@ use crate::lag::workers::LiveWorkers;
 use redrive_core::time::{Now, Timestamp};
 use redrive_kafka::admin::AdminError;
 use redrive_kafka::admin::offsets::OffsetFetcher;
-use redrive_kafka::admin::return_topic::Subscription;
 use redrive_kafka::operator::heartbeat::HeartbeatConsumer;
 use redrive_kafka::operator::scan::Scan;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
@@ -228,8 +227,8 @@ impl Refresh<'_> {
             .map(|error| error.to_string().replace("\nhint: ", "; "))
             .or_else(|| self.subscriber_error.clone());
         if read.is_ok() {
-            let check = || Subscription::check(self.kafka, gauge.pipeline());
-            tracker.subscription.refresh(now.mono, check);
+            let check = || crate::consumer::concerns(self.kafka, gauge.pipeline(), now.wall);
+            tracker.consumer.refresh(now.mono, check);
         }
         let is_refused = matches!(read, Err(AdminError::Authentication { .. }));
         let sample = PipelineSample {

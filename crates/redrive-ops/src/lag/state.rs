@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::consumer::Concern;
 use crate::lag::place::{Place, lane_partitions, source_topics, worst, worst_of};
 use crate::lag::report::{Finding, LagNumbers, PipelineLag};
 use crate::lag::sources::SourceTopicLag;
@@ -108,7 +109,7 @@ pub(super) struct StateInputs {
     /// The seconds that a slow handler adds to the thresholds of `BEHIND` and `STALLED`.
     pub(super) long_call: f64,
     /// The warning that a team's own consumer does not read `return-to`.
-    pub(super) missing_subscription: Option<String>,
+    pub(super) consumer_concerns: Vec<(Concern, String)>,
 }
 
 /// Sets the findings of a report and the fields derived from the first.

@@ -12,7 +12,7 @@ use crate::lag::deferred::DeferredAges;
 use crate::lag::heartbeat::HeadSummary;
 use crate::lag::jobs::JobTracker;
 use crate::lag::report::{LagNumbers, LaneLag, LossReport, PartitionLag, PipelineLag};
-use crate::lag::returns::SubscriptionCache;
+use crate::lag::returns::ConsumerCache;
 use crate::lag::sources::tracker::SourceTracker;
 use crate::lag::spans::Spans;
 use crate::lag::state::{self, StateInputs};
@@ -59,7 +59,7 @@ pub(super) struct Tracker {
     jobs: JobTracker,
     /// Must follow each sample before it is assessed.
     pub(super) sources: SourceTracker,
-    pub(super) subscription: SubscriptionCache,
+    pub(super) consumer: ConsumerCache,
     /// Whether this tracker has itself seen the backlog grow for five minutes.
     pub(super) saw_growth: bool,
     /// When reading offsets or heartbeats last failed.
@@ -131,7 +131,7 @@ impl Tracker {
         lag.tasks = reading.tasks().count();
         lag.return_to = pipeline.policy.return_to().map(ToString::to_string);
         let mut inputs = StateInputs {
-            missing_subscription: self.subscription.missing.clone(),
+            consumer_concerns: self.consumer.concerns.clone(),
             unknown: self.trouble(sample),
             has_foreign_offsets: reading.is_from_other_cluster(),
             long_call: long_call(pipeline.policy.handler_timeout).as_secs_f64(),

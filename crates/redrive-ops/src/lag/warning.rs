@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::consumer::Concern;
 use crate::lag::heartbeat::Heartbeat;
 use crate::lag::report::{HungCalls, PipelineLag, Warning};
 use crate::lag::state::{PipelineState, StateInputs, span};
@@ -41,6 +42,12 @@ pub enum WarningKind {
     SourceTrouble,
     /// A team's own consumer does not read `return-to`.
     ReturnsUnread,
+    /// It writes the failures of returns to a topic that is not in `sources`.
+    FailuresUnread,
+    /// It reads a topic that `sources` matches.
+    LiveSource,
+    /// Failures of other groups are skipped, which is normal in a shared topic.
+    FailuresSkipped,
 }
 
 impl WarningKind {
@@ -52,6 +59,9 @@ impl WarningKind {
             Self::DataAtRisk => "DATA_AT_RISK",
             Self::SourceTrouble => "SOURCE_TROUBLE",
             Self::ReturnsUnread => "RETURNS_UNREAD",
+            Self::FailuresUnread => "FAILURES_UNREAD",
+            Self::LiveSource => "LIVE_SOURCE",
+            Self::FailuresSkipped => "FAILURES_SKIPPED",
         }
     }
 }
@@ -96,15 +106,18 @@ pub(super) fn about_data<'a>(workers: impl Iterator<Item = &'a Heartbeat>) -> Ve
 /// Completes the warnings of a report that has its state and incident.
 pub(super) fn assess(lag: &mut PipelineLag, inputs: &StateInputs) {
     let warnings = [
-        returns_unread(inputs),
         calls_hung(lag),
         key_blocked(lag),
         deferral_full(lag),
         source_trouble(lag),
     ];
-    let mut about_data =
-        std::mem::replace(&mut lag.warnings, warnings.into_iter().flatten().collect());
-    if let Some(first) = lag.warnings.first()
+    let of_consumer = inputs.consumer_concerns.iter().map(about_consumer);
+    let warnings = of_consumer.chain(warnings.into_iter().flatten());
+    let mut about_data = std::mem::replace(&mut lag.warnings, warnings.collect());
+    if let Some(first) = lag
+        .warnings
+        .iter()
+        .find(|it| it.kind != WarningKind::FailuresSkipped)
         && lag.state > PipelineState::Behind
         && lag.incident.is_none()
     {
@@ -118,12 +131,17 @@ pub(super) fn assess(lag: &mut PipelineLag, inputs: &StateInputs) {
     lag.warnings.append(&mut about_data);
 }
 
-fn returns_unread(inputs: &StateInputs) -> Option<Warning> {
-    Some(Warning {
-        kind: WarningKind::ReturnsUnread,
-        reason: inputs.missing_subscription.clone()?,
+fn about_consumer((concern, reason): &(Concern, String)) -> Warning {
+    Warning {
+        kind: match concern {
+            Concern::ReturnsUnread => WarningKind::ReturnsUnread,
+            Concern::FailuresUnread => WarningKind::FailuresUnread,
+            Concern::LiveSource => WarningKind::LiveSource,
+            Concern::FailuresSkipped => WarningKind::FailuresSkipped,
+        },
+        reason: reason.clone(),
         next: "redrive doctor".to_owned(),
-    })
+    }
 }
 
 fn calls_hung(lag: &PipelineLag) -> Option<Warning> {

@@ -222,8 +222,10 @@ fn rules(parser: &Parser<'_>, section: &Section<'_>, name: &str) -> Vec<JobRule>
         let exists = rule
             .field("exists")
             .map(|it| it.switch(parser, false, true));
+        let when = rule.field("status").or(rule.field("code"));
+        let when = when.map(|_| condition(parser, &rule)).transpose()?;
         let found = JobRule {
-            when: condition(parser, &rule)?,
+            when: when.unwrap_or_default(),
             json: json.transpose()?,
             exists: exists.transpose()?,
         };

@@ -2,6 +2,7 @@
 
 use crate::code::Code;
 use crate::parser::{ParseResult, Parser};
+use crate::pipeline::ignored_headers;
 use crate::pipeline::named_topic;
 use crate::section::Section;
 use crate::shape::{Shape, TableKeys, required};
@@ -27,6 +28,10 @@ pub(crate) fn read(
         } else {
             return Ok(OwnConsumer {
                 group: resolved.text,
+                ignored_headers: ignored_headers(
+                    parser,
+                    &pipeline.open_section(parser, "identity"),
+                ),
             });
         };
         let hint = "name the group of your consumer, which must differ from `<app>.<pipeline>`";

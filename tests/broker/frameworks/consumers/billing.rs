@@ -1,6 +1,7 @@
 //! Runs one of the consumers with `scripts/consumers`.
 
 use std::fs;
+use std::path::PathBuf;
 
 use rdkafka::consumer::Consumer as _;
 use rdkafka::{Offset, TopicPartitionList};
@@ -18,6 +19,8 @@ pub(super) const PARTITIONS: i32 = 3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Consumer {
     Spring,
+    /// Spring with `@RetryableTopic`.
+    Retrying,
     Connect,
     Python,
 }
@@ -26,6 +29,7 @@ impl Consumer {
     const fn name(self) -> &'static str {
         match self {
             Self::Spring => "spring",
+            Self::Retrying => "retrying",
             Self::Connect => "connect",
             Self::Python => "python",
         }
@@ -33,7 +37,7 @@ impl Consumer {
 
     pub(super) const fn group(self) -> &'static str {
         match self {
-            Self::Spring | Self::Python => "billing",
+            Self::Spring | Self::Retrying | Self::Python => "billing",
             Self::Connect => "connect-billing",
         }
     }
@@ -41,14 +45,14 @@ impl Consumer {
     /// Where it writes its failures.
     pub(super) const fn failure_topics(self) -> &'static [&'static str] {
         match self {
-            Self::Spring => &["orders-dlt", "billing.retry-dlt"],
+            Self::Spring | Self::Retrying => &["orders-dlt", "billing.retry-dlt"],
             Self::Connect | Self::Python => &["orders-dlt"],
         }
     }
 
     pub(super) const fn failure_partitions(self) -> i32 {
         match self {
-            Self::Spring | Self::Python => PARTITIONS,
+            Self::Spring | Self::Retrying | Self::Python => PARTITIONS,
             // As Connect would create it.
             Self::Connect => 1,
         }
@@ -57,7 +61,7 @@ impl Consumer {
     /// Its error for the amount `twelve`.
     pub(super) const fn error(self) -> &'static str {
         match self {
-            Self::Spring | Self::Connect => r#"For input string: "twelve""#,
+            Self::Spring | Self::Retrying | Self::Connect => r#"For input string: "twelve""#,
             Self::Python => "invalid literal for int() with base 10: 'twelve'",
         }
     }
@@ -79,6 +83,11 @@ impl Billing {
         };
         billing.restart(kafka, None);
         billing
+    }
+
+    /// The file that makes [`Consumer::Retrying`] fail.
+    pub(super) fn outage(&self) -> PathBuf {
+        self.folder.path().join("outage")
     }
 
     /// Replaces the process with one that accepts every order.

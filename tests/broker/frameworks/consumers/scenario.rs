@@ -1,8 +1,8 @@
 //! The scenario that all consumers go through. Each has a broker of its own, because their
 //! configuration names the topics.
 
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use rdkafka::Message;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
@@ -25,7 +25,7 @@ const TIERS_MS: [i64; 2] = [2_000, 4_000];
 const TRACE: (&str, &str) = ("trace-id", "4bf92f35");
 
 pub(super) fn retries_dead_letters_and_a_replay(consumer: Consumer) {
-    let mut shop = Shop::create(consumer);
+    let mut shop = Shop::create(consumer, TIERS_MS);
     let mut billing = Billing::start(consumer, &shop.kafka);
     shop.send_under_kills();
 
@@ -47,6 +47,39 @@ pub(super) fn retries_dead_letters_and_a_replay(consumer: Consumer) {
     assert_eq!(billing.charged(), shop.orders(&Plan::ALL));
     assert_eq!(shop.dead_letters(), shop.orders(&[Plan::Broken]).len());
     shop.assert_another_group_reads_each_order_once();
+}
+
+/// The outage outlasts the framework's retries twice. Some orders have failed in another group before.
+pub(super) fn recovery_from_an_outage() {
+    // The outage ends within the second delay.
+    let mut shop = Shop::create(Consumer::Retrying, [2_000, 30_000]);
+    let billing = Billing::start(Consumer::Retrying, &shop.kafka);
+    fs::write(billing.outage(), "").unwrap();
+    let worker = Binary::run(&shop.text, 0);
+    shop.send(10);
+    let old = [
+        ("kafka_dlt-original-topic", "invoices"),
+        ("kafka_dlt-original-consumer-group", "audit"),
+        (
+            "kafka_dlt-exception-fqcn",
+            "java.lang.IllegalStateException",
+        ),
+    ];
+    shop.send_with(10, &old);
+    eventually("all orders wait in the second tier", || {
+        shop.kafka.count(shop.pipeline.tiers[1].topic.name.as_str()) >= shop.sent
+    });
+    fs::remove_file(billing.outage()).unwrap();
+    eventually("all orders have returned twice", || {
+        shop.kafka.count(RETURNS) >= 2 * shop.sent
+    });
+    billing.catch_up(&shop.kafka);
+    assert_eq!(worker.end().code(), Some(0));
+    assert_eq!(billing.charged(), shop.orders(&Plan::ALL));
+    assert_eq!(shop.dead_letters(), 0);
+    for returned in of_order(&shop.kafka.read_stable(RETURNS), 0) {
+        assert!(returned.text("redrive-first-origin").starts_with("orders/"));
+    }
 }
 
 /// What the consumer does with an order before the fix.
@@ -98,7 +131,7 @@ struct Shop {
 }
 
 impl Shop {
-    fn create(consumer: Consumer) -> Self {
+    fn create(consumer: Consumer, tiers_ms: [i64; 2]) -> Self {
         let kafka = Kafka::start();
         // The broker's clock shows how long a failure has waited. Connect keeps a record's timestamp.
         let append_time = [("message.timestamp.type", "LogAppendTime")];
@@ -110,7 +143,7 @@ impl Shop {
         let bootstrap = kafka.bootstrap();
         let sources = consumer.failure_topics();
         let group = consumer.group();
-        let tiers = TIERS_MS.map(|delay| format!("{delay}ms"));
+        let tiers = tiers_ms.map(|delay| format!("{delay}ms"));
         let text = format!(
             r#"edition = 2
 app = "shop"
@@ -171,12 +204,18 @@ handler.consumer = {{ group = "{group}", return-to = "{RETURNS}" }}
     }
 
     fn send(&mut self, count: usize) {
+        self.send_with(count, &[TRACE]);
+    }
+
+    fn send_with(&mut self, count: usize, headers: &[(&str, &str)]) {
         let numbers = (self.sent..).take(count);
         let orders: Vec<_> = numbers.map(|number| (key(number), value(number))).collect();
-        let headers = OwnedHeaders::new().insert(Header {
-            key: TRACE.0,
-            value: Some(TRACE.1),
-        });
+        let headers = headers
+            .iter()
+            .fold(OwnedHeaders::new(), |all, &(key, value)| {
+                let value = Some(value);
+                all.insert(Header { key, value })
+            });
         let records = orders
             .iter()
             .map(|(key, value)| (Some(&key[..]), Some(&value[..]), headers.clone()));
@@ -228,6 +267,7 @@ handler.consumer = {{ group = "{group}", return-to = "{RETURNS}" }}
             }
             for returned in returns {
                 let mut names: Vec<_> = returned.headers.iter().map(|(name, _)| name).collect();
+                names.retain(|it| !it.starts_with("redrive-first-"));
                 names.sort();
                 assert_eq!(names, ["redrive-return", TRACE.0], "order {number}");
                 assert_eq!(returned.text(TRACE.0), TRACE.1);

@@ -41,7 +41,15 @@ impl Plan {
         plan.records = plan.records.min(20);
         let policy = Arc::make_mut(&mut plan.policy);
         let group = GROUP.to_owned();
-        policy.consumer = Some(OwnConsumer { group });
+        // Without the index of its message, a failure can be equal to another in every way.
+        let index = self.seed.is_multiple_of(2).then_some("message");
+        let ignored = ["input-position", super::MIRROR_HEADER]
+            .into_iter()
+            .chain(index);
+        policy.consumer = Some(OwnConsumer {
+            group,
+            ignored_headers: ignored.map(str::to_owned).collect(),
+        });
         policy.sources = self.sources(Placement::Failure);
         policy.tenants = None;
         policy.due = None;

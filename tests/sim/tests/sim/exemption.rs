@@ -35,7 +35,7 @@ exemptions! {
     DroppedForLaterAttempt: Limit(1),
         "Under `latest`, an uncommitted record can end as stale, without its output, once a higher version of its key is stored as attempted.";
     EqualFailures: Limit(1),
-        "Failures of your own consumer with equal keys and values can share their attempts, and one can be dropped as the other's duplicate.";
+        "Failures of your own consumer with equal keys and values can share their attempts.";
     ReturnEntryGone: Limit(1),
         "After `retry.deadline`, beyond the memory budget or with lost state, a failed return loses its history. Without its header and origin, it starts again, and can loop.";
     SharedOrigin: Limit(1),

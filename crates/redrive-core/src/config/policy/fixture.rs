@@ -56,7 +56,7 @@ pub fn with_consumer(tiers: &[u64]) -> Policy {
     let group = "billing".to_owned();
     let sources = Sources::new(Default::default(), "shop.orders.sources");
     Policy {
-        consumer: Some(OwnConsumer { group }),
+        consumer: Some(OwnConsumer::new(group)),
         sources: Some(sources.into()),
         ..policy(tiers)
     }

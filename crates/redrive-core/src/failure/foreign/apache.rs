@@ -45,6 +45,7 @@ pub(super) fn read_connect(record: &Record) -> ForeignMetadata {
         attempts: None,
         headers: field::own(record, |name| name.starts_with(CONNECT)),
         has_payload: true,
+        is_undecodable: converting && !retried,
         // The default name of a sink's group.
         group: field::group(&record.headers, &format!("{CONNECT}connector.name"))
             .map(|name| format!("connect-{name}")),
@@ -67,6 +68,7 @@ pub(super) fn read_streams(record: &Record) -> ForeignMetadata {
         headers: field::own(record, |name| name.starts_with(STREAMS)),
         group: None,
         has_payload: has_key_or_value(record),
+        is_undecodable: false,
     }
 }
 
@@ -93,6 +95,7 @@ pub(super) fn read_share_group(record: &Record) -> ForeignMetadata {
         headers: field::own(record, |name| name.starts_with(SHARE_GROUP)),
         group: field::group(&record.headers, &format!("{SHARE_GROUP}group")),
         has_payload: has_key_or_value(record),
+        is_undecodable: false,
     }
 }
 

@@ -32,6 +32,7 @@ pub(super) fn read(record: &Record) -> ForeignMetadata {
         attempts: None,
         headers: field::own(record, is_added),
         has_payload: true,
+        is_undecodable: chain.is_of_spring_decoding(),
         group: None,
     }
 }

@@ -54,6 +54,16 @@ impl<'a> ExceptionChain<'a> {
             .any(|exception| exception.simple_name() == name)
     }
 
+    /// Whether Spring could not deserialise or convert the record for its listener.
+    pub(super) fn is_of_spring_decoding(&self) -> bool {
+        const CLASSES: [&str; 3] = [
+            "org.springframework.kafka.support.serializer.DeserializationException",
+            "org.springframework.kafka.support.converter.ConversionException",
+            "org.springframework.messaging.converter.MessageConversionException",
+        ];
+        self.0.iter().any(|it| CLASSES.contains(&it.class))
+    }
+
     /// The class that the exceptions imply. A timeout takes precedence, because a parser also fails
     /// on a truncated response.
     pub(super) fn class(&self) -> Option<Class> {

@@ -44,6 +44,7 @@ pub(super) fn read(record: &Record) -> ForeignMetadata {
         attempts,
         headers: field::own(record, is_added),
         has_payload: !key_replaced,
+        is_undecodable: false,
         group: field::group(&record.headers, &format!("{prefix}consumer_group")),
     }
 }

@@ -5,13 +5,16 @@ use std::time::Duration;
 use crate::failure::foreign::exception::ExceptionChain;
 use crate::failure::foreign::field;
 use crate::record::Header;
-use crate::record::class::{Class, Reason};
+use crate::record::class::Reason;
 use crate::record::headers::report::{DETAIL, REASON, RETRY_AFTER};
 
 pub(crate) struct PlainMetadata {
+    /// Whether the record has any of the headers.
+    pub(crate) is_given: bool,
     pub(crate) reason: Option<Reason>,
     /// May be empty.
     pub(crate) detail: String,
+    /// Whether the reason names a failed deserialisation.
     pub(crate) is_poison: bool,
     pub(crate) retry_after: Option<Duration>,
 }
@@ -21,10 +24,16 @@ pub(crate) fn read(headers: &[Header]) -> PlainMetadata {
     let [reason, detail] = [REASON, DETAIL].map(|name| field::text(headers, name.as_str()));
     let chain = ExceptionChain::new(reason.as_deref(), detail.as_deref());
     let seconds = field::last(headers, RETRY_AFTER.as_str()).and_then(field::decimal::<u32>);
+    let reason = chain.reason();
+    let name = reason.as_ref().map(Reason::to_string).unwrap_or_default();
+    let own = [REASON, DETAIL, RETRY_AFTER];
     PlainMetadata {
-        reason: chain.reason(),
+        is_given: headers.iter().any(|it| own.contains(&it.name)),
+        reason,
         detail: chain.detail(),
-        is_poison: chain.class() == Some(Class::Poison),
+        is_poison: ["deserializ", "deserialis"]
+            .iter()
+            .any(|it| name.contains(it)),
         retry_after: seconds.map(|it| Duration::from_secs(it.into())),
     }
 }

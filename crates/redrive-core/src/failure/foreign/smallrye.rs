@@ -30,7 +30,10 @@ pub(super) fn read(record: &Record) -> ForeignMetadata {
     let has = |name: &str| field::last(headers, &format!("{UNDECODED}{name}")).is_some();
     let is_undecoded = has("reason") || has("data");
     // A part that could not be deserialised may be written as null.
-    let lacks_part = record.value.is_none() || has("key-data") && record.key.is_none();
+    let key_data = field::last(headers, &format!("{UNDECODED}key-data"));
+    // The bytes of such a key can also take the place of the value.
+    let lacks_part = record.value.is_none()
+        || key_data.is_some() && (record.key.is_none() || record.value.as_deref() == key_data);
     ForeignMetadata {
         origin: field::decimal_origin(hop, PREFIX),
         origin_timestamp: None,
@@ -46,6 +49,7 @@ pub(super) fn read(record: &Record) -> ForeignMetadata {
         attempts: None,
         headers: field::own(record, is_added),
         has_payload: !(is_undecoded && lacks_part),
+        is_undecodable: is_undecoded,
         group: None,
     }
 }

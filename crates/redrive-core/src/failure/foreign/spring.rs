@@ -63,7 +63,10 @@ pub(super) fn read(record: &Record) -> ForeignMetadata {
         attempts,
         headers: field::own(record, is_added),
         has_payload: true,
-        group: field::group(headers, "kafka_dlt-original-consumer-group"),
+        is_undecodable: chain.is_of_spring_decoding(),
+        // The retry-topic recoverer keeps the group that an earlier recoverer has written.
+        group: field::group(headers, "kafka_dlt-original-consumer-group")
+            .filter(|_| last_family == DLT || !names().any(|it| it == "kafka_dlt-original-topic")),
     }
 }
 

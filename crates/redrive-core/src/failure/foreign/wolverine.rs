@@ -44,6 +44,7 @@ pub(super) fn read(record: &Record) -> ForeignMetadata {
             ADDED.contains(&name) || name.starts_with("wolverine-kafka-retry-")
         }),
         has_payload: true,
+        is_undecodable: false,
         group: None,
     }
 }

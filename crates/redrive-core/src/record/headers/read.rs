@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::copy::replay;
-use super::{PREFIX, expiry, foreign, held_fate, input, is_foreign, job, name};
+use super::{PREFIX, expiry, first_origin, foreign, held_fate, input, is_foreign, job, name};
 use crate::record::class::{Class, Reason};
 use crate::record::envelope::{Envelope, FirstFailure, Identity, LastFailure, RetryState};
 use crate::record::history::History;
@@ -208,6 +208,7 @@ fn read(
             .into_iter()
             .chain(user_headers.cloned())
             .chain(expiry::stored(&control)?)
+            .chain(first_origin::stored(&record.headers)?)
             .chain(input::stored(&control)?)
             .collect(),
         identity,

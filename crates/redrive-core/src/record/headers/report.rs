@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::read::{ControlHeaders, non_negative, parsed};
+use super::first_origin::FirstOrigin;
+use super::read::{ControlHeaders, non_negative, parsed, time};
 use super::{BadControlHeader, Packed};
 use crate::record::class::{Class, ReasonName};
 use crate::record::position::{Origin, Partition, TopicName};
 use crate::record::{Header, HeaderName};
+use crate::time::Timestamp;
 
 /// A [`ReturnToken`].
 pub const RETURN: HeaderName = HeaderName::from_static("redrive-return");
@@ -20,6 +22,8 @@ pub const DETAIL: HeaderName = HeaderName::from_static("redrive-failure-detail")
 pub const RETRY_AFTER: HeaderName = HeaderName::from_static("redrive-retry-after");
 const CLASS: HeaderName = HeaderName::from_static("redrive-failure-class");
 const ORIGIN: HeaderName = HeaderName::from_static("redrive-failure-origin");
+const ORIGIN_TIMESTAMP: HeaderName = HeaderName::from_static("redrive-failure-origin-timestamp");
+const GROUP: HeaderName = HeaderName::from_static("redrive-failure-group");
 
 /// The value of [`RETURN`] on a copy that is [`Returned::Unidentified`].
 const UNIDENTIFIED: &str = "unknown";
@@ -59,7 +63,10 @@ pub struct FailureReport {
     pub retry_after: Option<Duration>,
     /// Where the consumer has read the record, according to the publisher.
     pub origin: Option<Origin>,
+    pub origin_timestamp: Option<Timestamp>,
     pub returned: Returned,
+    /// The group that it names, if that is not the consumer's.
+    pub other_group: Option<String>,
 }
 
 impl ReturnToken {
@@ -127,6 +134,14 @@ impl FailureReport {
         self.returned != Returned::Unknown
     }
 
+    /// Where the consumer has first read the record, if this is its first failure.
+    pub fn first_origin(&self) -> Option<FirstOrigin> {
+        Some(FirstOrigin {
+            origin: self.origin.clone().filter(|_| !self.is_repeat())?,
+            timestamp: self.origin_timestamp,
+        })
+    }
+
     /// Parses the headers of a copy in the input topic.
     ///
     /// # Errors
@@ -145,7 +160,9 @@ impl FailureReport {
                 .optional(&RETRY_AFTER, non_negative)?
                 .map(Duration::from_secs),
             origin: control.optional(&ORIGIN, |it| Origin::read(str::from_utf8(it).ok()?))?,
+            origin_timestamp: control.optional(&ORIGIN_TIMESTAMP, time)?,
             returned: returned.unwrap_or(Returned::Unknown),
+            other_group: control.optional(&GROUP, parsed)?,
         })
     }
 
@@ -165,7 +182,12 @@ impl FailureReport {
                 self.retry_after.map(|it| it.as_secs().to_string()),
             ),
             (ORIGIN, self.origin.as_ref().map(Origin::to_string)),
+            (
+                ORIGIN_TIMESTAMP,
+                self.origin_timestamp.map(|it| it.to_string()),
+            ),
             (RETURN, returned),
+            (GROUP, self.other_group.clone()),
         ];
         let own = own.into_iter().filter_map(|(name, text)| {
             Some(Header {

@@ -1,7 +1,8 @@
 //! The headers of each kind of outgoing record. User headers come first.
 
 use super::{
-    LONGEST_DETAIL, Packed, Packer, Payload, expiry, held_fate, input, is_foreign, job, name,
+    LONGEST_DETAIL, Packed, Packer, Payload, expiry, first_origin, held_fate, input, is_foreign,
+    job, name,
 };
 use crate::record::Header;
 use crate::record::class::{Class, Reason, Verdict};
@@ -100,6 +101,7 @@ impl Packer {
         let Envelope { origin, life, .. } = envelope;
         self.identity(&envelope.foreign, envelope);
         self.origin(origin, envelope.origin_timestamp);
+        first_origin::of(envelope).for_each(|header| self.header(header));
         if let Some(position) = input::position_header(envelope) {
             self.header(position);
         }

@@ -1,16 +1,17 @@
 //! The part of a returned record's state that its next failure continues, as a JSON array.
 
 use bytes::Bytes;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::record::envelope::{Envelope, FirstFailure, Identity, RetryState};
 use crate::record::headers::expiry;
+use crate::record::headers::first_origin::FirstOrigin;
 use crate::record::position::Origin;
 use crate::record::replay::Replay;
 use crate::time::Timestamp;
 
 /// Origin and its timestamp, event id, operation id, first attempt, first failure, history, replay.
-/// With `--ignore-expiry`, the array has `true` as a further element.
+/// Then follow whether it is replayed with `--ignore-expiry`, and its first origin with its timestamp.
 type Stored = (
     String,
     i64,
@@ -58,9 +59,17 @@ pub fn encode(envelope: &Envelope) -> Option<Bytes> {
     );
     let mut array = serde_json::to_value(stored).ok()?;
     let is_exempt = expiry::exemption(envelope).is_some();
-    array
-        .as_array_mut()?
-        .extend(is_exempt.then_some(Value::Bool(true)));
+    let first = FirstOrigin::read(&envelope.foreign).ok().flatten();
+    let first = first.map(|it| {
+        json!([
+            it.origin.to_string(),
+            it.timestamp.map(Timestamp::as_millis)
+        ])
+    });
+    if is_exempt || first.is_some() {
+        let further = [Value::Bool(is_exempt)].into_iter().chain(first);
+        array.as_array_mut()?.extend(further);
+    }
     serde_json::to_vec(&array).ok().map(Bytes::from)
 }
 
@@ -69,6 +78,12 @@ pub fn encode(envelope: &Envelope) -> Option<Bytes> {
 pub fn apply(stored: &[u8], envelope: &mut Envelope) -> Option<()> {
     let mut elements: Vec<Value> = serde_json::from_slice(stored).ok()?;
     let is_exempt = elements.get(ELEMENTS) == Some(&Value::Bool(true));
+    let first = elements.get(ELEMENTS + 1).and_then(|first| {
+        Some(FirstOrigin {
+            origin: Origin::read(first.get(0)?.as_str()?)?,
+            timestamp: first.get(1)?.as_i64().map(Timestamp::from_millis),
+        })
+    });
     elements.truncate(ELEMENTS);
     let stored: Stored = serde_json::from_value(elements.into()).ok()?;
     let (origin, timestamp, event_id, operation_id, first_attempt, failure, history, replay) =
@@ -106,6 +121,9 @@ pub fn apply(stored: &[u8], envelope: &mut Envelope) -> Option<()> {
     };
     if is_exempt {
         expiry::exempt(envelope);
+    }
+    if let Some(first) = first {
+        first.set(envelope);
     }
     Some(())
 }

@@ -101,6 +101,20 @@ fn a_group_that_an_earlier_publisher_may_have_named_skips_no_failure() {
     assert_eq!(copy(Some("v"), &cloud_stream).not_copied, None);
     let smallrye = [("dead-letter-reason", "no stock"), spring];
     assert_eq!(copy(Some("v"), &smallrye).not_copied, None);
+    let plain = [spring, ("redrive-failure-detail", "no stock")];
+    assert_eq!(copy(Some("v"), &plain).not_copied, None);
+    let retry_topic = [
+        ("kafka_dlt-original-topic", "invoices"),
+        ("kafka_dlt-exception-fqcn", "Old"),
+        spring,
+        ("kafka_original-topic", "orders"),
+        ("kafka_exception-fqcn", "New"),
+    ];
+    assert_eq!(copy(Some("v"), &retry_topic).not_copied, None);
+    assert_eq!(
+        copy(Some("v"), &retry_topic[2..]).not_copied,
+        Some(OTHER_GROUP)
+    );
 }
 
 #[test]
@@ -131,4 +145,57 @@ fn a_failure_with_a_key_and_a_null_value_takes_the_value_of_its_origin() {
         assert_eq!(copy.not_copied, None);
         assert_eq!(copy.record.value.as_deref(), value.map(str::as_bytes));
     }
+}
+
+#[test]
+fn only_the_mark_of_a_publisher_or_an_explicit_reason_is_poison() {
+    let spring = "kafka_dlt-exception-fqcn";
+    let reason = "redrive-failure-reason";
+    for (name, value, class) in [
+        (
+            spring,
+            "com.shop.CurrencyConversionException",
+            Class::Transient,
+        ),
+        (
+            spring,
+            "org.apache.kafka.common.errors.SerializationException",
+            Class::Transient,
+        ),
+        (
+            spring,
+            "com.fasterxml.jackson.core.JsonParseException",
+            Class::Transient,
+        ),
+        (
+            spring,
+            "org.springframework.kafka.support.serializer.DeserializationException",
+            Class::Poison,
+        ),
+        (reason, "JsonParseException", Class::Transient),
+        (reason, "ValueDeserializationError", Class::Poison),
+        ("__connect.errors.stage", "VALUE_CONVERTER", Class::Poison),
+    ] {
+        assert_eq!(
+            copy(Some("v"), &[(name, value)]).report.class,
+            class,
+            "{value}"
+        );
+    }
+}
+
+#[test]
+fn the_bytes_of_an_unreadable_key_are_not_taken_for_the_value() {
+    let headers = [
+        ("dead-letter-reason", "bad key"),
+        ("dead-letter-topic", "orders"),
+        ("dead-letter-partition", "0"),
+        ("dead-letter-offset", "7"),
+        ("deserialization-failure-reason", "bad key"),
+        ("deserialization-failure-key-data", "k"),
+    ];
+    let mut copy = copy(Some("k"), &headers);
+    assert_eq!(copy.not_copied, Some(NO_PAYLOAD));
+    copy.complete(Ok(failure(Some("v"), &[])));
+    assert_eq!(copy.record.value.as_deref(), Some(&b"v"[..]));
 }

@@ -68,6 +68,11 @@ pub enum Trouble {
          is not known\nhint: run `redrive topics grow` with the `--partitioner` of its producers"
     )]
     Grown { from: usize, to: usize },
+    #[error(
+        "the consumer's group reads this topic, so its records are no failures\nhint: add it to \
+         `exclude-sources`; if it does have failures, list it by name in `sources`"
+    )]
+    ReadByConsumer,
     #[error("{0}")]
     Unreadable(String),
 }
@@ -89,7 +94,8 @@ impl Trouble {
             Self::GroupActive(_)
             | Self::GroupUnfinished(..)
             | Self::GroupRetries(..)
-            | Self::GroupsDiffer(..) => "start",
+            | Self::GroupsDiffer(..)
+            | Self::ReadByConsumer => "start",
             Self::SizeLimit { .. } => "size-limit",
             Self::Unreadable(_) => "unreadable",
         }

@@ -90,7 +90,6 @@ fn token_of(returned: &Write) -> String {
         (returned.target, returned.value.as_deref()),
         (Target::Output, Some(&b"v"[..]))
     );
-    assert_eq!(returned.headers.len(), 1);
     header(&returned.headers, "redrive-return").unwrap()
 }
 
@@ -225,4 +224,84 @@ fn an_error_is_not_stored_if_the_masked_fields_of_its_record_are_unknown() {
     let letter = pipeline.step(Lane::Source, record).unwrap();
     let detail = header(&letter.headers, "redrive-detail").unwrap();
     assert!(!detail.contains("41111111"), "{detail}");
+}
+
+#[test]
+fn failures_with_other_user_headers_have_their_own_attempts_whatever_their_trace() {
+    let mut pipeline = Pipeline::new(&[5, 10]);
+    let mut tier_of = |id, trace| {
+        let retry = pipeline.fail(&[("ce_id", id), ("traceparent", trace)]);
+        let target = retry.as_ref().unwrap().target;
+        pipeline.wait_out(retry);
+        target
+    };
+    let tiers = [
+        tier_of("1", "a"),
+        tier_of("2", "a"),
+        tier_of("3", "a"),
+        tier_of("1", "b"),
+    ];
+    assert_eq!(tiers, [0, 0, 0, 1].map(|it| Target::Tier(TierIndex(it))));
+}
+
+#[test]
+fn an_equal_record_that_fails_again_first_does_not_make_the_other_a_duplicate() {
+    let mut pipeline = Pipeline::new(&[5, 10]);
+    let tokens = [(); 2].map(|()| {
+        let retry = pipeline.fail(&[]);
+        pipeline.wait_out(retry)
+    });
+    for token in tokens.iter().rev() {
+        let letter = pipeline.fail(&[("redrive-return", token)]).unwrap();
+        assert_eq!(letter.target, Target::DeadLetter);
+    }
+}
+
+#[test]
+fn an_entry_of_the_last_release_is_continued() {
+    let mut pipeline = Pipeline::new(&[5, 10]);
+    let retry = pipeline.fail(&[("ce_id", "1")]);
+    pipeline.wait_out(retry);
+    pipeline
+        .stored
+        .0
+        .values_mut()
+        .for_each(|it| it.identity = 0);
+    let retry = pipeline.fail(&[("ce_id", "1")]).unwrap();
+    assert_eq!(retry.target, Target::Tier(TierIndex(1)));
+}
+
+#[test]
+fn returns_dead_letters_and_replays_keep_the_first_origin() {
+    let place = |topic| {
+        [
+            ("__connect.errors.topic", topic),
+            ("__connect.errors.partition", "0"),
+            ("__connect.errors.offset", "7"),
+        ]
+    };
+    let first = |write: &Write| {
+        ["origin", "timestamp"]
+            .map(|it| header(&write.headers, &format!("redrive-first-{it}")).unwrap())
+    };
+    let mut pipeline = Pipeline::new(&[5]);
+    let retry = pipeline.fail(&place("refunds")).unwrap();
+    let returned = pipeline
+        .step(Lane::Tier(TierIndex(0)), as_record(&retry, 0))
+        .unwrap();
+    let token = token_of(&returned);
+    let own = [
+        ("redrive-return", token.as_str()),
+        ("redrive-first-origin", "forged/0/0"),
+    ];
+    let letter = pipeline
+        .fail(&[&place("orders.done")[..], &own].concat())
+        .unwrap();
+    assert_eq!(case_and_reason(&letter), ["dlt/0/0#1", "exhausted"]);
+    let replayed = pipeline
+        .step(Lane::Replay, copy_of(&letter, "r1", &[]))
+        .unwrap();
+    for write in [returned, letter, replayed] {
+        assert_eq!(first(&write), ["refunds/0/7", "1"]);
+    }
 }

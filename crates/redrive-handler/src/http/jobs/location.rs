@@ -67,9 +67,7 @@ impl Locator {
         let found = match self {
             Self::Operation(template) => filled(template.fill(envelope)),
             Self::Url(part) => resolve(name_in(part)?).map(|it| request_url(&it)),
-            Self::Path(part) => {
-                resolve(name_in(part)?).and_then(|it| on_own_server(path_of(&it)))
-            }
+            Self::Path(part) => resolve(name_in(part)?).and_then(|it| on_own_server(path_of(&it))),
             Self::Id(part, template) => {
                 // The name of a Google operation is a path.
                 let id = template.encode(0, name_in(part)?.as_bytes());

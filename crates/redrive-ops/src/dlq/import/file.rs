@@ -14,6 +14,7 @@ use crate::dlq::view::BytesInput;
 use redrive_core::operator::case::CaseId;
 use redrive_core::operator::wording::Wording;
 use redrive_core::record::class::{Class, Reason};
+use redrive_core::record::headers::first_origin::{FIRST_ORIGIN, FIRST_TIMESTAMP};
 use redrive_core::record::headers::input::POSITION;
 use redrive_core::record::headers::job::JOB;
 use redrive_core::record::headers::{PREFIX, name};
@@ -179,7 +180,9 @@ fn check_control_headers(record: &Record) -> Result<(), String> {
             it if *it == name::REPLAYS => text.parse::<u32>().is_ok(),
             _ => true,
         };
-        let problem = if !name::ALL.contains(name) && ![POSITION, JOB].contains(name) {
+        let problem = if !name::ALL.contains(name)
+            && ![POSITION, JOB, FIRST_ORIGIN, FIRST_TIMESTAMP].contains(name)
+        {
             "is not a header of redrive\nhint: correct its name, or remove it"
         } else if !seen.insert(name.as_str()) {
             "is repeated"

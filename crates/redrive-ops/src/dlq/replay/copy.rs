@@ -13,6 +13,7 @@ use redrive_core::config::policy::OrderPolicy;
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::class::{Class, Reason};
 use redrive_core::record::headers::expiry::IGNORE_EXPIRY;
+use redrive_core::record::headers::first_origin::{FIRST_ORIGIN, FIRST_TIMESTAMP};
 use redrive_core::record::headers::input::POSITION;
 use redrive_core::record::headers::{self, name};
 use redrive_core::record::replay::ReplayKind;
@@ -20,8 +21,10 @@ use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::time::Timestamp;
 
 /// The headers that a replay keeps, besides the origin and the operation id.
-const KEPT: [HeaderName; 7] = [
+const KEPT: [HeaderName; 9] = [
     POSITION,
+    FIRST_ORIGIN,
+    FIRST_TIMESTAMP,
     name::EVENT_ID,
     name::FIRST_ATTEMPT_AT,
     name::FIRST_FAILED_AT,

@@ -129,7 +129,9 @@ pub fn describe_skip_reason(why: &str) -> &'static str {
         }
         "finished" => "they are replayed or closed; a record that failed again has a new case",
         "max-replays" => "they were replayed `max-replays` times",
-        "other-group" => "they are failures of another consumer group",
+        "other-group" => {
+            "they are failures of another consumer group; if your consumer must get them, pass --reason other-group"
+        }
         "repeat-failure" => {
             "they report the failure of a return, and are no new records; resend the first failure, or replay its case"
         }
@@ -497,7 +499,7 @@ impl<'a> Planner<'a, '_> {
             }
         }
         self.candidates.push(Candidate {
-            at: letter.record.timestamp,
+            at: letter.failed_at,
             offset: letter.place.offset,
             partition: letter.place.partition,
             group: *self.groups.entry(name).or_insert(next),
@@ -604,7 +606,8 @@ impl<'a> Planner<'a, '_> {
             ("dead-letter", is_dead),
             (
                 "other-group",
-                self.committed.is_some() && letter.parsed(&name::REASON) == Some(OTHER_GROUP),
+                letter.is_of_other_group
+                    && self.order.filter.reason != Some(OTHER_GROUP.to_string()),
             ),
             ("repeat-failure", letter.is_repeat_failure),
             (

@@ -38,6 +38,8 @@ named! {
         RetentionRisk = "retention-risk",
         SourceTrouble = "source-trouble",
         ReturnsUnread = "returns-unread",
+        FailuresUnread = "failures-unread",
+        LiveSource = "live-source",
         DeferralFull = "deferral-full",
         KeyStopped = "key-stopped",
         KeyBlocked = "key-blocked",
@@ -46,6 +48,7 @@ named! {
         DeadLetters = "dead-letters",
         DataAtRisk = "data-at-risk",
         Behind = "behind",
+        FailuresSkipped = "failures-skipped",
     }
 }
 

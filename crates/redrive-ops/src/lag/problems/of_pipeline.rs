@@ -126,6 +126,21 @@ fn of_warning(lag: &PipelineLag, warning: &Warning) -> Option<Problem> {
             "returns records that nobody reads",
             A::Workers,
         ),
+        WarningKind::FailuresUnread => (
+            P::FailuresUnread,
+            "misses failures of its returns",
+            A::Workers,
+        ),
+        WarningKind::LiveSource => (
+            P::LiveSource,
+            "has a source that its consumer reads",
+            A::Workers,
+        ),
+        WarningKind::FailuresSkipped => (
+            P::FailuresSkipped,
+            "skips the failures of other groups",
+            A::Workers,
+        ),
         WarningKind::SourceTrouble if lag.sources.as_ref()?.matched == 0 => {
             (P::SourceTrouble, "has no source topic", A::Due)
         }
@@ -133,14 +148,17 @@ fn of_warning(lag: &PipelineLag, warning: &Warning) -> Option<Problem> {
             return None;
         }
     };
-    let problem = problem(
-        lag,
-        kind,
-        what,
-        warning.kind.as_str(),
-        &warning.reason,
-        action,
-    );
+    let problem = Problem {
+        needs_attention: kind != P::FailuresSkipped,
+        ..problem(
+            lag,
+            kind,
+            what,
+            warning.kind.as_str(),
+            &warning.reason,
+            action,
+        )
+    };
     // A pipeline can have many data warnings.
     let party = problem.party.clone();
     Some(problem.about(party, &warning.reason))

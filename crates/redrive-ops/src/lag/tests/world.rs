@@ -255,7 +255,7 @@ impl World {
                 ["consumer"] => {
                     let policy = &mut self.pipeline.policy;
                     let group = "billing".to_owned();
-                    policy.consumer = Some(OwnConsumer { group });
+                    policy.consumer = Some(OwnConsumer::new(group));
                     policy.outputs.main = Some(TopicName::new("billing.retry"));
                 }
                 [jobs, ..] if jobs.starts_with("jobs=") => {

@@ -124,9 +124,12 @@ impl Checker {
         let answer = consumed.answer.filter(|answer| {
             !Exemption::SuccessUndone.covers(taken_back && *answer == HandlerResponse::Done)
         });
-        // The deadline ends the attempt of an open job.
+        // An open job that is given up ends its attempt.
         let is_given_up = is_open_job(copy)
-            && lineage::text(headers, "redrive-reason") == Some("deadline")
+            && matches!(
+                lineage::text(headers, "redrive-reason"),
+                Some("deadline" | "job-location" | "job-vanished")
+            )
             && lineage::text(headers, "redrive-due").is_none();
         let expected = before
             + i64::from(

@@ -7,6 +7,8 @@ use redrive_core::worker::event::HandlerCall;
 use redrive_sim::swarm::MIRROR_HEADER;
 use redrive_sim::swarm::interruption::Event;
 
+use super::EVENTS;
+use super::publisher::Quirk;
 use super::{MESSAGE, Publisher, Return, TOKEN};
 use crate::cluster::Topic;
 use crate::cluster::transactions::TxnNumber;
@@ -87,30 +89,34 @@ impl World {
         let message = &self.consumer.messages[index];
         let original = &message.record;
         let headers = &record.headers;
+        let first = lineage::text(headers, "redrive-first-origin");
+        let has_time = lineage::text(headers, "redrive-first-timestamp").is_some();
         let is_faithful = (&record.key, &record.value) == (&original.key, &original.value)
             && lineage::foreign(headers)
                 .filter(|it| ![STAMP, MIRROR_HEADER].contains(&it.name.as_str()))
                 .eq(lineage::foreign(&original.headers))
             && lineage::text(headers, TOKEN).is_some()
-            && headers.len() == lineage::foreign(headers).count() + 1;
+            && headers.len()
+                == lineage::foreign(headers).count()
+                    + 1
+                    + first.iter().count()
+                    + usize::from(has_time)
+            && first.is_none_or(|it| it.starts_with(EVENTS));
         if !is_faithful {
             return found("return", format!("{record:?} returns {original:?}"));
         }
-        // A second report without a token starts a history, and so do each replay and a loss of state.
-        let histories = 1
-            + u32::from(!message.is_linear)
-            + message.replays.len() as u32
-            + u32::from(message.interrupted_by.is_some());
+        // Equal messages share their attempts.
+        let equal = Vec::from_iter(self.consumer.equal_to(message));
+        let returns: u32 = equal.iter().map(|it| it.returns).sum();
+        let histories: u32 = equal.iter().map(|it| it.most_histories()).sum();
         let most = histories * self.plan.policy.schedule.most_attempts();
         // A failure that names its return cannot loop: without an entry, it is a dead letter.
         let is_anonymous = message.publisher == Publisher::PlainWithoutToken;
-        if message.returns >= most
-            && !Exemption::ForkedHistory.covers(message.was_repeated)
+        if returns >= most
+            && !Exemption::ForkedHistory.covers(equal.iter().any(|it| it.was_repeated))
             && !Exemption::ReturnEntryGone.covers(is_anonymous && message.may_lack_entry)
-            && !Exemption::EqualFailures.covers(self.consumer.has_equal(message))
             && !Exemption::FailureRepeatedOnMirror.covers(
-                matches!(message.interrupted_by, Some(Event::Failover(_)))
-                    && message.returns < most * 2,
+                matches!(message.interrupted_by, Some(Event::Failover(_))) && returns < most * 2,
             )
         {
             return found(
@@ -155,11 +161,15 @@ impl World {
         // A missing entry never explains a drop.
         let is_gone =
             written.is_some() && (message.may_lack_entry || message.interrupted_by.is_some());
-        let is_exempt = Exemption::ForkedHistory.covers(!message.is_linear || message.was_repeated)
+        // An earlier token makes a failure a second report of that return.
+        let has_old_token = matches!(message.quirk, Some((_, Quirk::Stale | Quirk::Twice)));
+        let is_forked = !message.is_linear && (written.is_some() || has_old_token);
+        let is_exempt = Exemption::ForkedHistory.covers(is_forked || message.was_repeated)
             || Exemption::FailureRepeatedOnMirror
                 .covers(matches!(message.interrupted_by, Some(Event::Failover(_))))
             || Exemption::ReturnEntryGone.covers(is_gone)
-            || Exemption::EqualFailures.covers(self.consumer.has_equal(message));
+            || Exemption::EqualFailures
+                .covers(written.is_some() && self.consumer.equal_to(message).count() > 1);
         if is_exempt { Ok(()) } else { Err(finding) }
     }
 

@@ -94,6 +94,15 @@ struct Report {
     is_continued: bool,
 }
 
+impl Message {
+    /// A second report without a token starts a history, and so do each replay and a loss of state.
+    fn most_histories(&self) -> u32 {
+        1 + u32::from(!self.is_linear)
+            + self.replays.len() as u32
+            + u32::from(self.interrupted_by.is_some())
+    }
+}
+
 impl Consumer {
     /// The consumer of the second phase.
     pub(crate) fn after(&self, event: Event) -> Self {
@@ -121,11 +130,11 @@ impl Consumer {
         Some(copy)
     }
 
-    /// Whether another message has the key and the value of this one.
-    fn has_equal(&self, message: &Message) -> bool {
+    /// The messages with the key and the value of this one, which is among them.
+    fn equal_to<'a>(&'a self, message: &'a Message) -> impl Iterator<Item = &'a Message> {
         let Record { key, value, .. } = &message.record;
-        let is_equal = |other: &&Message| other.record.key == *key && other.record.value == *value;
-        self.messages.iter().filter(is_equal).count() > 1
+        let is_equal = move |it: &&Message| it.record.key == *key && it.record.value == *value;
+        self.messages.iter().filter(is_equal)
     }
 
     pub(crate) fn on_copied(&mut self, root: RecordOrigin, report: usize) {
@@ -138,11 +147,18 @@ impl World {
     pub(crate) fn fail_first(&mut self, mut record: Record) {
         let random = &mut self.random;
         let index = self.consumer.messages.len();
-        set_header(&mut record, MESSAGE, index.to_string());
-        let is_unique = random.chance(85);
-        if is_unique {
-            record.value = Some(Bytes::from(format!("message-{index}")));
+        match self.consumer.messages.last() {
+            Some(last) if random.chance(25) => {
+                let headers = std::mem::take(&mut record.headers);
+                record = last.record.clone();
+                if random.chance(50) {
+                    record.headers = headers;
+                }
+            }
+            _ if random.chance(90) => record.value = Some(Bytes::from(format!("message-{index}"))),
+            _ => {}
         }
+        set_header(&mut record, MESSAGE, index.to_string());
         let most = self.plan.policy.schedule.most_attempts();
         let calls = self.plan.out_of_order.as_ref().expect("a swarm seed");
         let quirk = (random.below(3) as u32, *random.pick(&Quirk::ALL));
@@ -221,6 +237,9 @@ impl World {
                 is_invalid: true,
                 ..report.clone()
             };
+            // A framework passes the token on to the records that the consumer produces.
+            let topic = TopicName::new(EVENTS);
+            let origin = Origin { topic, ..origin };
             self.publish(other, Publisher::Karafka.failure(record, &origin, "audit"));
         }
         self.publish(report, failure);

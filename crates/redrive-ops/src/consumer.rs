@@ -1,0 +1,193 @@
+//! Checks the topics and the group of a team's own consumer, for lag reports and `doctor`.
+//!
+//! A check that cannot read what it needs finds nothing. [`Subscription`] says why.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use redrive_core::config::sources::Sources;
+use redrive_core::record::headers::report::FailureReport;
+use redrive_core::record::position::{Offset, OffsetRange, TopicName};
+use redrive_core::time::{Timestamp, format_duration};
+use redrive_core::worker::data_warning::Name;
+use redrive_kafka::admin::offsets::Isolation;
+use redrive_kafka::admin::return_topic::{ConsumerGroup, Subscription};
+use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::operator::range_reader::{RangeReader, Stop};
+use redrive_topology::model::{Kafka, Pipeline};
+
+/// How long a return may stay uncommitted by a group without members, which may assign partitions itself.
+const UNREAD_WITHOUT_MEMBERS: Duration = Duration::from_secs(15);
+/// The default `max.poll.interval.ms`.
+const UNREAD_WITH_MEMBERS: Duration = Duration::from_secs(300);
+/// The offsets at the end of each input partition in which skipped failures are counted.
+const RECENT_OFFSETS: i64 = 200;
+const MOST_NAMED_GROUPS: usize = 3;
+
+/// What a check has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Concern {
+    ReturnsUnread,
+    /// The failures of returns go to a topic that is not in `sources`.
+    FailuresUnread,
+    /// A glob matches a topic that the consumer reads.
+    LiveSource,
+    /// Shared failure topics are normal, so this needs no attention.
+    FailuresSkipped,
+}
+
+struct Checks<'a> {
+    pipeline: &'a Pipeline,
+    sources: &'a Sources,
+    group: &'a str,
+    return_to: &'a TopicName,
+    logs: RangeReader,
+}
+
+/// Each concern with a sentence for operators. Empty for other handlers.
+pub(crate) fn concerns(
+    kafka: &Kafka,
+    pipeline: &Pipeline,
+    now: Timestamp,
+) -> Vec<(Concern, String)> {
+    let Some(checks) = Checks::open(kafka, pipeline) else {
+        return Vec::new();
+    };
+    let is_wanted =
+        |it: &TopicName| it == checks.return_to || checks.sources.matches_by_glob(it.as_str());
+    let group = ConsumerGroup::read(kafka, pipeline, is_wanted)
+        .ok()
+        .flatten();
+    let group = group.as_ref();
+    let unread = match Subscription::check(kafka, pipeline) {
+        Some(Subscription::Missing(text)) => Some(text),
+        Some(Subscription::Found(_)) => group.and_then(|it| checks.unread_returns(it, now).ok()?),
+        Some(Subscription::Unknown(_)) | None => None,
+    };
+    let found = [
+        (
+            Concern::LiveSource,
+            group.and_then(|it| checks.live_source(it)),
+        ),
+        (Concern::ReturnsUnread, unread),
+        (Concern::FailuresUnread, checks.unlisted_failures()),
+        (
+            Concern::FailuresSkipped,
+            checks.skipped_failures().ok().flatten(),
+        ),
+    ];
+    let found = found.into_iter();
+    found
+        .filter_map(|(concern, text)| Some((concern, text?)))
+        .collect()
+}
+
+impl<'a> Checks<'a> {
+    fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Option<Self> {
+        let policy = &pipeline.policy;
+        Some(Self {
+            pipeline,
+            sources: policy.sources.as_ref()?,
+            group: &policy.consumer.as_ref()?.group,
+            return_to: policy.return_to()?,
+            logs: RangeReader::open(kafka, pipeline, Isolation::Committed).ok()?,
+        })
+    }
+
+    fn live_source(&self, group: &ConsumerGroup) -> Option<String> {
+        let mut topics = group.topics().into_iter();
+        let topic = topics.find(|it| self.sources.matches_by_glob(it.as_str()))?;
+        Some(format!(
+            "`sources` matches `{topic}`, which group `{}` reads, so its records would be handled twice; add it to `exclude-sources`, or list it by name if it has failures",
+            self.group
+        ))
+    }
+
+    fn unread_returns(
+        &self,
+        group: &ConsumerGroup,
+        now: Timestamp,
+    ) -> Result<Option<String>, OpsError> {
+        let mut ranges = self.logs.ranges(self.return_to)?;
+        for range in &mut ranges {
+            let next = group.offset(self.return_to, range.partition);
+            range.from = next.map_or(range.from, |it| it.max(range.from));
+        }
+        let mut age = Duration::ZERO;
+        self.logs.read_until(&ranges, |_, record| {
+            age = age.max(now.since(record.timestamp));
+            ControlFlow::Break(Stop::Partition)
+        })?;
+        let (limit, state) = if group.has_members() {
+            (UNREAD_WITH_MEMBERS, "is behind")
+        } else {
+            (UNREAD_WITHOUT_MEMBERS, "has no members")
+        };
+        Ok((age >= limit).then(|| {
+            format!(
+                "group `{}` {state}, and has returns in `{}` that are unread for more than {}; check the consumer",
+                self.group,
+                self.return_to,
+                format_duration(limit)
+            )
+        }))
+    }
+
+    /// The default names of Spring for Apache Kafka and of Spring Cloud Stream.
+    fn unlisted_failures(&self) -> Option<String> {
+        let Self {
+            return_to, group, ..
+        } = self;
+        let names = [
+            format!("{return_to}-dlt"),
+            format!("{return_to}.DLT"),
+            format!("error.{return_to}.{group}"),
+        ];
+        let existing = self.logs.topic_names().ok()?;
+        let has_records = |name: &String| {
+            let ranges = self.logs.bounds(&TopicName::new(name)).unwrap_or_default();
+            ranges.iter().any(|it| it.from < it.to)
+        };
+        let is_unlisted = |name: &String| existing.contains(name) && !self.sources.matches(name);
+        let name = names.into_iter().filter(is_unlisted).find(has_records)?;
+        Some(format!(
+            "`{name}` has failures of returned records, which are not retried; add it to `sources`"
+        ))
+    }
+
+    fn skipped_failures(&self) -> Result<Option<String>, OpsError> {
+        let recent = |range: OffsetRange| OffsetRange {
+            from: range
+                .from
+                .max(Offset(range.to.0.saturating_sub(RECENT_OFFSETS))),
+            ..range
+        };
+        let ranges = self.logs.ranges(&self.pipeline.source)?;
+        let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+        self.logs.read(
+            &Vec::from_iter(ranges.into_iter().map(recent)),
+            |_, record| {
+                let report = FailureReport::read(&record.headers).ok();
+                if let Some(group) = report
+                    .and_then(|it| it.other_group)
+                    .filter(|it| it != self.group)
+                {
+                    *counts.entry(group).or_default() += 1;
+                }
+                ControlFlow::Continue(())
+            },
+        )?;
+        let mut groups = Vec::from_iter(counts);
+        groups.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+        let named = groups.iter().take(MOST_NAMED_GROUPS);
+        let named = Vec::from_iter(named.map(|(group, _)| format!("`{}`", Name(group))));
+        Ok((!named.is_empty()).then(|| {
+            format!(
+                "recent failures of group {} are skipped, because the consumer's is `{}`; if it was renamed, correct `handler.consumer.group` and run `redrive resend`",
+                named.join(", "),
+                self.group
+            )
+        }))
+    }
+}
