@@ -37,6 +37,8 @@ extraObjects:
                 # Keep it below the lifetime of an ID token.
                 - --cookie-refresh=2m
                 - --cookie-samesite=lax
+                # After a sign-in expires, these paths get 401, for which the web UI offers a new sign-in.
+                - --api-route=^/(api/|events|session)
                 - --http-address=0.0.0.0:4180
                 - --upstream=http://{{ include "redrive.fullname" . }}:{{ .Values.ports.admin }}
                 # A scan can take 55 s.

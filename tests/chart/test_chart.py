@@ -131,6 +131,14 @@ class Objects(unittest.TestCase):
     def test_all_are_valid_for_every_kubernetes(self):
         self.assertEqual(schemas.problems(everything()), [])
 
+    def test_the_sign_in_proxy_has_api_routes_for_the_requests_of_the_web_ui_but_not_for_its_page(self):
+        [proxy] = [it for it in yaml.safe_load((CHART / "values-oidc.yaml").read_text())["extraObjects"] if render.pod(it)]
+        [container] = render.pod(proxy)["spec"]["containers"]
+        routes = [it.removeprefix("--api-route=") for it in container["args"] if it.startswith("--api-route=")]
+        requests = ["/events", "/session", "/api/v1/pipelines/orders/search"]
+        matched = [path for path in [*requests, "/", "/console.min.js"] if any(re.search(route, path) for route in routes)]
+        self.assertEqual(matched, requests)
+
     def test_planted_faults_are_invalid(self):
         workers, scaler = (copy.deepcopy(one(release("keda"), kind)) for kind in ("StatefulSet", "ScaledObject"))
         workers["spec"]["template"]["spec"]["containers"][0]["arguments"] = []

@@ -30,8 +30,26 @@ export class ApiError extends Error {
 
 export const hasCode = (error: unknown, code: Schemas['ErrorCode']): boolean => error instanceof ApiError && error.code === code;
 
-/** Dispatched on the window when the server asks for a token. */
-export const SIGNED_OUT = 'signed-out';
+/** Dispatched on the window when a request is refused for lack of a sign-in. */
+export class SignedOut extends Event {
+  static readonly TYPE = 'signed-out';
+
+  /** `needs` is a static token, or a new sign-in at the proxy. */
+  constructor(readonly needs: 'token' | 'proxy') {
+    super(SignedOut.TYPE);
+  }
+}
+
+async function reportSignOut(response: Response): Promise<void> {
+  if (response.status !== 401 && response.type !== 'opaqueredirect') return;
+  // A proxy's own response has no code.
+  const body = await response.clone().json().catch(() => null);
+  dispatchEvent(new SignedOut(body?.code === 'unauthenticated' ? 'token' : 'proxy'));
+}
+
+/** Dispatches `SignedOut` if the sign-in has ended. Some proxies then redirect to the issuer, which a script cannot follow. */
+export const checkSession = (): Promise<void> =>
+  fetch('session', { headers: { accept: 'application/json' }, redirect: 'manual' }).then(reportSignOut, () => undefined);
 
 async function send(method: string, path: string, body?: object, more: { signal?: AbortSignal; accept?: string } = {}): Promise<Response> {
   const headers = { 'content-type': 'application/json', 'accept': more.accept ?? 'application/json' };
@@ -39,13 +57,13 @@ async function send(method: string, path: string, body?: object, more: { signal?
     const isChange = body && 'yes' in body && body.yes;
     throw new ApiError({ error: `No response from the server${isChange ? ': the change may or may not have been applied' : ''}` });
   });
-  if (response.status === 401) dispatchEvent(new Event(SIGNED_OUT));
+  await reportSignOut(response);
   return response;
 }
 
 async function read<T>(response: Response): Promise<T> {
   const body = await response.json().catch(() => ({ error: `Cannot read the response (status ${response.status})` }));
-  if (!response.ok || body?.error) throw new ApiError(body);
+  if (!response.ok || body?.error) throw new ApiError({ error: `The request failed with status ${response.status}`, ...body });
   return body;
 }
 

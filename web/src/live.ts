@@ -1,7 +1,8 @@
 /** Receives the lag reports, and notices when they stop. */
 
 import { useLayoutEffect, useState } from 'preact/hooks';
-import type { Lag, PipelineLag } from './api';
+import { type Lag, type PipelineLag, checkSession } from './api';
+import { ADMIN_PORT } from './session';
 import { pipelinesOf } from './status/numbers';
 
 const RECONNECT_MS = 2000;
@@ -73,6 +74,8 @@ export function useLive(isEnabled: boolean): Live {
         }
       };
       events.onerror = () => {
+        // The stream was refused, and an `EventSource` does not reveal the status.
+        if (ADMIN_PORT === 'this' && events.readyState === EventSource.CLOSED) void checkSession();
         reconnect();
         setLive(live => ({ ...live, failure: ['Connection lost', 'Reconnecting.'] }));
       };
@@ -86,6 +89,7 @@ export function useLive(isEnabled: boolean): Live {
       events.close();
       clearTimeout(timer);
       clearInterval(watch);
+      setLive({ stale: [] });
     };
   }, [isEnabled]);
   return live;

@@ -2,7 +2,7 @@
 
 import { type VNode, createContext } from 'preact';
 import { useContext, useLayoutEffect, useState } from 'preact/hooks';
-import { SIGNED_OUT, type Schemas, hasCode, session as request } from './api';
+import { type Schemas, SignedOut, hasCode, session as request } from './api';
 import { Button, Field, Form } from './form';
 import { type Task, TaskStatus, useTask } from './task';
 import { Prose } from './ui';
@@ -42,9 +42,11 @@ export function useLogin(): Login {
   };
   useLayoutEffect(() => {
     if (ADMIN_PORT !== 'this') return;
-    addEventListener(SIGNED_OUT, () => setSession(null));
+    addEventListener(SignedOut.TYPE, event => {
+      if (event instanceof SignedOut && event.needs === 'proxy') setUsesOidc(true);
+      setSession(null);
+    });
     task.run(() => request('GET').then(enter, error => {
-      setUsesOidc(hasCode(error, 'sign-in-required'));
       if (!hasCode(error, 'unauthenticated')) throw error;
     }));
   }, []);
