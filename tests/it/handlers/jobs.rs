@@ -360,3 +360,20 @@ async fn a_redirect_needs_its_origin_and_its_status_listed_and_takes_no_credenti
         }
     }
 }
+
+#[tokio::test]
+async fn with_only_the_path_each_listed_redirect_to_a_public_name_goes_to_the_handler() {
+    let server = Server::start(|seen| {
+        let to = |path| format!("location: https://public.invalid{path}");
+        ready(match seen.line.split(' ').nth(1).unwrap() {
+            "/results/7" => answer(302, &[&to("/files/7")], b""),
+            "/files/7" => answer(200, &[], b"the result"),
+            _ => answer(303, &[&to("/results/7")], b""),
+        })
+    })
+    .await;
+    let keys = "handler.http.accepted = { poll = { header = 'Location', url = '{path}' }, succeeded.status = [302, 303] }";
+    let polled = call(&declared(&server.url, keys), Some(&server.url)).await;
+    assert_eq!(summary(polled), "done");
+    assert_eq!(server.seen().len(), 3);
+}

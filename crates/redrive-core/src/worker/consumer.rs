@@ -69,7 +69,9 @@ impl FailureCopy {
         let error = published
             .filter(|_| plain.detail.is_empty())
             .map_or(&plain.detail, |it| &it.detail);
-        let is_poison = plain.is_poison || published.is_some_and(|it| it.is_undecodable);
+        // A plain copy keeps the headers of an earlier failure.
+        let is_poison =
+            plain.is_poison || !plain.is_given && published.is_some_and(|it| it.is_undecodable);
         let returned = Returned::of(&failure.headers, origin.as_ref(), return_to);
         // Connect names only the connector, which says nothing about an overridden `group.id`.
         let knows_group =

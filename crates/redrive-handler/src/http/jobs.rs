@@ -111,7 +111,7 @@ impl Jobs {
             PollMeaning::Unlisted
             | PollMeaning::Vanished
             | PollMeaning::SeeOther
-            | PollMeaning::Inconclusive => warn_of_state(http, &state.describe(&response)),
+            | PollMeaning::Inconclusive => warn_of_state(http, &state.describe_publicly(&response)),
         }
         let found = self
             .locator
@@ -135,7 +135,17 @@ impl Jobs {
             return no_answer(JOB_LOCATION, detail.to_owned());
         };
         let mut has_left = false;
+        let mut is_renamed = false;
+        let first = url.clone();
         for redirects in 0..=MAX_REDIRECTS {
+            // With `{path}`, the service calls itself by a name that the topology does not have.
+            if redirects > 0
+                && self.server_of(http, &url).is_none()
+                && let Some(renamed) = self.locator.on_server_of(&first, &url)
+            {
+                url = renamed;
+                is_renamed = true;
+            }
             let Some((server, uri)) = self.server_of(http, &url) else {
                 let origin = url.origin().ascii_serialization();
                 let why = format!(
@@ -161,10 +171,10 @@ impl Jobs {
             }
             let state = match redirects {
                 0 => JobState::read(&self.spec, &response, http.max_response_size),
-                _ => JobState::after_redirect(&response),
+                _ => JobState::after_redirect(&self.spec, &response),
             };
-            // A link to a storage server can expire, which says nothing about the job.
-            let is_about_job = redirects == 0 || !has_left;
+            // A link to a storage server can expire, and a renamed URL may have been one.
+            let is_about_job = redirects == 0 || !has_left && !is_renamed;
             return match state.meaning {
                 PollMeaning::Running => running(job, &response),
                 PollMeaning::Succeeded => http.result(response, &delivery.envelope).into(),
@@ -182,9 +192,8 @@ impl Jobs {
                     Err(why) => no_answer(JOB_LOCATION, why),
                 },
                 PollMeaning::Unlisted if redirects == 0 => {
-                    let described = state.describe(&response);
-                    warn_of_state(http, &described);
-                    let detail = format!("{described}, which no rule lists");
+                    warn_of_state(http, &state.describe_publicly(&response));
+                    let detail = format!("{}, which no rule lists", state.describe(&response));
                     JobStatus::NoAnswer(Failure {
                         retry_after: retry_after::read(&response.headers),
                         ..unknown_state(JOB_STATE, detail)

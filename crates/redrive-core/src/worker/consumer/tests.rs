@@ -199,3 +199,17 @@ fn the_bytes_of_an_unreadable_key_are_not_taken_for_the_value() {
     copy.complete(Ok(failure(Some("v"), &[])));
     assert_eq!(copy.record.value.as_deref(), Some(&b"v"[..]));
 }
+
+#[test]
+fn a_plain_copy_is_not_poison_for_an_earlier_failure_to_deserialise() {
+    let headers = [
+        ("kafka_dlt-original-topic", "orders"),
+        (
+            "kafka_dlt-exception-fqcn",
+            "org.springframework.kafka.support.serializer.DeserializationException",
+        ),
+        ("redrive-failure-detail", "ConnectionError"),
+    ];
+    assert_eq!(copy(Some("v"), &headers[..2]).report.class, Class::Poison);
+    assert_eq!(copy(Some("v"), &headers).report.class, Class::Transient);
+}

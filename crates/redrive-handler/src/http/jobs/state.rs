@@ -7,6 +7,9 @@ use redrive_core::record::pointer::Pointer;
 use redrive_core::worker::data_warning::Name;
 use redrive_topology::model::{Accepted, BodyField, PollMeaning};
 
+/// A state of up to this length cannot identify a person.
+const MAX_CODE_BYTES: usize = 3;
+
 pub(super) struct JobState<'a> {
     pub(super) meaning: PollMeaning,
     /// The fields that the rules look at. The error continues "a body".
@@ -34,9 +37,16 @@ impl<'a> JobState<'a> {
     }
 
     /// The rules describe the job, and not the result that a redirect leads to.
-    pub(super) const fn after_redirect(response: &FullResponse) -> Self {
+    /// Only a redirect that they list is followed again.
+    pub(super) fn after_redirect(spec: &Accepted, response: &FullResponse) -> Self {
+        let status = response.status.as_u16();
+        let listed = spec.meaning(status, |_| BodyField::Unknown);
         Self {
-            meaning: PollMeaning::of_status(response.status.as_u16()),
+            meaning: if listed == PollMeaning::SeeOther {
+                listed
+            } else {
+                PollMeaning::of_status(status)
+            },
             fields: Ok(Vec::new()),
         }
     }
@@ -55,6 +65,21 @@ impl<'a> JobState<'a> {
         format!("{status}{state}")
     }
 
+    /// Like [`Self::describe`], for a warning. Warnings are not masked, so a state is quoted only if it
+    /// is a word or a short code.
+    pub(super) fn describe_publicly(&self, response: &FullResponse) -> String {
+        let is_word = |code: &str| {
+            code.len() <= MAX_CODE_BYTES
+                || code.chars().all(|it| it.is_ascii_alphabetic() || "_-".contains(it))
+        };
+        match self.code() {
+            Some(code) if !is_word(code) => {
+                format!("{} with a state that `redrive pending ls` shows", response.status)
+            }
+            Some(_) | None => self.describe(response),
+        }
+    }
+
     pub(super) fn failure(&self, http: &EndpointHandler, response: &FullResponse) -> Failure {
         let mut failure = http.reader.failure(response);
         Accepted::name_failure(&mut failure);
@@ -70,9 +95,13 @@ impl<'a> JobState<'a> {
     }
 
     fn quoted(&self) -> Option<String> {
+        Some(format!(" with the state `{}`", Name(self.code()?)))
+    }
+
+    fn code(&self) -> Option<&str> {
         let mut fields = self.fields.iter().flatten();
         fields.find_map(|(_, field)| match field {
-            BodyField::Code(code) => Some(format!(" with the state `{}`", Name(code))),
+            BodyField::Code(code) => Some(code.as_str()),
             BodyField::Unknown | BodyField::Absent | BodyField::Structure => None,
         })
     }

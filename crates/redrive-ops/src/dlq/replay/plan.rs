@@ -35,6 +35,7 @@ use redrive_core::redact::Redacted;
 use redrive_core::time::Timestamp;
 use redrive_core::worker::consumer::OTHER_GROUP;
 use redrive_core::worker::forecast::approximate;
+use redrive_core::worker::consumer::OTHER_GROUP;
 use redrive_kafka::operator::progress::LaneProgress;
 
 /// The maximum number of skipped records to list.
@@ -382,6 +383,7 @@ fn check(
         until,
         key,
         header,
+        reason,
         ..
     } = filter.clone();
     let has_offsets = origin
@@ -408,10 +410,11 @@ fn check(
                     until,
                     key,
                     header,
+                    reason: reason.filter(|it| *it == OTHER_GROUP.to_string()),
                     ..FilterArgs::default()
                 }) =>
         {
-            "source records can be selected only with --origin, --source-topic, --since, --until, --key and --header"
+            "source records can be selected only with --origin, --source-topic, --since, --until, --key, --header and --reason other-group"
         }
         ReplayMode::Replay | ReplayMode::Edit | ReplayMode::Resend => return Ok(()),
     };
