@@ -104,6 +104,18 @@ impl Verified {
             None => Vec::from_iter(claim.and_then(Value::as_str)),
         }
     }
+
+    /// Whether the token has only a marker in place of this claim, as in a groups overage of
+    /// Microsoft Entra ID.
+    pub fn omits(&self, name: &str) -> bool {
+        // OpenID Connect Core 1.0, section 5.6.2.
+        let elsewhere = self.claims.get("_claim_names");
+        let is_elsewhere = elsewhere.is_some_and(|names| names.get(name).is_some());
+        // Entra ID sends this flag instead where the token must fit into a URL.
+        let flag = self.claims.get("hasgroups");
+        let has_groups = flag.is_some_and(|flag| *flag == true || *flag == "true");
+        self.strings(name).is_empty() && (is_elsewhere || (name == "groups" && has_groups))
+    }
 }
 
 const BAD_SIGNATURE: &str = "its signature is not the issuer's";

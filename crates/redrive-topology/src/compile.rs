@@ -172,6 +172,7 @@ fn topology(
         .into_iter()
         .map(|it| (it.pipeline.clone(), (it.pipeline.name.clone(), it)))
         .unzip();
+    let (oidc, token_headers) = oidc?.unzip();
     Ok(Topology {
         edition: parser.edition,
         memory_budget,
@@ -179,7 +180,8 @@ fn topology(
         app,
         kafka: kafka?,
         http,
-        oidc: oidc?,
+        oidc,
+        token_headers: token_headers.unwrap_or_default(),
         audit: shared.audit,
         bulletins: shared.bulletins,
         jobs: shared.jobs,

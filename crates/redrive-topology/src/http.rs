@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use crate::address;
 use crate::code::Code;
-use crate::model::{AdminListen, Http, Oidc};
+use crate::model::{AdminListen, Http, Oidc, TokenHeaders};
 use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
 use crate::setting::{CustomKey, SwitchKey, custom, switch};
@@ -16,7 +16,10 @@ mod oidc;
 
 const ADMIN_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9401);
 
-pub(crate) fn read(parser: &Parser<'_>, top: &Section<'_>) -> (Http, ParseResult<Option<Oidc>>) {
+pub(crate) fn read(
+    parser: &Parser<'_>,
+    top: &Section<'_>,
+) -> (Http, ParseResult<Option<(Oidc, TokenHeaders)>>) {
     let http = top.section(parser, "http", HTTP);
     let listen: SocketAddr = LISTEN.read_with(parser, &http, |field| {
         field

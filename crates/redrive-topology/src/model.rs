@@ -17,7 +17,7 @@ use redrive_core::time::Timestamp;
 pub use accepted::{Accepted, BodyField, JobName, JobRule, Poll, PollMeaning, PollUrl};
 pub use id_basis::IdBasis;
 pub use login::{ClientAuth, ClientCertificate, ClientLogin, OAuth2, Proxy, RegistryOptions};
-pub use oidc::{Oidc, OidcRoles};
+pub use oidc::{Oidc, OidcRoles, TokenHeaders};
 pub use payload::{Auth, Body, Format, OutputSchema, Payload, RootBytes, SchemaRegistry, Unwrap};
 pub use route::{Placeholder, Route};
 pub use settings::{CloudEvents, Edition, HttpOptions, OutputHeaders};
@@ -47,6 +47,8 @@ pub struct Topology {
     pub http: Http,
     /// `http.oidc`. It is not in [`Http`], whose fields are frozen.
     pub oidc: Option<Oidc>,
+    /// Read them with [`TokenHeaders::of`].
+    pub(crate) token_headers: TokenHeaders,
     /// The audit topic, shared by all pipelines. It has one partition.
     pub audit: OwnTopic,
     /// The topic of worker heartbeats, shared by all pipelines. It has one partition.

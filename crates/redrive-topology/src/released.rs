@@ -10,8 +10,8 @@ use crate::diagnostic::Diagnostics;
 use crate::environment::Environment;
 use crate::model::{
     self, Edition, Format, HandlerSpec, Http, HttpOptions, Kafka, LogLevel, Membership, Oidc,
-    OwnTopic, Payload, RegistryOptions, SchemaRegistry, Start, Tier, TopicConfig, TopicSettings,
-    Tracing, Unwrap, Workers,
+    OwnTopic, Payload, RegistryOptions, SchemaRegistry, Start, Tier, TokenHeaders, TopicConfig,
+    TopicSettings, Tracing, Unwrap, Workers,
 };
 use crate::restart_only::RestartOnlyValues;
 use redrive_core::config::policy::{self, DuplicateInstances};
@@ -47,6 +47,8 @@ pub struct Topology {
     pub http: Http,
     /// Only kept for [`reconcile`].
     pub(crate) oidc: Option<Oidc>,
+    /// Only kept for [`reconcile`].
+    pub(crate) token_headers: TokenHeaders,
     /// The audit topic, shared by all pipelines. It has one partition.
     pub audit: OwnTopic,
     /// The topic of worker heartbeats, shared by all pipelines. It has one partition.
@@ -152,6 +154,7 @@ impl From<model::Topology> for Topology {
             kafka,
             http,
             oidc,
+            token_headers,
             audit,
             bulletins,
             jobs,
@@ -172,6 +175,7 @@ impl From<model::Topology> for Topology {
             kafka,
             http,
             oidc,
+            token_headers,
             audit,
             bulletins,
             jobs,

@@ -2,16 +2,16 @@
 
 use crate::address;
 use crate::code::Code;
-use crate::handler::http::ca_file;
+use crate::handler::http::{ca_file, check_token};
 use crate::login::{self, CA_FILE_KEY, PROXY_KEY};
-use crate::model::{Oidc, OidcRoles};
+use crate::model::{Oidc, OidcRoles, TokenHeaders};
 use crate::parser::{ParseResult, Parser};
 use crate::section::Field;
 use crate::shape::{Shape, TableKeys, key, required};
 
 const ROLES_EXAMPLE: &str = "roles.operator = [\"oncall\"]";
 
-pub(super) fn read(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Oidc> {
+pub(super) fn read(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<(Oidc, TokenHeaders)> {
     let section = field.section(parser, OIDC)?;
     let issuer = section
         .required(parser, "issuer", "issuer = \"https://login.example.com\"")
@@ -31,7 +31,12 @@ pub(super) fn read(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Oidc> 
     let ca_file = section
         .field("ca-file")
         .map(|field| ca_file(parser, &field));
-    Ok(Oidc {
+    let headers = section.field("token-headers").into_iter();
+    let headers: Vec<_> = headers
+        .flat_map(|field| field.one_or_more(parser))
+        .map(|field| token_header(parser, &field))
+        .collect();
+    let oidc = Oidc {
         login: login::read(parser, &section),
         issuer: issuer?,
         audience: audience?,
@@ -39,7 +44,22 @@ pub(super) fn read(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Oidc> 
         role_claim: role_claim?,
         roles: roles?,
         ca_file: ca_file.transpose()?,
-    })
+    };
+    let headers = headers.into_iter().collect::<ParseResult<_>>()?;
+    Ok((oidc, TokenHeaders(headers)))
+}
+
+fn token_header(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<String> {
+    let name = field.string(parser)?;
+    check_token(parser, &field.at, &name)?;
+    let lower = name.to_ascii_lowercase();
+    let hint = match lower.as_str() {
+        "authorization" => "remove it: a bearer token in `Authorization` is always accepted",
+        "cookie" => "name the header in which the proxy passes the token alone",
+        _ => return Ok(lower),
+    };
+    let message = format!("`{}`: header `{name}` is reserved", field.path);
+    Err(parser.report_with_hint(Code::ReservedHeader, &field.at, message, hint))
 }
 
 /// Anybody who can replace the keys in transit can sign in, so they need TLS on a network.
@@ -119,6 +139,11 @@ pub(super) const OIDC: TableKeys = TableKeys {
             Shape::Table(&ROLES),
             "The values of that claim that give each role. The highest role applies.",
         ),
+        key(
+            "token-headers",
+            VALUES,
+            "Further request headers that may carry the token, such as `x-amzn-oidc-accesstoken`. They are read in this order, after `Authorization` and `X-Forwarded-Access-Token`.",
+        ),
         CA_FILE_KEY,
         PROXY_KEY,
     ],
@@ -142,12 +167,23 @@ const ROLES: TableKeys = TableKeys {
 #[cfg(test)]
 mod tests {
     use crate::environment::Process;
-    use crate::model::Topology;
+    use crate::model::{TokenHeaders, Topology};
+    use crate::released;
 
     fn compile(issuer: &str, roles: &str) -> Result<Topology, String> {
+        compile_keys(&format!("issuer = '{issuer}', roles = {{ {roles} }}"))
+    }
+
+    fn with_token_headers(headers: &str) -> Result<Topology, String> {
+        compile_keys(&format!(
+            "issuer = 'https://id.example', roles.admin = 'a', token-headers = {headers}"
+        ))
+    }
+
+    fn compile_keys(keys: &str) -> Result<Topology, String> {
         let text = format!(
             "app = 'shop'\nkafka.bootstrap = ['k:1']\nhttp.admin-listen = ':9401'\n\
-             http.oidc = {{ issuer = '{issuer}', audience = 'redrive', roles = {{ {roles} }} }}\n\
+             http.oidc = {{ audience = 'redrive', {keys} }}\n\
              [pipeline.p]\nsource = 'in'\nstart = 'earliest'\nhandler.http.url = 'https://h/'\n\
              retry.tiers = ['5s']"
         );
@@ -164,6 +200,27 @@ mod tests {
             let oidc = compile(issuer, "admin = 'sre'").unwrap().oidc.unwrap();
             assert_eq!(oidc.issuer, issuer);
             assert_eq!(oidc.roles.admin, ["sre"]);
+        }
+    }
+
+    #[test]
+    fn token_headers_keep_their_order_through_the_released_topology() {
+        let topology = with_token_headers("['X-Token', 'a-token']").unwrap();
+        let topology = released::reconcile(&topology.into()).unwrap();
+        let names = Vec::from_iter(TokenHeaders::of(&topology).names());
+        assert_eq!(names, ["x-token", "a-token"]);
+    }
+
+    #[test]
+    fn invalid_and_reserved_token_headers_are_refused() {
+        for (headers, cause) in [
+            ("'x token'", "not a valid HTTP header name"),
+            ("['']", "not a valid HTTP header name"),
+            ("['Authorization']", "always accepted"),
+            ("['x-token', 'cookie']", "`cookie` is reserved"),
+        ] {
+            let error = with_token_headers(headers).unwrap_err();
+            assert!(error.contains(cause), "{error}");
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::model::ClientLogin;
+use crate::model::{ClientLogin, Topology};
 
 /// Whose tokens the admin port accepts, and what their claims mean.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,4 +32,21 @@ pub struct OidcRoles {
     pub operator: Vec<String>,
     /// Those of an admin.
     pub admin: Vec<String>,
+}
+
+/// The further request headers that may carry a token. They are not in [`Oidc`], whose fields are
+/// frozen.
+#[derive(Clone, Debug, Default)]
+pub struct TokenHeaders(pub(crate) Vec<String>);
+
+impl TokenHeaders {
+    /// The value of `http.oidc.token-headers`. It is empty without that key.
+    pub const fn of(topology: &Topology) -> &Self {
+        &topology.token_headers
+    }
+
+    /// Valid header names in lower case, in the order of the file.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(String::as_str)
+    }
 }

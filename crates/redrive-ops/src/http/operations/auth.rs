@@ -56,22 +56,20 @@ impl Authenticator {
         self.has_tokens() || self.oidc.is_some()
     }
 
-    /// Authenticates the caller by the first of the `Authorization` header, the access token that
-    /// oauth2-proxy forwards, and the cookie.
+    /// Authenticates the caller by the first of the `Authorization` header, the token that a sign-in
+    /// proxy forwards, and the cookie.
     pub(super) async fn admit(
         &self,
         method: &Method,
         headers: &HeaderMap,
     ) -> Result<Caller, ApiError> {
+        // A proxy derives its headers from a cookie, so no header exempts a request from this check.
         self.check(method, headers)?;
-        let bearer = text(headers, "authorization").and_then(|value| value.split_once(' '));
-        let bearer = bearer
-            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
-            .map(|(_, token)| token.trim());
+        let bearer = text(headers, "authorization").and_then(bearer_token);
         let forwarded = self
             .oidc
             .as_ref()
-            .and(text(headers, "x-forwarded-access-token"));
+            .and_then(|oidc| oidc.forwarded_token(headers));
         let sent = bearer.or(forwarded);
         let listed = self.holder(sent.or_else(|| self.session_token(headers)));
         match (listed, self.oidc.as_ref().zip(sent)) {
@@ -142,7 +140,7 @@ impl Authenticator {
     pub(super) fn holder(&self, token: Option<&str>) -> Result<User, ApiError> {
         let Some(tokens) = &self.tokens else {
             if self.oidc.is_some() {
-                let words = "there is no OIDC token\nhint: use the address of the sign-in proxy, which must pass the token in `Authorization` or `X-Forwarded-Access-Token`";
+                let words = "there is no OIDC token\nhint: use the address of the sign-in proxy, which must pass the token in `Authorization`, `X-Forwarded-Access-Token` or a header in `http.oidc.token-headers`";
                 return Err(ApiError::new(ErrorCode::SignInRequired, words));
             }
             return Ok(User {
@@ -192,6 +190,11 @@ fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers
         .get(name)
         .map(|value| value.to_str().unwrap_or_default())
+}
+
+fn bearer_token(value: &str) -> Option<&str> {
+    let (scheme, token) = value.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
 /// Accepts any port, because the request may come through a tunnel.

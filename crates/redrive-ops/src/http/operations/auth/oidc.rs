@@ -1,25 +1,44 @@
 //! Takes the name and the role of a caller from the claims of a verified OIDC token.
 
-use super::Caller;
+use axum::http::HeaderMap;
+
+use super::{Caller, bearer_token, text};
 use crate::http::operations::response::{ApiError, ErrorCode};
 use crate::http::operations::tokens::{Role, User};
 use redrive_auth::oidc::Verifier;
 use redrive_core::operator::control::is_name;
 use redrive_core::time::Monotonic;
-use redrive_topology::model::{Oidc, OidcRoles};
+use redrive_topology::model::{Oidc, OidcRoles, TokenHeaders};
+
+/// The header of oauth2-proxy's `--pass-access-token`.
+const FORWARDED_TOKEN: &str = "x-forwarded-access-token";
 
 pub(in crate::http::operations) struct OidcLogin {
     verifier: Verifier,
     spec: Oidc,
+    token_headers: TokenHeaders,
 }
 
 impl OidcLogin {
     /// Does not contact the issuer.
-    pub(in crate::http::operations) fn new(spec: &Oidc) -> Result<Self, String> {
+    pub(in crate::http::operations) fn new(
+        spec: &Oidc,
+        token_headers: &TokenHeaders,
+    ) -> Result<Self, String> {
         Ok(Self {
             verifier: Verifier::new(spec)?,
             spec: spec.clone(),
+            token_headers: token_headers.clone(),
         })
+    }
+
+    /// The token in the first of the proxy's headers that the request has.
+    pub(super) fn forwarded_token<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
+        let value = [FORWARDED_TOKEN]
+            .into_iter()
+            .chain(self.token_headers.names())
+            .find_map(|name| text(headers, name))?;
+        Some(bearer_token(value).unwrap_or(value))
     }
 
     pub(super) async fn caller(&self, token: &str, now: Monotonic) -> Result<Caller, ApiError> {
@@ -51,9 +70,16 @@ impl OidcLogin {
             .into_iter()
             .find(|(_, mapped)| mapped.iter().any(|value| values.contains(&value.as_str())))
             .ok_or_else(|| {
-                let words = format!(
-                    "`{name}` has no role\nhint: the token's `{role_claim}` claim needs a value from `http.oidc.roles`"
-                );
+                let words = if token.omits(role_claim) {
+                    format!(
+                        "`{name}` has no role: the issuer omitted the `{role_claim}` claim, as Entra ID does for a user in too many groups (groups overage)\n\
+                         hint: have the issuer send only the groups that are assigned to the application, or use app roles and set `http.oidc.role-claim` to `roles`"
+                    )
+                } else {
+                    format!(
+                        "`{name}` has no role\nhint: the token's `{role_claim}` claim needs a value from `http.oidc.roles`"
+                    )
+                };
                 ApiError::new(ErrorCode::Forbidden, words)
             })?;
         Ok(Caller {

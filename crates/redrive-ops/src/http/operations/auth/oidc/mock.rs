@@ -102,15 +102,23 @@ impl Key {
     }
 
     pub(super) fn sign(&self, id: &str, claims: &Value) -> String {
+        let algorithm = match self {
+            Self::Rsa(_) => "RS256",
+            Self::Ec(_) => "ES256",
+        };
+        self.sign_with_header(&json!({ "alg": algorithm, "kid": id }), claims)
+    }
+
+    pub(super) fn sign_with_header(&self, header: &Value, claims: &Value) -> String {
         let random = SystemRandom::new();
         match self {
-            Self::Rsa(key) => jwt("RS256", id, claims, |message| {
+            Self::Rsa(key) => jwt_with_header(header, claims, |message| {
                 let mut signed = vec![0; key.public().modulus_len()];
                 key.sign(&signature::RSA_PKCS1_SHA256, &random, message, &mut signed)
                     .unwrap();
                 signed
             }),
-            Self::Ec(key) => jwt("ES256", id, claims, |message| {
+            Self::Ec(key) => jwt_with_header(header, claims, |message| {
                 key.sign(&random, message).unwrap().as_ref().to_vec()
             }),
         }
@@ -123,7 +131,10 @@ pub(super) fn jwt(
     claims: &Value,
     sign: impl Fn(&[u8]) -> Vec<u8>,
 ) -> String {
-    let header = json!({ "alg": algorithm, "kid": id });
+    jwt_with_header(&json!({ "alg": algorithm, "kid": id }), claims, sign)
+}
+
+fn jwt_with_header(header: &Value, claims: &Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> String {
     let message = format!(
         "{}.{}",
         encode(header.to_string()),

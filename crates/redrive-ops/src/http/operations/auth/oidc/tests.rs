@@ -16,6 +16,8 @@ use redrive_topology::environment::Process;
 use redrive_topology::model::{ClientLogin, Topology};
 
 const STATIC_TOKEN: &str = "static.token.with-dots";
+const TOKEN_HEADERS: &str = "role-claim = 'realm.roles'\n\
+    token-headers = ['x-amzn-oidc-accesstoken', 'Cf-Access-Jwt-Assertion']";
 
 /// An admin port and its issuer, which publishes `Key::rsa()` as `first`.
 struct Port {
@@ -28,13 +30,17 @@ struct Port {
 
 impl Port {
     fn open(http: &str) -> Self {
+        Self::with_oidc_keys(http, "role-claim = 'realm.roles'")
+    }
+
+    fn with_oidc_keys(http: &str, oidc: &str) -> Self {
         let issuer = Issuer::start(vec![json!({ "kty": "future" }), Key::rsa().jwk("first")]);
         // No test reaches Kafka or the handler, so both get the mock's address.
         let mock = issuer.listener.address();
         let text = format!(
             "app = 'shop'\nkafka.bootstrap = ['{mock}']\n\
              [http]\nadmin-listen = '127.0.0.1:0'\n{http}\n\
-             [http.oidc]\nissuer = 'http://{mock}'\naudience = 'redrive'\nrole-claim = 'realm.roles'\n\
+             [http.oidc]\nissuer = 'http://{mock}'\naudience = 'redrive'\n{oidc}\n\
              roles = {{ viewer = 'staff', admin = ['sre'] }}\n\
              [pipeline.p]\nsource = 'in'\nstart = 'earliest'\nhandler.http.url = 'http://{mock}'\n\
              retry.tiers = ['5s']"
@@ -252,18 +258,107 @@ fn the_claims_give_the_name_and_the_highest_role() {
 }
 
 #[test]
-fn a_token_that_a_proxy_adds_does_not_admit_a_cross_site_request() {
+fn a_jwt_header_may_have_extra_fields_of_any_type() {
     let port = Port::open("");
-    let token = port.token(json!({}));
-    let from = |name, value| {
-        let token = ("x-forwarded-access-token", token.as_str());
-        let headers = [token, ("host", "ops.example"), (name, value)];
-        port.send(&Method::POST, "/api/v1/pipelines/absent/pause", &headers)
-            .0
+    // FusionAuth sends a list, and Clerk sends a number.
+    let header = json!({
+        "alg": "RS256", "kid": "first", "gty": ["authorization_code"], "oiat": 1, "x": { "y": null },
+    });
+    let status = |key: Key, changes| {
+        let token = key.sign_with_header(&header, &port.claims(changes));
+        port.session(&token).0
     };
-    assert_eq!(from("origin", "https://ops.example"), 404);
-    assert_eq!(from("origin", "https://other.example"), 403);
-    assert_eq!(from("sec-fetch-site", "same-site"), 403);
+    assert_eq!(status(Key::rsa(), json!({})), 200);
+    assert_eq!(status(Key::new_ec(), json!({})), 401);
+    assert_eq!(status(Key::rsa(), json!({ "exp": in_seconds(-2) })), 401);
+    assert_eq!(status(Key::rsa(), json!({ "aud": "other" })), 401);
+    assert_eq!(status(Key::rsa(), json!({ "iss": "other" })), 401);
+}
+
+#[test]
+fn a_jwt_header_with_a_critical_extension_is_refused() {
+    let port = Port::open("");
+    let header = json!({ "alg": "RS256", "kid": "first", "crit": ["oiat"], "oiat": 1 });
+    let token = Key::rsa().sign_with_header(&header, &port.claims(json!({})));
+    assert_eq!(port.session(&token).0, 401);
+}
+
+#[test]
+fn a_token_is_read_from_a_further_header_only_if_that_is_listed() {
+    let port = Port::with_oidc_keys("", TOKEN_HEADERS);
+    let valid = port.token(json!({}));
+    let expired = port.token(json!({ "exp": in_seconds(-2) }));
+    let send = |name, token: &str| port.send(&Method::GET, "/session", &[(name, token)]);
+    for name in ["X-Amzn-Oidc-Accesstoken", "cf-access-jwt-assertion"] {
+        assert_eq!(send(name, &valid).1["name"], "ada@shop.example", "{name}");
+        assert_eq!(send(name, &format!("Bearer {valid}")).0, 200, "{name}");
+        assert_eq!(send(name, &expired).0, 401, "{name}");
+    }
+    let (status, body) = send("x-amzn-oidc-data", &valid);
+    assert_eq!(status, 401);
+    assert!(body.to_string().contains("token-headers"), "{body}");
+}
+
+#[test]
+fn only_the_first_header_with_a_token_counts() {
+    let port = Port::with_oidc_keys("", TOKEN_HEADERS);
+    let valid = format!("Bearer {}", port.token(json!({})));
+    let expired = format!("Bearer {}", port.token(json!({ "exp": in_seconds(-2) })));
+    for [first, second] in [
+        ["authorization", "x-forwarded-access-token"],
+        ["x-forwarded-access-token", "x-amzn-oidc-accesstoken"],
+        ["x-amzn-oidc-accesstoken", "cf-access-jwt-assertion"],
+    ] {
+        let status = |wins: &str, loses: &str| {
+            let headers = [(second, loses), (first, wins)];
+            port.send(&Method::GET, "/session", &headers).0
+        };
+        assert_eq!(status(&valid, &expired), 200, "{first}");
+        assert_eq!(status(&expired, &valid), 401, "{first}");
+    }
+}
+
+#[test]
+fn a_refusal_names_a_groups_overage_only_if_it_hides_the_role_claim() {
+    let distributed = json!({ "_claim_names": { "groups": "src1" } });
+    for (role_claim, changes, is_named) in [
+        ("groups", distributed.clone(), true),
+        ("groups", json!({ "hasgroups": true }), true),
+        ("groups", json!({ "hasgroups": "true" }), true),
+        ("groups", json!({ "hasgroups": false }), false),
+        (
+            "groups",
+            json!({ "hasgroups": true, "groups": ["guest"] }),
+            false,
+        ),
+        ("groups", json!({}), false),
+        ("roles", distributed, false),
+        ("roles", json!({ "hasgroups": true }), false),
+    ] {
+        let port = Port::with_oidc_keys("", &format!("role-claim = '{role_claim}'"));
+        let (status, body) = port.session(&port.token(changes));
+        let has = |field: &str, text| body[field].as_str().unwrap().contains(text);
+        assert_eq!(status, 403);
+        assert_eq!(has("error", "groups overage"), is_named, "{body}");
+        assert_eq!(has("hint", "app roles"), is_named, "{body}");
+    }
+}
+
+#[test]
+fn a_token_that_a_proxy_adds_does_not_admit_a_cross_site_request() {
+    let port = Port::with_oidc_keys("", TOKEN_HEADERS);
+    let token = port.token(json!({}));
+    for carrier in ["x-forwarded-access-token", "cf-access-jwt-assertion"] {
+        let from = |name, value| {
+            let token = (carrier, token.as_str());
+            let headers = [token, ("host", "ops.example"), (name, value)];
+            port.send(&Method::POST, "/api/v1/pipelines/absent/pause", &headers)
+                .0
+        };
+        assert_eq!(from("origin", "https://ops.example"), 404, "{carrier}");
+        assert_eq!(from("origin", "https://other.example"), 403, "{carrier}");
+        assert_eq!(from("sec-fetch-site", "same-site"), 403, "{carrier}");
+    }
 }
 
 #[test]
