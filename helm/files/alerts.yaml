@@ -182,6 +182,16 @@ groups:
           description: "For 2 minutes, the calls of one tenant, server or source topic have failed or hung while others succeed, or a key has been blocked."
           runbook_url: docs/runbooks/party-failing.md
 
+      - alert: RedriveHandlerDegraded
+        expr: max by (namespace, app, pipeline, kind) (redrive_problem{kind=~"failing|handler-slow"}) == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.app }}/{{ $labels.pipeline }} has the problem {{ $labels.kind }}"
+          description: "For 10 minutes, a part of the calls has failed, or the handler has been so much slower than usual that records are late."
+          runbook_url: docs/runbooks/handler-degraded.md
+
       # The range covers a rebalance, in which no worker reports the keys of a task.
       - alert: RedriveKeyStopped
         expr: max by (namespace, app, pipeline) (max_over_time(redrive_stopped_keys[5m])) > 0

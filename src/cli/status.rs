@@ -38,11 +38,7 @@ pub(crate) fn run(
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     report::show(&args.report, topology, file, out, |lag, next| {
-        let mut all = Vec::from_iter(
-            lag.problems
-                .iter()
-                .flat_map(|it| summary::problem(it, file)),
-        );
+        let mut all = Vec::from_iter(summary::problems(&lag.problems, file));
         if args.verbose {
             all.extend(report::in_full(lag, lines, next));
         } else {

@@ -11,7 +11,7 @@ const RENDER_GOAL_MS = 200;
 /** What a person must be able to read in each state, with nothing unfolded. */
 const TOLD = {
   'incidents': [/2 problems need attention Every call of tenant #1 times out Needs attention payments started 1m 35s ago 457 records Example, 4s ago: timeout/,
-    /Pipeline Status Last 15 minutes Rate Errors Due Waiting Held Dead letters payments Needs attention 260\/s 2.1%/, /invoices Warning .* emails Healthy/],
+    /Pipeline Status Last 15 minutes Rate Errors Latency Due Waiting Held Dead letters payments Needs attention 260\/s 2.1%/, /invoices Warning .* emails Healthy/],
   'failing': [/payments Needs attention 1 problem needs attention The last 2000 calls failed/, /breaker off/, /Nothing succeeds/],
   'busy': [/1208 open dead letters Needs attention .* 51026 due.* Warning/, /Source ≤ 51,026 due the oldest for 42s/, /Drained in 1m 22s/,
     /Arriving 1,240\/s Finishing 2,150\/s/, /Handler 2,150\/s · 2.1% errors 3 workers · breaker closed · limit 3,000\/s/, /38 behind their keys/,

@@ -6,6 +6,7 @@ const small = new Intl.NumberFormat('en', { maximumSignificantDigits: 2 }).forma
 
 export const rate = (n: number): string => `${n < 10 ? small(n) : count(n)}/s`;
 export const percent = (share: number): string => `${share < 0.1 ? small(share * 100) : count(share * 100)}%`;
+export const latency = (seconds: number): string => seconds < 1 ? `${count(seconds * 1000)} ms` : `${small(seconds)} s`;
 export const sentence = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1);
 export const plural = (n: number, noun: string): string => `${count(n)} ${noun}${n === 1 ? '' : 's'}`;
 

@@ -4,11 +4,17 @@ use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::report::{conditions, labelled};
 use crate::cli::lag::{stops, table};
 use redrive_core::time::Timestamp;
-use redrive_ops::lag::problems::Problem;
+use redrive_ops::lag::problems::{ActionKind, Problem};
 use redrive_ops::lag::report::PipelineLag;
 
+/// Each cause with its effects.
+pub(super) fn problems(all: &[Problem], file: FileFlag<'_>) -> Vec<String> {
+    let causes = all.iter().filter(|it| it.caused_by.is_none());
+    causes.flat_map(|it| problem(it, all, file)).collect()
+}
+
 /// Ends with an empty line.
-pub(super) fn problem(it: &Problem, file: FileFlag<'_>) -> Vec<String> {
+fn problem(it: &Problem, all: &[Problem], file: FileFlag<'_>) -> Vec<String> {
     let level = if it.needs_attention {
         "PROBLEM"
     } else {
@@ -35,6 +41,20 @@ pub(super) fn problem(it: &Problem, file: FileFlag<'_>) -> Vec<String> {
             .into_iter()
             .filter_map(|(label, text)| Some(format!("  {}", labelled(label, &text?)))),
     );
+    for effect in all
+        .iter()
+        .filter(|one| one.caused_by.as_ref() == Some(&it.id))
+    {
+        let mut text = effect.title.clone();
+        text.extend(effect.explanation.as_ref().map(|why| format!(": {why}")));
+        let resume = effect
+            .actions
+            .iter()
+            .find(|it| it.kind == ActionKind::Resume);
+        let command = resume.and_then(|it| it.command.as_ref());
+        text.extend(command.map(|command| format!("; after the fix, run {command}{file}")));
+        lines.push(format!("  {}", labelled("effect", &text)));
+    }
     lines.push(String::new());
     lines
 }

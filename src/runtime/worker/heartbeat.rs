@@ -72,6 +72,7 @@ impl HeartbeatPublisher {
         }
         let telemetry = reporter.telemetry();
         let started = *self.started.get_or_insert(now.wall);
+        let learnt = self.cache.learnt(&self.key);
         let mut heartbeat = Heartbeat {
             totals: telemetry.totals().map(|it| Totals::new(started, it)),
             at: now.wall.as_millis(),
@@ -79,7 +80,8 @@ impl HeartbeatPublisher {
             host: self.host.clone(),
             hung,
             tenants: TenantSummary::of(&stats, self.tenant_names),
-            saw_growth: self.cache.saw_growth(&self.key),
+            saw_growth: learnt.saw_growth,
+            memory: learnt.memory,
             lateness: self.mean_lateness(&telemetry),
             ..Heartbeat::from(&stats)
         };

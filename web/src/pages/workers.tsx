@@ -26,7 +26,7 @@ export function Workers({ pipelines }: { pipelines: PipelineLag[] }): VNode {
     <section class="card part">
       <h2>Alive</h2>
       {!alive.length ? <p class="empty">No worker sends heartbeats. Start one with <code>redrive run</code>.</p> : <Grid title="Workers that are alive" rows={alive} columns={{
-        'Worker': of => <b>{of.name}</b>, 'Pipeline': link, 'Status': of => <Status worker={of} now={of.p.at} />,
+        'Worker': of => <b>{of.name}</b>, 'Pipeline': link, 'Host': of => of.host ?? '–', 'Status': of => <Status worker={of} now={of.p.at} />,
         'Task ids': of => <Wraps>{taskList(of.tasks) || 'none'}</Wraps>, 'Calls': of => rate(callRate(of)),
         'Rate limit': of => of.rate == null ? 'none' : rate(of.rate), 'Call limit': of => of.concurrency_limit == null ? 'none' : `${count(of.concurrency_limit)} at once`,
       }} />}

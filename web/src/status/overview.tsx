@@ -3,7 +3,7 @@
 import type { VNode } from 'preact';
 import { useLayoutEffect } from 'preact/hooks';
 import type { Lag, PipelineLag, Problem } from '../api';
-import { count, most, percent, rate } from '../format';
+import { count, latency, most, percent, rate } from '../format';
 import { statusAddress } from '../route';
 import { CountLink, atMost } from '../ui';
 import { PipelineBadge } from './badge';
@@ -12,7 +12,7 @@ import { dueView, heldIn, waitingIn } from './numbers';
 import { Problems } from './problems';
 import { Trend } from './trend';
 
-const NUMBERS = ['Rate', 'Errors', 'Due', 'Waiting', 'Held', 'Dead letters'] as const;
+const NUMBERS = ['Rate', 'Errors', 'Latency', 'Due', 'Waiting', 'Held', 'Dead letters'] as const;
 
 export function Overview({ lag: { pipelines, problems }, isOutdated }: { lag: Lag; isOutdated: (p: PipelineLag) => boolean }): VNode {
   // A row that is moved loses the focus.
@@ -36,6 +36,7 @@ function Row({ p, problems, isOutdated }: { p: PipelineLag; problems: Problem[];
   const cells: Record<typeof NUMBERS[number], VNode | string | null | undefined> = {
     'Rate': p.rate_per_second == null ? null : rate(p.rate_per_second),
     'Errors': p.error_share == null ? null : percent(p.error_share),
+    'Latency': p.latency_seconds == null ? null : latency(p.latency_seconds),
     'Due': p.total && linked(p.total.due, records(dueView(p)), atMost(p.total.due)),
     'Waiting': p.total && <>
       {linked(waiting.n, records('waiting'), waiting.text)}

@@ -21,27 +21,32 @@ interface Props {
   namesPipeline?: boolean;
 }
 
-export function Problems({ problems, now, namesPipeline }: Props): VNode | null {
+export function Problems({ problems: all, now, namesPipeline }: Props): VNode | null {
   const [showsAll, setShowsAll] = useState(false);
+  const problems = all.filter(problem => !all.some(cause => cause.id === problem.caused_by));
+  const effectsOf = ({ id }: Problem): Problem[] => all.filter(effect => effect.caused_by === id);
   if (!problems.length) return null;
   return <section class="card problems" aria-label="Problems, the most urgent first">
-    {problems.slice(0, showsAll ? undefined : SHOWN).map(problem => <Item key={problem.id} problem={problem} now={now} namesPipeline={namesPipeline} />)}
+    {problems.slice(0, showsAll ? undefined : SHOWN).map(problem => <Item key={problem.id} problem={problem} effects={effectsOf(problem)} now={now} namesPipeline={namesPipeline} />)}
     {problems.length > SHOWN && <div class="part">
       <button onClick={() => setShowsAll(!showsAll)}>{showsAll ? 'Show fewer' : `Show ${count(problems.length - SHOWN)} more`}</button>
     </div>}
   </section>;
 }
 
-function Item({ problem, now, namesPipeline }: Omit<Props, 'problems'> & { problem: Problem }): VNode {
-  const { needs_attention: isUrgent, title, pipeline, since, records, explanation, example, actions } = problem;
+function Item({ problem, effects, now, namesPipeline }: Omit<Props, 'problems'> & { problem: Problem; effects: Problem[] }): VNode {
+  const { needs_attention: isUrgent, title, pipeline, since, records, explanation, example } = problem;
+  // Some circuit breakers stay open after their cause has gone.
+  const resumes = effects.flatMap(effect => effect.actions.filter(action => action.kind === 'resume').map(action => ({ of: effect, action })));
+  const actions = [...problem.actions.map(action => ({ of: problem, action })), ...resumes];
   // A whole pipeline's backlog is a range of offsets, as in its topology.
   const isOffsets = problem.party.kind === 'pipeline' && problem.kind !== 'dead-letters';
   const may = useRole();
-  const links = actions.flatMap(action => {
-    const href = addressOf(problem, action, may);
+  const links = actions.flatMap(({ of, action }) => {
+    const href = addressOf(of, action, may);
     return href ? [{ href, label: action.label }] : [];
   });
-  const commands = [...new Set(actions.flatMap(action => action.command ?? []))];
+  const commands = [...new Set(actions.flatMap(({ action }) => action.command ?? []))];
   return <article class={`problem ${isUrgent ? 'bad' : 'warn'}`}>
     <div>
       <h2><Prose text={sentence(title)} /></h2>
@@ -58,6 +63,9 @@ function Item({ problem, now, namesPipeline }: Omit<Props, 'problems'> & { probl
         {' '}<span class="soft">({example.class === 'unknown' ? 'outcome unknown' : example.class})</span>
         {example.detail && <> <code>{example.detail}</code></>}
       </p>}
+      {effects.map(effect => <p key={effect.id}>
+        <span class="soft">Effect: </span><Prose text={effect.explanation ? `${effect.title}: ${effect.explanation}` : effect.title} />
+      </p>)}
       {commands.length > 0 && <details><summary class="flush soft">Command line</summary>{commands.map(command => <Command key={command} command={command} />)}</details>}
     </div>
     <div class="row">{links.map(({ href, label }, place) =>

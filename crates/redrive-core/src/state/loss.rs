@@ -6,9 +6,6 @@ use std::time::Duration;
 
 use crate::time::Timestamp;
 
-/// How long an unacknowledged loss is reported.
-const SHOWN_FOR: Duration = Duration::from_secs(86_400);
-
 /// A task's data loss since the last acknowledgement. Text form: `17@1700000000000`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lost {
@@ -20,19 +17,17 @@ pub struct Lost {
 }
 
 impl Lost {
-    /// Adds `records` to the earlier loss, if that is still reported.
+    /// Adds `records` to the earlier loss.
     pub fn after(before: Option<Self>, records: u64, now: Timestamp) -> Self {
-        before
-            .filter(|before| before.is_shown(now))
-            .map_or(Self { records, at: now }, |before| Self {
-                records: before.records.saturating_add(records),
-                at: now.max(before.at.plus(Duration::from_millis(1))),
-            })
+        before.map_or(Self { records, at: now }, |before| Self {
+            records: before.records.saturating_add(records),
+            at: now.max(before.at.plus(Duration::from_millis(1))),
+        })
     }
 
-    /// Returns whether the loss is recent enough to report.
-    pub fn is_shown(self, now: Timestamp) -> bool {
-        now.since(self.at) < SHOWN_FOR
+    /// Always true: a loss is reported until it is acknowledged.
+    pub const fn is_shown(self, _now: Timestamp) -> bool {
+        true
     }
 
     pub(crate) fn read(text: &str) -> Option<Self> {

@@ -1,6 +1,7 @@
 //! Counts of successful and failed handler calls, for logs and status.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::record::class::{Class, Reason, ReasonName};
 use crate::record::position::Origin;
@@ -47,6 +48,26 @@ pub struct CallCounts {
     pub failed_polls: u64,
     /// Without polls, and without records that fail before they are dispatched.
     pub parties: PartyCounts,
+    /// Of the calls that succeeded at their first execution.
+    pub times: CallTimes,
+}
+
+/// The time that some calls took.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CallTimes {
+    calls: u32,
+    total: Duration,
+}
+
+impl CallTimes {
+    pub const fn add(&mut self, time: Duration) {
+        self.calls = self.calls.saturating_add(1);
+        self.total = self.total.saturating_add(time);
+    }
+
+    pub const fn mean(self) -> Option<Duration> {
+        self.total.checked_div(self.calls)
+    }
 }
 
 /// The source records that had the content id of another one.

@@ -372,7 +372,11 @@ impl Filter {
                     .last_failure()
                     .is_some_and(|last| last.eq_ignore_ascii_case(wanted))
         };
+        // `failed_at` can be earlier than the write, which a pinned `until` must exclude.
         self.matches_id_and_time(&letter.id, letter.failed_at)
+            && self
+                .until
+                .is_none_or(|until| letter.record.timestamp < until)
             && (self.records.is_empty() || self.records.contains(&letter.record_id()))
             && self
                 .classes

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::lag::heartbeat::Heartbeat;
+use crate::lag::memory::Memory;
 use crate::lag::report::DepartedWorker;
 use crate::lag::tenants::TenantSummary;
 use redrive_core::record::position::Partition;
@@ -15,7 +16,7 @@ use redrive_core::time::Monotonic;
 pub(super) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A worker that has stopped is listed for this long.
-const DEPARTURE_SHOWN: Duration = Duration::from_secs(3_600);
+pub(super) const DEPARTURE_SHOWN: Duration = Duration::from_secs(3_600);
 
 /// Any client that may write heartbeats chooses the names.
 const MAX_DEPARTED: usize = 1_000;
@@ -24,10 +25,19 @@ const MAX_DEPARTED: usize = 1_000;
 #[derive(Clone, Debug, Default)]
 pub struct HeartbeatCache {
     posted: Arc<Mutex<BTreeMap<String, CachedHeartbeat>>>,
-    /// The value of [`Heartbeat::saw_growth`] for this process's workers, by pipeline.
-    growth: Arc<Mutex<BTreeMap<String, bool>>>,
+    /// By pipeline.
+    learnt: Arc<Mutex<BTreeMap<String, Learnt>>>,
     /// By record key. Never locked before `posted`.
     departed: Arc<Mutex<BTreeMap<String, (Monotonic, DepartedWorker)>>>,
+}
+
+/// What this process has learnt from its reports of a pipeline, for its workers to publish.
+#[derive(Clone, Debug, Default)]
+pub struct Learnt {
+    /// Whether it has itself seen the backlog grow for five minutes.
+    pub saw_growth: bool,
+    /// `None` before the first report.
+    pub memory: Option<Memory>,
 }
 
 #[derive(Clone, Debug)]
@@ -50,18 +60,20 @@ impl HeartbeatCache {
         );
     }
 
-    pub(super) fn note_growth(&self, pipeline: &str, seen: bool) {
-        self.growth
+    pub(super) fn note(&self, pipeline: &str, learnt: Learnt) {
+        self.learnt
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .insert(pipeline.to_owned(), seen);
+            .insert(pipeline.to_owned(), learnt);
     }
 
-    /// Whether the backlog has been growing in the pipeline of the worker with this key.
-    pub fn saw_growth(&self, key: &str) -> bool {
-        let growth = self.growth.lock().unwrap_or_else(PoisonError::into_inner);
-        key.split_once('/')
-            .is_some_and(|(pipeline, _)| growth.get(pipeline) == Some(&true))
+    /// For the pipeline of the worker with this key.
+    pub fn learnt(&self, key: &str) -> Learnt {
+        let all = self.learnt.lock().unwrap_or_else(PoisonError::into_inner);
+        let found = key
+            .split_once('/')
+            .and_then(|(pipeline, _)| all.get(pipeline));
+        found.cloned().unwrap_or_default()
     }
 
     /// Whether a live worker masks the names of tenants in the pipeline of the worker with this key.

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::lag::heartbeat::{CallSummary, FailureSummary};
+use crate::lag::latency::LatencyHistory;
 use crate::lag::parties::burst::BurstHistory;
 use crate::lag::report::{RecentCalls, RecentFailure};
 use redrive_core::record::class::Class;
@@ -39,6 +40,7 @@ pub struct CallHistory {
     /// The latest failure that is not retried. It explains dead letters long after other failures.
     rejection: Option<(Monotonic, FailureKind, Failures)>,
     bursts: BurstHistory,
+    latency: LatencyHistory,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -63,6 +65,7 @@ impl CallHistory {
         };
         self.succeeded_at = (succeeded > 0).then_some(now).or(self.succeeded_at);
         self.bursts.record(&counts, now);
+        self.latency.record(counts.times, now);
         let rejections = counts.failed.iter().filter(|(kind, _)| is_rejection(kind));
         if let Some((kind, failures)) = rejections.max_by_key(|(_, it)| it.count) {
             self.rejection = Some((now, kind.clone(), failures.clone()));
@@ -114,6 +117,7 @@ impl CallHistory {
             age: self.samples.back().map(|last| age(last.at)),
             failures: failures.collect(),
             bursts: self.bursts.summary(url, now),
+            latency: self.latency.summary(now),
             success_age: self.succeeded_at.map(age),
             rejection: self
                 .rejection

@@ -247,7 +247,7 @@ impl Refresh<'_> {
         if sample.live_workers.reads_beyond(gauge.pipeline()) {
             gauge.discover_tiers();
         }
-        self.board.note_growth(&lag.pipeline, tracker.saw_growth);
+        self.board.note(&lag.pipeline, tracker.learnt.clone());
         if is_refused {
             lag.exit_code = 2;
         }

@@ -1,12 +1,14 @@
 //! Renders the report in the Prometheus text format.
 //!
 //! It is rendered for every scrape, so no series outlives its partition. It uses no registry, which
-//! would keep label sets for tens of thousands of series. Only the names of tenants and workers need
-//! escaping: other label values are numbers, constants or valid topic names.
+//! would keep label sets for tens of thousands of series.
 
 use std::borrow::{Borrow, Cow};
 use std::collections::BTreeMap;
 use std::fmt;
+
+use prometheus::TextEncoder;
+use prometheus::proto::{Gauge, LabelPair, Metric, MetricFamily, MetricType};
 
 use crate::lag::cache::HeartbeatCache;
 use crate::lag::incident::IncidentKind;
@@ -25,6 +27,9 @@ const MAX_PROBLEMS: usize = 10;
 
 /// A gauge: its name, help text and value function.
 type Family<T> = (&'static str, &'static str, fn(&T) -> Option<f64>);
+
+/// The names and values of a series' labels.
+type Labels = Vec<(&'static str, String)>;
 
 const OF_PARTITION: [Family<LagNumbers>; 10] = [
     (
@@ -313,21 +318,22 @@ impl fmt::Display for Exposition<'_> {
         let mut troubles = Vec::new();
         let mut problems = BTreeMap::new();
         for it in &self.lag.pipelines {
-            let of = format!(r#"app="{}",pipeline="{}""#, self.lag.app, it.pipeline);
+            let of = labels(&[("app", &self.lag.app), ("pipeline", &it.pipeline)]);
+            let with = |further: &[(&'static str, &str)]| [of.clone(), labels(further)].concat();
             let own = self.own.map(|board| board.own_tasks(&it.pipeline));
             let is_shown = |task| own.as_ref().is_none_or(|own| own.contains(&task));
             for lane in &it.lanes {
                 for one in lane.partitions.iter().filter(|one| is_shown(one.partition)) {
                     let group = &it.group;
                     let topic = &lane.topic;
-                    let number = one.partition;
+                    let number = &one.partition.to_string();
                     partitions.push((
-                        format!(r#"{of},lane="{}",partition="{number}""#, lane.lane),
+                        with(&[("lane", &lane.lane), ("partition", number)]),
                         &one.numbers,
                     ));
                     compat.extend(self.compat.then(|| {
                         (
-                            format!(r#"group="{group}",topic="{topic}",partition="{number}""#),
+                            labels(&[("group", group), ("topic", topic), ("partition", number)]),
                             Cow::Borrowed(&one.numbers),
                         )
                     }));
@@ -339,43 +345,38 @@ impl fmt::Display for Exposition<'_> {
                 // of task 0 runs the copier.
                 if is_shown(0) {
                     partitions.push((
-                        format!(r#"{of},lane="uncopied",partition="all""#),
+                        with(&[("lane", "uncopied"), ("partition", "all")]),
                         &all.uncopied,
                     ));
                     topics.extend(
                         all.topics
                             .iter()
                             .take(MAX_TOPICS)
-                            .map(|one| (format!(r#"{of},topic="{}""#, one.topic), &one.uncopied)),
+                            .map(|one| (with(&[("topic", &one.topic)]), &one.uncopied)),
                     );
                     troubles.extend(all.in_trouble().take(MAX_TOPICS).map(|(topic, trouble)| {
-                        (
-                            format!(r#"{of},topic="{topic}",trouble="{}""#, trouble.as_str()),
-                            (),
-                        )
+                        (with(&[("topic", topic), ("trouble", trouble.as_str())]), ())
                     }));
                     compat.extend(compat_series(all).filter(|_| self.compat));
                 }
             }
             let held = it.held.iter().filter(|held| is_shown(held.partition));
-            tasks
-                .extend(held.map(|held| (format!(r#"{of},partition="{}""#, held.partition), held)));
+            tasks.extend(
+                held.map(|held| (with(&[("partition", &held.partition.to_string())]), held)),
+            );
             let place = |state| {
                 it.findings
                     .iter()
                     .position(|finding| finding.state == state)
             };
             states.extend(
-                PipelineState::ALL
-                    .map(|state| (format!(r#"{of},state="{}""#, state.as_str()), place(state))),
+                PipelineState::ALL.map(|state| (with(&[("state", state.as_str())]), place(state))),
             );
             let incident = it.incident.as_ref().map(|incident| incident.kind);
-            incidents.extend(IncidentKind::ALL.map(|kind| {
-                (
-                    format!(r#"{of},kind="{}""#, kind.as_str()),
-                    incident == Some(kind),
-                )
-            }));
+            incidents.extend(
+                IncidentKind::ALL
+                    .map(|kind| (with(&[("kind", kind.as_str())]), incident == Some(kind))),
+            );
             if let Some(Cases {
                 states,
                 oldest_seconds,
@@ -384,7 +385,7 @@ impl fmt::Display for Exposition<'_> {
             {
                 let of_state = |(state, count): (&&str, &u64)| {
                     (
-                        format!(r#"{of},state="{state}""#),
+                        with(&[("state", state)]),
                         (*count, oldest_seconds.get(state).copied()),
                     )
                 };
@@ -394,8 +395,8 @@ impl fmt::Display for Exposition<'_> {
                 let name = tenant
                     .name
                     .as_ref()
-                    .map_or_else(|| format!("#{rank}"), |name| escaped(name.as_str()));
-                tenants.push((format!(r#"{of},tenant="{name}""#), tenant));
+                    .map_or_else(|| format!("#{rank}"), |name| name.as_str().to_owned());
+                tenants.push((with(&[("tenant", &name)]), tenant));
             }
             let found = self
                 .lag
@@ -405,9 +406,8 @@ impl fmt::Display for Exposition<'_> {
             for one in found.take(MAX_PROBLEMS) {
                 let kind = one.kind.as_str();
                 let party_kind = one.party.kind.as_str();
-                let party = escaped(one.party.name.as_deref().unwrap_or("(hidden)"));
-                let labels =
-                    format!(r#"{of},kind="{kind}",party_kind="{party_kind}",party="{party}""#);
+                let party = one.party.name.as_deref().unwrap_or("(hidden)");
+                let labels = with(&[("kind", kind), ("party_kind", party_kind), ("party", party)]);
                 // Parties with hidden names share a series.
                 *problems.entry(labels).or_insert(false) |= one.needs_attention;
             }
@@ -434,7 +434,7 @@ impl fmt::Display for Exposition<'_> {
 }
 
 /// The worst topics, and the sum of the others under a name that no topic can have.
-fn compat_series(sources: &SourcesLag) -> impl Iterator<Item = (String, Cow<'_, LagNumbers>)> {
+fn compat_series(sources: &SourcesLag) -> impl Iterator<Item = (Labels, Cow<'_, LagNumbers>)> {
     let all = sources
         .topics
         .iter()
@@ -442,37 +442,58 @@ fn compat_series(sources: &SourcesLag) -> impl Iterator<Item = (String, Cow<'_, 
     let others = all.clone().skip(MAX_TOPICS).map(|(_, numbers)| numbers);
     let others = others.reduce(LagNumbers::and).map(|sum| ("(others)", sum));
     all.take(MAX_TOPICS).chain(others).map(|(topic, numbers)| {
-        let labels = format!(
-            r#"group="{}",topic="{topic}",partition="all""#,
-            sources.group
-        );
+        let labels = labels(&[
+            ("group", &sources.group),
+            ("topic", topic),
+            ("partition", "all"),
+        ]);
         (labels, Cow::Owned(numbers))
     })
 }
 
+/// Encodes one family at a time, which bounds the memory.
 fn write<T>(
     f: &mut fmt::Formatter<'_>,
     families: &[Family<T>],
-    series: &[(String, impl Borrow<T>)],
+    series: &[(Labels, impl Borrow<T>)],
 ) -> fmt::Result {
     for (name, help, value) in families {
-        let mut known = series
+        let known = series
             .iter()
-            .filter_map(|(labels, it)| Some((labels, value(it.borrow())?)))
-            .peekable();
-        if known.peek().is_some() {
-            writeln!(f, "# HELP {name} {help}\n# TYPE {name} gauge")?;
+            .filter_map(|(labels, it)| Some(gauge(labels, value(it.borrow())?)));
+        let metrics = Vec::from_iter(known);
+        if metrics.is_empty() {
+            continue;
         }
-        known.try_for_each(|(labels, value)| writeln!(f, "{name}{{{labels}}} {value}"))?;
+        let mut family = MetricFamily::default();
+        family.set_name((*name).to_owned());
+        family.set_help((*help).to_owned());
+        family.set_field_type(MetricType::GAUGE);
+        family.set_metric(metrics);
+        let text = TextEncoder::new().encode_to_string(&[family]);
+        f.write_str(&text.or(Err(fmt::Error))?)?;
     }
     Ok(())
 }
 
-fn escaped(label: &str) -> String {
-    label
-        .replace('\\', r"\\")
-        .replace('"', r#"\""#)
-        .replace('\n', r"\n")
+fn gauge(labels: &Labels, value: f64) -> Metric {
+    let pair = |(name, value): &(&str, String)| {
+        let mut pair = LabelPair::default();
+        pair.set_name((*name).to_owned());
+        pair.set_value(value.clone());
+        pair
+    };
+    let mut gauge = Gauge::default();
+    gauge.set_value(value);
+    let mut metric = Metric::default();
+    metric.set_label(labels.iter().map(pair).collect());
+    metric.set_gauge(gauge);
+    metric
+}
+
+fn labels(pairs: &[(&'static str, &str)]) -> Labels {
+    let owned = |(name, value): &(&'static str, &str)| (*name, (*value).to_owned());
+    pairs.iter().map(owned).collect()
 }
 
 fn count(count: usize) -> Option<f64> {

@@ -10,6 +10,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize, Serializer};
 use utoipa::ToSchema;
 
+use crate::lag::latency::LatencySummary;
+use crate::lag::memory::Memory;
 use crate::lag::parties::PartySummary;
 use crate::lag::stops::StopSummary;
 use crate::lag::tenants::TenantSummary;
@@ -78,6 +80,9 @@ pub struct Heartbeat {
     /// Older workers do not report it.
     #[serde(skip_serializing_if = "is_default")]
     pub stopped_keys: StopSummary,
+    /// That of the worker's process. Older workers do not report it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub memory: Option<Memory>,
 }
 
 /// See [`redrive_telemetry::Totals`].
@@ -115,6 +120,8 @@ impl Totals {
 pub struct WorkerReport {
     /// `<instance>/<thread>`.
     pub name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
     pub tasks: Vec<i32>,
     /// `closed`, `closing`, or why it is open.
     pub breaker: String,
@@ -139,6 +146,7 @@ impl WorkerReport {
     pub(super) fn new(name: &str, tasks: Vec<i32>, heartbeat: &Heartbeat) -> Self {
         Self {
             name: name.to_owned(),
+            host: heartbeat.host.clone(),
             tasks,
             breaker: heartbeat.breaker.clone(),
             open: heartbeat.open,
@@ -233,6 +241,9 @@ pub struct CallSummary {
     /// The latest bursts of such failures. Older workers do not report them.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) bursts: Vec<super::parties::burst::Burst>,
+    /// Older workers do not report it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) latency: Option<LatencySummary>,
 }
 
 /// One kind of failure.

@@ -6,7 +6,7 @@
 //! the state, `calls` and `incident` the failures, and `warning` hung calls and blocked keys.
 //! `sources` adds the records that are not copied to the input topic yet, and `jobs` the open jobs.
 //! `stops` has the keys that dead letters have stopped.
-//! `parties` finds who fails, and `problems` ranks all of it for an operator.
+//! `parties` finds who fails, `memory` keeps that between reports, and `problems` ranks all of it for an operator.
 //! `monitor` keeps the latest report and the `history` in a [`Feed`].
 //! Nothing here affects the fate of a record.
 
@@ -20,6 +20,8 @@ pub mod heartbeat;
 pub(crate) mod history;
 pub(crate) mod incident;
 pub mod jobs;
+mod latency;
+pub mod memory;
 pub mod monitor;
 pub mod parties;
 mod place;

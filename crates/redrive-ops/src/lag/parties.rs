@@ -1,33 +1,25 @@
-//! Decides from the heartbeats of all workers whether a tenant, a server or a source topic fails
-//! while the rest of its pipeline works.
+//! The recent calls of each tenant, server and source topic, summed over the heartbeats of all workers.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::mem::discriminant;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::lag::calls::sum;
 use crate::lag::heartbeat::{FailureSummary, Heartbeat};
-use crate::lag::report::{PipelineLag, RecentCalls};
+use crate::lag::latency::LatencySummary;
+use crate::lag::memory::Memory;
+use crate::lag::report::PipelineLag;
 use redrive_core::config::policy::Policy;
 use redrive_core::worker::party::Party;
 
 pub(super) mod burst;
+mod failing;
 pub mod history;
+mod shares;
+
+pub(super) use failing::{FailingParty, failing, rest_fails};
 
 /// As for a tenant's circuit breaker. At an error rate of 2%, it happens once in 300 million calls.
 const MIN_FAILURES: u64 = 5;
-
-/// A party has had no success for this many milliseconds before it is named. An outage of the whole
-/// handler reaches the other parties in that time.
-const MIN_FAILING_MILLIS: u64 = 5_000;
-
-/// The heartbeats of two workers can be this many milliseconds apart.
-const MAX_SKEW_MILLIS: u64 = 2_000;
-
-/// The rest of a pipeline works if it has this many successes for each failure.
-const SUCCESSES_PER_FAILURE: u64 = 4;
 
 /// The party that a summary is about.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -124,8 +116,9 @@ pub struct Evidence {
     pub(super) rejection: Option<FailureSummary>,
     /// Those of each worker.
     pub(super) bursts: Vec<burst::Burst>,
-    /// When each state and incident was first seen, by its label. `None` if it was there at first.
-    pub(super) since: BTreeMap<&'static str, Option<i64>>,
+    /// That of the worker whose calls have been slow for the longest.
+    pub(super) slow: Option<LatencySummary>,
+    pub(super) memory: Memory,
     /// Whether the problems may be served without a login.
     pub(super) is_public: bool,
     /// Whether held records share the memory limit of deferred ones.
@@ -152,7 +145,11 @@ impl Evidence {
         }
         let keys = reported.filter(|it| it.subject == Subject::Key);
         let rejections = calls.clone().filter_map(|it| it.rejection.as_ref());
+        let latencies = calls.clone().filter_map(|it| it.latency);
         Self {
+            slow: latencies
+                .filter(|it| it.slow_for.is_some())
+                .max_by_key(|it| it.slow_for),
             parties: parties.into_values().collect(),
             key: keys.max_by_key(|it| it.consecutive_failures).cloned(),
             bursts: calls.clone().flat_map(|it| it.bursts.clone()).collect(),
@@ -164,47 +161,13 @@ impl Evidence {
         }
     }
 
-    /// Whether the parties of this kind that look healthy are healthy together.
-    fn rest_works(&self, subject: &Subject, all: RecentCalls) -> bool {
-        let suspects = || {
-            let parties = self.parties.iter();
-            parties
-                .filter(|it| it.is_suspect() && discriminant(&it.subject) == discriminant(subject))
-        };
-        let succeeded = all
-            .succeeded
-            .saturating_sub(sum(suspects().map(|it| it.succeeded)));
-        let failed = all
-            .failed
-            .saturating_sub(sum(suspects().map(|it| it.failed)));
-        succeeded > failed.saturating_mul(SUCCESSES_PER_FAILURE)
+    /// The parties that fail, each with when that began.
+    pub(super) fn failing(&self) -> impl Iterator<Item = (&PartySummary, i64)> {
+        self.memory.failing_parties.iter().filter_map(|party| {
+            let summary = self.parties.iter().find(|it| it.subject == party.subject)?;
+            Some((summary, party.since))
+        })
     }
-}
-
-/// The parties that fail while others succeed. The one that explains the most calls comes first.
-pub(super) fn failing(lag: &PipelineLag) -> Vec<&PartySummary> {
-    let evidence = &lag.evidence;
-    let Some(all) = lag.recent_calls.filter(|_| !lag.nothing_succeeds) else {
-        return Vec::new();
-    };
-    let fails_alone = |it: &&PartySummary| {
-        let others_succeed =
-            it.failing_for
-                .zip(evidence.success_age)
-                .is_some_and(|(failing, success)| {
-                    failing >= MIN_FAILING_MILLIS
-                        && success.saturating_add(MAX_SKEW_MILLIS) < failing
-                });
-        let has_backlog = deferred(lag, &it.subject) > Some(0);
-        // One hung call can be one bad record, and old failures can be all that the party ever sent.
-        let is_current =
-            it.hung > 1 || it.failed > 0 && it.consecutive_failures >= MIN_FAILURES || has_backlog;
-        (it.mostly_fails() || it.is_down() && is_current && others_succeed)
-            && evidence.rest_works(&it.subject, all)
-    };
-    let mut failing = Vec::from_iter(evidence.parties.iter().filter(fails_alone));
-    failing.sort_by_key(|it| Reverse((it.hung, it.failed)));
-    failing
 }
 
 /// The backlog of a tenant, if it is among the largest.

@@ -15,6 +15,7 @@ use crate::lag::report::PipelineLag;
 use redrive_telemetry::cause;
 
 mod action;
+mod causes;
 mod kind;
 mod of_burst;
 mod of_instance;
@@ -32,6 +33,9 @@ pub struct Problem {
     pub id: String,
     pub kind: ProblemKind,
     pub needs_attention: bool,
+    /// The id of the problem of which this one is an effect.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub caused_by: Option<String>,
     /// What is wrong and who is affected, in one sentence.
     pub title: String,
     /// `None` if it began before the reporting process did, and nothing records when.
@@ -90,6 +94,9 @@ pub fn rank(pipelines: &[PipelineLag]) -> Vec<Problem> {
         }
     };
     all.sort_by_key(|it| (Reverse(it.needs_attention), rank_of(it.kind)));
+    for lag in pipelines {
+        causes::link(lag, &mut all);
+    }
     all
 }
 
@@ -109,6 +116,7 @@ impl Problem {
             id: format!("{}/{}", lag.pipeline, kind.as_str()),
             kind,
             needs_attention: true,
+            caused_by: None,
             title,
             since: None,
             pipeline: lag.pipeline.clone(),

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub use crate::lag::heartbeat::{Calls, HungCalls, ShareUsage, WorkerReport};
@@ -152,12 +152,15 @@ pub struct PipelineLag {
     pub rate_per_second: Option<f64>,
     /// The share of `recent_calls` that failed, from 0 to 1. `None` if there are none.
     pub error_share: Option<f64>,
+    /// The typical duration of a successful call in the last 20 seconds, for the slowest worker.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub latency_seconds: Option<f64>,
     #[serde(skip)]
     pub evidence: Evidence,
 }
 
 /// A worker that no longer sends heartbeats.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DepartedWorker {
     pub(crate) name: String,
     pub(crate) host: Option<String>,

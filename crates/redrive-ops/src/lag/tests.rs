@@ -14,6 +14,7 @@ use redrive_core::time::Monotonic;
 
 mod cases;
 mod deferred;
+mod diagnosis;
 mod finished;
 mod incidents;
 mod jobs;

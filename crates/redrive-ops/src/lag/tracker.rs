@@ -7,10 +7,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::lag::cache::HEARTBEAT_TIMEOUT;
+use crate::lag::cache::{HEARTBEAT_TIMEOUT, Learnt};
 use crate::lag::deferred::DeferredAges;
 use crate::lag::heartbeat::HeadSummary;
 use crate::lag::jobs::JobTracker;
+use crate::lag::memory::Memory;
 use crate::lag::report::{LagNumbers, LaneLag, LossReport, PartitionLag, PipelineLag};
 use crate::lag::returns::ConsumerCache;
 use crate::lag::sources::tracker::SourceTracker;
@@ -60,12 +61,9 @@ pub(super) struct Tracker {
     /// Must follow each sample before it is assessed.
     pub(super) sources: SourceTracker,
     pub(super) consumer: ConsumerCache,
-    /// Whether this tracker has itself seen the backlog grow for five minutes.
-    pub(super) saw_growth: bool,
+    pub(super) learnt: Learnt,
     /// When reading offsets or heartbeats last failed.
     last_error_at: Option<Monotonic>,
-    /// When each state and incident of the last report was first seen.
-    since: Option<BTreeMap<&'static str, Option<i64>>>,
 }
 
 /// One partition of a lane.
@@ -186,9 +184,10 @@ impl Tracker {
                 .map(|lane| lane.numbers)
                 .chain(lag.sources.as_ref().map(|sources| sources.uncopied))
                 .reduce(LagNumbers::and);
-            let lost = reading.marks.iter().filter_map(|(task, mark)| {
-                Some((task.0, mark.lost.filter(|lost| lost.is_shown(now.wall))?))
-            });
+            let lost = reading
+                .marks
+                .iter()
+                .filter_map(|(task, mark)| Some((task.0, mark.lost?)));
             self.losses = lost
                 .map(|(partition, lost)| LossReport {
                     partition,
@@ -212,8 +211,9 @@ impl Tracker {
                 .filter(|pace| !pace.keeps_up && !inputs.is_halted && !inputs.is_full);
             // One tenant's backlog can grow on purpose. Its age decides whether it is at risk.
             let LagNumbers { due, deferred, .. } = lag.total.unwrap_or_default();
-            self.saw_growth = self.trend.has_grown(now.mono, due - deferred, pace);
-            inputs.has_grown = self.saw_growth || pace.is_some() && live_workers.saw_growth();
+            self.learnt.saw_growth = self.trend.has_grown(now.mono, due - deferred, pace);
+            inputs.has_grown =
+                self.learnt.saw_growth || pace.is_some() && live_workers.saw_growth();
 
             inputs.unknown = inputs.unknown.or(self.unheard(sample));
         } else if inputs.unknown.is_none() {
@@ -221,24 +221,19 @@ impl Tracker {
         }
         lag.losses.clone_from(&self.losses);
         state::judge(&mut lag, &inputs);
-        self.date_conditions(&mut lag);
+        self.remember(sample, &mut lag);
         lag
     }
 
-    fn date_conditions(&mut self, lag: &mut PipelineLag) {
-        let states = lag.findings.iter().map(|it| it.label);
-        let incident = lag.incident.iter().map(|it| it.kind.as_str());
-        let warnings = lag.warnings.iter().map(|it| it.kind.as_str());
-        let since = |label: &'static str| {
-            let before = self.since.as_ref();
-            (
-                label,
-                before.and_then(|it| it.get(label).copied().unwrap_or(Some(lag.at))),
-            )
-        };
-        let all: BTreeMap<_, _> = states.chain(incident).chain(warnings).map(since).collect();
-        lag.evidence.since.clone_from(&all);
-        self.since = Some(all);
+    fn remember(&mut self, sample: &PipelineSample<'_>, lag: &mut PipelineLag) {
+        let own = self.learnt.memory.as_ref();
+        let before = own.or_else(|| sample.live_workers.memory());
+        if let Some(before) = before {
+            before.add_lost_workers(lag);
+        }
+        let memory = Memory::after(before, lag, self.sources.open_transactions(sample.now));
+        lag.evidence.memory.clone_from(&memory);
+        self.learnt.memory = Some(memory);
     }
 
     /// The partitions with waiting records in the last report, and when their first record is due.

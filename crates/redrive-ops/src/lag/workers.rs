@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::lag::heartbeat::{Heartbeat, PauseSummary, TaskHeartbeat};
+use crate::lag::memory::Memory;
 use crate::lag::parties::Evidence;
 use crate::lag::report::{
     Blocked, Calls, DepartedWorker, KeyStateReport, Paused, PipelineLag, WorkerReport,
@@ -82,6 +83,10 @@ impl<'a> LiveWorkers<'a> {
 
     pub(super) fn saw_growth(&self) -> bool {
         self.workers.values().any(|worker| worker.saw_growth)
+    }
+
+    pub(super) fn memory(&self) -> Option<&'a Memory> {
+        self.workers.values().find_map(|it| it.memory.as_ref())
     }
 
     pub(super) fn lateness(&self, lane: &str) -> Option<f64> {
@@ -166,6 +171,10 @@ impl<'a> LiveWorkers<'a> {
                         .fold(0.0, |sum, used| sum + used.per_second)
                 })
                 .reduce(|one, other| one + other),
+            latency_seconds: recent
+                .iter()
+                .filter_map(|it| Some(it.latency?.recent().as_secs_f64()))
+                .reduce(f64::max),
             recent_calls: calls::total(&recent),
             failure: calls::most_frequent(&recent),
             stale: stale::total(self.workers.values().map(|worker| worker.stale), pipeline),

@@ -338,8 +338,10 @@ pub(crate) fn advance(
     let mut progressed_at = world.trace.steps();
     while !done(world) {
         let unfinished = world.checker.unfinished_count();
+        let calls = world.changes.rows.calls;
         let goes_on = world.step();
-        if world.checker.unfinished_count() < unfinished {
+        // The checker follows no fates in a run with a change.
+        if world.checker.unfinished_count() < unfinished || world.changes.rows.calls > calls {
             progressed_at = world.trace.steps();
         }
         if let Some(breach) = world.breach.take() {

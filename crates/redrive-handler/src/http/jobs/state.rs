@@ -70,11 +70,16 @@ impl<'a> JobState<'a> {
     pub(super) fn describe_publicly(&self, response: &FullResponse) -> String {
         let is_word = |code: &str| {
             code.len() <= MAX_CODE_BYTES
-                || code.chars().all(|it| it.is_ascii_alphabetic() || "_-".contains(it))
+                || code
+                    .chars()
+                    .all(|it| it.is_ascii_alphabetic() || "_-".contains(it))
         };
         match self.code() {
             Some(code) if !is_word(code) => {
-                format!("{} with a state that `redrive pending ls` shows", response.status)
+                format!(
+                    "{} with a state that `redrive pending ls` shows",
+                    response.status
+                )
             }
             Some(_) | None => self.describe(response),
         }

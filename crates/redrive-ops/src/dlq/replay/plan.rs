@@ -35,7 +35,6 @@ use redrive_core::redact::Redacted;
 use redrive_core::time::Timestamp;
 use redrive_core::worker::consumer::OTHER_GROUP;
 use redrive_core::worker::forecast::approximate;
-use redrive_core::worker::consumer::OTHER_GROUP;
 use redrive_kafka::operator::progress::LaneProgress;
 
 /// The maximum number of skipped records to list.

@@ -17,6 +17,9 @@ const MAX_FOLLOWED: usize = 256;
 /// A heartbeat is written every second, so it has only the worst parties and the worst key.
 const MAX_REPORTED: usize = 8;
 
+/// A party is ranked as if it had this many more successes, so that a few failed calls do not lead.
+const PRIOR_CALLS: u64 = 10;
+
 /// Covers the time between the probes of a circuit breaker, and until a record is held behind a key.
 const REMEMBERED: Duration = Duration::from_secs(600);
 
@@ -141,7 +144,11 @@ impl PartyHistory {
             }
         };
         let mut all = Vec::from_iter(self.troubled.iter().map(of_party));
-        all.sort_by_key(|it| Reverse((it.is_suspect(), it.hung, it.failed)));
+        all.sort_by_key(|it| {
+            let calls = sum([it.succeeded, it.failed, PRIOR_CALLS].into_iter());
+            let per_mille = it.failed.saturating_mul(1_000) / calls;
+            Reverse((it.is_down(), per_mille, it.hung))
+        });
         all.truncate(MAX_REPORTED);
         let blocked = self.keys.values().filter(|it| it.held > 0);
         let worst = blocked.max_by_key(|it| (it.failure.attempt, Reverse(it.at)));

@@ -21,11 +21,8 @@ const LISTED_HOLD_SECONDS: f64 = 15.0;
 pub(super) fn find(lag: &PipelineLag) -> Vec<Problem> {
     let tenants = lag.tenants.iter().flat_map(|it| &it.top);
     let paused = tenants.filter(|it| it.state == TenantState::Paused.as_str());
-    let mut all = Vec::from_iter(
-        parties::failing(lag)
-            .into_iter()
-            .filter_map(|it| failing(lag, it)),
-    );
+    let parties = lag.evidence.failing();
+    let mut all = Vec::from_iter(parties.filter_map(|(it, since)| failing(lag, it, since)));
     all.extend(paused.map(|it| paused_tenant(lag, it)));
     // Heartbeats do not show whether the blocked key is one of the stopped ones.
     all.extend(stopped_keys(lag).or_else(|| blocked_key(lag)));
@@ -34,10 +31,8 @@ pub(super) fn find(lag: &PipelineLag) -> Vec<Problem> {
         let problem = Problem {
             since: lag
                 .evidence
-                .since
-                .get(WarningKind::SourceTrouble.as_str())
-                .copied()
-                .flatten(),
+                .memory
+                .since(WarningKind::SourceTrouble.as_str()),
             actions: vec![Action::new(lag, ActionKind::Due)],
             ..Problem::new(lag, ProblemKind::SourceTrouble, title)
         };
@@ -46,7 +41,7 @@ pub(super) fn find(lag: &PipelineLag) -> Vec<Problem> {
     all
 }
 
-fn failing(lag: &PipelineLag, it: &PartySummary) -> Option<Problem> {
+fn failing(lag: &PipelineLag, it: &PartySummary, since: i64) -> Option<Problem> {
     let (kind, party, identity) = match &it.subject {
         Subject::Tenant(name) => (ProblemKind::TenantFailing, tenant(lag, name), name.clone()),
         Subject::Topic(name) => (
@@ -70,7 +65,7 @@ fn failing(lag: &PipelineLag, it: &PartySummary) -> Option<Problem> {
     };
     let who = described(&party);
     let example = it.example.as_ref().map(|it| Example::of(lag, it));
-    let is_hanging = it.hung > 0 && !it.mostly_fails();
+    let is_hanging = it.hung > 0 && it.failing_for.is_some() && !it.mostly_fails();
     let hung = u64::try_from(it.hung).unwrap_or(u64::MAX);
     let (title, explanation, example) = if is_hanging {
         let age = span(Duration::from_millis(it.hung_for).as_secs_f64());
@@ -90,7 +85,10 @@ fn failing(lag: &PipelineLag, it: &PartySummary) -> Option<Problem> {
             Some(example),
         )
     } else {
-        let counts = match it.failing_for.filter(|_| !it.mostly_fails()) {
+        let counts = match it
+            .failing_for
+            .filter(|_| it.consecutive_failures > it.failed)
+        {
             Some(_) => format!("its last {} calls failed", it.consecutive_failures),
             None => format!(
                 "{} of its {} recent calls failed",
@@ -122,9 +120,7 @@ fn failing(lag: &PipelineLag, it: &PartySummary) -> Option<Problem> {
         .into_iter()
         .chain(in_calls);
     let problem = Problem {
-        since: it
-            .failing_for
-            .map(|age| lag.at.saturating_sub_unsigned(age.max(it.hung_for))),
+        since: Some(since),
         records: backlog.reduce(u64::saturating_add),
         explanation: Some(explanation),
         example,

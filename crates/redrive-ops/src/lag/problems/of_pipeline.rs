@@ -1,11 +1,12 @@
 //! The problems of a whole pipeline: its states, incidents and warnings that no party explains.
 
+use std::time::Duration;
+
 use super::of_party::paused_by;
-use super::{
-    Action, ActionKind, Example, PartyKind, Problem, ProblemKind, before, of_burst, of_instance,
-};
+use super::{Action, ActionKind, Example, Problem, ProblemKind, before, of_burst, of_instance};
 use crate::lag::calls::sum;
-use crate::lag::incident::{IncidentKind, open_dead_letters, plural};
+use crate::lag::incident::{open_dead_letters, plural};
+use crate::lag::latency;
 use crate::lag::report::{Finding, PipelineLag, Warning};
 use crate::lag::state::PipelineState;
 use crate::lag::warning::WarningKind;
@@ -21,32 +22,15 @@ const CASE_DELAY_MILLIS: i64 = 60_000;
 
 pub(super) fn find(lag: &PipelineLag, of_parties: &[Problem]) -> Vec<Problem> {
     let has_failing_party = of_parties.iter().any(|it| it.kind.is_failing_party());
-    let backlogs = of_parties
-        .iter()
-        .filter(|it| it.party.kind != PartyKind::Key);
-    let explained = backlogs
-        .filter_map(|it| it.records)
-        .fold(0, u64::saturating_add);
-    let is_explained = |it: &Problem| {
-        let is_symptom = matches!(it.kind, ProblemKind::Failing | ProblemKind::CallsHung);
-        is_symptom && has_failing_party
-            || it.kind == ProblemKind::Behind && it.records.is_some_and(|due| explained > due / 2)
-    };
     let states = lag.findings.iter().filter_map(|it| of_state(lag, it));
     let warnings = lag.warnings.iter().filter_map(|it| of_warning(lag, it));
-    let others = [failing(lag), calls_hung(lag)].into_iter().flatten();
-    let mut all = Vec::from_iter(
-        states
-            .chain(warnings)
-            .chain(others)
-            .chain(dead_letters(lag).into_iter().flatten())
-            .filter(|it| !is_explained(it)),
-    );
-    // The failures that opened a circuit breaker are its example.
-    if all.iter().any(|it| it.kind == ProblemKind::BreakerOpen) {
-        all.retain(|it| it.kind != ProblemKind::Failing);
-    }
-    all
+    let hung = calls_hung(lag).filter(|_| !has_failing_party);
+    let of_calls = [failing(lag), hung, handler_slow(lag)];
+    states
+        .chain(warnings)
+        .chain(of_calls.into_iter().flatten())
+        .chain(dead_letters(lag).into_iter().flatten())
+        .collect()
 }
 
 fn of_state(lag: &PipelineLag, finding: &Finding) -> Option<Problem> {
@@ -100,6 +84,11 @@ fn of_state(lag: &PipelineLag, finding: &Finding) -> Option<Problem> {
     if kind == P::RecordsLost {
         problem.records = Some(lag.lost());
         problem.since = lag.losses.iter().map(|it| it.at).min().or(problem.since);
+    } else if kind == P::LsoStuck {
+        problem.records = lag.total.map(|it| it.uncommitted);
+        if let Some(action) = problem.actions.first_mut() {
+            action.source_topic = pinned_topic(lag);
+        }
     } else if kind == P::BreakerOpen {
         let open = lag.workers.iter().filter(|it| it.open);
         problem.since = open.filter_map(|it| it.since).min().or(problem.since);
@@ -111,6 +100,14 @@ fn of_state(lag: &PipelineLag, finding: &Finding) -> Option<Problem> {
         }
     }
     Some(problem)
+}
+
+/// The source topic with the oldest open transaction, unless a lane has an older one.
+fn pinned_topic(lag: &PipelineLag) -> Option<String> {
+    let oldest = lag.total?.pinned_seconds;
+    let mut topics = lag.sources.as_ref()?.topics.iter();
+    let topic = topics.find(|it| it.uncopied.pinned_seconds >= oldest)?;
+    Some(topic.topic.clone())
 }
 
 fn of_warning(lag: &PipelineLag, warning: &Warning) -> Option<Problem> {
@@ -165,39 +162,65 @@ fn of_warning(lag: &PipelineLag, warning: &Warning) -> Option<Problem> {
 }
 
 fn failing(lag: &PipelineLag) -> Option<Problem> {
-    let incident = lag
-        .incident
-        .as_ref()
-        .filter(|it| it.kind == IncidentKind::Failing)?;
+    let since = lag.evidence.memory.failing_since?;
     let example = most_frequent(lag);
     let action = if example.as_ref().is_none_or(Example::is_retried) {
         ActionKind::Waiting
     } else {
         ActionKind::DeadLetters
     };
-    let mut reason = incident.reason.clone();
+    let incident = lag.incident.as_ref().filter(|_| lag.is_failing());
+    let mut reason = match incident {
+        Some(incident) => incident.reason.clone(),
+        None => {
+            let calls = lag.recent_calls?;
+            let all = calls.succeeded.saturating_add(calls.failed);
+            let percent = lag.error_share? * 100.0;
+            format!("{percent:.0}% of the last {all} calls failed")
+        }
+    };
     reason.extend(
         example
             .as_ref()
             .and_then(Example::hint)
             .map(|hint| format!("; {hint}")),
     );
-    reason.extend(
-        incident
-            .check_url
-            .as_ref()
-            .map(|url| format!("; the handler is at {url}")),
-    );
-    let mut problem = problem(
-        lag,
-        ProblemKind::Failing,
-        "has failing calls",
-        incident.kind.as_str(),
-        &reason,
-        action,
-    );
-    problem.actions.push(Action::new(lag, ActionKind::Pause));
-    Some(Problem { example, ..problem })
+    let retried = lag
+        .failure
+        .as_ref()
+        .filter(|_| action == ActionKind::Waiting);
+    let url = retried.and_then(|it| it.url.as_ref());
+    reason.extend(url.map(|url| format!("; the handler is at {url}")));
+    let title = format!("Pipeline `{}` has failing calls", lag.pipeline);
+    Some(Problem {
+        since: Some(since),
+        explanation: Some(reason),
+        example,
+        actions: [action, ActionKind::Pause]
+            .map(|it| Action::new(lag, it))
+            .into(),
+        ..Problem::new(lag, ProblemKind::Failing, title)
+    })
+}
+
+/// It needs attention once records are late.
+fn handler_slow(lag: &PipelineLag) -> Option<Problem> {
+    let slow = lag.evidence.slow?;
+    let now = latency::text(slow.recent());
+    let usual = latency::text(Duration::from_micros(slow.usual_micros?));
+    let title = format!("The handler of pipeline `{}` has become slow", lag.pipeline);
+    Some(Problem {
+        needs_attention: lag
+            .findings
+            .iter()
+            .any(|it| [PipelineState::Behind, PipelineState::RetentionRisk].contains(&it.state)),
+        since: Some(lag.at.saturating_sub_unsigned(slow.slow_for?)),
+        explanation: Some(format!("a call takes {now}, and usually {usual}")),
+        actions: [ActionKind::Workers, ActionKind::Due]
+            .map(|it| Action::new(lag, it))
+            .into(),
+        ..Problem::new(lag, ProblemKind::HandlerSlow, title)
+    })
 }
 
 /// Hung calls are a problem if they take all slots of a worker, or if no other call succeeds.
@@ -279,7 +302,7 @@ fn problem(
     action: ActionKind,
 ) -> Problem {
     Problem {
-        since: lag.evidence.since.get(label).copied().flatten(),
+        since: lag.evidence.memory.since(label),
         explanation: Some(reason.to_owned()),
         actions: vec![Action::new(lag, action)],
         ..Problem::new(lag, kind, format!("Pipeline `{}` {what}", lag.pipeline))

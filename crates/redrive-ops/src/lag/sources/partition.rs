@@ -1,6 +1,7 @@
 //! Follows one partition of a source topic from refresh to refresh.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use crate::lag::report::LagNumbers;
 use crate::lag::spans::Spans;
@@ -18,8 +19,8 @@ pub(super) struct CopiedPartition {
     first: Option<FirstRecord>,
     /// The end of the offsets seen to be uncopied, and when. Kept until the copier reaches it.
     seen: Option<(Offset, Monotonic)>,
-    /// Since when one open transaction has held the last stable offset.
-    pinned: Option<Monotonic>,
+    /// When one open transaction was first seen to hold the last stable offset, and its age then.
+    pinned: Option<(Monotonic, Duration)>,
 }
 
 /// The result of fetching the first uncopied record.
@@ -34,7 +35,8 @@ struct FirstRecord {
 }
 
 impl CopiedPartition {
-    pub(super) fn follow(before: Option<&Self>, spans: Spans, now: Now) -> Self {
+    /// `pin_age` is that of an open transaction that this process sees for the first time.
+    pub(super) fn follow(before: Option<&Self>, spans: Spans, pin_age: Duration, now: Now) -> Self {
         let is_behind = before.is_some_and(|it| spans.next < it.spans.stable.min(spans.stable));
         let kept = before.filter(|_| is_behind);
         // Only some records are fetched in a refresh. Until its turn, a partition that has advanced
@@ -49,7 +51,9 @@ impl CopiedPartition {
             .and_then(|it| it.seen)
             .filter(|(end, _)| spans.next < *end);
         let same_end = before.filter(|it| it.spans.stable == spans.stable);
-        let pinned = same_end.and_then(|it| it.pinned).unwrap_or(now.mono);
+        let pinned = same_end
+            .and_then(|it| it.pinned)
+            .unwrap_or((now.mono, pin_age));
         let mut this = Self {
             spans,
             is_behind,
@@ -84,12 +88,17 @@ impl CopiedPartition {
         });
     }
 
+    pub(super) fn pinned_for(&self, now: Now) -> Option<Duration> {
+        let (seen, age) = self.pinned?;
+        Some(now.mono.since(seen).saturating_add(age))
+    }
+
     /// `retention` is in seconds.
     pub(super) fn numbers(&self, now: Now, retention: Option<f64>) -> LagNumbers {
         let seconds = |since: Monotonic| now.mono.since(since).as_secs_f64();
         let mut numbers = LagNumbers {
             due_lag_seconds: Some(0.0),
-            pinned_seconds: self.pinned.map_or(0.0, seconds),
+            pinned_seconds: self.pinned_for(now).unwrap_or_default().as_secs_f64(),
             ..self.spans.numbers()
         };
         if !self.has_records() {

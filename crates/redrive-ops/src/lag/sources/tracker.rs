@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::partition::CopiedPartition;
 use super::{SourceTopicLag, SourceTrouble, SourcesLag};
+use crate::lag::memory::{MAX_ENTRIES, OpenTransaction};
 use crate::lag::report::LagNumbers;
 use crate::lag::spans::Spans;
 use crate::lag::state::StateInputs;
@@ -14,7 +15,7 @@ use crate::lag::trend::Uncopied;
 use redrive_core::config::sources::Sources;
 use redrive_core::record::position::{Partition, TopicName};
 use redrive_core::state::finished::FinishedField;
-use redrive_core::time::{Monotonic, Now};
+use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_kafka::admin::offsets::{
     Absence, DetailsRequest, Retention, SourceDetails, SourcesSnapshot,
 };
@@ -75,7 +76,9 @@ impl SourceTracker {
         let Some(snapshot) = &sample.reading.sources else {
             return;
         };
-        self.advance(snapshot, &sample.pipeline.start, sample.now);
+        let known = sample.live_workers.memory();
+        let known = known.map_or(&[][..], |it| &it.open_transactions);
+        self.advance(snapshot, &sample.pipeline.start, known, sample.now);
         let wanted = self.wanted(sample.now.mono);
         self.learn(&wanted, &fetch(&wanted), sample.now);
     }
@@ -144,7 +147,32 @@ impl SourceTracker {
         Some((lag, uncopied))
     }
 
-    fn advance(&mut self, snapshot: &SourcesSnapshot, start: &Start, now: Now) {
+    /// The oldest transactions that have been open since an earlier refresh.
+    pub(in crate::lag) fn open_transactions(&self, now: Now) -> Vec<OpenTransaction> {
+        let mut all = Vec::new();
+        for (name, topic) in &self.topics {
+            all.extend(topic.partitions.iter().filter_map(|(number, it)| {
+                let age = it.pinned_for(now).filter(|age| !age.is_zero())?;
+                Some(OpenTransaction {
+                    topic: name.to_string(),
+                    partition: number.0,
+                    offset: it.spans.stable.0,
+                    since: now.wall.minus(age).as_millis(),
+                })
+            }));
+        }
+        all.sort_by_key(|it| it.since);
+        all.truncate(MAX_ENTRIES);
+        all
+    }
+
+    fn advance(
+        &mut self,
+        snapshot: &SourcesSnapshot,
+        start: &Start,
+        known: &[OpenTransaction],
+        now: Now,
+    ) {
         // The copier resolves any other `start`, and reads a later topic from its beginning.
         let skips =
             *start == Start::Latest && snapshot.offsets.values().all(|it| it.committed.is_none());
@@ -173,9 +201,15 @@ impl SourceTracker {
                 if spans.numbers().lost > 0 {
                     topic.lost = Some(now.mono);
                 }
-                topic
-                    .partitions
-                    .insert(*number, CopiedPartition::follow(before, spans, now));
+                let place = (name.as_str(), number.0, spans.stable.0);
+                let pin = known
+                    .iter()
+                    .find(|it| (it.topic.as_str(), it.partition, it.offset) == place);
+                let pin_age = pin.map_or(Duration::ZERO, |it| {
+                    now.wall.since(Timestamp::from_millis(it.since))
+                });
+                let followed = CopiedPartition::follow(before, spans, pin_age, now);
+                topic.partitions.insert(*number, followed);
             }
             if topic.has_advanced || !topic.has_backlog() {
                 topic.forbidden = None;

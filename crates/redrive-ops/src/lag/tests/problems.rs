@@ -21,7 +21,7 @@ const INCIDENTS: &[(&str, &str)] = &[
     ("fail server-2 100 502, wait 20", "server-failing server server-2 http-502"),
     ("fail all 100 503, wait 10", "failing pipeline pay http-503"),
     ("fail all 70 503, wait 40", "failing pipeline pay http-503"),
-    ("fail all 100 503, wait 4, trip failing, wait 4", "breaker-open pipeline pay http-503"),
+    ("fail all 100 503, wait 4, trip failing, wait 4", "failing pipeline pay http-503"),
     ("stall all, wait 20", "calls-hung pipeline pay -"),
     ("fail all 100 422, wait 2, heal, cases 20, wait 90", "dead-letters pipeline pay http-422"),
     ("fail tenant-3 100 422, cases 30, wait 20, heal, wait 900", "dead-letters tenant tenant-3 http-422"),

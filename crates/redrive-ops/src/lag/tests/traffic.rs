@@ -18,7 +18,11 @@ use redrive_core::worker::party::{ExampleFailure, HUNG_AFTER, Party};
 
 #[derive(Default)]
 pub(super) struct Traffic {
-    random: u64,
+    random: Random,
+    /// The calls a second, and the percentage of them that fail, instead of 10 and 2.
+    load: Option<(u64, u64)>,
+    /// Instead of 20 ms.
+    pub(super) latency: Option<Duration>,
     /// `all` or a name, the percentage of its calls, and their status. Without one, they hang.
     pub(super) faults: Vec<(String, u64, Option<u16>)>,
     /// The attempt of a record that fails next, with 4 records behind its key.
@@ -28,10 +32,29 @@ pub(super) struct Traffic {
     parties: PartyHistory,
 }
 
+/// Knuth's linear congruential generator.
+#[derive(Default)]
+pub(super) struct Random(pub(super) u64);
+
+impl Random {
+    pub(super) fn below(&mut self, end: u64) -> u64 {
+        self.0 = self
+            .0
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) % end
+    }
+}
+
 impl Traffic {
+    pub(super) fn set_load(&mut self, calls: u64, noise: u64, seed: u64) {
+        self.load = Some((calls, noise));
+        self.random = Random(seed);
+    }
+
     pub(super) fn second(&mut self, worker: &mut Heartbeat, timeout: Duration, now: Monotonic) {
         let mut counts = CallCounts::default();
-        for _ in 0..10 {
+        for _ in 0..self.load.map_or(10, |(calls, _)| calls) {
             self.call(&mut counts, now);
         }
         for (_, parties) in self
@@ -68,7 +91,7 @@ impl Traffic {
     }
 
     fn call(&mut self, counts: &mut CallCounts, now: Monotonic) {
-        let [tenant, topic, server, luck, noise] = [6, 4, 4, 100, 100].map(|end| self.below(end));
+        let [tenant, topic, server, noise] = [6, 4, 4, 100].map(|end| self.random.below(end));
         let names = [
             format!("tenant-{tenant}"),
             format!("topic-{topic}"),
@@ -80,29 +103,26 @@ impl Traffic {
             Party::Server(server.try_into().unwrap()),
         ];
         let mut faults = self.faults.iter();
-        let fault =
-            faults.find(|(who, share, _)| (who == "all" || names.contains(who)) && luck < *share);
+        let fault = faults.find(|(who, share, _)| {
+            (who == "all" || names.contains(who)) && self.random.below(100) < *share
+        });
         let detail = format!("route to {}: secret", names[2]);
         match fault.map(|(.., status)| *status) {
             Some(None) => self.running.push((now, parties)),
             Some(status) => fail(counts, parties, &failure(status, &detail)),
-            None if noise < 2 => fail(counts, parties, &failure(Some(500), &detail)),
+            None if noise < self.load.map_or(2, |(_, noise)| noise) => {
+                fail(counts, parties, &failure(Some(500), &detail))
+            }
             None => {
                 counts.succeeded += 1;
+                counts
+                    .times
+                    .add(self.latency.unwrap_or(Duration::from_millis(20)));
                 for party in parties {
                     counts.parties.add_success(party);
                 }
             }
         }
-    }
-
-    /// Knuth's linear congruential generator.
-    fn below(&mut self, end: u64) -> u64 {
-        self.random = self
-            .random
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        (self.random >> 33) % end
     }
 }
 

@@ -268,7 +268,10 @@ impl World {
                     self.traffic().faults.push(fault);
                 }
                 ["stall", who] => self.traffic().faults.push((who.to_owned(), 100, None)),
-                ["heal"] => self.traffic().faults.clear(),
+                ["heal"] => {
+                    self.traffic().faults.clear();
+                    self.traffic().latency = None;
+                }
                 ["blocker", attempt] => self.traffic().blocker = attempt.parse().ok(),
                 ["names", names] => {
                     let summary = serde_json::json!({ "names": names });
@@ -322,7 +325,19 @@ impl World {
                 }
                 ["new-tracker"] => self
                     .board
-                    .note_growth("pay", std::mem::take(&mut self.tracker).saw_growth),
+                    .note("pay", std::mem::take(&mut self.tracker).learnt),
+                ["new-reader"] => {
+                    let learnt = std::mem::take(&mut self.tracker).learnt;
+                    self.board = HeartbeatCache::default();
+                    self.board.note("pay", learnt);
+                }
+                ["load", calls, noise, seed] => {
+                    let [calls, noise, seed] = [calls, noise, seed].map(|it| it.parse().unwrap());
+                    self.traffic().set_load(calls, noise, seed);
+                }
+                ["latency", millis] => {
+                    self.traffic().latency = Some(Duration::from_millis(millis.parse().unwrap()))
+                }
                 [
                     switch @ ("killed" | "mute" | "outage" | "deaf" | "failing" | "limited"
                     | "unfetched" | "transactional" | "grown" | "leaderless" | "ahead"),
@@ -374,7 +389,9 @@ impl World {
 
     fn work(&mut self, now: Timestamp) {
         self.worker.at = now.as_millis();
-        self.worker.saw_growth = self.board.saw_growth("pay/0/0");
+        let learnt = self.board.learnt("pay/0/0");
+        self.worker.saw_growth = learnt.saw_growth;
+        self.worker.memory = learnt.memory;
         let works =
             self.worker.works_on(&self.worker.tasks[&0]) && !self.worker.tasks[&0].restoring;
         let succeeds = !self.is("failing");

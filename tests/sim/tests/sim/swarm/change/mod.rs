@@ -99,7 +99,8 @@ impl World {
         {
             self.changes.command.stranded_at = self.now;
         }
-        record.timestamp = Slot::new(0).wall(self.now);
+        let timestamp = Slot::new(0).wall(self.now);
+        record.timestamp = timestamp;
         let place = TopicPartition::lane(Lane::Source, partition);
         let offset = self.cluster.append_plain(place, record);
         let root = RecordOrigin { place, offset };
@@ -108,6 +109,10 @@ impl World {
         let is_ordered = self.plan.policy_at(self.now).order.keeps_state()
             && machines.all(|it| it.policy().order.keeps_state());
         self.changes.rows.on_written(root, is_ordered);
+        let has_versions = !self.plan.policy.order.versions().is_empty();
+        if self.growth().is_some_and(|it| it.shares_keys) && !has_versions {
+            self.changes.rows.on_shared_key(root, timestamp);
+        }
     }
 
     /// Whether a task is closed, or is new and lacks its keys.

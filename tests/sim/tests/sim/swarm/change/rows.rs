@@ -6,6 +6,7 @@ use bytes::Bytes;
 use redrive_core::config::policy::OrderPolicy;
 use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::envelope::Envelope;
+use redrive_core::time::Timestamp;
 
 use crate::cluster::{Topic, TopicPartition};
 use crate::lineage::{RecordOrigin, origin_of};
@@ -16,10 +17,13 @@ use crate::world::World;
 pub(crate) struct Rows {
     /// The order in which the source records were written.
     serials: BTreeMap<RecordOrigin, i64>,
+    /// The timestamps of the records whose keys several producers write.
+    shared: BTreeMap<RecordOrigin, Timestamp>,
     /// The records that were written while every process had the order setting.
     ordered: BTreeSet<RecordOrigin>,
     /// The calls that may have taken effect, in their order.
     writes: BTreeMap<Bytes, Vec<Write>>,
+    pub(crate) calls: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -37,8 +41,19 @@ impl Rows {
         self.ordered.extend(is_ordered.then_some(root));
     }
 
+    pub(super) fn on_shared_key(&mut self, root: RecordOrigin, at: Timestamp) {
+        self.shared.insert(root, at);
+    }
+
+    /// Two producers that write to different partitions in the same millisecond give no order.
+    fn are_concurrent(&self, one: &Write, other: &Write) -> bool {
+        let at = |it: &Write| self.shared.get(&it.root);
+        one.root.place != other.root.place && at(one).is_some() && at(one) == at(other)
+    }
+
     /// Takes a call of the task's rightful owner.
     pub(crate) fn on_call(&mut self, order: &OrderPolicy, envelope: &Envelope, outcome: &Outcome) {
+        self.calls += 1;
         let takes_effect = match outcome {
             Outcome::Done(_) => true,
             Outcome::Failed(failure) => !failure.had_no_effect(),
@@ -70,7 +85,7 @@ impl Rows {
             let rows = writes.last().into_iter().chain(highest);
             if let Some(row) = rows
                 .min_by_key(|it| it.age)
-                .filter(|it| it.age < newest.age)
+                .filter(|it| it.age < newest.age && !self.are_concurrent(it, newest))
             {
                 return found(
                     "changed",

@@ -1,0 +1,112 @@
+//! The latency of a worker's successful calls, now and as it usually is.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::lag::calls::millis;
+use redrive_core::time::Monotonic;
+use redrive_core::worker::calls::CallTimes;
+
+/// Samples of this age give the present latency. Older ones give the usual latency.
+const RECENT: Duration = Duration::from_secs(20);
+
+/// A median of fewer samples can be chance. There is at most one sample a second.
+const MIN_RECENT_SAMPLES: usize = 3;
+const MIN_USUAL_SAMPLES: usize = 10;
+const MAX_USUAL_SAMPLES: usize = 600;
+
+/// A handler becomes slow at this multiple of its usual latency, and stays slow above the second.
+const SLOW_FACTOR: u32 = 3;
+const STILL_SLOW_FACTOR: u32 = 2;
+
+/// A smaller increase is not worth a report, whatever the factor.
+const MIN_INCREASE: Duration = Duration::from_millis(100);
+
+/// After this long, a slow handler's latency becomes its usual one.
+const MAX_SLOW: Duration = Duration::from_secs(3_600);
+
+#[derive(Debug, Default)]
+pub(super) struct LatencyHistory {
+    /// The mean of each sample, oldest first.
+    recent: VecDeque<(Monotonic, Duration)>,
+    usual: VecDeque<Duration>,
+    slow_since: Option<Monotonic>,
+}
+
+/// The part of a heartbeat that reports latency.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct LatencySummary {
+    pub(crate) recent_micros: u64,
+    pub(crate) usual_micros: Option<u64>,
+    /// Milliseconds for which the handler has been slow.
+    pub(crate) slow_for: Option<u64>,
+}
+
+impl LatencyHistory {
+    pub(super) fn record(&mut self, times: CallTimes, now: Monotonic) {
+        self.recent.extend(times.mean().map(|mean| (now, mean)));
+        while let Some((_, mean)) = self.recent.pop_front_if(|(at, _)| now.since(*at) >= RECENT) {
+            if self.slow_since.is_none() {
+                self.usual.push_back(mean);
+            }
+        }
+        if self.slow_since.is_some_and(|at| now.since(at) >= MAX_SLOW) {
+            self.usual.clear();
+        }
+        let excess = self.usual.len().saturating_sub(MAX_USUAL_SAMPLES);
+        self.usual.drain(..excess);
+        let is_slow = self
+            .recent()
+            .zip(self.usual())
+            .is_some_and(|(recent, usual)| {
+                let (factor, increase) = match self.slow_since {
+                    None => (SLOW_FACTOR, MIN_INCREASE),
+                    Some(_) => (STILL_SLOW_FACTOR, MIN_INCREASE / 2),
+                };
+                recent >= usual.saturating_mul(factor) && recent.saturating_sub(usual) >= increase
+            });
+        self.slow_since = is_slow.then(|| self.slow_since.unwrap_or(now));
+    }
+
+    pub(super) fn summary(&self, now: Monotonic) -> Option<LatencySummary> {
+        let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        Some(LatencySummary {
+            recent_micros: micros(self.recent()?),
+            usual_micros: self.usual().map(micros),
+            slow_for: self.slow_since.map(|at| millis(now.since(at))),
+        })
+    }
+
+    fn recent(&self) -> Option<Duration> {
+        let means = self.recent.iter().map(|(_, mean)| *mean);
+        median(means.collect()).filter(|_| self.recent.len() >= MIN_RECENT_SAMPLES)
+    }
+
+    fn usual(&self) -> Option<Duration> {
+        let means = self.usual.iter().copied();
+        median(means.collect()).filter(|_| self.usual.len() >= MIN_USUAL_SAMPLES)
+    }
+}
+
+impl LatencySummary {
+    pub(super) const fn recent(&self) -> Duration {
+        Duration::from_micros(self.recent_micros)
+    }
+}
+
+fn median(mut all: Vec<Duration>) -> Option<Duration> {
+    all.sort_unstable();
+    all.get(all.len() / 2).copied()
+}
+
+/// A latency as text, with the precision that tells two apart.
+pub(super) fn text(latency: Duration) -> String {
+    if latency < Duration::from_secs(1) {
+        format!("{} ms", latency.as_millis())
+    } else {
+        format!("{:.1} s", latency.as_secs_f64())
+    }
+}

@@ -1,0 +1,90 @@
+//! What a process knows about a pipeline from its earlier reports.
+//!
+//! Workers publish it in their heartbeats, and a process starts from theirs. A single run of
+//! `redrive status` therefore shows the same problems as a web UI that has watched all the time.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::lag::cache::DEPARTURE_SHOWN;
+use crate::lag::parties::{self, FailingParty};
+use crate::lag::report::{DepartedWorker, PipelineLag};
+use redrive_core::time::Timestamp;
+
+/// A heartbeat is written every second, so each list is cut to this length.
+pub(super) const MAX_ENTRIES: usize = 16;
+
+/// Times are epoch milliseconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Memory {
+    /// When each state, incident and warning was first seen, by its label. `None` if it was there at
+    /// first.
+    pub(super) since: BTreeMap<String, Option<i64>>,
+    /// Since when calls fail that no party explains.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) failing_since: Option<i64>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) failing_parties: Vec<FailingParty>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    lost_workers: Vec<DepartedWorker>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) open_transactions: Vec<OpenTransaction>,
+}
+
+/// A transaction that holds the last stable offset of a partition of `sources`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct OpenTransaction {
+    pub(super) topic: String,
+    pub(super) partition: i32,
+    pub(super) offset: i64,
+    pub(super) since: i64,
+}
+
+impl Memory {
+    /// Adds the workers that were lost before this process could see it.
+    pub(super) fn add_lost_workers(&self, lag: &mut PipelineLag) {
+        let now = Timestamp::from_millis(lag.at);
+        for lost in &self.lost_workers {
+            let is_known = lag.workers.iter().any(|it| it.name == lost.name)
+                || lag.departed_workers.iter().any(|it| it.name == lost.name);
+            if !is_known && now.since(Timestamp::from_millis(lost.last_seen)) < DEPARTURE_SHOWN {
+                lag.departed_workers.push(lost.clone());
+            }
+        }
+    }
+
+    /// The memory after a report that has its states. `before` is `None` for the first report.
+    pub(super) fn after(
+        before: Option<&Self>,
+        lag: &PipelineLag,
+        open_transactions: Vec<OpenTransaction>,
+    ) -> Self {
+        let states = lag.findings.iter().map(|it| it.label);
+        let incident = lag.incident.iter().map(|it| it.kind.as_str());
+        let warnings = lag.warnings.iter().map(|it| it.kind.as_str());
+        let since = |label: &str| {
+            let since = before.and_then(|it| it.since.get(label).copied().unwrap_or(Some(lag.at)));
+            (label.to_owned(), since)
+        };
+        let none = Self::default();
+        let before = before.unwrap_or(&none);
+        let failing_parties = parties::failing(lag, &before.failing_parties);
+        let is_failing =
+            parties::rest_fails(lag, before) || lag.is_failing() && failing_parties.is_empty();
+        let lost = lag.departed_workers.iter().filter(|it| !it.graceful);
+        Self {
+            since: states.chain(incident).chain(warnings).map(since).collect(),
+            failing_since: is_failing.then(|| before.failing_since.unwrap_or(lag.at)),
+            failing_parties,
+            lost_workers: lost.take(MAX_ENTRIES).cloned().collect(),
+            open_transactions,
+        }
+    }
+
+    /// When the state, incident or warning with this label began.
+    pub(super) fn since(&self, label: &str) -> Option<i64> {
+        self.since.get(label).copied().flatten()
+    }
+}

@@ -1,0 +1,125 @@
+//! Links the effects among the problems of a pipeline to their causes, and explains a backlog that
+//! has none.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{Problem, ProblemKind};
+use crate::lag::calls::sum;
+use crate::lag::latency;
+use crate::lag::report::PipelineLag;
+use redrive_core::worker::waiting::WaitReason;
+
+/// `all` is in the order of rank, so a cause comes before its effects.
+pub(super) fn link(lag: &PipelineLag, all: &mut [Problem]) {
+    let own = Vec::from_iter(all.iter().filter(|it| it.affects(&lag.pipeline)).cloned());
+    for effect in all.iter_mut().filter(|it| it.pipeline == lag.pipeline) {
+        // An effect is shown under its cause, which must not make it look harmless.
+        let mut causes = own
+            .iter()
+            .filter(|it| it.needs_attention || !effect.needs_attention);
+        let cause = causes.find(|it| explains(lag, &own, it, effect));
+        effect.caused_by = cause.map(|it| it.id.clone());
+        if effect.caused_by.is_none()
+            && is_backlog(effect.kind)
+            && let Some(explanation) = &mut effect.explanation
+        {
+            *explanation = format!("{explanation}; {}", why_late(lag));
+        }
+    }
+}
+
+const fn is_backlog(kind: ProblemKind) -> bool {
+    matches!(
+        kind,
+        ProblemKind::Behind | ProblemKind::Stalled | ProblemKind::RetentionRisk
+    )
+}
+
+fn explains(lag: &PipelineLag, own: &[Problem], cause: &Problem, effect: &Problem) -> bool {
+    use ProblemKind as P;
+    let is_failure = cause.kind.is_failing_party() || cause.kind == P::Failing;
+    let has_open_breaker = own.iter().any(|it| it.kind == P::BreakerOpen);
+    if effect.kind == P::BreakerOpen {
+        return is_failure || cause.kind == P::CallsHung;
+    }
+    if effect.kind == P::KeyBlocked {
+        let reasons = cause.example.as_ref().zip(effect.example.as_ref());
+        return is_failure && reasons.is_some_and(|(one, other)| one.reason == other.reason);
+    }
+    if !is_backlog(effect.kind) && effect.kind != P::DeferralFull {
+        return false;
+    }
+    let waits_for_outage = has_open_breaker
+        || commonest_wait(lag).is_some_and(|(reason, _)| reason == WaitReason::Outage.as_str());
+    let stops_calls = matches!(
+        cause.kind,
+        P::Stopped | P::Blocked | P::BreakerOpen | P::CallsHung | P::HandlerSlow | P::Paused
+    );
+    stops_calls
+        || is_failure && waits_for_outage
+        || cause.kind == P::Failing && lag.is_failing()
+        || cause.kind == P::WorkerLost && cause.needs_attention && !lag.blocked.is_empty()
+        || cause.kind == P::KeyStopped && effect.kind == P::DeferralFull
+        || has_own_backlog(cause) && parties_have_most_of_backlog(lag, own)
+}
+
+fn has_own_backlog(problem: &Problem) -> bool {
+    let is_of_party = problem.kind.is_failing_party() || problem.kind == ProblemKind::TenantPaused;
+    is_of_party && problem.records > Some(0)
+}
+
+fn parties_have_most_of_backlog(lag: &PipelineLag, own: &[Problem]) -> bool {
+    let parties = own.iter().filter(|it| has_own_backlog(it));
+    let records = sum(parties.filter_map(|it| it.records));
+    lag.total.is_some_and(|total| records > total.due / 2)
+}
+
+/// The reason for which the most due records wait, and their number. Held records are not due.
+fn commonest_wait(lag: &PipelineLag) -> Option<(&str, u64)> {
+    let mut records: BTreeMap<&str, u64> = BTreeMap::new();
+    for (reason, count) in lag.wait_reasons.values().flatten() {
+        let total = records.entry(reason).or_default();
+        *total = total.saturating_add(*count);
+    }
+    records.remove(WaitReason::Predecessor.as_str());
+    records.into_iter().max_by_key(|(_, count)| *count)
+}
+
+fn why_late(lag: &PipelineLag) -> String {
+    let known = [
+        (
+            WaitReason::Capacity,
+            "records wait for the rate limit or the concurrency limit, so raise it or add workers",
+        ),
+        (
+            WaitReason::Key,
+            "records wait for earlier ones of their key, which only faster calls help",
+        ),
+        (WaitReason::JobSlot, "records wait for a job slot"),
+        (WaitReason::Schema, "records wait for the schema registry"),
+        (
+            WaitReason::Outage,
+            "the handler has failed or asked for a delay",
+        ),
+        (WaitReason::Pause, "records wait for `redrive resume`"),
+    ];
+    let waits = commonest_wait(lag).map(|(reason, _)| reason);
+    let found = known.iter().find(|(it, _)| Some(it.as_str()) == waits);
+    let cause = found.map_or("no known cause fits", |(_, text)| text);
+    let latency = lag
+        .latency_seconds
+        .and_then(|it| Duration::try_from_secs_f64(it).ok());
+    let numbers = [
+        lag.forecast
+            .map(|it| format!("{:.1} records/s arrive", it.arrivals_per_second)),
+        lag.rate_per_second.map(|it| format!("{it:.1} calls/s")),
+        latency.map(|it| format!("{} for a call", latency::text(it))),
+    ];
+    let numbers = Vec::from_iter(numbers.into_iter().flatten());
+    if numbers.is_empty() {
+        cause.to_owned()
+    } else {
+        format!("{cause} ({})", numbers.join(", "))
+    }
+}
