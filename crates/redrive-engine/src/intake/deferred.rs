@@ -150,8 +150,11 @@ pub(super) fn release(
             let key = |envelope: &Envelope| task.order.overfull_key(envelope, cx.policy);
             task.deferral.park(&tenant, key);
         }
-        // A stored retry may have the job slot for which the loaded records wait.
-        if !task.has_room_for_slot_waiter(Lane::Held, cx) && task.deferral.lacks_front(&tenant) {
+        // The loaded records may wait for a stored retry: for its job slot, or after a change of the
+        // order settings.
+        let awaits_retry = task.source_limit.unordered.is_some()
+            || !task.has_room_for_slot_waiter(Lane::Held, cx);
+        if awaits_retry && task.deferral.lacks_front(&tenant) {
             task.deferral.unload(&tenant);
         }
         if demand.to_load == 0 {

@@ -48,11 +48,12 @@ pub(crate) struct LatencySummary {
 impl LatencyHistory {
     pub(super) fn record(&mut self, times: CallTimes, now: Monotonic) {
         self.recent.extend(times.mean().map(|mean| (now, mean)));
-        while let Some((_, mean)) = self.recent.pop_front_if(|(at, _)| now.since(*at) >= RECENT) {
-            if self.slow_since.is_none() {
-                self.usual.push_back(mean);
-            }
-        }
+        let old = self
+            .recent
+            .partition_point(|(at, _)| now.since(*at) >= RECENT);
+        let means = self.recent.drain(..old).map(|(_, mean)| mean);
+        self.usual
+            .extend(means.filter(|_| self.slow_since.is_none()));
         if self.slow_since.is_some_and(|at| now.since(at) >= MAX_SLOW) {
             self.usual.clear();
         }

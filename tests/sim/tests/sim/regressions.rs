@@ -181,6 +181,10 @@ pub(super) const SEEDS: &[u64] = &[
     4_033_000_157,
     // Versions without room to be held passed through a tier, for which `topics grow` waited.
     4_033_000_234,
+    // After a change of the order settings, loaded source records kept the retries that they waited for from loading.
+    4_034_002_430,
+    // Two producers that wrote one key in the same millisecond were taken to have an order.
+    4_034_000_244,
 ];
 
 /// These seeds take long, so the full tier runs them.
