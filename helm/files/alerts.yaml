@@ -182,8 +182,11 @@ groups:
           description: "For 2 minutes, the calls of one tenant, server or source topic have failed or hung while others succeed, or a key has been blocked."
           runbook_url: docs/runbooks/party-failing.md
 
+      # While no call succeeds, the failure is either a single one or that of RedriveNothingSucceeds.
       - alert: RedriveHandlerDegraded
-        expr: max by (namespace, app, pipeline, kind) (redrive_problem{kind=~"failing|handler-slow"}) == 1
+        expr: >-
+          max by (namespace, app, pipeline, kind) (redrive_problem{kind=~"failing|handler-slow"}) == 1
+          unless on (namespace, app, pipeline) max by (namespace, app, pipeline) (redrive_consecutive_failures) > 0
         for: 10m
         labels:
           severity: warning

@@ -73,7 +73,7 @@ function pipeline(findings, { name = 'payments', size = 12, load = {}, rates = [
     timeline: SPANS.map((within_seconds, place) => ({ within_seconds, records: Math.ceil(upcoming[place]) })),
     workers: [0, 1, 2].map(instance => ({
       name: `${instance}/0`, tasks: tasks.filter(task => task % 3 === instance), breaker, open, since: open ? NOW - 95_000 : null,
-      breaker_off: off, concurrency_limit: 48, hung: null, ...calls(1000, rates[1] / 2.7),
+      host: 'shop-0', breaker_off: off, concurrency_limit: 48, hung: null, ...calls(1000, rates[1] / 2.7),
     })),
     together: calls(3000, rates[1] / 0.9), losses: [], paused: [], blocked: [], restoring: [], on_trial: [], format_2_partitions: [], wait_reasons: {}, stopped_keys: null,
     rate_per_second: rates[1], error_share: rates[1] ? 0.021 : null, departed_workers: [], ...rest,
@@ -162,7 +162,17 @@ export const incidents = (tenant, more) => ({
   ],
 });
 
+/** A circuit breaker that is an effect of failing calls. */
+export const withEffect = () => ({
+  ...lag(waitingOnly({ latency_seconds: 0.042 })),
+  problems: [
+    problem('payments', 'failing', 'Calls fail'),
+    problem('payments', 'breaker-open', 'The breaker is open', { caused_by: 'payments/failing', actions: [action('resume', 'Resume', { command: 'redrive resume payments' })] }),
+  ],
+});
+
 export const STATES = {
+  'effect': withEffect(),
   'incidents': incidents(null),
   'failing': lag(failing()),
   'busy': lag(busy()),

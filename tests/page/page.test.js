@@ -10,6 +10,7 @@ const RENDER_GOAL_MS = 200;
 
 /** What a person must be able to read in each state, with nothing unfolded. */
 const TOLD = {
+  'effect': [/1 problem needs attention Calls fail Needs attention .* Effect: The breaker is open/],
   'incidents': [/2 problems need attention Every call of tenant #1 times out Needs attention payments started 1m 35s ago 457 records Example, 4s ago: timeout/,
     /Pipeline Status Last 15 minutes Rate Errors Latency Due Waiting Held Dead letters payments Needs attention 260\/s 2.1%/, /invoices Warning .* emails Healthy/],
   'failing': [/payments Needs attention 1 problem needs attention The last 2000 calls failed/, /breaker off/, /Nothing succeeds/],

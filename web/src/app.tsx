@@ -31,7 +31,7 @@ export function App(): VNode {
   const pipeline = page ? undefined : names.find(name => name === route.pipeline) ?? (names.length === 1 ? names[0] : undefined);
   const p = lag?.pipelines.find(of => of.pipeline === pipeline);
   const notice = failure ?? (stale.length ? ['Stale data', `The server has sent no updates for ${stale.join(', ')}.`] : null);
-  const urgent = lag?.problems.filter(problem => problem.needs_attention).length;
+  const urgent = lag?.problems.filter(problem => problem.needs_attention && !problem.caused_by).length;
   const title = [notice?.[0] ?? (urgent && plural(urgent, 'problem')), lag?.app, 'redrive'].filter(Boolean).join(' · ');
   useLayoutEffect(() => { document.title = title; }, [title]);
   const adminUrl = adminPort()?.url;
@@ -84,7 +84,7 @@ export function App(): VNode {
 
 /** It covers all pipelines. On other pages than the overview, it is a link that appears only with a problem. */
 function Headline({ lag, isLive, isElsewhere }: { lag?: Lag; isLive: boolean; isElsewhere: boolean }): VNode {
-  const urgent = lag?.problems.filter(problem => problem.needs_attention).length;
+  const urgent = lag?.problems.filter(problem => problem.needs_attention && !problem.caused_by).length;
   const warnings = lag?.problems.length;
   const text = urgent ? `${plural(urgent, 'problem')} need${urgent === 1 ? 's' : ''} attention`
     : lag && isLive && (warnings ? plural(warnings, 'warning') : 'No problems');

@@ -43,6 +43,8 @@ const FIRING: &[(&str, u32, Changes)] = &[
     ("SourceTrouble", 5, &["source_topics_in_trouble 1x20"]),
     ("SourceTrouble", 5, &["source_topics 0x20"]),
     ("PartyFailing", 2, &["problem{kind=tenant-failing} 1x20"]),
+    ("HandlerDegraded", 10, &["problem{kind=failing} 1x20"]),
+    ("HandlerDegraded", 10, &["problem{kind=handler-slow} 1x20"]),
     ("KeyStopped", 3, &["stopped_keys 0x2 1x20"]),
     ("LatenessHigh", 11, &[
         "delivery_lateness_seconds_bucket{lane=retry.30m,le=30} 0+98x20",

@@ -152,8 +152,8 @@ pub(super) fn release(
         }
         // The loaded records may wait for a stored retry: for its job slot, or after a change of the
         // order settings.
-        let awaits_retry = task.source_limit.unordered.is_some()
-            || !task.has_room_for_slot_waiter(Lane::Held, cx);
+        let awaits_retry =
+            task.source_limit.unordered.is_some() || !task.has_room_for_slot_waiter(Lane::Held, cx);
         if awaits_retry && task.deferral.lacks_front(&tenant) {
             task.deferral.unload(&tenant);
         }

@@ -12,6 +12,9 @@ use redrive_core::worker::calls::CallTimes;
 /// Samples of this age give the present latency. Older ones give the usual latency.
 const RECENT: Duration = Duration::from_secs(20);
 
+/// With few calls, the last samples give the present latency up to this age.
+const MAX_AGE: Duration = Duration::from_secs(300);
+
 /// A median of fewer samples can be chance. There is at most one sample a second.
 const MIN_RECENT_SAMPLES: usize = 3;
 const MIN_USUAL_SAMPLES: usize = 10;
@@ -48,9 +51,9 @@ pub(crate) struct LatencySummary {
 impl LatencyHistory {
     pub(super) fn record(&mut self, times: CallTimes, now: Monotonic) {
         self.recent.extend(times.mean().map(|mean| (now, mean)));
-        let old = self
-            .recent
-            .partition_point(|(at, _)| now.since(*at) >= RECENT);
+        let older_than = |age| self.recent.partition_point(|(at, _)| now.since(*at) >= age);
+        let spare = self.recent.len().saturating_sub(MIN_RECENT_SAMPLES);
+        let old = older_than(RECENT).min(spare).max(older_than(MAX_AGE));
         let means = self.recent.drain(..old).map(|(_, mean)| mean);
         self.usual
             .extend(means.filter(|_| self.slow_since.is_none()));
@@ -109,5 +112,28 @@ pub(super) fn text(latency: Duration) -> String {
         format!("{} ms", latency.as_millis())
     } else {
         format!("{:.1} s", latency.as_secs_f64())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_handler_that_is_too_slow_for_a_call_in_every_window_is_slow() {
+        let mut history = LatencyHistory::default();
+        let at = |second| Monotonic::from_start(Duration::from_secs(second));
+        for second in 0..200 {
+            let mut times = CallTimes::default();
+            if second < 60 {
+                times.add(Duration::from_millis(20));
+            } else if second % 25 == 0 {
+                times.add(Duration::from_secs(25));
+            }
+            history.record(times, at(second));
+        }
+        let summary = history.summary(at(200)).unwrap();
+        assert_eq!(summary.usual_micros, Some(20_000));
+        assert_eq!(summary.slow_for, Some(100_000));
     }
 }

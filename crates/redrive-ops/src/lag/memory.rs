@@ -71,8 +71,8 @@ impl Memory {
         let none = Self::default();
         let before = before.unwrap_or(&none);
         let failing_parties = parties::failing(lag, &before.failing_parties);
-        let is_failing =
-            parties::rest_fails(lag, before) || lag.is_failing() && failing_parties.is_empty();
+        let is_failing = parties::rest_fails(lag, &failing_parties, before)
+            || lag.is_failing() && failing_parties.is_empty();
         let lost = lag.departed_workers.iter().filter(|it| !it.graceful);
         Self {
             since: states.chain(incident).chain(warnings).map(since).collect(),

@@ -69,6 +69,9 @@ pub struct PartySummary {
     /// The records behind a key.
     pub(crate) held: usize,
     pub(crate) example: Option<FailureSummary>,
+    /// All successes and failures of the workers that report it.
+    #[serde(skip)]
+    calls_of_workers: (u64, u64),
 }
 
 impl PartySummary {
@@ -98,6 +101,9 @@ impl PartySummary {
             .failing_for
             .zip(other.failing_for)
             .map(|(one, other)| one.max(other));
+        let (succeeded, failed) = &mut self.calls_of_workers;
+        *succeeded = succeeded.saturating_add(other.calls_of_workers.0);
+        *failed = failed.saturating_add(other.calls_of_workers.1);
         self.hung = self.hung.saturating_add(other.hung);
         self.hung_for = self.hung_for.max(other.hung_for);
     }
@@ -133,14 +139,22 @@ impl Evidence {
         policy: &Policy,
     ) -> Self {
         let reported = workers.clone().flat_map(|it| &it.parties);
-        let calls = workers.filter_map(|it| it.recent.as_ref());
+        let calls = workers.clone().filter_map(|it| it.recent.as_ref());
         let mut parties: BTreeMap<&Subject, PartySummary> = BTreeMap::new();
-        for it in reported.clone() {
-            if !matches!(it.subject, Subject::Key | Subject::Unknown) {
-                let entry = parties.entry(&it.subject);
-                entry
-                    .and_modify(|all| all.add(it))
-                    .or_insert_with(|| it.clone());
+        for worker in workers {
+            let recent = worker.recent.as_ref();
+            let calls_of_workers = recent.map_or((0, 0), |it| (it.succeeded, it.failed));
+            let is_party =
+                |it: &&PartySummary| !matches!(it.subject, Subject::Key | Subject::Unknown);
+            for it in worker.parties.iter().filter(is_party) {
+                let own = PartySummary {
+                    calls_of_workers,
+                    ..it.clone()
+                };
+                parties
+                    .entry(&it.subject)
+                    .and_modify(|all| all.add(&own))
+                    .or_insert(own);
             }
         }
         let keys = reported.filter(|it| it.subject == Subject::Key);

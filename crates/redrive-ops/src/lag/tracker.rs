@@ -62,6 +62,8 @@ pub(super) struct Tracker {
     pub(super) sources: SourceTracker,
     pub(super) consumer: ConsumerCache,
     pub(super) learnt: Learnt,
+    /// Whether it has taken over the memory of a worker, whose first heartbeat may be late.
+    has_heard_memory: bool,
     /// When reading offsets or heartbeats last failed.
     last_error_at: Option<Monotonic>,
 }
@@ -226,8 +228,12 @@ impl Tracker {
     }
 
     fn remember(&mut self, sample: &PipelineSample<'_>, lag: &mut PipelineLag) {
-        let own = self.learnt.memory.as_ref();
-        let before = own.or_else(|| sample.live_workers.memory());
+        let of_workers = sample
+            .live_workers
+            .memory()
+            .filter(|_| !self.has_heard_memory);
+        self.has_heard_memory |= of_workers.is_some();
+        let before = of_workers.or(self.learnt.memory.as_ref());
         if let Some(before) = before {
             before.add_lost_workers(lag);
         }

@@ -5,6 +5,7 @@
 //! back and forth.
 
 use std::cmp::Reverse;
+use std::collections::HashMap;
 use std::mem::discriminant;
 
 use serde::{Deserialize, Serialize};
@@ -39,7 +40,6 @@ const BEGINS: Threshold = Threshold {
     deviations: 5.0,
 };
 
-/// Also that for a suspect, whose failures do not count for the pipeline.
 const LASTS: Threshold = Threshold {
     failed: 3.0,
     difference: 0.05,
@@ -73,6 +73,10 @@ impl PartySummary {
     fn tally(&self) -> Tally {
         Tally::new(self.succeeded, self.failed)
     }
+
+    fn has_kind_of(&self, other: &Self) -> bool {
+        discriminant(&self.subject) == discriminant(&other.subject)
+    }
 }
 
 /// The parties that fail while others succeed. The one that explains the most calls comes first.
@@ -81,11 +85,11 @@ pub(in crate::lag) fn failing(lag: &PipelineLag, before: &[FailingParty]) -> Vec
         return Vec::new();
     };
     let earlier = |it: &PartySummary| before.iter().find(|was| was.subject == it.subject);
-    let suspects = Suspects::of(&lag.evidence, all);
+    let suspects = suspects(&lag.evidence);
     let fails = |it: &&PartySummary| {
-        let stands_out = suspects
-            .others_of(it)
-            .is_some_and(|others| earlier(it).is_some() || BEGINS.is_met(it.tally(), others));
+        let others = others(it, &suspects);
+        let threshold = earlier(it).map_or(BEGINS, |_| LASTS);
+        let stands_out = threshold.is_met(it.tally(), others);
         !is_paused(lag, &it.subject) && (stands_out || fails_alone(lag, it, all))
     };
     let mut failing = Vec::from_iter(lag.evidence.parties.iter().filter(fails));
@@ -100,79 +104,73 @@ pub(in crate::lag) fn failing(lag: &PipelineLag, before: &[FailingParty]) -> Vec
     failing.into_iter().take(MAX_ENTRIES).map(dated).collect()
 }
 
-/// Whether too many calls fail, apart from those of the parties that stand out.
-pub(in crate::lag) fn rest_fails(lag: &PipelineLag, before: &Memory) -> bool {
+/// Whether too many calls fail, apart from those of the `failing` parties and of paused tenants.
+pub(in crate::lag) fn rest_fails(
+    lag: &PipelineLag,
+    failing: &[FailingParty],
+    before: &Memory,
+) -> bool {
     let is_current = |it: &RecentCalls| it.age_seconds < Some(WINDOW.as_secs_f64());
-    let Some(all) = lag.recent_calls.filter(is_current) else {
+    let Some(calls) = lag.recent_calls.filter(is_current) else {
         return false;
     };
-    let suspects = Suspects::of(&lag.evidence, all);
-    let share = suspects.unexplained_share();
-    let failed = share * suspects.all.calls;
+    let all = Tally::new(calls.succeeded, calls.failed);
+    let named = lag.evidence.parties.iter().filter(|party| {
+        failing.iter().any(|it| it.subject == party.subject) || is_paused(lag, &party.subject)
+    });
+    let share = unexplained_share(all, named);
+    let failed = share * all.calls;
     if before.failing_since.is_some() {
         return share >= STILL_FAILING_SHARE && failed >= LASTS.failed;
     }
     // The estimate varies with all failures, also with those that it leaves out.
-    let explained = suspects.all.share() - share;
-    let variance = suspects.all.calls * (USUAL_SHARE + explained);
-    let by_chance = suspects.all.calls * USUAL_SHARE + BEGINS.deviations * variance.sqrt();
-    share >= FAILING_SHARE && failed >= by_chance && all.failed >= MIN_FAILURES
+    let variance = all.calls * (USUAL_SHARE + all.share() - share);
+    let by_chance = all.calls * USUAL_SHARE + BEGINS.deviations * variance.sqrt();
+    share >= FAILING_SHARE && failed >= by_chance && calls.failed >= MIN_FAILURES
 }
 
-/// The parties that meet [`LASTS`].
-struct Suspects<'a> {
-    all: Tally,
-    /// Each with the calls of its kind that remain without it and the worse suspects.
-    parties: Vec<(&'a PartySummary, Tally)>,
+/// A call has a party of each kind. If their faults are independent, each kind takes its own factor
+/// off the share of successes.
+fn unexplained_share<'a>(all: Tally, named: impl Iterator<Item = &'a PartySummary>) -> f64 {
+    let mut rests = HashMap::new();
+    let mut counted: Vec<&PartySummary> = Vec::new();
+    for party in named {
+        // A tenant can have a topic or a server of its own.
+        let is_same = |it: &&PartySummary| !it.has_kind_of(party) && it.tally() == party.tally();
+        if !counted.iter().any(is_same) {
+            let rest = rests.entry(discriminant(&party.subject)).or_insert(all);
+            *rest = rest.without(party.tally());
+            counted.push(party);
+        }
+    }
+    let succeeding = 1.0 - all.share();
+    // `max` also replaces the NaN of a pipeline without a success.
+    let factor = |rest: &Tally| ((1.0 - rest.share()) / succeeding).max(1.0);
+    (1.0 - succeeding * rests.values().map(factor).product::<f64>()).max(0.0)
 }
 
-impl<'a> Suspects<'a> {
-    fn of(evidence: &'a Evidence, all: RecentCalls) -> Self {
-        let mut this = Self {
-            all: Tally::new(all.succeeded, all.failed),
-            parties: Vec::new(),
-        };
-        let mut worst_first = Vec::from_iter(&evidence.parties);
-        worst_first.sort_by(|one, other| other.tally().share().total_cmp(&one.tally().share()));
-        for party in worst_first {
-            let others = this.rest_of_kind(&party.subject).without(party.tally());
-            if LASTS.is_met(party.tally(), others) {
-                this.parties.push((party, others));
-            }
+/// The parties that meet [`LASTS`]. Others are not compared with them.
+fn suspects(evidence: &Evidence) -> Vec<&PartySummary> {
+    let mut worst_first = Vec::from_iter(&evidence.parties);
+    worst_first.sort_by(|one, other| other.tally().share().total_cmp(&one.tally().share()));
+    let mut suspects = Vec::new();
+    for party in worst_first {
+        if LASTS.is_met(party.tally(), others(party, &suspects)) {
+            suspects.push(party);
         }
-        this
     }
+    suspects
+}
 
-    /// The calls that belong to no suspect of this kind.
-    fn rest_of_kind(&self, subject: &Subject) -> Tally {
-        let mut parties = self.parties.iter();
-        let last = parties.rfind(|(it, _)| discriminant(&it.subject) == discriminant(subject));
-        last.map_or(self.all, |(_, rest)| *rest)
-    }
-
-    /// The calls that a suspect is compared with. `None` if the party is no suspect.
-    fn others_of(&self, party: &PartySummary) -> Option<Tally> {
-        let is_suspect = self
-            .parties
-            .iter()
-            .any(|(it, _)| it.subject == party.subject);
-        is_suspect.then(|| self.rest_of_kind(&party.subject))
-    }
-
-    /// A call has a party of each kind. If their faults are independent, each takes its own factor
-    /// off the share of successes.
-    fn unexplained_share(&self) -> f64 {
-        let mut succeeding = 1.0 - self.all.share();
-        for (party, rest) in &self.parties {
-            let with = Tally {
-                calls: rest.calls + party.tally().calls,
-                failed: rest.failed + party.tally().failed,
-            };
-            // A suspect's share is above that of the rest, so `with` has successes.
-            succeeding *= (1.0 - rest.share()) / (1.0 - with.share());
-        }
-        (1.0 - succeeding).max(0.0)
-    }
+/// The calls that a party is compared with: the rest in the workers that report it, without those
+/// of the suspects of its kind.
+fn others(party: &PartySummary, suspects: &[&PartySummary]) -> Tally {
+    let (succeeded, failed) = party.calls_of_workers;
+    let rest = Tally::new(succeeded, failed).without(party.tally());
+    let further = suspects
+        .iter()
+        .filter(|it| it.has_kind_of(party) && it.subject != party.subject);
+    further.fold(rest, |rest, it| rest.without(it.tally()))
 }
 
 /// A paused tenant has no calls, so its last failures say nothing about the present.

@@ -137,6 +137,7 @@ impl PartyHistory {
                 hung: trouble.hung.len(),
                 hung_for: trouble.hung.iter().copied().max().map_or(0, millis),
                 held: 0,
+                calls_of_workers: (0, 0),
                 example: usual
                     .map(|(_, at, it)| (at, it))
                     .or(last)

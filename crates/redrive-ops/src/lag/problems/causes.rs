@@ -43,10 +43,6 @@ fn explains(lag: &PipelineLag, own: &[Problem], cause: &Problem, effect: &Proble
     if effect.kind == P::BreakerOpen {
         return is_failure || cause.kind == P::CallsHung;
     }
-    if effect.kind == P::KeyBlocked {
-        let reasons = cause.example.as_ref().zip(effect.example.as_ref());
-        return is_failure && reasons.is_some_and(|(one, other)| one.reason == other.reason);
-    }
     if !is_backlog(effect.kind) && effect.kind != P::DeferralFull {
         return false;
     }

@@ -19,7 +19,7 @@ pub(super) struct CopiedPartition {
     first: Option<FirstRecord>,
     /// The end of the offsets seen to be uncopied, and when. Kept until the copier reaches it.
     seen: Option<(Offset, Monotonic)>,
-    /// When one open transaction was first seen to hold the last stable offset, and its age then.
+    /// When an open transaction was seen to hold the last stable offset, and for how long it had by then.
     pinned: Option<(Monotonic, Duration)>,
 }
 
@@ -35,7 +35,7 @@ struct FirstRecord {
 }
 
 impl CopiedPartition {
-    /// `pin_age` is that of an open transaction that this process sees for the first time.
+    /// `pin_age` is that of an open transaction, as far as a worker knows it.
     pub(super) fn follow(before: Option<&Self>, spans: Spans, pin_age: Duration, now: Now) -> Self {
         let is_behind = before.is_some_and(|it| spans.next < it.spans.stable.min(spans.stable));
         let kept = before.filter(|_| is_behind);
@@ -51,9 +51,8 @@ impl CopiedPartition {
             .and_then(|it| it.seen)
             .filter(|(end, _)| spans.next < *end);
         let same_end = before.filter(|it| it.spans.stable == spans.stable);
-        let pinned = same_end
-            .and_then(|it| it.pinned)
-            .unwrap_or((now.mono, pin_age));
+        let seen_for = same_end.and_then(|it| it.pinned_for(now));
+        let pinned = (now.mono, seen_for.unwrap_or_default().max(pin_age));
         let mut this = Self {
             spans,
             is_behind,

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use serde_json::json;
+
 use super::after;
 use super::traffic::Random;
 use super::world::World;
@@ -198,4 +200,49 @@ fn an_open_transaction_in_a_source_topic_has_its_records_and_its_topic() {
     let problem = problems(&world).remove(0);
     assert_eq!(problem.records, Some(100));
     assert_eq!(problem.actions[0].source_topic.as_deref(), Some("a"));
+}
+
+/// Successes and failures.
+type Calls = [u64; 2];
+
+/// The kinds of the problems of workers, each with its calls and those of its parties.
+fn of_workers(workers: &[(Calls, &[(&str, Calls)])]) -> Vec<String> {
+    let mut world = after("wait 4");
+    for (number, ([succeeded, failed], parties)) in workers.iter().enumerate() {
+        let party = |(name, [succeeded, failed]): &(&str, [u64; 2])| {
+            let (kind, name) = name.split_once(' ').unwrap();
+            json!({ "subject": { kind: name }, "succeeded": succeeded, "failed": failed })
+        };
+        let heartbeat = json!({
+            "recent": { "succeeded": succeeded, "failed": failed, "age": 0 },
+            "parties": Vec::from_iter(parties.iter().map(party)),
+        });
+        world.hear(&format!("pay/{}/0", number + 1), &heartbeat);
+    }
+    world.play("wait 2");
+    Vec::from_iter(
+        problems(&world)
+            .iter()
+            .map(|it| it.kind.as_str().to_owned()),
+    )
+}
+
+#[test]
+fn failures_of_a_party_that_has_nearly_all_calls_are_the_pipelines() {
+    let parties = [("tenant a", [2_079, 891])];
+    assert_eq!(of_workers(&[([2_109, 891], &parties)]), ["failing"]);
+}
+
+#[test]
+fn the_failures_of_one_worker_are_not_blamed_on_its_parties() {
+    let parties = [("tenant a", [525, 225]), ("tenant b", [525, 225])];
+    let workers = [([1_050, 450], &parties[..]), ([1_500, 0], &[])];
+    assert_eq!(of_workers(&workers), ["failing"]);
+}
+
+#[test]
+fn a_tenant_with_its_own_topic_hides_no_second_cause() {
+    let parties = [("tenant a", [0, 900]), ("topic a", [0, 900])];
+    let kinds = of_workers(&[([1_680, 1_320], &parties)]);
+    assert_eq!(kinds.last().unwrap(), "failing");
 }

@@ -168,6 +168,12 @@ impl World {
         self.traffic.as_mut().unwrap()
     }
 
+    pub(super) fn hear(&self, key: &str, heartbeat: &serde_json::Value) {
+        let value = heartbeat.to_string();
+        self.board
+            .ingest(key.as_bytes(), Some(value.as_bytes()), self.now().mono);
+    }
+
     /// Runs timeline steps, which `tests/cases/lag-timelines.txt` documents.
     pub(super) fn play(&mut self, steps: &str) {
         for step in steps.split(',') {
