@@ -43,8 +43,8 @@ const FIRING: &[(&str, u32, Changes)] = &[
     ("SourceTrouble", 5, &["source_topics_in_trouble 1x20"]),
     ("SourceTrouble", 5, &["source_topics 0x20"]),
     ("PartyFailing", 2, &["problem{kind=tenant-failing} 1x20"]),
-    ("HandlerDegraded", 10, &["problem{kind=failing} 1x20"]),
-    ("HandlerDegraded", 10, &["problem{kind=handler-slow} 1x20"]),
+    ("HandlerDegraded", 10, &["problem{kind=failing} 1x20", "consecutive_failures 0x20"]),
+    ("HandlerDegraded", 10, &["problem{kind=handler-slow} 1x20", "problem{kind=failing} 0x20", "consecutive_failures 0x20"]),
     ("KeyStopped", 3, &["stopped_keys 0x2 1x20"]),
     ("LatenessHigh", 11, &[
         "delivery_lateness_seconds_bucket{lane=retry.30m,le=30} 0+98x20",
@@ -79,7 +79,7 @@ const SILENT: &[(&str, Changes)] = &[
         "breaker_state{state=failing} 1 1 0x20", "breaker_state{state=closing} 0 0 1x20",
         "pipeline_condition{state=PAUSED} 1x20",
     ]),
-    ("a short outage of the handler", &["consecutive_failures 0 500 900 0x20"]),
+    ("a short outage of the handler", &["consecutive_failures 0 500 900 0x20", "problem{kind=failing} 0 1 1 1 0x20"]),
     ("one record that keeps failing", &["consecutive_failures 9x20"]),
     ("few dead letters", &["records_total{fate=emit} 0+995x20", "records_total{fate=dead-letter} 0+5x20"]),
     ("many young cases", &["cases{state=open|claimed|replaying} 1000+1000x20", "case_oldest_seconds 258000+60x20"]),
@@ -196,14 +196,16 @@ fn healthy_scrape() -> String {
         "ready",
         "problem{kind=dead-letters}",
     ]);
-    // A healthy worker has no series for a failing party, so this one gets the labels of another problem.
+    // A healthy worker has no series for these problems, so they get the labels of another problem.
     let is_problem =
         |line: &&str| line.starts_with("redrive_problem{") && line.contains("dead-letters");
     let problem = scrape.lines().find(is_problem).unwrap();
-    let problem = problem
-        .replace("dead-letters", "tenant-failing")
-        .replace("} 1", "} 0\n");
-    scrape.push_str(&problem);
+    let problems = ["tenant-failing", "handler-slow"].map(|kind| {
+        problem
+            .replace("dead-letters", kind)
+            .replace("} 1", "} 0\n")
+    });
+    scrape.extend(problems);
     // Only a pipeline with `sources` has these series.
     let (.., of_sources) = page_with_sources(&[]);
     let lines = of_sources.split_inclusive('\n');

@@ -7,7 +7,7 @@ use redrive_core::record::pointer::Pointer;
 use redrive_core::worker::data_warning::Name;
 use redrive_topology::model::{Accepted, BodyField, PollMeaning};
 
-/// A state of up to this length cannot identify a person.
+/// A state of up to this length holds no private data.
 const MAX_CODE_BYTES: usize = 3;
 
 pub(super) struct JobState<'a> {

@@ -49,7 +49,7 @@ const LASTS: Threshold = Threshold {
 /// A healthy pipeline may have this share of failed calls.
 const USUAL_SHARE: f64 = 0.02;
 
-/// A pipeline begins to fail at this share of its calls, and goes on failing above the second.
+/// A pipeline begins to fail at this share of its calls, and recovers below the second.
 const FAILING_SHARE: f64 = 0.05;
 const STILL_FAILING_SHARE: f64 = 0.035;
 
