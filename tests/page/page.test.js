@@ -152,7 +152,7 @@ describe('the page', () => {
   test('lists the workers, and those that were lost', async () => {
     await page.getByRole('link', { name: 'Workers' }).click();
     await show(STATES.incidents);
-    assert.match(await words(page), /3\/0 invoices Lost 40s ago shop-3 Alive .* 0\/0 payments Running/);
+    assert.match(await words(page), /3\/0 invoices Lost 40s ago shop-3 Alive .* 0\/0 payments shop-0 Running/);
     await inEveryLook(page, 'workers');
     await show(lag(callsHung()));
     assert.match(await words(page), /48 hung calls for 25s/);
