@@ -20,6 +20,7 @@ use self::offsets::OffsetVersions;
 use self::store::{KeyStore, OrderMode};
 use crate::delivery::Settled;
 use crate::prefix::LaneOffset;
+use crate::state::source_limit::SourceWait;
 
 pub(crate) mod attempts;
 pub(crate) mod clock;
@@ -166,6 +167,12 @@ impl KeyOrder {
         self.store
             .as_ref()
             .is_some_and(|store| store.pauses_source())
+    }
+
+    pub(crate) fn note_source_wait(&mut self, wait: Option<SourceWait>) {
+        if let Some(store) = &mut self.store {
+            store.source_waits = wait.is_some();
+        }
     }
 
     /// Whether a settled record depends on one that does not precede it in its own lane.

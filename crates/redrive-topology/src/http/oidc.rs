@@ -168,7 +168,6 @@ const ROLES: TableKeys = TableKeys {
 mod tests {
     use crate::environment::Process;
     use crate::model::{TokenHeaders, Topology};
-    use crate::released;
 
     fn compile(issuer: &str, roles: &str) -> Result<Topology, String> {
         compile_keys(&format!("issuer = '{issuer}', roles = {{ {roles} }}"))
@@ -204,9 +203,8 @@ mod tests {
     }
 
     #[test]
-    fn token_headers_keep_their_order_through_the_released_topology() {
+    fn token_headers_keep_their_order() {
         let topology = with_token_headers("['X-Token', 'a-token']").unwrap();
-        let topology = released::reconcile(&topology.into()).unwrap();
         let names = Vec::from_iter(TokenHeaders::of(&topology).names());
         assert_eq!(names, ["x-token", "a-token"]);
     }

@@ -286,6 +286,17 @@ mod tests {
     use crate::environment::Process;
 
     #[test]
+    fn token_headers_survive_the_released_topology() {
+        let text = "app = 'shop'\nkafka.bootstrap = ['k:1']\nhttp.admin-listen = ':9401'\n\
+            http.oidc = { audience = 'redrive', issuer = 'https://id.example', roles.admin = 'a', token-headers = 'X-Token' }\n\
+            [pipeline.p]\nsource = 'in'\nstart = 'earliest'\nhandler.http.url = 'https://h/'\nretry.tiers = ['5s']";
+        let compiled = model::Topology::compile(text, "shop.toml", &Process).unwrap();
+        let topology = reconcile(&compiled.into()).unwrap();
+        let names = Vec::from_iter(model::TokenHeaders::of(&topology).names());
+        assert_eq!(names, ["x-token"]);
+    }
+
+    #[test]
     fn settings_that_the_released_policy_lacks_survive_an_edit_of_it() {
         let text = "edition = 2\napp = 'shop'\nkafka.bootstrap = 'localhost:9092'\n\
             [pipeline.orders]\nsource = 'orders'\nstart = 'latest'\nhandler.rust.name = 'orders'\n\
