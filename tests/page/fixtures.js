@@ -12,11 +12,16 @@ const AT_REST = {
 
 /** The sum of the counts, and the worst of the rest. */
 function total(parts) {
-  return Object.fromEntries(Object.keys(AT_REST).map(field => {
+  return asOffsets(Object.fromEntries(Object.keys(AT_REST).map(field => {
     const known = parts.map(part => part[field]).filter(value => value != null);
     const worst = /^(next|retention|expires)/.test(field) ? Math.min : Math.max;
     return [field, known.length ? known.reduce((a, b) => COUNTS.includes(field) ? a + b : worst(a, b)) : null];
-  }));
+  })));
+}
+
+/** As after an upgrade, when no tier is counted. */
+function asOffsets(numbers) {
+  return { ...numbers, due_accuracy: numbers.due ? 'at-most' : 'exact', waiting_accuracy: numbers.waiting ? 'at-most' : 'exact' };
 }
 
 /** `load` is what partition 7 has; the others have less. */
@@ -27,11 +32,11 @@ function lane(pipeline, name, tasks, { retention = WEEK, ...load } = {}) {
     const { due, waiting, uncommitted, retention_margin: committed } = numbers;
     numbers.classic = due + waiting + uncommitted;
     if (numbers.classic) numbers.expires_in_seconds = retention - numbers.due_lag_seconds - (DELAYS[name] ?? 0);
-    return { partition, log_start: 0, committed, last_stable: committed + due + waiting, high_watermark: committed + numbers.classic, ...numbers };
+    return { partition, log_start: 0, committed, last_stable: committed + due + waiting, high_watermark: committed + numbers.classic, retries: null, ...asOffsets(numbers) };
   });
   return {
     lane: name, topic: name === 'source' ? pipeline : `shop.${pipeline}.${name}`, delay_seconds: DELAYS[name],
-    retention_seconds: retention, lateness_seconds: load.waiting ? 0.012 : null, waiting_records: load.waiting ? null : 0, ...total(partitions), partitions,
+    retention_seconds: retention, lateness_seconds: load.waiting ? 0.012 : null, waiting_records: load.waiting ? null : 0, retries: null, ...total(partitions), partitions,
   };
 }
 

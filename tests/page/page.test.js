@@ -136,11 +136,16 @@ describe('the page', () => {
     }
   });
 
-  test('shows an exact waiting count without its offsets', async () => {
+  test('marks a waiting count only if it is not exact', async () => {
     const { lanes } = waitingOnly();
-    await show(lag(waitingOnly({ timeline: null, lanes: lanes.map(lane => ({ ...lane, waiting_records: lane.waiting && 11 })) })));
+    const counted = accuracy => lag(waitingOnly({
+      timeline: null, lanes: lanes.map(lane => lane.waiting ? { ...lane, waiting: 11, waiting_accuracy: accuracy } : lane),
+    }));
+    await show(counted('exact'));
     assert.match(await words(page, '.tiers'), /33 waiting .* retry.5s 11 waiting/);
-    assert.doesNotMatch(await words(page, 'main'), /≤ [\d,]+ waiting/);
+    assert.doesNotMatch(await words(page, 'main'), /[≤≈] [\d,]+ waiting/);
+    await show(counted('estimate'));
+    assert.match(await words(page, '.tiers'), /≈ 33 waiting .* retry.5s ≈ 11 waiting/);
   });
 
   test('never calls a pipeline with a problem healthy', async () => {

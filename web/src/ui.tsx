@@ -30,6 +30,11 @@ export const isWebAddress = (text: string): boolean => /^https?:\/\//.test(text)
 /** A number that is too high if its offsets hold transaction markers. */
 export const atMost = (n: number): string => n > 1 ? `≤\xa0${count(n)}` : count(n);
 
+export function marked(n: number, accuracy: Schemas['Accuracy']): string {
+  if (accuracy === 'at-most') return atMost(n);
+  return accuracy === 'estimate' && n > 0 ? `≈\xa0${count(n)}` : count(n);
+}
+
 /** A link to the records that a count stands for, if there is an address. */
 export const CountLink = ({ href, children }: { href?: string | false | null; children: ComponentChildren }): VNode =>
   href ? <a class="count" href={href}>{children}</a> : <>{children}</>;

@@ -36,6 +36,7 @@ pub mod repartition;
 pub(crate) mod restored;
 pub mod returns;
 pub mod source_scan;
+pub mod tier_counts;
 pub mod write_log;
 
 mod applied;

@@ -11,6 +11,7 @@ use redrive_core::record::headers::Packer;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::state::deferred::BackloggedTopics;
+use redrive_core::state::tier_counts::TierCounts;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::event::{Part, Target, TransactionId};
 use redrive_core::worker::invariant::Breach;
@@ -28,6 +29,7 @@ use crate::delivery::Settled;
 use crate::dispatch::job_slots::SlotChanges;
 use crate::ordering::state_write::KeyWrites;
 use crate::outbox::Timer;
+use crate::state::tier_tally::Counts;
 use crate::task::Task;
 use crate::tasks::Tasks;
 
@@ -39,6 +41,7 @@ pub(crate) mod finished;
 mod offset_check;
 mod refused;
 pub(crate) mod resolve;
+mod tier_counts;
 pub(crate) mod write_backoff;
 
 #[derive(Debug)]
@@ -98,6 +101,9 @@ struct OpenTask {
     offsets: Vec<(Lane, Offset)>,
     finished: FinishedPlan,
     backlogged: BackloggedTopics,
+    tiers: Counts,
+    /// Those of `tiers` that the offset metadata has room for.
+    stored_tiers: TierCounts,
     /// How many records of each lane it takes, by [`Lane::index`].
     counts: Vec<usize>,
     scope: Scope,

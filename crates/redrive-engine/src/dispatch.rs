@@ -447,10 +447,6 @@ impl Dispatcher {
         self.destinations.worker_breaker().is_flooded()
     }
 
-    pub(crate) const fn has_several_destinations(&self) -> bool {
-        self.destinations.len() > 1
-    }
-
     pub(crate) const fn has_breaker(&self) -> bool {
         self.limits.has_breaker()
     }

@@ -75,6 +75,10 @@ pub(crate) fn admit(
                 Some(_) => Tenant::in_headers(&record.headers),
                 None => Tenant::default(),
             };
+            if let Lane::Tier(tier) = lane {
+                task.last_tier = Some(tier);
+                task.tiers.on_admitted((lane, id.offset), &record.headers);
+            }
             let admission = decode::decode(task, id, record, staged, dispatcher, cx);
             if let Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } =
                 &admission
@@ -99,9 +103,6 @@ pub(crate) fn admit(
                 is_filtered,
             };
             enter_window(task, arrival, admission, dispatcher, cx);
-            if let Lane::Tier(tier) = lane {
-                task.last_tier = Some(tier);
-            }
         }
         fetch_more(task, lane, cx);
         if lane == Lane::Control {
@@ -198,6 +199,7 @@ pub(crate) fn on_deleted(
         };
         if lost.records > 0 {
             state.deleted.push((offsets.end, lost));
+            task.tiers.forget(lane);
         }
     }
     on_passed(task, lane, offsets.end, cx);

@@ -73,10 +73,8 @@ pub(crate) fn admit(
     }
 }
 
-/// Adds a record to the window whose fate needs no call. With [`CommitOrder::Key`], and with
-/// several destinations, whose records can be postponed, it waits for the earlier records of its
-/// key, or it could be committed before them. It also waits where records are held, so that no
-/// commit depends on a later record, and where tombstones are ordered by the records before them.
+/// Adds a record to the window whose fate needs no call. It waits for the earlier records of its key,
+/// which may still be deferred, or be committed after it.
 pub(crate) fn admit_decided(
     task: &mut Task,
     timestamp: Timestamp,
@@ -85,15 +83,7 @@ pub(crate) fn admit_decided(
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) {
-    let is_ordered = task.commit_order == CommitOrder::Key
-        || dispatcher.has_several_destinations()
-        || completion.pending.key.is_some()
-        || task
-            .order
-            .store
-            .as_ref()
-            .is_some_and(|store| store.source_order.is_some());
-    let must_wait = |key: &KeyHash| is_ordered && task.order.active_keys.contains_key(key);
+    let must_wait = |key: &KeyHash| task.order.active_keys.contains_key(key);
     let Some(key) = key.filter(must_wait) else {
         return admit_settled(task, timestamp, completion, dispatcher, cx);
     };

@@ -18,6 +18,7 @@ use crate::dispatch::Dispatcher;
 use crate::intake::source_limit;
 use crate::lane::LaneState;
 use crate::ordering::{expiry, gap, orphan_check};
+use crate::state::tier_tally::TierTally;
 use crate::task::{Task, TaskPhase};
 use crate::tasks::Tasks;
 
@@ -64,6 +65,7 @@ pub(crate) fn start(
         task.commit.request_checkpoint();
     }
     task.lanes = lanes_of(&found, cx.policy.commit_order, cx.now.mono);
+    task.tiers = TierTally::restore(std::mem::take(&mut found.tier_counts));
     finished::restore(task, std::mem::take(&mut found.finished), cx);
     source_limit::restore(task, &mut found);
     commit::schedule_recommit(task, cx);

@@ -9,3 +9,4 @@ pub(crate) mod dispatch;
 pub(crate) mod job_slots;
 pub(crate) mod ordering;
 pub(crate) mod source_limit;
+pub(crate) mod tier_tally;

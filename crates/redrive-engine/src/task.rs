@@ -23,6 +23,7 @@ use crate::state::control::{Closing, Control};
 use crate::state::dispatch::DispatchState;
 use crate::state::ordering::KeyOrder;
 use crate::state::source_limit::SourceLimit;
+use crate::state::tier_tally::TierTally;
 use crate::window::Window;
 
 #[derive(Debug)]
@@ -40,6 +41,7 @@ pub(crate) struct Task {
     pub(crate) lanes: Vec<LaneState>,
     /// The tier that last admitted a record. Tiers take turns, because they share their slots.
     pub(crate) last_tier: Option<TierIndex>,
+    pub(crate) tiers: TierTally,
     /// Shared by all components, like the lanes.
     pub(crate) deferral: Deferral,
     /// Empty unless the handler is a team's own consumer.
@@ -88,6 +90,7 @@ impl Task {
             is_discarded: false,
             lanes: Vec::new(),
             last_tier: None,
+            tiers: TierTally::default(),
             deferral: Deferral::default(),
             returns: Returns::new(seed),
             order: KeyOrder::new(seed),

@@ -66,7 +66,7 @@ pub(crate) fn reports(
         Arc::new(move || clock.now()),
     )?;
     Ok(iter::from_fn(move || {
-        collector.next(&crossbeam_channel::never(), || Detail::Counts)
+        collector.next(&crossbeam_channel::never(), || Detail::Numbers)
     }))
 }
 

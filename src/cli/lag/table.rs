@@ -4,7 +4,7 @@ use crate::cli::context::counts;
 use crate::cli::lag::report::labelled;
 use crate::cli::lag::stops;
 use redrive_core::worker::forecast::approximate;
-use redrive_ops::lag::report::{Forecast, LagNumbers, PipelineLag};
+use redrive_ops::lag::report::{Accuracy, Forecast, LagNumbers, PipelineLag};
 use redrive_ops::lag::sources::SourcesLag;
 use redrive_ops::lag::state::span;
 use redrive_ops::lag::task_list::named;
@@ -41,7 +41,6 @@ pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
         rows.push(row(
             lane.lane.clone(),
             &lane.numbers,
-            lane.waiting_records,
             is_new.then(|| "no offset committed".to_owned()),
         ));
         for it in lane
@@ -52,7 +51,7 @@ pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
             let place = it
                 .committed
                 .map(|committed| format!("at offset {committed}"));
-            rows.push(row(format!("  {}", it.partition), &it.numbers, None, place));
+            rows.push(row(format!("  {}", it.partition), &it.numbers, place));
         }
     }
     let mut widths = HEAD.map(|_| 0);
@@ -167,12 +166,7 @@ fn source_rows(sources: &SourcesLag, shown: Rows) -> Vec<[String; HEAD.len()]> {
         String::new()
     };
     let note = format!("{} source {topics}{folded}", sources.matched);
-    let mut rows = vec![row(
-        "uncopied".to_owned(),
-        &sources.uncopied,
-        None,
-        Some(note),
-    )];
+    let mut rows = vec![row("uncopied".to_owned(), &sources.uncopied, Some(note))];
     rows.extend(sources.topics.iter().take(limit).map(|it| {
         let notes = [
             it.trouble.map(|trouble| trouble.text()),
@@ -182,20 +176,13 @@ fn source_rows(sources: &SourcesLag, shown: Rows) -> Vec<[String; HEAD.len()]> {
         row(
             format!("  {}", it.topic),
             &it.uncopied,
-            None,
             Some(note).filter(|note| !note.is_empty()),
         )
     }));
     rows
 }
 
-/// `counted` is the exact number of waiting records. Offsets are only an upper bound.
-fn row(
-    name: String,
-    it: &LagNumbers,
-    counted: Option<u64>,
-    note: Option<String>,
-) -> [String; HEAD.len()] {
+fn row(name: String, it: &LagNumbers, note: Option<String>) -> [String; HEAD.len()] {
     // Shorter stalls are normal.
     let lasts = |what: &str, seconds: f64| {
         (seconds >= 10.0).then(|| format!("{what} for {}", span(seconds)))
@@ -210,18 +197,27 @@ fn row(
     ];
     [
         name,
-        it.due.to_string(),
-        it.due_lag_seconds.map_or_else(|| "?".to_owned(), time),
-        match counted {
-            None if it.waiting > 0 => format!("≤ {}", it.waiting),
-            Some(_) | None => counted.unwrap_or_default().to_string(),
+        match it.due_accuracy {
+            Accuracy::Estimate => marked(it.due, Accuracy::Estimate),
+            // Like Kafka's own lag.
+            Accuracy::Exact | Accuracy::AtMost => it.due.to_string(),
         },
+        it.due_lag_seconds.map_or_else(|| "?".to_owned(), time),
+        marked(it.waiting, it.waiting_accuracy),
         it.next_due_seconds.map_or_else(|| "-".to_owned(), time),
         it.uncommitted.to_string(),
         it.lost.to_string(),
         it.expires_in_seconds.map_or_else(|| "-".to_owned(), time),
         notes.into_iter().flatten().collect::<Vec<_>>().join(", "),
     ]
+}
+
+fn marked(count: u64, accuracy: Accuracy) -> String {
+    match accuracy {
+        Accuracy::AtMost if count > 0 => format!("≤ {count}"),
+        Accuracy::Estimate if count > 0 => format!("≈ {count}"),
+        Accuracy::Exact | Accuracy::AtMost | Accuracy::Estimate => count.to_string(),
+    }
 }
 
 fn time(seconds: f64) -> String {
@@ -257,14 +253,17 @@ mod tests {
     use redrive_ops::lag::report::{LaneLag, PartitionLag};
 
     #[test]
-    fn waiting_records_are_exact_or_marked_as_an_upper_bound() {
-        let numbers = LagNumbers {
-            waiting: 72,
-            ..LagNumbers::default()
+    fn waiting_records_are_exact_or_marked() {
+        let cell = |waiting_accuracy| {
+            let numbers = LagNumbers {
+                waiting: 72,
+                waiting_accuracy,
+                ..LagNumbers::default()
+            };
+            row(String::new(), &numbers, None)[3].clone()
         };
-        let cells =
-            [Some(35), None].map(|counted| row(String::new(), &numbers, counted, None)[3].clone());
-        assert_eq!(cells, ["35", "≤ 72"]);
+        let cells = [Accuracy::Exact, Accuracy::AtMost, Accuracy::Estimate].map(cell);
+        assert_eq!(cells, ["72", "≤ 72", "≈ 72"]);
     }
 
     #[test]

@@ -6,7 +6,7 @@ import { count, most, percent, plural, rate, span, sum } from '../format';
 import { WORKERS_ADDRESS } from '../route';
 import { Bar, CountLink, Figure, atMost } from '../ui';
 import { useLinks } from './links';
-import { callRate, heldIn, holds, nextDue, openBreakers, successRate, waitingIn } from './numbers';
+import { callRate, dueText, heldIn, holds, nextDue, openBreakers, successRate, waitingIn } from './numbers';
 
 const SOURCE_TOPICS = 3;
 
@@ -58,7 +58,7 @@ function Stage({ kind, title, isBlocked, children }: { kind: string; title: stri
   </div>;
 }
 
-const Due = ({ n, word = 'due', href }: { n: number; word?: string; href?: string | false }): VNode => <Figure n={n} text={atMost(n)} word={word} href={href} />;
+const Due = ({ of, word = 'due', href }: { of: Schemas['LagNumbers']; word?: string; href?: string | false }): VNode => <Figure n={of.due} text={dueText(of)} word={word} href={href} />;
 
 function Source({ p }: { p: PipelineLag }): VNode {
   const { records, letters } = useLinks(p.pipeline);
@@ -67,17 +67,17 @@ function Source({ p }: { p: PipelineLag }): VNode {
   const uncommitted = sum(p.lanes, lane => lane.uncommitted);
   return <>
     {source && <>
-      <p class="large"><Due n={source.due} href={records('due')} /></p>
+      <p class="large"><Due of={source} href={records('due')} /></p>
       {source.due > 0 && source.due_lag_seconds != null && <small>the oldest for {span(source.due_lag_seconds)}</small>}
       {source.deferred > 0 && <small>{count(source.deferred)} of them deferred</small>}
       <small>{p.sources && 'input topic '}<code>{source.topic}</code> · {plural(p.tasks, 'partition')}</small>
     </>}
     {uncommitted > 0 && holds(p, 'LSO_STUCK') && <p class="bad toned">{count(uncommitted)} behind an open transaction</p>}
     {p.sources && <>
-      <p><Due n={p.sources.uncopied.due} word={`uncopied in ${plural(p.sources.matched, 'topic')}`} /></p>
+      <p><Due of={p.sources.uncopied} word={`uncopied in ${plural(p.sources.matched, 'topic')}`} /></p>
       {p.sources.topics.slice(0, SOURCE_TOPICS).map(({ topic, uncopied }) => <small key={topic}><code>{topic}</code> {atMost(uncopied.due)}</small>)}
     </>}
-    {others.map(({ lane, due }) => <p key={lane}><Due n={due} word={`due in ${lane}`} href={lane === 'replay' && letters('jobs')} /></p>)}
+    {others.map(of => <p key={of.lane}><Due of={of} word={`due in ${of.lane}`} href={of.lane === 'replay' && letters('jobs')} /></p>)}
   </>;
 }
 
@@ -85,7 +85,7 @@ function Tier({ lane, href }: { lane: Schemas['LaneLag']; href: string | false }
   return <li>
     <small>{lane.lane}</small>
     <p><Figure {...waitingIn([lane])} word="waiting" href={href} /></p>
-    {lane.due > 0 && <p><Due n={lane.due} href={href} /></p>}
+    {lane.due > 0 && <p><Due of={lane} href={href} /></p>}
   </li>;
 }
 

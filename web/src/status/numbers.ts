@@ -1,20 +1,22 @@
 /** The numbers that several views show. Each is computed here, so that the views agree. */
 
 import type { PipelineLag, Problem, Schemas } from '../api';
-import { count, span, sum, when } from '../format';
-import { atMost } from '../ui';
+import { span, sum, when } from '../format';
+import { marked } from '../ui';
 
 export const holds = (p: PipelineLag, state: Schemas['PipelineState']): boolean => p.findings.some(finding => finding.state === state);
 
 /** The breaker of a worker without tasks delays nothing. */
 export const openBreakers = (p: PipelineLag): Schemas['WorkerReport'][] => p.workers.filter(worker => worker.open && worker.tasks.length);
 
-/** The waiting records of these lanes: their number if the server has counted them, and else their offsets. */
-export function waitingIn(lanes: Schemas['LaneLag'][]): { n: number; text: string; isCounted: boolean } {
-  const isCounted = lanes.every(lane => lane.waiting_records != null);
-  const n = sum(lanes, lane => lane.waiting_records ?? lane.waiting);
-  return { n, text: isCounted ? count(n) : atMost(n), isCounted };
+/** The waiting records of these lanes. */
+export function waitingIn(lanes: Schemas['LaneLag'][]): { n: number; text: string; accuracy: Schemas['Accuracy'] } {
+  const n = sum(lanes, lane => lane.waiting);
+  const accuracy = (['estimate', 'at-most'] as const).find(worst => lanes.some(lane => lane.waiting_accuracy === worst)) ?? 'exact';
+  return { n, text: marked(n, accuracy), accuracy };
 }
+
+export const dueText = (of: Schemas['LagNumbers']): string => marked(of.due, of.due_accuracy);
 
 export const pipelinesOf = (problem: Problem): string[] => [problem.pipeline, ...problem.other_pipelines ?? []];
 

@@ -5,10 +5,10 @@ import { useLayoutEffect } from 'preact/hooks';
 import type { Lag, PipelineLag, Problem } from '../api';
 import { count, latency, most, percent, rate } from '../format';
 import { statusAddress } from '../route';
-import { CountLink, atMost } from '../ui';
+import { CountLink } from '../ui';
 import { PipelineBadge } from './badge';
 import { useLinks } from './links';
-import { dueView, heldIn, waitingIn } from './numbers';
+import { dueText, dueView, heldIn, waitingIn } from './numbers';
 import { Problems } from './problems';
 import { Trend } from './trend';
 
@@ -37,7 +37,7 @@ function Row({ p, problems, isOutdated }: { p: PipelineLag; problems: Problem[];
     'Rate': p.rate_per_second == null ? null : rate(p.rate_per_second),
     'Errors': p.error_share == null ? null : percent(p.error_share),
     'Latency': p.latency_seconds == null ? null : latency(p.latency_seconds),
-    'Due': p.total && linked(p.total.due, records(dueView(p)), atMost(p.total.due)),
+    'Due': p.total && linked(p.total.due, records(dueView(p)), dueText(p.total)),
     'Waiting': p.total && <>
       {linked(waiting.n, records('waiting'), waiting.text)}
       {p.jobs && <small>{linked(p.jobs.in_progress, records('waiting'))} in progress</small>}

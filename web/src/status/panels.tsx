@@ -2,8 +2,8 @@
 
 import type { VNode } from 'preact';
 import type { PipelineLag, Schemas } from '../api';
-import { compact, count, most, rate, span, sum, when } from '../format';
-import { Apart, Bar, atMost } from '../ui';
+import { compact, most, rate, span, sum, when } from '../format';
+import { Apart, Bar, marked } from '../ui';
 import { holds, waitingIn } from './numbers';
 
 export function Panels({ p, total }: { p: PipelineLag; total: Schemas['LagNumbers'] }): VNode {
@@ -15,7 +15,7 @@ export function Panels({ p, total }: { p: PipelineLag; total: Schemas['LagNumber
 }
 
 function Upcoming({ p: { timeline, lanes } }: { p: PipelineLag }): VNode {
-  const { n, isCounted } = waitingIn(lanes);
+  const { n, accuracy } = waitingIn(lanes);
   if (!n) return <p class="soft">No retries are waiting.</p>;
   if (!timeline) return <p class="soft">Not known yet: the brokers are queried at the next refresh.</p>;
   const tallest = most(timeline, bucket => bucket.records);
@@ -29,8 +29,8 @@ function Upcoming({ p: { timeline, lanes } }: { p: PipelineLag }): VNode {
       <span class="unseen"> until </span><span class="tick soft">{end < 60 ? `${end}s` : `${end / 60}m`}</span>
     </li>)}</ol>
     <small>
-      Waiting {isCounted ? 'records' : 'offsets (≤)'} by their due time. Later buckets are wider.
-      {later > 0 && ` ${(isCounted ? count : atMost)(later)} more are due later.`}
+      Waiting {accuracy === 'at-most' ? 'offsets (≤)' : 'records'} by their estimated due time. Later buckets are wider.
+      {later > 0 && ` ${marked(later, accuracy)} more are due later.`}
     </small>
   </>;
 }

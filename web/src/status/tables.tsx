@@ -3,8 +3,8 @@
 import type { VNode } from 'preact';
 import type { PipelineLag, Schemas } from '../api';
 import { count, plural, span, when } from '../format';
-import { type Columns, Prose, ROWS, atMost } from '../ui';
-import { waitingIn } from './numbers';
+import { type Columns, Prose, ROWS, atMost, marked } from '../ui';
+import { dueText } from './numbers';
 
 interface TableProps<Row> {
   title: string;
@@ -32,7 +32,7 @@ function Table<Row>({ title, pipeline, summary, rows, columns, note }: TableProp
 }
 
 const NUMBERS: Columns<Schemas['LagNumbers']> = {
-  'Due': of => atMost(of.due), 'Due for': of => span(of.due ? of.due_lag_seconds : null), 'Waiting': of => atMost(of.waiting),
+  'Due': dueText, 'Due for': of => span(of.due ? of.due_lag_seconds : null), 'Waiting': of => marked(of.waiting, of.waiting_accuracy),
   'Uncommitted': of => count(of.uncommitted), 'Lost': of => count(of.lost), 'Expires': of => when(of.expires_in_seconds),
 };
 
@@ -64,7 +64,7 @@ export function PartitionsTable({ p }: { p: PipelineLag }): VNode {
   const [worst] = rows;
   const field = (['lost', 'due', 'uncommitted'] as const).find(field => worst?.[field]);
   return <Table title="Worst partitions" pipeline={p.pipeline} rows={rows.slice(0, ROWS)}
-    summary={worst && field ? `${worst.name} has ${atMost(worst[field])} ${field}` : 'all are caught up'}
+    summary={worst && field ? `${worst.name} has ${field === 'due' || field === 'waiting' ? marked(worst[field], worst[`${field}_accuracy`]) : atMost(worst[field])} ${field}` : 'all are caught up'}
     note={`The counts are offsets. To see all: \`redrive lag ${p.pipeline} --partitions\``}
     columns={{
       'Lane / partition': of => of.name, ...NUMBERS, 'No commit for': of => span(of.stalled_seconds || null),
@@ -75,5 +75,5 @@ export function PartitionsTable({ p }: { p: PipelineLag }): VNode {
 export function LanesTable({ p }: { p: PipelineLag }): VNode {
   return <Table title="Lanes" pipeline={p.pipeline} summary={plural(p.lanes.length, 'topic')} rows={p.lanes}
     note={`The counts are offsets, except for an exact waiting count. Classic lag is what other tools show for the group \`${p.group}\`: it includes retries that are not due yet.`}
-    columns={{ 'Lane': of => of.lane, ...NUMBERS, 'Waiting': of => waitingIn([of]).text, 'Lateness': of => span(of.lateness_seconds), 'Classic lag': of => count(of.classic), 'Topic': of => of.topic }} />;
+    columns={{ 'Lane': of => of.lane, ...NUMBERS, 'Lateness': of => span(of.lateness_seconds), 'Classic lag': of => count(of.classic), 'Topic': of => of.topic }} />;
 }

@@ -16,14 +16,15 @@ pub enum CommitOrder {
     Key,
 }
 
-/// An upper bound for a task's offset metadata, without its list of finished offsets and its write
-/// log.
+/// An upper bound for a task's offset metadata, without its counts of tier records, its list of
+/// finished offsets and its write log.
 pub const MARK_BYTES: usize = 376;
 
 /// The offset metadata that a cluster must accept. It is the fixed limit of Azure Event Hubs.
 pub const METADATA_BYTES: usize = 1_024;
 
-/// The room for a list of finished offsets. A longer list goes to the state topic.
+/// The room for the counts of tier records and a list of finished offsets. A longer list goes to the
+/// state topic.
 pub const FINISHED_BYTES: usize = METADATA_BYTES - MARK_BYTES;
 
 /// The bounds of [`CommitOrder::Key`]. The simulation lowers them.

@@ -121,7 +121,7 @@ pub struct TaskCommit {
 twin! {
     struct TaskCommit = internal::TaskCommit {
         partition, epoch, offsets: keys, mark: Into::into, topics,
-    } without { finished, backlogged, summary }
+    } without { finished, backlogged, tier_counts, summary }
 }
 
 /// One record to write.

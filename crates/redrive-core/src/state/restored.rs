@@ -1,16 +1,17 @@
 //! The offsets and state that a worker restores for an assigned task.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::config::policy::OrderPolicy;
 use crate::config::tenant::Tenant;
-use crate::record::position::{InitialPartitionCount, Offset, TopicId};
+use crate::record::position::{InitialPartitionCount, Lane, Offset, TopicId};
 use crate::state::case_floor::CaseFloor;
 use crate::state::commit_mark::{CommitMark, ResumeState};
 use crate::state::finished::RestoredFinished;
 use crate::state::job_slots::StoredJobSlots;
 use crate::state::repartition::PlacementCheck;
 use crate::state::returns::StoredReturns;
+use crate::state::tier_counts::TierCount;
 use crate::state::{Keys, OffsetState, Pause, Withdrawn};
 
 /// A task's offsets and state, as read from Kafka on assignment.
@@ -51,6 +52,8 @@ pub struct Restored {
     pub has_unordered_retries: bool,
     /// For a new task, the tenants that are paused in the others.
     pub inherited_tenant_pauses: BTreeSet<Tenant>,
+    /// The tiers whose records the task counts.
+    pub tier_counts: BTreeMap<Lane, TierCount>,
 }
 
 /// Whether a new record could overtake a waiting retry of its key, because that retry is older than

@@ -12,6 +12,7 @@ use crate::record::position::{Epoch, Lane, Offset, Partition, TopicId};
 use crate::state::commit_mark::{CommitMark, LaneMark};
 use crate::state::deferred::BackloggedTopics;
 use crate::state::finished::TaskFinished;
+use crate::state::tier_counts::TierCounts;
 use crate::state::write_log::CommitSummary;
 use crate::time::Timestamp;
 
@@ -82,6 +83,8 @@ pub struct TaskCommit {
     pub finished: TaskFinished,
     /// Follows the mark in the metadata.
     pub backlogged: BackloggedTopics,
+    /// Follows those.
+    pub tier_counts: TierCounts,
     /// Without it, the metadata has no [write log](crate::state::write_log).
     pub summary: Option<CommitSummary>,
 }
@@ -90,7 +93,7 @@ impl TaskCommit {
     /// The metadata to commit with the offset of a lane.
     pub fn metadata(&self, lane: Lane) -> String {
         let text = if lane == Lane::Source {
-            format!("{}{}", self.mark, self.backlogged)
+            format!("{}{}{}", self.mark, self.backlogged, self.tier_counts)
         } else {
             let id = self.topics.get(lane.index()).copied().flatten();
             id.map(|id| LaneMark(id).to_string()).unwrap_or_default()

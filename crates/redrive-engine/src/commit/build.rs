@@ -13,7 +13,7 @@ use redrive_core::worker::event::{Part, Target, TaskCommit, Transaction, Transac
 
 use super::finished::FinishedPlan;
 use super::write_backoff::Scope;
-use super::{Committer, OpenTask, OpenTransaction, Purpose, checkpoint, offset_check};
+use super::{Committer, OpenTask, OpenTransaction, Purpose, checkpoint, offset_check, tier_counts};
 use crate::Output;
 use crate::commit_queue::bisect::Bisection;
 use crate::commit_queue::{CommitQueue, MAX_RECORDS};
@@ -288,6 +288,7 @@ impl Committer {
                 topics: task.commit.topic_ids().to_vec(),
                 finished: plan.finished.fields().clone(),
                 backlogged: plan.backlogged.clone(),
+                tier_counts: plan.stored_tiers.clone(),
                 summary: Some(summary(&task.lanes, &plan.counts, cx)),
             }
         });
@@ -416,6 +417,9 @@ fn plan_task(
         return None;
     }
     let room = FINISHED_BYTES.saturating_sub(backlogged.to_string().len());
+    let tiers = tier_counts::after(task, &counts, cx);
+    let stored_tiers = tier_counts::positioned(task, &counts, &tiers, room, cx);
+    let room = room.saturating_sub(stored_tiers.encoded_len());
     let finished = FinishedPlan::new(task, &counts, &checkpoints, room, cx);
     let mut mark = mark_after(task, &counts, &finished, &deferrals, &job_slots, cx);
     let lost = deferrals
@@ -433,6 +437,8 @@ fn plan_task(
         offsets: offsets_after(&task.lanes, &counts, cx),
         finished,
         backlogged,
+        tiers,
+        stored_tiers,
         scope,
         checkpoints,
         key_writes,

@@ -221,6 +221,7 @@ impl Committer {
         plan.finished
             .on_committed(&mut task.commit, &mut task.lanes);
         task.commit.on_mark_committed();
+        task.tiers.on_committed(&plan.tiers, &plan.offsets);
         task.control.on_uncopied_loss_marked(plan.lost_uncopied);
         task.deferral.reported_topics = plan.backlogged.clone();
         let listed = task.deferral.bytes();

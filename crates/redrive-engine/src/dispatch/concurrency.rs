@@ -210,7 +210,7 @@ impl ConcurrencyLimiter {
         self.throttle.remove_limit();
     }
 
-    fn is_full(&self, in_flight: usize) -> bool {
+    pub(super) fn is_full(&self, in_flight: usize) -> bool {
         in_flight >= self.latency.limit() || self.throttle.is_full(in_flight)
     }
 

@@ -42,6 +42,14 @@ pub(super) struct Destination {
     ceiling: Option<usize>,
 }
 
+impl Destination {
+    /// Whether the next call of a single record would be an extra one, beyond the concurrency limit.
+    pub(super) fn is_at_limit(&self) -> bool {
+        let limiter = self.limiter.as_ref();
+        limiter.is_some_and(|limiter| limiter.is_full(self.in_flight))
+    }
+}
+
 impl Destinations {
     pub(super) fn new(policy: &Policy, routing: Option<(usize, Router)>) -> Self {
         let (count, router) = routing.filter(|(count, _)| *count > 1).unzip();

@@ -69,7 +69,9 @@ impl Dispatcher {
         if self.batches.is_some() && state == BreakerState::Closed {
             return self.dispatch_batch(tasks, cx);
         }
-        let scheduler = &mut self.destinations.get_mut(to).scheduler;
+        let destination = self.destinations.get_mut(to);
+        let is_extra = destination.is_at_limit();
+        let scheduler = &mut destination.scheduler;
         let at = if let Some((at, tenant)) = healthy_probe {
             scheduler.record_healthy_probe();
             self.turns.use_as_probe(&tenant, now);
@@ -81,6 +83,8 @@ impl Dispatcher {
             let picked = scheduler.next_probe(to, tasks, &mut self.jitter)?;
             let better = self.turns.better_probe(picked, scheduler, tasks, now);
             better.unwrap_or(picked)
+        } else if is_extra && let Some(at) = self.turns.newcomer(to, scheduler, tasks) {
+            at
         } else {
             let (partition, share) = scheduler.next(self.limits.shares(), state)?;
             scheduler.position_in(to, partition, share, tasks)?

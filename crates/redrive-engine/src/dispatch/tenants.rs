@@ -276,6 +276,16 @@ impl Tenants {
         self.firsts().any(|((_, (slots, ..)), _)| *slots == 0)
     }
 
+    /// Whether such a tenant is next, and none is in the call queues.
+    pub(super) fn awaits_newcomer(&self) -> bool {
+        !self.has_queued_newcomer && self.next_holds_no_slot()
+    }
+
+    /// Whether a tenant with a record in the call queues has no other there, and no call in flight.
+    pub(super) fn is_newcomer(&self, tenant: &Tenant) -> bool {
+        self.active.get(tenant).is_some_and(|it| it.calls == 1)
+    }
+
     /// Gives the next turn to a healthy tenant that holds no slot. Returns `false` if none waits.
     pub(super) fn prefer_healthy(&mut self) -> bool {
         let is_waiting = matches!(self.turns.keys().next(), Some((Group::Healthy, (0, ..))));
@@ -340,6 +350,13 @@ impl Tenants {
                 activity.scheduled_at = activity.scheduled_at.or(Some(now));
             });
         }
+    }
+
+    /// A turn has led to no call. With a low rate, its record would otherwise be deferred until the next
+    /// token, and could lose that in the same way.
+    pub(super) fn refund_turn(&mut self, tenant: &Tenant, now: Monotonic) {
+        self.update(tenant, now, |activity| activity.bucket.refund());
+        self.keep_schedule(tenant, now);
     }
 
     /// Whether a failure is the tenant's own, and says nothing about the handler.

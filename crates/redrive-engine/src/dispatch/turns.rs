@@ -202,7 +202,7 @@ impl Turns {
             return false;
         };
         if pending.turn.slots > 0 {
-            tenants.keep_schedule(&pending.tenant, now);
+            tenants.refund_turn(&pending.tenant, now);
         }
         tenants.end(&pending.tenant, &mut pending.turn, now);
         if is_next {
@@ -255,6 +255,8 @@ impl Turns {
             // The probes need a first attempt, and a record of each tenant. Any more would go before
             // other tenants once the breaker closes.
             Lookahead::Source if !has_new || tenants.next_holds_no_slot() => capacity.window,
+            // It must be in reach of an extra call.
+            Lookahead::None if capacity.per_call == 1 && tenants.awaits_newcomer() => 2,
             Lookahead::None | Lookahead::Source => capacity.per_call,
             Lookahead::All => capacity.window,
         };
@@ -322,6 +324,19 @@ impl Turns {
             .filter(|(_, it)| tenants.is_healthy(&it.tenant));
         let (at, pending) = healthy.max_by_key(|(_, it)| it.envelope.origin_timestamp)?;
         Some((at, pending.tenant.clone()))
+    }
+
+    /// The record for a call beyond the concurrency limit: one whose tenant has no calls that may hang.
+    pub(super) fn newcomer(
+        &self,
+        destination: DestinationId,
+        scheduler: &Scheduler,
+        tasks: &Tasks,
+    ) -> Option<QueuePosition> {
+        let tenants = self.tenants.as_ref()?;
+        let mut queued = queued_records(destination, scheduler, tasks);
+        let (at, _) = queued.find(|(_, it)| tenants.is_newcomer(&it.tenant))?;
+        Some(at)
     }
 
     /// The result of [`Self::healthy_probe`] is called.

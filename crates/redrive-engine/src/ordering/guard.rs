@@ -604,8 +604,10 @@ fn decide_gap(
         usize::try_from(version.0.abs_diff(newest.0)).is_ok_and(|ahead| ahead <= per_key)
     });
     // A held record can move with its key, and one in a tier cannot. No more arrive meanwhile.
-    let has_room =
-        store.source_waits || store.has_room(key, if is_near { usize::MAX } else { per_key });
+    // Only the gap of a held record can time out, so other tasks never take the room for the first.
+    let has_room = store.source_waits
+        || store.held.count() == 0
+        || store.has_room(key, if is_near { usize::MAX } else { per_key });
     // A released record keeps its position until its fate is committed. It may be evaluated again,
     // and then it is held there again.
     if (!has_room || same_version.is_some())

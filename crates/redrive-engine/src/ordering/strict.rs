@@ -193,7 +193,10 @@ pub(super) fn take_back(
         fate.set(envelope);
     }
     let life = &mut Arc::make_mut(envelope).life;
+    let is_replay = life.replay.is_some();
     *life = RetryState {
+        first_attempt_at: life.first_attempt_at.filter(|_| is_replay),
+        first_failure: life.first_failure.take().filter(|_| is_replay),
         history: life.history.clone(),
         in_doubt: life.in_doubt,
         replay: life.replay.clone(),

@@ -26,6 +26,7 @@ use redrive_core::state::commit_mark::{CommitMark, LaneMark};
 use redrive_core::state::deferred::{BackloggedTopics, DeferredSummary};
 use redrive_core::state::finished::FinishedField;
 use redrive_core::state::provenance::{IdMatches, Provenance};
+use redrive_core::state::tier_counts::TierCounts;
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
 
@@ -85,6 +86,7 @@ pub struct OffsetSnapshot {
     pub deferred: BTreeMap<Partition, DeferredSummary>,
     /// The source topics for which some task wants no further copies.
     pub backlogged: BackloggedTopics,
+    pub tier_counts: BTreeMap<Partition, TierCounts>,
     pub retention: BTreeMap<Lane, Retention>,
     /// How the topic ids in the offsets of each task compare with the current ones.
     pub id_matches: BTreeMap<Partition, IdMatches>,
@@ -394,6 +396,9 @@ impl OffsetFetcher {
                 reading
                     .deferred
                     .extend(mark.deferred.map(|it| (partition, it)));
+                reading
+                    .tier_counts
+                    .insert(partition, TierCounts::read(metadata));
                 let backlogged = [&reading.backlogged, &BackloggedTopics::read(metadata)];
                 reading.backlogged = BackloggedTopics::union(backlogged.into_iter());
             }

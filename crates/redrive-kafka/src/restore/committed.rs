@@ -15,6 +15,7 @@ use redrive_core::record::position::{Lane, Offset, Partition, TopicId, TopicName
 use redrive_core::state::commit_mark::{CommitMark, LaneMark};
 use redrive_core::state::deferred::BackloggedTopics;
 use redrive_core::state::provenance::IdMatches;
+use redrive_core::state::tier_counts::TierCounts;
 use redrive_core::state::write_log::WriteLog;
 use redrive_core::state::{LanePosition, PositionAccuracy};
 use redrive_topology::model::Pipeline;
@@ -25,6 +26,7 @@ pub(super) struct Committed {
     pub(super) mark: Option<CommitMark>,
     pub(super) write_log: Option<WriteLog>,
     pub(super) backlogged: BackloggedTopics,
+    pub(super) tier_counts: TierCounts,
     pub(super) hashes: BTreeMap<Lane, Hashes>,
     pub(super) stood: BTreeMap<Lane, LastPosition>,
 }
@@ -115,6 +117,7 @@ impl Committed {
             Lane::Source => {
                 self.write_log = WriteLog::read(metadata);
                 self.backlogged = BackloggedTopics::read(metadata);
+                self.tier_counts = TierCounts::read(metadata);
                 self.mark = metadata.parse().ok();
                 self.mark.and_then(|mark| mark.topic)
             }

@@ -514,13 +514,17 @@ impl RestoreLoop {
             .map_err(|error| KafkaError::ClientCreation(error.to_string()))
     }
 
+    fn uncommitted(&self) -> Result<Arc<RestoreConsumer>, ClientError> {
+        let config = || config::uncommitted_consumer(&self.kafka, &self.pipeline);
+        self.uncommitted.get(&self.kafka, config)
+    }
+
     /// Runs `ask` with the `read_uncommitted` client.
     fn with_uncommitted(
         &self,
         ask: impl FnOnce(&RestoreConsumer) -> Result<AttemptOutcome, KafkaError>,
     ) -> Result<AttemptOutcome, ClientError> {
-        let config = || config::uncommitted_consumer(&self.kafka, &self.pipeline);
-        let outcome = ask(&*self.uncommitted.get(&self.kafka, config)?);
+        let outcome = ask(&*self.uncommitted()?);
         Ok(outcome.unwrap_or_else(|error| not_yet(&error)))
     }
 

@@ -251,6 +251,7 @@ fn transaction(number: u64, values: &[&[u8]]) -> Transaction {
         topics: Vec::new(),
         finished: Default::default(),
         backlogged: Default::default(),
+        tier_counts: Default::default(),
         summary: None,
     }];
     let write = |value: &&[u8]| Write {

@@ -227,6 +227,7 @@ fn transaction(number: u64, writes: Vec<Write>) -> Transaction {
         topics: Vec::new(),
         finished: Default::default(),
         backlogged: Default::default(),
+        tier_counts: Default::default(),
         summary: None,
     }];
     Transaction {

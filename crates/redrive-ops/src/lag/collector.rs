@@ -1,5 +1,6 @@
 //! Collects the inputs of the lag report: offsets from the brokers and heartbeats from the workers.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{panic, thread};
@@ -10,14 +11,13 @@ use crate::lag::cache::HeartbeatCache;
 use crate::lag::heartbeat;
 use crate::lag::history::Histories;
 use crate::lag::report::{Lag, PipelineLag, Upcoming};
-use crate::lag::tracker::{PipelineSample, Tracker};
-use crate::lag::waiting::{self, WaitingCounter};
+use crate::lag::retries;
+use crate::lag::tracker::{PipelineSample, Tracker, Waiting};
 use crate::lag::workers::LiveWorkers;
 use redrive_core::time::{Now, Timestamp};
 use redrive_kafka::admin::AdminError;
 use redrive_kafka::admin::offsets::OffsetFetcher;
 use redrive_kafka::operator::heartbeat::HeartbeatConsumer;
-use redrive_kafka::operator::scan::Scan;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
 
 /// The refresh interval spans at least two heartbeats and at most a typical scrape interval.
@@ -42,10 +42,7 @@ pub(crate) type Clocks = Arc<dyn Fn() -> Now + Send + Sync>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detail {
     Numbers,
-    /// Reads the waiting records if there are few.
-    Counts,
-    /// Costs one more request for each bucket in which records may be due, and reads the waiting
-    /// records if there are few.
+    /// Costs one more request for each bucket in which records may be due.
     Timeline,
 }
 
@@ -58,7 +55,6 @@ pub struct Collector {
     board: HeartbeatCache,
     /// Receives the histories on the heartbeat topic.
     pub(super) histories: Histories,
-    waiting: WaitingCounter,
     pub(super) clocks: Clocks,
     /// The delay until the next refresh. `None` before the first.
     pause: Option<Duration>,
@@ -80,7 +76,6 @@ impl Collector {
             app: topology.app.clone(),
             kafka: topology.kafka.clone(),
             histories: Histories::default(),
-            waiting: WaitingCounter::default(),
             pipelines,
             subscriber: HeartbeatConsumer::open(topology)?,
             board,
@@ -135,7 +130,7 @@ impl Collector {
             subscriber_error: self.subscriber.trouble(),
             detail,
         };
-        let mut pipelines: Vec<PipelineLag> = thread::scope(|scope| {
+        let pipelines: Vec<PipelineLag> = thread::scope(|scope| {
             let threads: Vec<_> = self
                 .pipelines
                 .iter_mut()
@@ -150,10 +145,6 @@ impl Collector {
                 })
                 .collect()
         });
-        match detail {
-            Detail::Numbers => self.waiting = WaitingCounter::default(),
-            Detail::Counts | Detail::Timeline => self.count_waiting(&mut pipelines),
-        }
         let times = |each: Duration, count: usize| {
             each.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX))
         };
@@ -176,21 +167,6 @@ impl Collector {
             .clamp(LEAST_PAUSE, LONGEST_PAUSE);
         self.pause = Some(pause);
         Lag::new(self.app.clone(), pause.as_secs_f64(), pipelines)
-    }
-
-    fn count_waiting(&mut self, reports: &mut [PipelineLag]) {
-        let scan = Scan::default().limited_to(waiting::TIME_LIMIT);
-        for ((fetcher, tracker), lag) in self.pipelines.iter().zip(reports) {
-            let ranges = tracker
-                .waiting()
-                .map(|(id, spans, _)| (id, spans.due_end..spans.stable));
-            self.waiting.count(
-                (&self.kafka, fetcher.pipeline()),
-                &ranges.collect(),
-                &scan,
-                lag,
-            );
-        }
     }
 }
 
@@ -260,26 +236,28 @@ impl Refresh<'_> {
 }
 
 fn timeline(gauge: &OffsetFetcher, tracker: &Tracker, now: Timestamp) -> Option<Vec<Upcoming>> {
-    let mut waiting: Vec<_> = tracker.waiting().collect();
+    // Each has the number of its records in the earlier buckets.
+    let mut waiting: Vec<(Waiting, u64)> = tracker.waiting().map(|it| (it, 0)).collect();
     let upcoming = |within_seconds| {
         let until = now.plus(Duration::from_secs(within_seconds));
         let ids: Vec<_> = waiting
             .iter()
-            .filter(|(.., first_due)| *first_due < Some(until))
-            .map(|(id, ..)| *id)
+            .filter(|(it, _)| it.first_due < Some(until))
+            .map(|(it, _)| it.id)
             .collect();
         let later = gauge.first_due_from(&ids, until)?;
         let mut records = 0_u64;
-        waiting.retain_mut(|(id, spans, first_due)| {
+        waiting.retain_mut(|(it, earlier)| {
             // Transaction markers before the first record wait with it, whatever their timestamps.
-            if *first_due >= Some(until) {
+            if it.first_due >= Some(until) {
                 return true;
             }
-            let end = later.get(id).map_or(spans.stable, |first| {
-                (*first).clamp(spans.due_end, spans.stable)
-            });
-            records = records.saturating_add(end.since(std::mem::replace(&mut spans.due_end, end)));
-            end < spans.stable
+            let Range { start, end } = it.offsets;
+            let reached = later.get(&it.id).copied().unwrap_or(end);
+            let due = retries::share(it.records, reached.since(start), end.since(start));
+            records = records.saturating_add(due.saturating_sub(*earlier));
+            *earlier = due.max(*earlier);
+            *earlier < it.records
         });
         Some(Upcoming {
             within_seconds,

@@ -34,7 +34,7 @@ type Labels = Vec<(&'static str, String)>;
 const OF_PARTITION: [Family<LagNumbers>; 10] = [
     (
         "redrive_due_records",
-        "Offsets that are due and have no fate.",
+        "Records of a tier, or offsets of another lane, that are due and have no fate.",
         |it| Some(approximate(it.due)),
     ),
     (
@@ -44,7 +44,7 @@ const OF_PARTITION: [Family<LagNumbers>; 10] = [
     ),
     (
         "redrive_waiting_records",
-        "Offsets that are not due yet.",
+        "Records that are not due yet.",
         |it| Some(approximate(it.waiting)),
     ),
     (

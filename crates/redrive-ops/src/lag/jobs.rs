@@ -6,10 +6,11 @@ use std::time::Duration;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::lag::report::{LaneLag, PipelineLag};
+use crate::lag::report::{LaneLag, PartitionLag, PipelineLag};
 use crate::lag::tracker::PipelineSample;
 use redrive_core::record::position::{Lane, Partition, Sequence};
 use redrive_core::time::Monotonic;
+use redrive_kafka::consumer::reader::LaneId;
 
 /// One commit frees a slot and a later one takes it, so a full task often has a mark that is not.
 const FULL_FOR: Duration = Duration::from_secs(30);
@@ -83,15 +84,22 @@ impl JobTracker {
                     let at = lag
                         .partitions
                         .binary_search_by_key(&task.0, |it| it.partition);
-                    Some((*lane, &mut lag.partitions.get_mut(at.ok()?)?.numbers))
+                    Some((*lane, lag.partitions.get_mut(at.ok()?)?))
                 })
                 .collect();
-            let has_waiting = own.iter().any(|(_, numbers)| numbers.waiting > 0);
-            // The mark does not say in which tiers they are. Most are in the shortest.
-            for (_, numbers) in &mut own {
-                let polls = open.min(numbers.waiting);
+            let has_waiting = own.iter().any(|(lane, _)| {
+                let id = LaneId {
+                    partition: *task,
+                    lane: *lane,
+                };
+                let offsets = sample.reading.offsets.get(&id);
+                offsets.is_some_and(|it| it.first_waiting.is_some_and(|first| first < it.stable))
+            });
+            // Without a count, the mark does not say in which tiers they are. Most are in the shortest.
+            for (_, it) in own.iter_mut().filter(|(_, it)| it.retries.is_none()) {
+                let polls = open.min(it.numbers.waiting);
                 open -= polls;
-                numbers.waiting -= polls;
+                it.numbers.waiting -= polls;
             }
             let share = policy.jobs.map(|it| it.share(*task, partitions));
             // If jobs end in every commit, no mark shows all slots taken.
@@ -118,7 +126,7 @@ impl JobTracker {
             jobs.full_tasks.push(task.0);
             // Any lane may wait for a slot, but polls that are due must still be committed.
             let stalled = now.since(seen_healthy).as_secs_f64();
-            for (lane, numbers) in own {
+            for (lane, PartitionLag { numbers, .. }) in own {
                 numbers.stalled_seconds = numbers.stalled_seconds.min(stalled);
                 if matches!(lane, Lane::Source | Lane::Replay) {
                     jobs.awaiting_slot = jobs.awaiting_slot.saturating_add(numbers.due);

@@ -5,7 +5,7 @@
 //! `report` that every interface shows. `spans` computes the counts, `trend` the forecast, `state`
 //! the state, `calls` and `incident` the failures, and `warning` hung calls and blocked keys.
 //! `sources` adds the records that are not copied to the input topic yet, and `jobs` the open jobs.
-//! `stops` has the keys that dead letters have stopped.
+//! `retries` turns the offsets of tiers into records. `stops` has the keys that dead letters have stopped.
 //! `parties` finds who fails, `memory` keeps that between reports, and `problems` ranks all of it for an operator.
 //! `monitor` keeps the latest report and the `history` in a [`Feed`].
 //! Nothing here affects the fate of a record.
@@ -27,6 +27,7 @@ pub mod parties;
 mod place;
 pub mod problems;
 pub mod report;
+mod retries;
 mod returns;
 pub mod sources;
 mod spans;
@@ -38,7 +39,6 @@ pub mod tenants;
 mod tracker;
 mod trend;
 pub(crate) mod wait_reasons;
-mod waiting;
 pub mod warning;
 mod workers;
 

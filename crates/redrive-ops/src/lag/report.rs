@@ -1,7 +1,7 @@
 //! The lag report of an app, shared by the command line, the web UI, `/lag` and `/metrics`.
 //!
-//! Lane counts are offset differences, so they include transaction markers. Times are epoch
-//! milliseconds, and `*_seconds` are relative to [`PipelineLag::at`]. `None` (`null` in JSON) means
+//! Tiers are counted in records, and other lanes in offsets, which include transaction markers. Times are
+//! epoch milliseconds, and `*_seconds` are relative to [`PipelineLag::at`]. `None` (`null` in JSON) means
 //! unknown or not applicable.
 
 use std::collections::BTreeMap;
@@ -294,9 +294,11 @@ pub struct StaleDrops {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, ToSchema)]
 pub struct LagNumbers {
     pub due: u64,
+    pub due_accuracy: Accuracy,
     /// The due records that are deferred. Their offsets are committed, so `classic` lacks them.
     pub deferred: u64,
     pub waiting: u64,
+    pub waiting_accuracy: Accuracy,
     /// The offsets beyond the last stable offset.
     pub uncommitted: u64,
     /// Deleted unread, and not yet passed by a worker.
@@ -323,6 +325,18 @@ pub struct LagNumbers {
     pub pinned_seconds: f64,
 }
 
+/// How a count relates to the number of records. A sum has the last of these that a part has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Accuracy {
+    #[default]
+    Exact,
+    /// A range of offsets, which may include transaction markers and aborted records.
+    AtMost,
+    /// A part of a tier's exact total.
+    Estimate,
+}
+
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]
 pub struct LaneLag {
     /// `source`, `retry.5s`, `control`.
@@ -334,9 +348,10 @@ pub struct LaneLag {
     pub retention_seconds: Option<f64>,
     /// Handler start − due time: the mean over the last second, for the worst worker.
     pub lateness_seconds: Option<f64>,
-    /// `waiting` in records instead of offsets. Counted only for the web UI and the command line, and only if
-    /// few records of the pipeline wait.
+    /// `waiting`, if that is exact.
     pub waiting_records: Option<u64>,
+    /// The due and waiting records of a tier, without the polls of open jobs. `None` unless all are counted.
+    pub retries: Option<u64>,
     #[serde(flatten)]
     pub numbers: LagNumbers,
     pub partitions: Vec<PartitionLag>,
@@ -347,6 +362,9 @@ impl LaneLag {
     pub(super) fn add_up(&mut self) {
         let numbers = self.partitions.iter().map(|partition| partition.numbers);
         self.numbers = numbers.reduce(LagNumbers::and).unwrap_or_default();
+        let is_exact = self.numbers.waiting_accuracy == Accuracy::Exact;
+        self.waiting_records = is_exact.then_some(self.numbers.waiting);
+        self.retries = self.partitions.iter().map(|it| it.retries).sum();
     }
 }
 
@@ -358,6 +376,8 @@ pub struct PartitionLag {
     pub committed: Option<i64>,
     pub last_stable: i64,
     pub high_watermark: i64,
+    /// As for its lane.
+    pub retries: Option<u64>,
     #[serde(flatten)]
     pub numbers: LagNumbers,
 }

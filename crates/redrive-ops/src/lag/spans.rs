@@ -1,6 +1,6 @@
 //! Computes the lag counts of a partition from its offsets, and sums partitions.
 
-use crate::lag::report::LagNumbers;
+use crate::lag::report::{Accuracy, LagNumbers};
 use redrive_core::record::position::Offset;
 use redrive_core::state::finished::FinishedField;
 use redrive_kafka::admin::offsets::Offsets;
@@ -73,9 +73,13 @@ impl Spans {
 
     /// The counts. Offsets give no times, so those keep their defaults.
     pub(super) fn numbers(&self) -> LagNumbers {
+        let due = self.due_end.since(self.progress());
+        let waiting = self.stable.since(self.due_end);
         LagNumbers {
-            due: self.due_end.since(self.progress()),
-            waiting: self.stable.since(self.due_end),
+            due,
+            due_accuracy: Accuracy::of_offsets(due),
+            waiting,
+            waiting_accuracy: Accuracy::of_offsets(waiting),
             uncommitted: self.high.since(self.stable),
             lost: self
                 .next
@@ -89,12 +93,23 @@ impl Spans {
     }
 }
 
+impl Accuracy {
+    const fn of_offsets(offsets: u64) -> Self {
+        match offsets {
+            0 => Self::Exact,
+            1.. => Self::AtMost,
+        }
+    }
+}
+
 impl LagNumbers {
     /// Aggregates two partitions or lanes.
     pub(super) fn and(self, other: Self) -> Self {
         let least = |one: Option<f64>, other| one.into_iter().chain(other).reduce(f64::min);
         Self {
             due: self.due.saturating_add(other.due),
+            due_accuracy: self.due_accuracy.max(other.due_accuracy),
+            waiting_accuracy: self.waiting_accuracy.max(other.waiting_accuracy),
             deferred: self.deferred.saturating_add(other.deferred),
             waiting: self.waiting.saturating_add(other.waiting),
             uncommitted: self.uncommitted.saturating_add(other.uncommitted),

@@ -19,6 +19,7 @@ mod finished;
 mod incidents;
 mod jobs;
 mod problems;
+mod retries;
 mod source_topics;
 mod sources;
 mod stops;

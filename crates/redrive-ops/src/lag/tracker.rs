@@ -5,6 +5,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::lag::cache::{HEARTBEAT_TIMEOUT, Learnt};
@@ -13,6 +14,7 @@ use crate::lag::heartbeat::HeadSummary;
 use crate::lag::jobs::JobTracker;
 use crate::lag::memory::Memory;
 use crate::lag::report::{LagNumbers, LaneLag, LossReport, PartitionLag, PipelineLag};
+use crate::lag::retries;
 use crate::lag::returns::ConsumerCache;
 use crate::lag::sources::tracker::SourceTracker;
 use crate::lag::spans::Spans;
@@ -90,6 +92,17 @@ struct TrackedPartition {
     pin: Option<BlockingTransaction>,
     /// When its first record is due.
     first_due: Option<Timestamp>,
+    /// As last reported.
+    waiting: u64,
+}
+
+/// The records of a tier partition that are not due.
+#[derive(Clone, Debug)]
+pub(super) struct Waiting {
+    pub(super) id: LaneId,
+    pub(super) offsets: Range<Offset>,
+    pub(super) records: u64,
+    pub(super) first_due: Option<Timestamp>,
 }
 
 /// An open transaction at the last stable offset.
@@ -242,12 +255,15 @@ impl Tracker {
         self.learnt.memory = Some(memory);
     }
 
-    /// The partitions with waiting records in the last report, and when their first record is due.
-    pub(super) fn waiting(&self) -> impl Iterator<Item = (LaneId, Spans, Option<Timestamp>)> {
-        self.lanes
-            .iter()
-            .map(|(id, lane)| (*id, lane.spans, lane.first_due))
-            .filter(|(_, spans, _)| spans.due_end < spans.stable)
+    /// The partitions with waiting records in the last report.
+    pub(super) fn waiting(&self) -> impl Iterator<Item = Waiting> {
+        let lanes = self.lanes.iter().filter(|(_, lane)| lane.waiting > 0);
+        lanes.map(|(id, lane)| Waiting {
+            id: *id,
+            offsets: lane.spans.due_end..lane.spans.stable,
+            records: lane.waiting,
+            first_due: lane.first_due,
+        })
     }
 
     fn follow(&mut self, sample: &PipelineSample<'_>) {
@@ -293,6 +309,7 @@ impl Tracker {
                     .and_then(|before| before.stands)
                     .filter(|_| !has_progressed),
                 first_due: None,
+                waiting: 0,
                 pin: (spans.stable < spans.high)
                     .then(|| same_end.and_then(|before| before.pin).unwrap_or(new_pin)),
             };
@@ -382,6 +399,11 @@ impl Tracker {
         for (id, followed) in self.lanes.iter_mut().filter(|(id, _)| id.lane == lane) {
             let mut numbers = followed.numbers(sample, *id);
             let spans = followed.spans;
+            let count = retries::exact_count(sample, *id, spans);
+            if let Some(count) = count {
+                retries::apply(count, spans, &mut numbers);
+            }
+            followed.waiting = numbers.waiting;
             let backlog = backlogs.entry(id.partition).or_default();
             backlog.is_behind |= followed.has_backlog && numbers.due > 0 && lane != Lane::Control;
             match lane {
@@ -415,6 +437,7 @@ impl Tracker {
                     .and_then(|offsets| Some(offsets.committed?.0)),
                 last_stable: spans.stable.0,
                 high_watermark: spans.high.0,
+                retries: count.map(|count| count.retries),
                 numbers,
             });
         }
@@ -428,6 +451,7 @@ impl Tracker {
                 .map(|delay| delay.as_secs_f64()),
             retention_seconds: sample.retention_seconds(lane),
             waiting_records: None,
+            retries: None,
             lateness_seconds: sample.live_workers.lateness(label),
             numbers: LagNumbers::default(),
             partitions,

@@ -85,6 +85,7 @@ impl Tracker<'_> {
             topics: Vec::new(),
             finished: Default::default(),
             backlogged: Default::default(),
+            tier_counts: Default::default(),
             summary: None,
         };
         let transaction = Transaction {

@@ -9,6 +9,7 @@ use redrive_core::record::position::{Lane, Offset};
 use redrive_core::state::commit_mark::ResumeState;
 use redrive_core::state::deferred::{BackloggedTopics, SourceId, StoredDeferrals};
 use redrive_core::state::finished::FinishedEntries;
+use redrive_core::state::tier_counts::{TierCount, TierCounts, TierPosition};
 use redrive_core::state::{PositionAccuracy, StateEntry};
 use redrive_core::worker::event::{LaneStart, Restored};
 
@@ -52,6 +53,7 @@ pub(crate) fn restore<'a>(
     found.finished.entries = entries.lanes();
     let counted = found.mark.and_then(|mark| mark.deferred);
     *found.finished.deferrals = deferrals.restore(SourceId::new(&policy.source, None), counted);
+    let mut tier_counts = TierCounts::default();
     for StoredLane {
         lane,
         committed,
@@ -63,6 +65,7 @@ pub(crate) fn restore<'a>(
         let end = Offset(log.end);
         if let (Lane::Source, Some((_, metadata))) = (lane, committed) {
             found.finished.deferrals.backlogged = BackloggedTopics::read(metadata);
+            tier_counts = TierCounts::read(metadata);
         }
         let committed = committed.filter(|_| !is_stale || lane == Lane::Control);
         let (offset, standing, done) = match (committed, checkpoints.remove(&name).flatten()) {
@@ -91,6 +94,11 @@ pub(crate) fn restore<'a>(
             None | Some(PositionAccuracy::Exact) => LaneStart::Fresh(from),
             Some(PositionAccuracy::AtLeast) => LaneStart::Stale { from, to: end },
         });
+        if matches!(lane, Lane::Tier(_)) {
+            let count = tier_counts.at(TierPosition::new(name.as_bytes(), from, done.count()));
+            let count = count.unwrap_or(TierCount::from_end(from, end));
+            found.tier_counts.insert(lane, count);
+        }
         found.ends.push(end);
         found.finished.lanes.insert(lane, done);
     }

@@ -214,4 +214,21 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_031_000_696,
     // A stored retry had the only usable job slot, and was never loaded behind records that waited for it.
     4_032_003_324,
+    // The extra calls for a waiting topic went to queued records of the topic that hung.
+    4_032_001_433,
+    4_034_001_000,
+    // A task that waited for `topics grow` took all room to hold versions, so no gap of another timed out.
+    4_034_000_474,
+    4_034_002_067,
+    // A replay that was held again after a refused output lost the time of its first attempt.
+    4_034_000_743,
+    // With partition commit order, a record that needed no call passed one of its key that was then deferred.
+    4_034_001_177,
+    4_034_002_334,
+    // The wait after a cut call used the only token of a stopped tenant, so the record was deferred again.
+    4_034_001_562,
+    // The checker expected a loss to be counted before the new owner had read the log start offset.
+    4_034_002_464,
+    // The checker did not know of a stale record from before a growth.
+    4_034_002_472,
 ];

@@ -38,9 +38,16 @@ impl World {
         let metadata = source.map_or("", |it| it.metadata.as_str());
         let lost = self.mark(partition).and_then(|mark| mark.lost);
         let lost = lost.map_or(0, |it| it.records as usize);
-        let is_noticed = self
-            .deleted_at
-            .is_none_or(|at| self.now > at + Duration::from_secs(30));
+        // A new owner first has to read the log start offset.
+        let restores = self.checker.restored.iter();
+        let restored = restores
+            .filter(|((_, of, _), _)| *of == partition)
+            .map(|(_, at)| *at)
+            .max();
+        let is_noticed = self.deleted_at.is_none_or(|at| {
+            self.now > at + Duration::from_secs(30)
+                && self.now > restored.unwrap_or_default() + Duration::from_secs(5)
+        });
         if counts.lost.as_ref().is_some_and(|it| !it.contains(&lost))
             && !Exemption::LossNotNoticedYet.covers(!is_noticed)
         {

@@ -37,6 +37,7 @@ fn metadata(lanes: Option<TaskFinished>, lane: Lane) -> String {
         topics: Vec::new(),
         finished: lanes.unwrap_or_default(),
         backlogged: Default::default(),
+        tier_counts: Default::default(),
         summary: None,
     };
     task.metadata(lane)

@@ -11,7 +11,7 @@ use crate::client::offsets::fetch_committed;
 use crate::client::rebootstrap::WatchedClient;
 use crate::transaction::producer::{Producer, TransactionCallError};
 use redrive_core::config::options::{CommitOrder, FINISHED_BYTES, MARK_BYTES};
-use redrive_core::state::write_log;
+use redrive_core::state::{tier_counts, write_log};
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::Pipeline;
 
@@ -43,7 +43,10 @@ impl ClusterProbe<'_> {
     ) -> OffsetMetadata {
         let config = PipelineConfig::of(self.topology, pipeline);
         let bytes = match config.pipeline.policy.commit_order {
-            CommitOrder::Partition => MARK_BYTES,
+            CommitOrder::Partition => {
+                let tiers = config.pipeline.policy.schedule.delays.len();
+                MARK_BYTES + FINISHED_BYTES.min(tier_counts::most_bytes(tiers))
+            }
             CommitOrder::Key => MARK_BYTES + FINISHED_BYTES,
         };
         let test = |bytes| match self.send_offset(producer, pipeline, bytes) {

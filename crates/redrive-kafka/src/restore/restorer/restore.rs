@@ -15,11 +15,12 @@ use crate::restore::restorer::growth::Pauses;
 use crate::restore::restorer::{AttemptOutcome, BackgroundResult, Loss, RestoreLoop, not_yet};
 use crate::restore::start::LogRange;
 use redrive_core::record::position::{
-    Epoch, InitialPartitionCount, Lane, Offset, Partition, TopicId,
+    Epoch, InitialPartitionCount, Lane, Offset, Partition, TopicId, TopicName,
 };
 use redrive_core::state::commit_mark::ResumeState;
 use redrive_core::state::deferred::SourceId;
 use redrive_core::state::finished::{FinishedEntries, FinishedOffsets, RestoredFinished};
+use redrive_core::state::tier_counts::{TierCount, TierPosition};
 use redrive_core::state::write_log::WriteLog;
 use redrive_core::state::{PositionAccuracy, has_unordered_retries, is_rewound, note_history};
 use redrive_core::worker::event::{LaneStart, Restored};
@@ -307,9 +308,16 @@ impl RestoreLoop {
                     LaneStart::Stale { from, to: log.end }
                 }
             });
+            if matches!(lane, Lane::Tier(_)) {
+                let name = policy.name_of(lane);
+                let position = TierPosition::new(name.as_bytes(), from, done.count());
+                let count = committed.tier_counts.at(position);
+                task.tier_counts.extend(count.map(|count| (lane, count)));
+            }
             losses.extend(lost);
             task.finished.lanes.insert(lane, done);
         }
+        self.start_tier_counts(partition, &mut task)?;
         let losses: Vec<_> = losses
             .into_iter()
             .map(|loss| {
@@ -337,6 +345,37 @@ impl RestoreLoop {
             recreated,
             write_log,
         }))
+    }
+
+    /// Starts a count for each tier that has none.
+    fn start_tier_counts(&self, partition: Partition, task: &mut Restored) -> Result<(), NotRead> {
+        let has_run = task.mark.is_some() || task.is_mark_missing;
+        let lanes = self.pipeline.policy.topic_lanes().zip(&task.lanes);
+        for ((lane, start), stable_end) in lanes.zip(&task.ends) {
+            let (LaneStart::Committed(from)
+            | LaneStart::Fresh(from)
+            | LaneStart::Stale { from, .. }) = *start
+            else {
+                continue;
+            };
+            if !matches!(lane, Lane::Tier(_)) || task.tier_counts.contains_key(&lane) {
+                continue;
+            }
+            // An earlier owner's records may be behind a transaction that is still open.
+            let end = if has_run {
+                self.high_watermark(self.pipeline.topic_of(lane), partition)?
+            } else {
+                *stable_end
+            };
+            task.tier_counts
+                .insert(lane, TierCount::from_end(from, end));
+        }
+        Ok(())
+    }
+
+    fn high_watermark(&self, topic: &TopicName, partition: Partition) -> Result<Offset, NotRead> {
+        let client = self.uncommitted().map_err(NotRead::Never)?;
+        Ok(LogRange::fetch(&client.0, topic, partition, self.timeout.get())?.end)
     }
 
     /// The offsets above a lane's position whose records are committed already.

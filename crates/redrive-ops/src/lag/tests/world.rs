@@ -22,6 +22,7 @@ use redrive_core::state::commit_mark::{CommitMark, ResumeState};
 use redrive_core::state::deferred::{BackloggedTopics, DeferredSummary};
 use redrive_core::state::finished::FinishedField;
 use redrive_core::state::loss::Lost;
+use redrive_core::state::tier_counts::{TierCount, TierCounts, TierPosition};
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_kafka::admin::offsets::{OffsetSnapshot, Offsets, Peek, Retention};
 use redrive_kafka::consumer::reader::LaneId;
@@ -520,7 +521,43 @@ impl World {
                 );
             }
         }
+        if !self.is("uncounted") {
+            let counts = self.tier_counts(&reading);
+            reading.tier_counts.insert(Partition(0), counts);
+        }
         reading
+    }
+
+    /// The open jobs are the first records of the tiers.
+    fn tier_counts(&self, reading: &OffsetSnapshot) -> TierCounts {
+        let mut jobs = self.mark.jobs.map_or(0, |it| it.open);
+        let tiers = self
+            .logs
+            .iter()
+            .filter(|(lane, _)| matches!(lane, Lane::Tier(_)));
+        let counts = tiers.map(|(&lane, log)| {
+            let unread = log.entries.iter().take(log.stable()).skip(log.committed);
+            let records = unread.filter(|(_, is_record)| *is_record).count();
+            let polls = jobs.min(records);
+            jobs -= polls;
+            let count = TierCount {
+                retries: (records - polls
+                    + usize::from(log.hanging.is_some_and(|at| at < log.committed)))
+                .try_into()
+                .unwrap(),
+                polls: polls.try_into().unwrap(),
+                counted_from: None,
+            };
+            let partition = Partition(0);
+            let finished = reading.finished.get(&LaneId { partition, lane });
+            let position = TierPosition::new(
+                self.pipeline.policy.name_of(lane).as_bytes(),
+                log.offsets().committed.unwrap(),
+                finished.map_or(0, |it| it.count),
+            );
+            (position, count)
+        });
+        TierCounts::new(counts.collect(), usize::MAX)
     }
 
     fn refresh(&mut self, now: Now) {

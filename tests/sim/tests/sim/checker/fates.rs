@@ -105,6 +105,7 @@ impl Checker {
         if self.skips_scans {
             return Ok(());
         }
+        self.check_tier_counts(cluster, serial, by)?;
         self.check_conservation(cluster)
     }
 

@@ -54,6 +54,15 @@ impl Finished {
         self.offsets.get(&place)?.end()
     }
 
+    pub(super) fn count(&self, place: TopicPartition) -> u64 {
+        let ranges = self
+            .offsets
+            .get(&place)
+            .into_iter()
+            .flat_map(OffsetSet::ranges);
+        ranges.map(|range| (range.end - range.start) as u64).sum()
+    }
+
     /// The metadata of a task's source offset.
     pub(super) fn mark(&self, partition: i32) -> &str {
         let topic = Topic::Source;

@@ -24,6 +24,7 @@ mod rejections;
 mod repeats;
 mod requests;
 mod strict;
+mod tier_counts;
 mod versions;
 mod withdrawn;
 

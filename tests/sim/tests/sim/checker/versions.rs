@@ -41,6 +41,8 @@ pub(super) struct Versions {
     floors: BTreeMap<TaskKey, Option<i64>>,
     /// The floors that the run began with.
     inherited_floors: BTreeMap<TaskKey, Option<i64>>,
+    /// The keys whose last source record before the run was stale.
+    inherited_late: BTreeSet<TaskKey>,
     /// The highest version of each key that was dropped only because of its floor.
     superseded: BTreeMap<TaskKey, i64>,
     /// The highest version of each key that became a dead letter.
@@ -252,6 +254,16 @@ impl Checker {
         }
         self.take_unapplied(cluster, serial);
         self.versions.inherited_floors = self.versions.floors.clone();
+        for (place, _, stored) in cluster.written(serial, Topic::State) {
+            let Record { key, value, .. } = &stored.record;
+            if let (Some(GuardKey::Late(key)), Some(_)) =
+                (key.as_deref().and_then(GuardKey::read), value)
+            {
+                self.versions
+                    .inherited_late
+                    .insert((place.partition, key.to_vec()));
+            }
+        }
         Ok(())
     }
 
@@ -401,6 +413,7 @@ impl Checker {
         known.is_tombstone
             && !all.is_empty()
             && (follows_stale
+                || self.versions.inherited_late.contains(&known.key)
                 || is_overtaken
                 || self.histories[&record.source].is_replayed()
                 || has_failed)

@@ -166,7 +166,7 @@ pub(crate) fn check_first_calls(
         if let Some((at, usual)) = called(with).zip(called(without))
             && at > usual + MAX_DELAY
             && !Exemption::FirstCallsHang.covers(awaits_first_success(plan, with, usual..at))
-            && !Exemption::BehindHangingCall.covers(awaits_timeout(plan, with, root, at))
+            && !Exemption::BehindHangingCall.covers(follows_hanging_call(plan, with, root, usual))
         {
             return found(
                 "isolation",
@@ -177,16 +177,19 @@ pub(crate) fn check_first_calls(
     Ok(())
 }
 
-/// Whether a record is called when a call has timed out that its task must commit first.
-fn awaits_timeout(plan: &Plan, journal: &Journal, root: RecordOrigin, at: Duration) -> bool {
-    let has_just_ended = |call: &Call| {
-        let end = call.at + plan.policy.handler_timeout;
-        call.has_failed && (end..end + MAX_DELAY).contains(&at)
-    };
+/// Whether a record arrives behind a hanging call, which partition commit order makes it wait for. Its
+/// topic cannot show that the handler works meanwhile, so the circuit breaker may open too.
+fn follows_hanging_call(
+    plan: &Plan,
+    journal: &Journal,
+    root: RecordOrigin,
+    arrival: Duration,
+) -> bool {
+    let hangs = |call: &Call| call.has_failed && call.at + plan.policy.handler_timeout > arrival;
     let is_earlier = |call: &&Call| call.root.place == root.place && call.root < root;
     plan.policy.commit_order == CommitOrder::Partition
         && plan.burst() == Some(Burst::Hanging)
-        && journal.calls.iter().filter(is_earlier).any(has_just_ended)
+        && journal.calls.iter().filter(is_earlier).any(hangs)
 }
 
 /// Whether a delay beside hanging calls lasts no longer than the limit takes to rise without a success.

@@ -16,7 +16,9 @@ use crate::{SEEDS, number_from, pinned};
 
 const IN_GATE: u64 = 120;
 
-const SITUATIONS: [&str; 52] = [
+const SITUATIONS: [&str; 54] = [
+    "polls counted",
+    "count restarted",
     "job without a location",
     "job not found",
     "deferred",

@@ -1,0 +1,102 @@
+//! Counts the records that a transaction adds to a task's tiers, and those that it takes out.
+
+use redrive_core::operator::control::Trace;
+use redrive_core::record::headers::job;
+use redrive_core::record::position::Lane;
+use redrive_core::state::tier_counts::{TierCounts, TierPosition};
+use redrive_core::state::withdrawn_key;
+use redrive_core::worker::event::Dropped;
+
+use crate::context::Context;
+use crate::delivery::{Disposition, Settled};
+use crate::lane;
+use crate::prefix::LaneOffset;
+use crate::state::tier_tally::{Counts, TierRecord};
+use crate::task::Task;
+
+/// The counts after a transaction that takes `taken` records of the lanes.
+pub(super) fn after(task: &Task, taken: &[usize], cx: &Context<'_>) -> Counts {
+    let mut counts = task.tiers.counts().clone();
+    for settled in lane::all_taken(&task.lanes, taken) {
+        if let Some((at, kind)) = leaving(task, settled, cx) {
+            subtract(&mut counts, at, kind);
+        }
+        if let Some((lane, kind)) = entering(settled)
+            && let Some(part) = counts.get_mut(&lane).and_then(|it| kind.part_of(it))
+        {
+            *part = part.saturating_add(1);
+        }
+    }
+    for ((lane, state), taken) in task.lanes().zip(taken) {
+        if let Some(count) = counts.get_mut(&lane) {
+            let passed = |from: &mut _| *from <= state.offset_after(*taken);
+            count.counted_from.take_if(passed);
+        }
+    }
+    counts
+}
+
+/// The form for the offset metadata, in which each count has the position of its tier.
+pub(super) fn positioned(
+    task: &Task,
+    taken: &[usize],
+    counts: &Counts,
+    max_bytes: usize,
+    cx: &Context<'_>,
+) -> TierCounts {
+    let lanes = task.lanes().zip(taken);
+    let positioned = lanes.filter_map(|((lane, state), taken)| {
+        let count = counts.get(&lane)?;
+        let offset = state.offset_after(*taken);
+        let finished = state.finished_after(*taken).count();
+        let position = TierPosition::new(&cx.lane_names.get(lane), offset, finished);
+        Some((position, *count))
+    });
+    TierCounts::new(positioned.collect(), max_bytes)
+}
+
+/// The tier that a fate writes its record to.
+fn entering(settled: &Settled) -> Option<(Lane, TierRecord)> {
+    let (Disposition::Retry { tier, .. }
+    | Disposition::Hop { tier, .. }
+    | Disposition::Wait { tier, .. }) = &settled.fate
+    else {
+        return None;
+    };
+    let kind = if job::is_open(&settled.envelope) {
+        TierRecord::Poll
+    } else {
+        TierRecord::Retry
+    };
+    Some((Lane::Tier(*tier), kind))
+}
+
+/// The tier record that a fate ends. A withdrawn one ends with the request, and not when it is skipped.
+fn leaving(task: &Task, settled: &Settled, cx: &Context<'_>) -> Option<(LaneOffset, TierRecord)> {
+    if let Disposition::Answered(reply) = &settled.fate
+        && let Trace::Withdrawn(withdrawal) = &reply.trace
+    {
+        let offset = withdrawal.copy.offset;
+        let is_named =
+            |lane: &Lane| withdrawn_key(&cx.policy.name_of(*lane), offset) == withdrawal.note;
+        let lane = task.tiers.counts().keys().copied().find(is_named)?;
+        return Some(((lane, offset), TierRecord::with(&withdrawal.copy.headers)));
+    }
+    let at = (settled.id.lane, settled.id.offset);
+    let ends = matches!(settled.id.lane, Lane::Tier(_))
+        && settled.fate != Disposition::Drop(Dropped::Withdrawn);
+    ends.then(|| (at, task.tiers.kind_of(at)))
+}
+
+fn subtract(counts: &mut Counts, (lane, offset): LaneOffset, kind: TierRecord) {
+    let count = counts.get_mut(&lane);
+    let count = count.filter(|count| count.counted_from <= Some(offset));
+    let Some(part) = count.and_then(|count| kind.part_of(count)) else {
+        return;
+    };
+    match part.checked_sub(1) {
+        Some(left) => *part = left,
+        // Another client has written copies of retries, so the count is wrong.
+        None => drop(counts.remove(&lane)),
+    }
+}
