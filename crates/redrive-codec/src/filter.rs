@@ -52,7 +52,7 @@ pub(super) fn excludes(
     };
     if let Some(matches) = (TopicRecord { topic, view }).matches(filter) {
         if !matches {
-            warning::of_notations(filter, TopicRecord { topic, view }, &resolver.warnings);
+            warning::of_record(filter, TopicRecord { topic, view }, &resolver.warnings);
         }
         return Ok(!matches);
     }

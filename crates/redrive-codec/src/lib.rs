@@ -379,7 +379,7 @@ impl Codec {
                     filter::excludes_undecoded(filter, record)
                 };
                 if is_excluded {
-                    filter::warning::of_notations(filter, record, &resolver.warnings);
+                    filter::warning::of_record(filter, record, &resolver.warnings);
                 }
                 is_excluded
             });
@@ -419,6 +419,9 @@ impl Codec {
             filtered.extend((is_excluded && !is_open_job()).then_some(record.offset));
             false
         });
+        if let Some(plan) = values.filter(|_| lane == Lane::Source) {
+            plan.warn_of_zero_ids(&resolver.warnings);
+        }
         let Some(first) = waits else {
             return records.len();
         };

@@ -10,6 +10,7 @@ use redrive_core::record::decoded::{Decoded, Found};
 use redrive_core::record::pointer::Pointer;
 use redrive_core::state::guard::extract::is_null;
 use redrive_core::state::guard::{Precision, Version};
+use redrive_core::worker::data_warning::{DataWarningKind, DataWarnings};
 
 /// The pointers to extract, each with its purpose.
 #[derive(Clone, Debug)]
@@ -19,6 +20,8 @@ pub(super) struct FieldPlan {
     pub(super) precision: Precision,
     /// The tenant in the last value. [`Decoded`] has no field for it.
     pub(super) tenant: Option<Found>,
+    /// The Avro and Protobuf values with an id of 0.
+    zero_ids: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,6 +91,7 @@ impl FieldPlan {
             places,
             precision: Precision::default(),
             tenant: None,
+            zero_ids: 0,
         }
     }
 
@@ -125,11 +129,28 @@ impl FieldPlan {
         Ok(decoded)
     }
 
+    /// One id of 0 can be the first of a sequence. Several are the default of an unset number.
+    pub(super) fn warn_of_zero_ids(&self, warnings: &DataWarnings) {
+        if self.zero_ids > 1 {
+            warnings.raise(DataWarningKind::ZeroId, (), || {
+                let message = "several records have the id 0, so they share an idempotency key and a \
+                               handler that deduplicates applies only one";
+                let hint = "0 is also the value of a number that the producer has not set: set it, \
+                            and declare the field as optional";
+                (message.to_owned(), hint.to_owned())
+            });
+        }
+    }
+
     /// Extracts the fields through `find`.
     pub(super) fn in_typed(&mut self, find: impl Fn(&Pointer) -> Option<TypedField>) -> Decoded {
         let mut decoded = Decoded::default();
+        let mut has_zero_id = false;
         for (place, used) in &self.places {
-            let found = match (find(place), used) {
+            let field = find(place);
+            has_zero_id |= matches!(used, Use::EventId | Use::OperationId)
+                && matches!(field, Some(TypedField::Whole { digits: 0, .. }));
+            let found = match (field, used) {
                 (None, _) => continue,
                 (Some(TypedField::Text(text)), _) => Found::Text(text),
                 (Some(TypedField::Unfit(words)), _) => Found::Unfit(words),
@@ -144,6 +165,7 @@ impl FieldPlan {
             };
             put(&mut decoded, &mut self.tenant, *used, found);
         }
+        self.zero_ids = self.zero_ids.saturating_add(has_zero_id.into());
         decoded
     }
 }

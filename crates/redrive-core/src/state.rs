@@ -16,7 +16,7 @@ pub use keys::{HeldEntry, Keys};
 pub use latest::{LatestState, SourceOrder};
 pub use offset_base::{OFFSET_BASE_KEY, OffsetBase, OffsetState, base_on_mirror, note_history};
 pub use pause::{PAUSE_KEY, Pause};
-pub use restored::has_unordered_retries;
+pub use restored::{OrderStart, has_unordered_retries};
 pub use setting::Setting;
 pub use stop::{Stop, stop_key};
 pub use withdrawn::{Withdrawn, withdrawn_key, withdrawn_value};

@@ -11,6 +11,7 @@ use redrive_core::record::headers::Packer;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::state::deferred::BackloggedTopics;
+use redrive_core::state::loss::Lost;
 use redrive_core::state::tier_counts::TierCounts;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::event::{Part, Target, TransactionId};
@@ -117,6 +118,8 @@ struct OpenTask {
     accepts_repeats: bool,
     /// The copier's lost offsets that the mark adds.
     lost_uncopied: u64,
+    /// The loss that the state topic has afterwards.
+    stored_loss: Option<Lost>,
     /// Whether the task was lost since the transaction began.
     lost: bool,
 }

@@ -397,6 +397,13 @@ impl Dispatcher {
         outcome::count_failure(&mut self.counts, envelope, status);
     }
 
+    /// Counts a record that becomes a dead letter without a call.
+    pub(crate) fn count_uncalled(&mut self, envelope: &Envelope, policy: &Policy) {
+        self.count_failure(envelope, None);
+        // Each record of a team's own consumer stands for a call that has failed there.
+        self.counts.uncalled += u64::from(policy.consumer.is_none());
+    }
+
     pub(crate) fn pop_batch(&mut self) -> Option<Batch> {
         self.batches.as_mut()?.pop_unsent()
     }

@@ -361,7 +361,7 @@ fn enter_window(
         }
         Admission::Settle { mut envelope, fate } => {
             if dispatch::counts_as_flood(&envelope, &fate) {
-                dispatcher.count_failure(&envelope, None);
+                dispatcher.count_uncalled(&envelope, cx.policy);
             }
             // The filter has not seen the value of a record that was not copied.
             let is_filtered = is_filtered && !input::is_reference(&envelope);

@@ -47,6 +47,7 @@ pub struct Telemetry {
     handler_url: Option<String>,
     stale_hint: String,
     lanes: Vec<LaneSeries>,
+    topic_lanes: Vec<Lane>,
     series: WorkerSeries,
     guard: Option<GuardSeries>,
     blocked: Mutex<BlockedClock>,
@@ -93,6 +94,7 @@ impl Telemetry {
             guard: GuardSeries::new(metrics, pipeline),
             blocked: Mutex::new(BlockedClock::default()),
             changes: Mutex::default(),
+            topic_lanes: pipeline.policy.topic_lanes().collect(),
             lost: Mutex::new(BTreeSet::new()),
         }
     }
@@ -168,6 +170,13 @@ impl Telemetry {
     /// Returns the label of a lane in logs and metrics.
     pub fn label_of(&self, lane: Lane) -> &str {
         self.lane(lane).map_or("none", |series| &series.label)
+    }
+
+    /// Starts the series of a task at 0, so that `increase` sees its first loss.
+    fn start_lost(&self, partition: Partition) {
+        for lane in &self.topic_lanes {
+            self.count_lost(*lane, partition, 0);
+        }
     }
 
     /// Counts records that were deleted before they were read.

@@ -19,6 +19,7 @@ use redrive_kafka::copier;
 use redrive_kafka::restore::restorer::{Loss, RestoreProgress};
 use redrive_ops::http::health::{WorkerHealth, set_required_action};
 use redrive_ops::lag::calls::CallHistory;
+use redrive_ops::lag::dead_letters::DeadLetterHistory;
 use redrive_ops::lag::heartbeat::Heartbeat;
 use redrive_ops::lag::parties::history::PartyHistory;
 use redrive_ops::lag::{heartbeat, stale};
@@ -63,6 +64,7 @@ pub(crate) struct Reporter {
     /// Whether another group member uses this worker's member name.
     is_name_taken: bool,
     calls: CallHistory,
+    dead_letters: DeadLetterHistory,
     parties: PartyHistory,
     failure_log: FailureLog,
     stale_log: StaleLog,
@@ -94,6 +96,7 @@ impl Reporter {
             sampled_at: clock.mono(),
             is_name_taken: false,
             calls: CallHistory::default(),
+            dead_letters: DeadLetterHistory::default(),
             parties: PartyHistory::default(),
             failure_log: FailureLog::default(),
             stale_log: StaleLog::default(),
@@ -198,6 +201,7 @@ impl Reporter {
         heartbeat.parties = self
             .parties
             .summary(self.telemetry.handler_url(), self.clock.mono());
+        heartbeat.dead_letters = self.dead_letters.summary(self.clock.mono());
         heartbeat.stale = stale::summary(&self.stale_log, self.clock.mono());
         heartbeat
             .data_warnings
@@ -561,6 +565,7 @@ impl Reporter {
         let now = self.clock.mono();
         self.emit(FatesCommitted { counts, now });
         self.stale_log.record(counts, stored, now);
+        self.dead_letters.record(counts, now);
     }
 
     /// Handles a report from the engine.

@@ -10,8 +10,8 @@ mod observed;
 mod served;
 mod stub;
 
+mod after_kills;
 mod at_rest;
-
 mod cost;
 mod soak;
 mod under_load;

@@ -132,11 +132,10 @@ impl Sample {
                 .max(start)
                 - start;
             let [due, waiting, uncommitted, ..] = COUNTS.map(|name| integer(&reported[name]));
-            assert_eq!(
-                done + due + waiting + uncommitted,
-                end - start,
-                "{reported}"
-            );
+            let offsets = end - start - done - uncommitted;
+            let expected = reported["retries"].as_i64().unwrap_or(offsets);
+            assert_eq!(due + waiting, expected, "{reported}");
+            assert!(expected <= offsets, "{reported}");
         }
         for name in COUNTS.into_iter().filter(|_| sample.is_known()) {
             let sum = |parts: &Value| {

@@ -40,7 +40,7 @@ fn waiting_and_held_records_are_not_due_but_a_paused_or_stopped_backlog_is() {
     let waiting = worker.until("one waits and four are held", |sample| {
         let held = &sample.0["held"][0];
         sample.is("WAITING")
-            && sample.total("waiting") == 2
+            && sample.total("waiting") == 1
             && held["records"] == 4
             && held["oldest_seconds"].as_f64() > Some(0.0)
     });
@@ -53,10 +53,9 @@ fn waiting_and_held_records_are_not_due_but_a_paused_or_stopped_backlog_is() {
     let assert_matches = |model: &LogModel<'_>, sample: &Sample, exit_code: i32| {
         model.assert_matches(sample, it.source(), None);
         let tier = sample.partition(it.tier(0), 0);
-        // The retry copy and its transaction marker.
         assert_eq!(
             json!([tier["due"], tier["waiting"], tier["due_lag_seconds"]]),
-            json!([0, 2, 0.0])
+            json!([0, 1, 0.0])
         );
         assert_seconds(
             tier,

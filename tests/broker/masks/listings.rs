@@ -32,6 +32,12 @@ fn lists_name_tenants_and_blockers_and_a_selection_follows_its_record() {
     });
 
     let first = waiting();
+    let masked = post("keys/list", &none)["keys"][0].take();
+    assert_eq!(
+        [&masked["key"], &masked["tenant"]],
+        [&first["key"], &first["tenant"]]
+    );
+    assert_eq!(masked["key"], marked("flaky"));
     let blocker = key()["blocker"].take();
     let group = post("dead-letters/groups", &none)["by"]["tenant"][0].take();
     let of_group = letter(&json!({ "filter": { "group": [group["id"]] } }));

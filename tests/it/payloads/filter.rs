@@ -101,6 +101,24 @@ fn a_filter_on_a_field_that_a_protobuf_schema_lacks_gives_a_warning() {
 }
 
 #[test]
+fn a_filter_that_drops_a_tombstone_for_its_missing_fields_gives_a_warning() {
+    let registry = Stub::start();
+    for (more, warns) in [
+        ("", true),
+        ("filter.tombstone = false", false),
+        ("filter.prefix.key = 'other'", false),
+    ] {
+        let tombstone = Record {
+            value: None,
+            ..record("1".into())
+        };
+        let keys = format!("decode = 'json'\nfilter.exact.json.'/region' = 'eu'\n{more}");
+        let found = warnings_of_excluded(&keys, &registry, tombstone);
+        assert_eq!(found.contains("tombstones"), warns, "{more}: {found}");
+    }
+}
+
+#[test]
 fn a_filter_that_misses_a_binary_integer_gives_a_warning() {
     let registry = Stub::start();
     for (bytes, warns) in [

@@ -110,3 +110,20 @@ fn a_map_entry_without_a_key_is_refused() {
         "message Value { repeated Entry tags = 1; message Entry { option map_entry = true; } }";
     assert!(told(decode(schema, b"\x00\x0a\x00")).ends_with("has no valid key and value"));
 }
+
+#[test]
+fn a_repeated_id_of_zero_gives_a_warning() {
+    let registry = Stub::start();
+    let schema = r#"syntax = "proto3"; message M { int64 id = 1; }"#;
+    let answer = json!({ "schemaType": "PROTOBUF", "schema": schema });
+    registry.answers("/schemas/ids/7", answer);
+    let keys = "decode = 'protobuf'\nidentity.operation-id.json = '/id'";
+    let mut lab = Lab::of_worker(keys, &registry);
+    let unset: &[u8] = &[0];
+    for (value, warns) in [(unset, false), (&[0, 8, 1], false), (unset, true)] {
+        lab.read(record(framed(7, value))).unwrap();
+        let warnings = lab.warnings.take();
+        let found = warnings.iter().any(|it| it.message.contains("the id 0"));
+        assert_eq!(found, warns, "{warnings:?}");
+    }
+}

@@ -35,7 +35,7 @@ export function Keys({ pipeline, query }: Place): VNode {
     </p>}
     {found?.blockers_error && <Message tone="warn" text="Some blockers could not be read" hint={found.blockers_error} />}
     {found?.masked && rows.length > 0 && <div class="row">
-      <small>Keys and versions are hidden. With a mask, only an admin can unmask them, which is audited. A key from the value requires the operator role.</small>
+      <small>Versions are hidden, and so are keys that may repeat a masked field. With a mask, only an admin can unmask them, which is audited. A key from the value requires the operator role.</small>
       {may('admin') && <button onClick={unmask}>Unmask</button>}
     </div>}
     <PartyGroups rows={rows} scope={scope} isPartial={Boolean(found?.more)} />

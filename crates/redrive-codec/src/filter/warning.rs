@@ -1,7 +1,7 @@
 //! Warns if a filter excludes a record that it was probably meant to keep.
 
 use crate::frame::SchemaName;
-use redrive_core::record::filter::{Comparison, Filter, RecordPart, TopicRecord, parts};
+use redrive_core::record::filter::{Comparison, Filter, RecordPart, TopicRecord, ValueView, parts};
 use redrive_core::record::pointer::Pointer;
 use redrive_core::worker::data_warning::{DataWarningKind, DataWarnings};
 
@@ -26,6 +26,28 @@ pub(crate) fn of_missing_fields(
             let hint = "a record is read with its own schema, without the defaults of later \
                         versions; to keep such records, exclude the unwanted values with `not`";
             (message, hint.to_owned())
+        });
+    }
+}
+
+/// Warns of the causes that an excluded record shows without its schema.
+pub(crate) fn of_record(filter: &Filter, record: TopicRecord<'_>, warnings: &DataWarnings) {
+    of_notations(filter, record, warnings);
+    if matches!(record.view.value, ValueView::Tombstone) {
+        of_tombstone(filter, record, warnings);
+    }
+}
+
+/// Warns if a delete is excluded only because it has no fields.
+fn of_tombstone(filter: &Filter, record: TopicRecord<'_>, warnings: &DataWarnings) {
+    let is_known = |part: &RecordPart| !matches!(part, RecordPart::Field(_));
+    if record.matches_known(filter, &is_known).is_none() {
+        warnings.raise(DataWarningKind::FilterTombstone, (), || {
+            let message =
+                "the filter excludes tombstones, because they lack the fields that it reads";
+            let hint = "to keep deletes, write `any = [{ tombstone = true }, {…}]`; to drop them \
+                        without this warning, add `tombstone = false`";
+            (message.to_owned(), hint.to_owned())
         });
     }
 }

@@ -1,10 +1,16 @@
 //! Data loss of a task. It stays in the commit mark from the commit that skips the records until an
-//! operator acknowledges it.
+//! operator acknowledges it. The state topic has a copy, which outlasts the group's offsets.
 
 use std::fmt;
 use std::time::Duration;
 
+use bytes::Bytes;
+
+use crate::state::Setting;
 use crate::time::Timestamp;
+
+/// The first byte of the value of the state entry.
+const FORMAT: u8 = 1;
 
 /// A task's data loss since the last acknowledgement. Text form: `17@1700000000000`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +43,17 @@ impl Lost {
             at: Timestamp::from_millis(at.parse().ok()?),
         })
     }
+}
+
+/// The key and the value of the copy in the state topic.
+pub fn state_entry(lost: Option<Lost>) -> (Bytes, Option<Bytes>) {
+    let value = lost.map(|lost| [&[FORMAT], lost.to_string().as_bytes()].concat().into());
+    (Bytes::from_static(Setting::Loss.key()), value)
+}
+
+/// Decodes the value of [`state_entry`].
+pub fn from_value(value: &[u8]) -> Option<Lost> {
+    Lost::read(str::from_utf8(value.strip_prefix(&[FORMAT])?).ok()?)
 }
 
 impl fmt::Display for Lost {

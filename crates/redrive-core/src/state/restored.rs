@@ -9,6 +9,7 @@ use crate::state::case_floor::CaseFloor;
 use crate::state::commit_mark::{CommitMark, ResumeState};
 use crate::state::finished::RestoredFinished;
 use crate::state::job_slots::StoredJobSlots;
+use crate::state::loss::Lost;
 use crate::state::repartition::PlacementCheck;
 use crate::state::returns::StoredReturns;
 use crate::state::tier_counts::TierCount;
@@ -44,6 +45,8 @@ pub struct Restored {
     pub job_slots: StoredJobSlots,
     /// The number that new cases exceed after a failover.
     pub case_floor: Option<CaseFloor>,
+    /// The unacknowledged loss that the state topic records.
+    pub stored_loss: Option<Lost>,
     /// The records of the returns to a team's own consumer.
     pub returns: StoredReturns,
     /// Present if the task must stop at the records of other tasks' keys.
@@ -74,6 +77,39 @@ pub fn has_unordered_retries(
     let offsets = keys.and_then(|it| it.offsets.as_ref());
     order.parks().is_some() && (is_unfinished || has_not_held)
         || offsets.is_some_and(|it| is_unfinished || lacks_versions(it))
+}
+
+/// What a task does when it starts with the present order settings. `topics plan` predicts it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OrderStart {
+    /// The settings know every retry.
+    Unchanged,
+    /// They are new, and the task reads its source at once.
+    Safe,
+    /// The task reads no source record before the waiting retries have had their next attempt.
+    AwaitsRetries,
+}
+
+impl OrderStart {
+    /// The arguments are those of [`has_unordered_retries`], and the unread offsets of each tier, which
+    /// are looked up only if they matter.
+    pub fn predict<E>(
+        order: &OrderPolicy,
+        mark: Option<CommitMark>,
+        keys: Option<&Keys>,
+        had_offset_guard: Option<bool>,
+        unread: impl Iterator<Item = Result<u64, E>>,
+    ) -> Result<Self, E> {
+        if !has_unordered_retries(order, mark, keys, had_offset_guard) {
+            return Ok(Self::Unchanged);
+        }
+        for offsets in unread {
+            if offsets? > 0 {
+                return Ok(Self::AwaitsRetries);
+            }
+        }
+        Ok(Self::Safe)
+    }
 }
 
 /// Where a lane resumes after an assignment.

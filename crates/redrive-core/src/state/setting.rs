@@ -13,6 +13,8 @@ pub enum Setting {
     CaseFloor,
     /// How records are placed in the input topic. Only a pipeline with `sources` has it.
     Placement,
+    /// A copy of the [loss](crate::state::loss::Lost) in the commit mark, which an offset reset erases.
+    Loss,
 }
 
 impl Setting {
@@ -24,6 +26,7 @@ impl Setting {
             Self::Version => b"\0\0\0\x01t\0\0\0\x07version",
             Self::CaseFloor => b"\0\0\0\x01t\0\0\0\x05cases",
             Self::Placement => b"\0\0\0\x01t\0\0\0\x09placement",
+            Self::Loss => b"\0\0\0\x01t\0\0\0\x04loss",
         }
     }
 
@@ -34,6 +37,7 @@ impl Setting {
             Self::Version,
             Self::CaseFloor,
             Self::Placement,
+            Self::Loss,
         ]
         .into_iter();
         all.find(|setting| setting.key() == key)

@@ -46,6 +46,8 @@ pub struct CallCounts {
     pub running_polls: u64,
     /// The polls among `failed`.
     pub failed_polls: u64,
+    /// The records among `failed` that became dead letters without a call.
+    pub uncalled: u64,
     /// Without polls, and without records that fail before they are dispatched.
     pub parties: PartyCounts,
     /// Of the calls that succeeded at their first execution.

@@ -30,6 +30,10 @@ pub enum DataWarningKind {
     SmallDueTime,
     FilterFieldMissing,
     FilterNotation,
+    /// The filter excludes a tombstone because it has no fields.
+    FilterTombstone,
+    /// Several records have the id 0, which an unset number has too.
+    ZeroId,
     JobState,
     JobLocation,
 }
@@ -47,6 +51,8 @@ impl DataWarningKind {
             Self::SmallDueTime => "small-due-time",
             Self::FilterFieldMissing => "filter-field-missing",
             Self::FilterNotation => "filter-notation",
+            Self::FilterTombstone => "filter-tombstone",
+            Self::ZeroId => "zero-id",
             Self::JobState => "job-state",
             Self::JobLocation => "job-location",
         }

@@ -259,6 +259,7 @@ impl Committer {
             if task.can_write_state() {
                 writes.extend(task.returns.tombstones(task.partition, cx.now.wall));
             }
+            writes.extend(loss::write(task, plan.stored_loss, cx.now.wall));
             plan.job_slots.write(task, cx.now.wall, &mut writes);
             if !plan.deferrals.is_empty() {
                 let source = SourceId::new(&cx.policy.source, task.commit.topic_id(Lane::Source));
@@ -428,6 +429,8 @@ fn plan_task(
     if lost > 0 {
         mark.lost = Some(Lost::after(mark.lost, lost, cx.now.wall));
     }
+    let stored_loss = loss::stored_after(task, mark.lost);
+    mark.has_entries |= stored_loss.is_some();
     Some(OpenTask {
         partition: task.partition,
         epoch: task.epoch,
@@ -445,6 +448,7 @@ fn plan_task(
         claims: task.dispatch.needs_in_flight_marker(),
         accepts_repeats: lost_offsets::commits_acceptance(task, &counts),
         lost_uncopied: task.control.lost_uncopied(),
+        stored_loss,
         lost: false,
         counts,
     })

@@ -223,6 +223,7 @@ impl Committer {
         task.commit.on_mark_committed();
         task.tiers.on_committed(&plan.tiers, &plan.offsets);
         task.control.on_uncopied_loss_marked(plan.lost_uncopied);
+        task.control.set_stored_loss(plan.stored_loss);
         task.deferral.reported_topics = plan.backlogged.clone();
         let listed = task.deferral.bytes();
         task.deferral.on_committed(&plan.deferrals, &open.stored);

@@ -2,24 +2,25 @@
 //! audit record.
 
 use redrive_core::operator::control::Trace;
-use redrive_core::state::loss::Lost;
+use redrive_core::state::loss::{self, Lost};
 use redrive_core::time::Timestamp;
-use redrive_core::worker::event::{Report, Restored};
+use redrive_core::worker::event::{Report, Restored, Write};
 
 use super::request;
 use crate::context::Context;
 use crate::lane::LaneTopicState;
 use crate::task::Task;
+use crate::write;
 
-/// Adds up the loss in the commit mark, the offsets deleted since, the held records that the
-/// state topic lacks, and the `deferred` records that are lost.
+/// Adds up the loss in the commit mark or else in the state topic, the offsets deleted since, the
+/// held records that the state topic lacks, and the `deferred` records that are lost.
 pub(crate) fn restore(task: &mut Task, found: &Restored, deferred: u64, cx: &mut Context<'_>) {
     let held = found
         .keys
         .as_ref()
         .zip(found.mark)
         .map_or(0, |(keys, mark)| keys.lost(mark.resume));
-    let mut lost = found.mark.and_then(|mark| mark.lost);
+    let mut lost = found.mark.map_or(found.stored_loss, |mark| mark.lost);
     for records in found
         .deleted
         .into_iter()
@@ -29,6 +30,7 @@ pub(crate) fn restore(task: &mut Task, found: &Restored, deferred: u64, cx: &mut
         lost = Some(Lost::after(lost, records, cx.now.wall));
     }
     task.control.restore_loss(lost);
+    task.control.set_stored_loss(found.stored_loss);
     if held > 0 {
         cx.outbox.report(Report::HeldLost {
             partition: task.partition,
@@ -70,6 +72,23 @@ pub(crate) fn lost_after(task: &Task, counts: &[usize]) -> Option<Lost> {
     });
     passed.fold(left, |before, (_, lost)| {
         Some(Lost::after(before, lost.records, lost.at))
+    })
+}
+
+/// The copy in the state topic after a transaction whose mark has `lost`.
+pub(crate) fn stored_after(task: &Task, lost: Option<Lost>) -> Option<Lost> {
+    if task.can_write_state() {
+        lost
+    } else {
+        task.control.stored_loss()
+    }
+}
+
+/// The write that makes `lost` the copy in the state topic, unless it already is.
+pub(crate) fn write(task: &Task, lost: Option<Lost>, now: Timestamp) -> Option<Write> {
+    (lost != task.control.stored_loss()).then(|| {
+        let (key, value) = loss::state_entry(lost);
+        write::state_entry(task.partition, key, value, now)
     })
 }
 

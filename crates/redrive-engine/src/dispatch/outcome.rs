@@ -299,6 +299,7 @@ impl<'a> OutcomeHandler<'a> {
         let verdict = classify_undecodable(&cx.policy.failure.rules, reason).verdict;
         failure::record_masked(&mut pending.envelope, lane, &verdict, failure.detail, cx);
         self.count_failure(pending, None, cx);
+        self.counts.uncalled += 1;
         AfterCall::Settle(Disposition::DeadLetter(verdict))
     }
 

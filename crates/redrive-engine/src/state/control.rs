@@ -29,6 +29,8 @@ pub(crate) struct Control {
     pub(crate) closing: Option<Closing>,
     /// What the task has lost, until an acknowledgement is committed.
     lost: Option<Lost>,
+    /// Its copy in the state topic.
+    stored_loss: Option<Lost>,
     /// The offsets that the copier has lost, and that no committed mark includes.
     pub(crate) lost_uncopied: u64,
     cases: CaseState,
@@ -114,6 +116,14 @@ impl Control {
 
     pub(crate) const fn restore_loss(&mut self, lost: Option<Lost>) {
         self.lost = lost;
+    }
+
+    pub(crate) const fn stored_loss(&self) -> Option<Lost> {
+        self.stored_loss
+    }
+
+    pub(crate) const fn set_stored_loss(&mut self, lost: Option<Lost>) {
+        self.stored_loss = lost;
     }
 
     /// A transaction of the task has committed this mark and these case changes. `lanes` are already

@@ -23,7 +23,7 @@ use crate::restore::stored_topology::StoredTopology;
 use redrive_core::record::position::{Lane, Partition};
 use redrive_core::state::guard::KeyHasher;
 use redrive_core::state::repartition::Placed;
-use redrive_core::state::{Setting, has_unordered_retries, note_history};
+use redrive_core::state::{OrderStart, Setting, note_history};
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{Pipeline, Topology};
 
@@ -241,24 +241,31 @@ impl Findings {
         }
         let keys = state.keys.as_deref();
         let had_offset_guard = committed.had_offset_guard();
-        if !has_unordered_retries(&policy.order, committed.mark, keys, had_offset_guard) {
-            return Ok(());
-        }
-        let tiers = policy
+        let unread = policy
             .topic_lanes()
-            .filter(|it| matches!(it, Lane::Tier(_)));
-        for tier in tiers.filter_map(|it| state.positions.get(&policy.name_of(it))) {
-            if comparison.unread(partition, tier)? > 0 {
+            .filter(|lane| matches!(lane, Lane::Tier(_)))
+            .filter_map(|lane| state.positions.get(&policy.name_of(lane)))
+            .map(|tier| comparison.unread(partition, tier));
+        match OrderStart::predict(
+            &policy.order,
+            committed.mark,
+            keys,
+            had_offset_guard,
+            unread,
+        )? {
+            OrderStart::Unchanged => {}
+            OrderStart::Safe => {
+                self.safe("`order` is turned on; a task in which retries wait by then handles those first");
+            }
+            OrderStart::AwaitsRetries => {
                 let text = format!(
                     "`order` does not know the retries that wait, so their tasks read no new record \
                      before their next attempt; `redrive pending expedite --pipeline {}` ends that wait",
                     policy.name
                 );
                 self.0.insert((ChangeVerdict::NeedsCommand, text));
-                return Ok(());
             }
         }
-        self.safe("`order` is turned on; a task in which retries wait by then handles those first");
         Ok(())
     }
 

@@ -17,6 +17,7 @@ use redrive_core::state::deferred::StoredDeferrals;
 use redrive_core::state::finished::FinishedEntries;
 use redrive_core::state::guard::KeyHasher;
 use redrive_core::state::job_slots::StoredJobSlots;
+use redrive_core::state::loss::{self, Lost};
 use redrive_core::state::repartition::{BETWEEN_ROUNDS, Barrier, Placed};
 use redrive_core::state::returns::StoredReturns;
 use redrive_core::state::{
@@ -42,6 +43,7 @@ pub(super) struct RestoredState {
     pub(super) deferrals: StoredDeferrals,
     pub(super) settings: Settings,
     pub(super) case_floor: Option<CaseFloor>,
+    pub(super) loss: Option<Lost>,
     pub(super) returns: StoredReturns,
 }
 
@@ -81,6 +83,7 @@ pub(super) struct Entries {
     deferrals: StoredDeferrals,
     settings: Settings,
     case_floor: Option<CaseFloor>,
+    loss: Option<Lost>,
     returns: StoredReturns,
 }
 
@@ -98,6 +101,7 @@ impl Entries {
             deferrals: StoredDeferrals::default(),
             settings: Settings::default(),
             case_floor: None,
+            loss: None,
             returns: StoredReturns::default(),
         }
     }
@@ -185,6 +189,9 @@ impl Entries {
             Ok(Some(StateEntry::Setting(Setting::CaseFloor))) => {
                 self.case_floor = value.and_then(CaseFloor::from_value);
             }
+            Ok(Some(StateEntry::Setting(Setting::Loss))) => {
+                self.loss = value.and_then(loss::from_value);
+            }
             Ok(Some(StateEntry::Setting(setting))) => self.settings.set(setting, value),
             Ok(
                 None
@@ -231,6 +238,7 @@ impl Entries {
             deferrals: self.deferrals,
             settings: self.settings,
             case_floor: self.case_floor,
+            loss: self.loss,
             returns: self.returns,
         }
     }

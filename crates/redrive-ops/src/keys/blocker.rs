@@ -17,7 +17,7 @@ use crate::dlq::view::DeadLetterView;
 use crate::pending::{PendingRecords, PendingSelection};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::case::State;
-use redrive_core::redact::{Redacted, Redaction};
+use redrive_core::redact::{BytesView, Redacted, Redaction};
 
 /// The record that a key waits for, with its last failure.
 #[derive(Clone, Debug, Serialize, ToSchema)]
@@ -38,6 +38,12 @@ pub(crate) struct KeyBlocker {
     /// Without masks.
     #[serde(skip)]
     pub(crate) tenant: Option<Tenant>,
+    /// As the list of waiting records or dead letters shows it.
+    #[serde(skip)]
+    pub(crate) shown_tenant: Option<Redacted>,
+    /// Its record key, if those lists show it whole.
+    #[serde(skip)]
+    pub(crate) shown_key: Option<Redacted>,
 }
 
 /// A task, and the origin or the input position by which its state names a record, or the case that has
@@ -110,6 +116,14 @@ impl KeyBlocker {
             next_attempt_at: None,
             case: None,
             tenant: reader.tenant(letter),
+            shown_tenant: view.tenant,
+            shown_key: match view.key {
+                Some(BytesView::Text(key)) => Some(key),
+                Some(
+                    BytesView::Binary { .. } | BytesView::Hidden { .. } | BytesView::Masked { .. },
+                )
+                | None => None,
+            },
         }
     }
 }

@@ -70,6 +70,9 @@ pub struct KeyReport {
     /// That of its held records, without masks.
     #[serde(skip)]
     pub(crate) tenant: Tenant,
+    /// The key without its topic and without masks.
+    #[serde(skip)]
+    pub(crate) bytes: Vec<u8>,
     pub unreadable: Vec<Redacted>,
     /// The version to skip to, if missing versions block the key and none waits in a tier.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -193,6 +196,7 @@ impl KeyReport {
             source_topic: gathered.topic(key),
             key: gathered.shown(key, redactor),
             key_base64: gathered.base64(key, redactor),
+            bytes: gathered.topics.split(key).1.to_vec(),
             partition: partition.0,
             applied: of_key
                 .applied

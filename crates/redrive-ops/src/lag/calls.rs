@@ -33,6 +33,8 @@ pub struct CallHistory {
     samples: VecDeque<CallSample>,
     /// The [`WINDOW`] that ends at the latest failure.
     failures: VecDeque<(Monotonic, BTreeMap<FailureKind, Failures>)>,
+    /// The dead letters without a call in the last [`WINDOW`].
+    uncalled: VecDeque<(Monotonic, u64)>,
     consecutive_failures: u64,
     /// Whether a call other than a poll has failed since the last success.
     has_failed_request: bool,
@@ -53,7 +55,7 @@ struct CallSample {
 impl CallHistory {
     /// Takes the calls since the previous sample.
     pub fn record(&mut self, counts: CallCounts, now: Monotonic) {
-        let failed = sum(counts.failed.values().map(|it| it.count));
+        let failed = sum(counts.failed.values().map(|it| it.count)).saturating_sub(counts.uncalled);
         self.has_failed_request =
             failed > counts.failed_polls || self.has_failed_request && counts.succeeded == 0;
         // Running polls show that a failed poll was an exception. They far outnumber requests, so
@@ -64,6 +66,8 @@ impl CallHistory {
             counts.succeeded.saturating_add(counts.running_polls)
         };
         self.succeeded_at = (succeeded > 0).then_some(now).or(self.succeeded_at);
+        self.uncalled.retain(|(at, _)| now.since(*at) < WINDOW);
+        self.uncalled.push_back((now, counts.uncalled));
         self.bursts.record(&counts, now);
         self.latency.record(counts.times, now);
         let rejections = counts.failed.iter().filter(|(kind, _)| is_rejection(kind));
@@ -88,7 +92,7 @@ impl CallHistory {
             .filter(|last| last.succeeded == 0)
             .map_or(now, |last| last.at);
         self.samples.retain(|sample| end.since(sample.at) < WINDOW);
-        if failed > 0 {
+        if !counts.failed.is_empty() {
             self.failures.retain(|(at, _)| now.since(*at) < WINDOW);
             self.failures.push_back((now, counts.failed));
         }
@@ -113,6 +117,7 @@ impl CallHistory {
         CallSummary {
             succeeded: sum(self.samples.iter().map(|sample| sample.succeeded)),
             failed: sum(self.samples.iter().map(|sample| sample.failed)),
+            uncalled: sum(self.uncalled.iter().map(|(_, count)| *count)),
             consecutive_failures: self.consecutive_failures,
             age: self.samples.back().map(|last| age(last.at)),
             failures: failures.collect(),

@@ -83,6 +83,9 @@ pub struct Heartbeat {
     /// That of the worker's process. Older workers do not report it.
     #[serde(skip_serializing_if = "is_default")]
     pub memory: Option<Memory>,
+    /// The dead letters of the last ten minutes, by reason. Older workers do not report them.
+    #[serde(skip_serializing_if = "is_default")]
+    pub dead_letters: BTreeMap<String, u64>,
 }
 
 /// See [`redrive_telemetry::Totals`].
@@ -225,6 +228,10 @@ impl From<&Stats> for Heartbeat {
 pub struct CallSummary {
     pub(crate) succeeded: u64,
     pub(crate) failed: u64,
+    /// The dead letters without a call. The failures of a party include them, and so does `failed` of
+    /// an older worker.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) uncalled: u64,
     /// Failures since the last success.
     pub(crate) consecutive_failures: u64,
     /// Milliseconds since the last of these calls. It is an age so that clock skew does not matter.

@@ -6,6 +6,7 @@
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::lag::calls::WINDOW;
 use crate::lag::report::{Incident, PipelineLag, RecentCalls};
 use crate::lag::state::{PipelineState, span};
 use redrive_core::operator::case;
@@ -55,6 +56,7 @@ pub(super) fn assess(lag: &mut PipelineLag) {
         .recent_calls
         .filter(|calls| is_failing(lag, calls, dead_letters));
     lag.nothing_succeeds = match lag.recent_calls {
+        Some(calls) if calls.succeeded == 0 && calls.failed == 0 => all_end_without_a_call(lag),
         Some(_) => failing.is_some_and(|calls| all_fail(&calls)),
         None => lag.return_to.is_none() && rates_show_no_success(lag),
     };
@@ -149,6 +151,15 @@ fn is_failing(lag: &PipelineLag, calls: &RecentCalls, dead_letters: u64) -> bool
 
 const fn all_fail(calls: &RecentCalls) -> bool {
     calls.consecutive_failures >= MANY_FAILURES || calls.failed > 0 && calls.succeeded == 0
+}
+
+/// Whether records are becoming dead letters for a recent cause, in a pipeline without recent calls.
+fn all_end_without_a_call(lag: &PipelineLag) -> bool {
+    let failure_age = lag.failure.as_ref().map(|failure| failure.age_seconds);
+    failure_age.is_some_and(|age| age < WINDOW.as_secs_f64())
+        && lag.forecast.is_some_and(|forecast| {
+            forecast.dead_letters_per_second > 0.0 && forecast.completions_per_second == 0.0
+        })
 }
 
 /// For workers that do not report their calls: records arrive, none succeeds, and some are retried

@@ -51,6 +51,8 @@ struct FullTask {
     sequence: Sequence,
     /// When it last committed, or had a poll that was not due yet.
     seen_healthy: Monotonic,
+    /// For how long it had stalled by then, if that is when this process first saw it.
+    stalled_before: Duration,
 }
 
 impl JobTracker {
@@ -114,18 +116,22 @@ impl JobTracker {
             let Some(seen_full) = seen_full else {
                 continue;
             };
-            let seen_healthy = was
-                .filter(|was| was.sequence == mark.sequence && !has_waiting)
-                .map_or(now, |was| was.seen_healthy);
-            let full = FullTask {
+            let mut full = FullTask {
                 seen_full,
                 sequence: mark.sequence,
-                seen_healthy,
+                seen_healthy: now,
+                stalled_before: Duration::ZERO,
             };
+            match was {
+                _ if has_waiting => {}
+                Some(was) if was.sequence == mark.sequence => full = FullTask { seen_full, ..*was },
+                Some(_) => {}
+                None => full.stalled_before = reported_stall(sample, *task, &own),
+            }
             self.0.insert(*task, full);
             jobs.full_tasks.push(task.0);
             // Any lane may wait for a slot, but polls that are due must still be committed.
-            let stalled = now.since(seen_healthy).as_secs_f64();
+            let stalled = (now.since(full.seen_healthy) + full.stalled_before).as_secs_f64();
             for (lane, PartitionLag { numbers, .. }) in own {
                 numbers.stalled_seconds = numbers.stalled_seconds.min(stalled);
                 if matches!(lane, Lane::Source | Lane::Replay) {
@@ -136,6 +142,25 @@ impl JobTracker {
         lanes.iter_mut().for_each(|(_, lag)| lag.add_up());
         Some(jobs)
     }
+}
+
+/// For how long the owner reports no commit, but no longer than a poll has been due.
+fn reported_stall(
+    sample: &PipelineSample<'_>,
+    task: Partition,
+    lanes: &[(Lane, &mut PartitionLag)],
+) -> Duration {
+    let owner = sample.live_workers.owner(task);
+    let stood = Duration::from_millis(owner.map_or(0, |(_, task)| task.stood));
+    let tiers = lanes
+        .iter()
+        .filter(|(lane, lag)| matches!(lane, Lane::Tier(_)) && lag.numbers.due > 0);
+    let due_for = tiers
+        .map(|(_, lag)| lag.numbers.due_lag_seconds.unwrap_or(0.0))
+        .reduce(f64::max);
+    due_for.map_or(stood, |seconds| {
+        stood.min(Duration::try_from_secs_f64(seconds).unwrap_or_default())
+    })
 }
 
 impl PipelineLag {

@@ -4,12 +4,14 @@
 //! `redrive status` therefore shows the same problems as a web UI that has watched all the time.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::lag::cache::DEPARTURE_SHOWN;
+use crate::lag::calls::millis;
 use crate::lag::parties::{self, FailingParty};
-use crate::lag::report::{DepartedWorker, PipelineLag};
+use crate::lag::report::{DepartedWorker, KeyStateReport, PipelineLag};
 use redrive_core::time::Timestamp;
 
 /// A heartbeat is written every second, so each list is cut to this length.
@@ -31,6 +33,17 @@ pub struct Memory {
     lost_workers: Vec<DepartedWorker>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) open_transactions: Vec<OpenTransaction>,
+    /// Those that have been held for longest. A new owner knows only its own part of that time.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    holds: Vec<Hold>,
+}
+
+/// The oldest held record of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Hold {
+    task: i32,
+    timestamp: i64,
+    since: i64,
 }
 
 /// A transaction that holds the last stable offset of a partition of `sources`.
@@ -53,6 +66,45 @@ impl Memory {
                 lag.departed_workers.push(lost.clone());
             }
         }
+    }
+
+    /// Adds the time for which earlier owners have held the same records.
+    pub(super) fn continue_holds(&self, lag: &mut PipelineLag) {
+        let now = Timestamp::from_millis(lag.at);
+        for held in &mut lag.held {
+            if let Some(hold) = self.hold_of(held)
+                && let Some(seconds) = &mut held.blocked_seconds
+            {
+                let total = now.since(Timestamp::from_millis(hold.since));
+                *seconds = seconds.max(total.as_secs_f64());
+            }
+        }
+    }
+
+    /// A task without an owner is taken to hold the same record.
+    fn hold_of(&self, held: &KeyStateReport) -> Option<Hold> {
+        let hold = self.holds.iter().find(|hold| hold.task == held.partition)?;
+        let is_same = held
+            .oldest_held
+            .map_or(held.records > 0, |at| at == hold.timestamp);
+        is_same.then_some(*hold)
+    }
+
+    fn holds_after(&self, lag: &PipelineLag) -> Vec<Hold> {
+        let hold = |held: &KeyStateReport| {
+            self.hold_of(held).or_else(|| {
+                let time = Duration::try_from_secs_f64(held.blocked_seconds?).ok()?;
+                Some(Hold {
+                    task: held.partition,
+                    timestamp: held.oldest_held?,
+                    since: lag.at.saturating_sub_unsigned(millis(time)),
+                })
+            })
+        };
+        let mut holds = Vec::from_iter(lag.held.iter().filter_map(hold));
+        holds.sort_by_key(|hold| hold.since);
+        holds.truncate(MAX_ENTRIES);
+        holds
     }
 
     /// The memory after a report that has its states. `before` is `None` for the first report.
@@ -80,6 +132,7 @@ impl Memory {
             failing_parties,
             lost_workers: lost.take(MAX_ENTRIES).cloned().collect(),
             open_transactions,
+            holds: before.holds_after(lag),
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::lag::dead_letters::{self, Reasons};
 use crate::lag::heartbeat::{FailureSummary, Heartbeat};
 use crate::lag::latency::LatencySummary;
 use crate::lag::memory::Memory;
@@ -124,6 +125,8 @@ pub struct Evidence {
     pub(super) bursts: Vec<burst::Burst>,
     /// That of the worker whose calls have been slow for the longest.
     pub(super) slow: Option<LatencySummary>,
+    /// Those that the workers have recently committed.
+    pub(super) dead_letters: Reasons,
     pub(super) memory: Memory,
     /// Whether the problems may be served without a login.
     pub(super) is_public: bool,
@@ -138,12 +141,15 @@ impl Evidence {
         workers: impl Iterator<Item = &'a Heartbeat> + Clone,
         policy: &Policy,
     ) -> Self {
+        let dead_letters = dead_letters::total(workers.clone().map(|worker| &worker.dead_letters));
         let reported = workers.clone().flat_map(|it| &it.parties);
         let calls = workers.clone().filter_map(|it| it.recent.as_ref());
         let mut parties: BTreeMap<&Subject, PartySummary> = BTreeMap::new();
         for worker in workers {
             let recent = worker.recent.as_ref();
-            let calls_of_workers = recent.map_or((0, 0), |it| (it.succeeded, it.failed));
+            let calls_of_workers = recent.map_or((0, 0), |it| {
+                (it.succeeded, it.failed.saturating_add(it.uncalled))
+            });
             let is_party =
                 |it: &&PartySummary| !matches!(it.subject, Subject::Key | Subject::Unknown);
             for it in worker.parties.iter().filter(is_party) {
@@ -169,6 +175,7 @@ impl Evidence {
             bursts: calls.clone().flat_map(|it| it.bursts.clone()).collect(),
             success_age: calls.filter_map(|it| it.success_age).min(),
             rejection: rejections.min_by_key(|it| it.age).cloned(),
+            dead_letters,
             is_strict: policy.order.is_strict,
             delays_hold_keys: policy.order.is_strict && policy.due.is_some(),
             ..Self::default()

@@ -240,7 +240,7 @@ pub struct Warning {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, ToSchema)]
 pub struct RecentCalls {
     pub(crate) succeeded: u64,
-    /// Includes failed verifications, and records that were dead-lettered without a call.
+    /// Includes failed verifications, but no records that were dead-lettered without a call.
     pub(crate) failed: u64,
     /// Failures since the last success, however long ago that was.
     pub(crate) consecutive_failures: u64,
@@ -390,7 +390,10 @@ pub struct KeyStateReport {
     pub(crate) records: usize,
     /// The age of the oldest held record by its source timestamp, or 0. `None` without a worker.
     pub oldest_seconds: Option<f64>,
-    /// For how long the present owner has held that record, or 0. `None` unless a worker reports it.
+    /// The source timestamp of that record.
+    #[serde(skip)]
+    pub(crate) oldest_held: Option<i64>,
+    /// For how long that record has been held, or 0. `None` unless a worker reports it.
     pub(crate) blocked_seconds: Option<f64>,
     /// The number of keys with a version. `None` without a worker.
     pub(crate) version_keys: Option<usize>,

@@ -235,18 +235,22 @@ impl Tracker {
             inputs.unknown = Some(format!("there is no topic `{}`", pipeline.source));
         }
         lag.losses.clone_from(&self.losses);
-        state::judge(&mut lag, &inputs);
-        self.remember(sample, &mut lag);
+        self.judge(sample, &inputs, &mut lag);
         lag
     }
 
-    fn remember(&mut self, sample: &PipelineSample<'_>, lag: &mut PipelineLag) {
+    /// Sets the states, with what earlier reports have shown.
+    fn judge(&mut self, sample: &PipelineSample<'_>, inputs: &StateInputs, lag: &mut PipelineLag) {
         let of_workers = sample
             .live_workers
             .memory()
             .filter(|_| !self.has_heard_memory);
         self.has_heard_memory |= of_workers.is_some();
         let before = of_workers.or(self.learnt.memory.as_ref());
+        if let Some(before) = before {
+            before.continue_holds(lag);
+        }
+        state::judge(lag, inputs);
         if let Some(before) = before {
             before.add_lost_workers(lag);
         }

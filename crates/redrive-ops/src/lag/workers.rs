@@ -219,6 +219,7 @@ impl<'a> LiveWorkers<'a> {
                 now.since(keys.oldest_held.map_or(now, Timestamp::from_millis))
                     .as_secs_f64()
             }),
+            oldest_held: keys.and_then(|keys| keys.oldest_held),
             blocked_seconds: keys
                 .and_then(|keys| keys.held_for)
                 .map(|millis| Duration::from_millis(millis).as_secs_f64()),

@@ -50,6 +50,9 @@ impl TelemetryEvent for RebalanceSeen<'_> {
             .rebalances
             .with_label_values(&[&t.pipeline, self.kind.as_str()])
             .inc();
+        if self.kind == Rebalance::Assigned {
+            self.partitions.iter().for_each(|task| t.start_lost(*task));
+        }
         let kind = self.kind.as_str();
         let partitions = Partitions(self.partitions);
         match self.kind {

@@ -11,6 +11,7 @@ use redrive_core::state::deferred::{BackloggedTopics, SourceId, StoredDeferrals}
 use redrive_core::state::finished::FinishedEntries;
 use redrive_core::state::tier_counts::{TierCount, TierCounts, TierPosition};
 use redrive_core::state::{PositionAccuracy, StateEntry};
+use redrive_core::state::{Setting, loss};
 use redrive_core::worker::event::{LaneStart, Restored};
 
 /// What the brokers have of one lane.
@@ -39,6 +40,9 @@ pub(crate) fn restore<'a>(
         match StateEntry::read(key, value).expect("a readable entry") {
             StateEntry::Position { lane, position } => drop(checkpoints.insert(lane, position)),
             StateEntry::Pause(pause) => found.pause = pause,
+            StateEntry::Setting(Setting::Loss) => {
+                found.stored_loss = value.and_then(loss::from_value);
+            }
             StateEntry::Return(id) => found.returns.set(id, value),
             StateEntry::JobSlot(id) => found.job_slots.set(id, value),
             _ => {}

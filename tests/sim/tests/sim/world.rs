@@ -549,7 +549,7 @@ impl World {
                 lane,
             }) => self.find_end(slot, partition, epoch, lane),
             Output::CountPartitions(task) => self.count_partitions(slot, Some(task)),
-            Output::SourceWaits { wait, .. } => self.source_waits(wait),
+            Output::SourceWaits { partition, wait } => self.source_waits(slot, partition, wait),
             Output::CopyUntil(_) => unreachable!("no seed sends that request"),
             Output::ScanExpiry(scan) => self.scan_expiry(slot, &scan),
             Output::Job { call, poll: None } => self.post(slot, call),

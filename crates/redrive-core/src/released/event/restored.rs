@@ -38,6 +38,6 @@ twin! {
         mark_is_gone as is_mark_missing, deleted,
     } without {
         finished, job_slots, case_floor, returns, placement, has_unordered_retries,
-        inherited_tenant_pauses, tier_counts
+        inherited_tenant_pauses, tier_counts, stored_loss
     }
 }

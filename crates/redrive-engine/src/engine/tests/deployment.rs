@@ -6,8 +6,8 @@ use redrive_core::failure::outcome::VerifyResult;
 use redrive_core::operator::control::{Command, Request};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::retry::job::JobStatus;
-use redrive_core::state::Withdrawn;
 use redrive_core::state::finished::{FinishedField, FinishedOffsets};
+use redrive_core::state::{Setting, Withdrawn, loss};
 use redrive_core::worker::breaker::BreakerState;
 use redrive_core::worker::isolation::IsolationGrant;
 use redrive_core::worker::read::{FoundRecord, RestoredTask};
@@ -129,6 +129,8 @@ impl Deployment {
                     .for_each(|write| withdrawn.take(write.key.as_deref(), write.value.as_deref()));
             }
             let job_slots = guard_fixture::job_slots_in(own());
+            let loss = own().rfind(|write| write.key.as_deref() == Some(Setting::Loss.key()));
+            let stored_loss = loss.and_then(|write| loss::from_value(write.value.as_deref()?));
             self.worker.cases = Some(cases);
             self.worker.handle(Input::Assigned(vec![partition]));
             let start = |lane| {
@@ -148,6 +150,7 @@ impl Deployment {
                     .collect(),
                 withdrawn,
                 job_slots,
+                stored_loss,
                 is_mark_missing: self.is_rewound && !self.marks.contains_key(&partition),
                 finished: RestoredFinished {
                     lanes: self.finished.get(&partition).cloned().unwrap_or_default(),

@@ -67,6 +67,21 @@ fn a_loss_and_its_acknowledgement_survive_restarts() {
 }
 
 #[test]
+fn a_loss_survives_an_offset_reset_until_it_is_acknowledged() {
+    let mut deployment = Deployment::new(policy(&[5]), 1);
+    let seen = loses(&mut deployment.worker, 0, 7);
+    for lost in [Some(7), None] {
+        deployment.run(200);
+        deployment.rewind();
+        deployment.run(200);
+        let mark = deployment.marks[&P];
+        assert_eq!(mark.lost.map(|lost| lost.records), lost);
+        assert_eq!(mark.has_entries, lost.is_some());
+        deployment.ask(Command::AcknowledgeLoss(seen));
+    }
+}
+
+#[test]
 fn a_loss_is_marked_once_by_the_commit_that_passes_it() {
     let mut worker = Worker::running(policy(&[5]));
     worker.fetch(Lane::Source, vec![record(0, "a"), record(1, "a")]);

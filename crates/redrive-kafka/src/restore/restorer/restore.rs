@@ -133,6 +133,7 @@ impl RestoreLoop {
             deferrals,
             settings: _,
             case_floor,
+            loss: stored_loss,
             returns,
         } = state;
         let policy = &self.pipeline.policy;
@@ -223,6 +224,7 @@ impl RestoreLoop {
             job_slots,
             is_mark_missing,
             case_floor,
+            stored_loss,
             returns,
             ..Restored::default()
         };

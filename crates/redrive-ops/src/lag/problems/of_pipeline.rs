@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::of_party::paused_by;
 use super::{Action, ActionKind, Example, Problem, ProblemKind, before, of_burst, of_instance};
 use crate::lag::calls::sum;
+use crate::lag::dead_letters;
 use crate::lag::incident::{open_dead_letters, plural};
 use crate::lag::latency;
 use crate::lag::report::{Finding, PipelineLag, Warning};
@@ -284,6 +285,7 @@ fn dead_letters(lag: &PipelineLag) -> Option<Vec<Problem>> {
     all.extend((explained.max(stopped) < open).then(|| Problem {
         since,
         records: Some(open),
+        explanation: dead_letters::describe(&lag.evidence.dead_letters),
         // An earlier failure belongs to a case that is closed.
         example: example.filter(|it| Some(it.at.saturating_add(CASE_DELAY_MILLIS)) >= since),
         actions: [show].into_iter().chain(Action::runbook(lag)).collect(),

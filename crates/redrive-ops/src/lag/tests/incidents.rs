@@ -115,6 +115,27 @@ fn the_failure_of_a_route_to_another_server_names_that_server() {
 }
 
 #[test]
+fn dead_letters_without_a_call_are_no_failed_calls_but_name_their_cause() {
+    let mut history = CallHistory::default();
+    let mut counts = CallCounts {
+        succeeded: 10,
+        uncalled: 90,
+        ..CallCounts::default()
+    };
+    let no_key = FailureKind {
+        class: Class::Poison,
+        reason: Reason::NoKey,
+        status: None,
+    };
+    (0..90).for_each(|_| counts.add_failure(no_key.clone(), ""));
+    history.record(counts, Monotonic::default());
+    let lag = report("wait 2", &[history.summary(None, Monotonic::default())], 90);
+    assert_eq!(lag.error_share, Some(0.0));
+    assert_eq!(kind(&lag), Some(IncidentKind::DeadLetters));
+    assert_eq!(lag.failure.unwrap().reason, "no-key");
+}
+
+#[test]
 fn a_dead_lettered_backlog_is_failing_with_its_cause_long_after_the_last_call() {
     let lag = report(
         "wait 2",

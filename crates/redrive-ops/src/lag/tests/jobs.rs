@@ -52,8 +52,17 @@ fn a_full_pipeline_is_at_risk_after_half_of_the_retention() {
 
 #[test]
 fn a_full_task_is_stalled_if_its_due_polls_are_not_committed() {
-    let lag = after("jobs=9 jobs-full, write retry.1m 9 0, handle 0, wait 140").lag;
-    assert_eq!(lag.state, PipelineState::Stalled);
+    let mut world = after("jobs=9 jobs-full, write retry.1m 9 0, handle 0, wait 140");
+    assert_eq!(world.lag.state, PipelineState::Stalled);
+    world.play("new-tracker, wait 2");
+    assert_eq!(world.lag.state, PipelineState::Stalled, "in a single run");
+}
+
+#[test]
+fn a_single_run_does_not_take_a_long_wait_for_a_poll_as_a_stall() {
+    let steps = "jobs=9 jobs-full, write retry.1m 9 0, handle 0, arrive 1, wait 70";
+    let lag = after(&format!("{steps}, new-tracker, wait 2")).lag;
+    assert_eq!(lag.state, PipelineState::Behind);
 }
 
 #[test]

@@ -84,6 +84,14 @@ fn a_key_is_reported_five_minutes_after_its_record_was_held_however_old_that_is(
 }
 
 #[test]
+fn a_new_owner_does_not_restart_the_five_minutes() {
+    let mut world = after("hold 3, oldest-held 0, wait 200, new-owner, wait 90");
+    assert!(warnings(&world).is_empty());
+    world.play("new-owner, wait 20, new-tracker, wait 2");
+    assert_eq!(warnings(&world), ["KEY_BLOCKED"]);
+}
+
+#[test]
 fn releasing_the_oldest_key_does_not_hide_the_next_blocked_one() {
     let mut world = after("oldest-held 0, wait 600, oldest-held 540, wait 2");
     assert_eq!(warnings(&world), ["KEY_BLOCKED"]);

@@ -239,6 +239,7 @@ impl World {
                     let keys = self.task("0").keys.get_or_insert_with(KeySummary::default);
                     keys.oldest_held = (age != "none").then(|| ago(age).as_millis());
                 }
+                ["new-owner"] => self.sent_keys = None,
                 ["strict"] => self.pipeline.policy.order.is_strict = true,
                 ["due"] => self.pipeline.policy.due = Some(HeaderName::new("at")),
                 ["stop-key", case, age, waiting] => {
@@ -347,7 +348,8 @@ impl World {
                 }
                 [
                     switch @ ("killed" | "mute" | "outage" | "deaf" | "failing" | "limited"
-                    | "unfetched" | "transactional" | "grown" | "leaderless" | "ahead"),
+                    | "unfetched" | "transactional" | "grown" | "leaderless" | "ahead"
+                    | "uncounted"),
                 ] => drop(self.switches.insert(switch.to_owned())),
                 _ => panic!("`{step}` is not a step"),
             }

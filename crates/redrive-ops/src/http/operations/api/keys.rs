@@ -62,8 +62,8 @@ pub(in crate::http::operations) struct Keys {
     keys: Vec<KeyState>,
     /// The number of further keys with held or waiting records.
     more: usize,
-    /// Whether keys and versions are left out. The state topic does not show which of them repeat a
-    /// masked field. An order key from the value also requires the operator role.
+    /// Whether versions are left out, and the keys that no blocker shows. The state topic does not show
+    /// which of them repeat a masked field. An order key from the value also requires the operator role.
     masked: bool,
     /// Why blockers are missing, if their topics could not be read to the end.
     blockers_error: Option<String>,
@@ -144,9 +144,17 @@ pub(in crate::http::operations) fn list(
                 .iter()
                 .all(|it| *it == tenant.cloned().unwrap_or_default())
             {
-                let tenant = tenant.map(|it| reader.redactor().name(it.as_str()));
+                // The state has no value in which to find the masked fields, but the blocker has.
+                let example = blocker.as_ref().filter(|_| reader.redactor().hides_names());
+                let tenant = match example.filter(|it| it.tenant.as_ref() == tenant) {
+                    Some(blocker) => blocker.shown_tenant.clone(),
+                    None => tenant.map(|it| reader.redactor().name(it.as_str())),
+                };
+                let shown_key = example
+                    .and_then(|blocker| blocker.shown_key.clone())
+                    .filter(|key| key.as_str().as_bytes() == report.bytes);
                 let key = KeyState::of(report, tenant, blocker, context);
-                keys.push(if masked { key.masked() } else { key });
+                keys.push(if masked { key.masked(shown_key) } else { key });
             }
         }
         if request.key.is_none() {
@@ -300,7 +308,8 @@ impl KeyState {
         }
     }
 
-    fn masked(mut self) -> Self {
+    /// `key` is shown nevertheless.
+    fn masked(mut self, key: Option<Redacted>) -> Self {
         for held in &mut self.held {
             // Only the reasons of the contiguous guard name versions.
             if held.version.take().is_some() {
@@ -308,7 +317,7 @@ impl KeyState {
             }
         }
         Self {
-            key: None,
+            key,
             key_base64: None,
             applied_version: None,
             skip_to: None,

@@ -1,11 +1,14 @@
 //! Runs a plan in which the source grows, or an order setting is turned on, under load.
 //!
 //! The checker's models know one order setting and one task for each key, so they cannot follow such a
-//! run. It is judged at the handler, across tasks, and by the outputs.
+//! run. It is judged at the handler, across tasks, and by the outputs. A task may wait only as
+//! `topics plan` has predicted.
 
 mod grow;
 mod rows;
 
+use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
@@ -13,7 +16,7 @@ use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Partition};
 use redrive_core::state::guard::fingerprint;
 use redrive_core::state::repartition::{PlacementCheck, placement_of};
-use redrive_core::state::{has_unordered_retries, note_history};
+use redrive_core::state::{OrderStart, has_unordered_retries, note_history};
 use redrive_core::worker::event::Restored;
 use redrive_core::worker::read::TaskRestore;
 use redrive_engine::{Input, SourceWait};
@@ -24,6 +27,7 @@ use self::rows::Rows;
 use crate::cluster::TopicPartition;
 use crate::coverage::Situation;
 use crate::lineage::RecordOrigin;
+use crate::model::Finding;
 use crate::plan::Plan;
 use crate::planted_bugs::Bug;
 use crate::run::{Failure, Passed, advance, run_world, wrong};
@@ -39,6 +43,10 @@ pub(crate) struct Changes {
     pub(crate) rows: Rows,
     /// The result of the last check for the end of the run.
     has_ended: bool,
+    /// What `topics plan` said when a slot last restored a task.
+    verdicts: BTreeMap<(usize, Partition), OrderStart>,
+    /// The first wait that the plan did not announce.
+    surprise: Option<String>,
 }
 
 pub(crate) fn run(plan: Plan, bug: Option<Bug>, lines: Option<usize>) -> Result<Passed, Failure> {
@@ -50,6 +58,12 @@ pub(crate) fn run(plan: Plan, bug: Option<Bug>, lines: Option<usize>) -> Result<
         }
         let patience = world.plan.faults_end + world.plan.settle_timeout() * 4;
         advance(world, patience, |it| it.changes.has_ended)?;
+        if let Some(detail) = world.changes.surprise.take() {
+            return Err(wrong(Finding {
+                check: "plan",
+                detail,
+            }));
+        }
         if world.changes.command.has_refused {
             world.reached.insert(Situation::Swarm("growth refused"));
             return Ok(());
@@ -126,7 +140,7 @@ impl World {
     }
 
     /// Adds what the restorer finds out about a change.
-    pub(crate) fn restore_change(&self, slot: usize, partition: i32, found: &mut Restored) {
+    pub(crate) fn restore_change(&mut self, slot: usize, partition: i32, found: &mut Restored) {
         let machine = self.slots[slot].machine.as_ref().expect("a running worker");
         let order = &machine.policy().order;
         found.keys.take_if(|_| !order.keeps_state());
@@ -134,6 +148,19 @@ impl World {
         if let Some(offsets) = offsets.filter(|_| found.mark.is_some()) {
             note_history(offsets);
         }
+        let tiers = self
+            .cluster
+            .lanes()
+            .filter(|it| matches!(it, Lane::Tier(_)));
+        let unread = tiers.map(|tier| {
+            let place = TopicPartition::lane(tier, partition);
+            let next = self.cluster.committed(place).map_or(0, |it| it.offset);
+            Ok::<_, Infallible>((self.cluster.log(place).last_stable() - next).max(0) as u64)
+        });
+        let Ok(verdict) =
+            OrderStart::predict(order, found.mark, found.keys.as_deref(), None, unread);
+        let task = (slot, Partition(partition));
+        self.changes.verdicts.insert(task, verdict);
         if self.bug != Some(Bug::EarlierRetriesIgnored) {
             found.has_unordered_retries =
                 has_unordered_retries(order, found.mark, found.keys.as_deref(), None);
@@ -158,7 +185,19 @@ impl World {
         (0..self.slots.len()).for_each(|slot| self.count_partitions(slot, None));
     }
 
-    pub(crate) fn source_waits(&mut self, wait: Option<SourceWait>) {
+    pub(crate) fn source_waits(&mut self, slot: usize, task: Partition, wait: Option<SourceWait>) {
+        let verdict = self.changes.verdicts.get(&(slot, task));
+        let is_announced = match wait {
+            None => true,
+            Some(SourceWait::UnorderedRetries) => verdict == Some(&OrderStart::AwaitsRetries),
+            Some(SourceWait::Grown | SourceWait::Misplaced(_)) => {
+                self.growth().is_some_and(|it| self.now >= it.at)
+            }
+        };
+        if !is_announced {
+            let detail = format!("task {task} reports {wait:?} after the verdict {verdict:?}");
+            self.changes.surprise.get_or_insert(detail);
+        }
         self.reached.extend(wait.map(|wait| {
             Situation::Swarm(match wait {
                 SourceWait::Grown => "stopped at a moved key",
