@@ -11,6 +11,7 @@ use redrive_testkit::compat::release::Release;
 use redrive_testkit::compat::{facts, interface, scenario};
 use redrive_testkit::{kafka as support, readback};
 
+mod growth;
 mod help;
 mod job_service;
 mod latest;
@@ -28,7 +29,7 @@ use std::panic::catch_unwind;
 use std::path::Path;
 use std::process::ExitCode;
 
-const SCENARIOS: [&str; 8] = [
+const SCENARIOS: [&str; 9] = [
     "strict",
     "upgrade",
     "rollback",
@@ -37,6 +38,7 @@ const SCENARIOS: [&str; 8] = [
     "finished",
     "tenants",
     "open-work",
+    "growth",
 ];
 
 fn main() -> ExitCode {
@@ -102,6 +104,7 @@ fn run(name: &str, release: Release, released: &Path) {
             );
         }
         "strict" => strict::the_release_stops_at_a_stopped_key(released, current),
+        "growth" => growth::growth_is_refused_until_the_workers_are_upgraded(released, current),
         "open-work" => {
             assert!(release >= Release::V0_4, "`{name}` needs 0.4.0 or later");
             open_work::one_version_finishes_after_a_crash_of_the_other(

@@ -28,6 +28,7 @@ use redrive_core::state::deferred::{
 use redrive_core::state::guard::KeyHash;
 use redrive_core::time::{Monotonic, Timestamp};
 
+use self::backlog::Backlog;
 use self::changes::Unwritten;
 use self::journal::Journals;
 use self::key_index::KeyIndex;
@@ -42,6 +43,7 @@ pub(crate) use changes::{DeferralChanges, JournalUse};
 pub(crate) use lookup::Found;
 pub(crate) use reasons::count_waiting;
 
+mod backlog;
 mod changes;
 mod journal;
 mod key_index;
@@ -114,24 +116,6 @@ enum Stage {
     Lost,
     /// An operator has cancelled it, which is not committed.
     Withdrawn,
-}
-
-/// The deferred records of one tenant.
-#[derive(Debug)]
-struct Backlog {
-    /// Its records below this offset are picked, are in one of the next two sets, or wait for their key.
-    cursor: Offset,
-    last: Offset,
-    /// Records below the cursor that may be ready to be picked.
-    to_revisit: BTreeSet<Offset>,
-    /// Records below the cursor that follow a loaded one of their key, and wait for room.
-    passed_over: BTreeSet<Offset>,
-    loaded: BTreeMap<Offset, Loaded>,
-    loaded_bytes: usize,
-    /// Includes all loaded records that are next for their keys.
-    next_per_key: BTreeSet<Offset>,
-    /// When one of its records was last loaded without its schema.
-    lacked_schema_at: Option<Monotonic>,
 }
 
 /// How much may be loaded at a time.
@@ -779,25 +763,5 @@ impl Deferral {
             backlog.passed_over.remove(&offset);
             backlog.to_revisit.insert(offset);
         }
-    }
-}
-
-impl Backlog {
-    const fn new(last: Offset) -> Self {
-        Self {
-            cursor: Section::Front.start(),
-            last,
-            to_revisit: BTreeSet::new(),
-            passed_over: BTreeSet::new(),
-            loaded: BTreeMap::new(),
-            loaded_bytes: 0,
-            next_per_key: BTreeSet::new(),
-            lacked_schema_at: None,
-        }
-    }
-
-    fn has_lacked_schema(&self, within: Duration, now: Monotonic) -> bool {
-        self.lacked_schema_at
-            .is_some_and(|at| now.since(at) < within)
     }
 }
