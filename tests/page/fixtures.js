@@ -26,17 +26,18 @@ function asOffsets(numbers) {
 
 /** `load` is what partition 7 has; the others have less. */
 function lane(pipeline, name, tasks, { retention = WEEK, ...load } = {}) {
+  const retries = DELAYS[name] && !load.due && !load.waiting ? 0 : null;
   const partitions = tasks.map(partition => {
     const numbers = { ...AT_REST, ...load };
     if (partition !== 7) for (const field of COUNTS) numbers[field] = Math.floor(numbers[field] * (0.4 + partition * 37 % 50 / 100));
     const { due, waiting, uncommitted, retention_margin: committed } = numbers;
     numbers.classic = due + waiting + uncommitted;
     if (numbers.classic) numbers.expires_in_seconds = retention - numbers.due_lag_seconds - (DELAYS[name] ?? 0);
-    return { partition, log_start: 0, committed, last_stable: committed + due + waiting, high_watermark: committed + numbers.classic, retries: null, ...asOffsets(numbers) };
+    return { partition, log_start: 0, committed, last_stable: committed + due + waiting, high_watermark: committed + numbers.classic, retries, ...asOffsets(numbers) };
   });
   return {
     lane: name, topic: name === 'source' ? pipeline : `shop.${pipeline}.${name}`, delay_seconds: DELAYS[name],
-    retention_seconds: retention, lateness_seconds: load.waiting ? 0.012 : null, waiting_records: load.waiting ? null : 0, retries: null, ...total(partitions), partitions,
+    retention_seconds: retention, lateness_seconds: load.waiting ? 0.012 : null, waiting_records: load.waiting ? null : 0, retries, ...total(partitions), partitions,
   };
 }
 

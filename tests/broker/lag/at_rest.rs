@@ -152,7 +152,8 @@ fn tier_lag_is_split_into_due_and_waiting_and_an_open_web_ui_gets_a_timeline() {
         .iter()
         .map(|span| (integer(&span["within_seconds"]), integer(&span["records"])));
     let spans: Vec<_> = spans.filter(|(_, records)| *records > 0).collect();
-    assert_eq!(spans, [(600, 4), (1_200, 5), (1_800, 7), (2_700, 2)]);
+    // No task has counted these tiers, so the last bucket includes the marker, as `waiting` does.
+    assert_eq!(spans, [(600, 4), (1_200, 5), (1_800, 7), (2_700, 3)]);
     page.assert_metrics_agree();
 }
 

@@ -430,7 +430,6 @@ fn plan_task(
         mark.lost = Some(Lost::after(mark.lost, lost, cx.now.wall));
     }
     let stored_loss = loss::stored_after(task, mark.lost);
-    mark.has_entries |= stored_loss.is_some();
     Some(OpenTask {
         partition: task.partition,
         epoch: task.epoch,

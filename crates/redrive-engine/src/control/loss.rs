@@ -37,8 +37,9 @@ pub(crate) fn restore(task: &mut Task, found: &Restored, deferred: u64, cx: &mut
             count: held,
         });
     }
-    if held > 0 || deferred > 0 {
-        // Otherwise the next owner would count the same loss again.
+    let is_erased = found.mark.is_none() && found.stored_loss.is_some();
+    if held > 0 || deferred > 0 || is_erased {
+        // Otherwise the next owner would count the same loss again, or `lag` would not see it.
         task.commit.invalidate_mark();
         cx.commit_queue.require(task.partition);
     }

@@ -241,6 +241,8 @@ fn release_next(task: &mut Task, key: KeyHash, dispatcher: &mut Dispatcher, cx: 
             let detail = format!(
                 "the record of its key that it was held behind is the dead letter {origin}"
             );
+            // The guard may yet take back the dead letter that it follows.
+            pending.life_before_guard = Some(Box::new(pending.envelope.life.clone()));
             failure::record(&mut pending.envelope, Lane::Held, &verdict, detail, cx);
             let completion = Completion {
                 id,

@@ -74,9 +74,8 @@ fn a_loss_survives_an_offset_reset_until_it_is_acknowledged() {
         deployment.run(200);
         deployment.rewind();
         deployment.run(200);
-        let mark = deployment.marks[&P];
-        assert_eq!(mark.lost.map(|lost| lost.records), lost);
-        assert_eq!(mark.has_entries, lost.is_some());
+        let marked = deployment.marks.get(&P).and_then(|mark| mark.lost);
+        assert_eq!(marked.map(|lost| lost.records), lost);
         deployment.ask(Command::AcknowledgeLoss(seen));
     }
 }

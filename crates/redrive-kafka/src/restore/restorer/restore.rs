@@ -92,6 +92,7 @@ impl RestoreLoop {
             || committed.id_matches(&topics).has_difference()
             || mark.is_none_or(|mark| {
                 mark.has_entries
+                    || mark.lost.is_some()
                     || mark.paused
                     || mark.has_withdrawals
                     || matches!(mark.resume, ResumeState::Holding(_))
