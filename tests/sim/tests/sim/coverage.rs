@@ -349,6 +349,9 @@ impl World {
     /// Handles a report from the engine.
     pub(crate) fn report(&mut self, report: &Report) {
         self.reached.extend(of_report(report));
+        if self.reached.contains(&Situation::Breaker("failing")) {
+            self.checker.note_open_breaker();
+        }
         if let Report::Stale { partition, ranges } = report {
             self.accept_repeats(*partition, ranges);
         }

@@ -54,8 +54,8 @@ exemptions! {
         "With `sources`, a key loses its order if it leaves a partition that the copier has not seen yet.";
     UnorderedReturn: Limit(4),
         "Returns to your own consumer have no order, also after a failover.";
-    LossCountReset: Limit(6),
-        "A reset or an expiry of the group's offsets clears the count of lost records, as an acknowledgement does.";
+    LossCountedTwice: Limit(6),
+        "After a reset or an expiry of the group's offsets, the count of lost records can include a record twice.";
     BadHeaderName: Limit(7),
         "A record with a header name that is not UTF-8 becomes a dead letter that refers to its origin.";
     ValueTooLarge: Limit(7),
@@ -150,6 +150,8 @@ exemptions! {
 
     LargeScenario: Unknown,
         "Above 300 records, the checks that read all open records would take too long after each commit.";
+    AcknowledgedLoss: Unknown,
+        "The checker does not track which part of a loss an acknowledgement has cleared.";
     LostOffsetOrRecord: Unknown,
         "A deleted offset may have been a transaction marker, or a record that was already filtered or compacted.";
     AssignedVersion: Unknown,

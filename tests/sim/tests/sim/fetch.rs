@@ -41,8 +41,8 @@ impl World {
             .any(|place| self.cluster.has_pending_offsets(*place));
         let mark = self.mark(partition);
         // A failing route defers records under either commit order.
-        let has_positions =
-            self.plan.out_of_order.is_some() || mark.is_some_and(|mark| mark.has_entries);
+        let has_positions = self.plan.out_of_order.is_some()
+            || mark.is_some_and(|mark| mark.has_entries || mark.lost.is_some());
         let reads_state = self.plan.policy.order.keeps_state()
             || self.plan.policy.consumer.is_some()
             || mark.is_some_and(|mark| mark.has_withdrawals)
@@ -91,6 +91,10 @@ impl World {
         if has_positions {
             self.restore_positions(partition, &lanes, reads_state, &mut found);
             self.note_restored(slot, &found);
+        } else {
+            let mut positioned = Restored::default();
+            self.restore_positions(partition, &lanes, false, &mut positioned);
+            found.tier_counts = positioned.tier_counts;
         }
         if self.plan.has_failure_policy() || self.plan.policy.order.is_guarded() {
             let end = |place: &TopicPartition| Offset(self.cluster.log(*place).last_stable());
@@ -120,10 +124,14 @@ impl World {
     /// Whether the commit mark or a missing offset requires the positions in the state topic.
     fn needs_positions(&self, places: &[TopicPartition]) -> bool {
         let mark = self.mark(places[0].partition);
-        mark.is_none_or(|mark| mark.has_entries || mark.paused || mark.resume == ResumeState::Stale)
-            || places
-                .iter()
-                .any(|at| self.cluster.committed(*at).is_none())
+        mark.is_none_or(|mark| {
+            mark.has_entries
+                || mark.lost.is_some()
+                || mark.paused
+                || mark.resume == ResumeState::Stale
+        }) || places
+            .iter()
+            .any(|at| self.cluster.committed(*at).is_none())
     }
 
     pub(crate) fn restore_positions(

@@ -63,6 +63,8 @@ pub(crate) struct Journal {
     pub(crate) applied: BTreeMap<(i32, Vec<u8>), i64>,
     /// When a task last got an owner.
     pub(crate) last_opened: Duration,
+    /// Whether failures have opened a circuit breaker.
+    pub(crate) has_opened_breaker: bool,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -63,7 +63,7 @@ impl Checker {
         match command {
             Command::PauseTenant(tenant) => drop(pauses.insert((partition, tenant), offset)),
             Command::ResumeTenant(tenant) => drop(pauses.remove(&(partition, tenant))),
-            Command::AcknowledgeLoss(_) => self.loss.reset_count(partition),
+            Command::AcknowledgeLoss(_) => self.loss.acknowledge(partition),
             _ => {}
         }
     }

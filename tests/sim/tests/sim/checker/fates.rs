@@ -105,7 +105,9 @@ impl Checker {
         if self.skips_scans {
             return Ok(());
         }
-        self.check_tier_counts(cluster, serial, by)?;
+        if self.has_tier_counts {
+            self.check_tier_counts(cluster, serial, by)?;
+        }
         self.check_conservation(cluster)
     }
 

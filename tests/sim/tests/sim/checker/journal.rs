@@ -23,7 +23,7 @@ pub(crate) struct Counts {
     pub(crate) held: usize,
     /// The first record of each lane that is due or waits.
     pub(crate) first_waiting: BTreeMap<Lane, i64>,
-    /// `None` once the count was acknowledged, or went with the group's offsets.
+    /// `None` once the count was acknowledged.
     pub(crate) lost: Option<RangeInclusive<usize>>,
 }
 
@@ -70,6 +70,10 @@ impl Checker {
 
     pub(crate) fn endings(&self) -> &[Ending] {
         &self.journal.endings
+    }
+
+    pub(crate) fn note_open_breaker(&mut self) {
+        self.journal.has_opened_breaker = true;
     }
 
     pub(crate) fn journal(&self, cluster: &Cluster) -> Journal {

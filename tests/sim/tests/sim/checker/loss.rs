@@ -22,8 +22,10 @@ pub(super) struct Loss {
     offsets: BTreeMap<TopicPartition, BTreeSet<i64>>,
     /// Those of them that a worker need not count.
     uncertain: BTreeSet<RecordOrigin>,
-    /// The tasks whose count was acknowledged, or went with the group's offsets.
-    reset: BTreeSet<i32>,
+    /// The tasks whose count was acknowledged.
+    acknowledged: BTreeSet<i32>,
+    /// The tasks whose offsets were reset or have expired.
+    rewound: BTreeSet<i32>,
 }
 
 impl Loss {
@@ -44,8 +46,12 @@ impl Loss {
         self.uncertain.extend(is_uncertain.then_some(root));
     }
 
-    pub(super) fn reset_count(&mut self, partition: i32) {
-        self.reset.insert(partition);
+    pub(super) fn acknowledge(&mut self, partition: i32) {
+        self.acknowledged.insert(partition);
+    }
+
+    pub(super) fn rewind(&mut self, partition: i32) {
+        self.rewound.insert(partition);
     }
 
     /// A worker cannot know which of the deleted offsets were transaction markers.
@@ -60,8 +66,10 @@ impl Loss {
             stored.is_some_and(|it| cluster.counts(it.by))
                 && !self.uncertain.contains(&RecordOrigin { place, offset })
         });
-        (!Exemption::LossCountReset.covers(self.reset.contains(&place.partition)))
-            .then(|| records.count()..=lost.count())
+        let is_rewound = self.rewound.contains(&place.partition);
+        let times = 1 + usize::from(Exemption::LossCountedTwice.covers(is_rewound));
+        (!Exemption::AcknowledgedLoss.covers(self.acknowledged.contains(&place.partition)))
+            .then(|| records.count()..=times * lost.count())
     }
 }
 

@@ -227,6 +227,8 @@ pub(crate) struct Checker {
     pub(crate) reached: Reached,
     /// Skips the checks that read all open records after every commit.
     pub(crate) skips_scans: bool,
+    /// The released `Processor` is given no tier counts, so it commits none.
+    has_tier_counts: bool,
 }
 
 pub(super) fn broken<T>(id: InvariantId, detail: String) -> Result<T, Breach> {
@@ -271,6 +273,7 @@ impl Checker {
             longest_delay: Duration::ZERO,
             reached: Reached::new(),
             skips_scans: false,
+            has_tier_counts: !plan.may_use_processor(),
             recommitted: BTreeMap::new(),
             restored: BTreeMap::new(),
             opened: BTreeMap::new(),
@@ -374,8 +377,8 @@ impl Checker {
             });
             changes |= source
                 .is_some_and(|known| BackloggedTopics::read(&known.metadata) != task.backlogged);
-            // Another client has overwritten the count of deferred records.
-            changes |= mark.is_none() && task.mark.deferred.is_some();
+            // Another client has overwritten the count of deferred records, or the loss.
+            changes |= mark.is_none() && (task.mark.deferred.is_some() || task.mark.lost.is_some());
             // An owner commits before its first call, even if nothing changed since the previous
             // owner. A mark may also still be in flight.
             repeats_mark |=

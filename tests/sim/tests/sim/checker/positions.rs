@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use redrive_core::state::{GuardKey, LanePosition, PositionAccuracy, StateEntry};
+use redrive_core::state::{GuardKey, LanePosition, PositionAccuracy, Setting, StateEntry};
 use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::transactions::TxnNumber;
@@ -31,6 +31,7 @@ impl Checker {
                         | StateEntry::Deferred(_)
                         | StateEntry::PausedTenants
                         | StateEntry::OffsetBase
+                        | StateEntry::Setting(Setting::Loss)
                         | StateEntry::Placed
                         | StateEntry::Return(_)
                         | StateEntry::JobSlot(_)
@@ -115,7 +116,7 @@ impl Checker {
             _ => return None,
         };
         if self.allows_repeats {
-            self.loss.reset_count(partition);
+            self.loss.rewind(partition);
             self.moved.insert(partition);
         }
         for place in places() {

@@ -77,7 +77,7 @@ impl Checker {
             return None;
         }
         self.finished.forget_from(place, from);
-        self.loss.reset_count(place.partition);
+        self.loss.rewind(place.partition);
         self.moved.insert(place.partition);
         records.retain(|root| self.histories[root].state != State::Deferred);
         for root in &records {

@@ -46,7 +46,7 @@ impl Interface {
             .unwrap_or_else(|| options.default_id.clone().into());
         let (policy, _) = split(Arc::unwrap_or_clone(policy));
         match router.or(plan.features.routes.then(routing)) {
-            None if plan.seed % 7 == 3 && plan.swarm.is_none() => Self::Released(
+            None if plan.may_use_processor() => Self::Released(
                 Processor::with_options(Arc::new(policy), options, writer, writer.0).into(),
             ),
             routing => Self::Internal(

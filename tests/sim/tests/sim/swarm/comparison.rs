@@ -166,7 +166,12 @@ pub(crate) fn check_first_calls(
         if let Some((at, usual)) = called(with).zip(called(without))
             && at > usual + MAX_DELAY
             && !Exemption::FirstCallsHang.covers(awaits_first_success(plan, with, usual..at))
-            && !Exemption::BehindHangingCall.covers(follows_hanging_call(plan, with, root, usual))
+            && !Exemption::BehindHangingCall.covers(follows_hanging_call(
+                plan,
+                with,
+                root,
+                usual..at,
+            ))
         {
             return found(
                 "isolation",
@@ -183,9 +188,13 @@ fn follows_hanging_call(
     plan: &Plan,
     journal: &Journal,
     root: RecordOrigin,
-    arrival: Duration,
+    delay: Range<Duration>,
 ) -> bool {
-    let hangs = |call: &Call| call.has_failed && call.at + plan.policy.handler_timeout > arrival;
+    let hangs = |call: &Call| {
+        let end = call.at + plan.policy.handler_timeout;
+        let has_just_ended = (end..end + MAX_DELAY).contains(&delay.end);
+        call.has_failed && (has_just_ended || journal.has_opened_breaker && end > delay.start)
+    };
     let is_earlier = |call: &&Call| call.root.place == root.place && call.root < root;
     plan.policy.commit_order == CommitOrder::Partition
         && plan.burst() == Some(Burst::Hanging)
