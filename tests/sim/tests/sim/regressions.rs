@@ -231,4 +231,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_034_002_464,
     // The checker did not know of a stale record from before a growth.
     4_034_002_472,
+    // A parked record followed a version conflict that was taken back after a refused output.
+    4_035_000_475,
 ];
