@@ -186,12 +186,12 @@ groups:
       - alert: RedriveHandlerDegraded
         expr: >-
           max by (namespace, app, pipeline, kind) (redrive_problem{kind=~"failing|handler-slow"}) == 1
-          unless on (namespace, app, pipeline) max by (namespace, app, pipeline) (redrive_consecutive_failures) > 0
+          unless on (namespace, app, pipeline) max by (namespace, app, pipeline) (min_over_time(redrive_consecutive_failures[2m])) > 0
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.app }}/{{ $labels.pipeline }} has the problem {{ $labels.kind }}"
+          summary: "{{ $labels.app }}/{{ $labels.pipeline }} has a degraded handler ({{ $labels.kind }})"
           description: "For 10 minutes, a part of the calls has failed, or the handler has been so much slower than usual that records are late."
           runbook_url: docs/runbooks/handler-degraded.md
 

@@ -390,6 +390,12 @@ impl Codec {
                 && !is_not_copied
                 && (unwraps || reads_key_field || record.value.is_some()))
             .then(|| read(record, values.as_deref_mut(), resolver, awaited));
+            if let Some(plan) = values.as_mut()
+                && std::mem::take(&mut plan.has_zero_id)
+                && lane == Lane::Source
+            {
+                plan.note_zero_id(record, &resolver.warnings);
+            }
             let field = values
                 .as_mut()
                 .and_then(|plan| plan.tenant.take()?.name().cloned());
@@ -419,9 +425,6 @@ impl Codec {
             filtered.extend((is_excluded && !is_open_job()).then_some(record.offset));
             false
         });
-        if let Some(plan) = values.filter(|_| lane == Lane::Source) {
-            plan.warn_of_zero_ids(&resolver.warnings);
-        }
         let Some(first) = waits else {
             return records.len();
         };

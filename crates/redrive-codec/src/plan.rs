@@ -6,10 +6,13 @@ use bytes::Bytes;
 
 use crate::json::{Finder, NotJson, Scalar};
 use redrive_core::config::policy::{OrderKey, Policy, Source};
+use redrive_core::record::Record;
 use redrive_core::record::decoded::{Decoded, Found};
 use redrive_core::record::pointer::Pointer;
+use redrive_core::record::position::Offset;
 use redrive_core::state::guard::extract::is_null;
 use redrive_core::state::guard::{Precision, Version};
+use redrive_core::time::Timestamp;
 use redrive_core::worker::data_warning::{DataWarningKind, DataWarnings};
 
 /// The pointers to extract, each with its purpose.
@@ -20,8 +23,10 @@ pub(super) struct FieldPlan {
     pub(super) precision: Precision,
     /// The tenant in the last value. [`Decoded`] has no field for it.
     pub(super) tenant: Option<Found>,
-    /// The Avro and Protobuf values with an id of 0.
-    zero_ids: u64,
+    /// Whether the Avro or Protobuf value that was decoded last has an id of 0.
+    pub(super) has_zero_id: bool,
+    /// The first source record with such a value.
+    first_zero_id: Option<(Offset, Timestamp)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,7 +96,8 @@ impl FieldPlan {
             places,
             precision: Precision::default(),
             tenant: None,
-            zero_ids: 0,
+            has_zero_id: false,
+            first_zero_id: None,
         }
     }
 
@@ -130,8 +136,9 @@ impl FieldPlan {
     }
 
     /// One id of 0 can be the first of a sequence. Several are the default of an unset number.
-    pub(super) fn warn_of_zero_ids(&self, warnings: &DataWarnings) {
-        if self.zero_ids > 1 {
+    pub(super) fn note_zero_id(&mut self, record: &Record, warnings: &DataWarnings) {
+        let position = (record.offset, record.timestamp);
+        if *self.first_zero_id.get_or_insert(position) != position {
             warnings.raise(DataWarningKind::ZeroId, (), || {
                 let message = "several records have the id 0, so they share an idempotency key and a \
                                handler that deduplicates applies only one";
@@ -145,10 +152,9 @@ impl FieldPlan {
     /// Extracts the fields through `find`.
     pub(super) fn in_typed(&mut self, find: impl Fn(&Pointer) -> Option<TypedField>) -> Decoded {
         let mut decoded = Decoded::default();
-        let mut has_zero_id = false;
         for (place, used) in &self.places {
             let field = find(place);
-            has_zero_id |= matches!(used, Use::EventId | Use::OperationId)
+            self.has_zero_id |= matches!(used, Use::EventId | Use::OperationId)
                 && matches!(field, Some(TypedField::Whole { digits: 0, .. }));
             let found = match (field, used) {
                 (None, _) => continue,
@@ -165,7 +171,6 @@ impl FieldPlan {
             };
             put(&mut decoded, &mut self.tenant, *used, found);
         }
-        self.zero_ids = self.zero_ids.saturating_add(has_zero_id.into());
         decoded
     }
 }

@@ -44,6 +44,7 @@ const FIRING: &[(&str, u32, Changes)] = &[
     ("SourceTrouble", 5, &["source_topics 0x20"]),
     ("PartyFailing", 2, &["problem{kind=tenant-failing} 1x20"]),
     ("HandlerDegraded", 10, &["problem{kind=failing} 1x20", "consecutive_failures 0x20"]),
+    ("HandlerDegraded", 10, &["problem{kind=failing} 1x20", "consecutive_failures 0 2 0 1 0 3 0 2 0 1 0 2 0 1 0 3 0 2 0 1 0"]),
     ("HandlerDegraded", 10, &["problem{kind=handler-slow} 1x20", "problem{kind=failing} 0x20", "consecutive_failures 0x20"]),
     ("KeyStopped", 3, &["stopped_keys 0x2 1x20"]),
     ("LatenessHigh", 11, &[

@@ -120,8 +120,16 @@ fn a_repeated_id_of_zero_gives_a_warning() {
     let keys = "decode = 'protobuf'\nidentity.operation-id.json = '/id'";
     let mut lab = Lab::of_worker(keys, &registry);
     let unset: &[u8] = &[0];
-    for (value, warns) in [(unset, false), (&[0, 8, 1], false), (unset, true)] {
-        lab.read(record(framed(7, value))).unwrap();
+    let read_again = (0, unset, false);
+    for (offset, value, warns) in [
+        read_again,
+        (1, &[0, 8, 1], false),
+        read_again,
+        (2, unset, true),
+    ] {
+        let mut record = record(framed(7, value));
+        record.offset.0 = offset;
+        lab.read(record).unwrap();
         let warnings = lab.warnings.take();
         let found = warnings.iter().any(|it| it.message.contains("the id 0"));
         assert_eq!(found, warns, "{warnings:?}");

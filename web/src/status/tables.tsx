@@ -64,8 +64,8 @@ export function PartitionsTable({ p }: { p: PipelineLag }): VNode {
   const [worst] = rows;
   const field = (['lost', 'due', 'uncommitted'] as const).find(field => worst?.[field]);
   return <Table title="Worst partitions" pipeline={p.pipeline} rows={rows.slice(0, ROWS)}
-    summary={worst && field ? `${worst.name} has ${field === 'due' || field === 'waiting' ? marked(worst[field], worst[`${field}_accuracy`]) : atMost(worst[field])} ${field}` : 'all are caught up'}
-    note={`The counts are offsets. To see all: \`redrive lag ${p.pipeline} --partitions\``}
+    summary={worst && field ? `${worst.name} has ${field === 'due' ? marked(worst.due, worst.due_accuracy) : atMost(worst[field])} ${field}` : 'all are caught up'}
+    note={`Counts with ≤ are offsets. To see all: \`redrive lag ${p.pipeline} --partitions\``}
     columns={{
       'Lane / partition': of => of.name, ...NUMBERS, 'No commit for': of => span(of.stalled_seconds || null),
       'Committed': of => of.committed ?? 'none', 'Worker': of => p.workers.find(worker => worker.tasks.includes(of.partition))?.name ?? 'none',
@@ -74,6 +74,6 @@ export function PartitionsTable({ p }: { p: PipelineLag }): VNode {
 
 export function LanesTable({ p }: { p: PipelineLag }): VNode {
   return <Table title="Lanes" pipeline={p.pipeline} summary={plural(p.lanes.length, 'topic')} rows={p.lanes}
-    note={`The counts are offsets, except for an exact waiting count. Classic lag is what other tools show for the group \`${p.group}\`: it includes retries that are not due yet.`}
+    note={`Counts with ≤ are offsets. Classic lag is what other tools show for the group \`${p.group}\`: it includes retries that are not due yet.`}
     columns={{ 'Lane': of => of.lane, ...NUMBERS, 'Lateness': of => span(of.lateness_seconds), 'Classic lag': of => count(of.classic), 'Topic': of => of.topic }} />;
 }

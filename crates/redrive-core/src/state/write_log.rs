@@ -197,7 +197,12 @@ impl WriteLog {
 
     /// Adds a commit.
     pub fn add(&mut self, commit: CommitSummary, writes: &[LastWrite]) {
-        let at = self.at.max(commit.at);
+        // After a clock has stepped back, an earlier copy of a record must not pass for this write.
+        let at = if commit.at < self.at && !writes.is_empty() {
+            self.at.plus(MILLISECOND)
+        } else {
+            self.at.max(commit.at)
+        };
         self.at = at;
         self.began.get_or_insert(at);
         if let Some(oldest_due) = commit.oldest_due {

@@ -83,7 +83,7 @@ pub struct TaskCommit {
     pub finished: TaskFinished,
     /// Follows the mark in the metadata.
     pub backlogged: BackloggedTopics,
-    /// Follows those.
+    /// Follows the backlogged topics in the metadata.
     pub tier_counts: TierCounts,
     /// Without it, the metadata has no [write log](crate::state::write_log).
     pub summary: Option<CommitSummary>,

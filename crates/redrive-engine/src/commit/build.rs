@@ -430,6 +430,8 @@ fn plan_task(
         mark.lost = Some(Lost::after(mark.lost, lost, cx.now.wall));
     }
     let stored_loss = loss::stored_after(task, mark.lost);
+    // The next owner must find the copy of an acknowledged loss, to delete it.
+    mark.has_entries |= stored_loss.is_some() && mark.lost.is_none();
     Some(OpenTask {
         partition: task.partition,
         epoch: task.epoch,

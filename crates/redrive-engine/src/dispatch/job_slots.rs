@@ -165,9 +165,15 @@ pub(super) fn update(task: &mut Task, limit: usize, cx: &mut Context<'_>) -> Vec
     ready
 }
 
-/// Frees the slots that no record has used until their time, which happens if the record was lost.
+/// Frees the slots that no record has used until their time. Such a record was lost, or queues behind
+/// an earlier one of its key that needs the slot, as after an offset reset.
 pub(crate) fn on_expiry_timer(task: &mut Task, cx: &mut Context<'_>) {
-    let entries = task.lanes.iter().flat_map(|lane| lane.window.iter());
+    let queued: BTreeSet<_> = task.order.active_keys.values().flatten().collect();
+    let entries = task.lanes().flat_map(|(lane, state)| {
+        let queued = &queued;
+        let entries = state.window.iter();
+        entries.filter(move |entry| !queued.contains(&(lane, entry.offset)))
+    });
     let admitted = entries.filter_map(|entry| match &entry.stage {
         DeliveryStage::Queued(it) | DeliveryStage::Running(it) | DeliveryStage::Backoff(it) => {
             Some(JobSlotId::of(&it.envelope))

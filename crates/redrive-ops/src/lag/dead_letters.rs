@@ -11,7 +11,7 @@ use redrive_core::worker::fate::{Fate, FateCounts};
 /// Dead letters within this time are new.
 const WINDOW: Duration = Duration::from_secs(600);
 
-/// Those within this time are counted together, and leave the window together.
+/// Dead letters within this time are counted together, and leave the window together.
 const PERIOD: Duration = Duration::from_secs(30);
 
 /// Handlers choose reasons freely. A period keeps this many, and counts further ones as [`OTHER`].

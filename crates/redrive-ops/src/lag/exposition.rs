@@ -136,7 +136,9 @@ const OF_PIPELINE: [Family<PipelineLag>; 11] = [
         "Failed calls since the last success while a pipeline is FAILING, else 0.",
         |it| {
             it.recent_calls.map(|calls| {
-                if it.is_failing() {
+                if it.nothing_succeeds {
+                    approximate(calls.consecutive_failures.max(it.evidence.uncalled))
+                } else if it.is_failing() {
                     approximate(calls.consecutive_failures)
                 } else {
                     0.0

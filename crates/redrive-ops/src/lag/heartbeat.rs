@@ -80,7 +80,7 @@ pub struct Heartbeat {
     /// Older workers do not report it.
     #[serde(skip_serializing_if = "is_default")]
     pub stopped_keys: StopSummary,
-    /// That of the worker's process. Older workers do not report it.
+    /// The host of the worker's process. Older workers do not report it.
     #[serde(skip_serializing_if = "is_default")]
     pub memory: Option<Memory>,
     /// The dead letters of the last ten minutes, by reason. Older workers do not report them.

@@ -145,6 +145,7 @@ fn is_failing(lag: &PipelineLag, calls: &RecentCalls, dead_letters: u64) -> bool
         || lag
             .total
             .is_none_or(|total| total.due > 0 || total.waiting > 0)
+        || lag.jobs_in_progress() > 0
         || dead_letters > 0 && calls.consecutive_failures >= MANY_FAILURES;
     (calls.failed > calls.succeeded || all_fail(calls)) && is_current
 }

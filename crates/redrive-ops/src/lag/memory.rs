@@ -33,7 +33,7 @@ pub struct Memory {
     lost_workers: Vec<DepartedWorker>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) open_transactions: Vec<OpenTransaction>,
-    /// Those that have been held for longest. A new owner knows only its own part of that time.
+    /// The keys that have been held for longest. A new owner knows only its own part of that time.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     holds: Vec<Hold>,
 }

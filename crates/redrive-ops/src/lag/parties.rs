@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::lag::calls::sum;
 use crate::lag::dead_letters::{self, Reasons};
 use crate::lag::heartbeat::{FailureSummary, Heartbeat};
 use crate::lag::latency::LatencySummary;
@@ -114,18 +115,20 @@ impl PartySummary {
 /// [`problems`](crate::lag::problems) shows it.
 #[derive(Clone, Debug, Default)]
 pub struct Evidence {
-    parties: Vec<PartySummary>,
+    pub(super) parties: Vec<PartySummary>,
     /// The key whose blocker has failed most often.
     pub(super) key: Option<PartySummary>,
     /// Milliseconds since the last success of any worker.
     pub(super) success_age: Option<u64>,
     /// The latest failure that is not retried.
     pub(super) rejection: Option<FailureSummary>,
-    /// Those of each worker.
+    /// The records that have recently become dead letters without a call.
+    pub(super) uncalled: u64,
+    /// The bursts of dead letters in each worker.
     pub(super) bursts: Vec<burst::Burst>,
-    /// That of the worker whose calls have been slow for the longest.
+    /// The latency of the worker whose calls have been slow for the longest.
     pub(super) slow: Option<LatencySummary>,
-    /// Those that the workers have recently committed.
+    /// The dead letters that the workers have recently committed.
     pub(super) dead_letters: Reasons,
     pub(super) memory: Memory,
     /// Whether the problems may be served without a login.
@@ -144,6 +147,7 @@ impl Evidence {
         let dead_letters = dead_letters::total(workers.clone().map(|worker| &worker.dead_letters));
         let reported = workers.clone().flat_map(|it| &it.parties);
         let calls = workers.clone().filter_map(|it| it.recent.as_ref());
+        let uncalled = sum(calls.clone().map(|it| it.uncalled));
         let mut parties: BTreeMap<&Subject, PartySummary> = BTreeMap::new();
         for worker in workers {
             let recent = worker.recent.as_ref();
@@ -175,6 +179,7 @@ impl Evidence {
             bursts: calls.clone().flat_map(|it| it.bursts.clone()).collect(),
             success_age: calls.filter_map(|it| it.success_age).min(),
             rejection: rejections.min_by_key(|it| it.age).cloned(),
+            uncalled,
             dead_letters,
             is_strict: policy.order.is_strict,
             delays_hold_keys: policy.order.is_strict && policy.due.is_some(),

@@ -486,11 +486,11 @@ fn healthy(lag: &PipelineLag, inputs: &StateInputs) -> Finding {
         ..
     } = lag.total.unwrap_or_default();
     let (state, mut reason) = match (due, waiting) {
-        (0, 0) => (PipelineState::Ok, "nothing is due".to_owned()),
-        // The waiting offsets may all be the transaction markers between polls.
+        // Polls do not count as waiting records.
         (0, _) if lag.jobs_in_progress() > 0 => {
             (PipelineState::Waiting, "nothing is due".to_owned())
         }
+        (0, 0) => (PipelineState::Ok, "nothing is due".to_owned()),
         (0, _) => {
             // The due time of a record is not known until its worker has fetched it.
             let may_be_earlier = |next: f64| {

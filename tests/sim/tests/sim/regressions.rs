@@ -233,4 +233,14 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_034_002_472,
     // A parked record followed a version conflict that was taken back after a refused output.
     4_035_000_475,
+    // The checker did not expect the cancel of a record whose call was not committed.
+    4_036_000_055,
+    // After an offset reset, the only job slot belonged to a record that queued behind its key.
+    4_036_000_070,
+    // A failover kept the state entry of a loss, which a later offset reset brought back.
+    4_036_000_284,
+    // After a clock had stepped back, a failover took an earlier copy of a retry for the last write.
+    4_036_000_432,
+    // The checker compared the backlogged topics with metadata that the group did not show yet.
+    4_036_000_526,
 ];

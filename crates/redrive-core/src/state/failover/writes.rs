@@ -11,7 +11,7 @@ use crate::state::commit_mark::{CommitMark, ResumeState};
 use crate::state::finished::{FinishedField, finished_entry};
 use crate::state::recovery::RecoveryInfo;
 use crate::state::returns::ReturnEntry;
-use crate::state::{GuardKey, StateEntry, applied_key};
+use crate::state::{GuardKey, Setting, StateEntry, applied_key};
 use crate::time::Timestamp;
 
 impl TaskPlan {
@@ -100,6 +100,7 @@ impl TaskPlan {
             | StateEntry::Finished(_)
             | StateEntry::JobSlot(_)
             | StateEntry::Withdrawn(..)
+            | StateEntry::Setting(Setting::Loss)
             | StateEntry::Deferred(_) => true,
             StateEntry::Applied { .. }
             | StateEntry::Clock(_)

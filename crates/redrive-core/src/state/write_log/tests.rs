@@ -183,3 +183,15 @@ proptest! {
         prop_assert!(cut.due > Some(time(-10 * (lag + 360))), "{cut:?}");
     }
 }
+
+#[test]
+fn an_earlier_copy_does_not_pass_for_a_write_after_the_clock_has_stepped_back() {
+    let mut log = WriteLog::EMPTY;
+    for at in [time(10), time(8)] {
+        let oldest_due = Some(time(5));
+        let write = LastWrite::Own(destination(0), digest(0));
+        log.add(CommitSummary { at, oldest_due }, &[write]);
+    }
+    let reached = log.reached_with(destination(0), time(10), || digest(0));
+    assert!(log.missing_from(destination(0), reached).is_some());
+}

@@ -50,7 +50,7 @@ pub(super) struct Deployment {
     is_rewound: bool,
     tasks: i32,
     logs: BTreeMap<(Partition, Lane), Vec<Record>>,
-    offsets: BTreeMap<(Partition, Lane), Offset>,
+    pub(super) offsets: BTreeMap<(Partition, Lane), Offset>,
     finished: BTreeMap<Partition, BTreeMap<Lane, FinishedOffsets>>,
     commit_at: Option<u64>,
     answers: VecDeque<(u64, Input)>,

@@ -320,6 +320,30 @@ fn the_slot_of_a_lost_record_expires_after_the_deadline() {
 }
 
 #[test]
+fn the_slot_of_a_record_that_queues_behind_its_key_expires_too() {
+    let policy = Policy {
+        deadline: Duration::from_secs(60),
+        ..policy(&[5])
+    };
+    let mut owner = Deployment::new(with_jobs(1, policy.clone()), 1);
+    owner.append(P, Lane::Source, record(0, "a"));
+    owner.append(P, Lane::Source, record(1, "a"));
+    owner.offsets.insert((P, Lane::Source), Offset(1));
+    owner.restart();
+    owner.run(200);
+    let is_slot = |it: &&Write| it.target == Target::State && it.value.is_some();
+    let reserved = owner.written.iter().filter(is_slot).cloned();
+
+    let mut rewound = Deployment::new(with_jobs(1, policy), 1);
+    rewound.written = reserved.collect();
+    rewound.append(P, Lane::Source, record(0, "a"));
+    rewound.append(P, Lane::Source, record(1, "a"));
+    rewound.restart();
+    assert!(rewound.run(100_000).is_empty());
+    assert_eq!(rewound.run(100_000).len(), 2);
+}
+
+#[test]
 fn an_open_job_parks_its_key() {
     let mut fixture = GuardFixture::new(with_jobs(9, parking(OnExhausted::Continue)));
     fixture.fetch(Lane::Source, record(0, "k"));

@@ -118,7 +118,9 @@ pub(in crate::lag) fn rest_fails(
     let named = lag.evidence.parties.iter().filter(|party| {
         failing.iter().any(|it| it.subject == party.subject) || is_paused(lag, &party.subject)
     });
-    let share = unexplained_share(all, named);
+    // The failures of a party include its dead letters without a call.
+    let failures = calls.failed.saturating_add(lag.evidence.uncalled);
+    let share = unexplained_share(Tally::new(calls.succeeded, failures), named).min(all.share());
     let failed = share * all.calls;
     if before.failing_since.is_some() {
         return share >= STILL_FAILING_SHARE && failed >= LASTS.failed;

@@ -90,7 +90,7 @@ fn why_late(lag: &PipelineLag) -> String {
         ),
         (
             WaitReason::Key,
-            "records wait for earlier ones of their key, which only faster calls help",
+            "records wait for earlier ones of their key; only faster calls reduce this wait",
         ),
         (WaitReason::JobSlot, "records wait for a job slot"),
         (WaitReason::Schema, "records wait for the schema registry"),

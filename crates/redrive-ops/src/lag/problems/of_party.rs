@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::of_pipeline::rejection_since;
 use super::{Action, ActionKind, Example, Party, PartyKind, Problem, ProblemKind, before};
 use crate::lag::incident::plural;
 use crate::lag::parties::{self, PartySummary, Subject};
@@ -170,8 +171,10 @@ fn stopped_keys(lag: &PipelineLag) -> Option<Problem> {
         ..Action::new(lag, ActionKind::HeldKeys)
     };
     let actions = [show, Action::new(lag, ActionKind::DeadLetters)];
+    let since = stopped.oldest.first().map(|key| key.since);
     Some(Problem {
-        since: stopped.oldest.first().map(|key| key.since),
+        since,
+        example: rejection_since(lag, since),
         party: Party {
             kind: PartyKind::Key,
             name: None,

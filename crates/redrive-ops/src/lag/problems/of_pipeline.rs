@@ -22,10 +22,10 @@ const RESTART_MILLIS: i64 = 45_000;
 const CASE_DELAY_MILLIS: i64 = 60_000;
 
 pub(super) fn find(lag: &PipelineLag, of_parties: &[Problem]) -> Vec<Problem> {
-    let has_failing_party = of_parties.iter().any(|it| it.kind.is_failing_party());
+    let is_explained = of_parties.iter().any(|it| it.kind.is_failing_party()) && parties_hang(lag);
     let states = lag.findings.iter().filter_map(|it| of_state(lag, it));
     let warnings = lag.warnings.iter().filter_map(|it| of_warning(lag, it));
-    let hung = calls_hung(lag).filter(|_| !has_failing_party);
+    let hung = calls_hung(lag).filter(|_| !is_explained);
     let of_calls = [failing(lag), hung, handler_slow(lag)];
     states
         .chain(warnings)
@@ -216,12 +216,24 @@ fn handler_slow(lag: &PipelineLag) -> Option<Problem> {
             .iter()
             .any(|it| [PipelineState::Behind, PipelineState::RetentionRisk].contains(&it.state)),
         since: Some(lag.at.saturating_sub_unsigned(slow.slow_for?)),
-        explanation: Some(format!("a call takes {now}, and usually {usual}")),
+        explanation: Some(format!(
+            "a call takes {now}, and usually {usual}; check the handler and its dependencies"
+        )),
         actions: [ActionKind::Workers, ActionKind::Due]
             .map(|it| Action::new(lag, it))
             .into(),
         ..Problem::new(lag, ProblemKind::HandlerSlow, title)
     })
+}
+
+/// Whether the failing parties have most of the hung calls.
+fn parties_hang(lag: &PipelineLag) -> bool {
+    let failing = &lag.evidence.memory.failing_parties;
+    let parties = lag.evidence.parties.iter();
+    let named = parties.filter(|party| failing.iter().any(|it| it.subject == party.subject));
+    let theirs = named.map(|it| it.hung).fold(0, usize::saturating_add);
+    let all = lag.workers.iter().filter_map(|it| it.hung);
+    theirs.saturating_mul(2) >= all.map(|it| it.calls).fold(0, usize::saturating_add)
 }
 
 /// Hung calls are a problem if they take all slots of a worker, or if no other call succeeds.
@@ -272,11 +284,6 @@ fn dead_letters(lag: &PipelineLag) -> Option<Vec<Problem>> {
         plural(open, "open dead letter")
     );
     let since = oldest.map(|it| before(lag, it));
-    let example = lag
-        .evidence
-        .rejection
-        .as_ref()
-        .map(|it| Example::of(lag, it));
     let show = Action::new(lag, ActionKind::DeadLetters);
     let mut all = since.map_or_else(Vec::new, |since| of_burst::find(lag, open, since));
     let explained = sum(all.iter().filter_map(|it| it.records));
@@ -286,12 +293,17 @@ fn dead_letters(lag: &PipelineLag) -> Option<Vec<Problem>> {
         since,
         records: Some(open),
         explanation: dead_letters::describe(&lag.evidence.dead_letters),
-        // An earlier failure belongs to a case that is closed.
-        example: example.filter(|it| Some(it.at.saturating_add(CASE_DELAY_MILLIS)) >= since),
+        example: rejection_since(lag, since),
         actions: [show].into_iter().chain(Action::runbook(lag)).collect(),
         ..Problem::new(lag, ProblemKind::DeadLetters, title)
     }));
     Some(all)
+}
+
+/// The latest failure that is not retried, unless it is too early for a case that was opened `since`.
+pub(super) fn rejection_since(lag: &PipelineLag, since: Option<i64>) -> Option<Example> {
+    let example = Example::of(lag, lag.evidence.rejection.as_ref()?);
+    (Some(example.at.saturating_add(CASE_DELAY_MILLIS)) >= since).then_some(example)
 }
 
 /// `label` is that of the state, the incident or the warning.

@@ -134,7 +134,7 @@ fn a_slow_handler_has_its_latency_before_and_now_and_explains_the_backlog() {
     let all = problems(&world);
     assert_eq!(
         all[0].explanation.as_deref(),
-        Some("a call takes 2.5 s, and usually 20 ms")
+        Some("a call takes 2.5 s, and usually 20 ms; check the handler and its dependencies")
     );
     assert!(all[0].needs_attention);
     assert_eq!(all[1].kind, ProblemKind::Behind);

@@ -107,3 +107,10 @@ fn running_polls_make_up_for_failed_polls_but_not_for_failed_requests() {
     assert_eq!(failures_after(500, 0, 10), 10);
     assert_eq!(failures_after(500, 0, 0), 10);
 }
+
+#[test]
+fn a_pipeline_with_only_open_jobs_is_waiting() {
+    let lag = after("jobs=9, wait 4").lag;
+    assert_eq!(lag.total.unwrap().waiting, 0);
+    assert_eq!(lag.state, PipelineState::Waiting);
+}

@@ -6,6 +6,8 @@ use super::after;
 use super::world::World;
 use crate::lag::exposition::Exposition;
 use crate::lag::heartbeat::Heartbeat;
+use crate::lag::memory::Memory;
+use crate::lag::parties::rest_fails;
 use crate::lag::problems::{Problem, rank};
 use crate::lag::report::Lag;
 
@@ -221,6 +223,28 @@ fn a_tenant_whose_calls_hang_has_a_backlog_and_is_paused_first() {
     assert_eq!(problem.title, "Calls for tenant `tenant-1` are hanging");
     assert_eq!(problem.actions[0].label, "Pause tenant");
     assert!(problem.records > Some(0));
+}
+
+#[test]
+fn a_tenant_with_some_errors_does_not_explain_the_hung_calls_of_others() {
+    let mut lag = noisy("fail tenant-2 40 503, wait 40").lag;
+    let hung = noisy("stall all, wait 20").lag;
+    lag.workers = hung.workers;
+    lag.evidence.success_age = hung.evidence.success_age;
+    let kinds = Vec::from_iter(rank(&[lag]).iter().map(|it| it.kind.as_str()));
+    assert!(kinds.contains(&"tenant-failing"), "{kinds:?}");
+    assert!(kinds.contains(&"calls-hung"), "{kinds:?}");
+}
+
+#[test]
+fn the_dead_letters_of_a_tenant_without_a_call_do_not_hide_failed_calls() {
+    let mut lag = noisy("fail tenant-3 100 422, wait 40").lag;
+    let failing = lag.evidence.memory.failing_parties.clone();
+    let calls = lag.recent_calls.unwrap();
+    assert!(!rest_fails(&lag, &failing, &Memory::default()));
+    // The tenant's failures are now without a call, and as many calls of the others fail.
+    lag.evidence.uncalled = calls.failed;
+    assert!(rest_fails(&lag, &failing, &Memory::default()));
 }
 
 #[test]

@@ -15,6 +15,7 @@ use super::super::cluster::{Cluster, Topic};
 use super::super::exemption::Exemption;
 use super::super::held_records::count;
 use super::super::lineage::RecordOrigin;
+use super::super::model::Fate;
 use super::super::plan::Plan;
 use super::super::versions::{order_key, version_of, without_base};
 use super::versions::TaskKey;
@@ -167,7 +168,11 @@ impl Checker {
             let follows = match self.histories[newer].state {
                 State::Unread | State::Deferred => true,
                 State::Waiting(place, _) => place.topic == Topic::State,
-                State::Emitted | State::Dropped | State::Dead => false,
+                // An operator may cancel a record whose call was not committed.
+                State::Dead => self.journal.endings.iter().any(|it| {
+                    it.root == *newer && matches!(&it.fate, Fate::Dead(why) if why == "cancelled")
+                }),
+                State::Emitted | State::Dropped => false,
             };
             // A contiguous guard handles the newer version again in any case.
             let repeats_in_order = is_repeat && (follows || count(order).is_some());

@@ -229,6 +229,8 @@ pub(crate) struct Checker {
     pub(crate) skips_scans: bool,
     /// The released `Processor` is given no tier counts, so it commits none.
     has_tier_counts: bool,
+    /// The backlogged topics in the last transaction of each owner.
+    backlogged: BTreeMap<Ownership, BackloggedTopics>,
 }
 
 pub(super) fn broken<T>(id: InvariantId, detail: String) -> Result<T, Breach> {
@@ -273,6 +275,7 @@ impl Checker {
             longest_delay: Duration::ZERO,
             reached: Reached::new(),
             skips_scans: false,
+            backlogged: BTreeMap::new(),
             has_tier_counts: !plan.may_use_processor(),
             recommitted: BTreeMap::new(),
             restored: BTreeMap::new(),
@@ -377,6 +380,9 @@ impl Checker {
             });
             changes |= source
                 .is_some_and(|known| BackloggedTopics::read(&known.metadata) != task.backlogged);
+            // The group may not show the previous transaction's metadata yet.
+            let previous = self.backlogged.insert(holding, task.backlogged.clone());
+            changes |= previous.is_some_and(|previous| previous != task.backlogged);
             // Another client has overwritten the count of deferred records, or the loss.
             changes |= mark.is_none() && (task.mark.deferred.is_some() || task.mark.lost.is_some());
             // An owner commits before its first call, even if nothing changed since the previous
