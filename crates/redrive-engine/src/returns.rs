@@ -84,7 +84,7 @@ impl Returns {
         let fingerprint = content_hash(envelope);
         let origin = report.origin.as_ref();
         let identities = match report.returned {
-            Returned::As(token) => return self.find_by_token(token, fingerprint),
+            Returned::As(token) => return self.find_by_token(token, fingerprint, policy),
             Returned::Unidentified => [None; 2],
             // Another origin or other headers show that it is another record with the same content.
             Returned::Unknown => {
@@ -114,7 +114,7 @@ impl Returns {
         }
     }
 
-    fn find_by_token(&self, token: ReturnToken, fingerprint: u64) -> Match {
+    fn find_by_token(&self, token: ReturnToken, fingerprint: u64, policy: &Policy) -> Match {
         let is_issued =
             |it: &&ReturnEntry| token.number <= it.returns && it.check(token.number) == token.check;
         let Some(entry) = self.table.get(token.history).filter(is_issued) else {
@@ -135,7 +135,8 @@ impl Returns {
         } else {
             // The earlier return may be that of an equal record, whose failure must still count. So a
             // second report of this one cannot be told, and must use up an attempt.
-            after.attempt = entry.attempt.saturating_add(1);
+            let is_last = entry.attempt.saturating_add(1) >= policy.schedule.most_attempts();
+            after.attempt = entry.attempt.saturating_add(u32::from(!is_last));
         }
         if token.number == entry.returns {
             after.is_open = false;
@@ -204,7 +205,11 @@ impl Returns {
     }
 
     pub(crate) fn write_of(&self, delivery: DeliveryId, now: Timestamp) -> Option<Write> {
-        let (id, entry) = self.staged.get(&delivery)?;
+        let (id, mut entry) = self.staged.get(&delivery)?.clone();
+        // A resent record shares its entry, and may have committed a later return. If that number were
+        // issued again, its failure would be dropped as a second report.
+        let issued = self.table.get(id).map_or(0, |it| it.returns);
+        entry.returns = entry.returns.max(issued);
         Some(write::state_entry(
             delivery.partition,
             id.key(),

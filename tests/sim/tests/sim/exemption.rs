@@ -54,8 +54,8 @@ exemptions! {
         "With `sources`, a key loses its order if it leaves a partition that the copier has not seen yet.";
     UnorderedReturn: Limit(4),
         "Returns to your own consumer have no order, also after a failover.";
-    LossCountedTwice: Limit(6),
-        "After a reset or an expiry of the group's offsets, the count of lost records can include a record twice.";
+    LossCountedAgain: Limit(6),
+        "After a reset or an expiry of the group's offsets, the count of lost records can include a record more than once.";
     BadHeaderName: Limit(7),
         "A record with a header name that is not UTF-8 becomes a dead letter that refers to its origin.";
     ValueTooLarge: Limit(7),

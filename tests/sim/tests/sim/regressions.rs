@@ -243,4 +243,10 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_036_000_432,
     // The checker compared the backlogged topics with metadata that the group did not show yet.
     4_036_000_526,
+    // The second report of a last return counted an attempt beyond the schedule.
+    4_036_002_112,
+    // The checker expected the first attempt of a dropped replay in the next replay.
+    4_036_002_824,
+    // An earlier state of a return's entry was committed last, so a token was issued twice.
+    4_037_000_331,
 ];

@@ -67,9 +67,13 @@ impl Loss {
                 && !self.uncertain.contains(&RecordOrigin { place, offset })
         });
         let is_rewound = self.rewound.contains(&place.partition);
-        let times = 1 + usize::from(Exemption::LossCountedTwice.covers(is_rewound));
+        let most = if Exemption::LossCountedAgain.covers(is_rewound) {
+            u32::MAX as usize
+        } else {
+            lost.clone().count()
+        };
         (!Exemption::AcknowledgedLoss.covers(self.acknowledged.contains(&place.partition)))
-            .then(|| records.count()..=times * lost.count())
+            .then(|| records.count()..=most)
     }
 }
 

@@ -95,6 +95,10 @@ impl Checker {
     /// Starts a new retry history for a record that has ended.
     pub(super) fn repeat(&mut self, root: RecordOrigin, pass: Pass, state: State) {
         let history = self.histories.get_mut(&root).expect("it has ended");
+        // A replay that was dropped has left no dead letter with its first attempt.
+        if history.state == State::Dropped {
+            history.first_attempt_at = None;
+        }
         history.pass = pass;
         history.state = state;
         history.earlier = history.ends;
