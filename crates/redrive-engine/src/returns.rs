@@ -5,6 +5,7 @@
 //! current entry could commit the report of a failure whose own fate is then lost in a crash, and the
 //! next owner would drop that failure as a duplicate.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use redrive_core::config::policy::Policy;
@@ -37,6 +38,8 @@ pub(crate) struct Returns {
     table: Table,
     /// What the uncommitted records write.
     staged: BTreeMap<DeliveryId, Change>,
+    /// The staged failures that confirm a return, each with the confirmed number before it.
+    confirming: BTreeMap<HistoryId, Vec<(DeliveryId, u32)>>,
     /// Entries that only the state topic still has.
     expired: BTreeSet<HistoryId>,
     /// Those that the next or the open transaction deletes.
@@ -64,6 +67,7 @@ impl Returns {
             seed,
             table: Table::default(),
             staged: BTreeMap::new(),
+            confirming: BTreeMap::new(),
             expired: BTreeSet::new(),
             deleting: BTreeSet::new(),
         }
@@ -200,16 +204,25 @@ impl Returns {
     pub(crate) fn stage(&mut self, delivery: DeliveryId, (id, entry): Change) {
         self.expired.remove(&id);
         self.deleting.remove(&id);
+        let confirmed = self.table.get(id).map(|it| it.confirmed);
+        if let Some(before) = confirmed.filter(|before| *before < entry.confirmed) {
+            let failures = self.confirming.entry(id).or_default();
+            failures.push((delivery, before));
+        }
         self.table.insert(id, entry.clone());
         self.staged.insert(delivery, (id, entry));
     }
 
     pub(crate) fn write_of(&self, delivery: DeliveryId, now: Timestamp) -> Option<Write> {
         let (id, mut entry) = self.staged.get(&delivery)?.clone();
-        // A resent record shares its entry, and may have committed a later return. If that number were
-        // issued again, its failure would be dropped as a second report.
+        // A resent record shares its entry, so other lanes may commit changes to it in any order. A
+        // failure is dropped as a second report if its number is issued twice, or confirmed too early.
         let issued = self.table.get(id).map_or(0, |it| it.returns);
         entry.returns = entry.returns.max(issued);
+        let uncommitted = self.confirming.get(&id).into_iter().flatten();
+        entry.confirmed = uncommitted
+            .filter(|(failure, _)| failure.lane != delivery.lane)
+            .fold(entry.confirmed, |least, (_, before)| least.min(*before));
         Some(write::state_entry(
             delivery.partition,
             id.key(),
@@ -256,7 +269,14 @@ impl Returns {
         self.deleting.clear();
         if !self.staged.is_empty() {
             for delivery in records {
-                self.staged.remove(&delivery);
+                if let Some((id, _)) = self.staged.remove(&delivery)
+                    && let Entry::Occupied(mut failures) = self.confirming.entry(id)
+                {
+                    failures.get_mut().retain(|(it, _)| *it != delivery);
+                    if failures.get().is_empty() {
+                        failures.remove();
+                    }
+                }
             }
         }
     }

@@ -247,6 +247,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_036_002_112,
     // The checker expected the first attempt of a dropped replay in the next replay.
     4_036_002_824,
-    // An earlier state of a return's entry was committed last, so a token was issued twice.
+    // The return of a resent record committed the confirmation of a failure that was then read again.
     4_037_000_331,
 ];

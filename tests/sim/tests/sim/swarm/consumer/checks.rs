@@ -111,10 +111,12 @@ impl World {
         let histories: u32 = equal.iter().map(|it| it.most_histories()).sum();
         let most = histories * self.plan.policy.schedule.most_attempts();
         // A failure that names its return cannot loop: without an entry, it is a dead letter.
-        let is_anonymous = message.publisher == Publisher::PlainWithoutToken;
+        let may_restart = equal
+            .iter()
+            .any(|it| it.publisher == Publisher::PlainWithoutToken && it.may_lack_entry);
         if returns >= most
             && !Exemption::ForkedHistory.covers(equal.iter().any(|it| it.was_repeated))
-            && !Exemption::ReturnEntryGone.covers(is_anonymous && message.may_lack_entry)
+            && !Exemption::ReturnEntryGone.covers(may_restart)
             && !Exemption::FailureRepeatedOnMirror.covers(
                 matches!(message.interrupted_by, Some(Event::Failover(_))) && returns < most * 2,
             )
