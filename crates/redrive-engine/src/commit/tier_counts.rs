@@ -9,7 +9,7 @@ use redrive_core::worker::event::Dropped;
 
 use crate::context::Context;
 use crate::delivery::{Disposition, Settled};
-use crate::lane;
+use crate::lane::{self, LaneTopicState};
 use crate::prefix::LaneOffset;
 use crate::state::tier_tally::{Counts, TierRecord};
 use crate::task::Task;
@@ -47,8 +47,13 @@ pub(super) fn positioned(
     let lanes = task.lanes().zip(taken);
     let positioned = lanes.filter_map(|((lane, state), taken)| {
         let count = counts.get(&lane)?;
-        let offset = state.offset_after(*taken);
-        let finished = state.finished_after(*taken).count();
+        // The offset of a missing topic is not committed.
+        let (offset, finished) = if state.presence == LaneTopicState::Present {
+            let finished = state.finished_after(*taken);
+            (state.offset_after(*taken), finished.count())
+        } else {
+            (state.committed, state.finished.count())
+        };
         let position = TierPosition::new(&cx.lane_names.get(lane), offset, finished);
         Some((position, *count))
     });

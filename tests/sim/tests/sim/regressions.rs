@@ -249,4 +249,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_036_002_824,
     // The return of a resent record committed the confirmation of a failure that was then read again.
     4_037_000_331,
+    // The count of a missing tier named an offset that was not committed.
+    4_037_001_236,
 ];
