@@ -215,13 +215,13 @@ impl Returns {
 
     pub(crate) fn write_of(&self, delivery: DeliveryId, now: Timestamp) -> Option<Write> {
         let (id, mut entry) = self.staged.get(&delivery)?.clone();
-        // A resent record shares its entry, so other lanes may commit changes to it in any order. A
+        // A resent record shares its entry, so changes to it may be committed in any order. A
         // failure is dropped as a second report if its number is issued twice, or confirmed too early.
         let issued = self.table.get(id).map_or(0, |it| it.returns);
         entry.returns = entry.returns.max(issued);
         let uncommitted = self.confirming.get(&id).into_iter().flatten();
         entry.confirmed = uncommitted
-            .filter(|(failure, _)| failure.lane != delivery.lane)
+            .filter(|(failure, _)| *failure != delivery)
             .fold(entry.confirmed, |least, (_, before)| least.min(*before));
         Some(write::state_entry(
             delivery.partition,

@@ -103,6 +103,10 @@ impl OrderStart {
         if !has_unordered_retries(order, mark, keys, had_offset_guard) {
             return Ok(Self::Unchanged);
         }
+        // The retries of a paused or failing tenant wait in the state topic.
+        if mark.and_then(|mark| mark.deferred?.stored_due).is_some() {
+            return Ok(Self::AwaitsRetries);
+        }
         for offsets in unread {
             if offsets? > 0 {
                 return Ok(Self::AwaitsRetries);

@@ -39,6 +39,8 @@ pub(super) struct Versions {
     standing: BTreeMap<TaskKey, BTreeSet<i64>>,
     /// The floor of each key that has had an attempts entry.
     floors: BTreeMap<TaskKey, Option<i64>>,
+    /// The floors that `forget-after` has deleted. A record may be dropped before, and committed after.
+    forgotten_floors: BTreeMap<TaskKey, i64>,
     /// The floors that the run began with.
     inherited_floors: BTreeMap<TaskKey, Option<i64>>,
     /// The keys whose last source record before the run was stale.
@@ -166,6 +168,7 @@ impl Checker {
                         *highest = version.max(*highest);
                         is_stale = true;
                     }
+                    is_stale |= self.versions.forgotten_floors.get(&key) > Some(&version);
                     let same = |applied| applied == fingerprint || rules.equal == Equal::Drop;
                     let is_duplicate = now.is_some_and(|now| now.version >= version)
                         && self.versions.was_applied(&key, version, same);
@@ -321,9 +324,11 @@ impl Checker {
                 let entry = value.as_ref().map(|it| StoredAttempts::read(it).unwrap());
                 let floor = entry.and_then(|entry| Some(entry.attempts.floor?.version.0));
                 let floor = floor.map(|it| without_base(&self.policy.order, it));
-                self.versions
-                    .floors
-                    .insert((place.partition, key.to_vec()), floor);
+                let key = (place.partition, key.to_vec());
+                let before = self.versions.floors.insert(key.clone(), floor).flatten();
+                if let Some(before) = before.filter(|_| self.forgets && value.is_none()) {
+                    self.versions.forgotten_floors.insert(key, before);
+                }
             }
         }
         for (place, _, stored) in cluster.written(serial, Topic::DeadLetter) {
