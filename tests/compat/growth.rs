@@ -7,7 +7,7 @@ use redrive_testkit::wait::eventually;
 use crate::scenario::Scenario;
 use crate::upgrade::drain;
 
-const GROW: &str = "topics grow --pipeline accounts --partitioner librdkafka --settle 0s";
+const GROW: &str = "topics grow --pipeline accounts --partitioner java --settle 0s";
 const KEYS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
 fn send(scenario: &Scenario, version: u32) {

@@ -60,7 +60,7 @@ fn check(release: Release, released: &Path, names: &[String]) -> ExitCode {
     let mut names: Vec<_> = names.iter().map(String::as_str).collect();
     if names.is_empty() {
         names.extend(SCENARIOS);
-        names.retain(|name| *name != "open-work" || release >= Release::V0_4);
+        names.retain(|name| !["open-work", "growth"].contains(name) || release >= Release::V0_4);
     }
     let mut code = ExitCode::SUCCESS;
     for name in names {
