@@ -122,7 +122,8 @@ impl<'a> Commands<'a> {
         let base = self.base(command);
         let flags = command.flags.iter().map(String::as_str);
         let flags = flags.filter(|flag| !SEPARATE_FLAGS.contains(flag));
-        let flags: Vec<_> = flags.map(str::to_owned).collect();
+        let flags = flags.map(str::to_owned).filter(|flag| !base.contains(flag));
+        let flags: Vec<_> = flags.collect();
         let mut runs = self.run(&base, &flags, transcript);
         if !flags.is_empty() && (depth == Depth::Everything || runs.is_empty()) {
             runs = [self.run(&base, &[], transcript), runs].concat();
@@ -191,6 +192,10 @@ impl<'a> Commands<'a> {
                     value.clone()
                 }
             }));
+        }
+        // It would wait for the paused tenant's deferred record.
+        if command.name == "topics grow" {
+            words.push("--dry-run".to_owned());
         }
         if command.options.iter().any(|it| it == "--ticket") {
             words.push("--ticket=OPS-1".to_owned());
