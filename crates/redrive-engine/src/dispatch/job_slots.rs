@@ -168,7 +168,7 @@ pub(super) fn update(task: &mut Task, limit: usize, cx: &mut Context<'_>) -> Vec
 /// Frees the slots that no record has used until their time. Such a record was lost, or queues behind
 /// an earlier one of its key that needs the slot, as after an offset reset.
 pub(crate) fn on_expiry_timer(task: &mut Task, cx: &mut Context<'_>) {
-    let queued: BTreeSet<_> = task.order.active_keys.values().flatten().collect();
+    let queued: BTreeSet<_> = task.order.queued().collect();
     let entries = task.lanes().flat_map(|(lane, state)| {
         let queued = &queued;
         let entries = state.window.iter();

@@ -119,6 +119,11 @@ impl KeyOrder {
         self.active_keys.contains_key(&key)
     }
 
+    /// The records that queue behind the active record of their key.
+    pub(crate) fn queued(&self) -> impl Iterator<Item = LaneOffset> {
+        self.active_keys.values().flatten().copied()
+    }
+
     /// The number of records that queue behind the active record of this one's key.
     pub(crate) fn queue_length(&self, envelope: &Envelope, order: &OrderPolicy) -> usize {
         let queue = self
