@@ -8,6 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::config::policy::Policy;
+use crate::record::Record;
+use crate::record::headers::input::Copied;
 use crate::record::position::{Epoch, Lane, Offset, Partition};
 use crate::state::guard::Version;
 use crate::state::{StateEntry, StoredAttempts};
@@ -56,7 +59,7 @@ pub struct ExpiryFilter {
 impl ExpiryScan {
     /// Creates a filter that keeps about `room` bytes of keys.
     ///
-    /// `backlog` has the timestamp of the first record of each of [`Self::lanes`]. Ages are
+    /// `backlog` has the [`arrival`] of the first record of each of [`Self::lanes`]. Ages are
     /// measured at the earliest of them, so that records delayed by downtime see the versions that
     /// they would have seen without it.
     pub fn filter(&self, backlog: &[Timestamp], room: usize) -> ExpiryFilter {
@@ -68,6 +71,16 @@ impl ExpiryScan {
             used: 0,
             found: ExpiryScanResult::default(),
         }
+    }
+}
+
+/// When a record of a lane has arrived. A copy has arrived with its source record, however late the
+/// copier was.
+pub fn arrival(policy: &Policy, lane: Lane, record: &Record) -> Timestamp {
+    let is_copy = policy.sources.is_some() && lane == Lane::Source;
+    match Copied::read(&record.headers) {
+        Ok(copied) if is_copy => copied.timestamp,
+        Ok(_) | Err(_) => record.timestamp,
     }
 }
 

@@ -72,6 +72,12 @@ impl Scheduler {
         self.healthy_probes < IMMEDIATE_PROBES || probe_at.is_none() && !self.was_last_probe_healthy
     }
 
+    /// Whether a tenant without recent calls may probe in place of a healthy one. It may take half of
+    /// the immediate probes.
+    pub(super) const fn wants_untried_probe(&self) -> bool {
+        self.healthy_probes < IMMEDIATE_PROBES / 2
+    }
+
     pub(super) const fn record_healthy_probe(&mut self) {
         self.healthy_probes = self.healthy_probes.saturating_add(1);
         self.was_last_probe_healthy = true;

@@ -22,7 +22,7 @@ use redrive_core::record::position::{Lane, Partition};
 use redrive_core::time::Monotonic;
 
 use self::activity::{Activity, FailedCall};
-use self::evidence::Evidence;
+use self::evidence::{Evidence, Health};
 use self::hanging::HangingSlots;
 use super::breaker::Signal;
 use super::concurrency::{Load, Purpose};
@@ -305,6 +305,12 @@ impl Tenants {
 
     pub(super) fn is_healthy(&self, tenant: &Tenant) -> bool {
         self.active.get(tenant).is_some_and(|it| it.is_healthy)
+    }
+
+    /// Whether a tenant with a record in the call queues has no recent result, and no call in flight.
+    pub(super) fn is_untried(&self, tenant: &Tenant) -> bool {
+        self.is_newcomer(tenant)
+            && self.active.get(tenant).map(Activity::health) == Some(Health::Unknown)
     }
 
     /// A call of this tenant probes the pipeline's breaker. Another would add no information.

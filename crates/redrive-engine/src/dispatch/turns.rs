@@ -312,7 +312,8 @@ impl Turns {
             .map_or(load, |it| it.load_for_all(load, tenant, now))
     }
 
-    /// The newest record that is queued for a failing destination, and whose tenant is healthy.
+    /// The newest record that is queued for a failing destination, and whose tenant is healthy or,
+    /// failing that, untried.
     pub(super) fn healthy_probe(
         &self,
         destination: DestinationId,
@@ -320,9 +321,13 @@ impl Turns {
         tasks: &Tasks,
     ) -> Option<(QueuePosition, Tenant)> {
         let tenants = self.tenants.as_ref()?;
-        let healthy = queued_records(destination, scheduler, tasks)
-            .filter(|(_, it)| tenants.is_healthy(&it.tenant));
-        let (at, pending) = healthy.max_by_key(|(_, it)| it.envelope.origin_timestamp)?;
+        let may_be_healthy = |tenant| {
+            tenants.is_healthy(tenant)
+                || scheduler.wants_untried_probe() && tenants.is_untried(tenant)
+        };
+        let (at, pending) = queued_records(destination, scheduler, tasks)
+            .filter(|(_, it)| may_be_healthy(&it.tenant))
+            .max_by_key(|(_, it)| (tenants.is_healthy(&it.tenant), it.envelope.origin_timestamp))?;
         Some((at, pending.tenant.clone()))
     }
 

@@ -1,9 +1,11 @@
 //! Decides which due records are deferred, and loads and admits them when their tenants can take
 //! calls.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use redrive_core::config::options::CommitOrder;
+use redrive_core::config::policy::Policy;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::Record;
 use redrive_core::record::class::Reason;
@@ -13,6 +15,7 @@ use redrive_core::record::headers::{self, input, job};
 use redrive_core::record::position::{Lane, Offset};
 use redrive_core::state::deferred::{DeferredLoad, LoadFrom, Section};
 use redrive_core::time::Timestamp;
+use redrive_core::worker::copier::LEAD_RECORDS;
 
 use super::Arrival;
 use super::decode::{self, Admission};
@@ -116,13 +119,23 @@ fn crowds_out_others(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool
     let is_crowded = queued >= long_queue
         && match task.commit_order {
             CommitOrder::Key => {
-                queued >= cx.policy.out_of_order.queued / 2 || cx.memory.are_queues_half_full()
+                queued >= queue_limit(cx.policy) || cx.memory.are_queues_half_full()
             }
             // This order is chosen so that the offset waits for a slow record. Other topics must not.
             CommitOrder::Partition => cx.policy.topics_take_turns(),
         };
     is_crowded && task.order.queue_length(envelope, &cx.policy.order) >= long_queue
         || task.order.overfull_key(envelope, cx.policy).is_some()
+}
+
+/// How many source records of a task may queue behind their keys before long queues are deferred.
+/// With `sources`, the queues of all tasks together must stay well below the copier's lead.
+fn queue_limit(policy: &Policy) -> usize {
+    let own = policy.out_of_order.queued / 2;
+    let share_of_lead = policy.sources.as_ref().and_then(|sources| {
+        usize::try_from(LEAD_RECORDS / 2 / NonZeroU64::from(sources.partitions)).ok()
+    });
+    share_of_lead.map_or(own, |share| share.min(own))
 }
 
 /// Admits loaded records as far as their tenants and the window have room, and loads more.

@@ -14,6 +14,7 @@ use rdkafka::message::{BorrowedMessage, Message};
 
 use crate::client::background::BackgroundThread;
 use crate::client::config;
+use crate::client::convert::Converter;
 use crate::client::error::ClientError;
 use crate::client::round_trip::is_unanswered;
 use crate::client::stopwatch::MonotonicTimer;
@@ -21,8 +22,7 @@ use crate::consumer::epochs::Epochs;
 use crate::restore::restorer::{BackgroundResult, LONG, RestoreConsumer, TRY};
 use crate::task_reader::partition_reader::PartitionReader;
 use redrive_core::record::position::{Offset, Partition, TopicName};
-use redrive_core::state::expiry::{ExpiryScan, ExpiryScanResult};
-use redrive_core::time::Timestamp;
+use redrive_core::state::expiry::{self, ExpiryScan, ExpiryScanResult};
 use redrive_core::worker::read::ExpiredKeys;
 use redrive_topology::model::{Kafka, Pipeline};
 
@@ -112,7 +112,9 @@ impl<'a> Pass<'a> {
         for (lane, from) in &scan.lanes {
             let topic = pipeline.policy.topic_of(*lane);
             let read = pass.read(topic, *from, |first| {
-                backlog.extend(first.timestamp().to_millis().map(Timestamp::from_millis));
+                let first = Converter::default().record(first);
+                let arrival = expiry::arrival(&pipeline.policy, *lane, &first);
+                backlog.extend((arrival.as_millis() >= 0).then_some(arrival));
                 ControlFlow::Break(())
             });
             read.map_err(|error| failed(topic, error))?;

@@ -8,7 +8,7 @@ use redrive_core::config::limits::Rate;
 use crate::plan::Plan;
 use crate::random::Random;
 
-/// The copier's lead in such a plan. Like the real one, it exceeds what a task queues behind a key.
+/// The copier's lead in such a plan, and the least in any calm plan.
 pub const LEAD_RECORDS: u64 = 120;
 const QUEUED: usize = 20;
 

@@ -43,9 +43,7 @@ impl Plan {
         let group = GROUP.to_owned();
         // Without the index of its message, a failure can be equal to another in every way.
         let index = self.seed.is_multiple_of(2).then_some("message");
-        let ignored = ["input-position", super::MIRROR_HEADER]
-            .into_iter()
-            .chain(index);
+        let ignored = super::SIMULATED_HEADERS.into_iter().chain(index);
         policy.consumer = Some(OwnConsumer {
             group,
             ignored_headers: ignored.map(str::to_owned).collect(),

@@ -34,6 +34,10 @@ use super::{batches, failure_policy, versions};
 
 /// A header that the mirror adds to the source records of a pipeline with content ids.
 pub const MIRROR_HEADER: &str = "__mskmr";
+/// The header in which the simulated copier names a failure's position in the input topic.
+pub const POSITION_HEADER: &str = "input-position";
+/// The headers that differ between a record and its mirrored copy.
+const SIMULATED_HEADERS: [&str; 2] = [MIRROR_HEADER, POSITION_HEADER];
 
 pub const FIRST_SEED: u64 = 2_000_000_001;
 
@@ -162,7 +166,7 @@ fn draw_policy(plan: &Plan, random: &mut Random) -> Policy {
     {
         policy.default_id = DefaultId::Content {
             scope,
-            ignored: vec![MIRROR_HEADER.to_owned()],
+            ignored: SIMULATED_HEADERS.map(str::to_owned).into(),
         };
     }
     policy

@@ -15,7 +15,7 @@ use super::cluster::{Topic, TopicPartition};
 pub(crate) use redrive_sim::topic::topic_name;
 
 /// A return has no header with its position, so the simulated copier adds this user header.
-pub(crate) const STAMP: &str = "input-position";
+pub(crate) const STAMP: &str = redrive_sim::swarm::POSITION_HEADER;
 
 /// The original of a copy, a dead letter or an output: a source record, or a record that an
 /// external producer wrote to a tier. With `sources`, it is the record in the input topic.

@@ -251,4 +251,10 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_037_000_331,
     // The count of a missing tier named an offset that was not committed.
     4_037_001_236,
+    // With `sources`, keys expired at the time of the backlog's copy instead of its source records.
+    4_037_000_801,
+    // An open breaker did not probe the tenants that had no recent call.
+    4_037_001_516,
+    // A header of the simulated copier gave a mirrored failure another content id.
+    4_037_001_548,
 ];

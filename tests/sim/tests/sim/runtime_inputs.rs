@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use redrive_core::record::position::{Lane, Offset, Partition};
-use redrive_core::state::expiry::ExpiryScan;
+use redrive_core::state::expiry::{self, ExpiryScan};
 use redrive_core::state::source_scan::SourceScan;
 use redrive_core::worker::read::ExpiredKeys;
 use redrive_engine::Input;
@@ -136,11 +136,12 @@ impl World {
             topic: Topic::State,
             partition: scan.partition.0,
         };
-        let firsts = scan.lanes.iter().flat_map(|(lane, from)| {
-            let lane = TopicPartition::lane(*lane, place.partition);
-            self.cluster.read(lane, from.0, 1, Isolation::Committed)
+        let arrivals = scan.lanes.iter().filter_map(|(lane, from)| {
+            let log = TopicPartition::lane(*lane, place.partition);
+            let first = self.cluster.read(log, from.0, 1, Isolation::Committed);
+            Some(expiry::arrival(&self.plan.policy, *lane, first.first()?))
         });
-        let backlog: Vec<_> = firsts.map(|first| first.timestamp).collect();
+        let backlog: Vec<_> = arrivals.collect();
         let mut filter = scan.filter(&backlog, usize::MAX);
         for record in self
             .cluster

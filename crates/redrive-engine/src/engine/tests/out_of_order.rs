@@ -1,6 +1,7 @@
 //! Commits with [`CommitOrder::Key`], hot keys, and the memory budget.
 
 use redrive_core::config::options::CommitOrder;
+use redrive_core::config::sources::{Sources, TopicList};
 use redrive_core::state::finished::{FinishedField, FinishedOffsets, is_finished_key};
 use redrive_core::worker::read::RestoredTask;
 
@@ -234,6 +235,23 @@ fn records_behind_a_hot_key_are_deferred_beyond_a_limit() {
         deferred += worker.end(TransactionResult::Committed).records;
     }
     assert_eq!(worker.called(), [0, 100]);
+}
+
+#[test]
+fn the_queues_of_all_tasks_stay_below_the_lead_of_the_copier() {
+    let mut policy = by_key();
+    let sources = Sources {
+        partitions: 1_000.try_into().unwrap(),
+        ..Sources::new(TopicList::default(), "g")
+    };
+    policy.sources = Some(sources.into());
+    let mut worker = Worker::resuming(policy, offsets(&[]));
+    let copy = |it: Record| super::sources::copy(&format!("db.a/0/{}", it.offset), it, None);
+    let hot = records(&"a".repeat(100));
+    worker.fetch(Lane::Source, hot.into_iter().map(copy).collect());
+    worker.wait(50);
+    assert_eq!(worker.called(), [0]);
+    assert!(worker.end(TransactionResult::Committed).records > 0);
 }
 
 #[test]

@@ -313,6 +313,8 @@ fn is_below_saturation(plan: &Plan) -> bool {
     let has_slots = policy
         .concurrency
         .is_some_and(|it| it * 4 <= policy.flow.window * 3);
+    // The real limit has room for a short queue behind each call. A lowered one may not.
+    let has_queue_room = calls.limits.queued >= policy.flow.window * policy.deferral.long_queue;
     policy.limits.rate.is_none()
         && policy.limits.flood.is_none()
         && policy.concurrency.is_none_or(|it| it > 4)
@@ -321,7 +323,7 @@ fn is_below_saturation(plan: &Plan) -> bool {
         && policy.deferral.tenants > 40
         && calls.memory_bytes.is_none()
         && !has_pauses(plan)
-        && (!hangs || has_slots && !plan.features.routes)
+        && (!hangs || has_slots && has_queue_room && !plan.features.routes)
 }
 
 /// Whether each task has a slot for every record.

@@ -396,7 +396,9 @@ fn lead_records(world: &World) -> u64 {
     if world.script.is_some() {
         LEAD_RECORDS
     } else if world.plan.is_calm() {
-        burst::LEAD_RECORDS
+        // Like the real one, it exceeds what the tasks queue behind their keys.
+        let calls = world.plan.out_of_order.as_ref().expect("a swarm seed");
+        (calls.limits.queued as u64 * 6).clamp(burst::LEAD_RECORDS, LEAD_RECORDS)
     } else {
         40
     }
