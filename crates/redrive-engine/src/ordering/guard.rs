@@ -413,7 +413,9 @@ fn decide_parking(
         position: state.next_position(),
         due: Duration::ZERO,
     };
-    let has_room = store.has_room(key, cx.policy.order.held.per_key);
+    // In a tier, a retry from before the order settings would be passed by the source records that
+    // now wait for it.
+    let has_room = store.source_waits || store.has_room(key, cx.policy.order.held.per_key);
     // In a tier, a replay would be passed by the later replays of its key. Its lane cannot pause
     // either, because the retry that the key waits for may be expedited or cancelled through it.
     let may_overflow = !has_room && envelope.life.replay.is_none();

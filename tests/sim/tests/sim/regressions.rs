@@ -257,4 +257,8 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_037_001_516,
     // A header of the simulated copier gave a mirrored failure another content id.
     4_037_001_548,
+    // The check of parked outputs did not expect a record to be evaluated again after a refused output.
+    4_039_000_781,
+    // After `park` was turned on, an earlier retry without room to be held ran after newer records.
+    4_039_001_044,
 ];

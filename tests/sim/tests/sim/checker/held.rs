@@ -359,8 +359,12 @@ impl Checker {
             let Some(key) = order_key(&self.policy.order, &original.record) else {
                 continue;
             };
+            let is_reevaluated = self.policy.order.is_guarded()
+                && self.may_be_reevaluated(cluster, root.place, Some(key.clone()));
             let last = self.holds.emitted.insert((root.place.partition, key), root);
-            if let Some(last) = last.filter(|last| last.offset > root.offset) {
+            if let Some(last) = last.filter(|last| last.offset > root.offset)
+                && !Exemption::RejectedOutput.covers(is_reevaluated)
+            {
                 return broken(
                     Invariant::ONE_CALL_PER_KEY,
                     format!("the output of {root:?} follows that of {last:?}"),
