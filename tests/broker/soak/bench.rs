@@ -57,3 +57,15 @@ fn the_benchmark_compares_redrive_with_bare_loops_that_write_the_same_records() 
     assert!((ratio - rate(0) / rate(1)).abs() < 1e-9, "{report}");
     assert_eq!(over_http["goals"][0]["met"], ratio >= 0.9);
 }
+
+#[test]
+fn a_baseline_has_rows_of_its_own() {
+    let redrive = env!("CARGO_BIN_EXE_redrive");
+    let run = bench(&["park", "--baseline", redrive, "--output", "json"]);
+    assert!(run.status.success(), "{run:?}");
+    let report: Value = serde_json::from_slice(&run.stdout).unwrap();
+    let rows = report["tables"][0]["rows"].as_array().unwrap();
+    let baseline = format!("baseline: {}", rows[0]["name"].as_str().unwrap());
+    assert!(rows.iter().any(|it| it["name"] == baseline), "{report}");
+    assert!(rows.iter().all(|it| it["runs"][1].is_null()), "{report}");
+}

@@ -19,7 +19,7 @@ use crate::probe::Probes;
 use crate::process::{self, Measured};
 use crate::stage::Bench;
 pub(crate) use http::Calls;
-pub(crate) use kafka::Loop;
+pub(crate) use kafka::{BATCH, Loop};
 
 // The row names of the loops, by the number of alternating producers.
 pub(crate) const ONE: &str = "(a) one producer";

@@ -9,6 +9,8 @@ use redrive_testkit::random::mix;
 use crate::load::Guard;
 use crate::planned::{self, Plan, Planned};
 use crate::process::{EMITTED, RETRIED, Series};
+use crate::report::Figure::RecordsPerSecond;
+use crate::report::Wanted::AtLeast;
 use crate::report::{Run, Table};
 use crate::stage::{Bench, PARTITIONS, Shape, Topic};
 
@@ -31,6 +33,9 @@ pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
         ("16 keys", all, HOT_KEYS, None),
         ("16 keys, HTTP, 1% fail", tenth, HOT_KEYS, Some(&flaky.url)),
     ] {
+        if stage.skips(case) {
+            continue;
+        }
         let plan = Plan {
             has_versions: true,
             ..(0..records)
@@ -47,7 +52,8 @@ pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
             };
             table.add(name, run(stage, &plan, &source, &shape)?);
         }
-        table.ratio(&with, &without, &[]);
+        let goal = (keys == all).then_some((RecordsPerSecond, AtLeast(0.8)));
+        table.ratio(&with, &without, goal.as_slice());
     }
     Ok(table)
 }

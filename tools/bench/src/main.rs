@@ -95,6 +95,9 @@ struct Options {
     /// Another redrive than the one that was built with this program.
     #[arg(long)]
     redrive: Option<PathBuf>,
+    /// A second redrive, such as an earlier release. Where rows take turns, it runs every round too.
+    #[arg(long)]
+    baseline: Option<PathBuf>,
     /// Starts a new JVM for each run of a peer, so that its figures include JIT compilation.
     #[arg(long)]
     cold_jvm: bool,
@@ -198,7 +201,7 @@ enum Part {
     TenantRates,
     /// What `tenants` costs: throughput, and memory with a tenant for each record.
     TenantCost,
-    /// Scale: 60 and 600 partitions.
+    /// Scale: 60 and 600 partitions, and a bare loop with 600.
     Partitions,
     /// Scale: 2 and 4 workers.
     Workers,
@@ -289,9 +292,13 @@ fn run(options: &Options) -> Result<()> {
         parts.splice(..0, Part::HEADLINE);
     }
     let mut tables = Vec::new();
-    let mut tell = |table: Table| match options.output {
-        Output::Text => println!("{table}"),
-        Output::Json => tables.push(table.to_json()),
+    let builds = stage.builds();
+    let mut tell = |mut table: Table| {
+        table.separate_baseline(&builds);
+        match options.output {
+            Output::Text => println!("{table}"),
+            Output::Json => tables.push(table.to_json()),
+        }
     };
     if parts.iter().any(|part| part.needs_warm_broker()) {
         throughput::warm_broker(&stage)?;

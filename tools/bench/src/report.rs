@@ -6,6 +6,8 @@ use std::fmt;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use crate::stage::Build;
+
 /// A measured quantity. Its JSON name includes the unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -182,6 +184,39 @@ impl Table {
                 found,
                 met,
             });
+        }
+    }
+
+    /// Moves the baseline's rounds into rows of their own, and compares the measured rows with them.
+    pub(crate) fn separate_baseline(&mut self, builds: &[Build]) {
+        if !builds.contains(&Build::Baseline) {
+            return;
+        }
+        let mut added = Vec::new();
+        let alternating = |row: &&mut Row| row.runs.len() == builds.len();
+        for row in self.rows.iter_mut().filter(alternating) {
+            let of = |build| {
+                let rounds = row.runs.iter().zip(builds).filter(|it| *it.1 == build);
+                Vec::from_iter(rounds.map(|it| it.0.clone()))
+            };
+            let baseline = Row {
+                name: format!("baseline: {}", row.name),
+                runs: of(Build::Baseline),
+                decimals: row.decimals,
+            };
+            row.runs = of(Build::Own);
+            added.push((row.name.clone(), baseline));
+        }
+        for (own, baseline) in added {
+            let name = baseline.name.clone();
+            let is_measured = baseline.decimals.is_none();
+            self.rows.push(baseline);
+            if is_measured {
+                self.ratio(&own, &name, &[]);
+            }
+        }
+        for goal in std::mem::take(&mut self.goals) {
+            self.want(&goal.row, &[(goal.figure, goal.wanted)]);
         }
     }
 

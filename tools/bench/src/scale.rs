@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
+use crate::bare::{Bare, Loop};
 use crate::load::{self, Guard};
 use crate::process::{EMITTED, RETRIED, TASKS, now};
-use crate::report::Figure::{CpuSecondsPerMillion, IdleCpuPercent, IdleRssMb, Seconds};
-use crate::report::Wanted::AtMost;
+use crate::report::Figure::{
+    CpuSecondsPerMillion, IdleCpuPercent, IdleRssMb, RecordsPerSecond, Seconds,
+};
+use crate::report::Wanted::{AtLeast, AtMost};
 use crate::report::{Run, Table};
 use crate::stage::{Bench, PARTITIONS, Shape, Topic};
 use crate::{Part, check};
@@ -29,6 +32,8 @@ struct Point {
     /// Records with this key prefix wait in the first tier.
     waiting: Option<&'static str>,
     idle: Duration,
+    compression: Option<&'static str>,
+    is_bare_loop: bool,
 }
 
 const BASE: Point = Point {
@@ -37,6 +42,8 @@ const BASE: Point = Point {
     tiers: 1,
     waiting: None,
     idle: IDLE,
+    compression: None,
+    is_bare_loop: false,
 };
 
 pub(crate) fn along(stage: &Bench, axes: &[Part]) -> Result<Table> {
@@ -94,23 +101,26 @@ pub(crate) fn along(stage: &Bench, axes: &[Part]) -> Result<Table> {
     if axes.contains(&Part::Partitions) {
         // This runs last, because deleting so many partitions keeps the broker busy. The lanes are
         // source, control, replay and one tier.
-        let beside = "base, in turn with 600";
-        let widest = "600 partitions × 4 lanes";
-        measure(
-            stage,
-            &mut table,
-            &[
-                (beside, BASE),
-                (
-                    widest,
-                    Point {
-                        partitions: 600,
-                        idle: LAG_INTERVAL,
-                        ..BASE
-                    },
-                ),
-            ],
-        )?;
+        let beside = "base, uncompressed";
+        let widest = "600 partitions × 4 lanes, uncompressed";
+        let bare = "bare loop, 600 partitions";
+        // The bare loop does not compress.
+        let base = Point {
+            compression: Some("none"),
+            ..BASE
+        };
+        let wide = Point {
+            partitions: 600,
+            idle: stage.duration(LAG_INTERVAL),
+            ..base
+        };
+        let bare_loop = Point {
+            is_bare_loop: true,
+            ..wide
+        };
+        let points = [(beside, base), (widest, wide), (bare, bare_loop)];
+        measure(stage, &mut table, &points)?;
+        table.ratio(widest, bare, &[(RecordsPerSecond, AtLeast(0.85))]);
         table.want(
             widest,
             &[(IdleCpuPercent, AtMost(10.0)), (IdleRssMb, AtMost(250.0))],
@@ -125,11 +135,16 @@ fn measure(stage: &Bench, table: &mut Table, points: &[(&str, Point)]) -> Result
     let set = |(name, point): &(&str, Point)| set_up(stage, *point).context(name.to_string());
     let topics: Vec<_> = points.iter().map(set).collect::<Result<_>>()?;
     for ((name, point), (source, output)) in stage.turns(points.iter().zip(&topics)) {
+        if stage.skips(name) {
+            continue;
+        }
         output.clear()?;
-        table.add(
-            name,
-            run(stage, source, output, point.idle).context(name.to_string())?,
-        );
+        let run = if point.is_bare_loop {
+            run_bare_loop(stage, source, output)
+        } else {
+            run(stage, source, output, point.idle)
+        };
+        table.add(name, run.context(name.to_string())?);
     }
     Ok(())
 }
@@ -138,10 +153,14 @@ fn measure(stage: &Bench, table: &mut Table, points: &[(&str, Point)]) -> Result
 fn set_up(stage: &Bench, point: Point) -> Result<(Topic<'_>, Topic<'_>)> {
     let source = stage.topic(point.partitions)?;
     let output = stage.topic(point.partitions)?;
+    if point.is_bare_loop {
+        return Ok((source, output));
+    }
     let tiers = (1..=point.tiers).map(|hours| format!("{hours}h")).collect();
     let shape = Shape {
         tiers,
         workers: point.workers,
+        compression: point.compression,
         ..Shape::default()
     };
     if let Some(keys) = point.waiting {
@@ -182,6 +201,23 @@ fn run(stage: &Bench, source: &Topic<'_>, output: &Topic<'_>, idle: Duration) ->
     load.commit()?;
     let done = process.until(EMITTED, stage.records)?;
     run.extend(process.between(&last, &done)?);
+    process.end()?;
+    check::results(stage, output, stage.records)?;
+    Ok(run)
+}
+
+/// Like [`run`]. One record shows that the loop has joined its group.
+fn run_bare_loop(stage: &Bench, source: &Topic<'_>, output: &Topic<'_>) -> Result<Run> {
+    let turns = Loop::like(stage, [source, output], &Shape::default(), 2).with_default_batch();
+    let mut process = Bare::Kafka(turns).start(stage)?;
+    load::prepare(stage, &source.name, 1, Guard::Without)?.commit()?;
+    process.until(EMITTED, 1)?;
+    output.clear()?;
+    let load = load::prepare(stage, &source.name, stage.records, Guard::Without)?;
+    let first = process.sample()?;
+    load.commit()?;
+    let done = process.until(EMITTED, stage.records + 1)?;
+    let run = process.between(&first, &done)?;
     process.end()?;
     check::results(stage, output, stage.records)?;
     Ok(run)

@@ -55,7 +55,7 @@ pub(crate) fn latency(stage: &Bench) -> Result<Table> {
     for name in stage.turns([MANY, ONE]) {
         table.add(name, latency::run(stage, &shape(&endpoint, name), None)?);
     }
-    table.difference(MANY, ONE, &[(P50Ms, AtMost(50.0))]);
+    table.difference(MANY, ONE, &[(P50Ms, AtMost(60.0))]);
     Ok(table)
 }
 

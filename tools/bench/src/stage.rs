@@ -55,9 +55,19 @@ pub(crate) struct Bench {
     pub(crate) folder: PathBuf,
     pub(crate) runtime: Runtime,
     redrive: PathBuf,
+    baseline: Option<PathBuf>,
+    /// The build of the current round.
+    build: Cell<Build>,
     only: Vec<String>,
     admin: AdminClient<DefaultClientContext>,
     named: Cell<u32>,
+}
+
+/// Which redrive runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Build {
+    Own,
+    Baseline,
 }
 
 /// The bootstrap servers and the client properties that they need.
@@ -180,22 +190,42 @@ impl Bench {
             folder: folder.to_owned(),
             runtime: Runtime::new().context("starting a runtime")?,
             redrive,
+            baseline: options.baseline.clone(),
+            build: Cell::new(Build::Own),
             only: options.only.clone(),
             admin: admin(bootstrap)?,
             named: Cell::new(0),
         })
     }
 
-    /// Yields all items once per round. Every second round is reversed, so that a drift in the
-    /// machine's speed favors no item.
-    pub(crate) fn turns<T: Clone>(&self, items: impl IntoIterator<Item = T>) -> Vec<T> {
+    /// The build of each round of [`Self::turns`]. With a baseline, there are twice as many rounds.
+    pub(crate) fn builds(&self) -> Vec<Build> {
+        let of_round = |round| match (&self.baseline, round % 2) {
+            (None, _) => [Build::Own].as_slice(),
+            (Some(_), 0) => &[Build::Own, Build::Baseline],
+            (Some(_), _) => &[Build::Baseline, Build::Own],
+        };
+        (0..self.rounds).flat_map(of_round).copied().collect()
+    }
+
+    /// Yields all items once per round, and selects that round's build. Every second round is
+    /// reversed, so that a drift in the machine's speed favors no item.
+    pub(crate) fn turns<T: Clone>(
+        &self,
+        items: impl IntoIterator<Item = T>,
+    ) -> impl Iterator<Item = T> {
         let mut round = Vec::from_iter(items);
         let mut turns = Vec::new();
-        for _ in 0..self.rounds {
-            turns.extend_from_slice(&round);
+        for build in self.builds() {
+            turns.extend(round.iter().map(|item| (build, item.clone())));
             round.reverse();
         }
-        turns
+        let mut turns = turns.into_iter();
+        std::iter::from_fn(move || {
+            let (build, item) = turns.next().unzip();
+            self.build.set(build.unwrap_or(Build::Own));
+            item
+        })
     }
 
     /// Whether `--only` excludes a row.
@@ -446,7 +476,10 @@ workers.threads = {workers}
     }
 
     pub(crate) fn command(&self, words: &[&str], output: &Topic<'_>, listen: &str) -> Command {
-        let mut command = Command::new(&self.redrive);
+        let mut command = match (self.build.get(), &self.baseline) {
+            (Build::Baseline, Some(baseline)) => Command::new(baseline),
+            (Build::Own | Build::Baseline, _) => Command::new(&self.redrive),
+        };
         command
             .args(words)
             .arg("-f")

@@ -1,10 +1,8 @@
 //! Runs programs in turn on one preloaded source, and checks what they wrote.
 
-use std::time::Duration;
-
 use anyhow::{Context, Result};
 
-use crate::bare::{Bare, Loop};
+use crate::bare::{BATCH, Bare, Loop};
 use crate::check;
 use crate::load::Guard;
 use crate::peer::{self, Peer};
@@ -12,12 +10,6 @@ use crate::process::Measured;
 use crate::report::Figure::RecordsPerTransaction;
 use crate::report::{Run, Table, percentiles};
 use crate::stage::{Bench, PARTITIONS, Shape, Topic};
-
-/// The default of `commit-interval`.
-const INTERVAL: Duration = Duration::from_millis(50);
-
-/// The default of `workers.batch`.
-const BATCH: f64 = 5_000.0;
 
 /// A program that can do the work that a [`Shape`] describes.
 #[derive(Clone, Copy)]
@@ -68,9 +60,9 @@ impl<'a> Work<'a> {
 
     fn by_loop(&self, shape: &Shape, producers: u32, batch: f64) -> Result<Run> {
         self.by(shape, |output| {
-            let mut turns = Loop::like(self.stage, [&self.source, output], shape, producers);
+            let mut turns = Loop::like(self.stage, [&self.source, output], shape, producers)
+                .with_default_batch();
             turns.batch = batch;
-            turns.interval = INTERVAL;
             Bare::Kafka(turns).start(self.stage)
         })
     }

@@ -25,6 +25,12 @@ use crate::stage::{Bench, Connection, PARTITIONS, Shape, TIMEOUT, Topic};
 /// The tier's delay, in milliseconds.
 const DELAY: i64 = 1_000;
 
+/// The default of `commit-interval`.
+const INTERVAL: Duration = Duration::from_millis(50);
+
+/// The default of `workers.batch`.
+pub(crate) const BATCH: f64 = 5_000.0;
+
 /// The longest poll of the source before the tier is checked. The client busy-waits on shorter
 /// timeouts.
 const SOURCE_POLL_TIMEOUT: Duration = Duration::from_millis(5);
@@ -42,7 +48,7 @@ pub(crate) struct Loop {
     /// A transaction is committed when it has this many records.
     pub(crate) batch: f64,
     /// A transaction is also committed when a poll returns nothing and the transaction is this old.
-    pub(crate) interval: Duration,
+    interval: Duration,
 }
 
 /// The open transaction.
@@ -74,6 +80,13 @@ impl Loop {
             batch: f64::MAX,
             interval: Duration::ZERO,
         }
+    }
+
+    /// Commits like redrive with its defaults.
+    pub(crate) const fn with_default_batch(mut self) -> Self {
+        self.batch = BATCH;
+        self.interval = INTERVAL;
+        self
     }
 
     pub(super) fn run(&self) -> Result<()> {
@@ -178,8 +191,9 @@ impl Loop {
             .set("delivery.report.only.error", "true");
         let id = format!("{}.{slot}", self.output);
         let sender = Sender::transactional(&mut config, &id)?;
-        [&self.output, &self.tier]
-            .into_iter()
+        let tier = self.failing.as_ref().map(|_| &self.tier);
+        std::iter::once(&self.output)
+            .chain(tier)
             .chain(&self.state)
             .try_for_each(|topic| sender.find(topic))?;
         Ok(sender)
