@@ -58,68 +58,70 @@ pub(crate) fn admit(
     cx: &mut Context<'_>,
 ) {
     source_limit::update(task, cx);
-    for lane in admission_order(task) {
-        if lane == Lane::Held {
-            release::release_ready(task, held_bytes, dispatcher, cx);
-            deferred::release(task, held_bytes, dispatcher, cx);
-            continue;
-        }
-        let awaits_fetch = |state: &LaneState| state.fetching && state.buffered().is_empty();
-        if lane != Lane::Control && task.lane(lane).is_some_and(awaits_fetch) {
-            continue;
-        }
-        while let Some(Buffered { record, release }) = pop_due(task, lane, cx) {
-            let id = task.delivery_id(lane, record.offset);
-            let timestamp = record.timestamp;
-            let mut tenant = match cx.policy.tenants {
-                Some(_) => Tenant::in_headers(&record.headers),
-                None => Tenant::default(),
-            };
-            if let Lane::Tier(tier) = lane {
-                task.last_tier = Some(tier);
-                task.tiers.on_admitted((lane, id.offset), &record.headers);
-            }
-            let admission = decode::decode(task, id, record, staged, dispatcher, cx);
-            if let Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } =
-                &admission
-            {
-                tenant = scheduled_as(tenant, envelope, cx.policy);
-            }
-            let admission = if lane == Lane::Source {
-                deferred::check_source_record(task, &tenant, admission, dispatcher, cx)
-            } else {
-                deferred::check_redelivery(task, &tenant, admission, dispatcher, cx)
-            };
-            let is_filtered = !matches!(admission, Admission::Wait { .. })
-                && task
-                    .lane_mut(lane)
-                    .is_some_and(|lane| lane.filtered.remove(&id.offset));
-            let arrival = Arrival {
-                id,
-                read_from: ReadFrom::Lane,
-                timestamp,
-                release,
-                tenant,
-                is_filtered,
-            };
-            enter_window(task, arrival, admission, dispatcher, cx);
-        }
-        fetch_more(task, lane, cx);
-        if lane == Lane::Control {
-            pause::finish_catch_up(task, cx);
-        }
-    }
-}
-
-/// Operator requests come first, then the records that have already waited.
-fn admission_order(task: &Task) -> impl Iterator<Item = Lane> + use<> {
+    // Operator requests come first, then the records that have already waited.
     let first = Lane::Tier(TierIndex(0)).index();
     let next = task
         .last_tier
         .map_or(first, |tier| Lane::Tier(tier).index() + 1);
-    let tiers = (next..task.lanes.len()).chain(first..next);
-    let waited = (Lane::Control.index()..first).chain(tiers);
-    waited.map(Lane::at).chain([Lane::Source])
+    admit_from(task, Lane::Control, staged, dispatcher, cx);
+    pause::finish_catch_up(task, cx);
+    release::release_ready(task, held_bytes, dispatcher, cx);
+    deferred::release(task, held_bytes, dispatcher, cx);
+    let tiers = (next..task.lanes.len()).chain(first..next).map(Lane::at);
+    let mut admit_unless_empty = |lane| {
+        let awaits_fetch = |state: &LaneState| state.fetching && state.buffered().is_empty();
+        if !task.lane(lane).is_some_and(awaits_fetch) {
+            admit_from(task, lane, staged, dispatcher, cx);
+        }
+    };
+    admit_unless_empty(Lane::Replay);
+    tiers.for_each(&mut admit_unless_empty);
+    admit_unless_empty(Lane::Source);
+}
+
+fn admit_from(
+    task: &mut Task,
+    lane: Lane,
+    staged: Option<&StagedCases>,
+    dispatcher: &mut Dispatcher,
+    cx: &mut Context<'_>,
+) {
+    while let Some(Buffered { record, release }) = pop_due(task, lane, cx) {
+        let id = task.delivery_id(lane, record.offset);
+        let timestamp = record.timestamp;
+        let mut tenant = match cx.policy.tenants {
+            Some(_) => Tenant::in_headers(&record.headers),
+            None => Tenant::default(),
+        };
+        if let Lane::Tier(tier) = lane {
+            task.last_tier = Some(tier);
+            task.tiers.on_admitted((lane, id.offset), &record.headers);
+        }
+        let admission = decode::decode(task, id, record, staged, dispatcher, cx);
+        if let Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } = &admission
+        {
+            tenant = scheduled_as(tenant, envelope, cx.policy);
+        }
+        let admission = if lane == Lane::Source {
+            deferred::check_source_record(task, &tenant, admission, dispatcher, cx)
+        } else {
+            deferred::check_redelivery(task, &tenant, admission, dispatcher, cx)
+        };
+        let is_filtered = !matches!(admission, Admission::Wait { .. })
+            && task
+                .lane_mut(lane)
+                .is_some_and(|lane| lane.filtered.remove(&id.offset));
+        let arrival = Arrival {
+            id,
+            read_from: ReadFrom::Lane,
+            timestamp,
+            release,
+            tenant,
+            is_filtered,
+        };
+        enter_window(task, arrival, admission, dispatcher, cx);
+    }
+    fetch_more(task, lane, cx);
 }
 
 pub(crate) fn on_fetched(

@@ -15,7 +15,8 @@ pub(crate) struct Outbox {
     outputs: VecDeque<Output>,
     timers: BTreeSet<(Monotonic, Timer)>,
     /// Tasks that have changed and may be able to make progress.
-    dirty: BTreeSet<Partition>,
+    /// In descending order. It changes several times for each record, and is mostly short.
+    dirty: Vec<Partition>,
     stopped: bool,
 }
 
@@ -105,7 +106,9 @@ impl Outbox {
     }
 
     pub(crate) fn mark_dirty(&mut self, partition: Partition) {
-        self.dirty.insert(partition);
+        if let Err(index) = self.dirty.binary_search_by(|other| partition.cmp(other)) {
+            self.dirty.insert(index, partition);
+        }
     }
 
     pub(crate) fn has_dirty(&self) -> bool {
@@ -113,12 +116,12 @@ impl Outbox {
     }
 
     pub(crate) fn pop_dirty(&mut self) -> Option<Partition> {
-        self.dirty.pop_first()
+        self.dirty.pop()
     }
 
     /// Cancels the timers of a task. Its queued outputs stay.
     pub(crate) fn remove_task(&mut self, partition: Partition, epoch: Epoch) {
-        self.dirty.remove(&partition);
+        self.dirty.retain(|it| *it != partition);
         self.timers
             .retain(|(_, timer)| timer.task() != (partition, epoch));
     }

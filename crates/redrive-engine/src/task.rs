@@ -372,10 +372,10 @@ impl Task {
     pub(crate) fn awaits_commit(&self, cx: &Context<'_>) -> bool {
         let windows = || self.lanes.iter().map(|lane| &lane.window);
         self.commit_order == CommitOrder::Key
-            && self.lanes.iter().any(|lane| lane.queued(cx.records_per_call) > 0)
-            && windows().map(Window::ready).sum::<usize>() >= cx.policy.flow.window
             && (self.backoff(Part::Records).is_some()
                 || cx.commit_queue.read_ahead(cx.policy, cx.now.mono) == ReadAhead::Denied)
+            && self.lanes.iter().any(|lane| lane.queued(cx.records_per_call) > 0)
+            && windows().map(Window::ready).sum::<usize>() >= cx.policy.flow.window
             // The commit may need the call of a record that is evaluated again.
             && !(self.order.has_cross_lane_dependencies() && prefix::awaits_open_record(&self.lanes))
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
+use hashbrown::HashMap;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::AbortHandle;
@@ -45,7 +46,7 @@ pub(crate) struct HandlerCalls {
     messages: Sender<WorkerMessage>,
     recorder: Recorder,
     mask: Arc<Mask>,
-    running: BTreeMap<DeliveryId, RunningCall>,
+    running: HashMap<DeliveryId, RunningCall>,
     batches: BTreeMap<BatchId, batch::RunningBatch>,
 }
 
@@ -113,7 +114,7 @@ impl HandlerCalls {
             messages,
             recorder,
             mask: Arc::new(mask),
-            running: BTreeMap::new(),
+            running: HashMap::new(),
             batches: BTreeMap::new(),
         })
     }

@@ -56,8 +56,7 @@ pub(super) fn write(time: Timestamp) -> String {
     let millis = time.as_millis();
     match EPOCH.checked_add(SignedDuration::from_millis(millis)) {
         Ok(time) if time.year() >= 0 => {
-            // Every handler call has a timestamp. With the exact capacity it takes one allocation.
-            let mut text = String::with_capacity("1970-01-01T00:00:00.000Z".len());
+            let mut text = String::new();
             // Writing to a string cannot fail.
             let _ = MILLISECONDS.print_datetime(&time, &mut text);
             text + "Z"

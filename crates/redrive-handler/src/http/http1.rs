@@ -5,6 +5,7 @@
 //! a few connections at a time, and a waiting call takes whichever is available first.
 
 use std::collections::VecDeque;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -12,17 +13,17 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{HOST, HeaderMap, HeaderValue, PROXY_AUTHORIZATION, SERVER};
+use hyper::header::{HOST, HeaderMap, PROXY_AUTHORIZATION, SERVER};
 use hyper::{Response, StatusCode, Uri};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout, timeout_at};
 use tower::{BoxError, ServiceExt};
 
 use crate::http::client::{HttpRequest, IDLE};
 use crate::http::connection::{Connector, Evidence, expiry};
 use crate::http::response_body::{FullResponse, ResponseBody};
-use crate::http::{CallLimits, not_sent, transport_failure};
+use crate::http::{CallLimits, not_sent, transport_failure, value};
 use redrive_core::failure::outcome::{Cause, Failure, INCOMPLETE_REQUEST};
 use redrive_core::record::class::Class;
 
@@ -56,6 +57,8 @@ struct Http1Connection {
     sender: SendRequest<Full<Bytes>>,
     evidence: Evidence,
     expires: Option<Instant>,
+    /// The deadline of its call. To move a timer costs less than to register one for each call.
+    timer: Pin<Box<Sleep>>,
     task: AbortHandle,
     is_reused: bool,
     /// Dropped at the first response, which lets the next connection open.
@@ -95,12 +98,17 @@ impl Http1 {
             };
             self.set_target(&mut request);
             connection.evidence.begin_request();
-            let failure =
-                match timeout_at(bounds.deadline, connection.sender.send_request(request)).await {
-                    Ok(Ok(response)) => return self.finish(connection, response, bounds).await,
-                    Ok(Err(error)) => transport_failure(Cause::Cut, &error),
-                    Err(_) => bounds.timed_out(),
-                };
+            connection.timer.as_mut().reset(bounds.deadline);
+            let sent = tokio::select! {
+                biased;
+                sent = connection.sender.send_request(request) => Some(sent),
+                () = &mut connection.timer => None,
+            };
+            let failure = match sent {
+                Some(Ok(response)) => return self.finish(connection, response, bounds).await,
+                Some(Err(error)) => transport_failure(Cause::Cut, &error),
+                None => bounds.timed_out(),
+            };
             if let Some(detail) = connection.evidence.refused_handshake() {
                 return Err(not_sent(detail));
             }
@@ -134,10 +142,10 @@ impl Http1 {
 
     /// Sets `Host`, and shortens the URL to its path unless a proxy needs it (RFC 9112, section 3.2).
     pub(super) fn set_target(&self, request: &mut HttpRequest) {
-        let authority = request.uri().authority();
-        if let Some(Ok(host)) = authority.map(|authority| HeaderValue::from_str(authority.as_str()))
+        if !request.headers().contains_key(HOST)
+            && let Some(host) = value::host(request.uri())
         {
-            request.headers_mut().entry(HOST).or_insert(host);
+            request.headers_mut().insert(HOST, host);
         }
         if let Some(proxy) = &self.connector.forwarder {
             let login = proxy.authorization.clone();
@@ -171,9 +179,11 @@ impl Http1 {
         let full_response = FullResponse::read(response, bounds).await;
         if status.is_success() && full_response.is_ok() {
             // A handler may acknowledge first and read afterwards.
-            timeout_at(bounds.deadline, connection.evidence.written())
-                .await
-                .map_err(|_| bounds.timed_out())?;
+            tokio::select! {
+                biased;
+                () = connection.evidence.written() => {}
+                () = &mut connection.timer => return Err(bounds.timed_out()),
+            }
         }
         // A proxy does not read the body of a request whose login it refuses. Tinyproxy sends 401.
         let is_refused_by_proxy = proxy.is_some()
@@ -276,6 +286,7 @@ impl Http1 {
             sender,
             evidence,
             expires: expiry(self.max_age),
+            timer: Box::pin(sleep(Duration::ZERO)),
             task,
             is_reused: false,
             opening,

@@ -29,22 +29,17 @@ const DESCRIBE_VALUE: [&str; 8] = [
 /// Prefixes of such headers: those of CloudEvents and Apicurio.
 const DESCRIBE_VALUE_PREFIXES: [&str; 2] = ["ce_", "apicurio.value."];
 
-const JSON: HeaderValue = HeaderValue::from_static("application/json");
+pub(super) const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
-/// The content type of a request for which the topology sets none. A tombstone has none.
-pub(super) fn content_type(delivery: &Delivery) -> Option<HeaderValue> {
-    let body = delivery.body()?;
-    let is_json = || {
-        str::from_utf8(without_bom(body))
-            .is_ok_and(|text| serde_json::from_str::<IgnoredAny>(text).is_ok())
-    };
-    declared_type(delivery).or_else(|| {
-        Some(if is_json() {
-            JSON
-        } else {
-            HeaderValue::from_static("application/octet-stream")
-        })
-    })
+/// The content type that the bytes of a body show.
+pub(super) fn detected_type(body: &[u8]) -> HeaderValue {
+    let is_json = str::from_utf8(without_bom(body))
+        .is_ok_and(|text| serde_json::from_str::<IgnoredAny>(text).is_ok());
+    if is_json {
+        JSON
+    } else {
+        HeaderValue::from_static("application/octet-stream")
+    }
 }
 
 /// The content type of the body, if it is known without reading the body.

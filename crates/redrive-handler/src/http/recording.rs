@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap};
+use hyper::header::{CONTENT_TYPE, HeaderMap};
 use hyper::{Method, StatusCode, Uri};
 use percent_encoding::percent_decode;
 
@@ -64,11 +64,7 @@ impl Recording {
             client.set_target(&mut request);
         }
         let body = body_of(&request);
-        let (mut head, _) = request.into_parts();
-        if !body.is_empty() {
-            // hyper adds this header as it writes the request.
-            head.headers.insert(CONTENT_LENGTH, body.len().into());
-        }
+        let (head, _) = request.into_parts();
         let format = match head.headers.get(CONTENT_TYPE) {
             Some(declared) if declared == BATCH_MEDIA_TYPE => BodyFormat::Records,
             Some(_) | None => BodyFormat::Plain,

@@ -3,13 +3,12 @@
 
 use std::str::FromStr;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::header::{
-    ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap,
-    HeaderName, HeaderValue, USER_AGENT,
+    ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, HOST,
+    HeaderMap, HeaderName, HeaderValue, USER_AGENT,
 };
+use hyper::http::uri::Authority;
 use hyper::{Method, Uri};
 use url::Url;
 
@@ -19,8 +18,10 @@ use crate::{BuildHandlerError, Delivery};
 use redrive_core::record::Header;
 use redrive_core::record::position::TopicName;
 use redrive_core::record::trace::{self, TraceContext};
+use redrive_core::released::position::Lane;
 use redrive_topology::model::{
-    CloudEvents, FRAMING_HEADERS, HttpHandler, IDENTITY_HEADERS, Pipeline, Shown, VerifyMethod,
+    CloudEvents, FRAMING_HEADERS, Format, HttpHandler, HttpProtocol, IDENTITY_HEADERS, Pipeline,
+    Shown, VerifyMethod,
 };
 
 mod batch;
@@ -43,8 +44,11 @@ pub(super) const TOMBSTONE: HeaderName = HeaderName::from_static("redrive-tombst
 const TRACEPARENT: HeaderName = HeaderName::from_static(trace::TRACEPARENT);
 const TRACESTATE: HeaderName = HeaderName::from_static(trace::TRACESTATE);
 
-/// Capacity for per-call headers and those that the client adds.
-const PER_CALL_HEADERS: usize = 20;
+/// The headers of a record that is not sent as its own CloudEvent.
+const EVENT_HEADERS: [HeaderName; 5] = [CE_SPECVERSION, CE_ID, CE_SOURCE, CE_TYPE, CE_TIME];
+
+/// The value of a header that each call replaces or removes.
+const PLACEHOLDER: HeaderValue = HeaderValue::from_static("");
 
 /// A record adds no further header names beyond this. No server accepts so many, and `HeaderMap` panics at 32,768.
 const MAX_HEADERS: usize = 1_000;
@@ -56,7 +60,12 @@ const AGENT: HeaderValue = HeaderValue::from_static(concat!("redrive/", env!("CA
 pub(super) struct RequestTemplate {
     url: Url,
     uri: Uri,
+    /// The topology's headers.
     headers: HeaderMap,
+    /// All headers of a usual call. To copy them and replace a few costs less than to insert each.
+    usual_headers: HeaderMap,
+    /// Whether a value from the source lane has been decoded as JSON.
+    decodes_json: bool,
     /// `ce-source` of records that are not sent as their own CloudEvent.
     event_source: HeaderValue,
     /// Their `ce-type`, unless the pipeline has `sources`.
@@ -80,7 +89,7 @@ impl RequestTemplate {
         let mut headers = HeaderMap::new();
         for (name, text) in &spec.headers {
             let key = match name.eq_ignore_ascii_case("host") {
-                true => hyper::header::HOST,
+                true => HOST,
                 false => own_name(name)?,
             };
             if key == AUTHORIZATION && spec.token.is_some() {
@@ -121,17 +130,44 @@ impl RequestTemplate {
             .is_none()
             .then(|| type_of(&pipeline.source));
         let (url, uri) = url(&spec.url)?;
-        Ok(Self {
+        let mut template = Self {
             url,
             uri,
             headers,
+            usual_headers: HeaderMap::new(),
+            decodes_json: pipeline.decode == Format::Json,
             event_source,
             event_type,
             cloudevents,
             forward,
             forward_prefixes,
             trace_context: spec.trace_context,
-        })
+        };
+        template.usual_headers = template.usual_headers(spec.protocol);
+        Ok(template)
+    }
+
+    /// The headers of the first execution of a JSON record that has a key.
+    fn usual_headers(&self, protocol: HttpProtocol) -> HeaderMap {
+        let mut headers = self.headers.clone();
+        headers.extend([
+            (IDEMPOTENCY_KEY, PLACEHOLDER),
+            (CE_SPECVERSION, HeaderValue::from_static("1.0")),
+            (CE_ID, PLACEHOLDER),
+            (CE_SOURCE, self.event_source.clone()),
+            (CE_TYPE, self.event_type.clone().unwrap_or(PLACEHOLDER)),
+            (CE_TIME, PLACEHOLDER),
+            (KEY, PLACEHOLDER),
+            (ATTEMPT, HeaderValue::from_static("1")),
+            (EXECUTION, HeaderValue::from_static("1")),
+        ]);
+        add_defaults(&mut headers);
+        headers.entry(CONTENT_TYPE).or_insert(payload_headers::JSON);
+        if let Some(host) = value::host(&self.uri).filter(|_| protocol == HttpProtocol::Http1) {
+            headers.entry(HOST).or_insert(host);
+        }
+        headers.insert(CONTENT_LENGTH, PLACEHOLDER);
+        headers
     }
 
     pub(super) const fn url(&self) -> &Url {
@@ -149,17 +185,12 @@ impl RequestTemplate {
 
     /// Builds the request for an execution, without copying the value.
     pub(super) fn request(&self, method: Method, url: Uri, delivery: &Delivery) -> HttpRequest {
-        let has_body = has_body(&method);
-        let mut request = self.head(method, url, delivery);
-        if !has_body {
-            return request;
+        let body = has_body(&method).then(|| delivery.body());
+        let mut request = self.head(method, url, delivery, body.flatten());
+        match body {
+            Some(body) => set_body(&mut request, body.cloned().unwrap_or_default()),
+            None => drop(request.headers_mut().remove(CONTENT_LENGTH)),
         }
-        if !request.headers().contains_key(CONTENT_TYPE)
-            && let Some(content_type) = payload_headers::content_type(delivery)
-        {
-            request.headers_mut().insert(CONTENT_TYPE, content_type);
-        }
-        set_body(&mut request, delivery.body().cloned().unwrap_or_default());
         request
     }
 
@@ -170,7 +201,8 @@ impl RequestTemplate {
         url: Uri,
         delivery: &Delivery,
     ) -> HttpRequest {
-        let mut request = self.head(Method::GET, url, delivery);
+        let mut request = self.head(Method::GET, url, delivery, None);
+        request.headers_mut().remove(CONTENT_LENGTH);
         // A 404 is cacheable by default (RFC 9110, section 15.1).
         request.headers_mut().append(
             CACHE_CONTROL,
@@ -185,50 +217,75 @@ impl RequestTemplate {
         request
     }
 
-    fn head(&self, method: Method, url: Uri, delivery: &Delivery) -> HttpRequest {
+    /// Leaves a placeholder in `Content-Length`.
+    fn head(
+        &self,
+        method: Method,
+        url: Uri,
+        delivery: &Delivery,
+        body: Option<&Bytes>,
+    ) -> HttpRequest {
         let envelope = &delivery.envelope;
         let mut request = HttpRequest::default();
+        let is_own_server =
+            url.authority().map(Authority::as_str) == self.uri.authority().map(Authority::as_str);
         *request.method_mut() = method;
         *request.uri_mut() = url;
+        *request.headers_mut() = self.usual_headers.clone();
         let headers = request.headers_mut();
-        headers.reserve(self.headers.len() + self.forward.len() + PER_CALL_HEADERS);
-        for (name, value) in &self.headers {
-            headers.append(name, value.clone());
+        if !is_own_server && !self.headers.contains_key(HOST) {
+            headers.remove(HOST);
+        }
+        if !self.headers.contains_key(CONTENT_TYPE) {
+            match body.map(|body| self.content_type(delivery, body)) {
+                Some(content_type) if content_type == payload_headers::JSON => {}
+                content_type => set(headers, CONTENT_TYPE, content_type),
+            }
         }
         let event_id = value::text(&envelope.event_id());
         let operation_id = envelope.identity.operation_id.as_ref();
         let operation_id = operation_id.map_or_else(|| event_id.clone(), value::text);
         headers.insert(IDEMPOTENCY_KEY, operation_id);
-        self.forward(&envelope.foreign, headers);
         let own_event = (self.cloudevents == CloudEvents::Forward)
-            .then(|| payload_headers::cloud_event(delivery));
-        if let Some(attributes) = own_event.flatten() {
+            .then(|| payload_headers::cloud_event(delivery))
+            .flatten();
+        if own_event.is_some() {
+            for name in EVENT_HEADERS {
+                headers.remove(name);
+            }
+        }
+        if !(self.forward.is_empty() && self.forward_prefixes.is_empty()) {
+            // These replace the defaults.
+            headers.extend(self.forwarded(&envelope.foreign));
+        }
+        if let Some(attributes) = own_event {
             for (name, value) in attributes.into_iter().take(MAX_HEADERS) {
                 headers.insert(name, value);
             }
         } else {
-            headers.insert(CE_SPECVERSION, const { HeaderValue::from_static("1.0") });
             headers.insert(CE_ID, event_id);
-            headers.insert(CE_SOURCE, self.event_source.clone());
-            headers.insert(CE_TYPE, self.event_type(delivery));
-            if let Some(Ok(time)) =
-                value::rfc3339(envelope.origin_timestamp).map(HeaderValue::try_from)
-            {
-                headers.insert(CE_TIME, time);
+            if self.event_type.is_none() {
+                headers.insert(CE_TYPE, type_of(&envelope.origin.topic));
             }
+            set(headers, CE_TIME, value::time(envelope.origin_timestamp));
         }
-        let base64 = |key| HeaderValue::try_from(STANDARD.encode(key));
-        if let Some(Ok(key)) = envelope.key.as_ref().map(base64) {
-            headers.insert(KEY, key);
-        }
+        set(
+            headers,
+            KEY,
+            envelope.key.as_deref().and_then(value::base64),
+        );
         if let Some(key) = delivery.json.as_ref().and_then(|json| json.key.as_ref()) {
             headers.insert(KEY_JSON, value::text(key));
         }
         if let Some(id) = envelope.schema_id {
             headers.insert(SCHEMA_ID, HeaderValue::from(id));
         }
-        headers.insert(ATTEMPT, value::count(delivery.attempt));
-        headers.insert(EXECUTION, value::count(delivery.execution));
+        if delivery.attempt != 1 {
+            headers.insert(ATTEMPT, delivery.attempt.into());
+        }
+        if delivery.execution != 1 {
+            headers.insert(EXECUTION, delivery.execution.into());
+        }
         if let Some(due) = delivery.due {
             headers.insert(DUE, HeaderValue::from(due.as_millis()));
         }
@@ -255,7 +312,6 @@ impl RequestTemplate {
                 }
             }
         }
-        add_defaults(headers);
         if envelope.value.is_none() {
             headers.insert(TOMBSTONE, HeaderValue::from_static("true"));
         }
@@ -267,8 +323,20 @@ impl RequestTemplate {
         self.event_type.clone().unwrap_or_else(of_origin)
     }
 
-    /// Adds the record's headers that `forward-headers` selects. HTTP cannot carry nulls or control characters.
-    fn forward(&self, record: &[Header], headers: &mut HeaderMap) {
+    /// The content type of a body for which the topology sets none.
+    fn content_type(&self, delivery: &Delivery, body: &[u8]) -> HeaderValue {
+        payload_headers::declared_type(delivery).unwrap_or_else(|| {
+            if self.decodes_json && delivery.id.lane == Lane::Source {
+                payload_headers::JSON
+            } else {
+                payload_headers::detected_type(body)
+            }
+        })
+    }
+
+    /// The record's headers that `forward-headers` selects. HTTP cannot carry nulls or control characters.
+    fn forwarded(&self, record: &[Header]) -> HeaderMap {
+        let mut headers = HeaderMap::new();
         for Header { name, value } in record {
             let named = self
                 .forward
@@ -281,6 +349,7 @@ impl RequestTemplate {
                 headers.append(name, value);
             }
         }
+        headers
     }
 
     /// A pattern never selects a header that redrive or the topology sets, or one that changes how a body is read.
@@ -322,14 +391,18 @@ fn add_defaults(headers: &mut HeaderMap) {
     headers.entry(USER_AGENT).or_insert(AGENT);
 }
 
+/// Replaces or removes a header.
+fn set(headers: &mut HeaderMap, name: HeaderName, value: Option<HeaderValue>) {
+    match value {
+        Some(value) => headers.insert(name, value),
+        None => headers.remove(name),
+    };
+}
+
 fn set_body(request: &mut HttpRequest, body: Bytes) {
-    if body.is_empty() {
-        // The client omits the header, and some servers then respond with 411 (see RFC 9110,
-        // section 8.6).
-        request
-            .headers_mut()
-            .insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
-    }
+    // The client would omit a length of zero, and some servers then respond with 411 (see RFC 9110,
+    // section 8.6).
+    set(request.headers_mut(), CONTENT_LENGTH, value::length(&body));
     *request.body_mut() = body.into();
 }
 

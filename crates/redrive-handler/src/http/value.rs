@@ -1,6 +1,12 @@
 //! Encodes bytes and timestamps for headers and URLs.
 
-use bytes::Bytes;
+use std::cell::RefCell;
+use std::fmt::Write as _;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::{BufMut as _, Bytes, BytesMut};
+use hyper::Uri;
 use hyper::header::HeaderValue;
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 
@@ -27,12 +33,60 @@ pub(super) fn text(bytes: &Bytes) -> HeaderValue {
     value.expect("printable ASCII")
 }
 
-/// The number of an attempt or an execution. The first needs no allocation.
-pub(super) fn count(number: u32) -> HeaderValue {
-    match number {
-        1 => const { HeaderValue::from_static("1") },
-        _ => number.into(),
+/// The `Host` of a URL.
+pub(super) fn host(url: &Uri) -> Option<HeaderValue> {
+    HeaderValue::from_str(url.authority()?.as_str()).ok()
+}
+
+pub(super) fn base64(bytes: &[u8]) -> Option<HeaderValue> {
+    let length = base64::encoded_len(bytes.len(), true)?;
+    written(length, |text| {
+        text.resize(length, 0);
+        STANDARD.encode_slice(bytes, text).ok().map(drop)
+    })
+}
+
+pub(super) fn length(body: &[u8]) -> Option<HeaderValue> {
+    written(20, |text| write!(text, "{}", body.len()).ok())
+}
+
+/// Like [`rfc3339`]. Consecutive records mostly share their second, which is then formatted once.
+pub(super) fn time(time: Timestamp) -> Option<HeaderValue> {
+    thread_local! {
+        static LATEST: RefCell<Option<(Timestamp, String)>> = const { RefCell::new(None) };
     }
+    let millis = time.as_millis().rem_euclid(1_000);
+    let second = Timestamp::from_millis(time.as_millis().checked_sub(millis)?);
+    LATEST.with_borrow_mut(|latest| {
+        if latest.as_ref().is_none_or(|(of, _)| *of != second) {
+            *latest = Some((second, rfc3339(second)?));
+        }
+        let (_, whole) = latest.as_ref()?;
+        written(whole.len(), |text| {
+            text.extend_from_slice(whole.strip_suffix("000Z")?.as_bytes());
+            for digit in [millis / 100, millis / 10 % 10, millis % 10] {
+                text.put_u8(b'0' + u8::try_from(digit).ok()?);
+            }
+            text.put_u8(b'Z');
+            Some(())
+        })
+    })
+}
+
+/// A value of up to `most` bytes. The values of many calls share one allocation.
+fn written(most: usize, write: impl FnOnce(&mut BytesMut) -> Option<()>) -> Option<HeaderValue> {
+    const SHARED_BYTES: usize = 4 << 10;
+    thread_local! {
+        static ROOM: RefCell<BytesMut> = RefCell::default();
+    }
+    ROOM.with_borrow_mut(|room| {
+        if room.capacity() < most {
+            *room = BytesMut::with_capacity(most.max(SHARED_BYTES));
+        }
+        let result = write(room);
+        let text = room.split().freeze();
+        result.and_then(|()| HeaderValue::from_maybe_shared(text).ok())
+    })
 }
 
 /// Formats a timestamp as RFC 3339 in UTC, with milliseconds. `None` if the record has no timestamp
@@ -90,6 +144,26 @@ mod tests {
                 "a%20b", "a%2520b", "a%0Ab", "a%22b", "a%FFb", "a%C3%BCb", "%00"
             ]
         );
+    }
+
+    #[test]
+    fn a_header_has_the_time_of_its_own_record() {
+        let times = [0, 7, 999, 1_000, 951_782_400_123, 1_045, -1, 1_046];
+        for millis in times.into_iter().chain([i64::MIN, i64::MAX]) {
+            let at = Timestamp::from_millis(millis);
+            let header = time(at).map(|it| it.to_str().unwrap().to_owned());
+            assert_eq!(header, rfc3339(at));
+        }
+    }
+
+    #[test]
+    fn values_that_share_an_allocation_keep_their_bytes() {
+        let keys = Vec::from_iter((0..200).map(|it| vec![it; usize::from(it) * 20]));
+        let values = Vec::from_iter(keys.iter().map(|it| (base64(it), length(it))));
+        for (key, (encoded, length)) in keys.iter().zip(values) {
+            assert_eq!(encoded.unwrap(), STANDARD.encode(key));
+            assert_eq!(length.unwrap(), key.len().to_string());
+        }
     }
 
     #[test]

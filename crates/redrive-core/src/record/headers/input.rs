@@ -155,9 +155,11 @@ pub fn position(envelope: &Envelope) -> Origin {
 /// The offset of the record's [`position`]. If that is unknown, the number is negative: it still
 /// tells such records apart, but no record of the input topic has it.
 pub fn offset(envelope: &Envelope) -> Offset {
-    let Some(text) = position_text(envelope) else {
+    let Some(text) = position_header(envelope).and_then(|it| it.value.as_ref()) else {
         return envelope.origin.offset;
     };
-    let offset = text.rsplit_once('/').and_then(|it| it.1.parse().ok());
+    // This runs many times for each record, so it reads only the digits.
+    let digits = text.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+    let offset = str::from_utf8(digits).ok().and_then(|it| it.parse().ok());
     Offset(offset.unwrap_or(!envelope.origin.offset.0))
 }

@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::Method;
-use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
 use percent_encoding::percent_decode;
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -154,8 +154,7 @@ impl RequestTemplate {
         let envelope = &*delivery.envelope;
         let mut attributes = BTreeMap::new();
         let lossy = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let mut forwarded = HeaderMap::new();
-        self.forward(&envelope.foreign, &mut forwarded);
+        let forwarded = self.forwarded(&envelope.foreign);
         for (name, value) in &forwarded {
             let mut name = name
                 .as_str()
