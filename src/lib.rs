@@ -114,7 +114,7 @@ pub use compat::{core, topology};
 
 /// Runs the examples of the Rust handler guide as doctests.
 #[cfg(all(doctest, feature = "runtime"))]
-#[doc = include_str!("../docs/rust-handler.md")]
+#[doc = include_str!("../docs/reference/rust-handler.md")]
 pub struct RustHandlerGuide;
 
 // The linker must find these functions before those of the zlib that rdkafka-sys builds. It searches

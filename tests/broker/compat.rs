@@ -1,4 +1,4 @@
-//! Compatibility with the releases, as far as it needs a broker. See `docs/compatibility.md`.
+//! Compatibility with the releases, as far as it needs a broker. See `docs/operations/compatibility.md`.
 
 use std::path::Path;
 

@@ -53,7 +53,7 @@ mod soak {
         run.restart();
         let peak_mib = run.finish();
         println!("peak RSS {peak_mib} MiB with a budget of {BUDGET_MIB} MiB");
-        // The margin of docs/memory.md.
+        // The margin of docs/operations/memory.md.
         assert!(peak_mib <= BUDGET_MIB * 6 / 5, "peak RSS {peak_mib} MiB");
     }
 }

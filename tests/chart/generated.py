@@ -14,7 +14,7 @@ HEAD = """\
 
 <!-- Generated from values.schema.json. To update: REDRIVE_REGENERATE=1 make test-chart -->
 
-This chart runs one redrive topology per release. It requires Kubernetes 1.28 or later and Helm 3.19 or later. See `docs/kubernetes.md`
+This chart runs one redrive topology per release. It requires Kubernetes 1.28 or later and Helm 3.19 or later. See `docs/operations/kubernetes.md`
 in the redrive repository for installation, upgrades and scaling.
 
 ```sh

@@ -1,4 +1,4 @@
-"""The Helm steps of docs/failover.md fit the chart. The commands are read from that page."""
+"""The Helm steps of docs/operations/failover.md fit the chart. The commands are read from that page."""
 
 import re
 import unittest
@@ -6,7 +6,7 @@ from pathlib import PurePosixPath
 
 import render
 
-SECTION = (render.PROJECT / "docs/failover.md").read_text().split("### With the Helm chart")[1]
+SECTION = (render.PROJECT / "docs/operations/failover.md").read_text().split("### With the Helm chart")[1]
 STEPS = SECTION.split("```")[1].replace("\\\n", "")
 TOPOLOGY = (render.PROJECT / "topology/minimal.toml").read_text().replace("localhost:9092", "standby:9092")
 # What a `standby.yaml` may have for the connection to Kafka.

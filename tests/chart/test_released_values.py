@@ -1,4 +1,4 @@
-"""The chart keeps the values of the releases. See docs/compatibility.md."""
+"""The chart keeps the values of the releases. See docs/operations/compatibility.md."""
 
 import shutil
 import tempfile

@@ -1,4 +1,4 @@
-//! Compatibility with the releases, as far as it can be checked without a broker. See `docs/compatibility.md`.
+//! Compatibility with the releases, as far as it can be checked without a broker. See `docs/operations/compatibility.md`.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

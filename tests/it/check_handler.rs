@@ -138,9 +138,9 @@ fn a_route_that_overwrites_gets_a_warning_if_a_retry_can_be_overtaken() {
 
 #[test]
 fn the_routing_example_keeps_the_order_of_a_key() {
-    let mut blocks = include_str!("../../docs/routing.md").split("```");
+    let mut blocks = include_str!("../../docs/reference/routing.md").split("```");
     let example = blocks.find_map(|block| block.strip_prefix("toml")).unwrap();
-    let topology = Topology::compile(&format!("{HEAD}{example}"), "routing.md", &Process).unwrap();
+    let topology = Topology::compile(&format!("{HEAD}{example}"), "example", &Process).unwrap();
     assert!(topology.pipelines[0].policy.order.parks().is_some());
 }
 

@@ -48,11 +48,13 @@ fn readme_problems(root: &Path) -> Vec<String> {
     let links = markdown::Page::parse(&index).links;
     for page in files(&root.join("docs")) {
         let target = page.display().to_string();
+        // The runbooks have an index of their own.
         let is_linked = target == "README.md"
+            || page.starts_with("runbooks")
             || links
                 .iter()
                 .any(|link| link.text.split('#').next() == Some(&target));
-        if is_markdown(&page) && page.components().count() == 1 && !is_linked {
+        if is_markdown(&page) && !is_linked {
             problems.push(format!("docs/README.md does not link {target}"));
         }
     }
@@ -68,16 +70,16 @@ fn the_readme_is_short_and_the_index_links_every_page() {
 fn a_long_readme_and_an_unlinked_page_are_reported() {
     let root = project_with(&[
         ("README.md", &"\n".repeat(151)),
-        ("docs/README.md", "[a](a.md#top) `b.md`"),
-        ("docs/a.md", ""),
-        ("docs/b.md", ""),
+        ("docs/README.md", "[a](guide/a.md#top) `guide/b.md`"),
+        ("docs/guide/a.md", ""),
+        ("docs/guide/b.md", ""),
         ("docs/runbooks/c.md", ""),
     ]);
     assert_eq!(
         readme_problems(root.path()),
         [
             "README.md has 151 lines; the limit is 150",
-            "docs/README.md does not link b.md"
+            "docs/README.md does not link guide/b.md"
         ]
     );
 }

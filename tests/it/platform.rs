@@ -56,11 +56,14 @@ fn arguments_in(script: &str) -> Vec<String> {
 
 #[test]
 fn the_acl_tables_in_the_docs_are_what_the_command_prints() {
-    let page = include_str!("../../docs/security.md");
+    let page = include_str!("../../docs/operations/security.md");
     for role in ["worker", "operator", "provisioner"] {
         let table = printed(SHOP, &format!("acls --role {role}"));
         let block = format!("$ redrive acls -f shop.toml --role {role}\n{table}```");
-        assert!(page.contains(&block), "docs/security.md lacks:\n{block}");
+        assert!(
+            page.contains(&block),
+            "docs/operations/security.md lacks:\n{block}"
+        );
     }
 }
 

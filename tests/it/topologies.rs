@@ -103,11 +103,10 @@ fn each_shipped_example_compiles() {
 
 #[test]
 fn the_example_of_payloads_compiles() {
-    let example = include_str!("../../docs/payloads.md")
+    let example = include_str!("../../docs/reference/payloads.md")
         .split("```")
         .find_map(|part| part.strip_prefix("toml"));
-    Topology::compile(example.unwrap(), "payloads.md", &Given)
-        .unwrap_or_else(|told| panic!("{told}"));
+    Topology::compile(example.unwrap(), "example", &Given).unwrap_or_else(|told| panic!("{told}"));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The types, rules and stored formats that all of redrive shares. No clock, IO or threads.
 //!
-//! The modules depend one way. `docs/architecture.md` lists them in that order.
+//! The modules depend one way. `docs/internals/architecture.md` lists them in that order.
 
 pub mod config;
 pub mod failure;

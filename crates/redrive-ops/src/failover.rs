@@ -295,7 +295,7 @@ fn advise(request: &FailoverRequest, report: &mut FailoverReport) {
     {
         report.refusals.push(
             "a repeated record would get a new idempotency key\n\
-             hint: use ids that survive a mirror, as in docs/ids.md, or pass --accept-new-keys if the handler tolerates that"
+             hint: use ids that survive a mirror, as in docs/reference/ids.md, or pass --accept-new-keys if the handler tolerates that"
                 .to_owned(),
         );
     }

@@ -149,7 +149,7 @@ pub(crate) const DEAD_LETTER: TableKeys = TableKeys {
         key(
             "mask",
             Shape::List(&Shape::Text),
-            r#"Data that is [never displayed](dead-letters.md#values-and-masks): header and field names such as `"card"`, or paths such as `"/items/*/card"` and `"$.card.number"`. Default: `[]`."#,
+            r#"Data that is [never displayed](../operations/dead-letters.md#values-and-masks): header and field names such as `"card"`, or paths such as `"/items/*/card"` and `"$.card.number"`. Default: `[]`."#,
         ),
         ALLOW_EDIT.key(),
         MAX_REPLAYS.key(),

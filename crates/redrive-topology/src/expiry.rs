@@ -68,6 +68,6 @@ pub(crate) fn after_dead_letters(pipeline: &Pipeline) -> Option<Duration> {
 pub(crate) const FORGET_AFTER: Setting<Durations> = duration(
     "forget-after",
     Duration::from_secs(1)..=CENTURY,
-    r#"A guard [forgets a key](operations.md#forgetting-keys) this long after its last applied or attempted version. Must exceed `retry.deadline` plus `dead-letter.retention`. Default: `"never"`; with offsets, `retry.deadline` plus `dead-letter.retention` plus 7 days."#,
+    r#"A guard [forgets a key](../operations/commands.md#forgetting-keys) this long after its last applied or attempted version. Must exceed `retry.deadline` plus `dead-letter.retention`. Default: `"never"`; with offsets, `retry.deadline` plus `dead-letter.retention` plus 7 days."#,
 )
 .with_shape(Shape::AnyOf(&[Shape::Duration, Shape::Words(&["never"])]));

@@ -79,7 +79,7 @@ const LISTEN: CustomKey<SocketAddr> = custom(
     "listen",
     Shape::Text,
     |address| format!("\"{address}\""),
-    "The address that serves `/live`, `/ready`, `/metrics` and the [web UI](console.md). Default: {default}.",
+    "The address that serves `/live`, `/ready`, `/metrics` and the [web UI](../operations/web-ui.md). Default: {default}.",
 )
 .with_default(SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 9400));
 

@@ -324,7 +324,7 @@ pub(crate) const KAFKA: TableKeys = TableKeys {
         key(
             "properties",
             Shape::ClientProperties,
-            r#"librdkafka properties, with quoted names: `"security.protocol" = "SASL_SSL"`. For TLS and SASL, see [security.md](security.md). Default: empty."#,
+            r#"librdkafka properties, with quoted names: `"security.protocol" = "SASL_SSL"`. They include [TLS and SASL](../operations/security.md). Default: empty."#,
         ),
     ],
 };

@@ -1,7 +1,7 @@
 //! The keys of the top-level table, `[defaults]` and `[pipeline.NAME]`.
 //!
 //! The keys of every other table are defined next to its parser. The compiler checks key names
-//! against these tables, and [`crate::schema`] and the key tables of `docs/topology.md` are
+//! against these tables, and [`crate::schema`] and the key tables of `docs/reference/topology.md` are
 //! generated from them.
 
 use crate::dead_letter::DEAD_LETTER;
@@ -29,7 +29,7 @@ use crate::{payload, pipeline};
 pub(crate) const MEMORY_BUDGET: Setting<Sizes> = size(
     "memory-budget",
     64 << 20..=1 << 40,
-    "The [memory](memory.md) of one process, shared by its workers: {min} to {max}. Without a cgroup limit the default is 1GiB, or 128MiB per worker if that is more. Default: half of the cgroup's memory limit.",
+    "The [memory](../operations/memory.md) of one process, shared by its workers: {min} to {max}. Without a cgroup limit the default is 1GiB, or 128MiB per worker if that is more. Default: half of the cgroup's memory limit.",
 );
 
 pub(crate) const TOP: TableKeys = TableKeys {
@@ -216,7 +216,7 @@ const LIMITS_KEY: Key = key(
 const DUE_KEY: Key = key(
     "due",
     AnyOf(&[Table(&DUE), OFF]),
-    r#"Delayed delivery: the record waits in the tiers until the time in this header, as text: epoch milliseconds, epoch seconds of ten digits, or RFC 3339. A missing or past time means no delay. Any other number below 13 digits, except 0, gives a [warning](lag.md#data-warnings). An invalid time, or one more than 366 days ahead, makes a dead letter `bad-control-header`. Default: `"off"`."#,
+    r#"Delayed delivery: the record waits in the tiers until the time in this header, as text: epoch milliseconds, epoch seconds of ten digits, or RFC 3339. A missing or past time means no delay. Any other number below 13 digits, except 0, gives a [warning](../operations/lag.md#data-warnings). An invalid time, or one more than 366 days ahead, makes a dead letter `bad-control-header`. Default: `"off"`."#,
 );
 const DEAD_LETTER_KEY: Key = key(
     "dead-letter",

@@ -28,6 +28,6 @@ pub(crate) const VERSION_PRECISION: WordKey<Precision> = word(
         ("milliseconds", Precision::Milliseconds),
         ("microseconds", Precision::Microseconds),
     ],
-    r#"The precision of versions that are timestamps, with `guard = "latest"`. Read [how to change it](topology-changes.md#change-the-precision-of-versions) first. Default: {default}."#,
+    r#"The precision of versions that are timestamps, with `guard = "latest"`. Read [how to change it](../operations/topology-changes.md#change-the-precision-of-versions) first. Default: {default}."#,
 )
 .with_default(Precision::Milliseconds);

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 /// The keys of one table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TableKeys {
-    /// The unique name of the table in the JSON Schema and in `docs/topology.md`.
+    /// The unique name of the table in the JSON Schema and in `docs/reference/topology.md`.
     pub(crate) id: &'static str,
     pub(crate) keys: &'static [Key],
 }

@@ -97,7 +97,7 @@ pub(super) fn tracing(parser: &Parser<'_>, top: &Section<'_>) -> ParseResult<Opt
 const LEVEL: Setting<Keywords<LogLevel>> = word(
     "level",
     &LEVELS,
-    "The log level. It overrides `--log-level`, and is reloaded on SIGHUP. See [tracing.md](tracing.md#logs). Default: the value of `--log-level`.",
+    "The level of the [logs](../operations/tracing.md#logs). It overrides `--log-level`, and is reloaded on SIGHUP. Default: the value of `--log-level`.",
 );
 
 pub(crate) const LOG: TableKeys = TableKeys {

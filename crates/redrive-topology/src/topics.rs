@@ -347,7 +347,7 @@ pub(crate) const TOPICS: TableKeys = TableKeys {
         key(
             "prefix",
             Shape::Text,
-            r#"Precedes the default names of the pipeline's topics, as on [a mirror that renames them](failover.md#with-prefixed-topic-names). Default: `""`."#,
+            r#"Precedes the default names of the pipeline's topics, as on [a mirror that renames them](../operations/failover.md#with-prefixed-topic-names). Default: `""`."#,
         ),
         key(
             "names",
@@ -357,7 +357,7 @@ pub(crate) const TOPICS: TableKeys = TableKeys {
         key(
             "config",
             Shape::OpenTable(&TOPIC_CONFIG, &TOPIC_SETTING),
-            r#"[Overrides Kafka settings](platform.md#override-topic-settings) of all of redrive's topics, or in a subtable those of some. Put each name in quotes. `"broker"` omits a setting. Default: empty."#,
+            r#"[Overrides Kafka settings](../operations/platform.md#override-topic-settings) of all of redrive's topics, or in a subtable those of some. Put each name in quotes. `"broker"` omits a setting. Default: empty."#,
         ),
     ],
 };

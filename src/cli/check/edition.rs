@@ -91,7 +91,7 @@ impl Upgrade {
         if lines.is_empty() {
             return "\nedition 2 would change nothing\n".to_owned();
         }
-        format!("\nedition 2 would change (upgrade steps: docs/editions.md)\n{lines}")
+        format!("\nedition 2 would change (upgrade steps: docs/operations/editions.md)\n{lines}")
     }
 }
 

@@ -123,7 +123,7 @@ pipeline audit
 
 17 internal topics with 14P + 3 partitions, 4P + 1 of them compacted, for P partitions per source
 
-edition 2 would change (upgrade steps: docs/editions.md)
+edition 2 would change (upgrade steps: docs/operations/editions.md)
   pipeline.payments.handler.http.cloudevents: \"wrap\" → \"forward\"
   pipeline.payments.handler.http.output-headers: \"copy\" → \"describe-response\"
   pipeline.payments.identity.default-id: \"origin\" → \"unique\"

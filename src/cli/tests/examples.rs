@@ -133,11 +133,13 @@ fn built_command() -> Command {
     root
 }
 
+fn entries_of(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let entries = fs::read_dir(folder).unwrap();
+    entries.map(|entry| entry.unwrap().path())
+}
+
 fn pages_in(folder: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(folder)
-        .unwrap()
-        .map(|entry| entry.unwrap().path());
-    paths
+    entries_of(folder)
         .filter(|path| path.extension().is_some_and(|extension| extension == "md"))
         .collect()
 }
@@ -147,8 +149,10 @@ fn the_command_lines_in_the_docs_use_existing_subcommands_and_flags() {
     let project = Path::new(env!("CARGO_MANIFEST_DIR"));
     let root = built_command();
     let mut found = Vec::new();
-    for folder in ["", "docs", "docs/runbooks", "helm"] {
-        for page in pages_in(&project.join(folder)) {
+    let manual = entries_of(&project.join("docs")).filter(|path| path.is_dir());
+    let others = ["", "docs", "helm"].map(|folder| project.join(folder));
+    for folder in manual.chain(others) {
+        for page in pages_in(&folder) {
             let name = page.strip_prefix(project).unwrap().display();
             let problems = problems(&root, &fs::read_to_string(&page).unwrap());
             found.extend(problems.iter().map(|problem| format!("{name}:{problem}")));

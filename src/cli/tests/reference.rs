@@ -1,4 +1,4 @@
-//! Generates `docs/cli.md` from the clap definition, and checks that the file is current.
+//! Generates `docs/reference/cli.md` from the clap definition, and checks that the file is current.
 
 use std::fs;
 use std::path::Path;
@@ -225,14 +225,14 @@ fn wrapped(text: &str) -> String {
 
 #[test]
 fn the_cli_reference_is_current() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/cli.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/cli.md");
     let generated = reference(Cli::command());
     if std::env::var_os("REDRIVE_DOCS_RECORD").is_some_and(|value| value == "1") {
         fs::write(&path, &generated).unwrap();
     }
     assert!(
         fs::read_to_string(&path).is_ok_and(|recorded| recorded == generated),
-        "docs/cli.md is outdated\nhint: run this test with REDRIVE_DOCS_RECORD=1"
+        "docs/reference/cli.md is outdated\nhint: run this test with REDRIVE_DOCS_RECORD=1"
     );
 }
 

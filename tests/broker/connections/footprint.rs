@@ -18,7 +18,7 @@ const PROCESS: Footprint = Footprint {
     sockets: 15,
 };
 
-/// The counts in docs/platform.md, plus the client that describes the group, so that the test need
+/// The counts in docs/operations/platform.md, plus the client that describes the group, so that the test need
 /// not wait for it to close. One more consumer exceeds them even without that client.
 const PIPELINE: Footprint = Footprint {
     threads: 21 + 3,

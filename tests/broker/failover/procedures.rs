@@ -1,4 +1,4 @@
-//! The flags and the rarer procedures of `docs/failover.md`, judged by the handler's calls.
+//! The flags and the rarer procedures of `docs/operations/failover.md`, judged by the handler's calls.
 
 use std::collections::BTreeSet;
 use std::future::ready;

@@ -1,4 +1,4 @@
-//! The topologies of docs/cdc.md keep an unreliable Express service in step with three tables.
+//! The topologies of docs/reference/cdc.md keep an unreliable Express service in step with three tables.
 
 mod debezium;
 mod replica;
@@ -49,9 +49,9 @@ fn a_recorded_stream_of_three_tables_on_one_topic_leaves_every_row_equal() {
     replica.finish(&all);
 }
 
-/// The first code block in this language under a heading of docs/cdc.md.
+/// The first code block in this language under a heading of docs/reference/cdc.md.
 fn recipe(heading: &str, language: &str) -> String {
-    let page = fs::read_to_string(repository_path("docs/cdc.md")).unwrap();
+    let page = fs::read_to_string(repository_path("docs/reference/cdc.md")).unwrap();
     let (_, section) = page.split_once(&format!("# {heading}\n")).expect(heading);
     let (_, block) = section.split_once(&format!("```{language}\n")).unwrap();
     block.split_once("```").unwrap().0.to_owned()

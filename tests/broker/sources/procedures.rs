@@ -318,7 +318,7 @@ fn written() -> BTreeMap<String, Vec<u64>> {
     rows.into_iter().map(|(row, it)| (row, it.1)).collect()
 }
 
-/// Steps 3 to 5 of `docs/sources.md#move-to-sources`.
+/// Steps 3 to 5 of `docs/reference/sources.md#move-to-sources`.
 fn stop_cleanly(old: &TestPipeline, mut process: Binary) {
     let is_clean = || {
         let report = run_command(&old.text, "lag --output=json", None).1;

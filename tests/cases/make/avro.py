@@ -2,7 +2,7 @@
 
     pip install fastavro && python3 tests/cases/make/avro.py
 
-`json` is what fastavro reads out of `avro`, spelled as docs/payloads.md says. No two branches of a union look alike in JSON.
+`json` is what fastavro reads out of `avro`, spelled as docs/reference/payloads.md says. No two branches of a union look alike in JSON.
 """
 import base64, copy, decimal, io, json, math, pathlib, random, uuid
 

@@ -1,4 +1,5 @@
-//! Relative links in Markdown files, and paths of pages in all other files.
+//! Relative links in Markdown files, and paths of the manual in all files: in messages, comments,
+//! templates and the chart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -9,14 +10,8 @@ use percent_encoding::percent_decode_str;
 use super::markdown::Page;
 use super::{assert_none, files, is_markdown, project, project_with};
 
-/// Templates become other projects, the baseline is a copy of a release, and these tests contain
-/// broken links on purpose.
-const UNCHECKED: [&str; 4] = [
-    "templates",
-    "tests/compat/baseline",
-    "tests/it/docs",
-    "tests/it/docs.rs",
-];
+/// The baseline is a copy of a release, and these tests contain broken links on purpose.
+const UNCHECKED: [&str; 3] = ["tests/compat/baseline", "tests/it/docs", "tests/it/docs.rs"];
 
 /// Resolves link destinations, and caches the anchors of each page.
 #[derive(Default)]
@@ -52,7 +47,9 @@ fn texts(root: &Path, is_wanted: fn(&Path) -> bool) -> impl Iterator<Item = (Pat
 fn broken_links(root: &Path) -> Vec<String> {
     let mut resolver = Resolver::default();
     let mut problems = Vec::new();
-    for (page, text) in texts(root, is_markdown) {
+    // Templates become other projects.
+    let is_page = |file: &Path| is_markdown(file) && !file.starts_with("templates");
+    for (page, text) in texts(root, is_page) {
         for link in Page::parse(&text).links {
             if link.text.contains("://") || link.text.starts_with("mailto:") {
                 continue;
@@ -76,7 +73,7 @@ fn broken_links(root: &Path) -> Vec<String> {
     problems
 }
 
-/// The paths of pages in a line, each with its anchor or `""`. URLs of other projects are skipped.
+/// The paths of the manual's files in a line, each with its anchor or `""`. URLs of other projects are skipped.
 fn mentions(line: &str) -> impl Iterator<Item = (&str, &str)> {
     line.split(|c: char| !c.is_alphanumeric() && !"-_./#:".contains(c))
         .filter(|word| !word.contains("://") || word.contains("redrive"))
@@ -86,14 +83,14 @@ fn mentions(line: &str) -> impl Iterator<Item = (&str, &str)> {
                 .next()?
                 .trim_end_matches('.');
             let (path, anchor) = mention.split_once('#').unwrap_or((mention, ""));
-            is_markdown(Path::new(path)).then_some((path, anchor))
+            Path::new(path).extension().map(|_| (path, anchor))
         })
 }
 
 fn broken_mentions(root: &Path) -> Vec<String> {
     let mut resolver = Resolver::default();
     let mut problems = Vec::new();
-    for (file, text) in texts(root, |file| !is_markdown(file)) {
+    for (file, text) in texts(root, |_| true) {
         for (number, line) in (1..)
             .zip(text.lines())
             .filter(|(_, line)| line.contains("docs/"))
@@ -114,7 +111,7 @@ fn every_relative_link_resolves() {
 }
 
 #[test]
-fn every_page_that_code_mentions_exists() {
+fn every_mentioned_path_of_the_manual_exists() {
     assert_none(&broken_mentions(project()));
 }
 
@@ -146,10 +143,16 @@ fn links_to_missing_files_and_headings_are_reported() {
 fn mentions_of_missing_pages_and_headings_are_reported() {
     let code =
         "// docs/a.md#top, https://example.org/docs/x.md\n// See docs/b.md.\n\"docs/a.md#end\"";
-    let root = project_with(&[("src/lib.rs", code), ("docs/a.md", "# Top")]);
+    let root = project_with(&[
+        ("docs/a.md", "# Top"),
+        ("helm/README.md", "See `docs/c.md` and `docs/api.json`."),
+        ("src/lib.rs", code),
+    ]);
     assert_eq!(
         broken_mentions(root.path()),
         [
+            "helm/README.md:1: docs/c.md: no such file",
+            "helm/README.md:1: docs/api.json: no such file",
             "src/lib.rs:2: docs/b.md: no such file",
             "src/lib.rs:3: docs/a.md: no such heading",
         ]

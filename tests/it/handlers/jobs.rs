@@ -193,9 +193,9 @@ async fn a_state_can_be_a_boolean_and_is_not_guessed_from_broken_json() {
     }
 }
 
-/// The `accepted` table under a heading of docs/jobs.md.
+/// The `accepted` table under a heading of docs/reference/jobs.md.
 fn recipe(heading: &str) -> String {
-    let page = std::fs::read_to_string(repository_path("docs/jobs.md")).unwrap();
+    let page = std::fs::read_to_string(repository_path("docs/reference/jobs.md")).unwrap();
     let (_, section) = page.split_once(&format!("### {heading}\n")).unwrap();
     let (_, table) = section.split_once("accepted]\n").unwrap();
     let (keys, _) = table.split_once("```").unwrap();

@@ -87,7 +87,7 @@ fn a_verification_has_the_headers_of_the_call() {
 
 #[test]
 fn check_warns_about_each_edit_of_the_recipe_that_loses_changes() {
-    let page = std::fs::read_to_string(repository_path("docs/cdc.md")).unwrap();
+    let page = std::fs::read_to_string(repository_path("docs/reference/cdc.md")).unwrap();
     let recipe = page
         .split("```")
         .nth(1)

@@ -1,4 +1,4 @@
-//! Computes content ids from their description in `docs/ids.md`.
+//! Computes content ids from their description in `docs/reference/ids.md`.
 
 use sha2::{Digest, Sha256};
 

@@ -1,6 +1,6 @@
 //! Benchmarks redrive against its peers and baseline loops on the same broker, in one run.
 //!
-//! `make bench` and `make bench-quick` run it, and docs/performance.md describes the method. It
+//! `make bench` and `make bench-quick` run it, and docs/reference/performance.md describes the method. It
 //! starts its own Kafka unless `--bootstrap` is given. A wrong result fails the run; a missed goal
 //! is only reported.
 

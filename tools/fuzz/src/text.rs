@@ -13,7 +13,7 @@ use crate::{batch_response, unwrap};
 use redrive_testkit::allocator::count;
 use redrive_testkit::random::Random;
 
-/// The memory limit in docs/limits.md.
+/// The memory limit in docs/reference/limits.md.
 const MAX_BYTES: usize = 100_000_000;
 /// Generous, because the soak is not fully optimised. The gate runs on a busy machine, and does not check it.
 const MAX_DURATION: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! Converts a value to JSON, as described in docs/payloads.md.
+//! Converts a value to JSON, as described in docs/reference/payloads.md.
 
 use serde::Serialize;
 

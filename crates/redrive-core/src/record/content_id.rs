@@ -1,7 +1,7 @@
 //! Default event ids that depend only on a record's content, so that its copy on another cluster has
 //! the same one.
 //!
-//! Handlers store these ids. The input of the hash, which `docs/ids.md` specifies, must never change,
+//! Handlers store these ids. The input of the hash, which `docs/reference/ids.md` specifies, must never change,
 //! and that includes the lists of ignored headers.
 
 use std::fmt::Write;
@@ -150,7 +150,7 @@ mod tests {
         .unwrap()
     }
 
-    /// The example of `docs/ids.md`, computed with Python's `hashlib`.
+    /// The example of `docs/reference/ids.md`, computed with Python's `hashlib`.
     #[test]
     fn the_format_does_not_change() {
         assert_eq!(

@@ -73,7 +73,7 @@ pub enum Found {
     Unfit(&'static str),
 }
 
-/// A record's key and value as JSON, for a handler with `body = "json"`. See `docs/payloads.md` for
+/// A record's key and value as JSON, for a handler with `body = "json"`. See `docs/reference/payloads.md` for
 /// the mapping.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AsJson {

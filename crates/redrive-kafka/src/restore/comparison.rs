@@ -1,5 +1,5 @@
 //! Compares the topology with the one under which a task last ran, and refuses a change that would
-//! lose, repeat or reorder records. docs/topology-changes.md lists the cases. It also refuses
+//! lose, repeat or reorder records. docs/operations/topology-changes.md lists the cases. It also refuses
 //! positions that come from another cluster.
 //!
 //! A starting task makes this comparison, and so does [the plan](super::deployment) before a rollout.
@@ -81,7 +81,7 @@ impl Comparison<'_> {
         Err(NotRead::Unusable(format!(
             "the stored positions are from another cluster, or all their topics were recreated; on a \
              mirror, stop it and all workers, and run `redrive failover`; to start over instead, delete \
-             group `{}` and topic `{}` as in docs/topology-changes.md#start-over; see docs/failover.md",
+             group `{}` and topic `{}` as in docs/operations/topology-changes.md#start-over; see docs/operations/failover.md",
             self.pipeline.group, self.pipeline.state.name
         )))
     }
@@ -218,7 +218,7 @@ impl Comparison<'_> {
         change.map_or(Ok(()), |change| {
             Err(NotRead::Unusable(format!(
                 "{change}, but the stored state, retries and dead letters depend on it; revert the \
-                 change, and use a new pipeline name as in docs/sources.md#move-to-sources"
+                 change, and use a new pipeline name as in docs/reference/sources.md#move-to-sources"
             )))
         })
     }
@@ -369,6 +369,6 @@ impl Comparison<'_> {
 
 fn refuse<T>(reason: &str) -> Result<T, NotRead> {
     Err(NotRead::Unusable(format!(
-        "{reason}; see docs/topology-changes.md"
+        "{reason}; see docs/operations/topology-changes.md"
     )))
 }

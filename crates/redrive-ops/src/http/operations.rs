@@ -1,7 +1,7 @@
 //! The admin listener: the web console and its API, separate from probes and metrics.
 //!
 //! `auth` identifies the caller. `routes` lists the operations of `api` with the roles that they
-//! require. `executor` runs an operation, or audits the refusal. `docs/admin-http.md` describes the
+//! require. `executor` runs an operation, or audits the refusal. `docs/reference/admin-http.md` describes the
 //! API, and `openapi` specifies it.
 
 use std::collections::BTreeMap;

@@ -28,7 +28,7 @@ impl ResumeWarning {
                 %offset,
                 hint = "to start over, stop all workers and reset the group's offsets for the source \
                         topic instead of deleting them; with a guard, also recreate the state topic; \
-                        see docs/topology-changes.md",
+                        see docs/operations/topology-changes.md",
                 "the group has no committed offset; resuming from the position in the state topic, \
                  not from `start`"
             ),

@@ -347,7 +347,7 @@ const PROTOCOL: WordKey<HttpProtocol> = word(
 
 const TRACE_CONTEXT: SwitchKey = switch(
     "trace-context",
-    "Sends [`traceparent` and `tracestate`](tracing.md). Default: {default}.",
+    "Sends [`traceparent` and `tracestate`](../operations/tracing.md). Default: {default}.",
 )
 .with_default(true);
 

@@ -1,4 +1,4 @@
-//! Checks the tables of keys, and renders them into `docs/topology.md`.
+//! Checks the tables of keys, and renders them into `docs/reference/topology.md`.
 //!
 //! In that page, `<!-- keys: ID -->` precedes a generated table, whose first row names the columns.
 //! The keys of a table without such a comment are listed in the type of its parent key.
@@ -142,14 +142,17 @@ fn render_page(page: &str) -> String {
 
 #[test]
 fn the_key_tables_of_the_manual_are_current() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/topology.md");
+    let path = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../docs/reference/topology.md"
+    );
     let generated = render_page(&fs::read_to_string(path).unwrap());
     if std::env::var_os("REDRIVE_DOCS_RECORD").is_some_and(|value| value == "1") {
         fs::write(path, &generated).unwrap();
     }
     assert!(
         fs::read_to_string(path).unwrap() == generated,
-        "docs/topology.md is outdated\nhint: run this test with REDRIVE_DOCS_RECORD=1"
+        "docs/reference/topology.md is outdated\nhint: run this test with REDRIVE_DOCS_RECORD=1"
     );
     for name in all_tables().into_iter().flat_map(TableKeys::names) {
         assert!(

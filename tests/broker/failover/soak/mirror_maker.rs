@@ -1,4 +1,4 @@
-//! MirrorMaker 2 with the properties of docs/failover.md. Two processes divide the topics, so that
+//! MirrorMaker 2 with the properties of docs/operations/failover.md. Two processes divide the topics, so that
 //! killing one makes its topics lag.
 
 use std::fs;
@@ -74,7 +74,7 @@ impl MirrorMaker {
 }
 
 fn documented(from: &Site, to: &Site) -> String {
-    let page = fs::read_to_string(repository_path("docs/failover.md")).unwrap();
+    let page = fs::read_to_string(repository_path("docs/operations/failover.md")).unwrap();
     let (_, block) = page.split_once("```properties\n").unwrap();
     let (block, _) = block.split_once("```").unwrap();
     assert!(block.contains("main:9092") && block.contains("standby:9092"));

@@ -17,7 +17,7 @@ use crate::server::{RecordedRequest, Server, answer};
 use crate::support::Kafka;
 use crate::{group, readback};
 
-/// All pipelines share these topics, which docs/failover.md names.
+/// All pipelines share these topics, which docs/operations/failover.md names.
 pub(super) const SOURCE: &str = "orders";
 pub(super) const OUTPUT: &str = "orders.done";
 pub(super) const PARTITIONS: i32 = 3;

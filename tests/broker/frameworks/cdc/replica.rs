@@ -70,7 +70,7 @@ impl Replica {
             kafka.bootstrap(),
             probes.address()
         );
-        let compiled = Topology::compile(&topology, "docs/cdc.md", &Process);
+        let compiled = Topology::compile(&topology, "docs/reference/cdc.md", &Process);
         let pipelines = compiled
             .unwrap_or_else(|problems| panic!("{problems}"))
             .pipelines;

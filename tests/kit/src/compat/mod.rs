@@ -1,4 +1,4 @@
-//! Compatibility checks that run against both the released and the current binary. See `docs/compatibility.md`.
+//! Compatibility checks that run against both the released and the current binary. See `docs/operations/compatibility.md`.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -5,7 +5,7 @@ use redrive_ledger::{DefaultId, Kind, Role, Seen};
 use super::found;
 use super::run::{Run, rules};
 
-/// The example in `docs/ids.md`.
+/// The example in `docs/reference/ids.md`.
 const ID: &str = "c1-06d1ae83f934b508a3b28a0fd1ea88a40df8f6236c85d976ce131751";
 const WRITTEN: i64 = 1_700_000_000_000;
 

@@ -11,7 +11,7 @@ use std::{fmt, fs};
 /// Why a check may look away.
 #[derive(Clone, Copy, Debug)]
 enum Kind {
-    /// The guarantee with this number does not hold. `docs/guarantees.md` has the same words.
+    /// The guarantee with this number does not hold. `docs/reference/guarantees.md` has the same words.
     Limit(u8),
     /// The product means to do this, and no guarantee forbids it.
     Intended,
@@ -249,7 +249,7 @@ impl fmt::Display for Uses {
 
 #[test]
 fn the_guarantees_state_exactly_the_limits_that_the_checker_allows() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/guarantees.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/guarantees.md");
     let page = fs::read_to_string(page).unwrap();
     let (_, table) = page
         .split_once("| guarantee | exception | name |\n|---|---|---|\n")

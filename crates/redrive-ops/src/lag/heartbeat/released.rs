@@ -1,4 +1,4 @@
-//! Reads the heartbeats and the lag history that the releases wrote. See `docs/compatibility.md`.
+//! Reads the heartbeats and the lag history that the releases wrote. See `docs/operations/compatibility.md`.
 
 use serde_json::{Value, json};
 

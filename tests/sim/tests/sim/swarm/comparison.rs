@@ -30,7 +30,7 @@ use crate::versions::{rules, version_of};
 /// How much later a healthy key may be with tenants than without.
 pub(super) const MAX_DELAY: Duration = Duration::from_secs(2);
 
-/// How many tenants can start to hang at about the same time, according to `tenants.md`.
+/// How many tenants can start to hang at about the same time, according to `docs/reference/tenants.md`.
 const MAX_NEW_HANGS: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -304,7 +304,7 @@ fn determined(plan: &Plan, line: &Line<'_>, without: &Journal) -> Vec<RecordOrig
     }
 }
 
-/// Whether the handler's capacity and the limits in `tenants.md` leave room for every healthy key.
+/// Whether the handler's capacity and the limits in `docs/reference/tenants.md` leave room for every healthy key.
 fn is_below_saturation(plan: &Plan) -> bool {
     let policy = &plan.policy;
     let calls = plan.out_of_order.as_ref().expect("a swarm seed");

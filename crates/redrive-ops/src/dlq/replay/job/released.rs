@@ -1,4 +1,4 @@
-//! Reads the jobs that the releases wrote. See `docs/compatibility.md`.
+//! Reads the jobs that the releases wrote. See `docs/operations/compatibility.md`.
 
 use super::*;
 
