@@ -1,4 +1,4 @@
-# Publishes a release when a version tag is pushed. docs/operations/install.md lists the variable and the secrets that it needs.
+# Publishes a release when a version tag is pushed. docs/internals/releasing.md lists the variable and the secrets that it needs.
 # The jobs that compile code have no secrets and no write permission. Nothing is published until all of them succeed.
 name: Release
 

@@ -99,7 +99,7 @@ fn an_outage_under_load_is_reported_and_nothing_is_lost_or_duplicated() {
         scene.send(size::records(2_000), Plan::mixed);
         scene.next_commit();
         // Not a graceful stop: while a single node shuts down, it acknowledges commits whose
-        // markers it never writes (docs/reference/reliability.md).
+        // markers it never writes (docs/reference/limits.md).
         kafka.kill();
         let outage_start = Instant::now();
         let logged_before = outage_lines();
