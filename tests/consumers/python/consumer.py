@@ -1,6 +1,12 @@
 from billing import CONSUMER_CONFIG, PRODUCER_CONFIG, charge
 from confluent_kafka import Consumer, KafkaException, Producer
 
+
+def raise_unless_written(error, _record):
+    if error:
+        raise KafkaException(error)
+
+
 consumer, producer = Consumer(CONSUMER_CONFIG), Producer(PRODUCER_CONFIG)
 consumer.subscribe(["orders", "billing.retry"])
 for record in iter(consumer.poll, None):
@@ -10,6 +16,6 @@ for record in iter(consumer.poll, None):
         charge(record.value())
     except Exception as error:
         headers = [*(record.headers() or []), ("redrive-failure-detail", repr(error))]
-        producer.produce("orders-dlt", record.value(), record.key(), headers=headers)
+        producer.produce("orders-dlt", record.value(), record.key(), headers=headers, on_delivery=raise_unless_written)
         producer.flush()
     consumer.commit(record)

@@ -64,7 +64,7 @@ pub(crate) struct Bench {
 }
 
 /// Which redrive runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Build {
     Own,
     Baseline,
@@ -196,6 +196,10 @@ impl Bench {
             admin: admin(bootstrap)?,
             named: Cell::new(0),
         })
+    }
+
+    pub(crate) const fn build(&self) -> Build {
+        self.build.get()
     }
 
     /// The build of each round of [`Self::turns`]. With a baseline, there are twice as many rounds.

@@ -1,5 +1,7 @@
 //! Runs programs in turn on one preloaded source, and checks what they wrote.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context, Result};
 
 use crate::bare::{BATCH, Bare, Loop};
@@ -97,25 +99,26 @@ impl<'a> Work<'a> {
 }
 
 /// Adds all rounds of these rows to the table. The bare loops use the transaction size of the
-/// first row's latest run.
+/// first row's latest run with the same build.
 pub(crate) fn compare(
     stage: &Bench,
     table: &mut Table,
     rows: &[(&Work<'_>, Row<'_>)],
 ) -> Result<()> {
-    let mut batch = BATCH;
+    let mut batches = BTreeMap::new();
     for (index, &(work, (name, program, shape))) in stage.turns(rows.iter().enumerate()) {
         if stage.skips(name) {
             continue;
         }
+        let batch = batches.entry(stage.build()).or_insert(BATCH);
         let run = match program {
             Program::Redrive => work.by_redrive(shape),
-            Program::Loop(producers) => work.by_loop(shape, producers, batch),
+            Program::Loop(producers) => work.by_loop(shape, producers, *batch),
             Program::Peer(peer) => peer.warmed(stage, shape, || work.by_peer(peer, shape)),
         };
         let run = run.context(name.to_owned())?;
         if let (0, Some(reached)) = (index, run.get(&RecordsPerTransaction)) {
-            batch = reached.max(work.least_batch);
+            *batch = reached.max(work.least_batch);
         }
         table.add(name, run);
     }

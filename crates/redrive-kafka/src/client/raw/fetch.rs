@@ -82,7 +82,7 @@ pub(crate) fn is_adjustable() -> bool {
 /// Changes a property for the following fetch requests. Does nothing unless [`is_adjustable`].
 ///
 /// librdkafka documents a client's configuration as read-only, and has no other way to change a
-/// fetch at run time. `docs/operations/memory.md` shows what fixed values cost. The broker test `memory` fails
+/// fetch at run time. `docs/operations/memory.md` says what fixed values cost. The broker test `memory` fails
 /// if the change has no effect.
 pub(crate) fn set<C: ConsumerContext>(
     consumer: &BaseConsumer<C>,
