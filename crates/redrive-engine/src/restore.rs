@@ -64,6 +64,11 @@ pub(crate) fn start(
         // With the old checkpoint, the next owner would raise the base again.
         task.commit.request_checkpoint();
     }
+    if cx.policy.most_in_doubt().is_some() {
+        // The in-flight marker expires with the offsets. Without a checkpoint from before the first
+        // call, the task could then look new, and nothing would be verified.
+        task.commit.request_checkpoint();
+    }
     task.lanes = lanes_of(&found, cx.policy.commit_order, cx.now.mono);
     task.tiers = TierTally::restore(std::mem::take(&mut found.tier_counts));
     finished::restore(task, std::mem::take(&mut found.finished), cx);

@@ -16,8 +16,6 @@ use crate::stage::{Bench, PARTITIONS, Shape, Topic};
 
 const HOT_KEYS: u32 = 16;
 
-const CONSUMED: Series = ("redrive_records_total", "");
-const FROM_SOURCE: Series = ("redrive_records_total", "lane=\"source\"");
 const STALE: Series = ("redrive_records_total", "fate=\"stale\"");
 
 pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
@@ -58,7 +56,7 @@ pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
     Ok(table)
 }
 
-/// Measures until the source is consumed, which excludes the delay of the last retries.
+/// Measures until as many records are done as never fail, which excludes the delay of the last retries.
 fn run(stage: &Bench, plan: &Plan, source: &Topic<'_>, shape: &Shape) -> Result<Run> {
     let records = plan.count();
     let output = stage.topic(PARTITIONS)?;
@@ -66,8 +64,8 @@ fn run(stage: &Bench, plan: &Plan, source: &Topic<'_>, shape: &Shape) -> Result<
     let failures = u32::try_from(failures.count())?;
     stage.declare(source, &output, shape)?;
     let mut process = stage.redrive(&output)?;
-    let run = process.work_until(FROM_SOURCE, records)?;
-    let last = process.until(CONSUMED, records + failures)?;
+    let run = process.work(records - failures)?;
+    let last = process.until_total(&[EMITTED, STALE], records)?;
     process.end()?;
     let counted = [last.sum(EMITTED) + last.sum(STALE), last.sum(RETRIED)];
     ensure!(

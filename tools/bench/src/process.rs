@@ -131,8 +131,18 @@ impl Measured {
 
     /// Waits until a count is reached.
     pub(crate) fn until(&mut self, series: Series, count: impl Into<f64>) -> Result<Sample> {
+        self.until_total(&[series], count)
+    }
+
+    /// Waits until several counts together reach `count`.
+    pub(crate) fn until_total(
+        &mut self,
+        series: &[Series],
+        count: impl Into<f64>,
+    ) -> Result<Sample> {
         let count = count.into();
-        let reached = self.watch(|sample| count - sample.sum(series));
+        let total = |sample: &Sample| series.iter().map(|one| sample.sum(*one)).sum::<f64>();
+        let reached = self.watch(|sample| count - total(sample));
         reached
             .map(|(_, after)| after)
             .with_context(|| format!("waiting for `{count}` of {series:?}"))
@@ -148,13 +158,8 @@ impl Measured {
     /// first commit, which excludes the group join and topic discovery. CPU time counts from the
     /// start of the process.
     pub(crate) fn work(&mut self, records: u32) -> Result<Run> {
-        self.work_until(EMITTED, records)
-    }
-
-    /// Like [`Self::work`], until `series` has counted `records`.
-    pub(crate) fn work_until(&mut self, series: Series, records: u32) -> Result<Run> {
         let (first, _) = self.watch(|sample| 1.0 - sample.fates())?;
-        let last = self.until(series, records)?;
+        let last = self.until(EMITTED, records)?;
         self.between(&Sample { cpu: 0.0, ..first }, &last)
     }
 

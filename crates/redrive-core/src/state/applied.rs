@@ -58,9 +58,14 @@ impl<'a> Applied<'a> {
 
     /// Encodes the value of the state entry.
     pub fn to_bytes(&self) -> Bytes {
-        /// The size without the topic name.
-        const FIXED: usize = 50;
-        let mut value = BytesMut::with_capacity(self.topic.len().saturating_add(FIXED));
+        /// The size without the topic name and the optional parts.
+        const FIXED: usize = 42;
+        let first_size = self.first.map_or(0, |_| size_of::<i64>());
+        let key_size = self
+            .record_key
+            .map_or(0, |key| size_of::<u32>() + key.len());
+        // With spare capacity, `freeze` would allocate again.
+        let mut value = BytesMut::with_capacity(FIXED + self.topic.len() + first_size + key_size);
         value.put_u8(if self.record_key.is_some() {
             KEYED_FORMAT
         } else {

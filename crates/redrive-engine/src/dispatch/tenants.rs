@@ -630,18 +630,17 @@ impl Tenants {
 
     /// The first tenant of a group.
     fn first(&self, group: Group) -> Option<(&(Group, Rank), &Tenant)> {
-        // This runs several times for each call, and usually all tenants are in one group.
-        let first = match (self.turns.first_key_value()?, self.turns.last_key_value()?) {
-            (first @ ((of, _), _), _) if *of >= group => Some(first),
-            (_, ((of, _), _)) if *of < group => None,
-            _ => self.turns.range((group, Rank::default())..).next(),
-        };
-        first.filter(|((of, _), _)| *of == group)
+        self.firsts().find(|((of, _), _)| *of == group)
     }
 
+    /// The first tenant of each group.
     fn firsts(&self) -> impl Iterator<Item = (&(Group, Rank), &Tenant)> {
-        let groups = [Group::Healthy, Group::Other, Group::Hanging];
-        groups.into_iter().filter_map(|group| self.first(group))
+        // This runs several times for each call, and usually all tenants are in one group.
+        let last = self.turns.last_key_value().map(|((group, _), _)| *group);
+        std::iter::successors(self.turns.first_key_value(), move |((group, _), _)| {
+            let end = (*group, (usize::MAX, Duration::MAX, u64::MAX));
+            (Some(*group) != last).then(|| self.turns.range(end..).next())?
+        })
     }
 
     /// The tenant whose turn is next, if one may have another slot.

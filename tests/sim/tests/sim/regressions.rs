@@ -261,4 +261,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_039_000_781,
     // After `park` was turned on, an earlier retry without room to be held ran after newer records.
     4_039_001_044,
+    // After a lost state topic, a crash and an expiry of the offsets, a call was not verified.
+    4_040_001_443,
 ];

@@ -203,9 +203,11 @@ impl Chunk {
     }
 
     fn missing_in<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Listed> {
-        self.records
-            .iter()
-            .filter(|it| other.search(Offset(it.at.into())).is_err())
+        let mut others = other.records.iter().map(|it| it.at).peekable();
+        self.records.iter().filter(move |record| {
+            while others.next_if(|at| *at < record.at).is_some() {}
+            others.peek() != Some(&record.at)
+        })
     }
 
     fn search(&self, offset: Offset) -> Result<usize, usize> {
