@@ -196,7 +196,7 @@ const IDENTITY_KEY: Key = key(
 const ORDER_TABLE_KEY: Key = key(
     "order",
     Table(&ORDER),
-    "The ordering key and the version guard.",
+    "The order key and the version guard.",
 );
 const RETRY_KEY: Key = key(
     "retry",

@@ -250,7 +250,7 @@ pub(crate) const LIMITS: TableKeys = TableKeys {
         key(
             "rate",
             Shape::AnyOf(&[Shape::Rate, OFF]),
-            r#"The rate limit for calls and verifications, across all processes. Each worker's share is proportional to its tasks, so a hot partition cannot use another worker's spare rate. Default: `"off"`."#,
+            r#"The rate limit for calls and verifications, across all processes. Each worker's part is proportional to its tasks, so a hot partition cannot use another worker's spare rate. Default: `"off"`."#,
         ),
         key(
             "group",
@@ -267,7 +267,7 @@ pub(crate) const LIMITS: TableKeys = TableKeys {
         key(
             "flood",
             Shape::AnyOf(&[Shape::Rate, OFF]),
-            r#"A higher rate of dead letters opens the circuit breaker. Each worker's share is proportional to its tasks, and at least 5 dead letters. Default: `"off"`."#,
+            r#"A higher rate of dead letters opens the circuit breaker. Each worker's part is proportional to its tasks, and at least 5 dead letters. Default: `"off"`."#,
         ),
     ],
 };

@@ -319,7 +319,7 @@ fn check_unguarded_keys(parser: &Parser<'_>, section: &Section<'_>, tombstone: T
 
 const CO_PARTITIONED: SwitchKey = switch(
     "co-partitioned",
-    "Confirms that all records of an ordering key are in one source partition. Required if `key` comes from the value, because redrive cannot check it and does not order across partitions. Default: {default}.",
+    "Confirms that all records of an order key are in one source partition. Required if `key` comes from the value, because redrive cannot check it and does not order across partitions. Default: {default}.",
 )
 .with_default(false);
 
@@ -365,7 +365,7 @@ pub(crate) const ORDER: TableKeys = TableKeys {
                 Shape::Words(&["record-key", "partition"]),
                 Shape::Choice(&ORDER_KEY),
             ]),
-            r#"The ordering key, which can come from a JSON pointer or an Avro path. Records with the same key are handled one at a time. `"partition"` treats a whole partition as one key. Default: `"record-key"`."#,
+            r#"The order key, which can come from a JSON pointer or an Avro path. Records with the same key are handled one at a time. `"partition"` treats a whole partition as one key. Default: `"record-key"`."#,
         ),
         CO_PARTITIONED.key(),
         key(

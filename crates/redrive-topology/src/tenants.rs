@@ -174,7 +174,7 @@ const TENANT_KEY: TableKeys = TableKeys {
 pub(crate) const WEIGHT: NumberKey<u32> = number(
     "weight",
     1..=1_000,
-    "The tenant's share of the handler's slots while others wait too: {min} to {max}. Default: {default}.",
+    "The tenant's part of the handler's slots while others wait too: {min} to {max}. Default: {default}.",
 )
 .with_default(1);
 

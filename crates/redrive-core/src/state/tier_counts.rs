@@ -96,9 +96,11 @@ impl TierCounts {
         Self(entries.filter_map(entry).collect())
     }
 
+    /// `None` also if the positions of two tiers have the same hash.
     pub fn at(&self, position: TierPosition) -> Option<TierCount> {
-        let (_, count) = self.0.iter().find(|(of, _)| *of == position)?;
-        Some(*count)
+        let mut found = self.0.iter().filter(|(of, _)| *of == position);
+        let (_, count) = found.next()?;
+        found.next().is_none().then_some(*count)
     }
 
     /// The length of the word with its leading space.
@@ -156,6 +158,13 @@ mod tests {
         let at = |offset, finished| TierPosition::new(b"retry.1s", Offset(offset), finished);
         assert!(counts.at(at(7, 0)).is_some());
         assert_eq!([at(6, 0), at(7, 1)].map(|it| counts.at(it)), [None; 2]);
+    }
+
+    #[test]
+    fn two_tiers_with_one_hash_have_no_count() {
+        let counts = TierCounts::read("1 tiers=a:30,b:1,a:5");
+        assert_eq!(counts.at(TierPosition(0xa)), None);
+        assert!(counts.at(TierPosition(0xb)).is_some());
     }
 
     #[test]

@@ -16,9 +16,8 @@ use crate::http::client::HttpRequest;
 use crate::http::{payload_headers, value};
 use crate::{BuildHandlerError, Delivery};
 use redrive_core::record::Header;
-use redrive_core::record::position::TopicName;
+use redrive_core::record::position::{Lane, TopicName};
 use redrive_core::record::trace::{self, TraceContext};
-use redrive_core::released::position::Lane;
 use redrive_topology::model::{
     CloudEvents, FRAMING_HEADERS, Format, HttpHandler, HttpProtocol, IDENTITY_HEADERS, Pipeline,
     Shown, VerifyMethod,
@@ -326,7 +325,7 @@ impl RequestTemplate {
     /// The content type of a body for which the topology sets none.
     fn content_type(&self, delivery: &Delivery, body: &[u8]) -> HeaderValue {
         payload_headers::declared_type(delivery).unwrap_or_else(|| {
-            if self.decodes_json && delivery.id.lane == Lane::Source {
+            if self.decodes_json && Lane::from(delivery.id.lane) == Lane::Source {
                 payload_headers::JSON
             } else {
                 payload_headers::detected_type(body)

@@ -263,4 +263,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_039_001_044,
     // After a lost state topic, a crash and an expiry of the offsets, a call was not verified.
     4_040_001_443,
+    // The positions of two tiers had one hash, and the second got the count of the first.
+    4_041_000_373,
 ];

@@ -21,19 +21,21 @@ impl Checker {
         let offsets = &cluster.transactions.of(serial).offsets;
         for (source, _, metadata) in offsets.iter().filter(|it| it.0.topic == Topic::Source) {
             let counts = TierCounts::read(metadata);
-            for lane in by
-                .policy
-                .topic_lanes()
-                .filter(|it| matches!(it, Lane::Tier(_)))
-            {
+            let lanes = by.policy.topic_lanes();
+            let tiers = lanes.filter(|it| matches!(it, Lane::Tier(_))).map(|lane| {
                 let place = TopicPartition::lane(lane, source.partition);
                 let committed = self.committed.get(&place).copied().unwrap_or(0);
                 let name = self.policy.name_of(lane);
                 let finished = self.finished.count(place);
                 let position = TierPosition::new(name.as_bytes(), Offset(committed), finished);
+                (place, position)
+            });
+            let tiers = Vec::from_iter(tiers);
+            for &(place, position) in &tiers {
                 let found = counts.at(position);
                 let expected = self.unfinished_in(cluster, place, found);
-                if found != Some(expected) {
+                let has_own_hash = tiers.iter().filter(|it| it.1 == position).count() == 1;
+                if found != has_own_hash.then_some(expected) {
                     let detail = format!("{place:?} has {expected:?}, and is counted as {found:?}");
                     return broken(Invariant::EVERY_RECORD_ACCOUNTED_FOR, detail);
                 }
