@@ -71,7 +71,7 @@ exemptions! {
     KeyForgotten: Limit(9),
         "After `forget-after`, a key accepts any version.";
     BehindHangingCall: Limit(10),
-        "With `commit-order = \"partition\"`, a call that hangs can delay the later records of its task, also those of other topics, until it times out and any circuit breaker that it opens has closed.";
+        "With `commit-order = \"partition\"`, a call that hangs can delay the later records of its task, also those of other topics, until it times out and any circuit breaker that it opens has closed. Before a worker's first success, that can take an eighth of the timeout longer.";
 
     UncountedExecution: Intended,
         "A failure of a whole batch, or during a flood of dead letters, is not an execution of its record.";

@@ -265,4 +265,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_040_001_443,
     // The positions of two tiers had one hash, and the second got the count of the first.
     4_041_000_373,
+    // A record waited behind a hanging call, and then for the first success of its worker.
+    4_042_002_445,
 ];

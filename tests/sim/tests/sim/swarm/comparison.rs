@@ -190,9 +190,17 @@ fn follows_hanging_call(
     root: RecordOrigin,
     delay: Range<Duration>,
 ) -> bool {
+    let timeout = plan.policy.handler_timeout;
+    let mut earlier_calls = journal.calls.iter().filter(|call| call.at < delay.end);
+    // A handler whose calls have all hung gets eight calls per timeout for the other topics.
+    let margin = if plan.policy.adaptive_concurrency && earlier_calls.all(|call| call.has_failed) {
+        MAX_DELAY + timeout / 8
+    } else {
+        MAX_DELAY
+    };
     let hangs = |call: &Call| {
-        let end = call.at + plan.policy.handler_timeout;
-        let has_just_ended = (end..end + MAX_DELAY).contains(&delay.end);
+        let end = call.at + timeout;
+        let has_just_ended = (end..end + margin).contains(&delay.end);
         call.has_failed && (has_just_ended || journal.has_opened_breaker && end > delay.start)
     };
     let is_earlier = |call: &&Call| call.root.place == root.place && call.root < root;
