@@ -200,6 +200,19 @@ impl Returns {
         }])
     }
 
+    /// The broker has refused a return, so no failure may continue its history.
+    pub(crate) fn on_refused(&mut self, delivery: DeliveryId) {
+        let Some((id, entry)) = self.staged.get_mut(&delivery).filter(|it| it.1.is_open) else {
+            return;
+        };
+        let is_current = self.table.get(*id).map(|it| it.returns) == Some(entry.returns);
+        entry.is_open = false;
+        entry.history = None;
+        if is_current {
+            self.table.insert(*id, entry.clone());
+        }
+    }
+
     /// Changes an entry now, and writes it in the transaction of this record.
     pub(crate) fn stage(&mut self, delivery: DeliveryId, (id, entry): Change) {
         self.expired.remove(&id);

@@ -84,6 +84,9 @@ pub(super) fn apply_fallback(
     if let Some(position) = deferred_at {
         task.deferral.cancel_deferral(position, from, key);
     }
+    if succeeded {
+        task.returns.on_refused(id);
+    }
     reevaluate::on_dead_lettered(task, id, effect, &before, dispatcher, cx);
     true
 }

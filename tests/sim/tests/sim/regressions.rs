@@ -267,4 +267,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_041_000_373,
     // A record waited behind a hanging call, and then for the first success of its worker.
     4_042_002_445,
+    // An equal failure continued the history of a refused return, and changed its closed case.
+    4_042_004_304,
 ];
