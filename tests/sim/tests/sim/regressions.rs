@@ -269,4 +269,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_042_002_445,
     // An equal failure continued the history of a refused return, and changed its closed case.
     4_042_004_304,
+    // The checker counted a call of a lost task, which the runtime drops, against its tenant.
+    4_042_006_305,
 ];

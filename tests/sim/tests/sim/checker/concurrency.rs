@@ -29,6 +29,8 @@ pub(crate) struct TenantCalls {
 struct Worker {
     reloaded: Vec<Arc<TenantLimits>>,
     owned: BTreeSet<Partition>,
+    /// Those of them that it does not own now.
+    dropped: BTreeSet<Partition>,
     in_flight: Vec<(DeliveryId, Tenant)>,
 }
 
@@ -43,7 +45,11 @@ impl TenantCalls {
     pub(crate) fn on_input(&mut self, process: Process, input: &Input) {
         match input {
             Input::TenantLimits(limits) => self.of(process).reloaded.push(Arc::clone(limits)),
-            Input::Assigned(partitions) => self.of(process).owned.extend(partitions),
+            Input::Assigned(partitions) => {
+                let worker = self.of(process);
+                worker.owned.extend(partitions);
+                worker.dropped.retain(|it| !partitions.contains(it));
+            }
             Input::Lost(partitions) => self.cancel(process, partitions),
             _ => {}
         }
@@ -65,6 +71,10 @@ impl TenantCalls {
         };
         let partitions = self.partitions;
         let worker = self.of(slot.process());
+        // The runtime drops a call that was queued before the loss of its task.
+        if worker.dropped.contains(&call.id.partition) {
+            return Ok(());
+        }
         let tenant = tenant_in(&call.envelope.foreign);
         let part = |limits: &Arc<TenantLimits>| match limits.of(&tenant).concurrency {
             None => usize::MAX,
@@ -93,7 +103,9 @@ impl TenantCalls {
 
     /// The runtime cancels the calls of the tasks that a worker drops.
     fn cancel(&mut self, process: Process, partitions: &[Partition]) {
-        let calls = &mut self.of(process).in_flight;
+        let worker = self.of(process);
+        worker.dropped.extend(partitions);
+        let calls = &mut worker.in_flight;
         calls.retain(|(id, _)| !partitions.contains(&id.partition));
     }
 
