@@ -56,6 +56,8 @@ exemptions! {
         "Returns to your own consumer have no order, also after a failover.";
     LossCountedAgain: Limit(6),
         "After a reset or an expiry of the group's offsets, the count of lost records can include a record more than once.";
+    LossNotStored: Limit(6),
+        "A reset or an expiry of the group's offsets clears a loss that was found while the state topic could not be written. The log still has it.";
     BadHeaderName: Limit(7),
         "A record with a header name that is not UTF-8 becomes a dead letter that refers to its origin.";
     ValueTooLarge: Limit(7),

@@ -271,4 +271,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_042_004_304,
     // The checker counted a call of a lost task, which the runtime drops, against its tenant.
     4_042_006_305,
+    // The offsets were reset while the state topic could not take the copy of a loss.
+    4_042_006_549,
 ];

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 
 use redrive_core::record::position::Lane;
 use redrive_core::state::commit_mark::CommitMark;
+use redrive_core::state::loss::{self, Lost};
 use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::{Cluster, Topic, TopicPartition};
@@ -26,6 +27,10 @@ pub(super) struct Loss {
     acknowledged: BTreeSet<i32>,
     /// The tasks whose offsets were reset or have expired.
     rewound: BTreeSet<i32>,
+    /// The tasks whose count is only in the commit mark, because the state topic was unwritable.
+    unstored: BTreeSet<i32>,
+    /// The tasks whose offsets were reset or expired in that state.
+    erased: BTreeSet<i32>,
 }
 
 impl Loss {
@@ -52,6 +57,7 @@ impl Loss {
 
     pub(super) fn rewind(&mut self, partition: i32) {
         self.rewound.insert(partition);
+        self.erased.extend(self.unstored.take(&partition));
     }
 
     /// A worker cannot know which of the deleted offsets were transaction markers.
@@ -72,9 +78,24 @@ impl Loss {
         } else {
             lost.clone().count()
         };
+        let least = if Exemption::LossNotStored.covers(self.erased.contains(&place.partition)) {
+            0
+        } else {
+            records.count()
+        };
         (!Exemption::AcknowledgedLoss.covers(self.acknowledged.contains(&place.partition)))
-            .then(|| records.count()..=most)
+            .then_some(least..=most)
     }
+}
+
+/// The copy of a task's loss in the state topic.
+fn stored_loss(cluster: &Cluster, partition: i32) -> Option<Lost> {
+    let topic = Topic::State;
+    let log = cluster.log(TopicPartition { topic, partition });
+    let (key, _) = loss::state_entry(None);
+    let entries = log.data(log.start(), log.end()).map(|(_, stored)| stored);
+    let copies = entries.filter(|it| it.record.key.as_ref() == Some(&key) && cluster.counts(it.by));
+    loss::from_value(copies.last()?.record.value.as_ref()?)
 }
 
 impl Checker {
@@ -111,6 +132,11 @@ impl Checker {
             }
             let mark: CommitMark = self.finished.mark(place.partition).parse().expect("a mark");
             let counted = mark.lost.map_or(0, |lost| lost.records as usize);
+            if mark.lost.is_some() && mark.lost != stored_loss(cluster, place.partition) {
+                self.loss.unstored.insert(place.partition);
+            } else {
+                self.loss.unstored.remove(&place.partition);
+            }
             if let Some(lost) = self.loss.count(cluster, place)
                 && counted != *lost.start()
                 && !Exemption::LostOffsetOrRecord.covers(lost.contains(&counted))
