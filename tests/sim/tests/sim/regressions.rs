@@ -273,4 +273,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_042_006_305,
     // The offsets were reset while the state topic could not take the copy of a loss.
     4_042_006_549,
+    // The checker did not let a success without an output supersede an older version on a mirror.
+    4_042_007_097,
 ];

@@ -152,10 +152,15 @@ impl Mirror {
                 .source
                 .iter()
                 .filter(|(at, it)| is_of_key(at, &it.record));
+            let is_applied = |it: &Mirrored| {
+                has_output(it)
+                    || !results.contains(&it.origin)
+                        && fates(&before, it.origin).any(|fate| *fate == Fate::Handled)
+            };
             let is_superseded = order.is_guarded()
                 && of_key
                     .clone()
-                    .any(|(_, other)| has_output(other) && !is_older(&other.record));
+                    .any(|(_, other)| is_applied(other) && !is_older(&other.record));
             let needs_none = !results.contains(origin) && fates(&before, *origin).count() > 0;
             let has_result = has_output(it) || self.failed.contains(origin) || needs_none;
             let first = self.first_version(policy, root.place.partition, key.as_deref());
