@@ -47,7 +47,8 @@ impl Plan {
         let mut policy = Arc::unwrap_or_clone(plan.policy.clone());
         super::leave_capacity(&mut plan, &mut policy, &mut random);
         policy.flow.window = 16;
-        policy.concurrency = Some(12);
+        // Half of the window, as `docs/reference/sources.md` requires.
+        policy.concurrency = Some(8);
         if let Some(jobs) = &mut policy.jobs {
             jobs.max_open = 1_000;
         }

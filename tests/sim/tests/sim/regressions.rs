@@ -275,4 +275,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_042_006_549,
     // The checker did not let a success without an output supersede an older version on a mirror.
     4_042_007_097,
+    // Hanging calls filled a window that was less than twice the concurrency, and delayed a poll.
+    4_042_007_684,
 ];
