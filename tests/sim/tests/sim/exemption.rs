@@ -146,7 +146,7 @@ exemptions! {
     TroubledTenant: Intended,
         "A key waits if one of its tenants is limited, paused or failing, and so does a poll in a burst.";
     FirstCallsHang: Intended,
-        "Until a worker's first success, its adaptive concurrency limit rises by one call a second, also beside a topic that hangs.";
+        "Until a worker's first success, its adaptive concurrency limit rises by one call a second, also beside a topic or a tenant that hangs.";
     ManyNewHangs: Intended,
         "More than five tenants that start to hang at once can fill all slots until their first timeout.";
 

@@ -277,4 +277,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_042_007_097,
     // Hanging calls filled a window that was less than twice the concurrency, and delayed a poll.
     4_042_007_684,
+    // The first calls of a worker were those of three tenants that hung.
+    4_042_008_201,
 ];

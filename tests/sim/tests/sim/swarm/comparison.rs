@@ -213,12 +213,25 @@ fn follows_hanging_call(
 fn awaits_first_success(plan: &Plan, journal: &Journal, delay: Range<Duration>) -> bool {
     let policy = &plan.policy;
     let rise = Duration::from_secs(policy.concurrency.unwrap_or(0) as u64);
-    let is_early_success = |call: &Call| !call.has_failed && call.at + MAX_DELAY < delay.end;
-    let has_succeeded = journal.calls.iter().any(is_early_success);
     plan.burst() == Some(Burst::Hanging)
         && policy.adaptive_concurrency
         && delay.end < delay.start + rise
-        && (plan.workers > 1 || !has_succeeded)
+        && (plan.workers > 1 || !has_succeeded_before(journal, delay.end))
+}
+
+fn has_succeeded_before(journal: &Journal, at: Duration) -> bool {
+    let is_early_success = |call: &Call| !call.has_failed && call.at + MAX_DELAY < at;
+    journal.calls.iter().any(is_early_success)
+}
+
+/// Whether a delay is that of a first success beside tenants that hang, each of which takes a second.
+fn follows_first_hangs(plan: &Plan, journal: &Journal, delay: Range<Duration>) -> bool {
+    let outage = plan.tenants().and_then(|it| it.outage.as_ref());
+    let rise = Duration::from_secs(MAX_NEW_HANGS as u64);
+    outage.is_some_and(|it| it.cause == Cause::TimedOut)
+        && plan.policy.adaptive_concurrency
+        && delay.end < delay.start + rise
+        && !has_succeeded_before(journal, delay.end)
 }
 
 fn check_same_result(plan: &Plan, with: &Journal, without: &Journal) -> Result<(), Finding> {
@@ -390,6 +403,11 @@ fn check_isolation(plan: &Plan, with: &Journal, without: &Journal) -> Result<(),
                         && !Exemption::NoRoomToHold
                             .covers(lowest_aside.is_some() && version_of(record) >= lowest_aside)
                         && !Exemption::ManyNewHangs.covers(had_no_slot)
+                        && !Exemption::FirstCallsHang.covers(follows_first_hangs(
+                            plan,
+                            with,
+                            **usual..*at,
+                        ))
                 };
                 if let Some(usual) = usual.get(call).filter(is_late) {
                     return found(
