@@ -40,6 +40,8 @@ pub(crate) fn found<T>(check: &'static str, detail: String) -> Result<T, Finding
 /// Everything that happened to the source records, as seen from outside the workers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Journal {
+    /// The source records that were finished before this phase.
+    pub(crate) inherited: BTreeMap<RecordOrigin, Record>,
     pub(crate) records: BTreeMap<RecordOrigin, Record>,
     pub(crate) calls: Vec<Call>,
     /// In the order of their commits.
@@ -278,7 +280,12 @@ impl Journal {
                     !self.failed.contains(root)
                 }
                 // Nothing replaces it, so the handler's row stays as it was.
-                Fate::Compacted => line.last().is_some_and(|(last, _)| last == root),
+                Fate::Compacted => line.last().is_some_and(|(last, record)| {
+                    let replaces = |(at, other): (&RecordOrigin, &Record)| {
+                        at.place == root.place && at > root && other.key == record.key
+                    };
+                    last == root && !self.inherited.iter().any(replaces)
+                }),
                 _ => false,
             };
             if is_unjust {

@@ -279,4 +279,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_042_007_684,
     // The first calls of a worker were those of three tenants that hung.
     4_042_008_201,
+    // The model did not know that a record was compacted for one that a failover had finished.
+    4_042_008_490,
 ];

@@ -86,7 +86,12 @@ impl Checker {
             record.timestamp = Timestamp::from_millis(root.in_source(&record).1);
             Some((*root, record))
         };
+        let inherited = self
+            .inherited
+            .iter()
+            .filter(|it| it.place.topic == Topic::Source);
         Journal {
+            inherited: inherited.filter_map(record).collect(),
             records: roots.filter_map(record).collect(),
             ..self.journal.clone()
         }
