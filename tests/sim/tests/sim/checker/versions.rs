@@ -369,12 +369,24 @@ impl Checker {
             .collect()
     }
 
-    /// Whether a record that is delivered again has a later tombstone in the source.
+    /// Whether a record that is delivered again has a later tombstone in the source. Nothing orders
+    /// a replay and a tombstone from before its key was moved.
     fn precedes_tombstone(&self, cluster: &Cluster, record: &Consumed) -> bool {
         let deletes = |(offset, other): &(i64, &Record)| {
             *offset > record.source.offset && other.value.is_none()
         };
-        record.place.topic != Topic::Source && self.neighbours(cluster, record).iter().any(deletes)
+        let newest = self
+            .versions
+            .newest
+            .get(&self.known_of(cluster, record).key);
+        let is_moved_tombstone = |it: &AppliedVersion| {
+            it.origin.place != record.source.place && it.fingerprint == fingerprint(None)
+        };
+        let neighbours = self.neighbours(cluster, record);
+        let is_unordered = !neighbours.is_empty()
+            && self.histories[&record.source].is_replayed()
+            && newest.is_some_and(is_moved_tombstone);
+        record.place.topic != Topic::Source && (neighbours.iter().any(deletes) || is_unordered)
     }
 
     /// Whether a tombstone is replayed or overtaken, or its key has had a failure or versions that do
