@@ -47,10 +47,11 @@ impl Plan {
         let mut policy = Arc::unwrap_or_clone(plan.policy.clone());
         super::leave_capacity(&mut plan, &mut policy, &mut random);
         policy.flow.window = 16;
-        // Half of the window, as `docs/reference/sources.md` requires.
-        policy.concurrency = Some(8);
+        policy.concurrency = Some(12);
         if let Some(jobs) = &mut policy.jobs {
             jobs.max_open = 1_000;
+            // Polls are on time only with twice the concurrency, as `docs/reference/sources.md` says.
+            policy.flow.window = 24;
         }
         if burst == Burst::Import {
             policy.limits.rate = Some(Rate {
