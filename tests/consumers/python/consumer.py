@@ -1,8 +1,8 @@
 from billing import CONSUMER_CONFIG, PRODUCER_CONFIG, charge
-from confluent_kafka import Consumer, KafkaException, Producer
+from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer
 
 
-def raise_unless_written(error, _record):
+def raise_unless_written(error: KafkaError | None, _record: Message) -> None:
     if error:
         raise KafkaException(error)
 
