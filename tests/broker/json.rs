@@ -1,4 +1,4 @@
-//! Ids, versions and ordering keys from JSON values survive a retry and a crash.
+//! Ids, versions and order keys from JSON values survive a retry and a crash.
 
 use axum::body::Bytes;
 use axum::http::StatusCode;

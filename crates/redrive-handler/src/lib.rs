@@ -69,7 +69,7 @@ pub trait Handler: Send + Sync + 'static {
     /// `batch`. The default calls [`Self::handle`] for each of them concurrently.
     ///
     /// Returns one outcome for each delivery, in the same order. No two deliveries have the same
-    /// ordering key.
+    /// order key.
     ///
     /// # Errors
     ///

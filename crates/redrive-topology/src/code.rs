@@ -144,7 +144,7 @@ codes! {
     BadSchema = "bad-schema",
     /// A key has no effect in this configuration.
     NoEffect = "no-effect",
-    /// `co-partitioned` is missing for an ordering key taken from the value, or is set without such
+    /// `co-partitioned` is missing for an order key taken from the value, or is set without such
     /// a key.
     CoPartitioned = "co-partitioned",
     /// Two pipelines, or two lanes, that would share a topic.

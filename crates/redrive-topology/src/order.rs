@@ -1,4 +1,4 @@
-//! Parses `[pipeline.NAME.order]`: the ordering key and the version guard.
+//! Parses `[pipeline.NAME.order]`: the order key and the version guard.
 
 use toml::de::DeValue;
 
@@ -192,7 +192,7 @@ fn versions(
     sources.map(VersionSource::Fields)
 }
 
-/// Parses the ordering key. redrive cannot check that a key taken from the value stays on one
+/// Parses the order key. redrive cannot check that a key taken from the value stays on one
 /// partition, so the user must declare `co-partitioned`.
 fn ordering_key(
     parser: &Parser<'_>,
@@ -224,7 +224,7 @@ fn ordering_key(
                 "`{}` is not the record key, and so may be on more than one partition",
                 field.path
             );
-            let hint = "if all records with the same ordering key are on one partition, set `co-partitioned = true`";
+            let hint = "if all records with the same order key are on one partition, set `co-partitioned = true`";
             parser.report_with_hint(Code::CoPartitioned, &field.at, message, hint);
         }
         // An inherited `co-partitioned` only applies to pipelines that also inherit the key.
@@ -232,10 +232,7 @@ fn ordering_key(
             if section.own_field(CO_PARTITIONED.name()).is_some()
                 || section.own_field("key").is_none() =>
         {
-            let message = format!(
-                "`{}` is redundant with this ordering key",
-                co_partitioned.path
-            );
+            let message = format!("`{}` is redundant with this order key", co_partitioned.path);
             let hint = "it requires `key = { json = \"/…\" }`: remove it";
             parser.report_with_hint(Code::CoPartitioned, &co_partitioned.key_at, message, hint);
         }

@@ -6,7 +6,7 @@ use super::life::Life;
 use super::lives::{Lives, Origin};
 use super::{Guard, Rules, Seen, control};
 
-/// An ordering key: the source partition and the fingerprint of the record key.
+/// An order key: the source partition and the fingerprint of the record key.
 pub(crate) type Key = (i32, u64);
 
 /// The values of the guard's version header. Without a guard, it is empty.

@@ -80,7 +80,7 @@ pub(super) enum Readiness {
 #[derive(Default)]
 pub(super) struct Contents {
     ids: HashSet<Bytes>,
-    /// Hashes of the ordering keys. A key is unique within a task, but can be in several partitions.
+    /// Hashes of the order keys. A key is unique within a task, but can be in several partitions.
     keys: HashSet<u64>,
     bytes: usize,
 }

@@ -202,7 +202,7 @@ impl Versions<'_> {
         }
     }
 
-    /// The ordering key and the version, if the pipeline has a guard.
+    /// The order key and the version, if the pipeline has a guard.
     pub(crate) fn key_of(&mut self, letter: &DeadLetter) -> Option<(Bytes, Option<Version>)> {
         let order = &self.pipeline.policy.order;
         let reads_version =

@@ -20,7 +20,7 @@ use super::world::World;
 
 pub(crate) use redrive_sim::versions::{FIRST_OFFSET_SEED, VERSION, rules};
 
-/// The ordering key of a record, if it has one. With `sources`, it begins with the topic.
+/// The order key of a record, if it has one. With `sources`, it begins with the topic.
 pub(crate) fn order_key(order: &OrderPolicy, record: &Record) -> Option<Vec<u8>> {
     // A record that another producer has written to a tier has that tier as its source topic.
     let of_copy = || {

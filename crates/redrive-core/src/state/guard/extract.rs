@@ -152,13 +152,13 @@ pub fn no_key(key: &OrderKey, envelope: &Envelope, decoded: Option<&Decoded>) ->
             "ordering needs a record key, but the key is null".to_owned()
         }
         OrderKey::Value(pointer) if envelope.value.is_none() => {
-            format!("the ordering key is `{pointer}` in the value, but the record is a tombstone")
+            format!("the order key is `{pointer}` in the value, but the record is a tombstone")
         }
         OrderKey::Value(pointer) => match decoded.and_then(|decoded| decoded.order_key.as_ref()) {
-            None => format!("the ordering key `{pointer}` is missing from the value"),
+            None => format!("the order key `{pointer}` is missing from the value"),
             Some(found) => {
                 format!(
-                    "the ordering key `{pointer}` in the value is {found}, not a string or an integer"
+                    "the order key `{pointer}` in the value is {found}, not a string or an integer"
                 )
             }
         },

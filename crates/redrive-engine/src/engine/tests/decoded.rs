@@ -408,7 +408,7 @@ fn a_record_without_an_order_key_is_dead_lettered_under_a_guard_and_unordered_ot
     };
     assert_eq!(
         detail(None),
-        "the ordering key `/customer` is missing from the value"
+        "the order key `/customer` is missing from the value"
     );
     let [.., of_tombstone] = dead(
         keyed(vec![at("/v")]),
@@ -419,11 +419,11 @@ fn a_record_without_an_order_key_is_dead_lettered_under_a_guard_and_unordered_ot
     );
     assert_eq!(
         of_tombstone,
-        "the ordering key is `/customer` in the value, but the record is a tombstone"
+        "the order key is `/customer` in the value, but the record is a tombstone"
     );
     assert_eq!(
         detail(Some(Found::Other(Bytes::from_static(b"1.5")))),
-        "the ordering key `/customer` in the value is `1.5`, not a string or an integer"
+        "the order key `/customer` in the value is `1.5`, not a string or an integer"
     );
 
     let mut policy = once(policy(&[5]));
