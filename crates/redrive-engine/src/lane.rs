@@ -55,8 +55,10 @@ pub(crate) struct LaneState {
     pub(crate) slot_waiters: usize,
     /// Its end offset when the task was assigned. No earlier owner has read further.
     pub(crate) initial_end: Offset,
-    /// Whether the task had an owner before, which one of its records may have crashed.
+    /// Whether the task had an owner before.
     pub(crate) had_owner: bool,
+    /// A record below this offset may have crashed an earlier owner.
+    pub(crate) may_crash_before: Offset,
     /// How many of its records this owner has committed.
     pub(crate) committed_records: usize,
     /// The offset after the records that earlier owners left unfinished, and after the first record
@@ -130,6 +132,7 @@ impl LaneState {
             slot_waiters: 0,
             initial_end: committed,
             had_owner: true,
+            may_crash_before: committed,
             committed_records: 0,
             suspects_end: committed,
             maybe_executed_end: committed,
@@ -279,7 +282,7 @@ impl LaneState {
         let ready = self.window.ready();
         let ahead = match (read_ahead, self.presence) {
             (ReadAhead::Allowed, LaneTopicState::Present)
-                if !self.had_owner || self.committed >= self.initial_end =>
+                if self.committed >= self.may_crash_before =>
             {
                 ready
             }

@@ -158,7 +158,14 @@ fn lanes_of(found: &Restored, order: CommitOrder, now: Monotonic) -> Vec<LaneSta
         lane.had_owner = had_owner;
     }
     // The held lane has no topic.
-    let held = LaneState::new(Offset(0), Some(now), order);
+    let mut held = LaneState::new(Offset(0), Some(now), order);
+    if had_owner {
+        for lane in &mut lanes {
+            lane.may_crash_before = lane.initial_end;
+        }
+        // Its offsets count releases, so they do not show which records an earlier owner had.
+        held.may_crash_before = Offset(i64::MAX);
+    }
     lanes.insert(Lane::Held.index().min(lanes.len()), held);
     lanes
 }

@@ -297,7 +297,7 @@ impl Task {
         if own_queue > 0 && cx.memory.has_room_for_queues(self.partition) {
             own_queue = 0;
         }
-        let in_flight = |lane: Lane, ahead| {
+        let in_flight = |lane: Lane| {
             let state = self.lane(lane);
             state.map_or(0, |state| state.in_flight(ahead, queued, per_call))
         };
@@ -314,23 +314,22 @@ impl Task {
             .iter()
             .map(|state| state.in_flight(ahead, queued, per_call))
             .sum();
-        // Released records count as retries. They never read ahead, because any of them may have
-        // crashed an earlier owner.
-        let held = in_flight(Lane::Held, ReadAhead::Denied);
+        // Released records count as retries.
+        let held = in_flight(Lane::Held);
         // Replays count as retries too, and take at most a quarter of the window.
-        let replays = in_flight(Lane::Replay, ahead);
+        let replays = in_flight(Lane::Replay);
         let most = if lane == Lane::Replay {
             (window / 4).max(1).saturating_sub(replays)
         } else {
             window
         };
-        let source = in_flight(Lane::Source, ahead);
+        let source = in_flight(Lane::Source);
         let retries = retries.saturating_add(held).saturating_add(replays);
         let own = match lane {
             Lane::Source => source,
             Lane::Tier(_) | Lane::Held | Lane::Replay => retries,
             // Requests are few and call no handler.
-            Lane::Control => return window.saturating_sub(in_flight(Lane::Control, ahead)),
+            Lane::Control => return window.saturating_sub(in_flight(Lane::Control)),
         };
         window
             .saturating_sub(source.saturating_add(retries))

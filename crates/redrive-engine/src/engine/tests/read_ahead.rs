@@ -2,6 +2,7 @@
 
 use super::*;
 use redrive_core::config::policy::UnknownOutcome;
+use redrive_core::config::tenant::Tenant;
 use redrive_core::worker::read::RestoredTask;
 
 const BATCH: usize = 100;
@@ -95,9 +96,32 @@ fn transactions_grow_gradually_over_records_that_may_have_crashed_an_earlier_own
         .get_mut(P)
         .unwrap()
         .lanes[0]
-        .initial_end = Offset(10_000);
+        .may_crash_before = Offset(10_000);
     let sizes = sizes(&mut worker, &done());
     assert_eq!(sizes[..5], [SHARE, 13, 15, 17, 19]);
+    assert!(sizes[39] >= BATCH, "{sizes:?}");
+}
+
+#[test]
+fn transactions_grow_gradually_over_deferred_records() {
+    let mut policy = policy(&[5]);
+    policy.flow.batch = BATCH;
+    policy.tenants = Some(Arc::default());
+    let mut worker = Worker::running(policy);
+    assert!(tenants::task(&mut worker).deferral.pause(Tenant::default()));
+    worker.fetch(Lane::Source, (0..5_000).map(|at| record(at, "")).collect());
+    while !worker.transactions.is_empty() {
+        worker.end(TransactionResult::Committed);
+    }
+    tenants::task(&mut worker).deferral.resume(&Tenant::default());
+
+    let turn = |_| {
+        tenants::answer_loads(&mut worker);
+        complete_calls(&mut worker, &done());
+        worker.end(TransactionResult::Committed).records
+    };
+    let sizes: Vec<_> = (0..40).map(turn).collect();
+    assert!(sizes[..5].iter().all(|size| *size < 2 * SHARE), "{sizes:?}");
     assert!(sizes[39] >= BATCH, "{sizes:?}");
 }
 

@@ -7,6 +7,17 @@ pub(super) fn task(worker: &mut Worker) -> &mut Task {
     worker.engine.assignment.tasks_mut().get_mut(P).unwrap()
 }
 
+pub(super) fn answer_loads(worker: &mut Worker) {
+    while let Some(output) = worker.others.pop() {
+        if let Output::LoadDeferred(mut load) = output {
+            for offset in std::mem::take(&mut load.offsets) {
+                load.add(record(offset.0, ""));
+            }
+            worker.handle(Input::DeferredLoaded(load));
+        }
+    }
+}
+
 #[test]
 fn a_backlog_is_checked_at_each_turn_of_its_tenant_and_not_between_turns() {
     let mut worker = Worker::running(Policy {
@@ -22,14 +33,7 @@ fn a_backlog_is_checked_at_each_turn_of_its_tenant_and_not_between_turns() {
     assert!(worker.deliveries.is_empty());
 
     task(&mut worker).deferral.resume(&Tenant::default());
-    while let Some(output) = worker.others.pop() {
-        if let Output::LoadDeferred(mut load) = output {
-            for offset in std::mem::take(&mut load.offsets) {
-                load.add(record(offset.0, ""));
-            }
-            worker.handle(Input::DeferredLoaded(load));
-        }
-    }
+    answer_loads(&mut worker);
     assert!(task(&mut worker).deferral.has_loaded(&Tenant::default()));
 
     // No time passes and no transaction ends, because both would check all backlogs.
