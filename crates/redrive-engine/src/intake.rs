@@ -31,6 +31,7 @@ mod consumer;
 mod decode;
 pub(crate) mod deferred;
 pub(crate) mod held;
+mod key_queues;
 mod replay;
 pub(crate) mod source_limit;
 
@@ -284,9 +285,12 @@ fn pop_due(task: &mut Task, lane: Lane, cx: &mut Context<'_>) -> Option<Buffered
         return None;
     }
     let timer = Timer::LaneDue(task.partition, task.epoch, lane);
+    let queues_until = key_queues::source_waits_until(task, cx).filter(|_| lane == Lane::Source);
     let state = task.lane_mut(lane)?;
-    if let Some(due) = state.delayed_until(cx.now.mono).filter(|_| !is_withdrawn) {
-        if state.wakes_at.replace(due) != Some(due) {
+    let delayed_until = state.delayed_until(cx.now.mono).filter(|_| !is_withdrawn);
+    if let Some(due) = delayed_until.or(queues_until) {
+        if state.wakes_at.is_none_or(|at| at > due) {
+            state.wakes_at = Some(due);
             cx.outbox.set_timer(due, timer);
         }
         return None;

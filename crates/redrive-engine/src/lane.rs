@@ -24,6 +24,13 @@ pub(crate) const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(60);
 /// transactions, and after a few starts the pill is within the window of crash isolation.
 const COMMITS_PER_READ_AHEAD: usize = 8;
 
+/// Each record that queues behind its key lets the lane wait this much longer for room in the queues.
+/// So it keeps waiting only while they take 10,000 records/s.
+const WAIT_PER_QUEUED: Duration = Duration::from_micros(100);
+
+/// The longest such wait. It outlasts a slow commit.
+const MAX_QUEUE_WAIT: Duration = Duration::from_millis(500);
+
 #[derive(Clone, Debug)]
 pub(crate) struct LaneState {
     /// Everything below this offset is committed.
@@ -49,6 +56,8 @@ pub(crate) struct LaneState {
     pub(crate) fetching: bool,
     /// When the timer for the first buffered record fires.
     pub(crate) wakes_at: Option<Monotonic>,
+    /// Until then, the source waits for room in the queues of its keys instead of deferring records.
+    pub(crate) awaits_queues_until: Monotonic,
     /// How many of its records are in the call queue.
     pub(crate) queued_calls: usize,
     /// How many of its records wait for a job slot, or for its commit.
@@ -128,6 +137,7 @@ impl LaneState {
             window: Window::new(order),
             fetching: false,
             wakes_at: None,
+            awaits_queues_until: Monotonic::default(),
             queued_calls: 0,
             slot_waiters: 0,
             initial_end: committed,
@@ -221,6 +231,13 @@ impl LaneState {
             self.suspects_end = self.suspects_end.max(entry.offset.next());
         }
         self.window.push(entry);
+    }
+
+    /// An admitted record has joined the queue of its key.
+    pub(crate) fn on_queued(&mut self, now: Monotonic) {
+        self.window.enter_key_queue();
+        let until = self.awaits_queues_until.max(now).plus(WAIT_PER_QUEUED);
+        self.awaits_queues_until = until.min(now.plus(MAX_QUEUE_WAIT));
     }
 
     /// When the first buffered record is due, if that is in the future.

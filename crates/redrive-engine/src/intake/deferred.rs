@@ -1,11 +1,9 @@
 //! Decides which due records are deferred, and loads and admits them when their tenants can take
 //! calls.
 
-use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use redrive_core::config::options::CommitOrder;
-use redrive_core::config::policy::Policy;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::Record;
 use redrive_core::record::class::Reason;
@@ -15,10 +13,9 @@ use redrive_core::record::headers::{self, input, job};
 use redrive_core::record::position::{Lane, Offset};
 use redrive_core::state::deferred::{DeferredLoad, LoadFrom, Section};
 use redrive_core::time::Timestamp;
-use redrive_core::worker::copier::LEAD_RECORDS;
 
-use super::Arrival;
 use super::decode::{self, Admission};
+use super::{Arrival, key_queues};
 use crate::Output;
 use crate::context::Context;
 use crate::deferral::{END, Found, LoadBudget, Loaded};
@@ -51,7 +48,7 @@ pub(super) fn check_source_record(
     };
     let queues = || {
         turns.is_out_of_turn(task, tenant, envelope, cx)
-            || crowds_out_others(task, envelope, cx)
+            || key_queues::crowds_out_others(task, envelope, cx)
             || delays_commits()
     };
     let is_deferred = cx.policy.order.key_of(envelope).is_some_and(follows)
@@ -108,34 +105,6 @@ pub(super) fn store(
         blocks_key: false,
     };
     Admission::Settle { envelope, fate }
-}
-
-/// Whether a record would wait for its key in a queue or a store that stops the source when it is full.
-fn crowds_out_others(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool {
-    let queued = task
-        .lane(Lane::Source)
-        .map_or(0, |it| it.window.behind_key());
-    let long_queue = cx.policy.deferral.long_queue;
-    let is_crowded = queued >= long_queue
-        && match task.commit_order {
-            CommitOrder::Key => {
-                queued >= queue_limit(cx.policy) || cx.memory.are_queues_half_full()
-            }
-            // This order is chosen so that the offset waits for a slow record. Other topics must not.
-            CommitOrder::Partition => cx.policy.topics_take_turns(),
-        };
-    is_crowded && task.order.queue_length(envelope, &cx.policy.order) >= long_queue
-        || task.order.overfull_key(envelope, cx.policy).is_some()
-}
-
-/// How many source records of a task may queue behind their keys before long queues are deferred.
-/// With `sources`, the queues of all tasks together must stay well below the copier's lead.
-fn queue_limit(policy: &Policy) -> usize {
-    let own = policy.out_of_order.queued / 2;
-    let share_of_lead = policy.sources.as_ref().and_then(|sources| {
-        usize::try_from(LEAD_RECORDS / 2 / NonZeroU64::from(sources.partitions)).ok()
-    });
-    share_of_lead.map_or(own, |share| share.min(own))
 }
 
 /// Admits loaded records as far as their tenants and the window have room, and loads more.

@@ -229,12 +229,47 @@ fn records_behind_a_hot_key_are_deferred_beyond_a_limit() {
     policy.out_of_order.queued = 50;
     let mut worker = Worker::resuming(policy, offsets(&[]));
     worker.fetch(Lane::Source, records(&format!("{}b", "a".repeat(100))));
+    worker.wait(3);
     let mut deferred = 0;
     while deferred < 74 {
         worker.wait(50);
         deferred += worker.end(TransactionResult::Committed).records;
     }
     assert_eq!(worker.called(), [0, 100]);
+}
+
+/// How long a hot key is handled at one call for each interval before its first record is deferred.
+fn deferred_after(micros_per_call: u64) -> Option<u64> {
+    let mut policy = by_key();
+    policy.out_of_order.queued = 200;
+    let mut worker = Worker::resuming(policy, offsets(&[]));
+    worker.fetch(Lane::Source, records(&"a".repeat(3_000)));
+    (1..=2_500).find_map(|calls| {
+        worker.wait(calls * micros_per_call / 1_000 - (calls - 1) * micros_per_call / 1_000);
+        worker.answer(done());
+        while !worker.transactions.is_empty() {
+            worker.end(TransactionResult::Committed);
+        }
+        let has_deferred = tenants::task(&mut worker).deferral.has_key(b"a");
+        has_deferred.then_some(calls * micros_per_call / 1_000)
+    })
+}
+
+#[test]
+fn a_hot_key_is_deferred_only_if_its_queue_moves_slowly() {
+    assert_eq!(deferred_after(50), None);
+    assert!(deferred_after(200).is_some_and(|millis| millis <= 25));
+    assert_eq!(deferred_after(10_000), Some(10));
+}
+
+#[test]
+fn a_long_queue_that_stands_still_delays_other_keys_by_half_a_second() {
+    let mut worker = Worker::resuming(by_key(), offsets(&[]));
+    worker.fetch(Lane::Source, records(&format!("{}b", "a".repeat(10_005))));
+    worker.wait(499);
+    assert_eq!(worker.called(), [0]);
+    worker.wait(1);
+    assert_eq!(worker.called(), [0, 10_005]);
 }
 
 #[test]
@@ -249,6 +284,7 @@ fn the_queues_of_all_tasks_stay_below_the_lead_of_the_copier() {
     let copy = |it: Record| super::sources::copy(&format!("db.a/0/{}", it.offset), it, None);
     let hot = records(&"a".repeat(100));
     worker.fetch(Lane::Source, hot.into_iter().map(copy).collect());
+    worker.wait(50);
     worker.wait(50);
     assert_eq!(worker.called(), [0]);
     assert!(worker.end(TransactionResult::Committed).records > 0);

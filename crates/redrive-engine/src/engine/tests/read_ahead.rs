@@ -113,7 +113,9 @@ fn transactions_grow_gradually_over_deferred_records() {
     while !worker.transactions.is_empty() {
         worker.end(TransactionResult::Committed);
     }
-    tenants::task(&mut worker).deferral.resume(&Tenant::default());
+    tenants::task(&mut worker)
+        .deferral
+        .resume(&Tenant::default());
 
     let turn = |_| {
         tenants::answer_loads(&mut worker);
