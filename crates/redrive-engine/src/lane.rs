@@ -24,7 +24,7 @@ pub(crate) const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(60);
 /// transactions, and after a few starts the pill is within the window of crash isolation.
 const COMMITS_PER_READ_AHEAD: usize = 8;
 
-/// Each record that queues behind its key lets the lane wait this much longer for room in the queues.
+/// Each record that joins a long queue lets the source wait this much longer for room in the queues.
 /// So it keeps waiting only while they take 10,000 records/s.
 const WAIT_PER_QUEUED: Duration = Duration::from_micros(100);
 
@@ -54,10 +54,10 @@ pub(crate) struct LaneState {
     pub(crate) window: Window,
     /// Whether a fetch is outstanding.
     pub(crate) fetching: bool,
-    /// When the timer for the first buffered record fires.
+    /// When the first pending timer of the lane fires.
     pub(crate) wakes_at: Option<Monotonic>,
     /// Until then, the source waits for room in the queues of its keys instead of deferring records.
-    pub(crate) awaits_queues_until: Monotonic,
+    pub(crate) awaits_queues_until: Option<Monotonic>,
     /// How many of its records are in the call queue.
     pub(crate) queued_calls: usize,
     /// How many of its records wait for a job slot, or for its commit.
@@ -66,8 +66,7 @@ pub(crate) struct LaneState {
     pub(crate) initial_end: Offset,
     /// Whether the task had an owner before.
     pub(crate) had_owner: bool,
-    /// A record below this offset may have crashed an earlier owner.
-    pub(crate) may_crash_before: Offset,
+    pub(crate) crash_suspects: CrashSuspects,
     /// How many of its records this owner has committed.
     pub(crate) committed_records: usize,
     /// The offset after the records that earlier owners left unfinished, and after the first record
@@ -99,6 +98,15 @@ pub(crate) enum Checkpointed {
     AtLeast,
     /// Like [`Self::AtLeast`], but the lane has moved since.
     Behind,
+}
+
+/// The records of a lane that may have crashed an earlier owner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CrashSuspects {
+    None,
+    Before(Offset),
+    /// The offsets of the held lane count releases, so they do not show what an earlier owner had.
+    All,
 }
 
 /// Whether the topic of a lane exists.
@@ -137,12 +145,12 @@ impl LaneState {
             window: Window::new(order),
             fetching: false,
             wakes_at: None,
-            awaits_queues_until: Monotonic::default(),
+            awaits_queues_until: None,
             queued_calls: 0,
             slot_waiters: 0,
             initial_end: committed,
             had_owner: true,
-            may_crash_before: committed,
+            crash_suspects: CrashSuspects::None,
             committed_records: 0,
             suspects_end: committed,
             maybe_executed_end: committed,
@@ -233,11 +241,10 @@ impl LaneState {
         self.window.push(entry);
     }
 
-    /// An admitted record has joined the queue of its key.
-    pub(crate) fn on_queued(&mut self, now: Monotonic) {
-        self.window.enter_key_queue();
-        let until = self.awaits_queues_until.max(now).plus(WAIT_PER_QUEUED);
-        self.awaits_queues_until = until.min(now.plus(MAX_QUEUE_WAIT));
+    /// An admitted record has joined a long queue behind its key.
+    pub(crate) fn extend_queue_wait(&mut self, now: Monotonic) {
+        let from = self.awaits_queues_until.map_or(now, |until| until.max(now));
+        self.awaits_queues_until = Some(from.plus(WAIT_PER_QUEUED).min(now.plus(MAX_QUEUE_WAIT)));
     }
 
     /// When the first buffered record is due, if that is in the future.
@@ -298,11 +305,7 @@ impl LaneState {
     ) -> usize {
         let ready = self.window.ready();
         let ahead = match (read_ahead, self.presence) {
-            (ReadAhead::Allowed, LaneTopicState::Present)
-                if self.committed >= self.may_crash_before =>
-            {
-                ready
-            }
+            (ReadAhead::Allowed, LaneTopicState::Present) if !self.has_crash_suspects() => ready,
             (ReadAhead::Allowed, LaneTopicState::Present) => {
                 ready.min(self.committed_records / COMMITS_PER_READ_AHEAD)
             }
@@ -388,6 +391,14 @@ impl LaneState {
         self.finished = finished;
         self.committed_at = Some(now);
         self.window.commit()
+    }
+
+    fn has_crash_suspects(&self) -> bool {
+        match self.crash_suspects {
+            CrashSuspects::None => false,
+            CrashSuspects::Before(end) => self.committed < end,
+            CrashSuspects::All => true,
+        }
     }
 }
 

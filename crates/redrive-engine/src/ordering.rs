@@ -13,7 +13,7 @@ use redrive_core::record::headers::{input, job};
 use redrive_core::record::position::{Lane, Offset};
 use redrive_core::state::deferred::Section;
 use redrive_core::state::guard::KeyHash;
-use redrive_core::time::{Monotonic, Timestamp};
+use redrive_core::time::Timestamp;
 
 use self::guard::Evaluation;
 use crate::context::Context;
@@ -65,7 +65,7 @@ pub(crate) fn admit(
         return dispatcher.dispatch(task, id, cx);
     };
     match task.order.active_keys.entry(key) {
-        KeyEntry::Occupied(_) => enqueue(task, key, id, cx.now.mono),
+        KeyEntry::Occupied(_) => enqueue(task, key, id, cx),
         KeyEntry::Vacant(free) => {
             free.insert(VecDeque::new());
             run_active_record(task, key, id, dispatcher, cx);
@@ -94,7 +94,7 @@ pub(crate) fn admit_decided(
         ..*pending
     }));
     push(task, id, timestamp, stage, bytes, cx);
-    enqueue(task, key, id, cx.now.mono);
+    enqueue(task, key, id, cx);
 }
 
 /// Adds a record to the window whose fate is already decided. It does not wait for its key.
@@ -177,7 +177,7 @@ fn push(
 
 /// Queues a record behind the owner of its key. A retry is older than the source records there, and
 /// goes before them unless state or commits depend on the order of admission.
-fn enqueue(task: &mut Task, key: KeyHash, id: DeliveryId, now: Monotonic) {
+fn enqueue(task: &mut Task, key: KeyHash, id: DeliveryId, cx: &Context<'_>) {
     let lane = task.lanes.get_mut(id.lane.index());
     if let Some((queue, lane)) = task.order.active_keys.get_mut(&key).zip(lane) {
         let is_retry = |lane| matches!(lane, Lane::Tier(_));
@@ -188,7 +188,10 @@ fn enqueue(task: &mut Task, key: KeyHash, id: DeliveryId, now: Monotonic) {
         } else {
             queue.push_back((id.lane, id.offset));
         }
-        lane.on_queued(now);
+        lane.window.enter_key_queue();
+        if queue.len() >= cx.policy.deferral.long_queue {
+            lane.extend_queue_wait(cx.now.mono);
+        }
     }
 }
 

@@ -23,7 +23,7 @@ pub(crate) struct Outbox {
 /// Timers that are due at the same instant fire in the order of these variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
-    /// The first buffered record of a lane is due.
+    /// The wait of the first buffered record of a lane may have ended.
     LaneDue(Partition, Epoch, Lane),
     /// The backoff of an in-place retry has ended.
     Execution(DeliveryId),

@@ -16,7 +16,7 @@ use crate::control::{loss, lost_offsets, pause, withdrawal};
 use crate::deferral::Deferral;
 use crate::dispatch::Dispatcher;
 use crate::intake::source_limit;
-use crate::lane::LaneState;
+use crate::lane::{CrashSuspects, LaneState};
 use crate::ordering::{expiry, gap, orphan_check};
 use crate::state::tier_tally::TierTally;
 use crate::task::{Task, TaskPhase};
@@ -161,10 +161,9 @@ fn lanes_of(found: &Restored, order: CommitOrder, now: Monotonic) -> Vec<LaneSta
     let mut held = LaneState::new(Offset(0), Some(now), order);
     if had_owner {
         for lane in &mut lanes {
-            lane.may_crash_before = lane.initial_end;
+            lane.crash_suspects = CrashSuspects::Before(lane.initial_end);
         }
-        // Its offsets count releases, so they do not show which records an earlier owner had.
-        held.may_crash_before = Offset(i64::MAX);
+        held.crash_suspects = CrashSuspects::All;
     }
     lanes.insert(Lane::Held.index().min(lanes.len()), held);
     lanes

@@ -167,7 +167,7 @@ pub(crate) const COMMIT_ORDER: WordKey<CommitOrder> = word(
         ("partition", CommitOrder::Partition),
         ("key", CommitOrder::Key),
     ],
-    r#"Whether a result is committed after all earlier records of its partition, or only after those of its key. With `"key"`, [a slow call or a hot key](ordering.md#slow-calls-and-hot-keys) delays no other key. Default: {default}."#,
+    r#"Whether a result is committed after all earlier records of its partition, or only after those of its key. With `"key"`, other keys pass [a slow call or a hot key](ordering.md#slow-calls-and-hot-keys). Default: {default}."#,
 )
 .with_default(CommitOrder::Partition)
 .in_edition_2(CommitOrder::Key);

@@ -17,7 +17,7 @@ use crate::task::Task;
 
 /// Until when the source waits for room in the queues, if it does.
 pub(super) fn source_waits_until(task: &Task, cx: &Context<'_>) -> Option<Monotonic> {
-    let until = task.lane(Lane::Source)?.awaits_queues_until;
+    let until = task.lane(Lane::Source)?.awaits_queues_until?;
     (until > cx.now.mono && are_crowded(task, cx) && cx.policy.defers_overflow()).then_some(until)
 }
 

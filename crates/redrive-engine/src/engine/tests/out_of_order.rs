@@ -238,7 +238,7 @@ fn records_behind_a_hot_key_are_deferred_beyond_a_limit() {
     assert_eq!(worker.called(), [0, 100]);
 }
 
-/// How long a hot key is handled at one call for each interval before its first record is deferred.
+/// The milliseconds until the first record of a hot key is deferred.
 fn deferred_after(micros_per_call: u64) -> Option<u64> {
     let mut policy = by_key();
     policy.out_of_order.queued = 200;
@@ -270,6 +270,20 @@ fn a_long_queue_that_stands_still_delays_other_keys_by_half_a_second() {
     assert_eq!(worker.called(), [0]);
     worker.wait(1);
     assert_eq!(worker.called(), [0, 10_005]);
+}
+
+#[test]
+fn short_queues_beside_a_deferred_key_do_not_delay_the_source() {
+    let mut policy = by_key();
+    policy.out_of_order.queued = 50;
+    let mut worker = Worker::resuming(policy, offsets(&[]));
+    worker.fetch(Lane::Source, records(&"a".repeat(27)));
+    worker.wait(10);
+    assert!(tenants::task(&mut worker).deferral.has_key(b"a"));
+    let runs = (27..).zip("bbbbccccdddd".chars());
+    let runs = runs.map(|(offset, key)| record(offset, &key.to_string()));
+    worker.fetch(Lane::Source, runs.collect());
+    assert_eq!(worker.called(), [0, 27, 31, 35]);
 }
 
 #[test]

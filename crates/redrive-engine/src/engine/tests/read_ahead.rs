@@ -56,16 +56,12 @@ fn under_load_transactions_grow_to_the_batch() {
     );
 }
 
-#[test]
-fn the_first_owner_of_a_task_fills_its_transactions_at_once() {
-    let mut policy = policy(&[5]);
+/// A worker whose task starts with a backlog of 5,000 records.
+fn assigned(mut policy: Policy, start: fn(Offset) -> LaneStart) -> Worker {
     policy.flow.batch = BATCH;
     let found = Box::new(Restored {
-        lanes: policy
-            .topic_lanes()
-            .map(|_| LaneStart::Fresh(Offset(0)))
-            .collect(),
-        ends: vec![Offset(1_000)],
+        lanes: policy.topic_lanes().map(|_| start(Offset(0))).collect(),
+        ends: vec![Offset(5_000)],
         ..Restored::default()
     });
     let mut worker = Worker::new(policy);
@@ -77,52 +73,64 @@ fn the_first_owner_of_a_task_fills_its_transactions_at_once() {
         epoch,
         found,
     }));
-    worker.end(TransactionResult::Committed);
-    worker.fetch(
-        Lane::Source,
-        (0..1_000).map(|offset| record(offset, "")).collect(),
-    );
+    commit_all(&mut worker);
+    worker
+}
+
+fn fetch_backlog(worker: &mut Worker) {
+    worker.fetch(Lane::Source, (0..5_000).map(|at| record(at, "")).collect());
+}
+
+fn commit_all(worker: &mut Worker) {
+    while !worker.transactions.is_empty() {
+        worker.end(TransactionResult::Committed);
+    }
+}
+
+#[test]
+fn the_first_owner_of_a_task_fills_its_transactions_at_once() {
+    let mut worker = assigned(policy(&[5]), LaneStart::Fresh);
+    fetch_backlog(&mut worker);
     complete_calls(&mut worker, &done());
     assert!(worker.transactions[0].records >= BATCH);
 }
 
 #[test]
 fn transactions_grow_gradually_over_records_that_may_have_crashed_an_earlier_owner() {
-    let mut worker = behind(|_| {});
-    worker
-        .engine
-        .assignment
-        .tasks_mut()
-        .get_mut(P)
-        .unwrap()
-        .lanes[0]
-        .may_crash_before = Offset(10_000);
+    let mut worker = assigned(policy(&[5]), LaneStart::Committed);
+    fetch_backlog(&mut worker);
     let sizes = sizes(&mut worker, &done());
     assert_eq!(sizes[..5], [SHARE, 13, 15, 17, 19]);
     assert!(sizes[39] >= BATCH, "{sizes:?}");
 }
 
-#[test]
-fn transactions_grow_gradually_over_deferred_records() {
-    let mut policy = policy(&[5]);
-    policy.flow.batch = BATCH;
-    policy.tenants = Some(Arc::default());
-    let mut worker = Worker::running(policy);
-    assert!(tenants::task(&mut worker).deferral.pause(Tenant::default()));
-    worker.fetch(Lane::Source, (0..5_000).map(|at| record(at, "")).collect());
-    while !worker.transactions.is_empty() {
-        worker.end(TransactionResult::Committed);
-    }
-    tenants::task(&mut worker)
-        .deferral
-        .resume(&Tenant::default());
-
+/// The sizes of the transactions that handle a deferred backlog.
+fn sizes_of_deferred(start: fn(Offset) -> LaneStart) -> Vec<usize> {
+    let policy = Policy {
+        tenants: Some(Arc::default()),
+        ..policy(&[5])
+    };
+    let mut worker = assigned(policy, start);
+    let tenant = Tenant::default();
+    assert!(tenants::task(&mut worker).deferral.pause(tenant.clone()));
+    fetch_backlog(&mut worker);
+    commit_all(&mut worker);
+    tenants::task(&mut worker).deferral.resume(&tenant);
     let turn = |_| {
         tenants::answer_loads(&mut worker);
         complete_calls(&mut worker, &done());
         worker.end(TransactionResult::Committed).records
     };
-    let sizes: Vec<_> = (0..40).map(turn).collect();
+    (0..40).map(turn).collect()
+}
+
+#[test]
+fn deferred_records_read_ahead_like_others() {
+    let sizes = sizes_of_deferred(LaneStart::Fresh);
+    // The first transaction stores the end of the pause.
+    assert!(sizes[1] >= BATCH, "{sizes:?}");
+
+    let sizes = sizes_of_deferred(LaneStart::Committed);
     assert!(sizes[..5].iter().all(|size| *size < 2 * SHARE), "{sizes:?}");
     assert!(sizes[39] >= BATCH, "{sizes:?}");
 }

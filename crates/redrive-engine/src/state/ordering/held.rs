@@ -72,6 +72,8 @@ pub(crate) struct HeldRecords {
 #[derive(Debug, Default)]
 pub(crate) struct KeyState {
     pub(crate) records: BTreeMap<i64, HeldRecord>,
+    /// All records before this position are released. A transaction can have thousands of those.
+    unreleased_from: Option<i64>,
     /// The blockers after all settled records.
     pub(crate) blockers: Blockers,
     /// The blockers as the state topic has them.
@@ -125,6 +127,21 @@ pub(crate) enum NextRelease {
 impl KeyState {
     fn is_empty(&self) -> bool {
         self.records.is_empty() && self.blockers.is_empty() && self.committed.is_empty()
+    }
+
+    /// The records that are not released, in the order of their positions.
+    fn unreleased(&self) -> impl Iterator<Item = (i64, HeldStage)> {
+        let records = self
+            .records
+            .range(self.unreleased_from.unwrap_or(i64::MIN)..);
+        records
+            .map(|(position, record)| (*position, record.stage))
+            .filter(|(_, stage)| !matches!(stage, HeldStage::Released(_)))
+    }
+
+    /// The record at this position is held, for the first time or again.
+    fn on_held(&mut self, position: i64) {
+        self.unreleased_from = self.unreleased_from.min(Some(position));
     }
 
     pub(crate) fn has_unreleased(&self) -> bool {
@@ -211,11 +228,9 @@ impl HeldRecords {
             is_inherited: true,
         };
         self.count = self.count.saturating_add(1);
-        self.keys
-            .entry(key)
-            .or_default()
-            .records
-            .insert(position, record);
+        let state = self.keys.entry(key).or_default();
+        state.on_held(position);
+        state.records.insert(position, record);
         self.ready.insert(key);
         self.prune(key);
     }
@@ -247,6 +262,7 @@ impl HeldRecords {
             self.ages.add(record.timestamp);
             self.count = self.count.saturating_add(1);
             let state = self.keys.entry(key).or_default();
+            state.on_held(position);
             if let Some(gone) = state.records.insert(position, record) {
                 self.on_removed(key, position, &gone);
             }
@@ -442,19 +458,19 @@ impl HeldRecords {
                     .get(position)
                     .is_some_and(|record| record.stage == HeldStage::Held)
             };
-            let mut due = state.records.range(..=next.map_or(i64::MAX, |next| next.0));
-            let first = due
-                .find(|(_, record)| record.stage == HeldStage::Held)
-                .map(|(position, _)| *position);
+            let first = state
+                .unreleased()
+                .take_while(|(position, _)| next.is_none_or(|next| *position <= next.0))
+                .find(|(_, stage)| *stage == HeldStage::Held)
+                .map(|(position, _)| position);
             return first
                 .or_else(|| self.gaps.expired(key).find(is_held))
                 .map(NextRelease::Deliver);
         }
         // Strictly in order: the hold of the first record must be committed before any other is
         // released.
-        let is_first = |record: &HeldRecord| !matches!(record.stage, HeldStage::Released(_));
-        let (position, record) = state.records.iter().find(|(_, record)| is_first(record))?;
-        if record.stage != HeldStage::Held {
+        let (position, stage) = state.unreleased().next()?;
+        if stage != HeldStage::Held {
             return None;
         }
         let followed_to = state
@@ -462,14 +478,14 @@ impl HeldRecords {
             .dead
             .as_ref()
             .and_then(|dead| dead.followed_to);
-        if followed_to.is_some_and(|last| *position <= last) {
-            return Some(NextRelease::FollowDead(*position));
+        if followed_to.is_some_and(|last| position <= last) {
+            return Some(NextRelease::FollowDead(position));
         }
         state
             .blockers
             .waiting
             .is_empty()
-            .then_some(NextRelease::Deliver(*position))
+            .then_some(NextRelease::Deliver(position))
     }
 
     /// Releases a held record to this offset of `Lane::Held`. An evicted record is queued
@@ -479,7 +495,10 @@ impl HeldRecords {
         (key, position): HeldAt,
         offset: Offset,
     ) -> Option<(Tenant, Arc<Envelope>)> {
-        let record = self.keys.get_mut(&key)?.records.get_mut(&position)?;
+        let state = self.keys.get_mut(&key)?;
+        let first = state.unreleased().next();
+        state.unreleased_from = first.map(|(position, _)| position);
+        let record = state.records.get_mut(&position)?;
         let envelope = match &record.body {
             HeldBytes::Here(envelope) => Arc::clone(envelope),
             HeldBytes::At { offset, .. } => {
@@ -504,6 +523,7 @@ impl HeldRecords {
         if let Some(record) = record.filter(|record| matches!(record.stage, HeldStage::Released(_)))
         {
             record.stage = HeldStage::Held;
+            self.keys.entry(key).or_default().on_held(position);
         }
     }
 
