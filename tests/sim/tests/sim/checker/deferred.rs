@@ -189,7 +189,8 @@ impl Checker {
             // A failure that does not count, as when the dead-letter limit is hit during the call,
             // lets a record be deferred again without a write.
             let is_deferred_again = answer == Some(HandlerResponse::Failed) && !has_writes(root);
-            let gone = if (is_untouched || is_deferred_again) && offset < log.start() {
+            let needs_source = is_untouched || is_deferred_again;
+            let gone = if needs_source && offset < log.start() {
                 // A record that was loaded in time may also have been filtered or dropped.
                 let is_uncertain = is_untouched && was_loaded || log.is_compacted(offset);
                 self.loss.add(root, is_uncertain);
@@ -197,7 +198,7 @@ impl Checker {
                 Fate::Lost
             } else if is_untouched && self.histories[&root].is_filtered {
                 Fate::Filtered
-            } else if is_untouched && log.is_compacted(offset) {
+            } else if needs_source && log.is_compacted(offset) {
                 let may_be_stale = was_loaded && self.policy.order.is_guarded();
                 if may_be_stale {
                     Fate::Lost
