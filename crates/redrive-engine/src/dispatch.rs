@@ -194,7 +194,7 @@ impl Dispatcher {
                 return Some(completion);
             }
         }
-        if let Some(completion) = self.turns.evict(tasks, cx) {
+        if let Some(completion) = self.turns.evict(tasks, &self.destinations, cx) {
             return Some(completion);
         }
         let first = DestinationId::default();

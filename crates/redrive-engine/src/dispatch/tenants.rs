@@ -82,7 +82,7 @@ pub(super) struct Tenants {
     used: Duration,
     slots: usize,
     waiting: usize,
-    /// Whether a tenant that held no slot has had a turn since the call queues were last empty.
+    /// Whether a tenant has been in the call queues without a call in flight since they were last empty.
     has_queued_newcomer: bool,
     evidence: Evidence,
     hanging: HangingSlots,
@@ -284,6 +284,17 @@ impl Tenants {
     /// Whether a tenant with a record in the call queues has no other there, and no call in flight.
     pub(super) fn is_newcomer(&self, tenant: &Tenant) -> bool {
         self.active.get(tenant).is_some_and(|it| it.calls == 1)
+    }
+
+    /// Takes the tenant of each record in the call queues. Its other calls may have ended since its turn.
+    pub(super) fn find_newcomer<'a>(&mut self, queued: impl Iterator<Item = &'a Tenant>) {
+        let mut counts: BTreeMap<&Tenant, usize> = BTreeMap::new();
+        for tenant in queued {
+            *counts.entry(tenant).or_default() += 1;
+        }
+        self.has_queued_newcomer |= counts
+            .into_iter()
+            .any(|(tenant, count)| self.active.get(tenant).is_some_and(|it| it.calls == count));
     }
 
     /// Gives the next turn to a healthy tenant that holds no slot. Returns `false` if none waits.

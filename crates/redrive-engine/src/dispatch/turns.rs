@@ -283,14 +283,19 @@ impl Turns {
     }
 
     /// Ends the delivery of one record that should not wait for its tenant in memory.
-    pub(super) fn evict(&mut self, tasks: &mut Tasks, cx: &mut Context<'_>) -> Option<Completion> {
+    pub(super) fn evict(
+        &mut self,
+        tasks: &mut Tasks,
+        destinations: &Destinations,
+        cx: &mut Context<'_>,
+    ) -> Option<Completion> {
         let now = cx.now.mono;
         let is_due = self.sweep_at.take_if(|at| *at <= now).is_some();
         if cx.memory.has_deferred() || self.tenants.as_ref().is_some_and(Tenants::has_active) {
             self.sweep_at.get_or_insert(now.plus(SWEEP_INTERVAL));
         }
         if is_due {
-            self.sweep(tasks, cx);
+            self.sweep(tasks, destinations, cx);
         }
         loop {
             let id = self.evicted.pop_front()?;
@@ -504,9 +509,13 @@ impl Turns {
     }
 
     /// Evicts the records that have waited too long, and lets the tasks check their backlogs.
-    fn sweep(&mut self, tasks: &mut Tasks, cx: &mut Context<'_>) {
+    fn sweep(&mut self, tasks: &mut Tasks, destinations: &Destinations, cx: &mut Context<'_>) {
         let capacity = self.capacity(cx);
         if let Some(tenants) = &mut self.tenants {
+            let queued = destinations
+                .ids()
+                .flat_map(|to| queued_records(to, &destinations.get(to).scheduler, tasks));
+            tenants.find_newcomer(queued.map(|(_, record)| &record.tenant));
             let can_evict = |id: DeliveryId| {
                 let task = tasks.get(id.partition);
                 task.is_some_and(|task| can_leave(task, id, cx))

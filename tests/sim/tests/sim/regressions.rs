@@ -281,6 +281,8 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_042_008_201,
     // The model did not know that a record was compacted for one that a failover had finished.
     4_042_008_490,
+    // A queued poll got no call beside a hanging one, once the other calls of its topic had ended.
+    4_043_000_033,
     // The checker did not expect a conflict of a replay with a tombstone from before a growth.
     4_042_008_857,
 ];
