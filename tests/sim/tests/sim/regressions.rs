@@ -283,6 +283,8 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_042_008_490,
     // A queued poll got no call beside a hanging one, once the other calls of its topic had ended.
     4_043_000_033,
+    // Records with uncommitted successes followed a dead letter, and were replayed in order.
+    4_043_000_633,
     // The checker did not expect a conflict of a replay with a tombstone from before a growth.
     4_042_008_857,
 ];

@@ -168,9 +168,11 @@ impl Checker {
             let follows = match self.histories[newer].state {
                 State::Unread | State::Deferred => true,
                 State::Waiting(place, _) => place.topic == Topic::State,
-                // An operator may cancel a record whose call was not committed.
+                // A record whose call was not committed may be cancelled, or follow a dead letter. Its
+                // replay is its repeat.
                 State::Dead => self.journal.endings.iter().any(|it| {
-                    it.root == *newer && matches!(&it.fate, Fate::Dead(why) if why == "cancelled")
+                    it.root == *newer
+                        && matches!(&it.fate, Fate::Dead(why) if why == "cancelled" || why == "predecessor-dead")
                 }),
                 State::Emitted | State::Dropped => false,
             };
