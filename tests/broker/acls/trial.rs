@@ -141,7 +141,10 @@ impl Trial {
     fn provision(&self) -> Result<(), Symptom> {
         let text = self.text(self.role);
         let source = self.topic("-in");
-        succeeds(&text, "topics apply")?;
+        let created = succeeds(&text, "topics apply")?;
+        if created.contains("not checked") {
+            return Err(format!("{SKIPPED}{created}"));
+        }
 
         let admin: AdminClient<_> = self.kafka.config().create().unwrap();
         let grown = NewPartitions::new(&source, 2);

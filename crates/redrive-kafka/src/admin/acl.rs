@@ -150,10 +150,7 @@ impl AclList<'_> {
             self.consumer_group(pipeline);
             self.topics(created(pipeline), &own);
             self.topics(retired(pipeline), &[read, describe]);
-            for group in start_groups(pipeline) {
-                let needs = [(Describe, "the start offsets")];
-                self.add(Group, PatternType::Literal, group, &needs);
-            }
+            self.start_groups(pipeline);
         }
     }
 
@@ -204,6 +201,14 @@ impl AclList<'_> {
             );
             self.topics(created(pipeline), &own);
             self.topics(retired(pipeline), &[grow]);
+            self.start_groups(pipeline);
+        }
+    }
+
+    fn start_groups(&mut self, pipeline: &Pipeline) {
+        for group in start_groups(pipeline) {
+            let needs = [(Describe, "the start offsets")];
+            self.add(Group, PatternType::Literal, group, &needs);
         }
     }
 
