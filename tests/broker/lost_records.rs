@@ -31,7 +31,7 @@ pub(crate) fn short_fetches(draft: TopologyBuilder) -> TopologyBuilder {
         .property("batch.num.messages", "100")
 }
 
-/// A lane's lost records by partition, from `/metrics`.
+/// The partitions of a lane that have lost records, each with their number in `/metrics`.
 fn lost(probes: &Probes, lane: &str) -> Vec<(i32, i64)> {
     let metrics = probes.ask("/metrics").expect("a response").text;
     let lines = metrics.lines().filter(|line| {
@@ -50,6 +50,7 @@ fn lost(probes: &Probes, lane: &str) -> Vec<(i32, i64)> {
     };
     lines
         .map(|line| number(line).unwrap_or_else(|| panic!("{line}")))
+        .filter(|(_, records)| *records > 0)
         .collect()
 }
 

@@ -1,8 +1,12 @@
 //! Workers and commands with a long round trip to the broker, over SASL_SSL.
 
+use rdkafka::consumer::{CommitMode, Consumer};
+use rdkafka::{Offset, TopicPartitionList};
+
 use super::secured::SecuredBroker;
 use crate::binary::{Binary, CapturedLog};
 use crate::cluster::wait;
+use crate::process::eventually;
 use crate::topology::TopologyBuilder;
 use std::time::Duration;
 
@@ -26,9 +30,18 @@ fn await_records(broker: &SecuredBroker, topic: &str, count: usize) {
 fn a_first_start_at_a_round_trip_of_100_ms_processes_records() {
     let (broker, address) = &SecuredBroker::distant(Duration::from_millis(100));
     let draft = draft(broker).start("{ group = 'predecessor' }");
-    draft.create(&broker.kafka);
+    // `topics apply` would refuse a start group that has no offsets yet.
+    draft.clone().start("'earliest'").create(&broker.kafka);
     let record = (Some(&b"key"[..]), Some(&b"value"[..]));
     broker.kafka.produce(&draft.source_topic(), None, &[record]);
+    let mut offsets = TopicPartitionList::new();
+    offsets
+        .add_partition_offset(&draft.source_topic(), 0, Offset::Offset(0))
+        .unwrap();
+    let predecessor = broker.kafka.group_client("predecessor");
+    eventually("the start group has an offset", || {
+        predecessor.commit(&offsets, CommitMode::Sync).is_ok()
+    });
 
     let (process, log) = start(broker, &draft, address);
 

@@ -121,8 +121,7 @@ fn a_bulk_request_leaves_no_record_waiting_even_in_a_pause() {
     incident.run(0, "pending expedite --key order-399 --yes");
     eventually("the record behind waiting ones is not counted", || {
         let lag = total_lag(&incident);
-        lag["withdrawn"] == 1
-            && lag["classic"] == lag["waiting"].as_u64().unwrap() + lag["due"].as_u64().unwrap() + 1
+        lag["withdrawn"] == 1 && lag["waiting"] == 399
     });
     let printed = incident.run(0, "pending expedite --all --yes");
     assert_contains(&printed, &["399 applied"]);
