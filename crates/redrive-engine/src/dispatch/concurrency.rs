@@ -31,7 +31,7 @@ const EXTRA_INTERVAL: Duration = Duration::from_secs(1);
 /// defaults, the first hanging tenant can take five, and there is room for four more such tenants.
 const CALLS_OF_HANGING_TENANTS: usize = 9;
 
-/// An unresponsive handler gets at most this many calls per timeout for waiting tenants. With the
+/// An unresponsive handler gets at most this many executions per timeout for waiting tenants. With the
 /// defaults, that is about the rate of an open breaker's probes.
 const TENANT_CALLS_PER_TIMEOUT: u32 = 8;
 

@@ -281,20 +281,29 @@ impl Tenants {
         !self.has_queued_newcomer && self.next_holds_no_slot()
     }
 
-    /// Whether a tenant with a record in the call queues has no other there, and no call in flight.
-    pub(super) fn is_newcomer(&self, tenant: &Tenant) -> bool {
-        self.active.get(tenant).is_some_and(|it| it.calls == 1)
-    }
-
-    /// Takes the tenant of each record in the call queues. Its other calls may have ended since its turn.
-    pub(super) fn find_newcomer<'a>(&mut self, queued: impl Iterator<Item = &'a Tenant>) {
+    /// The tenants that have no call in flight, given the tenant of each record in the call queues.
+    pub(super) fn newcomers<'a>(
+        &self,
+        queued: impl Iterator<Item = &'a Tenant>,
+    ) -> BTreeSet<&'a Tenant> {
         let mut counts: BTreeMap<&Tenant, usize> = BTreeMap::new();
         for tenant in queued {
             *counts.entry(tenant).or_default() += 1;
         }
-        self.has_queued_newcomer |= counts
+        counts
             .into_iter()
-            .any(|(tenant, count)| self.active.get(tenant).is_some_and(|it| it.calls == count));
+            .filter(|(tenant, count)| {
+                self.active
+                    .get(*tenant)
+                    .is_some_and(|it| it.calls == *count)
+            })
+            .map(|(tenant, _)| tenant)
+            .collect()
+    }
+
+    /// The calls of a tenant in the call queues have ended since its turn.
+    pub(super) const fn on_queued_newcomer(&mut self) {
+        self.has_queued_newcomer = true;
     }
 
     /// Gives the next turn to a healthy tenant that holds no slot. Returns `false` if none waits.
@@ -320,8 +329,9 @@ impl Tenants {
 
     /// Whether a tenant with a record in the call queues has no recent result, and no call in flight.
     pub(super) fn is_untried(&self, tenant: &Tenant) -> bool {
-        self.is_newcomer(tenant)
-            && self.active.get(tenant).map(Activity::health) == Some(Health::Unknown)
+        self.active
+            .get(tenant)
+            .is_some_and(|it| it.calls == 1 && it.health() == Health::Unknown)
     }
 
     /// A call of this tenant probes the pipeline's breaker. Another would add no information.

@@ -344,8 +344,9 @@ impl Turns {
         tasks: &Tasks,
     ) -> Option<QueuePosition> {
         let tenants = self.tenants.as_ref()?;
-        let mut queued = queued_records(destination, scheduler, tasks);
-        let (at, _) = queued.find(|(_, it)| tenants.is_newcomer(&it.tenant))?;
+        let queued = || queued_records(destination, scheduler, tasks);
+        let newcomers = tenants.newcomers(queued().map(|(_, it)| &it.tenant));
+        let (at, _) = queued().find(|(_, it)| newcomers.contains(&it.tenant))?;
         Some(at)
     }
 
@@ -515,7 +516,12 @@ impl Turns {
             let queued = destinations
                 .ids()
                 .flat_map(|to| queued_records(to, &destinations.get(to).scheduler, tasks));
-            tenants.find_newcomer(queued.map(|(_, record)| &record.tenant));
+            if !tenants
+                .newcomers(queued.map(|(_, it)| &it.tenant))
+                .is_empty()
+            {
+                tenants.on_queued_newcomer();
+            }
             let can_evict = |id: DeliveryId| {
                 let task = tasks.get(id.partition);
                 task.is_some_and(|task| can_leave(task, id, cx))

@@ -170,10 +170,12 @@ impl Checker {
                 State::Waiting(place, _) => place.topic == Topic::State,
                 // A record whose call was not committed may be cancelled, or follow a dead letter. Its
                 // replay is its repeat.
-                State::Dead => self.journal.endings.iter().any(|it| {
-                    it.root == *newer
-                        && matches!(&it.fate, Fate::Dead(why) if why == "cancelled" || why == "predecessor-dead")
-                }),
+                State::Dead => {
+                    let last = self.journal.endings.iter().rfind(|it| it.root == *newer);
+                    last.is_some_and(|it| {
+                        matches!(&it.fate, Fate::Dead(why) if why == "cancelled" || why == "predecessor-dead")
+                    })
+                }
                 State::Emitted | State::Dropped => false,
             };
             // A contiguous guard handles the newer version again in any case.
