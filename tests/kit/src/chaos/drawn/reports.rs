@@ -60,6 +60,8 @@ impl Known {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Allowed {
     pub(super) held: bool,
+    /// Under `contiguous`, a version that finds no room to be held passes through the tiers.
+    pub(super) in_tiers: bool,
     /// An output is no proof if another record can have its event id, and a guard may have dropped it.
     pub(super) unknown_success: bool,
 }
@@ -81,11 +83,19 @@ pub(super) fn lag(report: &Value, records: &[Known], allowed: Allowed) -> Vec<St
     let most_held = count - keys.collect::<BTreeSet<_>>().len();
     let held = sum("held").unwrap_or_default();
     let held = held.min(if allowed.held { most_held } else { 0 });
+    let most_in_tiers = if allowed.in_tiers {
+        most_held - held
+    } else {
+        0
+    };
+    let in_tiers = (count - held).saturating_sub(total("deferred").unwrap_or_default());
+    let in_tiers = in_tiers.min(most_in_tiers);
+    let waiting = total("waiting").unwrap_or_default().min(in_tiers);
     [
-        ("due", total("due"), count - held),
-        ("deferred", total("deferred"), count - held),
+        ("due", total("due"), count - held - waiting),
+        ("deferred", total("deferred"), count - held - in_tiers),
         ("held", sum("held"), held),
-        ("waiting", total("waiting"), 0),
+        ("waiting", total("waiting"), waiting),
         ("lost", total("lost"), 0),
         ("losses", sum("losses"), 0),
     ]
@@ -137,6 +147,7 @@ mod tests {
 
     const HOLDS: Allowed = Allowed {
         held: true,
+        in_tiers: false,
         unknown_success: false,
     };
 
@@ -176,6 +187,24 @@ mod tests {
         with_loss["losses"] = json!([{ "records": 1 }]);
         assert_eq!(count(&with_loss, HOLDS), 1);
         assert_eq!(count(&Value::Null, HOLDS), 6);
+    }
+
+    #[test]
+    fn later_versions_may_be_in_a_tier_but_each_is_counted_once() {
+        let records = [(); 3].map(|()| known(0, 0, None));
+        let count = |due: u64, deferred: u64, waiting: u64| {
+            let total = json!({ "due": due, "deferred": deferred, "waiting": waiting, "lost": 0 });
+            let report = json!({ "total": total, "held": [], "losses": [] });
+            let allowed = Allowed {
+                in_tiers: true,
+                ..HOLDS
+            };
+            lag(&report, &records, allowed).len()
+        };
+        assert_eq!(count(2, 1, 1), 0);
+        assert_eq!(count(3, 1, 1), 1);
+        assert_eq!(count(1, 1, 1), 1);
+        assert_eq!(count(3, 0, 0), 1);
     }
 
     #[test]

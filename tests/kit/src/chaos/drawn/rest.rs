@@ -56,6 +56,7 @@ impl<'a> Rest<'a> {
             workload: drawn.workload(),
             allowed: Allowed {
                 held: policy.order.holds(),
+                in_tiers: policy.order.gap_timeout().is_some(),
                 unknown_success: policy.order.is_guarded() && may_share_ids,
             },
             cli: Cli::of(redrive, stage),
