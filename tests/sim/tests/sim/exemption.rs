@@ -63,7 +63,7 @@ exemptions! {
     ValueTooLarge: Limit(7),
         "A dead letter lacks a value that the DLQ or the input topic rejects, and refers to its origin.";
     RepeatInOrder: Limit(9),
-        "Uncommitted source records repeat in order, so an older version can be called and retried before the newer one repeats.";
+        "Uncommitted source records repeat in order, so an older version can be called and retried before the newer one repeats. If both become dead letters, it can also be replayed first.";
     NewerVersionDeleted: Limit(9),
         "If retention or compaction deletes a record whose call is not committed, the next owner cannot know of that call, and can send a lower version.";
     StaleForDeletedRecord: Limit(9),
