@@ -2,7 +2,7 @@
 //! down.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -144,6 +144,17 @@ impl Cluster {
             Ok(open.is_empty())
         });
         waited.with_context(|| format!("open: {open:?}"))
+    }
+
+    /// Copies the logs and data of all nodes to `target`, which must not exist. The nodes keep
+    /// running, so the copy lacks files that they delete meanwhile.
+    pub fn copy_files(&self, target: &Path) -> Result<()> {
+        let mut copy = Command::new("cp");
+        let status = copy.arg("-R").arg(&self.folder).arg(target).status();
+        if !status.context("running cp")?.success() {
+            eprintln!("the copy in `{}` is incomplete", target.display());
+        }
+        Ok(())
     }
 
     fn script(&self, what: &str, arguments: &[&str]) -> Result<String> {

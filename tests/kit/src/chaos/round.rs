@@ -45,7 +45,7 @@ pub struct Round<'a> {
     pub subject: &'a Subject,
     /// The path of the `redrive` binary.
     pub redrive: &'a Path,
-    /// The directory for the process logs.
+    /// The directory for the process logs and, after a finding, for a copy of Kafka's files.
     pub folder: &'a Path,
     /// Returns true to end early. The round then drains and audits the records already sent.
     pub enough: &'a dyn Fn() -> bool,
@@ -185,14 +185,18 @@ impl Round<'_> {
         if let Some(received) = received {
             received.audit(&stage.bootstrap, &mut books)?;
         }
-        stage.delete_topics(&runtime)?;
-        Ok(Outcome {
+        let outcome = Outcome {
             done,
             books,
             mismatches,
             surprises,
             took,
-        })
+        };
+        if *self.subject == Subject::Redrive && !outcome.is_clean() {
+            self.cluster.copy_files(&self.folder.join("kafka-copy"))?;
+        }
+        stage.delete_topics(&runtime)?;
+        Ok(outcome)
     }
 }
 
