@@ -38,6 +38,11 @@ use crate::task::Task;
 /// How often a record that waits for a commit or a lookup is decoded again.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// A hop keeps the due time unless its producer's clock was further ahead than this. A clock that was
+/// hours ahead must not be waited for. But each correction can shorten the wait, again and again if the
+/// task moves between two hosts.
+const MAX_AWAITED_SKEW: Duration = Duration::from_secs(60);
+
 /// The result of decoding a record.
 pub(super) enum Admission {
     /// It goes to the handler.
@@ -407,9 +412,12 @@ fn decode_retry(
     let remaining = due.since(now).min(due.since(earliest_due_in_tier));
     match retry::hop(&policy.schedule, remaining) {
         Some(tier) if !remaining.is_zero() => {
-            // Switch to this consumer's clock, or a producer's that was hours ahead would be waited
-            // for in full.
-            let due = now.plus(remaining);
+            let by_own_clock = now.plus(remaining);
+            let due = if due.since(by_own_clock) > MAX_AWAITED_SKEW {
+                by_own_clock
+            } else {
+                due
+            };
             let envelope = Arc::new(Envelope {
                 order_key: order_key_in(&record.decoded),
                 ..envelope

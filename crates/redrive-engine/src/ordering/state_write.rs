@@ -286,6 +286,9 @@ pub(crate) fn on_committed(
     for settled in &committed {
         store.drop_dependency(settled);
         let DeliveryId { lane, offset, .. } = settled.id;
+        if let Some(key) = settled.key {
+            store.waiting.remove_predecessor(key, (lane, offset));
+        }
         if let Some(effect) = settled.effect
             && let Some(record) = Unapplied::with_effect(settled, order)
             && let Some(before) = store.apply((lane, offset), record, effect)

@@ -8,13 +8,15 @@
 //! "latest"`;
 //! - the raised base of the versions after a rewind, under `version = "offset"`;
 //! - the retry, replay or dead letter before it, where records are held;
+//! - a dead letter of the guard before it. If Kafka deletes the uncommitted record that it was compared
+//!   with, the next owner would call it;
 //! - any success before it, under `guard = "contiguous"` or `"strict"` with `verify`. If that one's
 //!   output is refused, it is handled again, but a later one that was applied would only be verified.
 //!   With jobs, the later one could not be held while its job is open.
 
 use std::sync::Arc;
 
-use redrive_core::config::policy::{Guard, OrderPolicy, Policy};
+use redrive_core::config::policy::{First, Guard, OrderPolicy, Policy};
 use redrive_core::record::class::Reason;
 use redrive_core::record::completeness::Completeness;
 use redrive_core::record::decoded::Decoded;
@@ -118,7 +120,11 @@ pub(super) fn on_settled(
         | Disposition::Store { .. } => (true, false),
         Disposition::Hold { .. } | Disposition::Drop(_) | Disposition::Answered(_) => return,
     };
-    if let Some(key) = settled.key.filter(|_| is_predecessor && store.mode.holds()) {
+    let is_rejected_by_guard = settled.life_before_guard.is_some();
+    if let Some(key) = settled.key
+        && is_predecessor
+        && (store.mode.holds() || is_rejected_by_guard)
+    {
         store.waiting.set_predecessor(key, at);
     }
     // The rest concerns attempted versions.
@@ -327,6 +333,7 @@ pub(crate) enum ReplayWait {
 /// Whether a replay must wait for the source records that the previous owner may have called. That
 /// owner committed no attempted version for a record it did not know to be outstanding, such as an
 /// imported, edited or resent one. Under `guard = "strict"`, a replay follows all deferred records.
+/// So does one that would start the sequence of its key, which would make lower versions stale.
 pub(crate) fn replay_wait(
     task: &Task,
     envelope: &Envelope,
@@ -337,6 +344,12 @@ pub(crate) fn replay_wait(
     if order.is_strict {
         return super::strict::follows_deferred(task, envelope, order)
             .then_some(ReplayWait::Deferred);
+    }
+    if let (Guard::Contiguous(rules), Some(store)) = (&order.guard, &task.order.store) {
+        let key = order.key_of(envelope)?;
+        let would_start = matches!(rules.first, First::Any)
+            && store.newest_version(store.applied.hash(key)).is_none();
+        return (would_start && task.deferral.has_key(key)).then_some(ReplayWait::Deferred);
     }
     let (Guard::Latest(rules), Some(store), Some(source)) =
         (&order.guard, &task.order.store, task.lane(Lane::Source))

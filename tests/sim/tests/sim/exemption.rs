@@ -45,7 +45,7 @@ exemptions! {
     FailureRepeatedOnMirror: Limit(2),
         "After a failover, a repeated failure of your own consumer can be dropped as a duplicate, or start a new history with other ids.";
     ClockSkew: Limit(3),
-        "A retry can be early by the difference between two hosts' clocks.";
+        "A retry can be early by the difference between two hosts' clocks. A difference of more than a minute can count again each time that the task moves.";
     JoinsKeyLate: Limit(4),
         "A replayed, resent or rewound record, and one with a due time, takes its place in the order of its key only when it is due.";
     RejectedOutput: Limit(4),

@@ -287,4 +287,12 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_043_000_633,
     // The checker did not expect a conflict of a replay with a tombstone from before a growth.
     4_042_008_857,
+    // The checker did not expect a retry while the cancel of a later record was in the replay topic.
+    4_043_004_578,
+    // A replay started the sequence of its key before a lower version that was deferred.
+    4_043_004_635,
+    // The next owner called a tombstone that the guard had rejected because of a compacted record.
+    4_043_006_082,
+    // Each move of a task between two hosts shortened a long wait by the difference of their clocks.
+    4_044_000_322,
 ];

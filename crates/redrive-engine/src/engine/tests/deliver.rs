@@ -320,6 +320,19 @@ fn a_hop_keeps_the_remaining_wait_and_ignores_a_producer_clock_that_was_ahead() 
 }
 
 #[test]
+fn a_hop_keeps_the_due_time_if_the_clocks_differ_by_seconds() {
+    let mut worker = Worker::running(policy(&[5]));
+    worker.skew = -3_000;
+    worker.fetch(Lane::Tier(TierIndex(0)), vec![waiting(0, 60_000)]);
+    worker.wait(5_000);
+    let write = worker.end(TransactionResult::Committed).writes.remove(0);
+    assert_eq!(
+        header(&write.headers, "redrive-due").unwrap(),
+        (WALL + 60_000).to_string()
+    );
+}
+
+#[test]
 fn a_wait_longer_than_a_since_shortened_deadline_is_accepted() {
     let three_days = 3 * 24 * 60 * 60;
     let mut policy = once(policy(&[three_days]));

@@ -1,7 +1,7 @@
 //! `tombstone-without-version = "next"`: which tombstones reach the handler.
 
 use super::attempts::NONE;
-use super::guard_fixture::{GuardFixture, KEY, guarded, latest};
+use super::guard_fixture::{GuardFixture, KEY, guarded, latest, versioned};
 use super::*;
 use redrive_core::config::policy::{Latest, TombstoneVersion};
 use redrive_core::operator::case::CaseFloor;
@@ -78,6 +78,28 @@ fn a_tombstone_that_the_producer_repeats_is_a_dead_letter_and_a_later_one_delete
     fixture.sends(3_000, done());
     fixture.reassign();
     assert_eq!(fixture.deletes(), [3_001]);
+}
+
+/// If compaction removed version 2000 before that commit, the next owner would call the tombstone.
+#[test]
+fn a_record_is_not_called_before_the_dead_letter_of_a_rejected_tombstone_is_committed() {
+    let mut fixture = fixture();
+    let tombstone = Record {
+        value: None,
+        ..record(2, KEY)
+    };
+    let records = vec![
+        versioned(0, 2_000, Some("b")),
+        versioned(1, 1_000, Some("a")),
+        tombstone,
+        versioned(3, 3_000, Some("c")),
+    ];
+    fixture.worker.fetch(Lane::Source, records);
+    fixture.worker.answer(done());
+    assert!(fixture.worker.deliveries.is_empty());
+    fixture.commit();
+    assert_eq!(fixture.dead(), [("no-version".to_owned(), 2)]);
+    assert_eq!(fixture.calls(done()), [3_000]);
 }
 
 #[test]

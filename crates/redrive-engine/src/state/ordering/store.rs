@@ -315,7 +315,6 @@ impl KeyStore {
 
     /// The record at this offset is committed.
     pub(crate) fn unstage(&mut self, key: KeyHash, at: LaneOffset) {
-        self.waiting.remove_predecessor(key, at);
         if let MapEntry::Occupied(staged) = self.staged.entry(key)
             && staged.get().at == at
         {

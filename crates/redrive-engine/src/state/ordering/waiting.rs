@@ -30,7 +30,7 @@ impl WaitingCalls {
     }
 
     /// The record at this offset is committed, or is no longer settled.
-    pub(super) fn remove_predecessor(&mut self, key: KeyHash, at: LaneOffset) {
+    pub(crate) fn remove_predecessor(&mut self, key: KeyHash, at: LaneOffset) {
         if self.predecessors.get(&key) == Some(&at) {
             self.predecessors.remove(&key);
         }

@@ -257,16 +257,11 @@ impl Checker {
                 let delay = ladder.delay(tier).unwrap_or_default();
                 let lane_due = copy.record.timestamp.plus(delay).as_millis();
                 let written_by = self.due_skews.get(&(from, at)).copied().unwrap_or(0);
-                // A hop computes the remaining delay with the hopping worker's clock, which may
-                // differ from the writer's.
+                // The simulated clocks differ by less than the minute from which a hop corrects them.
                 let latest = known.due.max(lane_due);
-                let earliest = latest - self.widest_skew;
                 let may_restart = self.policy.jobs.is_some()
                     && (latest..=latest + self.widest_skew).contains(&due);
-                if due != latest
-                    && !Exemption::ClockSkew.covers((earliest..latest).contains(&due))
-                    && !Exemption::JobWaitRestarts.covers(may_restart)
-                {
+                if due != latest && !Exemption::JobWaitRestarts.covers(may_restart) {
                     let detail = format!(
                         "a hop of {source:?} moved its due time from {} to {due}",
                         known.due

@@ -19,6 +19,7 @@ use super::super::model::Fate;
 use super::super::plan::Plan;
 use super::super::versions::{order_key, version_of, without_base};
 use super::versions::TaskKey;
+use super::withdrawn::is_cancelled;
 use super::{Checker, Ownership, State, broken};
 
 #[derive(Debug, Default)]
@@ -167,9 +168,12 @@ impl Checker {
         {
             let follows = match self.histories[newer].state {
                 State::Unread | State::Deferred => true,
-                State::Waiting(place, _) => place.topic == Topic::State,
                 // A record whose call was not committed may be cancelled, or follow a dead letter. Its
                 // replay is its repeat.
+                State::Waiting(place, offset) => {
+                    place.topic == Topic::State
+                        || cluster.log(place).at(offset).is_some_and(is_cancelled)
+                }
                 State::Dead => {
                     let last = self.journal.endings.iter().rfind(|it| it.root == *newer);
                     last.is_some_and(|it| {
