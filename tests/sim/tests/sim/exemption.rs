@@ -92,7 +92,7 @@ exemptions! {
     FailureDetailsRejected: Intended,
         "A copy that the broker rejects is written again without its failure details.";
     JobWaitRestarts: Intended,
-        "The wait for a poll or a job slot starts again at a hop, and the clock may jump before its commit.";
+        "The wait for a poll or a job slot starts again at a hop, on a clock that may differ or jump.";
     StaleWithoutWaiting: Intended,
         "A resend or a replay that the source shows as stale is dropped without waiting for its key.";
     SecondReport: Intended,

@@ -259,8 +259,8 @@ impl Checker {
                 let written_by = self.due_skews.get(&(from, at)).copied().unwrap_or(0);
                 // The simulated clocks differ by less than the minute from which a hop corrects them.
                 let latest = known.due.max(lane_due);
-                let may_restart = self.policy.jobs.is_some()
-                    && (latest..=latest + self.widest_skew).contains(&due);
+                let may_restart =
+                    self.policy.jobs.is_some() && (due - latest).abs() <= self.widest_skew;
                 if due != latest && !Exemption::JobWaitRestarts.covers(may_restart) {
                     let detail = format!(
                         "a hop of {source:?} moved its due time from {} to {due}",
