@@ -206,10 +206,9 @@ fn dequeue(
     let is_excess =
         id.lane == Lane::Source && is_deferred_instead_of_parked(task, id, dispatcher, cx);
     let order = &cx.policy.order;
-    let is_last = order.is_strict
-        && id.lane == Lane::Replay
+    let is_last = id.lane == Lane::Replay
         && task.waiting(id).is_some_and(|it| {
-            it.decided.is_none() && strict::follows_deferred(task, &it.envelope, order)
+            it.decided.is_none() && write_ahead::follows_deferred(task, &it.envelope, order)
         });
     let window = &mut task.lanes.get_mut(id.lane.index())?.window;
     window.leave_key_queue();

@@ -330,10 +330,28 @@ pub(crate) enum ReplayWait {
     Deferred,
 }
 
+/// Whether a replay joins the back of its key's deferred records, whoever has owned the task.
+pub(super) fn follows_deferred(task: &Task, envelope: &Envelope, order: &OrderPolicy) -> bool {
+    if order.is_strict {
+        return super::strict::follows_deferred(task, envelope, order);
+    }
+    let (Guard::Contiguous(rules), Some(store), Some(key)) =
+        (&order.guard, &task.order.store, order.key_of(envelope))
+    else {
+        return false;
+    };
+    // An earlier source record would be stale if the replay started the sequence.
+    let earlier = task
+        .deferral
+        .last_deferred_before(key, input::offset(envelope));
+    matches!(rules.first, First::Any)
+        && earlier.map(Section::of) == Some(Section::Source)
+        && store.newest_version(store.applied.hash(key)).is_none()
+}
+
 /// Whether a replay must wait for the source records that the previous owner may have called. That
 /// owner committed no attempted version for a record it did not know to be outstanding, such as an
-/// imported, edited or resent one. Under `guard = "strict"`, a replay follows all deferred records.
-/// So does one that would start the sequence of its key, which would make lower versions stale.
+/// imported, edited or resent one.
 pub(crate) fn replay_wait(
     task: &Task,
     envelope: &Envelope,
@@ -341,15 +359,8 @@ pub(crate) fn replay_wait(
     cx: &Context<'_>,
 ) -> Option<ReplayWait> {
     let order = &cx.policy.order;
-    if order.is_strict {
-        return super::strict::follows_deferred(task, envelope, order)
-            .then_some(ReplayWait::Deferred);
-    }
-    if let (Guard::Contiguous(rules), Some(store)) = (&order.guard, &task.order.store) {
-        let key = order.key_of(envelope)?;
-        let would_start = matches!(rules.first, First::Any)
-            && store.newest_version(store.applied.hash(key)).is_none();
-        return (would_start && task.deferral.has_key(key)).then_some(ReplayWait::Deferred);
+    if follows_deferred(task, envelope, order) {
+        return Some(ReplayWait::Deferred);
     }
     let (Guard::Latest(rules), Some(store), Some(source)) =
         (&order.guard, &task.order.store, task.lane(Lane::Source))

@@ -95,6 +95,23 @@ pub(super) fn versioned(offset: i64, version: impl ToString, value: Option<&str>
     }
 }
 
+/// The record as `redrive resend` copies it from this offset of the source.
+pub(super) fn as_resend(mut record: Record, origin: &str) -> Record {
+    let own = [
+        ("origin-topic", "orders"),
+        ("origin-partition", "0"),
+        ("origin-offset", origin),
+        ("origin-timestamp", "1"),
+        ("replay-id", "resend-1"),
+        ("replays", "1"),
+    ];
+    record.headers.extend(own.map(|(name, value)| Header {
+        name: HeaderName::new(&format!("redrive-{name}")),
+        value: Some(value.to_owned().into()),
+    }));
+    record
+}
+
 /// A worker with task 0, and its state topic.
 pub(super) struct GuardFixture {
     pub(super) policy: Policy,

@@ -1,7 +1,7 @@
 //! `guard = "strict"`: a dead letter stops its key until its case is finished.
 
 use super::cases::{change, close, request};
-use super::guard_fixture::{GuardFixture, parking};
+use super::guard_fixture::{GuardFixture, as_resend, parking};
 use super::orphan_check::{copy_is_deleted, run_orphan_check};
 use super::park::{arrive, echo_offset};
 use super::replay::copy_of;
@@ -305,19 +305,7 @@ fn a_resend_that_is_delayed_or_unreadable_waits_behind_the_deferred_records_of_i
         assert!(task(&mut fixture.worker).deferral.pause(Tenant::default()));
         fixture.fetch(Lane::Source, record(0, "k"));
         fixture.run(echo_offset);
-        let mut resend = with_header(0, "at", &at);
-        let own = [
-            ("origin-topic", "orders"),
-            ("origin-partition", "0"),
-            ("origin-offset", "1"),
-            ("origin-timestamp", "1"),
-            ("replay-id", "resend-1"),
-            ("replays", "1"),
-        ];
-        resend.headers.extend(own.map(|(name, value)| Header {
-            name: HeaderName::new(&format!("redrive-{name}")),
-            value: Some(value.into()),
-        }));
+        let resend = as_resend(with_header(0, "at", &at), "1");
         fixture.fetch(Lane::Replay, resend);
         fixture.run(echo_offset);
         assert_eq!(
