@@ -340,10 +340,11 @@ pub(super) fn follows_deferred(task: &Task, envelope: &Envelope, order: &OrderPo
     else {
         return false;
     };
-    // An earlier source record would be stale if the replay started the sequence.
-    let earlier = task
-        .deferral
-        .last_deferred_before(key, input::offset(envelope));
+    // An earlier source record would be stale if the replay started the sequence. A replay without a
+    // position in this source has arrived after all of them.
+    let position = Some(input::offset(envelope)).filter(|it| it.0 >= 0);
+    let end = position.unwrap_or_else(|| Section::Back.start());
+    let earlier = task.deferral.last_deferred_before(key, end);
     matches!(rules.first, First::Any)
         && earlier.map(Section::of) == Some(Section::Source)
         && store.newest_version(store.applied.hash(key)).is_none()
