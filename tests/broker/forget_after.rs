@@ -1,7 +1,20 @@
 //! `forget-after` against a real broker. Restarts with a skewed clock simulate the passing of time.
 
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use rdkafka::message::{Header, OwnedHeaders};
+use redrive_core::record::position::{Epoch, Offset, Partition};
+use redrive_core::state::expiry::ExpiryScan;
+use redrive_core::time::Timestamp;
+use redrive_kafka::consumer::epochs::{Epochs, OwnedEpochs};
+use redrive_kafka::restore::restorer::BackgroundResult;
+use redrive_kafka::task_reader::expiry_scanner::ExpiryScanner;
+
 use crate::binary::Binary;
 use crate::control::redrive;
+use crate::fixture::TestPipeline;
+use crate::handler;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::support::Kafka;
@@ -11,17 +24,66 @@ use crate::versions::send;
 const ORDER: &str = "guard = \"latest\"\nversion = { header = \"rev\" }\nforget-after = \"70m\"\n";
 const MINUTE: i64 = 60_000;
 
+fn forgetting(kafka: &Kafka) -> TopologyBuilder {
+    TopologyBuilder::new(kafka, 1)
+        .tiers(&["1s"])
+        .order(ORDER)
+        .retry("deadline", "'1h'")
+        .key("dead-letter.retention", "\"1m\"")
+}
+
+/// How many keys a scan finds expired in two hours.
+fn expired_keys(test: &TestPipeline) -> usize {
+    let epochs = Arc::new(Epochs::default());
+    OwnedEpochs::new(Arc::clone(&epochs)).set(Partition(0), Epoch(1));
+    let (sender, results) = mpsc::channel();
+    let answer = move |result| drop(sender.send(result));
+    let pipeline = Arc::new(test.pipeline.clone());
+    let scanner = ExpiryScanner::start(&test.topology.kafka, &pipeline, epochs, answer).unwrap();
+    scanner.scan(ExpiryScan {
+        partition: Partition(0),
+        epoch: Epoch(1),
+        from: Offset(0),
+        at: Timestamp::from_millis(handler::now() + 120 * MINUTE),
+        age: Duration::from_secs(70 * 60),
+        lanes: Vec::new(),
+    });
+    match results.recv().unwrap() {
+        BackgroundResult::Expiry(keys) => keys.found.old.len(),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn no_key_expires_while_a_record_from_before_its_expiry_is_not_copied() {
+    let kafka = Kafka::shared();
+    let draft = forgetting(kafka);
+    let topic = draft.one_of_sources("a");
+    kafka.create(&topic, 2, &[]);
+    let test = TestPipeline::of(&draft.sources());
+    let send = |version: &str| {
+        let headers = OwnedHeaders::new().insert(Header {
+            key: "rev",
+            value: Some(version),
+        });
+        let record = (Some(&b"k"[..]), Some(version.as_bytes()), headers);
+        kafka.produce_with_headers(&topic, None, [record]);
+    };
+    send("10");
+    let process = test.run(0);
+    test.await_outputs(1);
+    assert_eq!(process.end().code(), Some(0));
+    assert_eq!(expired_keys(&test), 1);
+
+    send("9");
+    assert_eq!(expired_keys(&test), 0);
+}
+
 #[test]
 fn an_old_key_expires_permanently_while_recent_and_updated_keys_are_kept() {
     let kafka = Kafka::shared();
     let probes = Probes::on_free_port();
-    let draft = TopologyBuilder::new(kafka, 1)
-        .tiers(&["1s"])
-        .order(ORDER)
-        .listen(probes.address());
-    let draft = draft
-        .retry("deadline", "'1h'")
-        .key("dead-letter.retention", "\"1m\"");
+    let draft = forgetting(kafka).listen(probes.address());
     let topology = draft.create(kafka);
     let text = draft.text(kafka);
     let effects = || -> Vec<i64> {

@@ -59,7 +59,8 @@ pub struct ExpiryFilter {
 impl ExpiryScan {
     /// Creates a filter that keeps about `room` bytes of keys.
     ///
-    /// `backlog` has the [`arrival`] of the first record of each of [`Self::lanes`]. Ages are
+    /// `backlog` has the [`arrival`] of the first record of each of [`Self::lanes`], and the
+    /// timestamp of the first uncopied record of each source partition if [`counts_uncopied`]. Ages are
     /// measured at the earliest of them, so that records delayed by downtime see the versions that
     /// they would have seen without it.
     pub fn filter(&self, backlog: &[Timestamp], room: usize) -> ExpiryFilter {
@@ -82,6 +83,11 @@ pub fn arrival(policy: &Policy, lane: Lane, record: &Record) -> Timestamp {
         Ok(copied) if is_copy => copied.timestamp,
         Ok(_) | Err(_) => record.timestamp,
     }
+}
+
+/// Whether a record that is not copied yet may have an old version. With offsets, it is the newest.
+pub fn counts_uncopied(policy: &Policy) -> bool {
+    policy.sources.is_some() && !policy.order.uses_offsets()
 }
 
 impl ExpiryFilter {

@@ -137,7 +137,7 @@ impl OffsetFetcher {
     ) -> Result<Vec<Self>, SettingsError> {
         let mut fetchers = Vec::new();
         for sharing in pipelines.chunks(log_clients::PIPELINES) {
-            let logs = Arc::new(LogClients::open(topology)?);
+            let logs = Arc::new(LogClients::open(&topology.kafka, &topology.app)?);
             for pipeline in sharing {
                 fetchers.push(Self::open(topology, pipeline, Arc::clone(&logs))?);
             }

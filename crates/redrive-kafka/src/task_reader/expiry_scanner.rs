@@ -3,7 +3,7 @@
 //! A dedicated thread does this, so that it delays neither restores nor releases. Its consumers
 //! exist for one pass. [`ExpiryScan::filter`] decides which keys have expired.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use rdkafka::consumer::Consumer;
 use rdkafka::error::KafkaResult;
 use rdkafka::message::{BorrowedMessage, Message};
 
+use crate::admin::offsets::SourcesSnapshot;
 use crate::client::background::BackgroundThread;
 use crate::client::config;
 use crate::client::convert::Converter;
@@ -23,6 +24,7 @@ use crate::restore::restorer::{BackgroundResult, LONG, RestoreConsumer, TRY};
 use crate::task_reader::partition_reader::PartitionReader;
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::state::expiry::{self, ExpiryScan, ExpiryScanResult};
+use redrive_core::time::Timestamp;
 use redrive_core::worker::read::ExpiredKeys;
 use redrive_topology::model::{Kafka, Pipeline};
 
@@ -108,17 +110,22 @@ impl<'a> Pass<'a> {
         };
         let failed =
             |topic: &TopicName, error| format!("`{topic}/{partition}` cannot be read: {error}");
-        let mut backlog = Vec::new();
+        // Before the lanes, so that a record that is copied meanwhile is seen in one of both.
+        let mut backlog = if expiry::counts_uncopied(&pipeline.policy) {
+            pass.first_uncopied(kafka, pipeline)?
+        } else {
+            Vec::new()
+        };
         for (lane, from) in &scan.lanes {
             let topic = pipeline.policy.topic_of(*lane);
             let read = pass.read(topic, *from, |first| {
                 let first = Converter::default().record(first);
-                let arrival = expiry::arrival(&pipeline.policy, *lane, &first);
-                backlog.extend((arrival.as_millis() >= 0).then_some(arrival));
+                backlog.push(expiry::arrival(&pipeline.policy, *lane, &first));
                 ControlFlow::Break(())
             });
             read.map_err(|error| failed(topic, error))?;
         }
+        backlog.retain(|arrival| arrival.as_millis() >= 0);
         let mut expiry_filter = scan.filter(&backlog, MAX_KEY_BYTES);
         let topic = &pipeline.state.name;
         let read = pass.read(topic, scan.from, |entry| {
@@ -127,6 +134,29 @@ impl<'a> Pass<'a> {
         });
         read.map(|()| expiry_filter.end())
             .map_err(|error| failed(topic, error))
+    }
+
+    /// The timestamp of the first uncopied record of each source partition that has one.
+    fn first_uncopied(&self, kafka: &Kafka, pipeline: &Pipeline) -> Result<Vec<Timestamp>, String> {
+        let snapshot = SourcesSnapshot::take(kafka, pipeline)
+            .map_err(|error| format!("the copier's offsets cannot be read: {error}"))?;
+        if !snapshot.is_complete() {
+            return Err(
+                "a source topic lacks a leader that responds, or the ACL Describe".to_owned(),
+            );
+        }
+        let mut timestamps = Vec::new();
+        for ((topic, partition), log) in &snapshot.offsets {
+            // An offset beyond the end is that of a topic that was recreated.
+            let committed = log.committed.filter(|next| *next <= log.high);
+            let next = committed.map_or(log.start, |next| next.max(log.start));
+            let read = self.read_range(topic, *partition, next..log.high, |first| {
+                timestamps.push(Converter::default().record(first).timestamp);
+                ControlFlow::Break(())
+            });
+            read.map_err(|error| format!("`{topic}/{partition}` cannot be read: {error}"))?;
+        }
+        Ok(timestamps)
     }
 
     /// Retries a request without a response, since the client may still be connecting.
@@ -154,15 +184,25 @@ impl<'a> Pass<'a> {
         each: impl FnMut(&BorrowedMessage<'_>) -> ControlFlow<()>,
     ) -> KafkaResult<()> {
         let (start, end) = self.watermarks(topic)?;
-        let from = from.max(Offset(start));
-        let end = Offset(end);
-        if from >= end {
+        let offsets = from.max(Offset(start))..Offset(end);
+        self.read_range(topic, self.partition, offsets, each)
+    }
+
+    fn read_range(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        offsets: Range<Offset>,
+        each: impl FnMut(&BorrowedMessage<'_>) -> ControlFlow<()>,
+    ) -> KafkaResult<()> {
+        if offsets.is_empty() {
             return Ok(());
         }
-        PartitionReader::assign(&self.reader, topic, self.partition, from, RECORD_TIMEOUT)?.read_to(
-            end,
-            self.wanted,
-            each,
-        )
+        let from = offsets.start;
+        let reader = PartitionReader::assign(&self.reader, topic, partition, from, RECORD_TIMEOUT)?;
+        // Otherwise librdkafka may take a second to look up the leader. The read reports any failure.
+        let RestoreConsumer(client) = &self.reader;
+        drop(client.fetch_metadata(Some(topic.as_str()), REQUEST_TIMEOUT));
+        reader.read_to(offsets.end, self.wanted, each)
     }
 }

@@ -295,4 +295,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_043_006_082,
     // Each move of a task between two hosts shortened a long wait by the difference of their clocks.
     4_044_000_322,
+    // A key was forgotten while an older version waited to be copied.
+    4_044_004_505,
 ];

@@ -141,7 +141,12 @@ impl World {
             let first = self.cluster.read(log, from.0, 1, Isolation::Committed);
             Some(expiry::arrival(&self.plan.policy, *lane, first.first()?))
         });
-        let backlog: Vec<_> = arrivals.collect();
+        let mut backlog: Vec<_> = arrivals.collect();
+        if let Some(sources) = &self.sources
+            && expiry::counts_uncopied(&self.plan.policy)
+        {
+            backlog.extend(sources.first_uncopied());
+        }
         let mut filter = scan.filter(&backlog, usize::MAX);
         for record in self
             .cluster

@@ -11,7 +11,7 @@ use super::{Isolation, OffsetConsumer, WITHIN};
 use crate::admin::{ErrorContext, topic_names};
 use crate::client::config::{self, SettingsError};
 use crate::client::stopwatch::MonotonicTimer;
-use redrive_topology::model::Topology;
+use redrive_topology::model::Kafka;
 
 /// How many pipelines share the clients. A broker handles one request of a connection at a time, and
 /// the last one must not time out.
@@ -30,9 +30,10 @@ pub(super) struct LogClients {
 }
 
 impl LogClients {
-    pub(super) fn open(Topology { kafka, app, .. }: &Topology) -> Result<Self, SettingsError> {
+    /// `name` begins their client ids.
+    pub(super) fn open(kafka: &Kafka, name: &str) -> Result<Self, SettingsError> {
         let client = |isolation| {
-            let config = config::log_offset_consumer(kafka, app, isolation);
+            let config = config::log_offset_consumer(kafka, name, isolation);
             config::create(&config, ErrorContext::default(), kafka)
         };
         Ok(Self {

@@ -43,6 +43,24 @@ pub struct SourcesSnapshot {
     pub absent: BTreeMap<TopicName, Absence>,
 }
 
+impl SourcesSnapshot {
+    /// Takes one snapshot with clients of its own. It is empty for a pipeline without `sources`.
+    pub(crate) fn take(kafka: &Kafka, pipeline: &Pipeline) -> Result<Self, String> {
+        let reader = SourcesReader::of(kafka, pipeline).map_err(|error| error.to_string())?;
+        let Some(mut reader) = reader else {
+            return Ok(Self::default());
+        };
+        let logs = LogClients::open(kafka, &pipeline.group).map_err(|error| error.to_string())?;
+        reader.read(&logs).map_err(|error| error.to_string())
+    }
+
+    /// Whether it has the offsets of every partition.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.offsets.len() == self.partitions.values().sum::<usize>()
+            && !self.absent.values().any(|it| *it == Absence::Forbidden)
+    }
+}
+
 /// Why the brokers do not list a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Absence {

@@ -17,6 +17,7 @@ use redrive_core::config::policy::OrderKey;
 use redrive_core::config::sources::Placement;
 use redrive_core::record::position::Origin;
 use redrive_core::record::{Header, HeaderName, Record};
+use redrive_core::time::Timestamp;
 
 use self::copier::Copiers;
 use self::topics::{NAMES, Topics};
@@ -83,6 +84,11 @@ impl Sources {
     /// Whether only one record has this origin. If so, no later one gets it.
     pub(crate) fn reserve(&mut self, origin: &Origin) -> bool {
         self.topics.reserve(origin)
+    }
+
+    /// The timestamp of the first uncopied record of each listed partition.
+    pub(crate) fn first_uncopied(&self) -> Vec<Timestamp> {
+        self.topics.first_uncopied()
     }
 
     pub(crate) fn is_copied(&self) -> bool {

@@ -9,6 +9,7 @@ use redrive_core::config::sources::{Placement, TopicList, TopicPattern};
 use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, Origin, Partition, TopicId, TopicName};
 use redrive_core::state::repartition::Partitioner;
+use redrive_core::time::Timestamp;
 use redrive_core::worker::copier::{CopyMark, StoredOffset};
 use redrive_sim::swarm::sources::PREFIX;
 
@@ -126,6 +127,13 @@ impl Topics {
         let listed = self.on(&self.lists.current);
         let mut logs = listed.iter().flat_map(|(_, it)| &it.logs);
         logs.all(|it| it.uncopied.is_empty())
+    }
+
+    pub(super) fn first_uncopied(&self) -> Vec<Timestamp> {
+        let listed = self.on(&self.lists.current);
+        let logs = listed.iter().flat_map(|(_, it)| &it.logs);
+        let first = logs.filter_map(|it| it.records.get(it.uncopied.front()?));
+        first.map(|it| it.record.timestamp).collect()
     }
 
     /// The number of records with this origin, also in deleted topics.
