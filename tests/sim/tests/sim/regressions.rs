@@ -297,4 +297,6 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_044_000_322,
     // A key was forgotten while an older version waited to be copied.
     4_044_004_505,
+    // The checker did not expect the repeat of a loaded record that retention had deleted meanwhile.
+    4_044_006_170,
 ];

@@ -135,6 +135,8 @@ impl Checker {
         }
         let root = RecordOrigin::of(envelope);
         let version = envelope.version.map_or(root.offset, |version| version.0);
+        let may_be_taken_back =
+            order.is_strict && self.may_be_reevaluated(cluster, root.place, Some(key.to_vec()));
         let rows = &mut self.handler_data.rows;
         let row = rows.entry((caller.1, key.to_vec())).or_default();
         let start = cluster.log(root.place).start();
@@ -152,11 +154,16 @@ impl Checker {
 
         let is_repeat = row.first_successes.contains(&version);
         let is_new = takes_effect && !is_repeat && !row.applied.contains_key(&version);
+        // Under `strict`, an owner repeats its own calls after a rejected output. It has loaded those
+        // records, so the newer ones follow even if Kafka has deleted them.
+        let is_taken_back = may_be_taken_back && is_repeat && row.callers[&version] == caller;
         for newer in row.deleted.iter().filter(|newer| **newer > version) {
             let floor = self.versions.floor(&(caller.1, key.to_vec()));
             let is_known =
                 row.callers[newer] == caller || floor >= Some(without_base(order, *newer));
-            if !Exemption::NewerVersionDeleted.covers(!is_known) {
+            if !Exemption::NewerVersionDeleted.covers(!is_known)
+                && !Exemption::RejectedOutput.covers(is_taken_back && row.callers[newer] == caller)
+            {
                 let detail = format!(
                     "{root:?} has version {version}, and its owner knows of the deleted {newer}"
                 );
