@@ -261,7 +261,14 @@ impl Checker {
                 let latest = known.due.max(lane_due);
                 let may_restart =
                     self.policy.jobs.is_some() && (due - latest).abs() <= self.widest_skew;
-                if due != latest && !Exemption::JobWaitRestarts.covers(may_restart) {
+                // A due record without room to be held starts a new wait, on its worker's clock.
+                let may_overflow = self.policy.order.holds()
+                    && due == lane_due
+                    && latest - due <= self.widest_skew;
+                if due != latest
+                    && !Exemption::ClockSkew.covers(may_overflow)
+                    && !Exemption::JobWaitRestarts.covers(may_restart)
+                {
                     let detail = format!(
                         "a hop of {source:?} moved its due time from {} to {due}",
                         known.due
