@@ -330,7 +330,7 @@ pub(crate) enum ReplayWait {
     Deferred,
 }
 
-/// Whether a replay joins the back of its key's deferred records, whoever has owned the task.
+/// Whether a replay joins the back of its key's deferred records, even without an earlier owner.
 pub(super) fn follows_deferred(task: &Task, envelope: &Envelope, order: &OrderPolicy) -> bool {
     if order.is_strict {
         return super::strict::follows_deferred(task, envelope, order);
