@@ -241,7 +241,11 @@ impl CaseWriter<'_> {
         let subject = id
             .as_ref()
             .map_or_else(|| origin.to_string(), ToString::to_string);
-        if let Some((id, state)) = id.zip(state) {
+        // An equal failure can continue a return before the broker refuses that and its case ends.
+        let has_ended = self.wording == Wording::Returned
+            && !is_first
+            && case.as_ref().is_some_and(|it| it.state == State::Failed);
+        if let Some((id, state)) = id.zip(state).filter(|_| !has_ended) {
             let holder = Holder {
                 name: replay.id.as_str().into(),
                 lease: Duration::ZERO,

@@ -247,6 +247,10 @@ pub(crate) fn set_presence(
             state.presence = presence;
             cx.outbox.mark_dirty(task.partition);
         }
+        // It would take the retries that it has not read in this lane for lost.
+        if let Some(store) = task.order.store.as_deref_mut().filter(|_| needs_restart) {
+            store.held.orphan_check = None;
+        }
     }
     cx.commit_queue.recount(tasks);
 }
