@@ -404,7 +404,9 @@ impl Plan {
             || self.policy.consumer.is_some();
         let behind = if waits { 10 } else { 1 };
         // Probes and crashes take extra time.
-        one * behind * if self.has_failure_policy() { 10 } else { 1 }
+        let retries = one * behind * if self.has_failure_policy() { 10 } else { 1 };
+        // The records of a hot key are called one at a time, and each call may be slow.
+        retries.max(self.policy.handler_timeout * self.records as u32)
     }
 }
 

@@ -299,4 +299,16 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_044_004_505,
     // The checker did not expect the repeat of a loaded record that retention had deleted meanwhile.
     4_044_006_170,
+    // The slow calls of a hot key took longer than the time allowed for all fates.
+    4_044_010_015,
+    // The checker did not expect the repeat of a record whose retry had succeeded before the offsets expired.
+    4_044_010_904,
+    // An equal failure continued a return that the broker then refused, and changed its ended case.
+    4_044_011_513,
+    // The checker did not expect a lower version after retention had deleted the first of a sequence.
+    4_044_012_355,
+    // The checker did not expect the loss of a record that was deferred again after a failed connection.
+    4_044_012_918,
+    // A retry in the replay topic was taken for lost when that topic went missing.
+    4_044_013_895,
 ];

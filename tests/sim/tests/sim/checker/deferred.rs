@@ -188,7 +188,10 @@ impl Checker {
             let was_loaded = self.deferrals.loaded.contains(&(holding, offset));
             // A failure that does not count, as when the dead-letter limit is hit during the call,
             // lets a record be deferred again without a write.
-            let is_deferred_again = answer == Some(HandlerResponse::Failed) && !has_writes(root);
+            let is_deferred_again = matches!(
+                answer,
+                Some(HandlerResponse::Failed | HandlerResponse::NotSent)
+            ) && !has_writes(root);
             let needs_source = is_untouched || is_deferred_again;
             let gone = if needs_source && offset < log.start() {
                 // A record that was loaded in time may also have been filtered or dropped.

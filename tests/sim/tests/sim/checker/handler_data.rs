@@ -152,6 +152,10 @@ impl Checker {
             Outcome::Failed(failure) => !failure.had_no_effect(),
         };
 
+        // Expired offsets lose the finished ones, so even a record whose retry succeeded can repeat.
+        if is_first_delivery && row.applied.get(&version) == Some(&root) {
+            row.first_successes.insert(version);
+        }
         let is_repeat = row.first_successes.contains(&version);
         let is_new = takes_effect && !is_repeat && !row.applied.contains_key(&version);
         // Under `strict`, an owner repeats its own calls after a rejected output. It has loaded those
@@ -191,7 +195,8 @@ impl Checker {
             };
             // A contiguous guard handles the newer version again in any case.
             let repeats_in_order = is_repeat && (follows || count(order).is_some());
-            // An earlier owner may have dropped it as stale, after a record that is lost by now.
+            // An earlier owner may have dropped it as stale, after a record that is lost by now. If that
+            // one began a sequence, any later record can have been below its start.
             let is_lost_of_key = |offset: i64| {
                 let stored = cluster.log(root.place).at(offset);
                 self.loss.contains(root.place, offset)
@@ -205,7 +210,7 @@ impl Checker {
                 Exemption::StaleForDeletedRecord.covers(
                     order.is_guarded()
                         && follows
-                        && root < *newer
+                        && (root < *newer || count(order).is_some())
                         && row.callers[&newest] != caller
                         && (0..root.offset).any(is_lost_of_key),
                 )
