@@ -42,6 +42,13 @@ impl Downstream {
     pub(crate) fn forget(&mut self, root: RecordOrigin) {
         self.applied.remove(&root);
     }
+
+    /// An operator repeats a partition from this record on, including the records that were applied
+    /// and not committed.
+    pub(crate) fn forget_from(&mut self, first: RecordOrigin) {
+        self.applied
+            .retain(|root| root.place != first.place || *root < first);
+    }
 }
 
 fn root_of(delivery: &HandlerCall) -> RecordOrigin {

@@ -51,9 +51,9 @@ impl World {
                 OffsetChange::Expiry => self.expire_offsets(partition),
                 OffsetChange::Rewind(by) => self.rewind(partition, by),
             };
-            for root in repeated.into_iter().flatten() {
+            if let Some(first) = repeated.into_iter().flatten().min() {
                 self.reached.insert(Situation::Swarm("rewound"));
-                self.dependency.forget(root);
+                self.dependency.forget_from(first);
             }
         }
         self.in_outage = false;

@@ -311,4 +311,10 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_044_012_918,
     // A retry in the replay topic was taken for lost when that topic went missing.
     4_044_013_895,
+    // The simulated scan for expired keys stopped at the last stable offset, and missed a renewal.
+    4_044_015_013,
+    // After expired offsets, the simulated `verify` denied a record and confirmed later ones of its key.
+    4_044_015_078,
+    // A record waited behind a hanging call, and then for a first success just before its own call.
+    4_044_015_337,
 ];

@@ -148,10 +148,12 @@ impl World {
             backlog.extend(sources.first_uncopied());
         }
         let mut filter = scan.filter(&backlog, usize::MAX);
-        for record in self
-            .cluster
-            .read(place, scan.from.0, usize::MAX, Isolation::Committed)
-        {
+        // The runtime waits for open transactions, so it sees every record that is committed by now.
+        let log = self.cluster.log(place);
+        let committed = log
+            .data(scan.from.0, log.end())
+            .filter(|(_, stored)| self.cluster.counts(stored.by));
+        for record in committed.map(|(_, stored)| &stored.record) {
             filter.take(
                 record.offset,
                 record.key.as_deref(),

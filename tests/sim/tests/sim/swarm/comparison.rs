@@ -191,9 +191,8 @@ fn follows_hanging_call(
     delay: Range<Duration>,
 ) -> bool {
     let timeout = plan.policy.handler_timeout;
-    let mut earlier_calls = journal.calls.iter().filter(|call| call.at < delay.end);
     // A handler whose calls have all hung gets eight calls per timeout for the other topics.
-    let margin = if plan.policy.adaptive_concurrency && earlier_calls.all(|call| call.has_failed) {
+    let margin = if plan.policy.adaptive_concurrency && !has_succeeded_before(journal, delay.end) {
         MAX_DELAY + timeout / 8
     } else {
         MAX_DELAY
