@@ -48,10 +48,11 @@ fn expired_keys(test: &TestPipeline) -> usize {
         age: Duration::from_secs(70 * 60),
         lanes: Vec::new(),
     });
-    match results.recv().unwrap() {
-        BackgroundResult::Expiry(keys) => keys.found.old.len(),
-        other => panic!("{other:?}"),
-    }
+    let result = results.recv().unwrap();
+    let BackgroundResult::Expiry(keys) = result else {
+        panic!("{result:?}");
+    };
+    keys.found.old.len()
 }
 
 #[test]
