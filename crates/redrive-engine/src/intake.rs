@@ -21,7 +21,7 @@ use crate::control::pause;
 use crate::delivery::{ActiveDelivery, Disposition, ReadFrom, scheduled_as};
 use crate::dispatch::{self, Completion, Dispatcher};
 use crate::lane::{Buffered, LaneState, LaneTopicState};
-use crate::ordering::{self, release, strict};
+use crate::ordering::{self, orphan_check, release, strict};
 use crate::outbox::{Outbox, Timer};
 use crate::state::control::withdrawal::WithdrawalState;
 use crate::task::Task;
@@ -247,9 +247,8 @@ pub(crate) fn set_presence(
             state.presence = presence;
             cx.outbox.mark_dirty(task.partition);
         }
-        // It would take the retries that it has not read in this lane for lost.
-        if let Some(store) = task.order.store.as_deref_mut().filter(|_| needs_restart) {
-            store.held.orphan_check = None;
+        if needs_restart {
+            orphan_check::cancel(task);
         }
     }
     cx.commit_queue.recount(tasks);
