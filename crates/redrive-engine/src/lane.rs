@@ -187,6 +187,11 @@ impl LaneState {
             .map_or(self.next_read, |first| first.record.offset)
     }
 
+    /// Every record before this offset is admitted or committed.
+    pub(crate) fn admitted_end(&self) -> Offset {
+        self.first_unadmitted().max(self.committed)
+    }
+
     /// Buffers a fetched record, unless an earlier owner has finished it.
     pub(crate) fn on_fetched(&mut self, fetched: Buffered) {
         let offset = fetched.record.offset;
@@ -263,6 +268,13 @@ impl LaneState {
         let from = offsets.start.max(self.committed);
         let finished = self.finished.count_in(from..offsets.end);
         offsets.end.since(from).saturating_sub(finished)
+    }
+
+    /// Whether an offset before `end` is not admitted yet, although an earlier owner has finished a
+    /// later one.
+    pub(crate) fn has_unread_hole(&self, end: Offset) -> bool {
+        let next = self.finished.next_unfinished(self.admitted_end());
+        self.finished.end().is_some_and(|last| next < last.min(end))
     }
 
     /// Whether the first `count` records reach the end offset at the time of the assignment.

@@ -208,7 +208,9 @@ fn dequeue(
     let order = &cx.policy.order;
     let is_last = id.lane == Lane::Replay
         && task.waiting(id).is_some_and(|it| {
-            it.decided.is_none() && write_ahead::follows_deferred(task, &it.envelope, order)
+            // From a tier, a delayed replay would return to the front of its key's line.
+            matches!(it.decided.as_deref(), None | Some(Disposition::Hop { .. }))
+                && write_ahead::follows_deferred(task, &it.envelope, cx.policy)
         });
     let window = &mut task.lanes.get_mut(id.lane.index())?.window;
     window.leave_key_queue();
@@ -217,9 +219,14 @@ fn dequeue(
     let deferral = &mut task.deferral;
     let key = order.key_of(&waiting.envelope);
     let before = |position| deferral.last_deferred_before(key?, position);
+    let due = if let Some(Disposition::Hop { due, .. }) = waiting.decided.as_deref() {
+        *due
+    } else {
+        waiting.due.unwrap_or(cx.now.wall)
+    };
     let store_at = |position| Disposition::Store {
         position,
-        due: waiting.due.unwrap_or(cx.now.wall),
+        due,
         blocks_key: false,
     };
     let deferred = match (waiting.read_from.deferred_at(), id.lane) {

@@ -12,7 +12,7 @@ use redrive_core::time::Monotonic;
 use redrive_core::worker::event::Part;
 
 use crate::context::Context;
-use crate::deferral::Deferral;
+use crate::deferral::{Deferral, END};
 use crate::delivery::{ActiveDelivery, DeliveryStage, Settled};
 use crate::lane::{self, LaneState, LaneTopicState, ReadAhead};
 use crate::prefix::{self, LaneOffset};
@@ -183,9 +183,16 @@ impl Task {
         // them.
         let unblocked = self.backoff(lane.part()).is_none() || self.control.is_catching_up();
         // This cannot deadlock: releasing held records depends on nothing later in the source.
-        let full = lane == Lane::Source && self.order.pauses_source();
+        let full = lane == Lane::Source && self.is_at_held_limit();
         let has_cases = lane != Lane::Replay || self.control.cases().is_some();
         self.is_running() && self.wind_down.is_none() && unblocked && allowed && !full && has_cases
+    }
+
+    /// Whether the source is paused at the limit of held records. The holes that an earlier owner has
+    /// left are still read, because replays wait for them. That owner had them all in memory.
+    pub(crate) fn is_at_held_limit(&self) -> bool {
+        let is_unread = |source: &LaneState| source.has_unread_hole(END);
+        self.order.pauses_source() && !self.lane(Lane::Source).is_some_and(is_unread)
     }
 
     /// Whether an active lane has room for one more record.
@@ -231,8 +238,18 @@ impl Task {
             || self.dispatch.searches_job_slot(lane)
     }
 
-    /// Whether a lane is paused because its next record may have to be deferred. Deferred source
-    /// records wait for the unfinished ones before them, so those are still read.
+    /// Whether an earlier owner has read further in the source than this one has admitted. The
+    /// deferred records from there on wait, because they may follow an unread one of their key.
+    pub(crate) fn is_rereading_source(&self) -> bool {
+        self.lane(Lane::Source).is_some_and(|source| {
+            let last_deferred = self.deferral.stored().iter().next_back();
+            source.has_unread_hole(END)
+                || last_deferred.is_some_and(|it| it.offset >= source.admitted_end())
+        })
+    }
+
+    /// Whether a lane is paused because its next record may have to be deferred. The source is still
+    /// read as far as the deferred records wait for it.
     fn is_deferral_full(&self, lane: Lane, cx: &Context<'_>) -> bool {
         if cx.memory.has_room_for_deferred() {
             return false;
@@ -240,11 +257,7 @@ impl Task {
         let stored = self.deferral.stored();
         let first = stored.iter_all().next().map(|it| Section::of(it.offset));
         match lane {
-            Lane::Source => {
-                let read_to = self.lane(Lane::Source).map(LaneState::first_unadmitted);
-                let last = stored.iter().next_back().map(|it| it.offset);
-                first.is_some() && last < read_to
-            }
+            Lane::Source => first.is_some() && !self.is_rereading_source(),
             // The deferred records may wait for the slots that polls free, and the held ones wait
             // for these lanes.
             Lane::Tier(_) | Lane::Replay => {
@@ -274,16 +287,21 @@ impl Task {
         self.deferral.is_inherited(position) && self.dispatch.is_held_in_doubt(Offset(i64::MIN))
     }
 
+    /// Whether ready records leave their window slots before their transaction begins.
+    pub(crate) fn read_ahead(&self, cx: &Context<'_>) -> ReadAhead {
+        if self.may_await_dependencies() {
+            ReadAhead::Denied
+        } else {
+            cx.commit_queue.read_ahead(cx.policy, cx.now.mono)
+        }
+    }
+
     /// How many more records a lane may have in flight. The source and the tiers each leave a
     /// quarter of the window to the other, so that neither slow new records nor slow retries stop
     /// the rest.
     pub(crate) fn free_window_slots(&self, lane: Lane, cx: &mut Context<'_>) -> usize {
         let window = cx.policy.flow.window;
-        let ahead = if self.may_await_dependencies() {
-            ReadAhead::Denied
-        } else {
-            cx.commit_queue.read_ahead(cx.policy, cx.now.mono)
-        };
+        let ahead = self.read_ahead(cx);
         let queued = match self.commit_order {
             CommitOrder::Key => cx.policy.out_of_order.queued,
             CommitOrder::Partition => 0,

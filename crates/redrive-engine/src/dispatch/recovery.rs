@@ -234,7 +234,7 @@ fn has_committed_past_inherited(task: &Task, records: usize, now: Monotonic) -> 
                     && task.order.has_nothing_to_release()
                     && task.deferral.has_nothing_to_admit()
             }
-            Lane::Source => state.has_caught_up(0) || is_empty && task.order.pauses_source(),
+            Lane::Source => state.has_caught_up(0) || is_empty && task.is_at_held_limit(),
             // A replay that waits for the source can still be the poison pill.
             Lane::Replay => state.has_caught_up(0),
             Lane::Tier(_) => {

@@ -104,7 +104,10 @@ pub(super) fn defer(task: &mut Task, id: DeliveryId, cx: &Context<'_>) -> Option
         let fate = Disposition::Defer;
         return Some(Completion { id, pending, fate });
     }
-    let position = from.deferred_at().filter(|_| from.is_stored());
+    // It blocks its key from now on, and the orphan check finds such records only in the front.
+    let position = from
+        .deferred_at()
+        .filter(|at| Section::of(*at) == Section::Front);
     let fate = Disposition::Store {
         position: position.unwrap_or_else(|| task.deferral.new_position(Section::Front)),
         due: pending.due.unwrap_or(cx.now.wall),

@@ -77,6 +77,7 @@ mod read_ahead;
 mod refused;
 mod reload;
 mod replay;
+mod replay_order;
 mod request;
 mod restart;
 mod revocation;

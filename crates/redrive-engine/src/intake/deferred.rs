@@ -21,6 +21,7 @@ use crate::context::Context;
 use crate::deferral::{END, Found, LoadBudget, Loaded};
 use crate::delivery::{Disposition, ReadFrom};
 use crate::dispatch::Dispatcher;
+use crate::lane::LaneState;
 use crate::ordering::slot_holders;
 use crate::task::Task;
 
@@ -182,12 +183,9 @@ pub(super) fn release(
 
 /// The position below which records may be loaded.
 fn loadable_end(task: &Task) -> Offset {
-    let read_to = task.lane(Lane::Source).map_or(Offset(0), |source| {
-        source.first_unadmitted().max(source.committed)
-    });
-    let last = task.deferral.stored().iter().next_back();
-    last.filter(|it| it.offset >= read_to)
-        .map_or(END, |_| read_to)
+    task.lane(Lane::Source)
+        .filter(|_| task.is_rereading_source())
+        .map_or(END, LaneState::admitted_end)
 }
 
 fn request_load(

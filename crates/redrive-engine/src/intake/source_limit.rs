@@ -55,17 +55,16 @@ pub(super) fn allows_next(task: &mut Task, cx: &mut Context<'_>) -> bool {
     if task.source_limit.unordered.is_some() {
         return false;
     }
+    // An earlier owner has read it, and knew more about the partitioner.
+    if task.source_limit.placement.is_none() || task.is_rereading_source() {
+        return true;
+    }
     let source = task.lanes.get(Lane::Source.index());
     let next = source.and_then(|lane| lane.buffered().front());
     let Some((check, next)) = task.source_limit.placement.as_mut().zip(next) else {
         return true;
     };
     let offset = next.record.offset;
-    // An earlier owner has read it, and knew more about the partitioner. The deferred record waits for it.
-    let last_deferred = task.deferral.stored().iter().next_back();
-    if last_deferred.is_some_and(|it| it.offset >= offset) {
-        return true;
-    }
     match check.check(task.partition, offset, next.record.key.as_deref()) {
         PlacementVerdict::Read => return true,
         PlacementVerdict::LookUp => cx.outbox.push(Output::CountPartitions(TaskRestore {

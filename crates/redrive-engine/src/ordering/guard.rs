@@ -290,11 +290,7 @@ pub(crate) fn skip_for_cancel(
     if task.order.is_owned(envelope, order) || source.window.ready_before(offset).any(is_deferred) {
         return Ok(None);
     }
-    if source
-        .finished
-        .next_unfinished(source.first_unadmitted().max(source.committed))
-        < offset
-    {
+    if source.has_unread_hole(offset) {
         return Err(
             "an earlier record of its key may be unread: ask again when the task has passed it",
         );

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::config::policy::{OrderKey, OrderPolicy, Policy};
+use redrive_core::config::policy::{OrderKey, Policy};
 use redrive_core::record::class::{Class, RETRY_LOST, Reason, Verdict};
 use redrive_core::record::envelope::{DeliveryId, Envelope, RetryState};
 use redrive_core::record::headers::held_fate::HeldFate;
@@ -112,18 +112,6 @@ pub(super) fn is_head(
     !store.would_park(key)
         || state.is_some_and(is_retry)
         || store.stops.is_replayed_by(key, envelope)
-}
-
-/// Whether a record of the replay lane must wait for the deferred records of its key. Only the head is
-/// older than they are.
-pub(super) fn follows_deferred(task: &Task, envelope: &Envelope, order: &OrderPolicy) -> bool {
-    let key = task.order.key_of(envelope, order);
-    let store = task.order.store.as_deref().zip(key);
-    order
-        .key_of(envelope)
-        .is_some_and(|key| task.deferral.has_key(key))
-        && !store.is_some_and(|(store, key)| store.stops.is_replayed_by(key, envelope))
-        && !task.order.is_blocker(envelope, order)
 }
 
 /// The fate of a record that joins the end of its key's line.

@@ -324,30 +324,65 @@ pub(crate) fn resume(task: &mut Task, dispatcher: &mut Dispatcher, cx: &mut Cont
 /// The source records that a replay must follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplayWait {
-    /// They are not read again yet.
+    /// It waits in its lane until they are read again.
     Unread,
-    /// They are deferred, so it joins the back of its key's line.
+    /// It joins the back of its key's line, which follows the deferred records and the holes that an
+    /// earlier owner has left. Other keys' replays do not wait for it.
     Deferred,
 }
 
 /// Whether a replay joins the back of its key's deferred records, even without an earlier owner.
-pub(super) fn follows_deferred(task: &Task, envelope: &Envelope, order: &OrderPolicy) -> bool {
-    if order.is_strict {
-        return super::strict::follows_deferred(task, envelope, order);
-    }
-    let (Guard::Contiguous(rules), Some(store), Some(key)) =
-        (&order.guard, &task.order.store, order.key_of(envelope))
-    else {
+pub(super) fn follows_deferred(task: &Task, envelope: &Envelope, policy: &Policy) -> bool {
+    let order = &policy.order;
+    let (Some(store), Some(key)) = (&task.order.store, order.key_of(envelope)) else {
         return false;
     };
-    // An earlier source record would be stale if the replay started the sequence. A replay without a
-    // position in this source has arrived after all of them.
+    let hash = store.applied.hash(key);
+    let must_follow = match &order.guard {
+        // Only the head is older than they are.
+        Guard::None => order.is_strict && !store.stops.is_replayed_by(hash, envelope),
+        // An earlier record would be stale if the replay started the sequence.
+        Guard::Contiguous(rules) => {
+            matches!(rules.first, First::Any) && store.newest_version(hash).is_none()
+        }
+        // Its success would store no version, so the earlier records would be handled after it. An
+        // expedited retry has had its turn.
+        Guard::Latest(_) => {
+            let life = &envelope.life;
+            let is_new_replay = life.replay.is_some() && life.executions == 0;
+            store.offsets.is_some() && is_new_replay && !is_forced(envelope)
+        }
+    };
+    must_follow
+        && !task.order.is_blocker(envelope, order)
+        && (order.is_strict && task.deferral.has_key(key)
+            || may_pass_source_record(task, key, envelope, policy))
+}
+
+/// Whether a replay may be ahead of an earlier source record of its key, or of a replay that waits for
+/// one. A deferred record can be cancelled, and so be replayed, before the earlier ones are finished.
+fn may_pass_source_record(task: &Task, key: &[u8], envelope: &Envelope, policy: &Policy) -> bool {
+    let is_unread = |source: &LaneState| source.has_unread_hole(position_of(envelope));
+    // The back would put it behind a later source record too.
+    let follows_replay = task.deferral.has_key_in(key, Section::Back)
+        && !task.deferral.has_key_in(key, Section::Source);
+    has_earlier_deferred(task, key, envelope)
+        || follows_replay
+        || policy.defers_overflow() && task.lane(Lane::Source).is_some_and(is_unread)
+}
+
+/// Whether a source record of this key is deferred before the position of a replay.
+fn has_earlier_deferred(task: &Task, key: &[u8], envelope: &Envelope) -> bool {
+    let earlier = task
+        .deferral
+        .last_deferred_before(key, position_of(envelope));
+    earlier.map(Section::of) == Some(Section::Source)
+}
+
+/// A replay without a position in this source has arrived after all of its records.
+fn position_of(envelope: &Envelope) -> Offset {
     let position = Some(input::offset(envelope)).filter(|it| it.0 >= 0);
-    let end = position.unwrap_or_else(|| Section::Back.start());
-    let earlier = task.deferral.last_deferred_before(key, end);
-    matches!(rules.first, First::Any)
-        && earlier.map(Section::of) == Some(Section::Source)
-        && store.newest_version(store.applied.hash(key)).is_none()
+    position.unwrap_or_else(|| Section::Back.start())
 }
 
 /// Whether a replay must wait for the source records that the previous owner may have called. That
@@ -360,7 +395,17 @@ pub(crate) fn replay_wait(
     cx: &Context<'_>,
 ) -> Option<ReplayWait> {
     let order = &cx.policy.order;
-    if follows_deferred(task, envelope, order) {
+    let key = order.key_of(envelope);
+    let limit = &task.source_limit;
+    if follows_deferred(task, envelope, cx.policy) {
+        // It waits only for a hole, and would be stale behind these later records.
+        let precedes = |key| {
+            task.deferral.has_key_in(key, Section::Source)
+                && !has_earlier_deferred(task, key, envelope)
+        };
+        if !order.is_strict && key.is_some_and(precedes) && limit.unordered.is_none() {
+            return Some(ReplayWait::Unread);
+        }
         return Some(ReplayWait::Deferred);
     }
     let (Guard::Latest(rules), Some(store), Some(source)) =
@@ -368,17 +413,8 @@ pub(crate) fn replay_wait(
     else {
         return None;
     };
-    if is_forced(envelope) {
+    if is_forced(envelope) || store.offsets.is_some() {
         return None;
-    }
-    let key = order.key_of(envelope);
-    if store.offsets.is_some() {
-        // A cancelled record has left its key's line. Its success would store no version, so the
-        // earlier records that are still deferred would be handled after it.
-        let earlier = task
-            .deferral
-            .last_deferred_before(key?, input::offset(envelope))?;
-        return (Section::of(earlier) == Section::Source).then_some(ReplayWait::Deferred);
     }
     // Its version may be known only because an earlier replay waits there.
     if key.is_some_and(|key| task.deferral.has_key_in(key, Section::Back)) {
@@ -388,7 +424,6 @@ pub(crate) fn replay_wait(
         possible_duplicates_end(&task.lanes, Lane::Source, cx).is_none() || source.has_caught_up(0);
     let inherited = key.and_then(|key| task.deferral.last_deferred_before(key, source.initial_end));
     // A paused source may wait for an expedited retry that is behind this replay.
-    let limit = &task.source_limit;
     let is_paused = store.pauses_source() || limit.wait.is_some() || limit.unordered.is_some();
     let wait = if !is_read && !is_paused {
         ReplayWait::Unread

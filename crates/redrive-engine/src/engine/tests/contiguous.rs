@@ -1,15 +1,11 @@
 //! `guard = "contiguous"`: versions are handled in sequence, and early ones are held.
 
 use super::guard_fixture::{
-    GuardFixture, Owners, as_record, as_resend, cases, contiguous, echo, parking, play, versioned,
-    word,
+    GuardFixture, Owners, cases, contiguous, echo, parking, play, versioned, word,
 };
-use super::tenants::task;
 use super::*;
 use redrive_core::config::policy::{First, Guard, OnExhausted};
-use redrive_core::config::tenant::Tenant;
 use redrive_core::record::position::TopicName;
-use redrive_core::state::deferred::LoadFrom;
 use redrive_core::state::guard::Version;
 use redrive_core::worker::event::Dropped;
 use redrive_core::worker::fate::Fate;
@@ -516,42 +512,4 @@ fn distant_versions_take_no_room_from_those_that_are_next() {
         (fixture.held(), fixture.copies.len()),
         (vec![12, 13, 30, 31, 32], 1)
     );
-}
-
-#[test]
-fn a_replay_and_a_deferred_record_start_their_sequence_in_source_order() {
-    for (origin, version, effects) in [("3", 1, [1, 2]), ("7", 3, [2, 3])] {
-        let mut fixture = GuardFixture::new(Policy {
-            tenants: Some(Arc::default()),
-            ..contiguous(GAP)
-        });
-        let deferred = versioned(5, 2, Some("deferred"));
-        assert!(task(&mut fixture.worker).deferral.pause(Tenant::default()));
-        fixture.fetch(Lane::Source, deferred.clone());
-        fixture.run(echo);
-        let resend = as_resend(versioned(0, version, Some("resent")), origin);
-        fixture.fetch(Lane::Replay, resend);
-        fixture.run(echo);
-
-        task(&mut fixture.worker)
-            .deferral
-            .resume(&Tenant::default());
-        fixture.run(echo);
-        let is_load = |output: &Output| matches!(output, Output::LoadDeferred(_));
-        while let Some(index) = fixture.worker.others.iter().position(is_load)
-            && let Output::LoadDeferred(mut load) = fixture.worker.others.remove(index)
-        {
-            for Offset(offset) in std::mem::take(&mut load.offsets) {
-                load.add(match load.from {
-                    LoadFrom::Source => deferred.clone(),
-                    LoadFrom::State => {
-                        as_record(&fixture.state[usize::try_from(offset).unwrap()], offset)
-                    }
-                });
-            }
-            fixture.worker.handle(Input::DeferredLoaded(load));
-            fixture.run(echo);
-        }
-        assert_eq!(fixture.effects(), effects, "origin {origin}");
-    }
 }

@@ -11,7 +11,7 @@ use redrive_core::config::policy::{
 use redrive_core::record::HeaderName;
 use redrive_core::record::completeness::Completeness;
 use redrive_core::state::deferred::DeferredRecords;
-use redrive_core::state::finished::RestoredFinished;
+use redrive_core::state::finished::{FinishedOffsets, RestoredFinished};
 use redrive_core::state::guard::{KeyHasher, VersionTable};
 use redrive_core::state::job_slots::StoredJobSlots;
 use redrive_core::state::{Held, Keys, StateEntry};
@@ -130,6 +130,8 @@ pub(super) struct GuardFixture {
     pub(super) source_end: Offset,
     /// The deferred records that the next owner finds.
     pub(super) deferred: DeferredRecords,
+    /// The finished offsets of the source that the next owner finds.
+    pub(super) finished: FinishedOffsets,
     pub(super) fates: Vec<Fate>,
     /// All other reports.
     pub(super) reports: Vec<Report>,
@@ -157,6 +159,7 @@ impl GuardFixture {
             offsets,
             source_end: Offset(0),
             deferred: DeferredRecords::default(),
+            finished: FinishedOffsets::default(),
             fates: Vec::new(),
             reports: Vec::new(),
             lanes: Vec::new(),
@@ -197,6 +200,7 @@ impl GuardFixture {
             .collect();
         let mut finished = RestoredFinished::default();
         finished.deferrals.records = self.deferred.clone();
+        finished.lanes.insert(Lane::Source, self.finished.clone());
         Restored {
             finished,
             mark: None,
@@ -229,8 +233,10 @@ impl GuardFixture {
                 headers.to_vec()
             });
             assert!(matches!(
-                other,
-                Ok(None | Some(StateEntry::Deferred(_) | StateEntry::JobSlot(_)))
+                other.unwrap(),
+                None | Some(
+                    StateEntry::Deferred(_) | StateEntry::JobSlot(_) | StateEntry::PausedTenants
+                )
             ));
             assert_eq!(keys.unreadable(), None);
         }

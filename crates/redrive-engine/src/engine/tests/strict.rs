@@ -13,7 +13,7 @@ use redrive_core::record::HeaderName;
 use redrive_core::state::guard::KeyHasher;
 use redrive_core::state::{Keys, Stop};
 
-fn strict() -> Policy {
+pub(super) fn strict() -> Policy {
     let mut policy = parking(OnExhausted::Continue);
     policy.order.is_strict = true;
     policy
