@@ -20,8 +20,8 @@ use crate::context::Context;
 use crate::control::pause;
 use crate::delivery::{ActiveDelivery, Disposition, ReadFrom, scheduled_as};
 use crate::dispatch::{self, Completion, Dispatcher};
-use crate::lane::{Buffered, LaneState, LaneTopicState};
-use crate::ordering::{self, orphan_check, release, strict};
+use crate::lane::{Buffered, LaneState, LaneTopicState, ReadAhead};
+use crate::ordering::{self, release, strict};
 use crate::outbox::{Outbox, Timer};
 use crate::state::control::withdrawal::WithdrawalState;
 use crate::task::Task;
@@ -87,6 +87,7 @@ fn admit_from(
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) {
+    let mut has_deferred = false;
     while let Some(Buffered { record, release }) = pop_due(task, lane, cx) {
         let id = task.delivery_id(lane, record.offset);
         let timestamp = record.timestamp;
@@ -108,6 +109,7 @@ fn admit_from(
         } else {
             deferred::check_redelivery(task, &tenant, admission, dispatcher, cx)
         };
+        has_deferred |= admission.is_deferral();
         let is_filtered = !matches!(admission, Admission::Wait { .. })
             && task
                 .lane_mut(lane)
@@ -121,6 +123,13 @@ fn admit_from(
             is_filtered,
         };
         enter_window(task, arrival, admission, dispatcher, cx);
+    }
+    // Deferred records that fill the window would keep other keys waiting for the commit interval.
+    if has_deferred
+        && task.read_ahead(cx) == ReadAhead::Denied
+        && task.free_window_slots(lane, cx) == 0
+    {
+        cx.commit_queue.request_if_changed(task.partition);
     }
     fetch_more(task, lane, cx);
 }
@@ -247,15 +256,14 @@ pub(crate) fn set_presence(
             state.presence = presence;
             cx.outbox.mark_dirty(task.partition);
         }
-        if needs_restart {
-            orphan_check::cancel(task);
-        }
     }
     cx.commit_queue.recount(tasks);
 }
 
-pub(crate) fn restart_all(tasks: &Tasks, outbox: &mut Outbox) {
-    for task in tasks.iter() {
+pub(crate) fn restart_all(tasks: &mut Tasks, outbox: &mut Outbox) {
+    for task in tasks.iter_mut() {
+        // It would take the unread retries of a missing topic for lost.
+        task.order.cancel_orphan_check();
         outbox.push(Output::Restart(task.partition));
     }
 }

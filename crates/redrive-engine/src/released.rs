@@ -157,7 +157,7 @@ impl Processor {
     /// Reports that the topic of a lane was deleted and recreated, which invalidates all positions.
     pub fn handle_topic_recreated(&mut self) {
         intake::restart_all(
-            self.engine.assignment.tasks(),
+            self.engine.assignment.tasks_mut(),
             &mut self.engine.shared.outbox,
         );
         self.collect_outputs();

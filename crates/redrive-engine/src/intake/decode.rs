@@ -85,6 +85,16 @@ impl Inspection {
 }
 
 impl Admission {
+    pub(super) const fn is_deferral(&self) -> bool {
+        matches!(
+            self,
+            Self::Settle {
+                fate: Disposition::Defer | Disposition::Store { .. },
+                ..
+            }
+        )
+    }
+
     pub(super) const fn poll_again(record: Record) -> Self {
         Self::Wait {
             record,

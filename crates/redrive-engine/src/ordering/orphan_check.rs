@@ -45,14 +45,6 @@ pub(crate) fn start(task: &mut Task, cx: &mut Context<'_>) {
     cx.outbox.mark_dirty(task.partition);
 }
 
-/// Discards the check of a task that restarts. It would take the unread retries of a missing topic for
-/// lost.
-pub(crate) fn cancel(task: &mut Task) {
-    if let Some(store) = task.order.store.as_deref_mut() {
-        store.held.orphan_check = None;
-    }
-}
-
 /// Finishes a check whose tiers are read, has its corrections committed, and schedules the next.
 pub(super) fn advance(task: &mut Task, cx: &mut Context<'_>) {
     if !task.is_active(Lane::Held) {

@@ -317,4 +317,8 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_044_015_078,
     // A record waited behind a hanging call, and then for a first success just before its own call.
     4_044_015_337,
+    // Without read-ahead, a burst was deferred by one window for each commit interval.
+    4_044_013_554,
+    // The replay of a cancelled record passed an earlier one that a new owner had not read again.
+    4_044_014_809,
 ];

@@ -131,3 +131,13 @@ fn a_version_set_aside_again_as_the_check_ends_keeps_its_gap_open() {
     contiguous_tests::arrive(&mut fixture, [11]);
     assert_eq!((fixture.dead(), fixture.held()), (vec![], vec![13]));
 }
+
+#[test]
+fn a_recreated_topic_ends_a_running_check() {
+    let mut fixture = parked(OnExhausted::Continue);
+    run_orphan_check(&mut fixture);
+    fixture.worker.handle(Input::TopicRecreated);
+    copy_is_deleted(&mut fixture);
+    fixture.run(echo_offset);
+    assert!(fixture.effects().is_empty());
+}

@@ -1,6 +1,7 @@
 //! The deferred records of tenants.
 
 use super::*;
+use redrive_core::config::options::CommitOrder;
 use redrive_core::config::tenant::Tenant;
 
 pub(super) fn task(worker: &mut Worker) -> &mut Task {
@@ -42,4 +43,23 @@ fn a_backlog_is_checked_at_each_turn_of_its_tenant_and_not_between_turns() {
         let call = worker.answer(done());
         assert_eq!(call.envelope.origin.offset, Offset(offset));
     }
+}
+
+#[test]
+fn without_read_ahead_a_burst_is_deferred_without_waiting_for_the_commit_interval() {
+    let mut worker = Worker::running(Policy {
+        tenants: Some(Arc::default()),
+        commit_order: CommitOrder::Key,
+        ..policy(&[5])
+    });
+    worker.fetch(Lane::Source, vec![record(0, "hangs")]);
+    assert!(task(&mut worker).deferral.pause(Tenant::default()));
+    worker.fetch(Lane::Source, (1..=100).map(|at| record(at, "")).collect());
+    let mut sizes = Vec::new();
+    while !worker.transactions.is_empty() {
+        sizes.push(worker.end(TransactionResult::Committed).records);
+    }
+    assert_eq!(worker.deliveries.len(), 1);
+    // The call has one of the source's 12 slots. The last record does not fill them, so it waits.
+    assert_eq!(sizes, [11; 9]);
 }
