@@ -9,7 +9,7 @@ import render
 import yaml
 from accepted_values import accepted
 
-RELEASES = sorted((render.PROJECT / "tests/compat/baseline").iterdir())
+RELEASES = sorted(chart.parent for chart in (render.PROJECT / "tests/compat/baseline").glob("*/chart"))
 
 
 class ReleasedValues(unittest.TestCase):

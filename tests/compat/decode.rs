@@ -205,10 +205,13 @@ fn decode(stored: &Stored, topology: &Topology) -> Option<String> {
                 .unwrap();
             let case = str::from_utf8(case.value.as_ref().unwrap()).unwrap();
             let case = case.parse::<redrive::core::case::CaseId>().unwrap();
-            Some(format!(
-                "{case:?} {:?}",
-                headers::read_held(&record).unwrap()
-            ))
+            // This reader needs the header of an attempt, which a record that was never called lacks.
+            let was_called = record.headers.iter().any(|it| it.name == name::ATTEMPT);
+            Some(if was_called {
+                format!("{case:?} {:?}", headers::read_held(&record).unwrap())
+            } else {
+                format!("{case:?}")
+            })
         } else if topic == pipeline.replay.name {
             Some(format!(
                 "{:?}",

@@ -1,4 +1,4 @@
-//! `topics grow` meets a worker of a release, which cannot close its tasks.
+//! `topics grow` meets a worker of another version. Releases before 0.5.0 cannot close their tasks.
 
 use std::path::Path;
 
@@ -47,4 +47,31 @@ pub(crate) fn growth_is_refused_until_the_workers_are_upgraded(released: &Path, 
         scenario.outputs("accounts") == 2 * KEYS.len()
     });
     drain(&scenario, new);
+}
+
+pub(crate) fn one_version_grows_beside_a_worker_of_the_other(app: &str, from: &Path, to: &Path) {
+    println!(
+        "compat: {app}: `topics grow` moves the keys while a worker of the other version runs"
+    );
+    let mut scenario = Scenario::new(from, &format!("{app}-growth"), "2s");
+    let await_version = |scenario: &Scenario, version: u32| {
+        send(scenario, version);
+        eventually("each key continues at its next version", || {
+            scenario.outputs("accounts") == usize::try_from(version).unwrap() * KEYS.len()
+        });
+    };
+    let first = scenario.start_worker(0);
+    await_version(&scenario, 1);
+    let source = scenario.pipeline("accounts").source.clone();
+    scenario.kafka.grow(source.as_str(), 3);
+    to.clone_into(&mut scenario.binary);
+    let (code, printed) = grow(&scenario);
+    assert_eq!(code, Some(0), "{printed}");
+    await_version(&scenario, 2);
+    assert_eq!(first.process.stop().unwrap().code(), Some(0));
+
+    println!("compat: {app}: the other version continues from the moved keys");
+    let second = scenario.start_worker(0);
+    await_version(&scenario, 3);
+    drain(&scenario, second);
 }

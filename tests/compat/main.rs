@@ -20,6 +20,7 @@ mod out_of_order;
 mod recording;
 #[allow(dead_code, reason = "shared with offline.rs")]
 mod records;
+mod stops_and_moves;
 mod strict;
 mod take_over;
 mod tenants;
@@ -103,8 +104,20 @@ fn run(name: &str, release: Release, released: &Path) {
                 "rollback", current, released,
             );
         }
-        "strict" => strict::the_release_stops_at_a_stopped_key(released, current),
-        "growth" => growth::growth_is_refused_until_the_workers_are_upgraded(released, current),
+        "strict" if release < Release::V0_5 => {
+            strict::the_release_stops_at_a_stopped_key(released, current)
+        }
+        "strict" => {
+            strict::a_key_stays_stopped_under_the_other_version("upgrade", released, current);
+            strict::a_key_stays_stopped_under_the_other_version("rollback", current, released);
+        }
+        "growth" if release < Release::V0_5 => {
+            growth::growth_is_refused_until_the_workers_are_upgraded(released, current)
+        }
+        "growth" => {
+            growth::one_version_grows_beside_a_worker_of_the_other("upgrade", released, current);
+            growth::one_version_grows_beside_a_worker_of_the_other("rollback", current, released);
+        }
         "open-work" => {
             assert!(release >= Release::V0_4, "`{name}` needs 0.4.0 or later");
             open_work::one_version_finishes_after_a_crash_of_the_other(

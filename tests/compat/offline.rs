@@ -60,14 +60,17 @@ fn with_released_names(release: Release, text: &str) -> String {
 #[test]
 fn released_subcommands_and_flags_still_exist() {
     let current = help::command_line(Path::new(env!("CARGO_BIN_EXE_redrive")));
-    assert_kept(&facts::load(Release::ALL, "command-line.json"), &current);
+    assert_kept(
+        &facts::load(Release::WITH_INTERFACES, "command-line.json"),
+        &current,
+    );
 }
 
 #[test]
 fn released_topologies_compile_to_the_same_settings() {
     let mut released = Facts::new();
     let mut current = Facts::new();
-    for release in Release::ALL {
+    for release in Release::WITH_INTERFACES {
         let baselines = baselines_up_to(release);
         let subject = |file: &str| format!("{} {file}", release.version());
         for (file, lines) in decode::recorded_settings(&baselines) {
@@ -148,7 +151,7 @@ fn released_metrics_are_still_documented_with_their_types_and_labels() {
         rows.collect()
     };
     let current = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/metrics.md");
-    for release in Release::ALL {
+    for release in Release::WITH_INTERFACES {
         assert_kept(
             &metrics(&release.baseline().join("metrics.txt")),
             &metrics(&current),

@@ -241,7 +241,13 @@ fn check_results(scenario: &Scenario) {
 }
 
 /// Sends a record to partition 0.
-fn send(scenario: &Scenario, topic: &str, key: &str, value: &str, pairs: &[(&str, &str)]) {
+pub(crate) fn send(
+    scenario: &Scenario,
+    topic: &str,
+    key: &str,
+    value: &str,
+    pairs: &[(&str, &str)],
+) {
     let record = (Some(key.as_bytes()), Some(value.as_bytes()), headers(pairs));
     scenario
         .kafka
@@ -266,7 +272,7 @@ fn expedite(scenario: &Scenario, pipeline: &str) {
     );
 }
 
-fn await_records(scenario: &Scenario, topic: &str, count: usize) {
+pub(crate) fn await_records(scenario: &Scenario, topic: &str, count: usize) {
     let topic = scenario.expand(topic);
     eventually(&format!("the record count of `{topic}` is {count}"), || {
         scenario.kafka.count(&topic) >= count

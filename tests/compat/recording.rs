@@ -15,7 +15,7 @@ use crate::out_of_order::{committing_by_key, leave_finished_offsets};
 use crate::records::{self, COPIER_OFFSETS, OFFSETS, Stored};
 use crate::scenario::{PARTITIONS, Scenario};
 use crate::support::BROKER_TIMEOUT;
-use crate::{Release, help, interface, take_over};
+use crate::{Release, help, interface, stops_and_moves, take_over};
 
 /// Values that last only for a while: the state before the pause is seen, and the most frequent recent failure.
 const SHORT_LIVED: [&str; 2] = ["$.state = WAITING", "$.pipelines[].failure.class = "];
@@ -40,15 +40,18 @@ const LATE_SINCE_0_4: [&str; 7] = [
 
 pub(crate) fn record(release: Release, binary: &Path) {
     std::fs::create_dir_all(release.baseline()).unwrap();
-    save(release, "command-line.json", help::command_line(binary));
     let stored = match release {
         Release::V0_1 => records_of_every_kind(binary),
         Release::V0_2 => records_of_edition_2(binary),
         Release::V0_3 => records_of_tenants_and_attempts(binary),
         Release::V0_4 => records_of_open_work(binary),
+        Release::V0_5 => records_of_stops_and_moves(binary),
     };
     records::write(&release.baseline().join("records.jsonl"), &stored);
-    save(release, "interface.json", interface_facts(release, binary));
+    if Release::WITH_INTERFACES.contains(&release) {
+        save(release, "command-line.json", help::command_line(binary));
+        save(release, "interface.json", interface_facts(release, binary));
+    }
 }
 
 fn records_of_every_kind(binary: &Path) -> Vec<Stored> {
@@ -115,15 +118,7 @@ fn records_of_open_work(binary: &Path) -> Vec<Stored> {
     let jobs = JobService::start();
     let scenario = open_work::scenario(binary, "shop", &jobs);
     let _worker = open_work::leave_state(&scenario);
-    let mut stored = snapshot(&scenario);
-    // The baseline of 0.3.0 has a lag history.
-    stored.retain(|record| {
-        !record
-            .key
-            .as_deref()
-            .unwrap_or_default()
-            .starts_with(b"#history/")
-    });
+    let mut stored = snapshot_without_history(&scenario);
     for (pipeline, sources) in [("tables", &TABLES[..]), ("billing", &[FAILURES][..])] {
         let input = scenario.pipeline(pipeline).source.as_str();
         stored.extend(topic(&scenario, input));
@@ -138,6 +133,13 @@ fn records_of_open_work(binary: &Path) -> Vec<Stored> {
         stored.extend(topic(&scenario, name));
     }
     stored
+}
+
+/// Stopped keys, grown and changed sources, tier counts, a loss, and a replay that ignores the expiry.
+fn records_of_stops_and_moves(binary: &Path) -> Vec<Stored> {
+    let jobs = JobService::start();
+    let (scenario, _worker) = stops_and_moves::leave_state(binary, &jobs);
+    snapshot_without_history(&scenario)
 }
 
 fn interface_facts(release: Release, binary: &Path) -> Facts {
@@ -179,6 +181,19 @@ fn save(release: Release, name: &str, mut facts: Facts) {
     });
     let text = serde_json::to_string_pretty(&facts).unwrap() + "\n";
     std::fs::write(release.baseline().join(name), text).unwrap();
+}
+
+/// The baseline of 0.3.0 has a lag history.
+fn snapshot_without_history(scenario: &Scenario) -> Vec<Stored> {
+    let mut stored = snapshot(scenario);
+    stored.retain(|record| {
+        !record
+            .key
+            .as_deref()
+            .unwrap_or_default()
+            .starts_with(b"#history/")
+    });
+    stored
 }
 
 fn snapshot(scenario: &Scenario) -> Vec<Stored> {

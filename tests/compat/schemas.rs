@@ -103,7 +103,9 @@ fn read(file: &Path) -> Value {
 
 /// The documents of this name. Releases before 0.3.0 have none in their baselines.
 fn released(name: &str) -> impl Iterator<Item = Value> {
-    let releases = Release::ALL.into_iter().filter(|it| *it >= Release::V0_3);
+    let releases = Release::WITH_INTERFACES
+        .into_iter()
+        .filter(|it| *it >= Release::V0_3);
     releases.map(move |release| read(&release.baseline().join(name)))
 }
 

@@ -4,6 +4,7 @@
 
 mod v0_3;
 mod v0_4;
+mod v0_5;
 
 use redrive_core::record::position::Offset;
 use redrive_core::state::Keys;
@@ -94,9 +95,15 @@ impl Baseline {
         let (_, metadata) = self.commit(OFFSETS, config.pipeline.source.as_str());
         let mut words = metadata.split(' ');
         let hashes = words.find_map(|it| it.strip_prefix("topology=")).unwrap();
-        for hash in hashes.split('.') {
+        let mut fields = hashes.split('.');
+        for hash in fields.by_ref().take(3) {
             let hash = u64::from_str_radix(hash, 16).unwrap();
             assert!(current.contains(&hash.to_string()), "{hash}: {current}");
+        }
+        // Releases before 0.5.0 do not write this field.
+        if let Some(flag) = fields.next() {
+            let expected = format!("has_offset_guard: Some({})", flag == "1");
+            assert!(current.contains(&expected), "{flag}: {current}");
         }
     }
 }

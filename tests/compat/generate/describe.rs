@@ -29,6 +29,9 @@ fn main() {
         records::write(&baseline.join("rare-records.jsonl"), &rare_records());
     }
     std::fs::write(baseline.join("decoded.txt"), decode::decoded(&baselines).join("\n") + "\n").unwrap();
+    if !baseline.join("interface.json").exists() {
+        return;
+    }
     let mut settings = decode::settings(&baselines);
     for (name, before) in decode::recorded_settings(earlier) {
         let lines = &settings[&name];

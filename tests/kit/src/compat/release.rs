@@ -8,12 +8,15 @@ pub enum Release {
     V0_2,
     V0_3,
     V0_4,
+    V0_5,
 }
 
 impl Release {
     /// Oldest first.
-    pub const ALL: [Self; 4] = [Self::V0_1, Self::V0_2, Self::V0_3, Self::V0_4];
-    pub const LATEST: Self = Self::V0_4;
+    pub const ALL: [Self; 5] = [Self::V0_1, Self::V0_2, Self::V0_3, Self::V0_4, Self::V0_5];
+    /// The releases whose baselines also have interfaces and settings. The others have only stored state.
+    pub const WITH_INTERFACES: [Self; 4] = [Self::V0_1, Self::V0_2, Self::V0_3, Self::V0_4];
+    pub const LATEST: Self = Self::V0_5;
 
     pub const fn version(self) -> &'static str {
         match self {
@@ -21,6 +24,7 @@ impl Release {
             Self::V0_2 => "0.2.0",
             Self::V0_3 => "0.3.0",
             Self::V0_4 => "0.4.0",
+            Self::V0_5 => "0.5.0",
         }
     }
 
@@ -37,7 +41,7 @@ impl Release {
     pub fn in_newest_edition(self, topology: &str) -> String {
         match self {
             Self::V0_1 => topology.to_owned(),
-            Self::V0_2 | Self::V0_3 | Self::V0_4 => format!("edition = 2\n{topology}"),
+            Self::V0_2 | Self::V0_3 | Self::V0_4 | Self::V0_5 => format!("edition = 2\n{topology}"),
         }
     }
 }

@@ -130,6 +130,13 @@ impl Scenario {
         scenario
     }
 
+    /// Replaces the topology of commands and new workers.
+    pub fn change_topology(&mut self, text: &str) {
+        fs::write(self.directory.path().join("topology.toml"), text).unwrap();
+        self.topology = Topology::compile(text, "topology.toml", &environment::Process)
+            .unwrap_or_else(|it| panic!("{it}"));
+    }
+
     pub fn pipeline(&self, name: &str) -> &Pipeline {
         self.topology
             .pipelines

@@ -11,7 +11,8 @@ const RECORDS: &str = concat!(
     include_str!("../../../../../tests/compat/baseline/0.1.0/records.jsonl"),
     include_str!("../../../../../tests/compat/baseline/0.2.0/records.jsonl"),
     include_str!("../../../../../tests/compat/baseline/0.3.0/records.jsonl"),
-    include_str!("../../../../../tests/compat/baseline/0.4.0/records.jsonl")
+    include_str!("../../../../../tests/compat/baseline/0.4.0/records.jsonl"),
+    include_str!("../../../../../tests/compat/baseline/0.5.0/records.jsonl")
 );
 
 fn includes(read: &Value, stored: &Value) -> bool {

@@ -6,7 +6,8 @@ const RECORDS: &str = concat!(
     include_str!("../../../../../../tests/compat/baseline/0.1.0/records.jsonl"),
     include_str!("../../../../../../tests/compat/baseline/0.2.0/records.jsonl"),
     include_str!("../../../../../../tests/compat/baseline/0.3.0/records.jsonl"),
-    include_str!("../../../../../../tests/compat/baseline/0.4.0/records.jsonl")
+    include_str!("../../../../../../tests/compat/baseline/0.4.0/records.jsonl"),
+    include_str!("../../../../../../tests/compat/baseline/0.5.0/records.jsonl")
 );
 
 /// The keys and values of the jobs topic, in order.
