@@ -24,6 +24,11 @@ mod input_retention;
 /// With fewer replicas, losing one broker stops a pipeline or loses records.
 const SAFE_REPLICATION: usize = 3;
 
+/// The coordinator takes a partition without a leader for a deleted one (KAFKA-20734). With one replica, each
+/// restart of its broker leaves the partition without a leader, while the rest of the cluster continues to commit.
+const SKIPPED_MARKERS: &str = "; while a partition has no leader, Kafka skips its transaction markers, \
+    so committed records can be lost or block `read_committed` consumers";
+
 /// The largest record batch of a topic, after compression.
 pub const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
 
@@ -480,12 +485,14 @@ impl TopicPlan {
             ) => None,
         };
         if let Some(replicas) = replicas.filter(|replicas| *replicas < SAFE_REPLICATION) {
-            self.warnings.push(SettingWarning {
-                topic: wanted.topic.as_str().to_owned(),
-                text: format!(
-                    "replication factor is {replicas}; {SAFE_REPLICATION} is recommended for production"
-                ),
-            });
+            let mut text = format!(
+                "replication factor is {replicas}; {SAFE_REPLICATION} is recommended for production"
+            );
+            let is_output = wanted.kind == TopicKind::Foreign && wanted.role != "source";
+            if is_output && replicas == 1 {
+                text.push_str(SKIPPED_MARKERS);
+            }
+            self.add_warning(wanted.topic.as_str(), text);
         }
     }
 }

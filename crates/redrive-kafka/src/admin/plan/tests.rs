@@ -277,6 +277,26 @@ fn fewer_than_three_replicas_are_warned_of() {
 }
 
 #[test]
+fn the_warning_for_an_output_with_one_replica_names_the_risk_to_transactions() {
+    let warning = |topic: &str, count| {
+        let mut found = as_planned();
+        if let Some(TopicDescription::Present { replicas, .. }) =
+            found.get_mut(&TopicName::new(topic))
+        {
+            *replicas = count;
+        }
+        plan(&found).warnings.remove(0).text
+    };
+    assert!(warning("p.out", 1).contains("Kafka skips its transaction markers"));
+    for (topic, count) in [("p.out", 2), ("p.in", 1)] {
+        assert_eq!(
+            warning(topic, count),
+            format!("replication factor is {count}; 3 is recommended for production")
+        );
+    }
+}
+
+#[test]
 fn an_unauthorized_topic_is_refused() {
     let mut found = as_planned();
     found.insert(
