@@ -25,8 +25,8 @@ metadata:
     app.kubernetes.io/instance: shop
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: redrive
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: redrive-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: redrive-0.6.0
   name: shop-redrive
   namespace: sales
 ---
@@ -61,8 +61,8 @@ metadata:
     app.kubernetes.io/instance: shop
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: redrive
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: redrive-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: redrive-0.6.0
   name: shop-redrive-topics
   namespace: sales
 ---
@@ -77,8 +77,8 @@ metadata:
     app.kubernetes.io/instance: shop
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: redrive
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: redrive-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: redrive-0.6.0
   name: shop-redrive-topics
   namespace: sales
 spec:
@@ -100,8 +100,8 @@ spec:
         app.kubernetes.io/instance: shop
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: redrive
-        app.kubernetes.io/version: 0.5.0
-        helm.sh/chart: redrive-0.5.0
+        app.kubernetes.io/version: 0.6.0
+        helm.sh/chart: redrive-0.6.0
     spec:
       automountServiceAccountToken: false
       containers:
@@ -117,7 +117,7 @@ spec:
               value: info
             - name: REDRIVE_TOPOLOGY
               value: /etc/redrive/topology/topology.toml
-          image: redrive:0.5.0
+          image: redrive:0.6.0
           imagePullPolicy: IfNotPresent
           name: topics
           resources:
@@ -164,8 +164,8 @@ metadata:
     app.kubernetes.io/instance: shop
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: redrive
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: redrive-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: redrive-0.6.0
   name: shop-redrive-canary
   namespace: sales
 spec:
@@ -182,7 +182,7 @@ spec:
           value: info
         - name: REDRIVE_TOPOLOGY
           value: /etc/redrive/topology/topology.toml
-      image: redrive:0.5.0
+      image: redrive:0.6.0
       imagePullPolicy: IfNotPresent
       name: canary
       resources:
@@ -225,8 +225,8 @@ metadata:
     app.kubernetes.io/instance: shop
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: redrive
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: redrive-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: redrive-0.6.0
   name: shop-redrive
   namespace: sales
 spec:
@@ -246,8 +246,8 @@ metadata:
     app.kubernetes.io/instance: shop
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: redrive
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: redrive-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: redrive-0.6.0
   name: shop-redrive
   namespace: sales
 spec:
@@ -269,8 +269,8 @@ metadata:
     app.kubernetes.io/instance: shop
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: redrive
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: redrive-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: redrive-0.6.0
   name: shop-redrive-headless
   namespace: sales
 spec:
@@ -294,8 +294,8 @@ metadata:
     app.kubernetes.io/instance: shop
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: redrive
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: redrive-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: redrive-0.6.0
   name: shop-redrive
   namespace: sales
 ---
@@ -312,8 +312,8 @@ metadata:
     app.kubernetes.io/instance: shop
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: redrive
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: redrive-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: redrive-0.6.0
   name: shop-redrive-topics
   namespace: sales
 ---
@@ -325,8 +325,8 @@ metadata:
     app.kubernetes.io/instance: shop
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: redrive
-    app.kubernetes.io/version: 0.5.0
-    helm.sh/chart: redrive-0.5.0
+    app.kubernetes.io/version: 0.6.0
+    helm.sh/chart: redrive-0.6.0
   name: shop-redrive
   namespace: sales
 spec:
@@ -367,8 +367,8 @@ spec:
         app.kubernetes.io/instance: shop
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: redrive
-        app.kubernetes.io/version: 0.5.0
-        helm.sh/chart: redrive-0.5.0
+        app.kubernetes.io/version: 0.6.0
+        helm.sh/chart: redrive-0.6.0
     spec:
       automountServiceAccountToken: false
       containers:
@@ -385,7 +385,7 @@ spec:
               value: info
             - name: REDRIVE_TOPOLOGY
               value: /etc/redrive/topology/topology.toml
-          image: redrive:0.5.0
+          image: redrive:0.6.0
           imagePullPolicy: IfNotPresent
           livenessProbe:
             failureThreshold: 3
@@ -441,7 +441,7 @@ spec:
               value: info
             - name: REDRIVE_TOPOLOGY
               value: /etc/redrive/topology/topology.toml
-          image: redrive:0.5.0
+          image: redrive:0.6.0
           imagePullPolicy: IfNotPresent
           name: check
           resources:
@@ -472,7 +472,7 @@ spec:
               value: info
             - name: REDRIVE_TOPOLOGY
               value: /etc/redrive/topology/topology.toml
-          image: redrive:0.5.0
+          image: redrive:0.6.0
           imagePullPolicy: IfNotPresent
           name: topics
           resources:
