@@ -39,6 +39,7 @@ pub(super) const GROUPS: [(&str, &[Entry]); 4] = [
             ),
             ("versions", "Show a key's applied version and held records"),
             ("resend", "Reprocess a range of the source topic"),
+            ("repair", "Handle the records of a torn transaction again"),
         ],
     ),
     (

@@ -52,6 +52,7 @@ mod page;
 mod pause;
 mod pending;
 mod per_pipeline;
+mod repair;
 mod response;
 mod resume;
 mod run;
@@ -112,6 +113,9 @@ enum CliCommand {
     Answer(response::AnswerArgs),
     Versions(versions::VersionsArgs),
     Failover(failover::FailoverArgs),
+    /// Handle the records of a torn transaction again, which unblocks its tasks. Dry run without --yes.
+    /// Exits with 1 if a task is still torn
+    Repair(pause::PipelineRequestArgs),
     Schema(schema::SchemaArgs),
     Completions(completions::CompletionsArgs),
     Version(version::VersionArgs),
@@ -260,6 +264,9 @@ fn dispatch(file: Option<&Path>, command: &CliCommand) -> anyhow::Result<ExitCod
         CliCommand::Failover(args) => {
             with_topology(named()?, |topology| failover::run(args, topology, out))
         }
+        CliCommand::Repair(args) => with_topology(named()?, |topology| {
+            repair::run(args, topology, FileFlag(file), out)
+        }),
         CliCommand::Run(args) => run::run(args, named()?),
         CliCommand::Doctor(args) => {
             with_topology(named()?, |topology| doctor::run(args, topology, out))

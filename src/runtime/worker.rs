@@ -42,7 +42,7 @@ use redrive_ops::lag::warning::hung_calls;
 use redrive_telemetry::blocked::unread;
 use redrive_telemetry::event::{
     ExpiryScanFailed, FatalError, IdsRepeat, LanePastLogEnd, LaneTopicRecreated, MembershipEnded,
-    StatsSampled, TaskRestoreStalled,
+    StatsSampled, TaskRestoreStalled, TearResult, TransactionTorn,
 };
 
 pub(crate) mod calls;
@@ -348,7 +348,10 @@ impl WorkerLoop {
                     .push_back(Input::JobAnswered { delivery, status });
             }
             WorkerMessage::Transactor(event) => {
-                match self.transactions.on_event(event, &self.reporter) {
+                match self
+                    .transactions
+                    .on_event(event, self.fetcher.source(), &self.reporter)
+                {
                     Ok(input) => self.inputs.extend(input),
                     Err(detail) => return Err(WorkerError::TransactorEnded { detail }),
                 }
@@ -428,12 +431,18 @@ impl WorkerLoop {
                 task,
                 losses,
                 recreated,
-                write_log,
+                history,
+                unchecked,
             } => {
+                for detail in &unchecked {
+                    let result = TearResult::Unchecked;
+                    self.reporter.emit(TransactionTorn { result, detail });
+                }
                 self.transactions
-                    .restore(task.partition, task.epoch, write_log);
+                    .restore(task.partition, task.epoch, history);
                 self.on_restored(task, losses, recreated)
             }
+            BackgroundResult::Torn(tear) => self.reporter.torn(&tear, &self.settings.pipeline),
             BackgroundResult::Position { epoch, loss } => {
                 // A repeated request gets a second response, by which time the lane has moved on.
                 let is_unmoved = self

@@ -29,6 +29,7 @@ pub mod failover;
 pub mod finished;
 pub mod guard;
 pub mod job_slots;
+pub mod last_commit;
 pub mod loss;
 pub mod provenance;
 pub mod recovery;

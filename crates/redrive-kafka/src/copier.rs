@@ -22,6 +22,7 @@ use crate::consumer::lease::Lease;
 use crate::consumer::source::SourceConsumer;
 use crate::restore::restorer::BackgroundResult;
 use crate::transaction::TransactorSettings;
+use crate::transaction::doubt::NotYet;
 use crate::transaction::producer::TransactionCallError;
 use redrive_core::config::sources::Sources;
 use redrive_core::operator::control::CopyLimit;
@@ -34,6 +35,7 @@ use redrive_topology::model::TopicConfig;
 
 mod backlog;
 mod discovery;
+mod doubt;
 mod growth;
 mod lookup;
 mod member;
@@ -95,6 +97,8 @@ impl CopierThread {
             new_limits,
             limits: BTreeMap::new(),
             waits: BTreeMap::new(),
+            in_doubt: None,
+            has_failed: false,
             answer: Box::new(answer),
         };
         let thread = BackgroundThread::start("copier".to_owned(), move |orders, ending| {
@@ -179,6 +183,10 @@ struct Context {
     limits: BTreeMap<TopicName, CopyLimit>,
     /// The topics that wait for an operator, each with the reason.
     waits: BTreeMap<TopicName, String>,
+    /// The last transaction, while its result is unknown.
+    in_doubt: Option<doubt::InDoubt>,
+    /// Whether a session has failed since the last commit.
+    has_failed: bool,
     answer: Box<dyn Fn(BackgroundResult) + Send>,
 }
 
@@ -234,8 +242,8 @@ impl Ownership {
 /// Why a [`Session`] ended.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
-    /// A topic was deleted or recreated, or a record or the list was refused. The next session does
-    /// better.
+    /// A topic was deleted or recreated, a record or the list was refused, or the producer is spent.
+    /// The next session does better.
     #[error("the clients have to be replaced")]
     Outdated,
     #[error(transparent)]
@@ -249,6 +257,14 @@ enum Failure {
 impl From<TransactionCallError> for Failure {
     fn from(error: TransactionCallError) -> Self {
         Self::Other(error.into_detail())
+    }
+}
+
+impl From<NotYet> for Failure {
+    fn from(NotYet(detail): NotYet) -> Self {
+        Self::Other(format!(
+            "the outcome of a transaction is not known yet: {detail}"
+        ))
     }
 }
 
@@ -276,6 +292,11 @@ fn run(mut context: Context, mut ownership: Ownership) {
             Err(Failure::Outdated) => ownership.wait(PAUSE / 10),
             // Being fenced by a successor is no error.
             Err(_) if !ownership.is_held() => context.log.stopped(),
+            Err(failure) if !context.has_failed => {
+                context.has_failed = true;
+                context.log.retries(&failure.to_string());
+                ownership.wait(PAUSE);
+            }
             Err(failure) => {
                 context.log.failed(&failure.to_string(), context.now());
                 ownership.wait(PAUSE);

@@ -9,3 +9,4 @@ mod request_window;
 pub mod scan;
 pub mod silence;
 pub mod state_log;
+pub(crate) mod transactional;

@@ -4,6 +4,7 @@ mod committed;
 mod comparison;
 pub mod deployment;
 mod entries;
+pub mod last_commit;
 mod lazy_consumer;
 pub mod restorer;
 pub mod source_check;

@@ -17,12 +17,13 @@ use crate::client::background::{BackgroundThread, CancelFlag};
 use crate::client::cause::explain_authentication;
 use crate::client::config::SettingsError;
 use crate::consumer::epochs::Epochs;
-use crate::consumer::group::GroupMetadata;
+use crate::consumer::group::{GroupMetadata, LatestMetadata};
 use crate::restore::stored_topology::StoredTopology;
 use redrive_core::record::position::{Epoch, Offset, Partition, TopicName};
 use redrive_core::state::commit_mark::CommitMark;
-use redrive_core::state::write_log::WriteLog;
+use redrive_core::state::last_commit::CommitHistory;
 use redrive_core::worker::event::{Target, Transaction, TransactionId, TransactionResult};
+use redrive_core::worker::histories::Histories;
 use redrive_telemetry::Telemetry;
 use redrive_topology::model::{Kafka, Pipeline};
 
@@ -31,23 +32,24 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 mod compression;
 mod coordinator;
+pub(crate) mod doubt;
 mod execute;
 mod fault;
 mod load;
+pub(crate) mod markers;
 mod marks;
 mod overlap;
 pub(crate) mod producer;
 mod producer_pair;
+mod read_back;
 mod send_order;
-mod write_logs;
 
 pub use coordinator::CoordinatorOutage;
 use coordinator::CoordinatorStatus;
-use marks::{OffsetReadError, OffsetReader};
 use overlap::Overlap;
 pub use producer_pair::RetryDecision;
 use producer_pair::{ProducerPair, ReinitError};
-use write_logs::WriteLogs;
+use read_back::InDoubt;
 
 /// The settings of a transactor.
 #[derive(Clone, Debug)]
@@ -93,7 +95,8 @@ impl TransactorSettings {
 /// A message from the transactor to the worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransactorEvent {
-    /// Precedes the result of [`Transactor::transact`] if the transaction stores held records.
+    /// Precedes the result of [`Transactor::transact`] if the transaction stores held records. It is
+    /// sent again if a repair may have moved them.
     Stored {
         transaction: TransactionId,
         /// The index and offset of each such write.
@@ -147,10 +150,11 @@ pub enum TransactorError {
 pub struct Transactor {
     thread: BackgroundThread<TransactorJob>,
     coordinator: CoordinatorStatus,
+    group: LatestMetadata,
 }
 
 enum TransactorJob {
-    Restore(Partition, Epoch, WriteLog),
+    Restore(Partition, Epoch, CommitHistory),
     Transact(Box<Transaction>, GroupMetadata),
     ReadBack(TransactionId, Vec<Partition>),
 }
@@ -167,7 +171,9 @@ impl Transactor {
         answer: impl Fn(TransactorEvent) + Send + 'static,
     ) -> Result<Self, TransactorError> {
         let settings = Arc::new(settings);
-        let slots = ProducerPair::start(Arc::clone(&settings), telemetry, waits)?;
+        let slots = ProducerPair::start(Arc::clone(&settings), Arc::clone(&telemetry), waits)?;
+        let group = LatestMetadata::default();
+        let shared = group.clone();
         let coordinator = slots.coordinator().clone();
         BackgroundThread::start("transactor".to_owned(), move |jobs, ending| {
             TransactorLoop {
@@ -175,8 +181,11 @@ impl Transactor {
                 slots,
                 epochs,
                 overlap: Overlap::default(),
-                write_logs: WriteLogs::default(),
-                omits_write_logs: Cell::new(false),
+                histories: Histories::default(),
+                omits_histories: Cell::new(false),
+                in_doubt: None,
+                group: shared,
+                telemetry,
                 ending,
             }
             .run(&jobs, &answer)
@@ -184,15 +193,17 @@ impl Transactor {
         .map(|thread| Self {
             thread,
             coordinator,
+            group,
         })
         .map_err(|error| TransactorError::Thread {
             detail: error.to_string(),
         })
     }
 
-    /// Sets the log that the commits of a task continue.
-    pub fn restore(&self, task: Partition, epoch: Epoch, log: WriteLog) {
-        self.thread.order(TransactorJob::Restore(task, epoch, log));
+    /// Sets the history that the commits of a task continue.
+    pub fn restore(&self, task: Partition, epoch: Epoch, history: CommitHistory) {
+        self.thread
+            .order(TransactorJob::Restore(task, epoch, history));
     }
 
     /// Queues a transaction, with the group metadata captured when it was built. The result is
@@ -202,11 +213,17 @@ impl Transactor {
             .order(TransactorJob::Transact(transaction, group));
     }
 
-    /// Resolves [`TransactionResult::Unknown`]: recreates the producer, then fetches the committed
-    /// marks. Retries until it succeeds. The result is [`TransactorEvent::ReadBack`].
+    /// Resolves [`TransactionResult::Unknown`]: recreates the producer, completes the transaction if
+    /// it is torn, and fetches the committed marks. Retries until it succeeds. The result is
+    /// [`TransactorEvent::ReadBack`].
     pub fn read_back(&self, transaction: TransactionId, partitions: Vec<Partition>) {
         self.thread
             .order(TransactorJob::ReadBack(transaction, partitions));
+    }
+
+    /// Sets the membership under which the next attempt of a read-back may commit offsets.
+    pub fn set_group(&self, group: Option<GroupMetadata>) {
+        self.group.replace(group);
     }
 
     /// Returns the current outage of the transaction coordinator. During one, the transactor keeps
@@ -233,16 +250,20 @@ struct TransactorLoop {
     slots: ProducerPair,
     epochs: Arc<Epochs>,
     overlap: Overlap,
-    write_logs: WriteLogs,
+    histories: Histories,
     /// Whether the broker has refused offset metadata as too large.
-    omits_write_logs: Cell<bool>,
+    omits_histories: Cell<bool>,
+    /// The last transaction, from an unknown result until its read-back.
+    in_doubt: Option<InDoubt>,
+    group: LatestMetadata,
+    telemetry: Arc<Telemetry>,
     ending: CancelFlag,
 }
 
 impl TransactorLoop {
     fn run(mut self, inbox: &Receiver<TransactorJob>, answer: &dyn Fn(TransactorEvent)) {
         loop {
-            let job = match inbox.recv_timeout(load::QUIET) {
+            let mut job = match inbox.recv_timeout(load::QUIET) {
                 Ok(job) => job,
                 Err(RecvTimeoutError::Timeout) => {
                     self.slots.poll();
@@ -253,11 +274,12 @@ impl TransactorLoop {
             // Borrowed, so that the records are freed after the result is sent, while the worker
             // builds the next transaction.
             let answered = match job {
-                TransactorJob::Restore(task, epoch, log) => {
-                    self.write_logs.restore(task, epoch, log);
+                TransactorJob::Restore(task, epoch, history) => {
+                    self.histories.restore(task, epoch, history);
                     Ok(None)
                 }
-                TransactorJob::Transact(ref transaction, ref group) => {
+                TransactorJob::Transact(ref mut transaction, ref group) => {
+                    self.histories.add_entries(transaction);
                     self.execute(transaction, group, answer).map(|result| {
                         Some(TransactorEvent::Transacted {
                             transaction: transaction.id,
@@ -266,9 +288,7 @@ impl TransactorLoop {
                     })
                 }
                 TransactorJob::ReadBack(transaction, partitions) => {
-                    match self.marks_of(&partitions, &mut || {
-                        answer(TransactorEvent::NotYet { transaction })
-                    }) {
+                    match self.read_back(transaction, &partitions, answer) {
                         Ok(Some(marks)) => {
                             Ok(Some(TransactorEvent::ReadBack { transaction, marks }))
                         }
@@ -300,39 +320,6 @@ impl TransactorLoop {
             }
         }
         Ok(())
-    }
-
-    /// Returns `None` if shutdown began before the marks were known.
-    #[expect(
-        clippy::type_complexity,
-        reason = "the marks may be absent, and the error is fatal"
-    )]
-    fn marks_of(
-        &mut self,
-        partitions: &[Partition],
-        not_yet: &mut dyn FnMut(),
-    ) -> Result<Option<Vec<(Partition, Option<CommitMark>)>>, Fatal> {
-        // Created on demand, since it is rarely needed and an idle client wakes four threads.
-        let reader = OffsetReader::new(&self.settings).map_err(|error| Fatal(error.to_string()))?;
-        loop {
-            // The order matters. Recreating the producer commits or aborts the transaction in
-            // doubt, and only then do the committed offsets show which.
-            let detail = match self.slots.reinit(&self.ending) {
-                Ok(()) => match reader.committed(partitions) {
-                    Ok(marks) => return Ok(Some(marks)),
-                    Err(OffsetReadError::Again(detail)) => detail,
-                    Err(OffsetReadError::Foreign(detail)) => return Err(Fatal(detail)),
-                },
-                Err(ReinitError::Again(detail)) => detail,
-                Err(ReinitError::Never(detail)) => return Err(Fatal(detail)),
-            };
-            tracing::warn!(detail, "the outcome of a transaction is not known yet");
-            if self.ending.is_cancelled() {
-                return Ok(None);
-            }
-            not_yet();
-            thread::sleep(PAUSE);
-        }
     }
 }
 

@@ -15,6 +15,7 @@ pub mod kafka_client;
 pub mod keys;
 pub mod lag;
 pub mod pending;
+pub mod repair;
 pub mod repartition;
 pub mod request;
 pub mod search;

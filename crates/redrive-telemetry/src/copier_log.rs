@@ -6,9 +6,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::{error, info, warn};
+use tracing::{debug, error, info, warn};
 
 use crate::Telemetry;
+use crate::event::{TearResult, TransactionTorn};
 use redrive_core::record::class::Reason;
 use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
 use redrive_core::time::Monotonic;
@@ -70,6 +71,18 @@ impl CopierLog {
             let pipeline = &self.telemetry.pipeline;
             error!(pipeline, detail, "no source topic is copied; trying again");
         }
+    }
+
+    /// A first failure, which new clients usually cure. An idle copier's transactional id expires, for example.
+    pub fn retries(&self, detail: &str) {
+        debug!(
+            pipeline = self.telemetry.pipeline,
+            detail, "replacing the copier's clients"
+        );
+    }
+
+    pub fn torn(&self, result: TearResult, detail: &str) {
+        self.telemetry.emit(TransactionTorn { result, detail });
     }
 
     pub fn list_refused(&self, bytes: usize) {

@@ -54,7 +54,10 @@ pub use task::{
     TaskRestoreProgress, TaskRestoreStalled, TaskRestored, TaskState, TasksCounted,
     VersionsUnknown,
 };
-pub use transaction::{ProducerRecreated, RecreateCause, TransactionEnded, TransactionLate};
+pub use transaction::{
+    LastCommitTorn, ProducerRecreated, RecreateCause, TearResult, TransactionEnded,
+    TransactionLate, TransactionTorn,
+};
 pub use worker::{
     AccessRefused, BrokerReachable, BrokersUnreachable, FatalError, InstanceIdAcquired,
     InstanceIdInUse, TimePassed, WorkerStarted, WorkerStopped,

@@ -71,6 +71,7 @@ pub(super) struct Families {
     pub(super) transactions: IntCounterVec,
     pub(super) transaction_seconds: HistogramVec,
     pub(super) transaction_records: HistogramVec,
+    pub(super) torn_transactions: IntCounterVec,
     pub(super) producer_reinits: IntCounterVec,
     pub(super) rebalances: IntCounterVec,
     pub(super) tasks: IntGaugeVec,
@@ -270,6 +271,11 @@ impl Families {
                 "Consumed records committed per transaction.",
                 &["pipeline"],
                 &TRANSACTION_RECORDS,
+            ),
+            torn_transactions: count(
+                "torn_transactions_total",
+                "Transactions that Kafka committed only in part, or that could not be checked, by result.",
+                &["pipeline", "result"],
             ),
             producer_reinits: count(
                 "producer_reinits_total",

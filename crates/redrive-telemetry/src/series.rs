@@ -6,7 +6,7 @@ use prometheus::core::Metric as _;
 use prometheus::{Counter, Histogram, IntCounter, IntCounterVec, IntGauge};
 
 use crate::blocked::BlockedBy;
-use crate::event::{Rebalance, RecreateCause, TaskState};
+use crate::event::{Rebalance, RecreateCause, TaskState, TearResult};
 use crate::metrics::{CALL_SECONDS, Metrics};
 use redrive_core::failure::outcome::{Cause, Outcome};
 use redrive_core::operator::wording::Wording;
@@ -121,6 +121,11 @@ impl WorkerSeries {
             families
                 .producer_reinits
                 .with_label_values(&[pipeline, cause.as_str()]);
+        }
+        for result in TearResult::ALL {
+            families
+                .torn_transactions
+                .with_label_values(&[pipeline, result.as_str()]);
         }
         for result in ReplayResult::ALL {
             families

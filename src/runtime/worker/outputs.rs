@@ -131,7 +131,9 @@ impl WorkerLoop {
             Output::ReadBack {
                 transaction,
                 partitions,
-            } => self.transactions.read_back(transaction, partitions),
+            } => self
+                .transactions
+                .read_back(transaction, partitions, self.fetcher.source()),
             Output::Release { partition, .. } => {
                 self.close_task(partition)?;
                 fail_point!(LanesEnded);

@@ -16,6 +16,7 @@ use redrive_core::worker::fate::FateCounts;
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::consumer::source::NameTaken;
 use redrive_kafka::copier;
+use redrive_kafka::restore::last_commit::Tear;
 use redrive_kafka::restore::restorer::{Loss, RestoreProgress};
 use redrive_ops::http::health::{WorkerHealth, set_required_action};
 use redrive_ops::lag::calls::CallHistory;
@@ -28,14 +29,15 @@ use redrive_telemetry::blocked::BlockedBy;
 use redrive_telemetry::event::{
     APPLY, BrokerReachable, BrokersUnreachable, ConsumerFailed, CorruptBatch, EngineReported,
     FatesCommitted, InstanceIdAcquired, InstanceIdInUse, LaneOutOfRange, LaneTopicAvailable,
-    LaneTopicDeleted, OutsideGroup, PartitionsAdded, Rebalance, RebalanceSeen, RecordsFetched,
-    RecordsLost, SchemasAwaited, SchemasResolved, StateUnusable, StateUsable, TaskLeft,
-    TaskRestoreProgress, TaskRestored, TaskState, TasksCounted, TelemetryEvent, TimePassed,
-    TooFewPartitions, VersionsUnknown, WorkerStarted, WorkerStopped,
+    LaneTopicDeleted, LastCommitTorn, OutsideGroup, PartitionsAdded, Rebalance, RebalanceSeen,
+    RecordsFetched, RecordsLost, SchemasAwaited, SchemasResolved, StateUnusable, StateUsable,
+    TaskLeft, TaskRestoreProgress, TaskRestored, TaskState, TasksCounted, TelemetryEvent,
+    TimePassed, TooFewPartitions, VersionsUnknown, WorkerStarted, WorkerStopped,
 };
 use redrive_telemetry::failure_log::FailureLog;
 use redrive_telemetry::stale_log::StaleLog;
 use redrive_telemetry::tenant_check::TenantCheck;
+use redrive_topology::model::Pipeline;
 
 mod blocked;
 mod client_errors;
@@ -437,6 +439,22 @@ impl Reporter {
                 .block(BlockedScope::State, BlockedBy::StateUnusable, &[partition]);
             set_required_action(&self.health, partition, detail);
         }
+    }
+
+    /// Blocks a task whose last commit is torn. `status` takes the command at the end for the next step.
+    pub(crate) fn torn(&mut self, tear: &Tear, pipeline: &Pipeline) {
+        let partition = tear.partition;
+        let detail = format!(
+            "its last transaction is torn; {}; to handle the records again: redrive repair {}",
+            tear.describe(pipeline),
+            pipeline.name
+        );
+        self.emit(LastCommitTorn {
+            partition,
+            records: tear.scope.records,
+            detail: &detail,
+        });
+        self.state_unusable(partition, detail);
     }
 
     /// A source topic is not copied until an operator acts, or none is any more.

@@ -109,6 +109,7 @@ impl WorkerLoop {
             settings.topology.clone(),
             source_check,
             KeyHasher::new(setup.seed),
+            Arc::clone(&epochs),
             result_sink(),
         )?;
         // Every other start resolves to a later offset if it is resolved again.

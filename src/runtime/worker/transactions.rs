@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::runtime::clock::Clock;
 use crate::runtime::worker::reporter::Reporter;
 use redrive_core::record::position::{Epoch, Partition};
-use redrive_core::state::write_log::WriteLog;
+use redrive_core::state::last_commit::CommitHistory;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::event::{AbortCause, Transaction, TransactionId, TransactionResult};
 use redrive_engine::Input;
@@ -70,11 +70,17 @@ impl Transactions {
         None
     }
 
-    pub(super) fn restore(&self, task: Partition, epoch: Epoch, log: WriteLog) {
-        self.transactor.restore(task, epoch, log);
+    pub(super) fn restore(&self, task: Partition, epoch: Epoch, history: CommitHistory) {
+        self.transactor.restore(task, epoch, history);
     }
 
-    pub(super) fn read_back(&self, transaction: TransactionId, partitions: Vec<Partition>) {
+    pub(super) fn read_back(
+        &self,
+        transaction: TransactionId,
+        partitions: Vec<Partition>,
+        source: &SourceConsumer,
+    ) {
+        self.transactor.set_group(source.metadata());
         self.transactor.read_back(transaction, partitions);
     }
 
@@ -86,6 +92,7 @@ impl Transactions {
     pub(super) fn on_event(
         &mut self,
         event: TransactorEvent,
+        source: &SourceConsumer,
         reporter: &Reporter,
     ) -> Result<Option<Input>, String> {
         Ok(match event {
@@ -104,6 +111,7 @@ impl Transactions {
                 offsets,
             }),
             TransactorEvent::NotYet { .. } => {
+                self.transactor.set_group(source.metadata());
                 self.on_progress(reporter);
                 None
             }

@@ -55,6 +55,13 @@ pub enum ResumeState {
     Stale,
 }
 
+impl CommitMark {
+    /// Tells this commit from all others of its task.
+    pub const fn id(&self) -> (WriterId, Sequence) {
+        (self.writer, self.sequence)
+    }
+}
+
 impl fmt::Display for CommitMark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let format = if self.has_entries { 2 } else { 1 };

@@ -15,6 +15,8 @@ pub enum Setting {
     Placement,
     /// A copy of the [loss](crate::state::loss::Lost) in the commit mark, which an offset reset erases.
     Loss,
+    /// The [last commit](crate::state::last_commit::CommitEntry) that wrote to this partition.
+    Commit,
 }
 
 impl Setting {
@@ -27,6 +29,7 @@ impl Setting {
             Self::CaseFloor => b"\0\0\0\x01t\0\0\0\x05cases",
             Self::Placement => b"\0\0\0\x01t\0\0\0\x09placement",
             Self::Loss => b"\0\0\0\x01t\0\0\0\x04loss",
+            Self::Commit => b"\0\0\0\x01t\0\0\0\x06commit",
         }
     }
 
@@ -38,6 +41,7 @@ impl Setting {
             Self::CaseFloor,
             Self::Placement,
             Self::Loss,
+            Self::Commit,
         ]
         .into_iter();
         all.find(|setting| setting.key() == key)

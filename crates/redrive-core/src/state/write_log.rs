@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::record::Record;
 use crate::record::headers::name;
-use crate::record::position::{Partition, TopicName};
+use crate::record::position::{Offset, Partition, TopicName};
 use crate::state::guard::fingerprint;
 use crate::time::Timestamp;
 
@@ -34,13 +34,18 @@ const PAUSE_KEPT_FOR: Duration = Duration::from_secs(3_600);
 const EARLIEST: Timestamp = Timestamp::from_millis(0);
 const MILLISECOND: Duration = Duration::from_millis(1);
 
-/// What the log needs to know of a commit, besides its writes.
+/// What the offset metadata needs to know of a commit, besides its writes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct CommitSummary {
     /// No write of the commit has an earlier timestamp.
     pub at: Timestamp,
     /// The oldest timestamp of its source records, or due time of its tier records.
     pub oldest_due: Option<Timestamp>,
+    /// The number of records whose fate it has.
+    pub records: usize,
+    /// The smallest range of the source that has these records. The end is exclusive.
+    pub source_from: Offset,
+    pub source_to: Offset,
 }
 
 /// A partition of a topic, which is named by a hash.
@@ -115,6 +120,31 @@ impl Destination {
             fingerprint(Some(topic.as_str().as_bytes())) >> 32,
             partition,
         )
+    }
+}
+
+impl CommitSummary {
+    /// A commit without records.
+    pub const fn empty(at: Timestamp) -> Self {
+        Self {
+            at,
+            oldest_due: None,
+            records: 0,
+            source_from: Offset(0),
+            source_to: Offset(0),
+        }
+    }
+
+    /// Adds a record with this offset in the source, if it has one.
+    pub fn add_record(&mut self, source: Option<Offset>) {
+        self.records = self.records.saturating_add(1);
+        if let Some(offset) = source {
+            if self.source_from == self.source_to {
+                self.source_from = offset;
+            }
+            self.source_from = self.source_from.min(offset);
+            self.source_to = self.source_to.max(offset.next());
+        }
     }
 }
 
@@ -214,6 +244,16 @@ impl WriteLog {
                 None => self.unlisted = Some((self.unlisted.map_or(at, |(first, _)| first), at)),
             }
         }
+    }
+
+    /// The last record that the last commit wrote to each listed partition of a topic.
+    pub(super) fn written_by_last_commit(&self, topic: &TopicName) -> BTreeMap<Partition, Digest> {
+        let Destination(name, _) = Destination::new(topic, Partition(0));
+        self.partitions
+            .iter()
+            .filter(|(to, writes)| to.0 == name && writes.last.0 == self.at)
+            .map(|(to, writes)| (to.1, writes.last.1))
+            .collect()
     }
 
     /// If the log names this record of a mirror, the time before which the mirror has all writes to

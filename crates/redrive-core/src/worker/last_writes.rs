@@ -48,7 +48,7 @@ pub fn last_writes<'a>(
 }
 
 /// Whether a failover does without the write, so that a state topic that lags costs no repeats.
-fn is_checkpoint(write: &Write) -> bool {
+pub(crate) fn is_checkpoint(write: &Write) -> bool {
     write.target == Target::State
         && matches!(
             StateEntry::read(write.key.as_deref(), None),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use redrive_core::config::options::FINISHED_BYTES;
 use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::headers::input;
 use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::state::commit_mark::{CommitMark, ResumeState};
 use redrive_core::state::deferred::SourceId;
@@ -522,7 +523,7 @@ fn mark_after(
 }
 
 fn summary(lanes: &[LaneState], counts: &[usize], cx: &Context<'_>) -> CommitSummary {
-    let mut oldest_due = None;
+    let mut summary = CommitSummary::empty(cx.now.wall);
     let lanes = lanes.iter().zip(counts);
     let taken = lanes.flat_map(|(lane, count)| lane.window.ready_with_timestamps().take(*count));
     for (settled, in_lane) in taken {
@@ -537,10 +538,14 @@ fn summary(lanes: &[LaneState], counts: &[usize], cx: &Context<'_>) -> CommitSum
             Lane::Tier(_) => settled.due.or(Some(timestamp)),
             Lane::Control | Lane::Held | Lane::Replay => None,
         };
-        oldest_due = oldest_due.into_iter().chain(due).min();
+        summary.oldest_due = summary.oldest_due.into_iter().chain(due).min();
+        summary.add_record(match settled.id.lane {
+            Lane::Source => Some(settled.id.offset),
+            Lane::Held | Lane::Replay | Lane::Tier(_) => {
+                Some(input::offset(&settled.envelope)).filter(|offset| offset.0 >= 0)
+            }
+            Lane::Control => None,
+        });
     }
-    CommitSummary {
-        at: cx.now.wall,
-        oldest_due,
-    }
+    summary
 }

@@ -142,7 +142,11 @@ impl AclList<'_> {
         self.prefixed(TransactionalId, "", &[(Write, "transactions")]);
         for pipeline in &self.topology.pipelines {
             self.sources(pipeline, &[(Read, "consuming"), limit]);
-            self.topics(outputs(pipeline), &[(Write, "producing results"), limit]);
+            let check = (Read, "finding and repairing torn transactions");
+            self.topics(
+                outputs(pipeline),
+                &[(Write, "producing results"), check, limit],
+            );
             self.topics(
                 pipeline.policy.return_to(),
                 &[(Read, "matching failures by their position")],

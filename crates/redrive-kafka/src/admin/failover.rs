@@ -1,4 +1,4 @@
-//! The Kafka requests of a failover: the stored positions with their topic ids, and the one
+//! The Kafka requests of a failover or a repair: the stored positions with their topic ids, and the one
 //! transaction that replaces them.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,18 +6,19 @@ use std::time::Duration;
 
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerGroupMetadata};
 use rdkafka::error::KafkaResult;
-use rdkafka::{Offset as ClientOffset, TopicPartitionList};
+use rdkafka::{ClientConfig, Offset as ClientOffset, TopicPartitionList};
 
 use crate::admin::group_info::{WITHIN, found, listed, retry_request};
 use crate::admin::offsets::Isolation;
 use crate::admin::{AdminError, ErrorContext, topic_names, unreachable};
-use crate::client::offsets::fetch_committed;
+use crate::client::offsets::{self, fetch_committed};
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::{config, raw};
 use crate::operator::control_client::OpsError;
 use crate::operator::producer::{OpsProducer, OutgoingRecord, WriteError};
 use crate::restore::stored_topology::{Hashes, StoredTopology};
 use redrive_core::record::position::{Offset, Partition, TopicId, TopicName};
+use redrive_core::state::last_commit::LaneCommits;
 use redrive_core::state::write_log::WriteLog;
 use redrive_topology::model::{Kafka, Pipeline, Unwrap};
 
@@ -51,11 +52,33 @@ impl<'a> FailoverClient<'a> {
     pub fn of_group(&self, group: &str) -> Result<Self, OpsError> {
         let mut config = config::range_consumer(self.kafka, self.pipeline, Isolation::Uncommitted);
         config.set("group.id", group);
-        let consumer = config::create(&config, ErrorContext::default(), self.kafka);
+        self.with_config(&config)
+    }
+
+    /// A client that waits for pending offsets.
+    pub fn stable(&self) -> Result<Self, OpsError> {
+        self.with_config(&config::lane_consumer(self.kafka, self.pipeline))
+    }
+
+    fn with_config(&self, config: &ClientConfig) -> Result<Self, OpsError> {
+        let consumer = config::create(config, ErrorContext::default(), self.kafka);
         Ok(Self {
             consumer: consumer.map_err(AdminError::from)?,
             ..*self
         })
+    }
+
+    /// The offsets of all lanes of a task, with their whole metadata.
+    pub fn task_offsets(&self, partition: Partition) -> Result<LaneCommits, OpsError> {
+        let place = |lane| (self.pipeline.topic_of(lane).clone(), partition);
+        let lanes = || self.pipeline.policy.topic_lanes();
+        let places: Vec<_> = lanes().map(place).collect();
+        let mut stored = self.ask(|| offsets::committed(&self.consumer, &places, WITHIN))?;
+        let of_lane = |lane| {
+            let stored = stored.remove(&place(lane))?;
+            Some((lane, (stored.next, stored.metadata)))
+        };
+        Ok(lanes().filter_map(of_lane).collect())
     }
 
     /// Returns `None` if the topic is missing or the brokers have no topic ids.

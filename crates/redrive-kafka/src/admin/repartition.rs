@@ -4,59 +4,43 @@ use std::thread;
 use std::time::Duration;
 
 use crate::admin::AdminError;
-use crate::admin::group_info::{PAUSE, WITHIN};
-use crate::client::config;
+use crate::admin::group_info::PAUSE;
+use crate::client::background::CancelFlag;
 use crate::fail_point;
-use crate::transaction::producer::{
-    InitError, Producer, RecordContent, SendError, TransactionCallError,
-};
+use crate::operator::control_client::OpsError;
+use crate::operator::transactional::CommandProducer;
+use crate::transaction::producer::{RecordContent, SendError, TransactionCallError};
 use redrive_core::state::repartition::Put;
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// Transaction timeout. A key moves atomically with all of its held records. This is a third of the
 /// brokers' default maximum.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(300);
-/// Every state topic accepts batches of this size, which is its allowance for headers.
-const BATCH_BYTES: usize = 64 * 1024;
 
 /// Writes the state topic while no task has an owner.
 pub struct RepartitionWriter<'a> {
     topic: &'a str,
-    producer: Producer,
+    producer: CommandProducer,
 }
 
 impl<'a> RepartitionWriter<'a> {
     /// Fences any other repartitioning of the pipeline and ends its open transaction.
-    pub fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Result<Self, AdminError> {
+    pub fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Result<Self, OpsError> {
         let id = format!("{}.grow", pipeline.group);
         let mut patient = pipeline.clone();
         patient.policy.flow.transaction_timeout =
             TRANSACTION_TIMEOUT.max(pipeline.policy.flow.transaction_timeout);
-        let config = config::transactional_producer(kafka, &patient, &id, BATCH_BYTES);
-        let config = config::with_role(config, kafka, pipeline, "repartition-producer");
-        let mover = Self {
+        Ok(Self {
             topic: pipeline.state.name.as_str(),
-            producer: Producer::make(&config, kafka)?,
-        };
-        mover
-            .producer
-            .initialise(WITHIN)
-            .map_err(|error| match error {
-                InitError::Authentication(detail) => AdminError::Authentication { detail },
-                InitError::Unanswered(detail) | InitError::Again(detail) => {
-                    AdminError::Unreachable { detail }
-                }
-                InitError::Never(detail) => {
-                    mover.refused(format!("transactional id `{id}`: {detail}"))
-                }
-            })?;
-        Ok(mover)
+            producer: CommandProducer::open(kafka, &patient, id, "repartition-producer")?,
+        })
     }
 
     /// Writes all entries atomically. The writer is unusable after an error.
-    pub fn write(&self, puts: impl IntoIterator<Item = Put>) -> Result<(), AdminError> {
+    pub fn write(&self, puts: impl IntoIterator<Item = Put>) -> Result<(), OpsError> {
         let trouble = |trouble: TransactionCallError| self.refused(trouble.into_detail());
-        self.producer.begin().map_err(trouble)?;
+        let producer = self.producer.ready()?;
+        producer.begin().map_err(trouble)?;
         fail_point!(AfterBegin);
         for (
             index,
@@ -74,10 +58,7 @@ impl<'a> RepartitionWriter<'a> {
                 value: value.as_deref(),
                 headers: &headers.into(),
             };
-            while let Err(error) = self
-                .producer
-                .send(self.topic, Some(partition), index, content)
-            {
+            while let Err(error) = producer.send(self.topic, Some(partition), index, content) {
                 match error {
                     SendError::QueueFull => thread::sleep(PAUSE),
                     SendError::Failed(code) => return Err(self.refused(code.to_string())),
@@ -85,15 +66,13 @@ impl<'a> RepartitionWriter<'a> {
             }
         }
         // The commit reports delivery failures.
-        let _ = self.producer.wait_within_transaction(TRANSACTION_TIMEOUT);
+        let _ = producer.wait_within_transaction(TRANSACTION_TIMEOUT);
         fail_point!(BeforeCommit);
-        self.producer.commit(WITHIN).map_err(trouble)
+        producer.commit(&CancelFlag::default()).map_err(trouble)
     }
 
-    fn refused(&self, detail: String) -> AdminError {
-        AdminError::Refused {
-            topic: self.topic.to_owned(),
-            detail,
-        }
+    fn refused(&self, detail: String) -> OpsError {
+        let topic = self.topic.to_owned();
+        AdminError::Refused { topic, detail }.into()
     }
 }

@@ -15,6 +15,7 @@ use crate::client::rebootstrap::{AnyClient, WatchedClient};
 use crate::client::security::{self, LoginError};
 use crate::client::token::ClientToken;
 use crate::operator::control_client::DELIVERY_TIMEOUT;
+use crate::transaction::producer::CONNECTION_LOG;
 use redrive_core::config::sources::Sources;
 use redrive_core::record::position::TopicName;
 use redrive_topology::environment::Process;
@@ -364,7 +365,7 @@ pub(crate) fn transactional_producer(
     batch_bytes: usize,
 ) -> ClientConfig {
     let transaction = pipeline.policy.flow.transaction_timeout;
-    Layers::of(kafka, &pipeline.group, "transactional-producer")
+    let config = Layers::of(kafka, &pipeline.group, "transactional-producer")
         .compressed(kafka)
         // The default depends on `linger.ms` and would send all keyless results of a transaction to
         // one partition.
@@ -397,7 +398,20 @@ pub(crate) fn transactional_producer(
         // are idle, so closing them after the transaction timeout triggers the retry and loses
         // nothing.
         .enforce("connections.max.idle.ms", &millis(transaction))
-        .done(kafka)
+        .done(kafka);
+    with_debug(config, CONNECTION_LOG)
+}
+
+/// Makes the client log a `debug` context, besides those that the user has set.
+pub(crate) fn with_debug(mut config: ClientConfig, context: &str) -> ClientConfig {
+    let contexts = match config.get("debug") {
+        Some(others) => format!("{others},{context}"),
+        None => context.to_owned(),
+    };
+    config
+        .set("debug", contexts)
+        .set_log_level(RDKafkaLogLevel::Debug);
+    config
 }
 
 /// A property of one topic, with its value.

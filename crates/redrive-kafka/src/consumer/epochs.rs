@@ -1,7 +1,7 @@
 //! The tasks that a worker currently owns. The worker thread writes them, and the transactor thread
 //! reads them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use redrive_core::record::position::{Epoch, Partition};
@@ -15,6 +15,8 @@ use redrive_core::record::position::{Epoch, Partition};
 #[derive(Debug, Default)]
 pub struct Epochs {
     valid: Mutex<BTreeMap<Partition, Epoch>>,
+    /// The tasks of the transaction that is being committed, until its result is known.
+    committing: Mutex<BTreeSet<Partition>>,
 }
 
 impl Epochs {
@@ -31,6 +33,31 @@ impl Epochs {
     /// Whether `epoch` is the valid one of a task.
     pub(crate) fn is_current(&self, partition: Partition, epoch: Epoch) -> bool {
         self.lock().get(&partition) == Some(&epoch)
+    }
+
+    /// The tasks that have a valid epoch.
+    pub(crate) fn assigned(&self) -> BTreeSet<Partition> {
+        self.lock().keys().copied().collect()
+    }
+
+    /// A task that is lost and assigned again is not restored before [`Self::end_commit`]. Its commit
+    /// may be torn, and the repair changes its offsets and its state.
+    pub(crate) fn begin_commit(&self, tasks: impl Iterator<Item = Partition>) {
+        *self.committing() = tasks.collect();
+    }
+
+    pub(crate) fn end_commit(&self) {
+        self.committing().clear();
+    }
+
+    pub(crate) fn is_committing(&self, partition: Partition) -> bool {
+        self.committing().contains(&partition)
+    }
+
+    fn committing(&self) -> MutexGuard<'_, BTreeSet<Partition>> {
+        self.committing
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Ignores poisoning, since no update under the lock can be left half done.

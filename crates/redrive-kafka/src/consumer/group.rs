@@ -2,6 +2,7 @@
 //! previous owner.
 
 use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use rdkafka::consumer::ConsumerGroupMetadata;
 
@@ -18,6 +19,17 @@ pub struct GroupMetadata {
     pub(crate) generation: Generation,
     /// The transactor ends it if the coordinator does not know the member.
     pub(crate) lease: Lease,
+}
+
+/// Passes the latest snapshot to another thread. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LatestMetadata(Arc<Mutex<Option<GroupMetadata>>>);
+
+impl LatestMetadata {
+    pub(crate) fn replace(&self, latest: Option<GroupMetadata>) -> Option<GroupMetadata> {
+        let mut shared = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::replace(&mut shared, latest)
+    }
 }
 
 #[cfg(test)]

@@ -11,7 +11,8 @@ use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use super::lookup::{self, LogLookup};
 use super::origin_reader::OriginReader;
-use super::{Context, Failure, Ownership, PAUSE, TIMEOUT, backlog};
+use super::{Context, Failure, Ownership, PAUSE, TIMEOUT, backlog, doubt};
+use crate::client::background::CancelFlag;
 use crate::client::config;
 use crate::client::offsets::{self, Place};
 use crate::client::raw::fetch_queue::FetchQueue;
@@ -44,6 +45,7 @@ pub(super) struct Session<'a> {
     /// Whether each topic of the cluster is a source. Matching takes long with a long list.
     pub(super) matches: BTreeMap<TopicName, bool>,
     pub(super) discover_at: Monotonic,
+    pub(super) ending: CancelFlag,
     input: Vec<Place>,
 }
 
@@ -53,7 +55,8 @@ impl<'a> Session<'a> {
         let Some(producer) = fence(context, ownership)? else {
             return Ok(());
         };
-        let mut session = Self::open(context, producer)?;
+        doubt::resolve(context, &producer, &ownership.ending)?;
+        let mut session = Self::open(context, producer, ownership.ending.clone())?;
         session.context.log.started();
         while ownership.is_held() {
             session.step()?;
@@ -61,7 +64,11 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn open(context: &'a mut Context, producer: Producer) -> Result<Self, Failure> {
+    fn open(
+        context: &'a mut Context,
+        producer: Producer,
+        ending: CancelFlag,
+    ) -> Result<Self, Failure> {
         let settings = &context.settings;
         let now = context.now();
         let pipeline = &settings.pipeline;
@@ -114,11 +121,15 @@ impl<'a> Session<'a> {
             seen: BTreeMap::new(),
             matches: BTreeMap::new(),
             discover_at: now,
+            ending,
             input,
         })
     }
 
     fn step(&mut self) -> Result<(), Failure> {
+        if self.producer.is_spent() {
+            return Err(Failure::Outdated);
+        }
         lookup::serve(self.fetches.consumer());
         self.lookup.close_if_unused();
         self.origins.release_unused();

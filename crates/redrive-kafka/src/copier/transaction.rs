@@ -5,9 +5,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rdkafka::consumer::ConsumerGroupMetadata;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
+use super::doubt::InDoubt;
 use super::origin_reader::Lookup;
 use super::session::Session;
 use super::{Failure, PAUSE, TIMEOUT};
@@ -16,7 +18,10 @@ use crate::client::error::is_corrupt;
 use crate::client::offsets;
 use crate::client::raw::DescribedTopic;
 use crate::client::raw::fetch_queue::Fetched;
-use crate::transaction::producer::{RecordContent, SendError, TransactionCallError, record_defect};
+use crate::transaction::doubt::Doubt;
+use crate::transaction::producer::{
+    Producer, RecordContent, SendError, TransactionCallError, record_defect,
+};
 use redrive_core::record::class::Reason;
 use redrive_core::record::headers::input::Copied;
 use redrive_core::record::position::{Origin, TopicName};
@@ -47,7 +52,9 @@ impl Session<'_> {
         let result = wait.map_or(Ok(()), |wait| self.copy_fetched(wait, &mut copies));
         if let Err(failure) = result.and_then(|()| self.commit(&copies)) {
             // The next initialisation aborts too, but it may be far off, and tasks wait for it.
-            let _ = self.producer.abort(PAUSE);
+            if !self.producer.is_spent() {
+                let _ = self.producer.abort(PAUSE, &self.ending);
+            }
             return Err(failure);
         }
         let context = &mut *self.context;
@@ -282,7 +289,7 @@ impl Session<'_> {
     }
 
     fn commit(&mut self, copies: &Copies) -> Result<(), Failure> {
-        let offsets = self.copier.take_offsets(self.context.now());
+        let mut offsets = self.copier.take_offsets(self.context.now());
         if offsets.is_empty() {
             return Ok(());
         }
@@ -292,18 +299,26 @@ impl Session<'_> {
             self.deliver(copies)?;
         }
         self.check_topics(&offsets)?;
-        for chunk in offsets.chunks(offsets::CHUNK) {
-            let mut list = TopicPartitionList::with_capacity(chunk.len());
-            for (next, metadata) in chunk {
-                let mut element = list.add_partition(next.topic.as_str(), next.partition.0);
-                element.set_offset(ClientOffset::Offset(next.offset.0))?;
-                element.set_metadata(metadata);
+        let input = self.context.settings.pipeline.source.clone();
+        // No other transaction has this first copy, so the offsets show whether this one committed.
+        if let Some((partition, offset)) = self.producer.first_delivery() {
+            let word = format!(" first={partition}:{offset}");
+            for (_, metadata) in offsets.iter_mut().filter(|(next, _)| next.topic != input) {
+                metadata.push_str(&word);
             }
-            self.producer
-                .send_offsets_as_non_member(&list, &self.group, TIMEOUT)
+        }
+        for chunk in offsets.chunks(offsets::CHUNK) {
+            send_offsets(&self.producer, chunk, &self.group)
                 .map_err(|error| self.on_offsets_error(error, chunk))?;
         }
-        self.producer.commit(TIMEOUT)?;
+        if let Err(error) = self.producer.commit(&self.ending) {
+            if !copies.origins.is_empty() {
+                let records = Doubt::new(&self.producer.deliveries(), |_| Some(&input));
+                self.context.in_doubt = Some(InDoubt::new(records, &copies.origins, offsets));
+            }
+            return Err(error.into());
+        }
+        self.context.has_failed = false;
         Ok(())
     }
 
@@ -352,4 +367,20 @@ impl Session<'_> {
         let are_same = names.iter().zip(self.describe(&names)?).all(is_same);
         are_same.then_some(()).ok_or(Failure::Outdated)
     }
+}
+
+pub(super) fn send_offsets(
+    producer: &Producer,
+    offsets: &[(Origin, String)],
+    group: &ConsumerGroupMetadata,
+) -> Result<(), TransactionCallError> {
+    let mut list = TopicPartitionList::with_capacity(offsets.len());
+    for (next, metadata) in offsets {
+        let mut element = list.add_partition(next.topic.as_str(), next.partition.0);
+        element
+            .set_offset(ClientOffset::Offset(next.offset.0))
+            .map_err(|error| TransactionCallError::Broken(error.to_string()))?;
+        element.set_metadata(metadata);
+    }
+    producer.send_offsets_as_non_member(&list, group, TIMEOUT)
 }

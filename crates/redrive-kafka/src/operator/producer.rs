@@ -8,19 +8,18 @@ use rdkafka::error::RDKafkaErrorCode;
 
 use crate::admin::AdminError;
 use crate::admin::group_info::{PAUSE, WITHIN};
+use crate::client::background::CancelFlag;
 use crate::client::config;
 use crate::fail_point;
 use crate::operator::control_client::{DELIVERY_TIMEOUT, OpsError, REPORT};
+use crate::operator::transactional::CommandProducer;
 use crate::transaction::producer::{
-    InitError, Producer, RecordContent, SendError, TransactionCallError, record_defect,
+    Producer, RecordContent, SendError, TransactionCallError, record_defect,
 };
 use redrive_core::record::Record;
 use redrive_core::record::position::{Partition, TopicName};
 use redrive_core::worker::event::RecordDefect;
 use redrive_topology::model::{Kafka, Pipeline};
-
-/// Every replay topic accepts batches of this size, which is its allowance for headers.
-const BATCH_BYTES: usize = 64 * 1024;
 
 /// How often an aborted transaction is sent again after a [transient](TRANSIENT) error.
 const RETRIES: usize = 2;
@@ -65,10 +64,11 @@ impl From<WriteError> for OpsError {
 }
 
 /// A blocking producer, optionally transactional.
-pub struct OpsProducer {
-    producer: Producer,
-    /// The transactional id.
-    id: Option<String>,
+pub struct OpsProducer(Kind);
+
+enum Kind {
+    Plain(Producer),
+    Transactional(Box<CommandProducer>),
 }
 
 impl OpsProducer {
@@ -76,29 +76,14 @@ impl OpsProducer {
     pub fn plain(kafka: &Kafka, pipeline: &Pipeline) -> Result<Self, OpsError> {
         let producer = Producer::make(&config::request_producer(kafka, pipeline), kafka)
             .map_err(AdminError::from)?;
-        Ok(Self { producer, id: None })
+        Ok(Self(Kind::Plain(producer)))
     }
 
     /// Creates a transactional producer. Fences other producers with this id and ends their open
     /// transaction.
     pub fn transactional(kafka: &Kafka, pipeline: &Pipeline, id: String) -> Result<Self, OpsError> {
-        let config = config::transactional_producer(kafka, pipeline, &id, BATCH_BYTES);
-        let config = config::with_role(config, kafka, pipeline, "ops-producer");
-        let producer = Producer::make(&config, kafka).map_err(AdminError::from)?;
-        producer.initialise(WITHIN).map_err(|error| match error {
-            InitError::Authentication(detail) => AdminError::Authentication { detail }.into(),
-            InitError::Unanswered(detail) | InitError::Again(detail) => {
-                AdminError::Unreachable { detail }.into()
-            }
-            InitError::Never(detail) => OpsError::Transaction {
-                id: id.clone(),
-                detail,
-            },
-        })?;
-        Ok(Self {
-            producer: producer.with_topic_properties(config::internal_compression(kafka, pipeline)),
-            id: Some(id),
-        })
+        let producer = CommandProducer::open(kafka, pipeline, id, "ops-producer")?;
+        Ok(Self(Kind::Transactional(Box::new(producer))))
     }
 
     /// Writes records, atomically if the producer is transactional. After an error, the outcome is
@@ -118,9 +103,14 @@ impl OpsProducer {
         lines: &[OutgoingRecord<'_>],
         offsets: &[(TopicPartitionList, ConsumerGroupMetadata)],
     ) -> Result<(), WriteError> {
-        let Some(id) = &self.id else {
-            return self.send(lines).map_err(Undelivered::into_error);
+        let transactional = match &self.0 {
+            Kind::Plain(producer) => {
+                return self.send(producer, lines).map_err(Undelivered::into_error);
+            }
+            Kind::Transactional(transactional) => transactional,
         };
+        let id = transactional.id().to_owned();
+        let never = CancelFlag::default();
         let failed = |trouble| {
             WriteError::Failed(match trouble {
                 TransactionCallError::Fenced(_) => OpsError::Fenced { id: id.clone() },
@@ -134,19 +124,18 @@ impl OpsProducer {
         };
         let mut retries = 0;
         loop {
-            self.producer.begin().map_err(failed)?;
-            let Err(undelivered) = self.send(lines) else {
+            let producer = transactional.ready().map_err(WriteError::Failed)?;
+            producer.begin().map_err(failed)?;
+            let Err(undelivered) = self.send(&producer, lines) else {
                 for (offsets, group) in offsets {
-                    let sent = self
-                        .producer
-                        .send_offsets_as_non_member(offsets, group, WITHIN);
+                    let sent = producer.send_offsets_as_non_member(offsets, group, WITHIN);
                     if let Err(TransactionCallError::Abort {
                         code: RDKafkaErrorCode::OffsetMetadataTooLarge,
                         detail,
                         ..
                     }) = sent
                     {
-                        self.producer.abort(WITHIN).map_err(failed)?;
+                        producer.abort(WITHIN, &never).map_err(failed)?;
                         let id = id.clone();
                         let error = OpsError::Transaction { id, detail };
                         return Err(WriteError::MetadataTooLarge(error));
@@ -154,9 +143,9 @@ impl OpsProducer {
                     sent.map_err(failed)?;
                     fail_point!(BeforeCommit);
                 }
-                return self.producer.commit(WITHIN).map_err(failed);
+                return producer.commit(&never).map_err(failed);
             };
-            let undelivered = self.forbidden_topic(lines).unwrap_or(undelivered);
+            let undelivered = Self::forbidden_topic(&producer, lines).unwrap_or(undelivered);
             let is_transient =
                 matches!(undelivered, Undelivered::Record(_, code, _) if TRANSIENT.contains(&code));
             let bound = if matches!(undelivered, Undelivered::Record(..)) {
@@ -165,7 +154,7 @@ impl OpsProducer {
                 REPORT
             };
             // An open transaction would block the workers until it times out.
-            match self.producer.abort(bound) {
+            match producer.abort(bound, &never) {
                 Ok(()) if is_transient && retries < RETRIES => retries += 1,
                 Ok(()) => return Err(undelivered.into_error()),
                 Err(fenced @ TransactionCallError::Fenced(_)) => return Err(failed(fenced)),
@@ -175,21 +164,28 @@ impl OpsProducer {
     }
 
     /// A topic without the ACL WRITE fails the transaction, and all records are only purged.
-    fn forbidden_topic<'a>(&self, lines: &[OutgoingRecord<'a>]) -> Option<Undelivered<'a>> {
+    fn forbidden_topic<'a>(
+        producer: &Producer,
+        lines: &[OutgoingRecord<'a>],
+    ) -> Option<Undelivered<'a>> {
         let Some(TransactionCallError::Abort {
             code: code @ RDKafkaErrorCode::TopicAuthorizationFailed,
             ..
-        }) = self.producer.transaction_error()
+        }) = producer.transaction_error()
         else {
             return None;
         };
-        let not_added = self.producer.not_added();
+        let not_added = producer.not_added();
         let mut topics = lines.iter().map(|(topic, ..)| *topic);
         let topic = topics.find(|topic| not_added.iter().any(|name| name == topic.as_str()))?;
         Some(Undelivered::Record(topic, code, None))
     }
 
-    fn send<'a>(&self, lines: &[OutgoingRecord<'a>]) -> Result<(), Undelivered<'a>> {
+    fn send<'a>(
+        &self,
+        producer: &Producer,
+        lines: &[OutgoingRecord<'a>],
+    ) -> Result<(), Undelivered<'a>> {
         for (index, (topic, partition, record)) in lines.iter().enumerate() {
             let content = RecordContent {
                 timestamp: Some(record.timestamp),
@@ -197,10 +193,7 @@ impl OpsProducer {
                 value: record.value.as_deref(),
                 headers: &record.headers.clone().into(),
             };
-            while let Err(error) =
-                self.producer
-                    .send(topic.as_str(), Some(*partition), index, content)
-            {
+            while let Err(error) = producer.send(topic.as_str(), Some(*partition), index, content) {
                 match error {
                     SendError::QueueFull => thread::sleep(PAUSE),
                     SendError::Failed(code) => {
@@ -210,11 +203,11 @@ impl OpsProducer {
             }
         }
         let bound = DELIVERY_TIMEOUT + REPORT;
-        let delivered = match self.id {
-            Some(_) => self.producer.wait_within_transaction(bound),
-            None => self.producer.wait_for_deliveries(bound),
+        let delivered = match self.0 {
+            Kind::Transactional(_) => producer.wait_within_transaction(bound),
+            Kind::Plain(_) => producer.wait_for_deliveries(bound),
         };
-        let failure = self.producer.delivery_failure();
+        let failure = producer.delivery_failure();
         if let Some((failure, (topic, ..))) =
             failure.and_then(|failure| Some((failure, lines.get(failure.index)?)))
         {
@@ -261,9 +254,7 @@ impl Undelivered<'_> {
 
 impl fmt::Debug for OpsProducer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("OpsProducer")
-            .field("id", &self.id)
-            .finish_non_exhaustive()
+        f.debug_struct("OpsProducer").finish_non_exhaustive()
     }
 }
 

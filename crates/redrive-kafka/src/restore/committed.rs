@@ -14,6 +14,7 @@ use crate::restore::stored_topology::Hashes;
 use redrive_core::record::position::{Lane, Offset, Partition, TopicId, TopicName};
 use redrive_core::state::commit_mark::{CommitMark, LaneMark};
 use redrive_core::state::deferred::BackloggedTopics;
+use redrive_core::state::last_commit::{CommitHistory, LaneCommits};
 use redrive_core::state::provenance::IdMatches;
 use redrive_core::state::tier_counts::TierCounts;
 use redrive_core::state::write_log::WriteLog;
@@ -85,6 +86,29 @@ impl Committed {
 
     pub(super) fn has_offset(&self, lane: Lane) -> bool {
         self.stood.contains_key(&lane)
+    }
+
+    /// The metadata of the source offset, or an empty text.
+    pub(super) fn source_metadata(&self) -> &str {
+        match self
+            .stood
+            .get(&Lane::Source)
+            .map(|position| &position.known)
+        {
+            Some(PositionOrigin::Committed(metadata)) => metadata,
+            Some(PositionOrigin::Noted(_)) | None => "",
+        }
+    }
+
+    pub(super) fn history(&self, log: WriteLog) -> CommitHistory {
+        let lanes = LaneCommits::new();
+        let mut history = CommitHistory { log, lanes };
+        for (lane, position) in &self.stood {
+            if let PositionOrigin::Committed(metadata) = &position.known {
+                history.set_committed(*lane, position.offset, metadata);
+            }
+        }
+        history
     }
 
     /// Whether an offset was committed under other topic names or ids.

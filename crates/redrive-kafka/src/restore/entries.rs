@@ -17,6 +17,7 @@ use redrive_core::state::deferred::StoredDeferrals;
 use redrive_core::state::finished::FinishedEntries;
 use redrive_core::state::guard::KeyHasher;
 use redrive_core::state::job_slots::StoredJobSlots;
+use redrive_core::state::last_commit::CommitEntry;
 use redrive_core::state::loss::{self, Lost};
 use redrive_core::state::repartition::{BETWEEN_ROUNDS, Barrier, Placed};
 use redrive_core::state::returns::StoredReturns;
@@ -45,6 +46,7 @@ pub(super) struct RestoredState {
     pub(super) case_floor: Option<CaseFloor>,
     pub(super) loss: Option<Lost>,
     pub(super) returns: StoredReturns,
+    pub(super) last_commit: Option<CommitEntry>,
 }
 
 /// Why the positions are not known yet.
@@ -85,6 +87,7 @@ pub(super) struct Entries {
     case_floor: Option<CaseFloor>,
     loss: Option<Lost>,
     returns: StoredReturns,
+    last_commit: Option<CommitEntry>,
 }
 
 impl Entries {
@@ -103,6 +106,7 @@ impl Entries {
             case_floor: None,
             loss: None,
             returns: StoredReturns::default(),
+            last_commit: None,
         }
     }
 
@@ -192,6 +196,9 @@ impl Entries {
             Ok(Some(StateEntry::Setting(Setting::Loss))) => {
                 self.loss = value.and_then(loss::from_value);
             }
+            Ok(Some(StateEntry::Setting(Setting::Commit))) => {
+                self.last_commit = value.and_then(CommitEntry::from_value);
+            }
             Ok(Some(StateEntry::Setting(setting))) => self.settings.set(setting, value),
             Ok(
                 None
@@ -240,6 +247,7 @@ impl Entries {
             case_floor: self.case_floor,
             loss: self.loss,
             returns: self.returns,
+            last_commit: self.last_commit,
         }
     }
 }

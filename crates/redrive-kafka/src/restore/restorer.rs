@@ -20,8 +20,10 @@ use crate::client::config;
 use crate::client::error::ClientError;
 use crate::client::session::SessionClient;
 use crate::client::stopwatch::MonotonicTimer;
+use crate::consumer::epochs::Epochs;
 use crate::consumer::reader::LaneId;
 use crate::copier::stored_progress;
+use crate::restore::last_commit::LastCommitCheck;
 use crate::restore::lazy_consumer::LazyConsumer;
 use crate::restore::source_check::{SourceCheck, Sources};
 use crate::restore::start;
@@ -128,6 +130,7 @@ impl Restorer {
         topology: StoredTopology,
         source_check: SourceCheck,
         hasher: KeyHasher,
+        epochs: Arc<Epochs>,
         answer: impl Fn(BackgroundResult) + Send + 'static,
     ) -> Result<Self, ClientError> {
         let asker = RestoreLoop {
@@ -145,12 +148,19 @@ impl Restorer {
             own_group: LazyConsumer::default(),
             other_group: LazyConsumer::default(),
             copier_group: LazyConsumer::default(),
+            epochs,
+            last_commits: RefCell::new(LastCommitCheck::new(kafka, pipeline)),
+            checked: RefCell::default(),
             states: RefCell::default(),
             watched: RefCell::new(TopicWatcher::new()),
         };
-        BackgroundThread::start(format!("{}-restorer", pipeline.name), move |inbox, _| {
-            asker.run(&inbox, &answer)
-        })
+        BackgroundThread::start(
+            format!("{}-restorer", pipeline.name),
+            move |inbox, ending| {
+                asker.last_commits.borrow_mut().cancel_with(ending);
+                asker.run(&inbox, &answer)
+            },
+        )
         .map(Self)
         .map_err(|source| ClientError::Thread {
             client: "lookup",
@@ -233,11 +243,17 @@ struct RestoreLoop {
     other_group: LazyConsumer,
     /// Reads the start of the copier.
     copier_group: LazyConsumer,
+    epochs: Arc<Epochs>,
+    last_commits: RefCell<LastCommitCheck>,
+    checked: RefCell<CheckedCommits>,
     /// The state partitions that are being read.
     states: RefCell<StateReader>,
     /// The lane topics as of the last check.
     watched: RefCell<TopicWatcher>,
 }
+
+/// The source metadata of each restore whose last commit is whole, and what could not be checked.
+type CheckedCommits = BTreeMap<(Partition, Epoch), (String, Vec<String>)>;
 
 type Open = BTreeMap<RequestKey, PendingRequest>;
 
@@ -265,6 +281,8 @@ impl RestoreLoop {
             if !open.keys().any(|key| matches!(key, RequestKey::Task(_))) {
                 self.own_group.close();
                 self.other_group.close();
+                self.last_commits.borrow_mut().rest();
+                self.checked.take();
             }
             if open.is_empty() {
                 self.stable.close_if_unused(STABLE_IDLE);
@@ -406,7 +424,11 @@ impl RestoreLoop {
         };
         asked.unusable_since = matches!(
             why,
-            Some(BackgroundResult::Unusable { .. } | BackgroundResult::BehindEnd { .. })
+            Some(
+                BackgroundResult::Unusable { .. }
+                    | BackgroundResult::BehindEnd { .. }
+                    | BackgroundResult::Torn(_)
+            )
         )
         .then(MonotonicTimer::start);
         if let Some(why) = why.filter(|why| asked.reported != Some(report_key(why))) {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::thread;
 use std::time::Duration;
 
 use rdkafka::TopicPartitionList;
@@ -14,25 +15,27 @@ use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::group::GroupMetadata;
 use crate::consumer::lease::MembershipEnd;
 use crate::fail_point;
+use crate::transaction::doubt::Doubt;
 use crate::transaction::fault::{self, ErrorScope, Fault, ProducerHealth};
-use crate::transaction::producer::{Producer, SendError, TransactionCallError};
+use crate::transaction::producer::{CALL, Producer, SendError, TransactionCallError};
 use crate::transaction::producer_pair::ReinitError;
+use crate::transaction::read_back::InDoubt;
 use crate::transaction::send_order::first_of_each_group_first;
-use crate::transaction::write_logs::WriteLogs;
-use crate::transaction::{Fatal, TransactorEvent, TransactorLoop};
+use crate::transaction::{Fatal, TransactorEvent, TransactorLoop, overlap};
 use redrive_core::record::position::{Partition, TopicName};
 use redrive_core::worker::event::{
     AbortCause, Generation, RecordDefect, Slot, Suspects, Target, Transaction, TransactionResult,
     Write,
 };
+use redrive_core::worker::histories::TaskOffsets;
 use redrive_telemetry::event::RecreateCause;
 
-/// Timeout of one coordinator call. The call is retried while the transaction has time left.
-const CALL: Duration = Duration::from_secs(5);
 /// Timeout of one metadata request.
 const LOOK: Duration = Duration::from_secs(5);
 /// Extra time to wait for the delivery reports of timed-out records.
 const REPORT: Duration = Duration::from_secs(5);
+/// The precision of a record's timestamp.
+const TIMESTAMP_RESOLUTION: Duration = Duration::from_millis(1);
 
 impl TransactorLoop {
     /// Executes one transaction. Blocks until it is committed, aborted or known to be in doubt.
@@ -61,30 +64,32 @@ impl TransactorLoop {
         }
         self.slots.coordinator().on_request();
         fail_point!(BeforeBegin);
-        match self.prepare(producer, transaction, group, clock) {
-            Ok(logs) => {
+        let result = match self.prepare(producer, transaction, group, clock) {
+            Ok(tasks) => {
                 let offsets = producer.take_stored();
+                let stored = offsets.iter().map(|(index, _)| *index).collect();
                 if !offsets.is_empty() {
                     answer(TransactorEvent::Stored {
                         transaction: transaction.id,
                         offsets,
                     });
                 }
-                let result = self.commit(slot);
-                if result == TransactionResult::Committed {
-                    self.slots.on_commit(&transaction.writes);
+                if let Err(records) = self.commit(slot, transaction) {
+                    self.in_doubt = Some(InDoubt::new(slot, transaction, records, stored, tasks));
+                    return Ok(TransactionResult::Unknown);
                 }
-                // If the outcome is unknown, a log with too many writes only causes repeats.
-                if !matches!(result, TransactionResult::Aborted(_)) {
-                    self.write_logs.update(logs);
-                }
-                Ok(result)
+                self.histories.on_committed(tasks);
+                // `redrive repair` tells the records of two commits apart by their timestamps.
+                thread::sleep(TIMESTAMP_RESOLUTION.saturating_sub(clock.elapsed()));
+                TransactionResult::Committed
             }
             Err(fault) => {
                 let fault = self.retry_if_compression_may_help(transaction, fault);
-                Ok(self.abandon(slot, fault, clock, group.generation))
+                self.abandon(slot, fault, clock, group.generation)
             }
-        }
+        };
+        self.epochs.end_commit();
+        Ok(result)
     }
 
     /// A record is too large only if it does not fit with full compression.
@@ -118,38 +123,59 @@ impl TransactorLoop {
         fault
     }
 
-    /// Everything before the commit. Returns the logs of its tasks if it commits.
+    /// Everything before the commit. Returns the offsets that it has sent.
     fn prepare(
         &self,
         producer: &Producer,
         transaction: &Transaction,
         group: &GroupMetadata,
         clock: MonotonicTimer,
-    ) -> Result<WriteLogs, Fault> {
-        let logs = || {
-            self.write_logs
-                .after(transaction, &producer.placed(), &self.settings)
+    ) -> Result<Vec<TaskOffsets>, Fault> {
+        let offsets = |placed: &[_]| {
+            let topic_of = |target| self.settings.topic(target);
+            let complete = |metadata: &str| self.settings.topology.add_hashes(metadata);
+            self.histories
+                .offsets(transaction, placed, topic_of, complete)
         };
+        let expected = self.overlap.is_enabled().then(|| {
+            let count = |topic: &TopicName| {
+                producer
+                    .topic_state(topic.as_str(), LOOK)
+                    .ok()?
+                    .partitions()
+            };
+            self.overlap
+                .places(&transaction.writes, &self.settings, count)
+        });
         producer.begin()?;
         fail_point!(AfterBegin);
         self.produce(producer, transaction)?;
         fail_point!(BeforeDeliveries);
-        if !self.overlap.is_enabled() {
+        let Some(expected) = expected else {
             self.flush(producer, transaction)?;
-            let logs = logs();
-            self.send_offsets(producer, (transaction, &logs), group, clock)?;
-            return Ok(logs);
-        }
+            let tasks = offsets(&producer.placed());
+            self.send_offsets(producer, (transaction, &tasks), group, clock)?;
+            return Ok(tasks);
+        };
         // The offsets may now be pending for as long as the records take. That is safe:
         //
         // 1. The group coordinator accepts the offsets, so this member's generation was current.
         // 2. The partition is lost and assigned to another worker.
         // 3. That worker's fetch of committed offsets waits until this transaction ends (KIP-447).
         // 4. It starts after this transaction if it committed, and before it otherwise.
-        let sent = self.send_offsets(producer, (transaction, &logs()), group, clock);
+        let sent = self.send_offsets(producer, (transaction, &offsets(&expected)), group, clock);
         match (self.flush(producer, transaction), sent) {
-            // A task that was lost meanwhile aborts the transaction, as it does in sequence.
-            (Ok(()), Ok(())) => self.check_epochs(transaction).map(|()| logs()),
+            (Ok(()), Ok(())) => {
+                // A task that was lost meanwhile aborts the transaction, as it does in sequence.
+                self.check_epochs(transaction)?;
+                let placed = producer.placed();
+                if !overlap::were_right(&expected, &placed) {
+                    let detail = "the partition count of an output has changed".to_owned();
+                    let cause = AbortCause::Transient { detail };
+                    return Err(Fault::Abort(cause, ProducerHealth::Worn));
+                }
+                Ok(offsets(&placed))
+            }
             // A purged record may already be in the log, and librdkafka would reuse its sequence
             // number (`rd_kafka_toppar_purge_queues`).
             (Err(Fault::Abort(..)), Err(Fault::Abort(cause, _)))
@@ -183,12 +209,14 @@ impl TransactorLoop {
     fn send_offsets(
         &self,
         producer: &Producer,
-        (transaction, logs): (&Transaction, &WriteLogs),
+        (transaction, tasks): (&Transaction, &[TaskOffsets]),
         group: &GroupMetadata,
         clock: MonotonicTimer,
     ) -> Result<(), Fault> {
+        self.epochs
+            .begin_commit(tasks.iter().map(|task| task.partition));
         self.check_epochs(transaction)?;
-        let offsets = self.offsets(transaction, logs)?;
+        let offsets = self.offset_list(tasks).map_err(Fault::Broken)?;
         fail_point!(BeforeOffsets);
         let bound = self.settings.pipeline.policy.flow.transaction_timeout;
         loop {
@@ -208,12 +236,13 @@ impl TransactorLoop {
                         code: RDKafkaErrorCode::OffsetMetadataTooLarge,
                         ..
                     } = trouble
-                        && !self.omits_write_logs.replace(true)
+                        && !self.omits_histories.replace(true)
                     {
                         tracing::warn!(
                             pipeline = %self.settings.pipeline.name,
                             "the broker's `offset.metadata.max.bytes` is too low for commits to record their writes, \
-                             so a failover will need `--since`; raise it to 3000 and restart the workers"
+                             so a failover will need `--since`, and a torn transaction is not found after a crash; \
+                             raise it to 4096 and restart the workers"
                         );
                     }
                     return Err(trouble.into());
@@ -415,66 +444,47 @@ impl TransactorLoop {
             .map(|detail| AbortCause::Unwritable { target, detail })
     }
 
-    fn offsets(
-        &self,
-        transaction: &Transaction,
-        logs: &WriteLogs,
-    ) -> Result<TopicPartitionList, Fault> {
-        let mut list = TopicPartitionList::with_capacity(transaction.tasks.len());
-        for task in &transaction.tasks {
-            // The commit has the source and, apart from rare refreshes, only lanes that move. Each
-            // needs the log, because a mirror copies the metadata only when its offset moves.
-            let log = logs
-                .word(task.partition)
-                .filter(|_| !self.omits_write_logs.get())
-                .map(|word| format!(" {word}"));
-            for (lane, offset) in &task.offsets {
-                let topic = self.settings.pipeline.topic_of(*lane);
+    pub(super) fn offset_list(&self, tasks: &[TaskOffsets]) -> Result<TopicPartitionList, String> {
+        let mut list = TopicPartitionList::with_capacity(tasks.len());
+        for task in tasks {
+            for lane in &task.lanes {
+                let topic = self.settings.pipeline.topic_of(lane.lane);
                 let mut element = list.add_partition(topic.as_str(), task.partition.0);
                 element
-                    .set_offset(ClientOffset::Offset(offset.0))
-                    .map_err(|error| {
-                        Fault::Broken(format!("offset `{offset}` of `{topic}`: {error}"))
-                    })?;
-                let metadata = self.settings.topology.add_hashes(&task.metadata(*lane));
-                element.set_metadata(metadata + log.as_deref().unwrap_or_default());
+                    .set_offset(ClientOffset::Offset(lane.offset.0))
+                    .map_err(|error| format!("offset `{}` of `{topic}`: {error}", lane.offset))?;
+                if self.omits_histories.get() {
+                    element.set_metadata(&lane.metadata);
+                } else {
+                    element.set_metadata([lane.metadata.as_str(), &lane.history].concat());
+                }
             }
         }
         Ok(list)
     }
 
-    /// Commits, retrying on the same producer while the brokers may still be deciding. After that,
-    /// or after any error, only the committed marks show the outcome.
-    fn commit(&mut self, slot: Slot) -> TransactionResult {
-        let bound = self.settings.pipeline.policy.flow.transaction_timeout * 2;
+    /// If the result is unknown, the error has the place of each record.
+    fn commit(&mut self, slot: Slot, transaction: &Transaction) -> Result<(), Doubt> {
+        let topic_of = |index: usize| self.settings.topic(transaction.writes.get(index)?.target);
+        let Some(producer) = self.slots.producer(slot) else {
+            return Err(Doubt::new(&Vec::new(), topic_of));
+        };
         let clock = MonotonicTimer::start();
         fail_point!(BeforeCommit);
-        let trouble = loop {
-            let Some(producer) = self.slots.producer(slot) else {
-                break None;
-            };
-            match producer.commit(CALL) {
-                Ok(()) => {
-                    self.slots.coordinator().on_response();
-                    self.overlap.on_commit(clock.elapsed());
-                    fail_point!(AfterCommit);
-                    return TransactionResult::Committed;
-                }
-                Err(TransactionCallError::Again(_)) if self.may_wait(clock, bound) => {
-                    fail_point!(Unanswered);
-                }
-                Err(trouble) => break Some(trouble),
-            }
-        };
-        // Discard the producer. The epoch is not bumped per transaction, so a late request could
-        // end a later transaction.
-        let detail = trouble
-            .map(TransactionCallError::into_detail)
-            .unwrap_or_default();
-        self.slots.discard(slot, RecreateCause::Unknown, detail);
-        self.overlap.on_failure();
-        fail_point!(InDoubt);
-        TransactionResult::Unknown
+        if let Err(error) = producer.commit(&self.ending) {
+            let records = Doubt::new(&producer.deliveries(), topic_of);
+            self.slots
+                .discard(slot, RecreateCause::Unknown, error.into_detail());
+            self.overlap.on_failure();
+            fail_point!(InDoubt);
+            return Err(records);
+        }
+        self.slots.coordinator().on_response();
+        self.overlap.on_commit(clock.elapsed());
+        fail_point!(AfterCommit);
+        self.slots.discard_if_spent(slot);
+        self.slots.on_commit(&transaction.writes);
+        Ok(())
     }
 
     /// Ends a transaction whose commit was never sent.
@@ -537,32 +547,23 @@ impl TransactorLoop {
                 tracing::debug!(?error, "cannot recreate a producer yet");
             }
         }
+        self.slots.discard_if_spent(slot);
         result
     }
 
     fn abort(&self, slot: Slot) -> Result<(), TransactionCallError> {
-        let bound = self.settings.pipeline.policy.flow.transaction_timeout;
-        let clock = MonotonicTimer::start();
         fail_point!(BeforeAbort);
-        while let Some(producer) = self.slots.producer(slot) {
-            match producer.abort(CALL) {
-                Ok(()) => {
-                    self.slots.coordinator().on_response();
-                    fail_point!(AfterAbort);
-                    // Purged records also get delivery reports, which must not count towards the
-                    // next transaction.
-                    return producer.wait_for_deliveries(REPORT).map_err(|left| {
-                        TransactionCallError::Broken(format!(
-                            "`{}` records without a delivery report",
-                            left.0
-                        ))
-                    });
-                }
-                Err(TransactionCallError::Again(_)) if self.may_wait(clock, bound) => {}
-                Err(trouble) => return Err(trouble),
-            }
-        }
-        Ok(())
+        let Some(producer) = self.slots.producer(slot) else {
+            return Ok(());
+        };
+        producer.abort(producer.transaction_timeout(), &self.ending)?;
+        self.slots.coordinator().on_response();
+        fail_point!(AfterAbort);
+        // Purged records also get delivery reports, which must not count towards the next
+        // transaction.
+        producer.wait_for_deliveries(REPORT).map_err(|left| {
+            TransactionCallError::Broken(format!("`{}` records without a delivery report", left.0))
+        })
     }
 
     /// Returns whether a call may be retried. After shutdown it may not, and the successor ends the
@@ -578,7 +579,7 @@ impl TransactorLoop {
 }
 
 /// Retry copies and dead letters keep their partition. Output is partitioned by key.
-fn explicit_partition(write: &Write) -> Option<Partition> {
+pub(super) fn explicit_partition(write: &Write) -> Option<Partition> {
     match write.target {
         Target::Output | Target::Named(_) | Target::StaleOutput => None,
         Target::Tier(_) | Target::Replay | Target::DeadLetter | Target::State | Target::Cases => {

@@ -392,6 +392,9 @@ fn ends(
         (TransactionResult::Fenced { .. }, 0) => Ends::Fenced,
         (TransactionResult::Unknown, 0) => {
             rig.heal(request);
+            // The mock has no markers, so its records would look committed without their offsets.
+            let forbidden = RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED;
+            rig.inject(RDKafkaApiKey::Fetch, forbidden, FOR_EVER);
             running.transactor.read_back(TransactionId(1), vec![TASK]);
             let answer = running.answers.recv_timeout(PATIENCE).unwrap();
             assert!(
@@ -399,6 +402,8 @@ fn ends(
                 "{answer:?}"
             );
             assert_eq!(rig.remade(), 1, "before its marks are read");
+            let metrics = rig.metrics.text();
+            assert!(metrics.contains("result=\"unchecked\"} 1"), "{metrics}");
             Ends::UnknownAndReadBack
         }
         (other, made) => panic!("{other:?} with {made} producers recreated"),

@@ -19,6 +19,9 @@ use redrive_core::state::commit_mark::CommitMark;
 /// Timeout of the fetch, which waits for pending transactions.
 const FETCH_WITHIN: Duration = Duration::from_secs(10);
 
+/// The committed mark of each task.
+pub(super) type Marks = Vec<(Partition, Option<CommitMark>)>;
+
 /// Reads the group's committed offsets without being a member.
 pub(super) struct OffsetReader {
     consumer: WatchedClient<BaseConsumer<DefaultConsumerContext>>,
@@ -50,10 +53,7 @@ impl OffsetReader {
 
     /// The mark at the committed source offset of each task, after every pending transaction has
     /// ended.
-    pub(super) fn committed(
-        &self,
-        partitions: &[Partition],
-    ) -> Result<Vec<(Partition, Option<CommitMark>)>, OffsetReadError> {
+    pub(super) fn committed(&self, partitions: &[Partition]) -> Result<Marks, OffsetReadError> {
         let mut wanted = TopicPartitionList::with_capacity(partitions.len());
         for partition in partitions {
             wanted.add_partition(self.source.as_str(), partition.0);

@@ -1,5 +1,6 @@
 //! Wraps one producer and classifies its errors by the required reaction.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{Header as ClientHeader, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _, PurgeConfig};
 
+use crate::client::background::CancelFlag;
 use crate::client::config;
 use crate::client::config::{SettingsError, TopicProperty};
 use crate::client::raw;
@@ -24,12 +26,18 @@ use redrive_core::worker::event::Write;
 use redrive_telemetry::Telemetry;
 use redrive_topology::model::Kafka;
 
+mod connections;
 mod delivery_reports;
+mod ending;
 mod poll_thread;
 mod topic;
 
+use connections::ProducerEpoch;
+pub(crate) use connections::{CONNECTION_LOG, EPOCH_LOG};
 use delivery_reports::DeliveryReports;
-pub(crate) use delivery_reports::{DeliveryFailure, record_defect};
+pub(crate) use delivery_reports::{Deliveries, DeliveryFailure, record_defect};
+pub(crate) use ending::CALL;
+use ending::Stage;
 use poll_thread::PollThread;
 pub(crate) use topic::TopicState;
 
@@ -41,8 +49,11 @@ const FAILURE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// with the same id ends that transaction.
 pub(crate) struct Producer {
     /// Dropped first, since it shares the client.
-    _poll_thread: PollThread,
+    poll_thread: PollThread,
     client: WatchedClient<BaseProducer<DeliveryReports>>,
+    /// The transaction timeout. Zero for a plain producer.
+    timeout: Duration,
+    stage: Cell<Stage>,
 }
 
 /// The error of a transactional call, classified by the required reaction.
@@ -128,9 +139,13 @@ impl Producer {
             PollThread::start(Arc::clone(&client)).map_err(|error| SettingsError::Together {
                 detail: error.to_string(),
             })?;
+        let timeout = config.get("transaction.timeout.ms");
+        let timeout = timeout.and_then(|millis| millis.parse().ok());
         Ok(Self {
-            _poll_thread: poll_thread,
+            poll_thread,
             client,
+            timeout: Duration::from_millis(timeout.unwrap_or(0)),
+            stage: Cell::new(Stage::Idle),
         })
     }
 
@@ -176,10 +191,14 @@ impl Producer {
         }
     }
 
-    /// Begins a transaction and clears the previous delivery reports.
-    pub(crate) fn begin(&self) -> Result<(), TransactionCallError> {
-        self.client.context().reset();
-        self.classify(self.client.begin_transaction())
+    pub(crate) const fn transaction_timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    /// The current epoch. It is known only with [`EPOCH_LOG`].
+    pub(crate) fn epoch(&self) -> Option<ProducerEpoch> {
+        self.poll_thread.catch_up(&self.client);
+        self.client.context().epoch()
     }
 
     /// Queues one record. `index` is its position in the transaction and identifies it in a
@@ -255,6 +274,15 @@ impl Producer {
     /// Returns the partition of each record of this transaction that is delivered, by index.
     pub(crate) fn placed(&self) -> Vec<Option<Partition>> {
         self.client.context().placed()
+    }
+
+    pub(crate) fn deliveries(&self) -> Deliveries {
+        self.client.context().deliveries()
+    }
+
+    /// The partition and offset of this transaction's first record, once it is delivered.
+    pub(crate) fn first_delivery(&self) -> Option<(Partition, Offset)> {
+        self.client.context().first_delivery()
     }
 
     /// Returns the most specific delivery failure of this transaction.
@@ -346,17 +374,7 @@ impl Producer {
     ) -> Result<(), TransactionCallError> {
         self.begin()?;
         let sent = self.send_offsets_as_non_member(offsets, group, bound);
-        sent.and(self.abort(bound))
-    }
-
-    /// Commits. After any error except [`TransactionCallError::Again`], the outcome is unknown.
-    pub(crate) fn commit(&self, bound: Duration) -> Result<(), TransactionCallError> {
-        self.classify(self.client.commit_transaction(bound))
-    }
-
-    /// Aborts, dropping what is still queued.
-    pub(crate) fn abort(&self, bound: Duration) -> Result<(), TransactionCallError> {
-        self.classify(self.client.abort_transaction(bound))
+        sent.and(self.abort(bound, &CancelFlag::default()))
     }
 
     /// For requests that any client can send.

@@ -233,6 +233,14 @@ impl ProducerPair {
         *self.place(slot) = SlotState::Empty { cause, detail };
     }
 
+    /// Discards a producer that may not begin another transaction.
+    pub(super) fn discard_if_spent(&mut self, slot: Slot) {
+        if self.producer(slot).is_some_and(Producer::is_spent) {
+            let detail = "a request of its last transaction may still be on its way";
+            self.discard(slot, RecreateCause::Error, detail.to_owned());
+        }
+    }
+
     /// Recreates discarded producers, which ends their open transactions.
     pub(super) fn reinit(&mut self, ending: &CancelFlag) -> Result<(), ReinitError> {
         for slot in [Slot::First, Slot::Second] {

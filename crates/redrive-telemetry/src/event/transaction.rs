@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use tracing::{debug, warn};
+use tracing::{debug, error, warn};
 
 use crate::Telemetry;
 use crate::event::TelemetryEvent;
+use redrive_core::record::position::{Lane, Partition};
 use redrive_core::worker::event::TransactionResult;
 
 /// A transaction finished.
@@ -96,6 +97,95 @@ impl TelemetryEvent for TransactionLate {
             "a long-running transaction is blocking all tasks of the worker: the coordinator is \
              not responding, or a Kafka client call hangs, in which case /live will fail"
         );
+    }
+}
+
+/// What became of a transaction that Kafka has, or may have, committed only in part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TearResult {
+    /// Its worker has committed the rest.
+    Repaired,
+    /// Its worker could not commit the rest.
+    Unrepaired,
+    /// The next owner of a task has found it.
+    Blocked,
+    /// It is unknown what one of its partitions did.
+    Unchecked,
+}
+
+impl TearResult {
+    /// All variants.
+    pub const ALL: [Self; 4] = [
+        Self::Repaired,
+        Self::Unrepaired,
+        Self::Blocked,
+        Self::Unchecked,
+    ];
+
+    /// Returns the metric label.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Repaired => "repaired",
+            Self::Unrepaired => "unrepaired",
+            Self::Blocked => "blocked",
+            Self::Unchecked => "unchecked",
+        }
+    }
+}
+
+/// The check of a transaction has found a tear, or could not rule one out.
+#[derive(Clone, Copy, Debug)]
+pub struct TransactionTorn<'a> {
+    /// What became of the transaction.
+    pub result: TearResult,
+    /// What its partitions did, or why that is unknown.
+    pub detail: &'a str,
+}
+
+impl TelemetryEvent for TransactionTorn<'_> {
+    fn tell(self, t: &Telemetry) {
+        let Self { result, detail } = self;
+        let pipeline = &t.pipeline;
+        let torn = &t.metrics.families().torn_transactions;
+        torn.with_label_values(&[pipeline, result.as_str()]).inc();
+        let worker = &t.worker;
+        match result {
+            TearResult::Repaired => warn!(pipeline, worker, detail, "repaired a torn transaction"),
+            TearResult::Unrepaired => error!(
+                pipeline,
+                worker,
+                detail,
+                "cannot repair a torn transaction; its committed records may be written twice, and \
+                 its aborted ones may be missing"
+            ),
+            TearResult::Blocked => error!(pipeline, worker, detail, "found a torn transaction"),
+            TearResult::Unchecked => warn!(
+                pipeline,
+                worker, detail, "cannot check whether a transaction is torn; trusting its offsets"
+            ),
+        }
+    }
+}
+
+/// A task cannot start, because its last transaction is torn.
+#[derive(Clone, Copy, Debug)]
+pub struct LastCommitTorn<'a> {
+    /// The task's partition.
+    pub partition: Partition,
+    /// The number of records whose results may be missing.
+    pub records: usize,
+    /// What Kafka did, and the source range.
+    pub detail: &'a str,
+}
+
+impl TelemetryEvent for LastCommitTorn<'_> {
+    fn tell(self, t: &Telemetry) {
+        let records = u64::try_from(self.records).unwrap_or(u64::MAX);
+        t.count_lost(Lane::Source, self.partition, records);
+        t.emit(TransactionTorn {
+            result: TearResult::Blocked,
+            detail: self.detail,
+        });
     }
 }
 

@@ -100,7 +100,7 @@ impl TaskPlan {
             | StateEntry::Finished(_)
             | StateEntry::JobSlot(_)
             | StateEntry::Withdrawn(..)
-            | StateEntry::Setting(Setting::Loss)
+            | StateEntry::Setting(Setting::Loss | Setting::Commit)
             | StateEntry::Deferred(_) => true,
             StateEntry::Applied { .. }
             | StateEntry::Clock(_)

@@ -40,8 +40,8 @@ fn log_of(commits: &[Commit]) -> WriteLog {
     let mut log = WriteLog::EMPTY;
     for it in commits {
         let summary = CommitSummary {
-            at: time(it.at),
             oldest_due: Some(time(it.at - it.age)),
+            ..CommitSummary::empty(time(it.at))
         };
         let write = |to: &i32| LastWrite::Output(destination(*to), digest(it.at));
         log.add(summary, &Vec::from_iter(it.partitions.iter().map(write)));
@@ -92,8 +92,8 @@ fn a_named_write_does_not_prove_an_unplaced_one_of_its_commit() {
     let mut log = WriteLog::EMPTY;
     let to = destination(0);
     let summary = CommitSummary {
-        at: time(0),
         oldest_due: Some(time(-1)),
+        ..CommitSummary::empty(time(0))
     };
     log.add(
         summary,
@@ -108,10 +108,7 @@ fn a_named_write_does_not_prove_an_unplaced_one_of_its_commit() {
 #[test]
 fn a_log_that_began_late_has_a_cut_once_every_partition_has_passed_its_beginning() {
     let mut log = WriteLog::PARTIAL;
-    let summary = CommitSummary {
-        at: time(0),
-        oldest_due: None,
-    };
+    let summary = CommitSummary::empty(time(0));
     log.add(summary, &[]);
     let partitions = [destination(0), destination(1)];
     let cut = |idle| {
@@ -190,7 +187,11 @@ fn an_earlier_copy_does_not_pass_for_a_write_after_the_clock_has_stepped_back() 
     for at in [time(10), time(8)] {
         let oldest_due = Some(time(5));
         let write = LastWrite::Own(destination(0), digest(0));
-        log.add(CommitSummary { at, oldest_due }, &[write]);
+        let summary = CommitSummary {
+            oldest_due,
+            ..CommitSummary::empty(at)
+        };
+        log.add(summary, &[write]);
     }
     let reached = log.reached_with(destination(0), time(10), || digest(0));
     assert!(log.missing_from(destination(0), reached).is_some());

@@ -39,7 +39,7 @@ impl WriteLog {
         (word.len() < MOST_BYTES).then_some(word)
     }
 
-    /// The metadata without a log at its end.
+    /// The metadata without its log and the words after it.
     pub fn removed_from(metadata: &str) -> &str {
         let rest = metadata.split_once(FIELD).map(|(rest, _)| rest.trim_end());
         rest.unwrap_or(metadata)

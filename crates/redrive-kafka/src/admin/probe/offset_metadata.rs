@@ -11,7 +11,7 @@ use crate::client::offsets::fetch_committed;
 use crate::client::rebootstrap::WatchedClient;
 use crate::transaction::producer::{Producer, TransactionCallError};
 use redrive_core::config::options::{CommitOrder, FINISHED_BYTES, MARK_BYTES};
-use redrive_core::state::{tier_counts, write_log};
+use redrive_core::state::{last_commit, tier_counts, write_log};
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::Pipeline;
 
@@ -59,7 +59,9 @@ impl ClusterProbe<'_> {
                 detail: error.into_detail(),
             },
         };
-        let with_log = test(bytes.saturating_add(write_log::MOST_BYTES));
+        // The history repeats the previous metadata.
+        let history = bytes + write_log::MOST_BYTES + last_commit::WORD_BYTES;
+        let with_log = test(bytes + history);
         let OffsetMetadata::TooLarge { bytes: most } = with_log else {
             return with_log;
         };

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::admin::probe::{ClusterProbe, OffsetMetadata, REQUEST_TIMEOUT};
+use crate::client::background::CancelFlag;
 use crate::client::config;
 use crate::operator::control_client::random;
 use crate::transaction::TransactorError;
@@ -70,7 +71,7 @@ impl ClusterProbe<'_> {
             pipeline.policy.flow.transaction_timeout,
         );
         let aborted = producer
-            .abort(REQUEST_TIMEOUT)
+            .abort(REQUEST_TIMEOUT, &CancelFlag::default())
             .map_err(TransactionCallError::into_detail);
         written.and(aborted).map_err(failed)?;
         Ok((id, self.offset_metadata(&producer, pipeline)))

@@ -43,6 +43,17 @@ impl<'client> MainQueue<'client> {
     }
 }
 
+/// Whether a client has no event to serve.
+pub(crate) fn is_served<C: ClientContext>(client: &Client<C>) -> bool {
+    // SAFETY: the client outlives the queue handle, which is destroyed once.
+    unsafe {
+        let queue = bindings::rd_kafka_queue_get_main(client.native_ptr());
+        let length = bindings::rd_kafka_queue_length(queue);
+        bindings::rd_kafka_queue_destroy(queue);
+        length == 0
+    }
+}
+
 impl Drop for MainQueue<'_> {
     fn drop(&mut self) {
         // SAFETY: the handle is destroyed once. librdkafka calls and removes the callback under the

@@ -2,12 +2,13 @@
 
 use crate::client::error::ClientError;
 use crate::consumer::reader::LaneId;
+use crate::restore::last_commit::Tear;
 use crate::restore::restorer::RestoreProgress;
 use crate::restore::source_check::Sources;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::state::deferred::DeferredLoad;
+use redrive_core::state::last_commit::CommitHistory;
 use redrive_core::state::source_scan::SourceScan;
-use redrive_core::state::write_log::WriteLog;
 use redrive_core::worker::read::{
     ExpiredKeys, FoundEnd, FoundRecord, LoadedCases, LoadedHeld, RestoredTask, TaskRestore,
 };
@@ -29,8 +30,12 @@ pub enum BackgroundResult {
         losses: Vec<(Loss, u64)>,
         /// Lanes whose topics were recreated, with the last position in the old topic.
         recreated: Vec<(LaneId, Offset)>,
-        write_log: WriteLog,
+        history: CommitHistory,
+        /// Why a part of the task's last commit could not be checked.
+        unchecked: Vec<String>,
     },
+    /// A task's last commit is torn. Reported once; the request stays pending.
+    Torn(Tear),
     /// Answer to [`super::Restorer::lost_position`]. The lane resumes at `loss.to`.
     Position {
         epoch: Epoch,

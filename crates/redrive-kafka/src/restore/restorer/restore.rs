@@ -11,6 +11,7 @@ use crate::fail_point;
 use crate::restore::committed::{Committed, LastPosition, PositionOrigin};
 use crate::restore::comparison::{Comparison, Owner};
 use crate::restore::entries::{NotRead, RestoredState};
+use crate::restore::last_commit::{LastCommit, Tear};
 use crate::restore::restorer::growth::Pauses;
 use crate::restore::restorer::{AttemptOutcome, BackgroundResult, Loss, RestoreLoop, not_yet};
 use crate::restore::start::LogRange;
@@ -60,6 +61,10 @@ impl RestoreLoop {
         {
             return Err(NotRead::Yet(detail));
         }
+        if self.epochs.is_committing(partition) {
+            let detail = "the result of its last transaction is not known yet";
+            return Err(NotRead::Yet(detail.to_owned()));
+        }
         fail_point!(BeforeCommitted);
         let client = self.stable()?;
         let timeout = self.timeout.get();
@@ -84,6 +89,18 @@ impl RestoreLoop {
                 detail,
             }));
         }
+        // This comes first, so that the state is read after any repair by the previous owner.
+        let unchecked = match self.last_commit(partition, epoch, committed.source_metadata())? {
+            LastCommit::Whole(unchecked) => unchecked,
+            LastCommit::Torn(tear) => {
+                return Ok(AttemptOutcome::Stuck(BackgroundResult::Torn(tear)));
+            }
+            LastCommit::Open(topic, at) => {
+                return Err(NotRead::Yet(format!(
+                    "a transaction that writes `{topic}/{at}` is open"
+                )));
+            }
+        };
         let has_changed = committed.differs_from(self.topology.hashes);
         let state = if self.pipeline.policy.order.keeps_state()
             // `topics grow` may have closed the task, to stop the copier.
@@ -117,6 +134,9 @@ impl RestoreLoop {
             timeout,
         };
         comparison.check_cluster(&self.session, &topics, &committed, &state)?;
+        if let Some(tear) = Tear::of_state(partition, mark.as_ref(), state.last_commit.as_ref()) {
+            return Ok(AttemptOutcome::Stuck(BackgroundResult::Torn(tear)));
+        }
         comparison.check(partition, &committed, &state, Owner::Stopped)?;
         if committed.stood.is_empty() && state.positions.is_empty() && !self.has_start.get() {
             comparison.check_start()?;
@@ -136,6 +156,7 @@ impl RestoreLoop {
             case_floor,
             loss: stored_loss,
             returns,
+            last_commit: _,
         } = state;
         let policy = &self.pipeline.policy;
         let old_source = notes
@@ -199,6 +220,7 @@ impl RestoreLoop {
             None if committed.has_offset(Lane::Source) || !notes.is_empty() => WriteLog::PARTIAL,
             None => WriteLog::EMPTY,
         };
+        let history = committed.history(write_log);
         let is_mark_missing = mark.is_none() && !notes.is_empty();
         let had_offset_guard = committed.had_offset_guard();
         let has_unordered_retries =
@@ -346,8 +368,35 @@ impl RestoreLoop {
             },
             losses,
             recreated,
-            write_log,
+            history,
+            unchecked,
         }))
+    }
+
+    /// Checks a commit once, although a restore takes several attempts.
+    fn last_commit(
+        &self,
+        partition: Partition,
+        epoch: Epoch,
+        metadata: &str,
+    ) -> Result<LastCommit, NotRead> {
+        let mut checked = self.checked.borrow_mut();
+        if let Some((known, unchecked)) = checked.get(&(partition, epoch))
+            && known == metadata
+        {
+            return Ok(LastCommit::Whole(unchecked.clone()));
+        }
+        if checked.remove(&(partition, epoch)).is_some() {
+            // A repair has changed the offsets, and with them the state that has been read so far.
+            let topic = self.pipeline.state.name.as_str();
+            self.states.borrow_mut().forget(partition, topic);
+        }
+        let found = self.last_commits.borrow_mut().check(partition, metadata);
+        let found = found.map_err(|error| NotRead::Yet(error.to_string()))?;
+        if let LastCommit::Whole(unchecked) = &found {
+            checked.insert((partition, epoch), (metadata.to_owned(), unchecked.clone()));
+        }
+        Ok(found)
     }
 
     /// Starts a count for each tier that has none.

@@ -2,10 +2,12 @@
 
 use rdkafka::mocking::MockCoordinator;
 use rdkafka::types::RDKafkaRespErr::{
-    RD_KAFKA_RESP_ERR_NO_ERROR, RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED,
+    RD_KAFKA_RESP_ERR__TRANSPORT, RD_KAFKA_RESP_ERR_NO_ERROR,
+    RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED,
 };
 
 use super::*;
+use crate::client::background::CancelFlag;
 use crate::transaction::producer::{Producer, TransactionCallError};
 
 fn result(answer: TransactorEvent) -> TransactionResult {
@@ -89,10 +91,7 @@ fn transactions_survive_a_coordinator_change() {
             .coordinator(MockCoordinator::Group(rig.pipeline.group.clone()), to)
             .unwrap();
         let found = result(rig.transact(&running, number, &[b"value"]));
-        assert_eq!(
-            ends(&rig, &running, found, RDKafkaApiKey::EndTxn),
-            Ends::Committed
-        );
+        assert_eq!(found, TransactionResult::Committed);
     }
 }
 
@@ -129,25 +128,36 @@ fn a_commit_without_an_answer_is_read_back() {
 }
 
 #[test]
-fn a_commit_that_runs_out_of_time_before_it_is_sent_may_be_repeated() {
-    let rig = Rig::new();
-    let config = config::transactional_producer(&rig.kafka(), &rig.pipeline, "t.flush", 1_000_000);
-    let producer = Producer::make(&config, &rig.kafka()).unwrap();
-    producer.initialise(PATIENCE).unwrap();
-    producer.begin().unwrap();
-    rig.cluster()
-        .broker_round_trip_time(-1, Duration::from_millis(500))
-        .unwrap();
-    let write = transaction(1, &[b"value"]).writes.remove(0);
-    producer
-        .send(tier(&rig), Some(TASK), 0, (&write).into())
-        .unwrap();
-    let early = producer.commit(Duration::from_millis(50));
-    assert!(
-        matches!(early, Err(TransactionCallError::Again(_))),
-        "{early:?}"
-    );
-    assert_eq!(producer.commit(PATIENCE), Ok(()));
+fn a_producer_is_spent_once_the_client_has_repeated_a_request_of_its_transaction() {
+    type End = fn(&Producer) -> Result<(), TransactionCallError>;
+    let commit: End = |producer| producer.commit(&CancelFlag::default());
+    let abort: End = |producer| producer.abort(PATIENCE, &CancelFlag::default());
+    for (request, end) in [
+        (RDKafkaApiKey::EndTxn, commit),
+        (RDKafkaApiKey::EndTxn, abort),
+        (RDKafkaApiKey::AddOffsetsToTxn, commit),
+        (RDKafkaApiKey::TxnOffsetCommit, commit),
+    ] {
+        let rig = Rig::new();
+        let config = config::transactional_producer(&rig.kafka(), &rig.pipeline, "spent", 1_000);
+        let producer = Producer::make(&config, &rig.kafka()).unwrap();
+        producer.initialise(PATIENCE).unwrap();
+        let mut offsets = rdkafka::TopicPartitionList::new();
+        let added = offsets.add_partition_offset(tier(&rig), TASK.0, rdkafka::Offset::Offset(1));
+        added.unwrap();
+        let group = rig.outsider.group_metadata().unwrap();
+        for is_cut in [false, true] {
+            if is_cut {
+                let cut = [RD_KAFKA_RESP_ERR__TRANSPORT];
+                rig.cluster().request_errors(request, &cut);
+            }
+            producer.begin().unwrap();
+            let sent = producer.send_offsets_as_non_member(&offsets, &group, PATIENCE);
+            assert_eq!((sent, end(&producer)), (Ok(()), Ok(())), "{request:?}");
+            assert_eq!(producer.is_spent(), is_cut, "{request:?}");
+        }
+        assert!(producer.begin().is_err(), "{request:?}");
+    }
 }
 
 #[test]
@@ -157,7 +167,7 @@ fn an_error_without_flags_breaks_the_producer() {
     let producer = Producer::make(&config, &rig.kafka()).unwrap();
     producer.initialise(PATIENCE).unwrap();
     // There is nothing to commit.
-    let found = producer.commit(PATIENCE);
+    let found = producer.commit(&CancelFlag::default());
     assert!(
         matches!(found, Err(TransactionCallError::Broken(_))),
         "{found:?}"
@@ -202,5 +212,5 @@ fn a_batch_that_is_retried_after_its_transaction_failed_does_not_wait_for_the_me
         producer.delivery_failure().unwrap().code,
         rdkafka::error::RDKafkaErrorCode::MessageSizeTooLarge
     );
-    producer.abort(PATIENCE).unwrap();
+    producer.abort(PATIENCE, &CancelFlag::default()).unwrap();
 }

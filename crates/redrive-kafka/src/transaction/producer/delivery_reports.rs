@@ -8,12 +8,16 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::Message;
 use rdkafka::producer::{DeliveryResult, ProducerContext};
 
+use super::connections::{self, ProducerEpoch};
 use crate::client::cause::{is_cancelled_login, is_login_error};
 use crate::client::{log, rebootstrap, statistics};
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::state::is_held_key;
 use redrive_core::worker::event::RecordDefect;
 use redrive_telemetry::Telemetry;
+
+/// The partition and offset of each record of a transaction that is delivered, by index.
+pub(crate) type Deliveries = Vec<Option<(Partition, Offset)>>;
 
 /// A record that was not delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,8 +45,11 @@ struct Reports {
     not_added: Vec<String>,
     /// The index and offset of each held record, and of any record with a negative offset.
     stored: Vec<(usize, Offset)>,
-    /// The partition of each delivered record, by index. `None` until a transaction begins.
-    placed: Option<Vec<Option<Partition>>>,
+    /// `None` until a transaction begins.
+    placed: Option<Deliveries>,
+    /// Whether a connection has broken since the transaction began.
+    has_broken_connection: bool,
+    epoch: Option<ProducerEpoch>,
     authentication: Option<String>,
 }
 
@@ -54,10 +61,31 @@ impl DeliveryReports {
         reports.not_added.clear();
         reports.stored.clear();
         reports.placed.get_or_insert_default().clear();
+        reports.has_broken_connection = false;
     }
 
     pub(super) fn placed(&self) -> Vec<Option<Partition>> {
+        let reports = self.lock();
+        let deliveries = reports.placed.iter().flatten();
+        deliveries
+            .map(|delivery| delivery.map(|(partition, _)| partition))
+            .collect()
+    }
+
+    pub(super) fn deliveries(&self) -> Deliveries {
         self.lock().placed.clone().unwrap_or_default()
+    }
+
+    pub(super) fn first_delivery(&self) -> Option<(Partition, Offset)> {
+        *self.lock().placed.as_ref()?.first()?
+    }
+
+    pub(super) fn has_broken_connection(&self) -> bool {
+        self.lock().has_broken_connection
+    }
+
+    pub(super) fn epoch(&self) -> Option<ProducerEpoch> {
+        self.lock().epoch
     }
 
     pub(super) fn failure(&self) -> Option<DeliveryFailure> {
@@ -157,6 +185,12 @@ impl ClientContext for DeliveryReports {
         if let Some(topic) = refused_topic(facility, text) {
             self.lock().not_added.push(topic.to_owned());
         }
+        if connections::is_broken_connection(facility, text) {
+            self.lock().has_broken_connection = true;
+        }
+        if let Some(epoch) = connections::acquired_epoch(text) {
+            self.lock().epoch = Some(epoch);
+        }
         log::forward!("producer", level, facility, text);
     }
 
@@ -193,7 +227,7 @@ impl ProducerContext for DeliveryReports {
         {
             placed.resize(placed.len().max(index.saturating_add(1)), None);
             if let Some(place) = placed.get_mut(index) {
-                *place = Some(Partition(record.partition()));
+                *place = Some((Partition(record.partition()), Offset(record.offset())));
             }
         }
         if let Err((error, _)) = result {

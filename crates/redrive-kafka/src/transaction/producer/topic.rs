@@ -1,5 +1,6 @@
 //! Checks whether a topic is writable, based on its metadata.
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use rdkafka::ClientContext;
@@ -25,6 +26,13 @@ pub(crate) struct PartitionState {
 }
 
 impl TopicState {
+    pub(crate) fn partitions(&self) -> Option<NonZeroU32> {
+        match self {
+            Self::Known(partitions) => NonZeroU32::new(partitions.len().try_into().ok()?),
+            Self::Refused(_) => None,
+        }
+    }
+
     /// Returns why a partition cannot be written, if the metadata shows a reason.
     pub(crate) fn obstacle(&self, partition: Option<Partition>) -> Option<String> {
         let partitions = match self {

@@ -1,4 +1,8 @@
 use super::*;
+use crate::client::background::CancelFlag;
+use crate::operator::control_client::OpsError;
+use crate::operator::transactional::CommandProducer;
+use crate::transaction::producer::Producer;
 
 #[test]
 fn a_zombie_is_fenced_by_the_next_transactor_of_its_ids_and_comes_back_by_fencing_it() {
@@ -53,4 +57,20 @@ fn a_fenced_transaction_of_offsets_alone_is_not_committed() {
         "{result:?}"
     );
     assert_eq!(rig.read_back(), [(TASK, None)]);
+}
+
+#[test]
+fn a_command_replaces_its_spent_producer_only_if_no_other_run_has_had_the_id() {
+    let rig = Rig::new();
+    let id = format!("{}.replay", rig.pipeline.group);
+    let open = || CommandProducer::open(&rig.kafka, &rig.pipeline, id.clone(), "test").unwrap();
+    // A commit without a transaction fails, like one without a response.
+    let spend = |producer: &Producer| producer.commit(&CancelFlag::default()).unwrap_err();
+    let command = open();
+    spend(&command.ready().unwrap());
+    assert!(!command.ready().unwrap().is_spent());
+
+    spend(&command.ready().unwrap());
+    let _takeover = open();
+    assert!(matches!(command.ready(), Err(OpsError::Fenced { .. })));
 }
