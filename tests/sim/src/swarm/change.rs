@@ -1,4 +1,5 @@
-//! Changes to a running deployment: more source partitions, or an order setting that is turned on.
+//! Changes to a running deployment: more source partitions, an order setting that is turned on, or a
+//! broker that tears commits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +18,10 @@ pub enum Change {
     Order {
         at: Duration,
         before: Arc<Policy>,
+    },
+    /// This many percent of the commits get no result, and commit only in some partitions.
+    Tears {
+        percent: u64,
     },
 }
 
@@ -45,6 +50,36 @@ impl Plan {
         if self.swarm.is_none() || !has_keys || !random.chance(50) {
             return None;
         }
+        let mut plan = self.judged_by_rows();
+        let at = random.time(plan.faults_end / 5, plan.faults_end * 3 / 4);
+        let can_turn_on = !matches!(order.guard, Guard::Contiguous(_));
+        let change = if can_turn_on && random.chance(35) {
+            plan.turn_on_order(at, random)
+        } else {
+            plan.partitions = random.between(3, 5) as i32;
+            let draw = if self.seed.is_multiple_of(2) {
+                Growth::draw_hasty
+            } else {
+                Growth::draw
+            };
+            Change::Growth(draw(at, plan.partitions, random))
+        };
+        plan.changed(change, random)
+    }
+
+    /// The same plan with torn commits, for some swarm seeds. Uses its own random stream.
+    pub fn with_tears(&self) -> Option<Self> {
+        let random = &mut Random::new(self.seed ^ 0x7ea2);
+        if self.policy.order.key != OrderKey::Record || self.forgets() || !random.chance(50) {
+            return None;
+        }
+        let percent = *random.pick(&[3, 10, 30]);
+        self.judged_by_rows()
+            .changed(Change::Tears { percent }, random)
+    }
+
+    /// Leaves out what only the checker could follow.
+    fn judged_by_rows(&self) -> Self {
         let mut plan = self.clone();
         plan.update = None;
         plan.has_history = false;
@@ -57,30 +92,22 @@ impl Plan {
                 Fault::OffsetsExpire(_) | Fault::Retention | Fault::Refuse { .. }
             )
         });
+        let policy = Arc::make_mut(&mut plan.policy);
         // A scheduled record joins its key late.
-        Arc::make_mut(&mut plan.policy).due = None;
-        let at = random.time(plan.faults_end / 5, plan.faults_end * 3 / 4);
-        let can_turn_on = !matches!(order.guard, Guard::Contiguous(_));
+        policy.due = None;
         // Without room to be held, the many early versions of a calm plan pass through a tier for hours.
-        if !can_turn_on && self.is_calm() {
-            Arc::make_mut(&mut plan.policy).order.held = OrderPolicy::default().held;
+        if matches!(policy.order.guard, Guard::Contiguous(_)) && self.is_calm() {
+            policy.order.held = OrderPolicy::default().held;
         }
-        let change = if can_turn_on && random.chance(35) {
-            plan.turn_on_order(at, random)
-        } else {
-            plan.partitions = random.between(3, 5) as i32;
-            let draw = if self.seed.is_multiple_of(2) {
-                Growth::draw_hasty
-            } else {
-                Growth::draw
-            };
-            Change::Growth(draw(at, plan.partitions, random))
-        };
-        let swarm = plan.swarm.as_mut()?;
+        plan
+    }
+
+    fn changed(mut self, change: Change, random: &mut Random) -> Option<Self> {
+        let swarm = self.swarm.as_mut()?;
         swarm.actions.clear();
         swarm.partitioner = Some(*random.pick(&[Partitioner::Java, Partitioner::Librdkafka]));
         swarm.change = Some(change);
-        Some(plan)
+        Some(self)
     }
 
     pub fn change(&self) -> Option<&Change> {

@@ -40,6 +40,8 @@ exemptions! {
         "After `retry.deadline`, beyond the memory budget or with lost state, a failed return loses its history. Without its header and origin, it starts again, and can loop.";
     SharedOrigin: Limit(1),
         "Records of a recreated source topic can have the origins, and so the case ids, of earlier ones.";
+    TornAndRepeated: Limit(1),
+        "If Kafka tears a transaction, and its worker is killed or loses the task before the repair, the committed part can be written twice.";
     ZombieCall: Limit(2),
         "A worker that has lost a task, and does not know it yet, still calls. Order, rates, pauses and `verify` do not cover those calls.";
     FailureRepeatedOnMirror: Limit(2),
@@ -54,6 +56,8 @@ exemptions! {
         "With `sources`, a key loses its order if it leaves a partition that the copier has not seen yet.";
     UnorderedReturn: Limit(4),
         "Returns to your own consumer have no order, also after a failover.";
+    TornAndMissed: Limit(4),
+        "If the next owner cannot find such a tear, a retry that is written twice can follow later records of its key.";
     LossCountedAgain: Limit(6),
         "After a reset or an expiry of the group's offsets, the count of lost records can include a record more than once.";
     LossNotStored: Limit(6),
@@ -177,7 +181,7 @@ exemptions! {
     KeyMovedToOldPartition: Unknown,
         "The simulated copier does not wait for `topics grow` when keys move between old partitions. Unit and broker tests run that wait.";
     DeploymentChanged: Unknown,
-        "The models know one order setting and one task for each key. A run in which either changes is judged by the handler's rows and the outputs.";
+        "The models know one order setting, one task for each key and whole transactions. Any other run is judged by the handler's rows and the outputs.";
     RewindWithoutGuard: Unknown,
         "Without a guard, a rewind takes the handler's rows back on purpose, so the model forgets them.";
     FateAfterTombstone: Unknown,

@@ -57,6 +57,10 @@ impl World {
             let wait = Duration::from_secs(5);
             return self.worker_after(slot, wait, WorkerStep::Restore(partition, epoch));
         }
+        if self.tears_commits() && !self.passes_check(slot, (partition, epoch), reads_state) {
+            let wait = Duration::from_secs(1);
+            return self.worker_after(slot, wait, WorkerStep::Restore(partition, epoch));
+        }
         let starts = places
             .iter()
             .map(|place| match self.cluster.committed(*place) {

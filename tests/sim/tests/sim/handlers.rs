@@ -107,6 +107,9 @@ impl World {
         let id = delivery.id;
         let caller = (self.slots[slot].process(), id.partition.0, id.epoch);
         self.checker.note_call(caller, delivery, outcome, self.now);
+        if self.tears_commits() {
+            self.changes.tears.on_call(&delivery.envelope);
+        }
         if self.plan.change().is_some() && self.checker.is_owner(caller) {
             let order = &self.plan.policy.order;
             self.changes

@@ -191,6 +191,12 @@ pub(crate) enum Bug {
     MovedKeysRead,
     /// A task reads its source while retries from before the order setting wait.
     EarlierRetriesIgnored,
+    /// A worker trusts the offsets of a commit with an unknown result.
+    TearNotRepaired,
+    /// A task starts from a torn commit.
+    TearNotChecked,
+    /// The undo of a torn commit only rewinds the offsets.
+    TornStateKept,
     /// A failover repeats a record without the later successes of its key.
     LaterRecordsNotRepeated,
     /// The mirror gives the source records other timestamps.
@@ -287,7 +293,7 @@ impl Bug {
     ];
 
     /// The bugs that need a swarm seed, each with the check that must fail.
-    pub(crate) const IN_SWARM: [(Self, &'static str); 35] = [
+    pub(crate) const IN_SWARM: [(Self, &'static str); 38] = [
         (Self::DeferralNotWritten, "R1"),
         (Self::DeferralNotRemoved, "R1"),
         (Self::DeferredKeysForgotten, "R9"),
@@ -309,6 +315,9 @@ impl Bug {
         (Self::KeysNotMoved, "moved version"),
         (Self::MovedKeysRead, "changed"),
         (Self::EarlierRetriesIgnored, "changed"),
+        (Self::TearNotRepaired, "torn"),
+        (Self::TearNotChecked, "torn"),
+        (Self::TornStateKept, "torn"),
         (Self::LaterRecordsNotRepeated, "newest version"),
         (Self::TimestampsNotMirrored, "idempotency key"),
         (Self::KeysNotJoined, "R5"),

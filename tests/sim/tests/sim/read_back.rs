@@ -52,6 +52,9 @@ impl World {
             let wait = self.latency() + Duration::from_millis(20);
             return self.worker_after(slot, wait, WorkerStep::ReadMarks(doubt));
         }
+        if self.tears_commits() && !self.repair(slot, doubt.transaction) {
+            return self.worker_after(slot, Duration::from_secs(1), WorkerStep::ReadMarks(doubt));
+        }
         self.slots[slot].doubtful = None;
         self.answer_marks(slot, &doubt);
     }

@@ -152,6 +152,14 @@ fn run_variants(plan: Plan, bug: Option<Bug>, lines: Option<usize>) -> Result<Pa
         let changed = change::run(plan, bug, lines).map_err(|it| it.named("with a change"))?;
         passed.reached.extend(changed.reached);
     }
+    let is_judged = matches!(
+        bug,
+        None | Some(Bug::TearNotRepaired | Bug::TearNotChecked | Bug::TornStateKept)
+    );
+    if let Some(plan) = plan.with_tears().filter(|_| is_judged) {
+        let torn = change::run(plan, bug, lines).map_err(|failure| failure.named("with tears"))?;
+        passed.reached.extend(torn.reached);
+    }
     let jobs = plan.with_jobs();
     for (name, other) in [
         ("sources", plan.with_sources()),

@@ -85,6 +85,9 @@ impl World {
         if let Some(bug) = self.bug {
             self.corrupt_finished_commit(bug, &mut transaction);
         }
+        if self.tears_commits() {
+            self.add_history(slot, &mut transaction);
+        }
         let mut tasks = Vec::from_iter(transaction.tasks.iter().filter(|it| it.mark.has_entries));
         tasks.sort_by_key(|task| task.partition);
         if !tasks.is_empty() {
@@ -156,6 +159,11 @@ impl World {
             TxnStage::Produce(index) => self.produce(slot, index),
             TxnStage::Check => self.check_epochs(slot),
             TxnStage::Offsets => self.send_offsets(slot),
+            TxnStage::Commit if self.tear(slot) => {
+                self.slots[slot].job.as_mut().unwrap().stage = TxnStage::Sent;
+                let wait = self.delay(1, 12_000);
+                self.worker_after(slot, wait, WorkerStep::Answer(TransactionResult::Unknown));
+            }
             TxnStage::Commit => {
                 let lost = self.slots[slot].lose_verdict.take();
                 self.send_commit(slot, lost);
@@ -365,6 +373,9 @@ impl World {
         let stale = stale
             || job.transaction.tasks.iter().any(is_newer)
                 && (!aborts || membership != job.membership);
+        if self.tears_commits() {
+            offsets = self.offsets_with_history(slot);
+        }
         let producer = self.producer(slot, turn);
         match self.cluster.send_offsets(producer, membership, offsets) {
             Ok(serial) => {
@@ -602,7 +613,8 @@ impl World {
         if self.holds(slot, MicroStep::Verdict, || WorkerStep::Verdict(serial)) {
             return;
         }
-        let wait = self.random.millis(0, 1);
+        // The transactor gives no two commits the same timestamp.
+        let wait = self.random.millis(u64::from(self.tears_commits()), 1);
         self.worker_after(slot, wait, WorkerStep::Answer(TransactionResult::Committed));
     }
 
@@ -635,6 +647,9 @@ impl World {
             return;
         };
         self.reached.insert(of_result(&result));
+        if result == TransactionResult::Committed && self.tears_commits() {
+            self.on_commit_confirmed(slot);
+        }
         if result == TransactionResult::Unknown {
             self.slots[slot].doubtful = Some(job.turn);
             self.slots[slot].doubtful_mark = job.transaction.tasks.first().map(|task| task.mark);

@@ -81,6 +81,21 @@ impl Log {
         offset
     }
 
+    /// Makes the records of an open transaction those of another one.
+    pub(super) fn reassign(&mut self, from: TxnNumber, to: TxnNumber) {
+        let Some(first) = self.open.remove(&from) else {
+            return;
+        };
+        self.open.insert(to, first);
+        for entry in &mut self.entries[first as usize..] {
+            if let Entry::Data(stored) = entry
+                && stored.by == Some(from)
+            {
+                stored.by = Some(to);
+            }
+        }
+    }
+
     /// Writes the marker that ends a transaction here.
     pub(crate) fn mark(&mut self, serial: TxnNumber) {
         self.open.remove(&serial);

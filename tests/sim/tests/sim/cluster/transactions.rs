@@ -320,6 +320,43 @@ impl Cluster {
         serial
     }
 
+    /// Commits a transaction whose offsets replace those that the group has.
+    pub(crate) fn commit_at_once(
+        &mut self,
+        writes: Vec<(TopicPartition, Record)>,
+        offsets: Vec<(TopicPartition, i64, String)>,
+    ) {
+        for (place, ..) in &offsets {
+            self.committed.remove(place);
+        }
+        self.commit_as_operator(writes, offsets);
+    }
+
+    /// Writes commit markers for a part of an open transaction. The rest stays open.
+    pub(crate) fn commit_part(
+        &mut self,
+        serial: TxnNumber,
+        places: &BTreeSet<TopicPartition>,
+        has_offsets: bool,
+    ) {
+        let part = self.transactions.new_txn(None);
+        let whole = self.transactions.of(serial).clone();
+        let rest = &mut self.transactions.all[serial.0];
+        rest.unmarked.retain(|place| !places.contains(place));
+        rest.offsets_pending &= !has_offsets;
+        self.transactions.all[part.0] = Txn {
+            id: None,
+            unmarked: places.clone(),
+            offsets_pending: has_offsets,
+            ..whole
+        };
+        for place in places {
+            self.log_mut(*place).reassign(serial, part);
+        }
+        self.end_foreign(part, TxnEnd::Committed);
+        self.settle_offsets(part);
+    }
+
     pub(crate) fn end_foreign(&mut self, serial: TxnNumber, ending: TxnEnd) {
         self.decide(serial, ending);
         for place in self.unmarked(serial).0 {

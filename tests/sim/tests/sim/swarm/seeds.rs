@@ -16,7 +16,7 @@ use crate::{SEEDS, number_from, pinned};
 
 const IN_GATE: u64 = 120;
 
-const SITUATIONS: [&str; 54] = [
+const SITUATIONS: [&str; 57] = [
     "polls counted",
     "count restarted",
     "job without a location",
@@ -71,6 +71,9 @@ const SITUATIONS: [&str; 54] = [
     "grown in rounds",
     "growth refused",
     "earlier retries awaited",
+    "torn records completed",
+    "torn offsets completed",
+    "torn commit undone",
 ];
 
 #[test]

@@ -197,7 +197,7 @@ impl World {
         (backlog, positions)
     }
 
-    fn committed_records(&self, topic: Topic, partition: i32) -> Vec<Record> {
+    pub(super) fn committed_records(&self, topic: Topic, partition: i32) -> Vec<Record> {
         let place = TopicPartition { topic, partition };
         self.cluster
             .read(place, 0, usize::MAX, Isolation::Committed)

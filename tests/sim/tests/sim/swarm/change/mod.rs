@@ -1,11 +1,12 @@
-//! Runs a plan in which the source grows, or an order setting is turned on, under load.
+//! Runs a plan in which the source grows, an order setting is turned on, or commits tear, under load.
 //!
-//! The checker's models know one order setting and one task for each key, so they cannot follow such a
-//! run. It is judged at the handler, across tasks, and by the outputs. A task may wait only as
+//! The checker's models know one order setting, one task for each key and whole transactions, so they
+//! cannot follow such a run. It is judged at the handler, across tasks, and by the outputs. A task may wait only as
 //! `topics plan` has predicted.
 
 mod grow;
 mod rows;
+mod tears;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -24,8 +25,10 @@ use redrive_sim::swarm::change::{Change, Growth};
 
 use self::grow::Command;
 use self::rows::Rows;
+use self::tears::Tears;
 use crate::cluster::TopicPartition;
 use crate::coverage::Situation;
+use crate::exemption::Exemption;
 use crate::lineage::RecordOrigin;
 use crate::model::Finding;
 use crate::plan::Plan;
@@ -41,8 +44,11 @@ const WATCH_EVERY: Duration = Duration::from_secs(3);
 pub(crate) struct Changes {
     command: Command,
     pub(crate) rows: Rows,
+    pub(crate) tears: Tears,
     /// The result of the last check for the end of the run.
     has_ended: bool,
+    /// Whether it has ended with a stopped key.
+    needs_operator: bool,
     /// What `topics plan` said when a slot last restored a task.
     verdicts: BTreeMap<(usize, Partition), OrderStart>,
     /// The first wait that the plan did not announce.
@@ -68,7 +74,12 @@ pub(crate) fn run(plan: Plan, bug: Option<Bug>, lines: Option<usize>) -> Result<
             world.reached.insert(Situation::Swarm("growth refused"));
             return Ok(());
         }
-        world.changes.rows.check(world).map_err(wrong)
+        world.check_tears().map_err(wrong)?;
+        let rows = world.changes.rows.check(world);
+        if rows.is_err() && Exemption::TornAndMissed.covers(world.changes.tears.was_missed) {
+            return Ok(());
+        }
+        rows.map_err(wrong)
     })
 }
 
@@ -76,7 +87,7 @@ impl World {
     fn growth(&self) -> Option<&Growth> {
         match self.plan.change()? {
             Change::Growth(growth) => Some(growth),
-            Change::Order { .. } => None,
+            Change::Order { .. } | Change::Tears { .. } => None,
         }
     }
 
@@ -225,6 +236,7 @@ impl World {
             && self.plan.policy.order.is_strict
             && (is_late || self.state_snapshot().task_with_deferrals().is_some())
             && (0..self.plan.partitions).any(|task| !self.keys_of(task).stops.is_empty());
+        self.changes.needs_operator = needs_operator;
         self.changes.has_ended = self.changes.command.has_refused || needs_operator || has_ended;
         // Each check reads all logs, and a long schedule can take days.
         let pause = self.now.saturating_sub(self.plan.faults_end) / 20;

@@ -97,7 +97,7 @@ impl Rows {
     }
 }
 
-/// The records with outputs. Those of one record must be in one transaction.
+/// The records with outputs. Those of one record must be in one transaction, unless that can be torn.
 fn succeeded(world: &World) -> Result<BTreeSet<RecordOrigin>, Finding> {
     let mut writers = BTreeMap::new();
     for partition in 0..world.plan.partitions {
@@ -107,6 +107,7 @@ fn succeeded(world: &World) -> Result<BTreeSet<RecordOrigin>, Finding> {
             let root = origin_of(&stored.record).expect("an output");
             if world.cluster.counts(stored.by)
                 && *writers.entry(root).or_insert(stored.by) != stored.by
+                && !world.tears_commits()
             {
                 return found("changed", format!("{root:?} has its outputs twice"));
             }
