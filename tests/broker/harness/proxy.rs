@@ -1,25 +1,37 @@
 //! A broker behind a proxy that can drop or delay requests and responses.
 //!
-//! The proxy puts its own port into the responses that name the broker, so clients stay on it. Except for
-//! metadata, the proxy parses only headers: a request's API key, correlation id and client id, and
-//! a response's correlation id.
+//! The proxy puts its own port into the responses that name the broker, so clients stay on it. A
+//! [`Fault`] selects requests by their headers. An [`Interceptor`] can also read and change them.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
+use std::fmt::Debug;
+use std::io;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, Weak};
 use std::thread;
+
+use redrive_testkit::wire::{
+    ADD_OFFSETS_TO_TXN, ADD_PARTITIONS_TO_TXN, END_TXN, Fields, INIT_PRODUCER_ID, METADATA,
+    Redirects, Request, read_frame, write_frame,
+};
 
 use crate::support::Kafka;
 
-/// The api key of EndTxn: a producer's commit or abort.
-const END_TXN: i16 = 26;
-const METADATA: i16 = 3;
 pub(crate) const CONSUMER_GROUP_HEARTBEAT: i16 = 68;
-/// InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn and EndTxn.
-pub(crate) const TRANSACTION_COORDINATOR: &[i16] = &[22, 24, 25, END_TXN];
+pub(crate) const TRANSACTION_COORDINATOR: &[i16] = &[
+    INIT_PRODUCER_ID,
+    ADD_PARTITIONS_TO_TXN,
+    ADD_OFFSETS_TO_TXN,
+    END_TXN,
+];
 /// What a client loses if it also sends its metadata requests to that coordinator.
-pub(crate) const TRANSACTION_COORDINATOR_AND_METADATA: &[i16] = &[22, 24, 25, END_TXN, METADATA];
+pub(crate) const TRANSACTION_COORDINATOR_AND_METADATA: &[i16] = &[
+    INIT_PRODUCER_ID,
+    ADD_PARTITIONS_TO_TXN,
+    ADD_OFFSETS_TO_TXN,
+    END_TXN,
+    METADATA,
+];
 
 /// A fault that the proxy injects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +64,31 @@ impl Fault {
     }
 }
 
+/// A fault that depends on the content of requests.
+pub(crate) trait Interceptor: Debug + Send + 'static {
+    /// The request waits meanwhile. `broker` is the address behind the proxy.
+    fn on_request(&mut self, request: &mut Request, broker: SocketAddr) -> Verdict;
+}
+
+/// What the proxy does with an intercepted request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Forward,
+    Drop,
+    /// Drops the request and closes its connection.
+    Disconnect,
+}
+
+/// An active interceptor. Dropping it ends the fault.
+#[derive(Debug)]
+pub(crate) struct Intercepting<T>(Arc<Mutex<T>>);
+
+impl<T> Intercepting<T> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
+        self.0.lock().expect("the interceptor has not panicked")
+    }
+}
+
 /// An active fault for the clients of one pipeline. Dropping it ends the fault and forwards the
 /// delayed responses.
 #[derive(Debug)]
@@ -64,15 +101,16 @@ pub(crate) struct FaultGuard {
 struct Rules {
     state: Mutex<State>,
     changed: Condvar,
-    /// The two addresses, as responses encode them.
-    broker: Vec<u8>,
-    proxy: Vec<u8>,
+    broker: SocketAddr,
+    redirects: Redirects,
 }
 
 #[derive(Debug, Default)]
 struct State {
     last: u64,
     open: BTreeMap<u64, Rule>,
+    /// By a part of the client id.
+    interceptors: BTreeMap<String, Weak<Mutex<dyn Interceptor>>>,
     /// The API keys of the requests in order, by client id.
     asked: BTreeMap<String, Vec<i16>>,
 }
@@ -107,11 +145,13 @@ impl Proxy {
         let address = listener.local_addr().expect("its address");
         let kafka = Kafka::long_lived("proxied", &[], |launcher| launcher.start(Vec::new(), &[]));
         let broker: SocketAddr = kafka.bootstrap().parse().expect("one address");
+        let mut redirects = Redirects::default();
+        redirects.add(broker, address);
         let rules = Arc::new(Rules {
             state: Mutex::default(),
             changed: Condvar::new(),
-            broker: encoded(broker),
-            proxy: encoded(address),
+            broker,
+            redirects,
         });
         let theirs = Arc::clone(&rules);
         // The thread runs until the process exits.
@@ -145,6 +185,19 @@ impl Proxy {
             rules: Arc::clone(&self.rules),
             number,
         }
+    }
+
+    /// Shows the requests of clients whose id contains `client` to an interceptor.
+    pub(crate) fn intercept<T: Interceptor>(
+        &self,
+        client: &str,
+        interceptor: T,
+    ) -> Intercepting<T> {
+        let interceptor = Arc::new(Mutex::new(interceptor));
+        let weak = Arc::<Mutex<T>>::downgrade(&interceptor);
+        let mut state = self.rules.lock();
+        state.interceptors.insert(client.to_owned(), weak);
+        Intercepting(interceptor)
     }
 
     /// The API keys of the requests that these clients have sent, in order.
@@ -191,12 +244,17 @@ impl Rules {
         found.map(|(number, rule)| (*number, rule.fault))
     }
 
-    /// Replaces the broker's address, which Metadata and FindCoordinator responses have at their start.
-    fn redirect(&self, response: &mut [u8]) {
-        let mut start = response.windows(self.broker.len()).take(64);
-        if let Some(at) = start.position(|bytes| bytes == self.broker) {
-            response[at..at + self.proxy.len()].copy_from_slice(&self.proxy);
-        }
+    fn intercept(&self, request: &mut Request) -> Verdict {
+        let interceptor = self
+            .lock()
+            .interceptors
+            .iter()
+            .filter(|(client, _)| request.client_id.contains(*client))
+            .find_map(|(_, interceptor)| interceptor.upgrade());
+        interceptor.map_or(Verdict::Forward, |interceptor| {
+            let mut interceptor = interceptor.lock().expect("it has not panicked");
+            interceptor.on_request(request, self.broker)
+        })
     }
 
     fn meet(&self, number: u64) {
@@ -253,42 +311,39 @@ fn requests(
     mut broker: &TcpStream,
 ) -> io::Result<()> {
     loop {
-        let frame = frame(&mut client)?;
+        let mut request = Request::read(&mut client)?;
         rules
             .lock()
             .asked
-            .entry(client_id(&frame))
+            .entry(request.client_id.clone())
             .or_default()
-            .extend(i16_at(&frame, 0));
-        let fault = match (i16_at(&frame, 0), i32_at(&frame, 4)) {
-            (Some(api), Some(correlation)) => rules
-                .of(&client_id(&frame))
-                .filter(|(_, fault)| fault.applies_to(api))
-                .map(|(number, fault)| (correlation, number, fault)),
-            (Some(_) | None, Some(_) | None) => None,
-        };
+            .push(request.api);
+        match rules.intercept(&mut request) {
+            Verdict::Forward => {}
+            Verdict::Drop => continue,
+            Verdict::Disconnect => return Ok(()),
+        }
+        let fault = rules
+            .of(&request.client_id)
+            .filter(|(_, fault)| fault.applies_to(request.api));
         match fault {
-            Some((_, number, Fault::LoseRequest | Fault::LoseApis(_) | Fault::LoseAll)) => {
+            Some((number, Fault::LoseRequest | Fault::LoseApis(_) | Fault::LoseAll)) => {
                 rules.meet(number);
                 continue;
             }
-            Some((
-                correlation,
-                number,
-                fault @ (Fault::LoseAnswer | Fault::HoldAnswer | Fault::NoBrokers),
-            )) => {
+            Some((number, fault @ (Fault::LoseAnswer | Fault::HoldAnswer | Fault::NoBrokers))) => {
                 awaited
                     .lock()
                     .expect("nobody panics with it")
-                    .insert(correlation, (number, fault));
+                    .insert(request.correlation, (number, fault));
             }
-            Some((_, number, Fault::HoldAll)) => {
+            Some((number, Fault::HoldAll)) => {
                 rules.meet(number);
                 rules.wait_until_over(number);
             }
             None => {}
         }
-        write(&mut broker, &frame)?;
+        request.write(&mut broker)?;
     }
 }
 
@@ -299,16 +354,16 @@ fn answers(
     client: &Arc<Mutex<TcpStream>>,
 ) -> io::Result<()> {
     loop {
-        let mut frame = frame(&mut broker)?;
-        rules.redirect(&mut frame);
-        let correlation = i32_at(&frame, 0).unwrap_or_default();
+        let mut frame = read_frame(&mut broker)?;
+        rules.redirects.apply(&mut frame);
+        let correlation = Fields::of(&frame).i32().unwrap_or_default();
         let fault = awaited
             .lock()
             .expect("nobody panics with it")
             .remove(&correlation);
         match fault {
             None | Some((_, Fault::HoldAll)) => {
-                write(&mut *client.lock().expect("nobody panics with it"), &frame)?
+                write_frame(&mut *client.lock().expect("nobody panics with it"), &frame)?
             }
             Some((
                 number,
@@ -316,7 +371,7 @@ fn answers(
             )) => rules.meet(number),
             Some((number, Fault::NoBrokers)) => {
                 rules.meet(number);
-                write(
+                write_frame(
                     &mut *client.lock().expect("nobody panics with it"),
                     &without_brokers(&frame),
                 )?;
@@ -328,7 +383,8 @@ fn answers(
                 thread::spawn(move || {
                     rules.wait_until_over(number);
                     // The client may have disconnected.
-                    let _gone = write(&mut *client.lock().expect("nobody panics with it"), &frame);
+                    let _gone =
+                        write_frame(&mut *client.lock().expect("nobody panics with it"), &frame);
                 });
             }
         }
@@ -342,40 +398,4 @@ fn without_brokers(answer: &[u8]) -> Vec<u8> {
     let cluster_id = &answer[30..53];
     let topics = &answer[57..];
     [head, &[1], cluster_id, &(-1_i32).to_be_bytes(), topics].concat()
-}
-
-/// A host and a port, without the length of the host.
-fn encoded(address: SocketAddr) -> Vec<u8> {
-    let port = i32::from(address.port()).to_be_bytes();
-    [address.ip().to_string().as_bytes(), &port].concat()
-}
-
-/// Reads one length-prefixed frame.
-fn frame(from: &mut impl Read) -> io::Result<Vec<u8>> {
-    let mut size = [0; 4];
-    from.read_exact(&mut size)?;
-    let mut frame = vec![0; usize::try_from(i32::from_be_bytes(size)).map_err(io::Error::other)?];
-    from.read_exact(&mut frame)?;
-    Ok(frame)
-}
-
-fn write(to: &mut impl Write, frame: &[u8]) -> io::Result<()> {
-    let size = i32::try_from(frame.len()).map_err(io::Error::other)?;
-    to.write_all(&[&size.to_be_bytes(), frame].concat())
-}
-
-fn i16_at(frame: &[u8], at: usize) -> Option<i16> {
-    Some(i16::from_be_bytes(frame.get(at..at + 2)?.try_into().ok()?))
-}
-
-fn i32_at(frame: &[u8], at: usize) -> Option<i32> {
-    Some(i32::from_be_bytes(frame.get(at..at + 4)?.try_into().ok()?))
-}
-
-/// The client id, which follows the API key, version and correlation id.
-fn client_id(request: &[u8]) -> String {
-    let length = i16_at(request, 8)
-        .and_then(|length| usize::try_from(length).ok())
-        .unwrap_or(0);
-    String::from_utf8_lossy(request.get(10..10 + length).unwrap_or_default()).into_owned()
 }

@@ -18,9 +18,11 @@ fn size(records: usize, kills: usize) -> Size {
         long_kills: 0,
         freezes: 0,
         node_kills: 0,
+        node_bounces: 0,
         node_stops: 0,
         moves: 0,
         rolls: 0,
+        late_request_interval: None,
     }
 }
 
@@ -66,9 +68,8 @@ fn six_process_kills_and_a_node_kill_leave_nothing_lost_duplicated_or_early() {
         kills: 6,
         freezes: 1,
         node_kills: 1,
-        node_stops: 0,
-        moves: 0,
         rolls: 1,
+        ..Done::default()
     };
     assert_eq!(outcome.done, all);
     assert!(

@@ -52,14 +52,19 @@ impl Cluster {
     /// Starts three nodes with their data in `folder`. Topics default to three replicas and
     /// `min.insync.replicas=2`.
     pub fn start(folder: PathBuf) -> Result<Self> {
+        Self::start_with(folder, &[])
+    }
+
+    /// Like [`Self::start`], with additional `key=value` properties.
+    pub fn start_with(folder: PathBuf, properties: &[&str]) -> Result<Self> {
         // Constructed first, so that `Drop` also cleans up after an interrupted start.
         let mut cluster = Self {
             folder,
             bootstrap: String::new(),
         };
         let owner = std::process::id().to_string();
-        cluster.bootstrap =
-            cluster.script("start", &["--nodes", "3", "--owner", &owner, "--wipe"])?;
+        let options = ["--nodes", "3", "--owner", &owner, "--wipe"];
+        cluster.bootstrap = cluster.script("start", &[&options, properties].concat())?;
         Ok(cluster)
     }
 

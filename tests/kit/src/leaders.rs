@@ -1,8 +1,6 @@
 //! Moves a partition's leadership while all nodes are up. The client lacks the two requests needed,
 //! so they are encoded by hand.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -10,6 +8,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 
 use crate::cluster::{Cluster, Node, wait};
 use crate::found::{self, Isolation};
+use crate::wire::{self, Request};
 
 /// The leaders of its partitions coordinate the groups.
 pub const OFFSETS: &str = "__consumer_offsets";
@@ -28,12 +27,16 @@ const ELECTION_NOT_NEEDED: i16 = 84;
 /// The partition of an internal topic that a group id or transactional id maps to.
 pub fn partition_of(cluster: &Cluster, topic: &str, name: &str) -> Result<i32> {
     let count = i32::try_from(found::partitions(&client(cluster)?, topic)?.len())?;
+    partition_among(count, name).with_context(|| format!("`{topic}` is not there"))
+}
+
+/// Like [`partition_of`], for a topic with `count` partitions.
+pub fn partition_among(count: i32, name: &str) -> Option<i32> {
     // Java's `String.hashCode`, for ASCII.
     let hash = name.bytes().fold(0_i32, |hash, byte| {
         hash.wrapping_mul(31).wrapping_add(i32::from(byte))
     });
-    ensure!(count > 0, "`{topic}` is not there");
-    Ok(hash.checked_abs().unwrap_or(0) % count)
+    hash.checked_abs().unwrap_or(0).checked_rem(count)
 }
 
 /// The leader and the followers of a partition.
@@ -127,7 +130,7 @@ fn reassign(cluster: &Cluster, topic: &str, partition: i32, order: &[Node]) -> R
     let mut body = vec![0]; // no tagged fields in the head
     body.extend(TAKES.to_be_bytes());
     body.push(2); // one topic
-    compact(&mut body, topic)?;
+    body.extend(wire::compact_string(topic)?);
     body.push(2); // one partition
     body.extend(partition.to_be_bytes());
     body.push(u8::try_from(order.len() + 1)?);
@@ -153,7 +156,7 @@ fn reassign(cluster: &Cluster, topic: &str, partition: i32, order: &[Node]) -> R
 fn elect(cluster: &Cluster, topic: &str, partition: i32) -> Result<()> {
     let mut body = Vec::new();
     body.extend(1_i32.to_be_bytes());
-    plain(&mut body, topic)?;
+    body.extend(wire::string(topic)?);
     body.extend(1_i32.to_be_bytes());
     body.extend(partition.to_be_bytes());
     body.extend(TAKES.to_be_bytes());
@@ -172,40 +175,8 @@ fn elect(cluster: &Cluster, topic: &str, partition: i32) -> Result<()> {
 /// Sends version 0 of a request to the first node, and returns the response after its correlation
 /// id.
 fn ask(cluster: &Cluster, api: i16, body: &[u8]) -> Result<Vec<u8>> {
-    let mut request = Vec::new();
-    request.extend(api.to_be_bytes());
-    request.extend(0_i16.to_be_bytes());
-    request.extend(1_i32.to_be_bytes()); // correlation
-    plain(&mut request, "raw")?;
-    request.extend(body);
-    let node = cluster
-        .bootstrap()
-        .split(',')
-        .next()
-        .context("an address")?;
-    let mut stream = TcpStream::connect(node).context("connecting")?;
-    stream
-        .set_read_timeout(Some(REQUEST_TIMEOUT))
-        .context("a bound")?;
-    stream
-        .write_all(&i32::try_from(request.len())?.to_be_bytes())
-        .context("asking")?;
-    stream.write_all(&request).context("asking")?;
-    let mut length = [0; 4];
-    stream.read_exact(&mut length).context("an answer")?;
-    let mut answer = vec![0; usize::try_from(i32::from_be_bytes(length))?];
-    stream.read_exact(&mut answer).context("a whole answer")?;
-    Ok(answer.split_off(4))
-}
-
-fn plain(to: &mut Vec<u8>, text: &str) -> Result<()> {
-    to.extend(i16::try_from(text.len())?.to_be_bytes());
-    to.extend(text.as_bytes());
-    Ok(())
-}
-
-fn compact(to: &mut Vec<u8>, text: &str) -> Result<()> {
-    to.push(u8::try_from(text.len() + 1)?);
-    to.extend(text.as_bytes());
-    Ok(())
+    let node = cluster.bootstrap().split(',').next();
+    let node = node.context("an address")?.parse()?;
+    let answer = Request::new(api, 0, body)?.send_to(node);
+    Ok(answer.context("an answer")?.split_off(4))
 }

@@ -28,6 +28,7 @@ pub mod setup;
 pub mod size;
 pub mod wait;
 pub mod watching;
+pub mod wire;
 
 use std::path::{Path, PathBuf};
 

@@ -1,5 +1,7 @@
 //! Runs rounds until the goal or the time limit is reached, and reports the result.
 
+use std::fs::File;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -29,6 +31,9 @@ pub(crate) enum Verdict {
 /// The round whose size and seed the control run also uses.
 const FIRST: usize = 1;
 
+/// Kafka's default. No node restarts within the shorter session that `scripts/kafka` sets.
+const BROKER_SESSION: &str = "broker.session.timeout.ms=9000";
+
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
     let end = End::of(options.minutes)?;
     std::fs::create_dir_all(&options.folder).context("making the folder")?;
@@ -48,7 +53,10 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         .prefix("kafka-")
         .tempdir_in(&folder)
         .context("making a folder")?;
-    let cluster = Arc::new(Cluster::start(home.path().join("nodes"))?);
+    let cluster = Arc::new(Cluster::start_with(
+        home.path().join("nodes"),
+        &[BROKER_SESSION],
+    )?);
     let soak = Soak {
         cluster,
         folder,
@@ -121,8 +129,18 @@ impl Soak {
         let fits = |seed: &u64| !self.needs_sources || Drawn::new(*seed).has_sources();
         let seed = (first_seed..u64::MAX).filter(fits).nth(number - FIRST);
         let seed = seed.context("no seed is left")?;
-        let logs = self.folder.join(format!("{name}-seed-{seed}"));
-        std::fs::create_dir_all(&logs).context("making a folder for logs")?;
+        // A repeat of the seed must not replace or delete the files of an earlier finding.
+        let logs = tempfile::Builder::new()
+            .prefix(&format!("{name}-seed-{seed}-"))
+            .tempdir_in(&self.folder)
+            .context("making a folder for logs")?
+            .keep();
+        let events = File::create(logs.join("round.log")).context("creating the round's log")?;
+        let tell = |what: &str| {
+            say(&format!("{name}: {what}"));
+            // The log is only evidence, so the round continues without it.
+            let _ = writeln!(&events, "{} {what}", handler::now());
+        };
         let size: Size = goal::size(seed, self.records);
         let drawn = Drawn::new(seed);
         let mode = match subject {
@@ -144,12 +162,13 @@ impl Soak {
             redrive: &self.redrive,
             folder: &logs,
             enough: &|| self.end.is_near(),
-            tell: &|what| say(&format!("{name}: {what}")),
+            tell: &tell,
         }
-        .play()?;
-        say_outcome(&name, &outcome);
+        .play()
+        .with_context(|| format!("{name}, whose logs are kept in `{}`", logs.display()))?;
+        tell_outcome(&outcome, tell);
         if *subject == Subject::Redrive && !outcome.is_clean() {
-            say_what_is_wrong(&name, &outcome);
+            tell_what_is_wrong(&outcome, tell);
             say(&format!(
                 "{name}: the logs are kept in `{}`; `--seed {seed} --rounds 1 --round {}` repeats it",
                 logs.display(),
@@ -162,12 +181,14 @@ impl Soak {
     }
 }
 
-fn say_outcome(name: &str, outcome: &Outcome) {
+fn tell_outcome(outcome: &Outcome, tell: impl Fn(&str)) {
     let found = Found::of(outcome);
     let seconds = outcome.took.as_secs();
     let records = outcome.done.records;
-    say(&format!(
-        "{name}: {records} records in {seconds} s, lost {}, doubled {}, early {}, other findings {}, \
+    let faults = compared(&outcome.done).map(|(what, count, _)| format!("{what}: {count}"));
+    tell(&faults.join("; "));
+    tell(&format!(
+        "{records} records in {seconds} s, lost {}, doubled {}, early {}, other findings {}, \
          wrong lag {}, wrong trace {}, exits and stalls {}",
         found.lost,
         found.doubled,
@@ -179,8 +200,8 @@ fn say_outcome(name: &str, outcome: &Outcome) {
     ));
 }
 
-fn say_what_is_wrong(name: &str, outcome: &Outcome) {
-    eprintln!("{}", outcome.books.text);
+fn tell_what_is_wrong(outcome: &Outcome, tell: impl Fn(&str)) {
+    tell(&format!("the ledger's report:\n{}", outcome.books.text));
     for line in outcome
         .books
         .differences
@@ -189,7 +210,7 @@ fn say_what_is_wrong(name: &str, outcome: &Outcome) {
         .chain(&outcome.mismatches.trace)
         .chain(&outcome.surprises)
     {
-        say(&format!("{name}: ! {line}"));
+        tell(&format!("! {line}"));
     }
 }
 

@@ -11,6 +11,7 @@ pub mod fleet;
 pub mod load;
 mod mode;
 pub mod naive;
+mod network;
 mod nodes;
 mod round;
 mod schedule;

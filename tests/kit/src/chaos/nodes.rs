@@ -8,21 +8,28 @@ use std::time::Duration;
 use anyhow::{Result, anyhow};
 
 use crate::cluster::{Cluster, Node};
-use crate::leaders::{OFFSETS, leader, move_coordinators, partition_of};
+use crate::leaders::{OFFSETS, TRANSACTIONS, leader, move_coordinators, partition_of};
 
 /// The cluster and its current outage.
 pub(super) struct Nodes {
     cluster: Arc<Cluster>,
     /// An outage hits the coordinator of one of these groups.
     groups: Vec<String>,
+    /// A bounce can also hit the coordinator of one of these.
+    transactional_ids: Vec<String>,
     absence: Option<JoinHandle<Result<()>>>,
 }
 
 impl Nodes {
-    pub(super) fn of(cluster: &Arc<Cluster>, groups: Vec<String>) -> Self {
+    pub(super) fn of(
+        cluster: &Arc<Cluster>,
+        groups: Vec<String>,
+        transactional_ids: Vec<String>,
+    ) -> Self {
         Self {
             cluster: Arc::clone(cluster),
             groups,
+            transactional_ids,
             absence: None,
         }
     }
@@ -35,12 +42,38 @@ impl Nodes {
         away: Duration,
         end: fn(&Cluster, Node) -> Result<()>,
     ) -> Option<usize> {
+        let node = self.coordinator(OFFSETS, &self.groups, pick)?;
+        Some(self.take_down(node, away, end))
+    }
+
+    /// Like [`Self::start_outage`], with a kill and an immediate restart. If the node is back within
+    /// its old session, it acts as a coordinator again for a moment.
+    pub(super) fn start_bounce(&mut self, pick: usize) -> Option<usize> {
+        let node = if pick.is_multiple_of(4) {
+            self.coordinator(OFFSETS, &self.groups, pick / 4)
+        } else {
+            self.coordinator(TRANSACTIONS, &self.transactional_ids, pick / 4)
+        };
+        Some(self.take_down(node?, Duration::ZERO, Cluster::kill))
+    }
+
+    /// The coordinator of one of the names. Returns `None` during an outage.
+    fn coordinator(&self, topic: &str, names: &[String], pick: usize) -> Option<Node> {
         if self.absence.is_some() {
             return None;
         }
-        let group = self.groups.get(pick % self.groups.len())?;
-        let partition = partition_of(&self.cluster, OFFSETS, group).ok()?;
-        let (node, _) = leader(&self.cluster, OFFSETS, partition).ok()?;
+        let name = names.get(pick % names.len())?;
+        let partition = partition_of(&self.cluster, topic, name).ok()?;
+        let (node, _) = leader(&self.cluster, topic, partition).ok()?;
+        Some(node)
+    }
+
+    fn take_down(
+        &mut self,
+        node: Node,
+        away: Duration,
+        end: fn(&Cluster, Node) -> Result<()>,
+    ) -> usize {
         let cluster = Arc::clone(&self.cluster);
         self.absence = Some(std::thread::spawn(move || {
             end(&cluster, node)?;
@@ -48,7 +81,7 @@ impl Nodes {
             cluster.restart(node)?;
             cluster.wait_until_whole()
         }));
-        Some(node.0)
+        node.0
     }
 
     /// Starts to move all coordinators. Returns `false` during an outage.

@@ -19,6 +19,7 @@ use super::fates::Fates;
 use super::fleet::Fleet;
 use super::load::{self, Sender};
 use super::mode::Mode;
+use super::network::{Delivery, Network};
 use super::nodes::Nodes;
 use super::schedule::{Fault, Planned, Size, schedule};
 use super::stage::{PROCESSES, RoundPipeline};
@@ -45,7 +46,8 @@ pub struct Round<'a> {
     pub subject: &'a Subject,
     /// The path of the `redrive` binary.
     pub redrive: &'a Path,
-    /// The directory for the process logs and, after a finding, for a copy of Kafka's files.
+    /// The directory for the process logs and, after a finding or an error, for a copy of Kafka's
+    /// files.
     pub folder: &'a Path,
     /// Returns true to end early. The round then drains and audits the records already sent.
     pub enough: &'a dyn Fn() -> bool,
@@ -60,10 +62,16 @@ pub struct Done {
     pub kills: usize,
     pub freezes: usize,
     pub node_kills: usize,
+    #[serde(default)]
+    pub node_bounces: usize,
     pub node_stops: usize,
     #[serde(default)]
     pub moves: usize,
     pub rolls: usize,
+    #[serde(default)]
+    pub delayed_requests: usize,
+    #[serde(default)]
+    pub repeated_requests: usize,
 }
 
 impl AddAssign for Done {
@@ -72,9 +80,12 @@ impl AddAssign for Done {
         self.kills += other.kills;
         self.freezes += other.freezes;
         self.node_kills += other.node_kills;
+        self.node_bounces += other.node_bounces;
         self.node_stops += other.node_stops;
         self.moves += other.moves;
         self.rolls += other.rolls;
+        self.delayed_requests += other.delayed_requests;
+        self.repeated_requests += other.repeated_requests;
     }
 }
 
@@ -102,6 +113,18 @@ impl Outcome {
 impl Round<'_> {
     pub fn play(&self) -> Result<Outcome> {
         let runtime = Runtime::new().context("starting a runtime")?;
+        let played = self.run(&runtime);
+        let is_expected =
+            |(outcome, _): &(Outcome, _)| *self.subject != Subject::Redrive || outcome.is_clean();
+        if !played.as_ref().is_ok_and(is_expected) {
+            self.cluster.copy_files(&self.folder.join("kafka-copy"))?;
+        }
+        let (outcome, stage) = played?;
+        stage.delete_topics(&runtime)?;
+        Ok(outcome)
+    }
+
+    fn run(&self, runtime: &Runtime) -> Result<(Outcome, RoundPipeline)> {
         let drawn = self.mode.drawn();
         let journal = Journal::default();
         let handler = match &drawn {
@@ -109,13 +132,20 @@ impl Round<'_> {
             None => runtime.block_on(load::handler(self.mode, self.seed))?,
         };
         let name = format!("{}{}", self.subject.word(), self.number);
+        let network = self
+            .size
+            .late_request_interval
+            .map(|_| Network::start(self.cluster.bootstrap(), self.seed))
+            .transpose()?;
+        let proxies = network.as_ref().map(Network::bootstrap);
         let stage = RoundPipeline::set(
             &name,
             self.mode,
             self.cluster.bootstrap(),
+            proxies.as_deref().unwrap_or(self.cluster.bootstrap()),
             &handler.url,
             self.redrive,
-            &runtime,
+            runtime,
         )?;
         std::fs::write(self.folder.join("topology.toml"), &stage.text)
             .context("keeping the topology")?;
@@ -133,7 +163,8 @@ impl Round<'_> {
             sender: Sender::to(&stage)?,
             fates: Fates::of(&stage)?,
             fleet: Fleet::start(program, PROCESSES, self.folder)?,
-            nodes: Nodes::of(self.cluster, groups),
+            nodes: Nodes::of(self.cluster, groups, stage.transactional_ids()),
+            network: network.as_ref(),
             planned: schedule(self.seed, number, &self.size, RoundPipeline::SESSION).into(),
             operator: drawn
                 .as_ref()
@@ -150,7 +181,14 @@ impl Round<'_> {
             done: Done::default(),
             surprises: Vec::new(),
         };
+        if let Some((network, interval)) = network.as_ref().zip(self.size.late_request_interval) {
+            network.start_cuts(interval);
+        }
         flow.go(self, &handler)?;
+        if let Some(network) = &network {
+            network.end_cuts();
+            flow.tick_network(self);
+        }
         let took = begun.elapsed();
         let consumer = flow.consumer.take();
         let received = consumer
@@ -192,11 +230,7 @@ impl Round<'_> {
             surprises,
             took,
         };
-        if *self.subject == Subject::Redrive && !outcome.is_clean() {
-            self.cluster.copy_files(&self.folder.join("kafka-copy"))?;
-        }
-        stage.delete_topics(&runtime)?;
-        Ok(outcome)
+        Ok((outcome, stage))
     }
 }
 
@@ -211,6 +245,7 @@ struct RunningRound<'a> {
     fates: Fates,
     fleet: Fleet,
     nodes: Nodes,
+    network: Option<&'a Network>,
     planned: VecDeque<Planned>,
     /// Only a drawn round has these three.
     consumer: Option<OwnConsumer>,
@@ -233,6 +268,7 @@ impl RunningRound<'_> {
         loop {
             let enough = (round.enough)();
             self.fleet.tick()?;
+            self.tick_network(round);
             let nodes_are_whole = self.nodes.are_healthy()?;
             if nodes_are_whole && let Some(what) = self.sender.delete_copied_topic() {
                 (round.tell)(&what);
@@ -289,22 +325,39 @@ impl RunningRound<'_> {
         }
     }
 
+    /// Delivers the late requests that are due, and counts the new ones.
+    fn tick_network(&mut self, round: &Round<'_>) {
+        for cut in self.network.map(Network::tick).unwrap_or_default() {
+            match cut.delivery {
+                Delivery::Delayed => self.done.delayed_requests += 1,
+                Delivery::Repeated => self.done.repeated_requests += 1,
+            }
+            (round.tell)(&cut.description);
+        }
+    }
+
     /// Pauses a tenant, sends records up to `until`, injects the next fault, and checks the reports.
     fn rest_in_the_middle(&mut self, round: &Round<'_>, until: usize) -> Result<()> {
-        self.wait_for(Self::is_operator_idle)?;
+        self.wait_for(round, Self::is_operator_idle)?;
         let paused = self.operator.as_ref().and_then(Operator::resting_tenant);
         self.request_for_rest("pause");
-        self.wait_for(Self::is_operator_idle)?;
-        self.wait_for(|it| it.sender.send(until).map(|()| it.sender.sent() >= until))?;
+        self.wait_for(round, Self::is_operator_idle)?;
+        self.wait_for(round, |flow| {
+            flow.sender
+                .send(until)
+                .map(|()| flow.sender.sent() >= until)
+        })?;
         self.sender.finish()?;
         // The fault meets records that are being deferred.
         self.fates.count(POLL_INTERVAL * 5)?;
         let left = self.planned.len().saturating_sub(1);
-        self.wait_for(|it| {
-            it.inject_due_fault(round, usize::MAX)?;
-            Ok(it.planned.len() <= left)
+        self.wait_for(round, |flow| {
+            flow.inject_due_fault(round, usize::MAX)?;
+            Ok(flow.planned.len() <= left)
         })?;
-        self.wait_for(|it| Ok(it.nodes.are_healthy()? && it.fleet.is_healthy()))?;
+        self.wait_for(round, |flow| {
+            Ok(flow.nodes.are_healthy()? && flow.fleet.is_healthy())
+        })?;
         self.check_reports(round, "middle", paused.as_ref());
         self.request_for_rest("resume");
         Ok(())
@@ -332,7 +385,11 @@ impl RunningRound<'_> {
     }
 
     /// Keeps the processes and nodes going meanwhile.
-    fn wait_for(&mut self, mut holds: impl FnMut(&mut Self) -> Result<bool>) -> Result<()> {
+    fn wait_for(
+        &mut self,
+        round: &Round<'_>,
+        mut holds: impl FnMut(&mut Self) -> Result<bool>,
+    ) -> Result<()> {
         let begun = Instant::now();
         while !holds(self)? {
             ensure!(
@@ -340,6 +397,7 @@ impl RunningRound<'_> {
                 "the round cannot come to rest"
             );
             self.fleet.tick()?;
+            self.tick_network(round);
             self.nodes.are_healthy()?;
             self.fates.count(POLL_INTERVAL)?;
         }
@@ -373,7 +431,10 @@ impl RunningRound<'_> {
         let done = &mut self.done;
         let (count, what, whom) = match fault {
             // By the first replay, every client has found its coordinator.
-            Fault::KillNode { .. } | Fault::StopNode { .. } | Fault::MoveCoordinators
+            Fault::KillNode { .. }
+            | Fault::BounceNode { .. }
+            | Fault::StopNode { .. }
+            | Fault::MoveCoordinators
                 if !is_replaying =>
             {
                 return Ok(None);
@@ -397,6 +458,11 @@ impl RunningRound<'_> {
                 &mut done.node_kills,
                 "SIGKILL of node",
                 self.nodes.start_outage(pick, away, Cluster::kill),
+            ),
+            Fault::BounceNode { pick } => (
+                &mut done.node_bounces,
+                "SIGKILL and immediate restart of node",
+                self.nodes.start_bounce(pick),
             ),
             Fault::StopNode { pick, away } => (
                 &mut done.node_stops,

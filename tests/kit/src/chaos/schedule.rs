@@ -16,12 +16,17 @@ pub struct Size {
     pub freezes: usize,
     /// Kafka nodes killed with SIGKILL.
     pub node_kills: usize,
+    /// Further kills of nodes, mostly of transaction coordinators, with an immediate restart.
+    pub node_bounces: usize,
     /// Kafka nodes shut down gracefully.
     pub node_stops: usize,
     /// Moves of every group and transaction coordinator to another node.
     pub moves: usize,
     /// Rolling restarts of all processes.
     pub rolls: usize,
+    /// The mean time between two requests that are delayed or repeated. With `None`, clients
+    /// reach the nodes without a proxy.
+    pub late_request_interval: Option<Duration>,
 }
 
 /// A fault of a process or node. `pick` selects the target, and `away` is the duration.
@@ -30,6 +35,7 @@ pub(super) enum Fault {
     Kill { pick: usize, away: Duration },
     Freeze { pick: usize, away: Duration },
     KillNode { pick: usize, away: Duration },
+    BounceNode { pick: usize },
     StopNode { pick: usize, away: Duration },
     MoveCoordinators,
     Roll,
@@ -70,6 +76,10 @@ pub(super) fn schedule(seed: u64, round: usize, size: &Size, session: Duration) 
         let (pick, away) = pick(none, second * 4);
         faults.push(Fault::StopNode { pick, away });
     }
+    for _ in 0..size.node_bounces {
+        let pick = random.index(usize::MAX);
+        faults.push(Fault::BounceNode { pick });
+    }
     faults.extend(std::iter::repeat_n(Fault::Roll, size.rolls));
     faults.extend(std::iter::repeat_n(Fault::MoveCoordinators, size.moves));
     // Fisher-Yates shuffle.
@@ -90,6 +100,7 @@ impl Size {
             + self.long_kills
             + self.freezes
             + self.node_kills
+            + self.node_bounces
             + self.node_stops
             + self.moves
             + self.rolls
@@ -121,9 +132,11 @@ mod tests {
         long_kills: 2,
         freezes: 1,
         node_kills: 2,
+        node_bounces: 1,
         node_stops: 1,
         moves: 1,
         rolls: 1,
+        late_request_interval: None,
     };
 
     #[test]

@@ -31,6 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub struct RoundPipeline {
     pub pipeline: Pipeline,
     pub(super) rules: Rules,
+    /// For the round's own clients. Those of redrive may use a proxy.
     pub bootstrap: String,
     pub(super) mode: Mode,
     /// The topic for stale records, if the round has any. It makes them countable.
@@ -49,16 +50,18 @@ impl RoundPipeline {
     /// The drain timeout of a graceful shutdown.
     pub const DRAIN: Duration = Duration::from_secs(20);
 
-    /// Creates the topics of a pipeline. `name` must not have been used on this cluster.
+    /// Creates the topics of a pipeline. `name` must not have been used on this cluster. The
+    /// topology gets `redrive_bootstrap`.
     pub fn set(
         name: &str,
         mode: Mode,
         bootstrap: &str,
+        redrive_bootstrap: &str,
         handler: &str,
         redrive: &Path,
         runtime: &Runtime,
     ) -> Result<Self> {
-        let text = topology(name, mode, bootstrap, handler);
+        let text = topology(name, mode, redrive_bootstrap, handler);
         let compiled = Topology::compile(&text, "soak.toml", &Process);
         let topology = compiled.map_err(|problems| anyhow!("{problems}"))?;
         let pipeline = topology.pipelines.first().context("a pipeline")?;
@@ -99,6 +102,16 @@ impl RoundPipeline {
         let next = self.file().with_extension("next");
         std::fs::write(&next, text).context("writing the topology")?;
         std::fs::rename(next, self.file()).context("replacing the topology")
+    }
+
+    /// The first transactional id of each process, and that of the copier.
+    pub(super) fn transactional_ids(&self) -> Vec<String> {
+        let group = &self.pipeline.group;
+        let copier = self.pipeline.policy.sources.as_ref();
+        (0..PROCESSES)
+            .map(|instance| format!("{group}.{instance}.0.0"))
+            .chain(copier.map(|_| format!("{group}.copier")))
+            .collect()
     }
 
     /// With `sources`, this is the input topic.
