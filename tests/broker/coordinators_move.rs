@@ -85,6 +85,7 @@ fn no_record_is_lost_or_duplicated_when_coordinators_move_under_load() {
         "moved",
         Mode::InOrder,
         cluster.bootstrap(),
+        cluster.bootstrap(),
         &handler.url,
         redrive,
         &runtime,

@@ -102,6 +102,7 @@ mod tiers_change;
 mod topic_policy;
 mod topics_grow;
 mod topology_changes;
+mod torn_transactions;
 mod trace_context;
 mod try_record;
 mod unknown_commit;

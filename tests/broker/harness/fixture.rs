@@ -127,14 +127,23 @@ impl TestPipeline {
         &self,
         records: impl IntoIterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>,
     ) {
+        self.produce_with(OwnedHeaders::new(), records);
+    }
+
+    /// Like [`Self::produce`], with these headers on every record.
+    pub(crate) fn produce_with(
+        &self,
+        headers: OwnedHeaders,
+        records: impl IntoIterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>,
+    ) {
         // An output has the content type of the response, and the ledger expects that of the source.
         let content_type = Header {
             key: "content-type",
             value: Some("text/plain; charset=utf-8"),
         };
         let headers = match self.handler {
-            Some(_) => OwnedHeaders::new().insert(content_type),
-            None => OwnedHeaders::new(),
+            Some(_) => headers.insert(content_type),
+            None => headers,
         };
         let records = Vec::from_iter(records);
         let with_headers = records
