@@ -80,7 +80,7 @@ pub(super) fn template() -> String {
     let styles = Styles::default();
     let header = styles.get_header();
     let literal = styles.get_literal();
-    let mut text = "{about}\n\n{usage-heading} {usage}\n".to_owned();
+    let mut text = "{about}\n{usage-heading} {usage}\n".to_owned();
     for (heading, commands) in GROUPS {
         text.push_str(&format!("\n{header}{heading}:{header:#}\n"));
         for (name, summary) in commands {

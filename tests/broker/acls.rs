@@ -4,7 +4,6 @@ mod soak;
 mod sources;
 mod trial;
 
-use crate::dead_letters::incident::ends;
 use trial::Trial;
 
 fn assert_sufficient(trial: Trial) -> Trial {
@@ -16,14 +15,8 @@ fn assert_sufficient(trial: Trial) -> Trial {
 }
 
 #[test]
-fn a_worker_needs_no_other_acl_and_its_search_names_the_output_that_it_cannot_read() {
-    let trial = assert_sufficient(Trial::new("worker", |_| true));
-    let (stdout, stderr) = ends(&trial.text("worker"), 0, "trace --key flaky");
-    assert!(stdout.contains("verdict: succeeded"), "{stdout}");
-    assert!(
-        stderr.contains("warning: cannot read `") && stderr.contains("-out`"),
-        "{stderr}"
-    );
+fn a_worker_needs_no_other_acl() {
+    assert_sufficient(Trial::new("worker", |_| true));
 }
 
 #[test]

@@ -186,7 +186,7 @@ spec:
       - resource: { type: topic, patternType: literal, name: "orders" }
         operations: [Read, DescribeConfigs]
       - resource: { type: topic, patternType: literal, name: "orders.done" }
-        operations: [Write, DescribeConfigs]
+        operations: [Write, Read, DescribeConfigs]
       - resource: { type: topic, patternType: prefix, name: "shop." }
         operations: [Read, Write, DescribeConfigs]
       - resource: { type: group, patternType: prefix, name: "shop." }

@@ -19,8 +19,11 @@ use redrive_core::record::position::{Lane, Partition, TopicName};
 use redrive_core::state::Setting;
 use redrive_core::state::last_commit::{CommitEntry, LaneCommits, Undo, UndoneEntries};
 use redrive_kafka::admin::failover::{FailoverClient, TopicOffsets};
+use redrive_kafka::operator::control_client::OpsError;
 use redrive_kafka::operator::producer::{OpsProducer, OutgoingRecord};
+use redrive_kafka::operator::range_reader::RangeReader;
 use redrive_kafka::restore::last_commit::{LastCommit, LastCommitCheck, Tear};
+use redrive_topology::model::{Kafka, Pipeline};
 
 /// The result of [`run`].
 #[derive(Debug, Default, Serialize)]
@@ -58,7 +61,7 @@ pub fn run(client: &PipelineClient, actor: Option<&Actor>) -> Result<RepairRepor
         pipeline: pipeline.name.clone(),
         ..RepairReport::default()
     };
-    for (tear, committed) in find(client, (&group, &stable), &mut report.warnings)? {
+    for (tear, committed) in find(kafka, pipeline, &client.logs, &mut report.warnings)? {
         let task = TornTask {
             partition: tear.partition.0,
             range: tear.range(pipeline).to_string(),
@@ -87,16 +90,18 @@ pub fn run(client: &PipelineClient, actor: Option<&Actor>) -> Result<RepairRepor
 }
 
 /// Returns each tear with the offsets of its task.
-fn find(
-    client: &PipelineClient,
-    (group, stable): (&FailoverClient<'_>, &FailoverClient<'_>),
+pub(crate) fn find(
+    kafka: &Kafka,
+    pipeline: &Pipeline,
+    logs: &RangeReader,
     warnings: &mut Vec<String>,
-) -> Result<Vec<(Tear, LaneCommits)>, DlqError> {
-    let pipeline = &client.pipeline;
+) -> Result<Vec<(Tear, LaneCommits)>, OpsError> {
+    let group = FailoverClient::open(kafka, pipeline)?;
+    let stable = group.stable()?;
     // The state comes first. That of a running task would otherwise be ahead of its offsets.
-    let entries = commit_entries(client)?;
-    let tasks = client.logs.partitions(&pipeline.source)?.unwrap_or(0);
-    let mut check = LastCommitCheck::new(&client.topology.kafka, pipeline);
+    let entries = commit_entries(pipeline, logs)?;
+    let tasks = logs.partitions(&pipeline.source)?.unwrap_or(0);
+    let mut check = LastCommitCheck::new(kafka, pipeline);
     let mut tears = Vec::new();
     for (partition, (_, metadata)) in group.offsets(&pipeline.source, tasks)? {
         let mark = metadata.parse().ok();
@@ -130,10 +135,13 @@ fn find(
     Ok(tears)
 }
 
-fn commit_entries(client: &PipelineClient) -> Result<BTreeMap<Partition, CommitEntry>, DlqError> {
+fn commit_entries(
+    pipeline: &Pipeline,
+    logs: &RangeReader,
+) -> Result<BTreeMap<Partition, CommitEntry>, OpsError> {
     let mut entries = BTreeMap::new();
-    let ranges = client.logs.ranges(&client.pipeline.state.name)?;
-    client.logs.read(&ranges, |partition, record| {
+    let ranges = logs.ranges(&pipeline.state.name)?;
+    logs.read(&ranges, |partition, record| {
         if record.key.as_deref() == Some(Setting::Commit.key()) {
             match record.value.as_deref().and_then(CommitEntry::from_value) {
                 Some(entry) => entries.insert(partition, entry),

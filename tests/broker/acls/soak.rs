@@ -5,7 +5,10 @@ use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fs, thread};
 
+use serde_json::Value;
+
 use super::trial::{HINT, SKIPPED, Trial, succeeds};
+use crate::dead_letters::incident::ends;
 use crate::support::command;
 
 /// Most trials wait for a timeout, so several run at once.
@@ -48,6 +51,30 @@ fn assert_each_is_needed(role: &'static str) {
 #[test]
 fn a_worker_needs_each_acl() {
     assert_each_is_needed("worker");
+}
+
+#[test]
+fn without_read_on_its_output_a_worker_runs_and_warns_and_so_does_its_search() {
+    let is_output_read = |acl: &Value| {
+        let acl = acl.to_string();
+        acl.contains("-out\"") && acl.to_lowercase().contains("\"read\"")
+    };
+    let acls = Trial::new("worker", |_| false).acls();
+    let trial = Trial::new("worker", |at| !is_output_read(&acls[at]));
+    let text = trial.text("worker");
+    succeeds(&trial.text("admin"), "topics apply").unwrap();
+    trial.process(&text).unwrap();
+
+    let log = trial.resume(&text).unwrap_err();
+    let (stdout, stderr) = ends(&text, 0, "trace --key flaky");
+
+    assert!(stdout.contains("verdict: succeeded"), "{stdout}");
+    for warning in [log, stderr] {
+        assert!(
+            warning.contains("cannot read `") && warning.contains("-out`"),
+            "{warning}"
+        );
+    }
 }
 
 #[test]

@@ -97,6 +97,7 @@ impl Trial {
         succeeds(&self.text("admin"), "topics apply").unwrap();
         if self.role == "worker" {
             self.process(&self.text("worker"))?;
+            self.resume(&self.text("worker"))?;
             self.checks_the_session_timeout()
         } else {
             self.process(&self.text("admin")).unwrap();
@@ -184,6 +185,18 @@ impl Trial {
         }
         assert_eq!(process.end().code(), Some(0));
         Ok(())
+    }
+
+    /// Runs another worker, which checks the last transaction of the first, until it has an output.
+    pub(super) fn resume(&self, text: &str) -> Result<(), Symptom> {
+        let outputs = self.count("-out");
+        let record = (Some(&b"later"[..]), Some(&b"{}"[..]));
+        self.kafka.produce(&self.topic("-in"), None, &[record]);
+        let (process, log) = Binary::run_captured(text, 0);
+        eventually("the worker resumes", || self.count("-out") > outputs);
+        assert_eq!(process.end().code(), Some(0));
+        let log = log.contents();
+        if log.contains(HINT) { Err(log) } else { Ok(()) }
     }
 
     fn operate(&self) -> Result<(), Symptom> {

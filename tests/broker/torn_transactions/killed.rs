@@ -1,8 +1,11 @@
 //! A transaction tears and its worker is killed. The next owner blocks the task until an operator
 //! runs `redrive repair`.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
+
+use rdkafka::message::{Header, OwnedHeaders};
 
 use super::outdated_coordinator::{Offsets, OutdatedCoordinator, Part, Response};
 use super::{Scene, WORKER, values};
@@ -206,6 +209,68 @@ mod full {
         assert!(test.handler().calls() < calls + 20);
         incident.repair_and_close(process);
         assert_eq!(test.outputs().len(), test.sent());
+    }
+
+    #[test]
+    fn a_repair_far_behind_the_aborted_records_is_found() {
+        let incident = Incident::new(1, "");
+        let (kafka, output) = (incident.test().kafka, &incident.output());
+        let parts = vec![Part::Opposite(incident.output())];
+        let send = || incident.scene.send_distinct();
+        incident.tear_and_kill(incident.start(1), Offsets::Committed, parts, send);
+        let mut aborted = kafka.read_uncommitted(output);
+        let committed = kafka.read(output);
+        aborted.retain(|record| !committed.contains(record));
+        let partitions: BTreeSet<_> = aborted.iter().map(|record| record.partition).collect();
+        for partition in partitions {
+            kafka.produce(output, Some(partition), &vec![(None, None); 100_001]);
+        }
+        eventually("the tear is found", || {
+            incident.repair("").contains("would handle")
+        });
+
+        for record in &aborted {
+            let id = record.text("redrive-event-id");
+            let headers = OwnedHeaders::new().insert(Header {
+                key: "redrive-event-id",
+                value: Some(&id),
+            });
+            let copy = (record.key.as_deref(), record.value.as_deref(), headers);
+            kafka.produce_with_headers(output, Some(record.partition), [copy]);
+        }
+
+        let line = format!("repair {}", incident.test().pipeline.name);
+        let (code, report) = run_command(&incident.test().text, &line, None);
+        assert_eq!(code, Some(0), "{report}");
+        assert!(!report.contains("would handle"), "{report}");
+    }
+
+    #[test]
+    fn topics_grow_refuses_to_move_the_keys_of_a_torn_task() {
+        let incident = Incident::new(1, LATEST);
+        let test = incident.test();
+        let parts = vec![
+            Part::Opposite(incident.output()),
+            Part::Same(incident.state()),
+        ];
+        let send = || incident.scene.send_distinct();
+        incident.tear_and_kill(incident.start(1), Offsets::Committed, parts, send);
+        assert_eq!(incident.restart_blocked().0.end().code(), Some(0));
+        test.kafka.grow(test.source(), 2);
+
+        let grow = || {
+            run_command(
+                &test.text,
+                "topics grow --settle 0s --partitioner java",
+                None,
+            )
+        };
+        eventually("the command refuses", || {
+            grow().1.contains("is torn; run `redrive repair")
+        });
+
+        incident.repair("--ticket OPS-1 --yes");
+        assert!(!grow().1.contains(TORN));
     }
 
     /// After three slow commits, a worker sends its offsets before it knows where its outputs are.

@@ -199,6 +199,10 @@ impl Sequence {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct WriterId(pub u64);
 
+/// Numbers the transactions of a worker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TransactionId(pub u64);
+
 /// The source's partition count when the pipeline first started.
 ///
 /// Every commit mark carries it forward. If a partition has no committed offset, `start` applies

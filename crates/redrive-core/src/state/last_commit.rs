@@ -14,12 +14,13 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::record::position::{Lane, Offset, Partition, Sequence, TopicName, WriterId};
+use crate::record::position::{
+    Lane, Offset, Partition, Sequence, TopicName, TransactionId, WriterId,
+};
 use crate::state::Setting;
 use crate::state::commit_mark::CommitMark;
 use crate::state::write_log::{CommitSummary, Digest, WriteLog};
 use crate::time::Timestamp;
-use crate::worker::event::TransactionId;
 
 pub use undo::{Undo, UndoneEntries};
 

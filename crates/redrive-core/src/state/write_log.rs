@@ -53,7 +53,7 @@ pub struct CommitSummary {
 pub struct Destination(u64, Partition);
 
 /// Tells a written record from the others of its time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Digest(u64);
 
 /// The last write of a commit to one partition.

@@ -16,10 +16,9 @@ use crate::state::tier_counts::TierCounts;
 use crate::state::write_log::CommitSummary;
 use crate::time::Timestamp;
 
+pub use crate::record::position::TransactionId;
 pub use report::{Dropped, Report, StopReason};
-pub use result::{
-    AbortCause, Generation, RecordDefect, Slot, Suspects, Target, TransactionId, TransactionResult,
-};
+pub use result::{AbortCause, Generation, RecordDefect, Slot, Suspects, Target, TransactionResult};
 
 pub use crate::state::restored::{LaneStart, Restored};
 

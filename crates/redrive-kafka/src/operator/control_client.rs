@@ -79,7 +79,7 @@ pub enum OpsError {
     /// Another process uses this transactional id, or the broker aborted a transaction that timed
     /// out.
     #[error(
-        "transactional id `{id}` is fenced: another process uses it, or this one stalled for too long"
+        "transactional id `{id}` is fenced: another process uses it, or this one stalled for too long or lost its connection"
     )]
     Fenced { id: String },
     /// The [`Scan`](crate::operator::scan::Scan) was cancelled.

@@ -2,17 +2,21 @@
 //! have been killed first. See [`redrive_core::state::last_commit`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use crate::client::background::CancelFlag;
 use crate::client::offsets::Place;
 use crate::operator::control_client::OpsError;
+use crate::operator::range_reader::Stop;
 use crate::transaction::markers::{Finding, MarkerReader, unreadable};
+use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, OffsetRange, Partition, TopicName, WriterId};
 use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::state::last_commit::{CommitEntry, CommitScope, NamedRecords};
 use redrive_core::state::write_log::Digest;
 use redrive_core::text::count::counted;
+use redrive_core::time::Timestamp;
 use redrive_core::worker::event::TransactionId;
 use redrive_topology::model::{Kafka, Pipeline};
 
@@ -50,7 +54,11 @@ pub struct LastCommitCheck {
     /// The latest transaction of each worker that a mark has shown, and the partitions that are known
     /// to have committed it. A worker begins a transaction only when its last one is whole.
     latest: BTreeMap<u64, (TransactionId, BTreeSet<Place>)>,
+    searched: Searched,
 }
+
+/// How far each aborted record is known to have no committed copy. A blocked task checks repeatedly.
+type Searched = BTreeMap<(Place, Digest), Offset>;
 
 impl Tear {
     /// The tear of a task whose state partition ends with `entry`, if its offsets were aborted.
@@ -102,6 +110,7 @@ impl LastCommitCheck {
             ending: CancelFlag::default(),
             reader: None,
             latest: BTreeMap::new(),
+            searched: Searched::new(),
         }
     }
 
@@ -147,7 +156,13 @@ impl LastCommitCheck {
                 named.in_topic(topic)
             };
             digests.retain(|at, _| !committed.contains(&(topic.clone(), *at)));
-            let findings = match find(reader, topic, &digests, &scope, skew) {
+            let findings = match find(
+                reader,
+                topic,
+                &digests,
+                scope.at.minus(skew),
+                &mut self.searched,
+            ) {
                 Ok(findings) => findings,
                 Err(error) => {
                     unchecked.push(unreadable(&error).ok_or(error)?);
@@ -191,8 +206,8 @@ fn find(
     reader: &MarkerReader,
     topic: &TopicName,
     digests: &BTreeMap<Partition, Digest>,
-    scope: &CommitScope,
-    skew: Duration,
+    earliest: Timestamp,
+    searched: &mut Searched,
 ) -> Result<BTreeMap<Partition, Finding>, OpsError> {
     if digests.is_empty() {
         return Ok(BTreeMap::new());
@@ -203,13 +218,35 @@ fn find(
     let all = (0..).take(count).map(Partition);
     let partitions: Vec<_> = all.filter(|at| digests.contains_key(at)).collect();
     let stable = logs.ranges_of(topic, &partitions)?;
-    let since = logs.since(stable.clone(), |_| scope.at.minus(skew))?;
-    let searched = |range: OffsetRange| {
+    let since = logs.since(stable.clone(), |_| earliest)?;
+    let first_offsets = |range: &OffsetRange| {
         let end = Offset(range.from.0.saturating_add(SEARCHED_OFFSETS));
         (range.partition, range.from..end)
     };
-    let candidates = since.into_iter().map(searched).collect();
-    reader.find(&stable, &candidates, |at, record| {
-        digests.get(&at) == Some(&Digest::of_record(record))
-    })
+    let candidates = since.iter().map(first_offsets).collect();
+    let matches = |at, record: &Record| digests.get(&at) == Some(&Digest::of_record(record));
+    let mut findings = reader.find(&stable, &candidates, matches)?;
+    // The previous owner may have repaired the tear any number of offsets later.
+    for mut range in since {
+        let at = range.partition;
+        let (Some(finding @ Finding::Aborted), Some(digest)) =
+            (findings.get_mut(&at), digests.get(&at))
+        else {
+            continue;
+        };
+        let from = searched.entry(((topic.clone(), at), *digest));
+        let from = from.or_insert(range.from);
+        range.from = range.from.max(*from);
+        logs.read_until(&[range.clone()], |_, record| {
+            if !matches(at, &record) {
+                return ControlFlow::Continue(());
+            }
+            *finding = Finding::Committed;
+            ControlFlow::Break(Stop::All)
+        })?;
+        if *finding == Finding::Aborted {
+            *from = range.to;
+        }
+    }
+    Ok(findings)
 }

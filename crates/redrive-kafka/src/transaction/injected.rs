@@ -394,7 +394,7 @@ fn ends(
             rig.heal(request);
             // The mock has no markers, so its records would look committed without their offsets.
             let forbidden = RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED;
-            rig.inject(RDKafkaApiKey::Fetch, forbidden, FOR_EVER);
+            rig.inject(RDKafkaApiKey::ListOffsets, forbidden, FOR_EVER);
             running.transactor.read_back(TransactionId(1), vec![TASK]);
             let answer = running.answers.recv_timeout(PATIENCE).unwrap();
             assert!(

@@ -141,7 +141,7 @@ pub(crate) fn unreadable(error: &OpsError) -> Option<String> {
         return None;
     };
     Some(format!(
-        "cannot read `{topic}`: {detail}; the check needs the ACL Read on that topic"
+        "cannot read `{topic}`: {detail}; if access is denied, `redrive acls` lists the required ACLs"
     ))
 }
 

@@ -12,6 +12,7 @@ use super::progress::Progress;
 use super::survey::Survey;
 use super::{POLL_INTERVAL, RepartitionError, RepartitionRequest, backlog};
 use crate::lag::task_list::named;
+use crate::repair;
 use redrive_core::operator::control::{self, Command, Decision};
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::state::repartition::{
@@ -146,6 +147,9 @@ impl<'a> Tasks<'a> {
             }
             let open = self.running()?;
             if !self.has_workers {
+                if let Some(refusal) = self.torn_task()? {
+                    return Ok(Closure::Refused(refusal));
+                }
                 self.write(open.iter().map(|task| stage(*task, Stage::Closed)))?;
                 if !self.group.has_members()? {
                     break;
@@ -179,6 +183,18 @@ impl<'a> Tasks<'a> {
         retry_request(|| StateLog::open(kafka, self.pipeline)?.check_settled(kafka))?;
         self.refresh()?;
         Ok(Closure::Closed)
+    }
+
+    /// A repair would handle records again in a task whose keys have moved.
+    fn torn_task(&self) -> Result<Option<String>, RepartitionError> {
+        let kafka = &self.topology.kafka;
+        let tears = repair::find(kafka, self.pipeline, &self.logs, &mut Vec::new())?;
+        Ok(tears.first().map(|(tear, _)| {
+            format!(
+                "the last transaction of task {} is torn; run `redrive repair {}` first",
+                tear.partition, self.pipeline.name
+            )
+        }))
     }
 
     /// Lets the closed tasks start as they were, unless their keys have begun to move.

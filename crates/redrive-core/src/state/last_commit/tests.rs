@@ -114,7 +114,7 @@ fn an_undo_restores_the_lanes_of_the_torn_commit_under_a_new_mark() {
     ]);
     let undo = Undo::new(scope(), UndoneEntries::new(&scope()), NOW);
     let log = log_word();
-    let source = format!("2 seq=4294967312 by=00000000000000ab of=6 held=2 topology=1.2.3 {log}");
+    let source = format!("2 seq=17 by=0000000000000000 of=6 held=2 topology=1.2.3 {log}");
     assert_eq!(
         undo.offsets(&offsets),
         LaneCommits::from([
@@ -127,8 +127,21 @@ fn an_undo_restores_the_lanes_of_the_torn_commit_under_a_new_mark() {
 #[test]
 fn an_undo_deletes_the_keys_of_the_last_commit_and_writes_their_previous_values_in_order() {
     let mut entries = UndoneEntries::new(&scope());
+    let earlier = CommitEntry {
+        follows: (WriterId(0xab), Sequence(15)),
+        scope: CommitScope {
+            transaction: TransactionId(0),
+            ..scope()
+        },
+    };
+    let (key, value) = earlier.encode();
     for record in [
         record(0, AT, "same time, earlier commit", Some("kept")),
+        Record {
+            key: Some(key),
+            value: Some(value),
+            ..record(0, AT, "", None)
+        },
         record(1, EARLIER, "version", Some("1")),
         record(2, EARLIER, "held", Some("body")),
         record(3, EARLIER, "deleted", Some("old")),
@@ -136,6 +149,7 @@ fn an_undo_deletes_the_keys_of_the_last_commit_and_writes_their_previous_values_
         record(5, AT, "held", None),
         record(6, AT, "version", Some("2")),
         record(7, AT, "deleted", Some("new")),
+        record(8, NOW, "of an operator", Some("kept")),
     ] {
         entries.add(record);
     }

@@ -4,11 +4,12 @@
 //! committed, and held records whose outputs were aborted would be deleted already.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 
 use bytes::Bytes;
 
 use super::{CommitEntry, CommitScope, LaneCommits, before};
-use crate::record::position::{Lane, Offset, Sequence};
+use crate::record::position::{Lane, Offset, Sequence, WriterId};
 use crate::record::{Record, headers};
 use crate::state::commit_mark::CommitMark;
 use crate::state::deferred::{ChunkId, DeferredEntry};
@@ -28,17 +29,17 @@ pub struct Undo {
 /// Finds the values that a commit has replaced in one partition of a compacted topic.
 #[derive(Debug)]
 pub struct UndoneEntries {
-    at: Timestamp,
+    scope: CommitScope,
     /// The last record of each key before the commit, unless it is a tombstone.
     earlier: BTreeMap<Bytes, Record>,
-    /// The records with the commit's timestamp that no other record has followed.
+    /// The records with the commit's timestamp.
     of_commit: Vec<Record>,
 }
 
 impl UndoneEntries {
-    pub const fn new(scope: &CommitScope) -> Self {
+    pub fn new(scope: &CommitScope) -> Self {
         Self {
-            at: scope.at,
+            scope: scope.clone(),
             earlier: BTreeMap::new(),
             of_commit: Vec::new(),
         }
@@ -46,29 +47,33 @@ impl UndoneEntries {
 
     /// Takes the committed records of the partition, in order.
     pub fn add(&mut self, record: Record) {
-        if record.timestamp == self.at {
-            self.of_commit.push(record);
+        if record.timestamp != self.scope.at {
+            self.keep(record);
             return;
         }
-        for record in self.of_commit.drain(..).chain([record]) {
-            let Some(key) = record.key.clone() else {
-                continue;
-            };
-            match record.value {
-                Some(_) => self.earlier.insert(key, record),
-                None => self.earlier.remove(&key),
-            };
+        let ends_other_commit = scope_of(&record).is_some_and(|scope| scope != self.scope);
+        self.of_commit.push(record);
+        if ends_other_commit {
+            for record in mem::take(&mut self.of_commit) {
+                self.keep(record);
+            }
         }
+    }
+
+    fn keep(&mut self, record: Record) {
+        let Some(key) = record.key.clone() else {
+            return;
+        };
+        match record.value {
+            Some(_) => self.earlier.insert(key, record),
+            None => self.earlier.remove(&key),
+        };
     }
 
     /// Whether the broker has replaced the timestamps by which the commit's records are recognised.
     pub fn has_other_timestamps(&self) -> bool {
-        self.earlier
-            .get(Setting::Commit.key())
-            .is_some_and(|record| {
-                let entry = record.value.as_deref().and_then(CommitEntry::from_value);
-                entry.is_some_and(|entry| entry.scope.at == self.at)
-            })
+        let entry = self.earlier.get(Setting::Commit.key());
+        entry.and_then(scope_of).as_ref() == Some(&self.scope)
     }
 
     /// For the state topic: deletes the keys of the commit, and writes their previous values again, in
@@ -187,15 +192,15 @@ impl Undo {
         offsets
     }
 
-    /// Gives the previous mark a sequence number that neither it nor the torn commit has, so that a
-    /// worker that is still in doubt about that commit leaves it alone.
+    /// Gives the previous mark a new sequence number and no worker as its writer. A worker that is still
+    /// in doubt about the torn commit then neither completes it nor takes it for committed.
     fn renewed_mark(&self, metadata: &str) -> String {
         let Ok(previous) = metadata.parse::<CommitMark>() else {
             return metadata.to_owned();
         };
         let mark = CommitMark {
-            // Each aborted attempt has used a number too.
-            sequence: Sequence(previous.sequence.0.saturating_add(SKIPPED_SEQUENCES)),
+            writer: WriterId(0),
+            sequence: Sequence(previous.sequence.0.saturating_add(1)),
             has_withdrawals: previous.has_withdrawals || self.has_withdrawals,
             ..previous
         };
@@ -209,8 +214,13 @@ impl Undo {
     }
 }
 
-/// More than the attempts that a task makes between two commits in a year.
-const SKIPPED_SEQUENCES: u64 = 1 << 32;
+/// The commit that a record ends, if it is a [`CommitEntry`].
+fn scope_of(record: &Record) -> Option<CommitScope> {
+    if record.key.as_deref() != Some(Setting::Commit.key()) {
+        return None;
+    }
+    Some(CommitEntry::from_value(record.value.as_deref()?)?.scope)
+}
 
 fn rewritten(record: Record, timestamp: Timestamp) -> Record {
     Record {

@@ -6,10 +6,6 @@ use crate::config::policy::Outputs;
 use crate::failure::outcome::OutputName;
 use crate::record::position::{Partition, TierIndex, TopicName};
 
-/// Numbers the transactions of a worker.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct TransactionId(pub u64);
-
 /// How a transaction ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransactionResult {

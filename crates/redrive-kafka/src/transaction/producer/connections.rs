@@ -23,7 +23,8 @@ const HARMLESS: [&str; 8] = [
     "in state APIVERSION_QUERY",
     // It has no broker id, and serves only metadata.
     "/bootstrap: ",
-    // The idle time is the transaction timeout, and the producer is spent after that long anyway.
+    // The idle time is the transaction timeout, less a jitter of at most half of it. The producer is
+    // spent after that long anyway.
     "max idle time exceeded",
 ];
 

@@ -85,7 +85,7 @@ impl Producer {
         }
         self.poll_thread.catch_up(&self.client);
         if let Stage::Open(begun) = stage
-            && begun.elapsed() < self.timeout
+            && begun.elapsed() < self.timeout / 2
             && !self.client.context().has_broken_connection()
         {
             self.stage.set(Stage::Idle);

@@ -226,6 +226,7 @@ impl World {
             self.faults == Faults::Over
                 && self.lag(LagUnit::Records) == 0
                 && !self.cluster.transactions.any_open()
+                && self.changes.tears.unresolved.is_empty()
                 && self.state_snapshot().task_with_deferrals().is_none()
                 && !self.has_releasable_records()
         };

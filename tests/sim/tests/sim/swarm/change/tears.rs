@@ -38,8 +38,8 @@ const AWAITS_ASSIGNMENT: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub(crate) struct Tears {
     transactors: BTreeMap<Process, Transactor>,
-    /// The tasks whose last commit is torn.
-    unresolved: BTreeSet<i32>,
+    /// The tasks whose last commit is torn, with its writer.
+    pub(super) unresolved: BTreeMap<i32, Process>,
     /// The tasks that have handled records of a torn commit again.
     repeated: BTreeSet<i32>,
     /// Whether a task has started from a torn commit, unnoticed.
@@ -177,6 +177,8 @@ impl World {
         let origins =
             results.filter_map(|(place, offset)| self.cluster.log(*place).at(*offset)?.origin);
         self.changes.tears.affected.extend(origins);
+        let process = self.slots[slot].process();
+        let tasks = tasks.into_iter().map(|task| (task, process));
         self.changes.tears.unresolved.extend(tasks);
 
         let delay = self.random.millis(0, 5_000);
@@ -214,12 +216,18 @@ impl World {
                 &assigned,
                 &markers.collect::<Vec<_>>(),
             );
-            if let Some(plan) = plan.filter(|_| self.bug != Some(Bug::TearNotRepaired)) {
+            if let Some(plan) = plan {
                 if plan.awaits_assignment && self.now < torn.at + AWAITS_ASSIGNMENT {
                     self.transactor(slot).torn = Some(torn);
                     return false;
                 }
-                self.complete(&mut torn, &tasks, &plan);
+                if self.bug != Some(Bug::TearNotRepaired) {
+                    self.complete(&mut torn, &tasks, &plan);
+                }
+                let process = self.slots[slot].process();
+                let unresolved = &mut self.changes.tears.unresolved;
+                unresolved
+                    .retain(|task, of| *of != process || !plan.tasks.contains(&Partition(*task)));
                 let offsets = torn.stored;
                 self.feed(
                     slot,
@@ -254,8 +262,7 @@ impl World {
             offsets.retain(|(place, ..)| plan.tasks.contains(&Partition(place.partition)));
             self.cluster.commit_at_once(Vec::new(), offsets);
         }
-        for task in &plan.tasks {
-            self.changes.tears.unresolved.remove(&task.0);
+        if !plan.tasks.is_empty() {
             self.reached.insert(Situation::Swarm(match plan.offsets {
                 Marker::Committed => "torn records completed",
                 Marker::Aborted => "torn offsets completed",
@@ -293,7 +300,7 @@ impl World {
         let ahead = self.entry_ahead(task).filter(|_| reads_state);
         let torn = aborted.or(ahead);
         if let Some(scope) = torn.filter(|_| self.bug != Some(Bug::TearNotChecked)) {
-            if !self.changes.tears.unresolved.contains(&task) {
+            if !self.changes.tears.unresolved.contains_key(&task) {
                 self.judge(found("torn", format!("task {task} blocks without a tear")));
             }
             if self.random.chance(10) {
@@ -301,7 +308,7 @@ impl World {
             }
             return false;
         }
-        if self.changes.tears.unresolved.remove(&task) {
+        if self.changes.tears.unresolved.remove(&task).is_some() {
             self.changes.tears.repeated.insert(task);
             self.changes.tears.was_missed = true;
         }
