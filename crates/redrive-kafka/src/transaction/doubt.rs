@@ -125,10 +125,14 @@ impl Doubt {
         for (topic, partitions) in &self.records {
             let findings = match last_records(reader, topic, partitions) {
                 Ok(findings) => findings,
-                Err(error) => {
-                    markers.unchecked.push(unreadable(&error).ok_or(error)?);
-                    continue;
-                }
+                Err(error) => match unreadable(&error) {
+                    Some(why) => {
+                        markers.unchecked.push(why);
+                        continue;
+                    }
+                    None if reader.committed().partitions(topic)?.is_none() => BTreeMap::new(),
+                    None => return Err(error.into()),
+                },
             };
             for partition in partitions.keys() {
                 let marker = match findings.get(partition) {
@@ -220,9 +224,6 @@ fn last_records(
     partitions: &BTreeMap<Partition, Vec<(usize, Offset)>>,
 ) -> Result<BTreeMap<Partition, Finding>, OpsError> {
     let mut candidates = BTreeMap::new();
-    if reader.committed().partitions(topic)?.is_none() {
-        return Ok(BTreeMap::new());
-    }
     for (partition, records) in partitions {
         // A duplicate batch may be acknowledged at offset -1, and librdkafka counts on from there.
         if let Some((_, last)) = records.last()
