@@ -218,6 +218,7 @@ mod full {
         let parts = vec![Part::Opposite(incident.output())];
         let send = || incident.scene.send_distinct();
         incident.tear_and_kill(incident.start(1), Offsets::Committed, parts, send);
+        assert_eq!(incident.restart_blocked().0.end().code(), Some(0));
         let mut aborted = kafka.read_uncommitted(output);
         let committed = kafka.read(output);
         aborted.retain(|record| !committed.contains(record));
