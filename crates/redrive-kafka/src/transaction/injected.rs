@@ -403,7 +403,7 @@ fn ends(
             );
             assert_eq!(rig.remade(), 1, "before its marks are read");
             let metrics = rig.metrics.text();
-            assert!(metrics.contains("result=\"unchecked\"} 1"), "{metrics}");
+            assert!(metrics.contains(r#""unchecked",app="t"} 1"#), "{metrics}");
             Ends::UnknownAndReadBack
         }
         (other, made) => panic!("{other:?} with {made} producers recreated"),
