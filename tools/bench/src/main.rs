@@ -37,6 +37,7 @@ mod sources;
 mod stage;
 mod strict;
 mod tail;
+mod takeover;
 mod tenants;
 mod throughput;
 mod timed_endpoint;
@@ -179,6 +180,8 @@ enum Part {
     Avro,
     /// How long its keys take to be restored.
     Restore,
+    /// How long the tasks of a killed process take to run again, with near and with distant brokers.
+    Takeover,
     /// How long `topics grow` takes to move the state of 100,000 keys.
     Growth,
     /// Groups and the first page of as many dead letters.
@@ -379,6 +382,11 @@ fn run(options: &Options) -> Result<()> {
             }
             Part::Avro => tell(throughput::of_avro(&stage)?),
             Part::Restore => tell(restore::of_keys(&stage)?),
+            Part::Takeover => {
+                tell(takeover::after_kill(&stage, "Takeover")?);
+                let (_cluster, stage) = distant::start(&folder.path().join("takeover"), options)?;
+                tell(takeover::after_kill(&stage, "Takeover, distant brokers")?);
+            }
             Part::Growth => tell(growth::of_keys(&stage)?),
             Part::DeadLetters => tell(dead_letters::found(&stage)?),
             Part::Recovered => tell(dead_letters::none_open(&stage)?),
