@@ -3,8 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use rdkafka::Offset as ClientOffset;
+
 use crate::admin::plan::HOLD_HINT;
 use crate::client::error::ClientError;
+use crate::client::offsets::{self, Place};
 use crate::client::raw::DescribedTopic;
 use crate::consumer::reader::LaneId;
 use crate::fail_point;
@@ -263,14 +266,14 @@ impl RestoreLoop {
             lanes: BTreeMap::new(),
             entries: entries.lanes(),
         };
+        let logs = self.lane_logs(partition, &topics)?;
         for (lane, id) in lanes.into_iter().zip(ids) {
-            if topics.get(&lane) == Some(&DescribedTopic::Missing) {
+            let Some(&log) = logs.get(&lane) else {
                 task.lanes.push(LaneStart::Absent);
                 task.ends.push(Offset(0));
                 continue;
-            }
+            };
             let topic = self.pipeline.topic_of(lane);
-            let log = self.log(topic, partition)?;
             task.ends.push(log.end);
             let at = LaneId { partition, lane };
             let note = notes
@@ -371,6 +374,33 @@ impl RestoreLoop {
             history,
             unchecked,
         }))
+    }
+
+    /// The log of each lane whose topic exists. It takes two round trips for any number of lanes.
+    fn lane_logs(
+        &self,
+        partition: Partition,
+        topics: &BTreeMap<Lane, DescribedTopic>,
+    ) -> Result<BTreeMap<Lane, LogRange>, NotRead> {
+        let (lanes, places): (Vec<Lane>, Vec<Place>) = topics
+            .iter()
+            .filter(|(_, topic)| **topic != DescribedTopic::Missing)
+            .map(|(lane, _)| (*lane, (self.pipeline.topic_of(*lane).clone(), partition)))
+            .unzip();
+        let client = self.stable()?;
+        let timeout = self.timeout.get();
+        let starts = offsets::in_logs(&client.0, &places, ClientOffset::Beginning, timeout)?;
+        let ends = offsets::in_logs(&client.0, &places, ClientOffset::End, timeout)?;
+        let mut logs = BTreeMap::new();
+        for (lane, place) in lanes.into_iter().zip(&places) {
+            let (Some(&start), Some(&end)) = (starts.get(place), ends.get(place)) else {
+                let (topic, _) = place;
+                let detail = format!("`{topic}/{partition}` returned no offsets");
+                return Err(NotRead::Yet(detail));
+            };
+            logs.insert(lane, LogRange { start, end });
+        }
+        Ok(logs)
     }
 
     /// Checks a commit once, although a restore takes several attempts.
