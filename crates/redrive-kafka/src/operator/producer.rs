@@ -266,29 +266,21 @@ mod tests {
     use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
     use redrive_core::record::position::Offset;
     use redrive_core::time::Timestamp;
-    use redrive_topology::model::{Shown, Text};
 
     use super::*;
     use crate::fixture;
 
     #[test]
-    fn a_transaction_whose_records_have_timed_out_is_written_again() {
+    fn a_transaction_whose_records_were_purged_is_written_again() {
         let cluster = MockCluster::new(1).unwrap();
         let mut pipeline = fixture::pipeline("p");
-        pipeline.policy.flow.transaction_timeout = Duration::from_secs(3);
+        // A slow transaction spends its producer, and the mock broker gives the next one another id.
+        pipeline.policy.flow.transaction_timeout = Duration::from_secs(600);
         let topic = &pipeline.replay.name;
         cluster.create_topic(topic.as_str(), 1, 1).unwrap();
-        let mut kafka = fixture::kafka(&cluster.bootstrap_servers());
-        // Four retries outlast the delivery timeout.
-        kafka.properties.insert(
-            "retry.backoff.ms".to_owned(),
-            Text {
-                plain: "1000".to_owned(),
-                shown: Shown::Plain,
-            },
-        );
-        let busy = [RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS; 4];
-        cluster.request_errors(RDKafkaApiKey::Produce, &busy);
+        let kafka = fixture::kafka(&cluster.bootstrap_servers());
+        let expired = RDKafkaRespErr::RD_KAFKA_RESP_ERR_INVALID_PRODUCER_ID_MAPPING;
+        cluster.request_errors(RDKafkaApiKey::AddPartitionsToTxn, &[expired]);
         let record = Record {
             offset: Offset(0),
             timestamp: Timestamp::from_millis(1),
