@@ -97,8 +97,8 @@ impl Trial {
         succeeds(&self.text("admin"), "topics apply").unwrap();
         if self.role == "worker" {
             self.process(&self.text("worker"))?;
-            self.resume(&self.text("worker"))?;
-            self.checks_the_session_timeout()
+            self.checks_the_session_timeout()?;
+            self.resume(&self.text("worker"))
         } else {
             self.process(&self.text("admin")).unwrap();
             self.operate()
@@ -187,13 +187,21 @@ impl Trial {
         Ok(())
     }
 
-    /// Runs another worker, which checks the last transaction of the first, until it has an output.
+    /// Kills a worker after an output, and runs another, which checks that transaction.
     pub(super) fn resume(&self, text: &str) -> Result<(), Symptom> {
-        let outputs = self.count("-out");
-        let record = (Some(&b"later"[..]), Some(&b"{}"[..]));
-        self.kafka.produce(&self.topic("-in"), None, &[record]);
-        let (process, log) = Binary::run_captured(text, 0);
-        eventually("the worker resumes", || self.count("-out") > outputs);
+        // A static member of this protocol replaces a killed one at once.
+        let text = text.replace("'consumer'", "'classic'") + "\nworkers.session-timeout = '5m'";
+        let run_until_output = || {
+            let outputs = self.count("-out");
+            let record = (Some(&b"later"[..]), Some(&b"{}"[..]));
+            self.kafka.produce(&self.topic("-in"), None, &[record]);
+            let running = Binary::run_captured(&text, 0);
+            eventually("the worker resumes", || self.count("-out") > outputs);
+            running
+        };
+        let (killed, _) = run_until_output();
+        killed.kill();
+        let (process, log) = run_until_output();
         assert_eq!(process.end().code(), Some(0));
         let log = log.contents();
         if log.contains(HINT) { Err(log) } else { Ok(()) }

@@ -12,6 +12,7 @@ use rdkafka::consumer::{BaseConsumer, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
 use crate::admin::group_info;
+use crate::admin::offsets::polls;
 use crate::client::config;
 use crate::client::context::CallbackContext;
 use crate::client::offsets::{self, Place, fetch_committed};
@@ -159,7 +160,9 @@ impl Comparison<'_> {
         };
         let mut places = offsets::all_places(&client.0, OTHER_GROUP_TIMEOUT)?;
         places.retain(is_source);
-        let found = offsets::committed(&client.0, &places, OTHER_GROUP_TIMEOUT)?;
+        // The request only times out if access to the group is denied. The client has the cause.
+        let found = offsets::committed(&client.0, &places, OTHER_GROUP_TIMEOUT)
+            .inspect_err(|_| polls().for_each(|()| client.serve()))?;
         Ok((!places.is_empty()).then_some(!found.is_empty()))
     }
 
