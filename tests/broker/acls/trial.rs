@@ -191,17 +191,19 @@ impl Trial {
     pub(super) fn resume(&self, text: &str) -> Result<(), Symptom> {
         // A static member of this protocol replaces a killed one at once.
         let text = text.replace("'consumer'", "'classic'") + "\nworkers.session-timeout = '5m'";
-        let run_until_output = || {
+        let handle_one = || {
             let outputs = self.count("-out");
             let record = (Some(&b"later"[..]), Some(&b"{}"[..]));
             self.kafka.produce(&self.topic("-in"), None, &[record]);
-            let running = Binary::run_captured(&text, 0);
             eventually("the worker resumes", || self.count("-out") > outputs);
-            running
         };
-        let (killed, _) = run_until_output();
+        let killed = Binary::run(&text, 0);
+        // A commit without records can follow the first one, to reset the count of starts.
+        handle_one();
+        handle_one();
         killed.kill();
-        let (process, log) = run_until_output();
+        let (process, log) = Binary::run_captured(&text, 0);
+        handle_one();
         assert_eq!(process.end().code(), Some(0));
         let log = log.contents();
         if log.contains(HINT) { Err(log) } else { Ok(()) }
