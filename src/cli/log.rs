@@ -8,7 +8,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, fmt, reload};
 
 use crate::cli::escaped::Escaped;
-use crate::cli::{BadInput, code, format_error, log_targets};
+use crate::cli::{BadInput, code, format_error};
 use redrive_topology::model::{LogLevel, Topology};
 
 #[derive(Debug, clap::Args)]
@@ -57,7 +57,7 @@ impl LogArgs {
         &self,
         topology: &Topology,
     ) -> Result<impl Fn(&Topology) + Send + use<>, BadInput> {
-        let given = log_targets::translate(&self.log_level);
+        let given = self.log_level.clone();
         EnvFilter::try_new(&given).map_err(|error| BadInput::LogLevel {
             filter: self.log_level.clone(),
             why: error.to_string(),

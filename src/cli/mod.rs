@@ -46,7 +46,6 @@ mod help;
 mod init;
 mod lag;
 mod log;
-mod log_targets;
 mod manifest;
 mod page;
 mod pause;

@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The modules of `src/cli` that start workers or a broker. `log_targets` only has module paths as
-/// text.
-const MAY_NAME_KAFKA: [&str; 5] = ["run", "dev", "canary", "fail_points", "log_targets"];
+/// The modules of `src/cli` that start workers or a broker.
+const MAY_NAME_KAFKA: [&str; 4] = ["run", "dev", "canary", "fail_points"];
 
 const MAX_FILES_PER_TYPE: usize = 5;
 
