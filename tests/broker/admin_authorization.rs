@@ -85,7 +85,7 @@ impl Shop {
         kafka.produce_with_headers(&broken.source_topic(), Some(0), records);
         let worker = shop.run(&shop.texts[0]);
         eventually("all records are dead letters", || {
-            shop.post("vic", "groups", &json!({})).1["total"] == letters
+            shop.post("vic", "dead-letters/groups", &json!({})).1["total"] == letters
         });
         (shop, worker)
     }
@@ -99,7 +99,8 @@ impl Shop {
     }
 
     fn call(&self, method: &str, path: &str, headers: &str, body: &str) -> (u16, Value) {
-        let what = format!("{method} /dlq/{}/{path}", self.topology.pipelines[0].name);
+        let pipeline = &self.topology.pipelines[0].name;
+        let what = format!("{method} /api/v1/pipelines/{pipeline}/{path}");
         exchange(
             &self.admin,
             &what,
@@ -227,7 +228,7 @@ fn without_tokens_only_loopback_is_served_and_an_invalid_tokens_file_fails_start
     eventually("operations are served", || {
         admin.responds_with("/session", 200, r#""role":"operator""#)
     });
-    for path in ["/session", "/lag", "/events", "/dlq/p/jobs"] {
+    for path in ["/session", "/lag", "/events", "/api/v1/pipelines/p/jobs"] {
         let (status, response) = exchange(
             &admin,
             &format!("GET {path}"),
@@ -283,8 +284,8 @@ fn roles_limit_access_and_each_action_or_refusal_has_one_audit_record() {
     ];
     for (who, flag, value, visible) in views {
         for (path, body) in [
-            ("ls", json!({ flag: value })),
-            ("show", json!({ "case": case, flag: value })),
+            ("dead-letters/list", json!({ flag: value })),
+            ("dead-letters/show", json!({ "case": case, flag: value })),
         ] {
             let (status, response) = shop.post(who, path, &body);
             let all = ["teapot", "acme", CARD, SECRET];
@@ -305,93 +306,99 @@ fn roles_limit_access_and_each_action_or_refusal_has_one_audit_record() {
     let actions = [
         (
             "vic",
-            "ls",
+            "dead-letters/list",
             json!({ "values": true }),
             403,
             "seeing values requires the role `operator`, and `vic` is `viewer`",
         ),
         (
             "vic",
-            "groups",
+            "dead-letters/groups",
             json!({ "filter": { "header": ["tenant=acme"] } }),
             403,
             "hidden values",
         ),
         (
             "vic",
-            "claim",
+            "dead-letters/claim",
             json!({ "filter": one, "yes": true }),
             403,
             "changing a case",
         ),
         (
             "vic",
-            "replay",
+            "dead-letters/replay",
             json!({ "filter": one, "ticket": "T", "yes": true }),
             403,
             "replaying",
         ),
         (
             "olga",
-            "show",
+            "dead-letters/show",
             json!({ "case": case, "unmask": true }),
             403,
             "unmasking requires the role `admin`",
         ),
         (
             "olga",
-            "ls",
+            "dead-letters/list",
             json!({ "filter": { "header": [format!("token={SECRET}")] } }),
             403,
             "hidden values",
         ),
         (
             "olga",
-            "edit",
+            "dead-letters/edit",
             json!({ "case": case, "value": "{}", "ticket": "T", "yes": true }),
             403,
             "editing",
         ),
         (
             "olga",
-            "replay",
+            "dead-letters/replay",
             json!({ "filter": one, "options": { "force-version": true }, "yes": true }),
             403,
             "forcing",
         ),
         (
             "olga",
-            "replay",
+            "dead-letters/replay",
             json!({ "filter": one, "yes": true }),
             409,
             "no ticket",
         ),
         (
             "olga",
-            "claim",
+            "dead-letters/claim",
             json!({ "filter": { "reason": "other" }, "yes": true }),
             409,
             "nothing matches",
         ),
         (
             "olga",
-            "claim",
+            "dead-letters/claim",
             json!({ "filter": one, "claim-version": 1, "yes": true }),
             200,
             "",
         ),
-        ("ada", "close", close.clone(), 409, "claimed by `olga`"),
-        ("olga", "close", close, 200, ""),
+        (
+            "ada",
+            "dead-letters/close",
+            close.clone(),
+            409,
+            "claimed by `olga`",
+        ),
+        ("olga", "dead-letters/close", close, 200, ""),
         (
             "olga",
-            "reopen",
+            "dead-letters/reopen",
             json!({ "filter": one, "claim-version": 1, "yes": true }),
             409,
             "has changed",
         ),
         (
             "olga",
-            "reopen",
+            "dead-letters/reopen",
             json!({ "filter": one, "yes": true }),
             200,
             "",
@@ -403,8 +410,9 @@ fn roles_limit_access_and_each_action_or_refusal_has_one_audit_record() {
             status == wanted && response["error"].as_str().unwrap_or_default().contains(why),
             "{who} {path} {body}: {status} {response}"
         );
+        let action = path.replace("dead-letters/", "").replace("list", "ls");
         expected.push(format!(
-            "{who} {path} {}",
+            "{who} {action} {}",
             if status == 200 { "obeyed" } else { "refused" }
         ));
     }
@@ -423,7 +431,7 @@ fn roles_limit_access_and_each_action_or_refusal_has_one_audit_record() {
         ),
         (&foreign, 403, "cross-site"),
     ] {
-        let (status, response) = shop.call("POST", "claim", headers, &claim);
+        let (status, response) = shop.call("POST", "dead-letters/claim", headers, &claim);
         assert!(
             status == wanted && response["error"].as_str().unwrap().contains(why),
             "{headers}: {status} {response}"
@@ -440,25 +448,31 @@ fn roles_limit_access_and_each_action_or_refusal_has_one_audit_record() {
 
     // Dry runs and malformed requests are not audited.
     assert_eq!(
-        shop.post("olga", "claim", &json!({ "filter": one })).1["matched"],
+        shop.post("olga", "dead-letters/claim", &json!({ "filter": one }))
+            .1["matched"],
         1
     );
     assert_eq!(
         shop.post(
             "olga",
-            "ls",
+            "dead-letters/list",
             &json!({ "filter": { "detail-matches": "(" } })
         )
         .0,
         400
     );
     assert_eq!(
-        shop.post("olga", "ls", &json!({ "ticket": "x".repeat(66_000) }))
-            .0,
+        shop.post(
+            "olga",
+            "dead-letters/list",
+            &json!({ "ticket": "x".repeat(66_000) })
+        )
+        .0,
         413
     );
     assert_eq!(
-        shop.post("vic", "show", &json!({ "case": case })).1["state"],
+        shop.post("vic", "dead-letters/show", &json!({ "case": case }))
+            .1["state"],
         "open"
     );
     assert!(shop.admin.responds_with("/lag", 401, "no token"));
@@ -580,7 +594,11 @@ fn the_web_ui_pages_through_a_list_and_exports_claims_and_closes_a_selection() {
         .for_each(|(verb, what)| browser.order(verb, what));
     browser.close();
     let closed = shop
-        .post("vic", "ls", &json!({ "filter": { "state": "closed" } }))
+        .post(
+            "vic",
+            "dead-letters/list",
+            &json!({ "filter": { "state": "closed" } }),
+        )
         .1;
     let closed: Vec<_> = closed["letters"]
         .as_array()
@@ -591,60 +609,63 @@ fn the_web_ui_pages_through_a_list_and_exports_claims_and_closes_a_selection() {
     assert_eq!(closed, [51, 1, 0].map(|offset| json!(shop.case(offset))));
 
     let exported = shop
-        .post("olga", "export", &json!({ "values": true }))
+        .post("olga", "dead-letters/export", &json!({ "values": true }))
         .1
         .to_string();
     assert!(exported.contains("teapot") && !exported.contains(CARD) && !exported.contains(SECRET));
 
     let topic = shop.topology.pipelines[0].dead_letter.name.as_str();
     let writer = open_transaction(&[topic]);
-    let warning = &shop.post("vic", "groups", &json!({})).1["warnings"][0];
+    let warning = &shop.post("vic", "dead-letters/groups", &json!({})).1["warnings"][0];
     assert_eq!(
         json!([warning["kind"], warning["topic"], warning["partition"]]),
         json!(["open-transaction", topic, 0])
     );
     writer.abort_transaction(BROKER_TIMEOUT).unwrap();
     eventually("the warning ends", || {
-        shop.post("vic", "groups", &json!({})).1["warnings"].is_null()
+        shop.post("vic", "dead-letters/groups", &json!({})).1["warnings"].is_null()
     });
 }
 
 #[test]
 fn a_request_with_a_digest_acts_only_on_the_cases_of_its_preview() {
     let (shop, _worker) = Shop::with(2);
-    let by_ada = |verb: &str, offset: u32| {
+    let by_ada = |path: &str, offset: u32| {
         let body = json!({ "filter": { "cases": [shop.case(offset)] }, "yes": true });
-        assert_eq!(shop.post("ada", verb, &body).0, 200);
+        assert_eq!(shop.post("ada", path, &body).0, 200);
     };
     let filter = json!({ "state": "open,claimed" });
     let requests = [
-        ("replay", json!({ "filter": filter, "ticket": "T" })),
-        ("claim", json!({ "filter": filter })),
         (
-            "close",
+            "dead-letters/replay",
+            json!({ "filter": filter, "ticket": "T" }),
+        ),
+        ("dead-letters/claim", json!({ "filter": filter })),
+        (
+            "dead-letters/close",
             json!({ "filter": filter, "as": "wont-fix", "note": "test" }),
         ),
     ];
-    let previewed = |(verb, mut body): (&'static str, Value)| {
-        body["digest"] = shop.post("olga", verb, &body).1["digest"].take();
+    let previewed = |(path, mut body): (&'static str, Value)| {
+        body["digest"] = shop.post("olga", path, &body).1["digest"].take();
         body["yes"] = json!(true);
-        (verb, body)
+        (path, body)
     };
-    by_ada("claim", 0);
+    by_ada("dead-letters/claim", 0);
     let stale = requests.clone().map(previewed);
     // The numbers stay the same: two cases match, and one is claimed.
-    by_ada("release", 0);
-    by_ada("claim", 1);
-    for (verb, body) in stale {
-        let (status, refusal) = shop.post("olga", verb, &body);
+    by_ada("dead-letters/release", 0);
+    by_ada("dead-letters/claim", 1);
+    for (path, body) in stale {
+        let (status, refusal) = shop.post("olga", path, &body);
         assert!(
             status == 409 && refusal.to_string().contains("selection has changed"),
-            "{verb}: {refusal}"
+            "{path}: {refusal}"
         );
     }
 
-    let [.., (verb, body)] = requests.map(previewed);
-    let (status, closed) = shop.post("olga", verb, &body);
+    let [.., (path, body)] = requests.map(previewed);
+    let (status, closed) = shop.post("olga", path, &body);
     assert_eq!(
         (status, &closed["counts"]),
         (200, &json!({ "obeyed": 1 })),
@@ -668,14 +689,14 @@ fn an_edit_is_replayed_and_a_job_changes_its_rate_and_is_cancelled() {
     };
 
     let edit = json!({ "case": shop.case(0), "value": "mended", "ticket": "T", "yes": true });
-    let edit = job(shop.post("ada", "edit", &edit));
+    let edit = job(shop.post("ada", "dead-letters/edit", &edit));
     eventually("the edit is recovered", || {
         shop.get("vic", &edit)["success"] == true
     });
     assert_eq!(outputs().remove(0).value.unwrap(), b"mended");
 
     let replay = json!({ "options": { "all": true, "rate": "1/1m" }, "ticket": "T", "yes": true });
-    let replay = job(shop.post("olga", "replay", &replay));
+    let replay = job(shop.post("olga", "dead-letters/replay", &replay));
     assert_eq!(
         shop.post(
             "olga",

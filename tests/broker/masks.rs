@@ -141,12 +141,15 @@ fn a_masked_value_is_in_no_command_output_export_log_audit_or_api_response() {
     // The web UI has no other source of records than these responses.
     let headers = format!("Authorization: Bearer {OPERATOR}\r\nContent-Type: application/json\r\n");
     for (path, body) in [
-        ("ls", json!({ "values": true, "rows": 500 })),
+        ("list", json!({ "values": true, "rows": 500 })),
         ("groups", json!({})),
         ("show", json!({ "case": case, "values": true })),
     ] {
         let response = admin.call(
-            &format!("POST /dlq/{}/{path}", pipeline.name),
+            &format!(
+                "POST /api/v1/pipelines/{}/dead-letters/{path}",
+                pipeline.name
+            ),
             &headers,
             &body.to_string(),
         );

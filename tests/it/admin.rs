@@ -89,8 +89,6 @@ fn a_wrong_method_on_any_admin_route_gets_405_with_the_allowed_methods() {
         None => (path.as_str(), "POST"),
     });
     let others = [
-        ("/dlq/{pipeline}/ls", "POST"),
-        ("/dlq/{pipeline}/jobs", "GET,HEAD"),
         ("/lag", "GET,HEAD"),
         ("/", "GET,HEAD"),
         ("/session", "GET,HEAD,POST,DELETE"),

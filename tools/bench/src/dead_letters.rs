@@ -58,7 +58,7 @@ pub(crate) fn found(stage: &Bench) -> Result<Table> {
     let first_page = || {
         admin
             .call(
-                "POST /dlq/work/ls",
+                "POST /api/v1/pipelines/work/dead-letters/list",
                 "Content-Type: application/json\r\n",
                 "{}",
             )

@@ -48,7 +48,7 @@ pub mod tokens;
 use auth::{Authenticator, Caller, OidcLogin};
 use executor::{Executor, Target};
 use response::{ApiError, ApiResponse, ErrorCode};
-use routes::{MAX_BODY, PREFIX, Queue, RELEASED_PREFIX, Route};
+use routes::{MAX_BODY, PREFIX, Queue, Route};
 use tokens::{Role, Tokens, TokensError, TokensFile};
 
 /// Limits how long a slow upload can hold memory.
@@ -208,17 +208,9 @@ fn router(shared: &Arc<OperationsInner>) -> Router {
         } else {
             MethodFilter::POST
         };
-        let released = route
-            .released_path
-            .map(|path| format!("{RELEASED_PREFIX}{path}"));
-        for path in released
-            .into_iter()
-            .chain([format!("{PREFIX}{}", route.path)])
-        {
-            let route = Arc::clone(&route);
-            let handler = move |shared, path, request| operate(route, shared, path, request);
-            router = router.route(&path, on(method, handler));
-        }
+        let path = format!("{PREFIX}{}", route.path);
+        let handler = move |shared, path, request| operate(route, shared, path, request);
+        router = router.route(&path, on(method, handler));
     }
     router
         // This applies only to the routes that were added before it.

@@ -21,7 +21,7 @@ pub(super) fn routes<S>(feed: Feed) -> Router<S> {
     Router::new()
         .route("/api/v1/lag", get(lag))
         .route(&format!("{PREFIX}history"), get(history))
-        .route("/lag", get(released_lag))
+        .route("/lag", get(lag_with_text_error))
         .route("/events", get(events))
         .with_state(feed)
 }
@@ -31,8 +31,7 @@ async fn lag(State(feed): State<Feed>) -> Result<Response, ApiError> {
     Ok(respond(json(lag).await))
 }
 
-/// Its error is plain text.
-async fn released_lag(feed: State<Feed>) -> Response {
+async fn lag_with_text_error(feed: State<Feed>) -> Response {
     let not_ready = "the first lag report is not ready yet: retry in a few seconds\n";
     lag(feed)
         .await

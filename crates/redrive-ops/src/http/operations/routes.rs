@@ -16,8 +16,6 @@ use redrive_core::record::mask::Mask;
 
 /// The start of the path of every operation.
 pub(in crate::http) const PREFIX: &str = "/api/v1/pipelines/{pipeline}/";
-/// The same for the routes that were released before it.
-pub(super) const RELEASED_PREFIX: &str = "/dlq/{pipeline}/";
 
 /// The body limit in bytes. It fits a filter with a thousand cases.
 pub(super) const MAX_BODY: usize = 64 << 10;
@@ -31,7 +29,6 @@ pub(super) struct Route {
     /// Requests with a filter use POST, because URLs get logged.
     pub(super) method: Method,
     pub(super) path: &'static str,
-    pub(super) released_path: Option<&'static str>,
     /// The name in audit records. It can contain `{id}`.
     pub(super) action: &'static str,
     pub(super) summary: &'static str,
@@ -82,26 +79,26 @@ pub(super) fn all() -> Vec<Route> {
         post("keys/list", "versions", view(), keys::list).queued(Queue::Scan).about("Show held keys, or one key, and why their records are held"),
         post("keys/skip", "skip-versions", Admin.to("skipping a version"), keys::skip).about("Mark the versions of a key as applied"),
 
-        post("dead-letters/list", "ls", view(), dead_letters::list).released("ls").about("List dead letters, newest first"),
-        post("dead-letters/groups", "groups", view(), dead_letters::groups).released("groups").about("Count dead letters by state, reason, detail and more"),
-        post("dead-letters/select", "select", view(), dead_letters::select).released("select").about("Fix a selection for a later action"),
-        post("dead-letters/export", "export", view(), dead_letters::export).released("export").about("Export dead letters"),
-        post("dead-letters/show", "show", view(), dead_letters::show).released("show").about("Show a case with its timeline"),
-        post("dead-letters/claim", "claim", change(), cases::claim).released("claim").about("Claim cases"),
-        post("dead-letters/release", "release", change(), cases::release).released("release").about("Release claims"),
-        post("dead-letters/close", "close", change(), cases::close).released("close").about("Close cases"),
-        post("dead-letters/reopen", "reopen", change(), cases::reopen).released("reopen").about("Reopen closed cases"),
-        post("dead-letters/replay", "replay", Operator.to("replaying"), replays::replay).released("replay").about("Replay dead letters"),
-        post("dead-letters/edit", "edit", Admin.to("editing"), replays::edit).released("edit").large().about("Replay one dead letter with another value"),
+        post("dead-letters/list", "ls", view(), dead_letters::list).about("List dead letters, newest first"),
+        post("dead-letters/groups", "groups", view(), dead_letters::groups).about("Count dead letters by state, reason, detail and more"),
+        post("dead-letters/select", "select", view(), dead_letters::select).about("Fix a selection for a later action"),
+        post("dead-letters/export", "export", view(), dead_letters::export).about("Export dead letters"),
+        post("dead-letters/show", "show", view(), dead_letters::show).about("Show a case with its timeline"),
+        post("dead-letters/claim", "claim", change(), cases::claim).about("Claim cases"),
+        post("dead-letters/release", "release", change(), cases::release).about("Release claims"),
+        post("dead-letters/close", "close", change(), cases::close).about("Close cases"),
+        post("dead-letters/reopen", "reopen", change(), cases::reopen).about("Reopen closed cases"),
+        post("dead-letters/replay", "replay", Operator.to("replaying"), replays::replay).about("Replay dead letters"),
+        post("dead-letters/edit", "edit", Admin.to("editing"), replays::edit).large().about("Replay one dead letter with another value"),
         post("resend", "resend", Operator.to("resending"), replays::resend).about("Send a range of the source again"),
 
-        post("jobs", "jobs", view(), replays::list).get().released("jobs").about("List replay jobs"),
-        post("jobs/{id}", "job {id}", view(), replays::show).get().released("jobs/{id}").about("Show a job"),
-        post("jobs/{id}/pause", "job {id} pause", control_job(), replays::pause).released("jobs/{id}/pause").about("Pause a job"),
-        post("jobs/{id}/resume", "job {id} resume", control_job(), replays::resume).released("jobs/{id}/resume").about("Resume a paused job"),
-        post("jobs/{id}/cancel", "job {id} cancel", control_job(), replays::cancel).released("jobs/{id}/cancel").about("Cancel a job"),
-        post("jobs/{id}/rate", "job {id} rate", control_job(), replays::set_rate).released("jobs/{id}/rate").about("Change the rate of a job"),
-        post("jobs/{id}/take-over", "go-on {id}", control_job(), replays::take_over).released("jobs/{id}/go-on").about("Run an interrupted job in this process"),
+        post("jobs", "jobs", view(), replays::list).get().about("List replay jobs"),
+        post("jobs/{id}", "job {id}", view(), replays::show).get().about("Show a job"),
+        post("jobs/{id}/pause", "job {id} pause", control_job(), replays::pause).about("Pause a job"),
+        post("jobs/{id}/resume", "job {id} resume", control_job(), replays::resume).about("Resume a paused job"),
+        post("jobs/{id}/cancel", "job {id} cancel", control_job(), replays::cancel).about("Cancel a job"),
+        post("jobs/{id}/rate", "job {id} rate", control_job(), replays::set_rate).about("Change the rate of a job"),
+        post("jobs/{id}/take-over", "go-on {id}", control_job(), replays::take_over).about("Run an interrupted job in this process"),
     ]
 }
 
@@ -125,7 +122,6 @@ fn post<Q: Request, R: Reply + 'static>(
     Route {
         method: Method::POST,
         path,
-        released_path: None,
         action,
         summary: "",
         permission,
@@ -169,13 +165,6 @@ impl Route {
 
     fn about(self, summary: &'static str) -> Self {
         Self { summary, ..self }
-    }
-
-    fn released(self, path: &'static str) -> Self {
-        Self {
-            released_path: Some(path),
-            ..self
-        }
     }
 
     fn get(self) -> Self {

@@ -12,7 +12,7 @@ use redrive_kafka::operator::scan::Scan;
 
 fn route(path: &str) -> Route {
     let path = path.replace("/j/", "/{id}/");
-    let is_named = |route: &Route| route.path == path || route.released_path == Some(&path);
+    let is_named = |route: &Route| route.path == path;
     all().into_iter().find(is_named).expect(&path)
 }
 
@@ -63,34 +63,46 @@ fn mask() -> Mask {
 #[test]
 fn each_request_requires_the_highest_role_that_any_part_needs() {
     let calls = [
-        ("ls", "", Role::Viewer),
+        ("dead-letters/list", "", Role::Viewer),
         (
-            "groups",
+            "dead-letters/groups",
             r#"{"filter":{"class":"poison","detail-matches":"x","since":"1h"}}"#,
             Role::Viewer,
         ),
-        ("show", r#"{"case":"a/0/1#1"}"#, Role::Viewer),
+        ("dead-letters/show", r#"{"case":"a/0/1#1"}"#, Role::Viewer),
         (
-            "show",
+            "dead-letters/show",
             r#"{"case":"a/0/1#1","values":true}"#,
             Role::Operator,
         ),
         (
-            "groups",
+            "dead-letters/groups",
             r#"{"filter":{"header":["tenant=a"]}}"#,
             Role::Operator,
         ),
-        ("ls", r#"{"filter":{"key":"a"}}"#, Role::Operator),
-        ("claim", r#"{"filter":{"state":"open"}}"#, Role::Operator),
         (
-            "close",
+            "dead-letters/list",
+            r#"{"filter":{"key":"a"}}"#,
+            Role::Operator,
+        ),
+        (
+            "dead-letters/claim",
+            r#"{"filter":{"state":"open"}}"#,
+            Role::Operator,
+        ),
+        (
+            "dead-letters/close",
             r#"{"filter":{"state":"open"},"as":"wont-fix","note":"n","keep-blocked":true}"#,
             Role::Operator,
         ),
-        ("replay", r#"{"options":{"all":true}}"#, Role::Operator),
+        (
+            "dead-letters/replay",
+            r#"{"options":{"all":true}}"#,
+            Role::Operator,
+        ),
         ("jobs/j/pause", "", Role::Operator),
-        ("jobs/j/go-on", "", Role::Operator),
-        ("select", "", Role::Viewer),
+        ("jobs/j/take-over", "", Role::Operator),
+        ("dead-letters/select", "", Role::Viewer),
         ("search", r#"{"text":"a"}"#, Role::Operator),
         ("search", r#"{"origin":"a/0/1"}"#, Role::Viewer),
         ("waiting/list", "", Role::Viewer),
@@ -116,28 +128,32 @@ fn each_request_requires_the_highest_role_that_any_part_needs() {
             r#"{"options":{"force-version":true}}"#,
             Role::Admin,
         ),
-        ("select", r#"{"filter":{"key":"a"}}"#, Role::Operator),
-        ("export", "", Role::Viewer),
-        ("export", r#"{"values":true}"#, Role::Operator),
-        ("export", r#"{"unmask":true}"#, Role::Admin),
-        ("ls", r#"{"unmask":true}"#, Role::Admin),
         (
-            "replay",
+            "dead-letters/select",
+            r#"{"filter":{"key":"a"}}"#,
+            Role::Operator,
+        ),
+        ("dead-letters/export", "", Role::Viewer),
+        ("dead-letters/export", r#"{"values":true}"#, Role::Operator),
+        ("dead-letters/export", r#"{"unmask":true}"#, Role::Admin),
+        ("dead-letters/list", r#"{"unmask":true}"#, Role::Admin),
+        (
+            "dead-letters/replay",
             r#"{"filter":{"header":["tenant=a","tOKEN=guess"]}}"#,
             Role::Admin,
         ),
         (
-            "replay",
+            "dead-letters/replay",
             r#"{"options":{"force-version":true}}"#,
             Role::Admin,
         ),
         (
-            "close",
+            "dead-letters/close",
             r#"{"filter":{"state":"open"},"as":"wont-fix","note":"n","skip-version":true}"#,
             Role::Admin,
         ),
         (
-            "edit",
+            "dead-letters/edit",
             r#"{"case":"a/0/1#1","value":{"b64":"AP8B"}}"#,
             Role::Admin,
         ),
@@ -153,7 +169,12 @@ fn each_request_requires_the_highest_role_that_any_part_needs() {
         );
     }
     assert_eq!(
-        permission("ls", r#"{"filter":{"key":"a"}}"#, &Mask::default()).role,
+        permission(
+            "dead-letters/list",
+            r#"{"filter":{"key":"a"}}"#,
+            &Mask::default()
+        )
+        .role,
         Role::Viewer
     );
 }
@@ -177,25 +198,29 @@ fn the_filter_of_a_job_is_masked_by_role() {
 #[tokio::test]
 async fn invalid_requests_are_rejected_with_a_reason() {
     let bodies = [
-        ("ls", "[]", "cannot be read"),
+        ("dead-letters/list", "[]", "cannot be read"),
         (
-            "ls",
+            "dead-letters/list",
             r#"{"filter":{"clas":"poison"}}"#,
             "unknown field `clas`",
         ),
-        ("ls", r#"{"rows":0}"#, "`rows`"),
-        ("ls", r#"{"after":"2"}"#, "not a cursor"),
-        ("replay", r#"{"value":"edited"}"#, "unknown field `value`"),
-        ("replay", r#"{"ticket":"a\nb"}"#, "`ticket`"),
-        ("claim", r#"{"yes":true}"#, "no `filter`"),
-        ("claim", r#"{"lease":"0s"}"#, "`lease`"),
+        ("dead-letters/list", r#"{"rows":0}"#, "`rows`"),
+        ("dead-letters/list", r#"{"after":"2"}"#, "not a cursor"),
         (
-            "close",
+            "dead-letters/replay",
+            r#"{"value":"edited"}"#,
+            "unknown field `value`",
+        ),
+        ("dead-letters/replay", r#"{"ticket":"a\nb"}"#, "`ticket`"),
+        ("dead-letters/claim", r#"{"yes":true}"#, "no `filter`"),
+        ("dead-letters/claim", r#"{"lease":"0s"}"#, "`lease`"),
+        (
+            "dead-letters/close",
             r#"{"as":"recovered","note":"n"}"#,
             "not a closed state",
         ),
         (
-            "close",
+            "dead-letters/close",
             r#"{"as":"wont-fix","note":" "}"#,
             "requires a note",
         ),
@@ -206,7 +231,7 @@ async fn invalid_requests_are_rejected_with_a_reason() {
             "not the id of a record",
         ),
         (
-            "edit",
+            "dead-letters/edit",
             r#"{"case":"a/0/1#1","value":{"hidden":"<2 bytes json>"}}"#,
             "needs `value`",
         ),
@@ -219,7 +244,7 @@ async fn invalid_requests_are_rejected_with_a_reason() {
         ("keys/skip", r#"{"key":"k","to":"1.5"}"#, "`to`"),
         ("search", r#"{"text":"k","since":"soon"}"#, "not a time"),
         (
-            "ls",
+            "dead-letters/list",
             &format!(r#"{{"filter":{}"#, "[".repeat(60_000)),
             "cannot be read",
         ),

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::mock::{Issuer, Key, State, jwt};
 use crate::http::operations::Operations;
-use crate::http::operations::routes::{self, PREFIX, RELEASED_PREFIX};
+use crate::http::operations::routes::{self, PREFIX};
 use crate::lag::Feed;
 use redrive_auth::tls::Trust;
 use redrive_core::time::{Monotonic, Now, Timestamp};
@@ -149,13 +149,7 @@ fn guarded_routes() -> Vec<(Method, String)> {
             .map(|path| (Method::GET, path)),
     );
     for route in routes::all() {
-        let released = route
-            .released_path
-            .map(|path| format!("{RELEASED_PREFIX}{path}"));
-        let paths = released
-            .into_iter()
-            .chain([format!("{PREFIX}{}", route.path)]);
-        all.extend(paths.map(|path| (route.method.clone(), path)));
+        all.push((route.method, format!("{PREFIX}{}", route.path)));
     }
     all.into_iter()
         .map(|(method, path)| (method, path.replace(['{', '}'], "")))
