@@ -202,7 +202,6 @@ fn retries_that_are_committed_past_a_slow_one_are_neither_lag_nor_pending() {
     assert_eq!(pending.len(), 1, "{pending:?}");
     assert_eq!(pending[0]["key"], "slow");
     let lag = &json(&topology, &["lag"])[0]["pipelines"][0];
-    assert_eq!(lag["format_2_partitions"], serde_json::json!([0]), "{lag}");
     assert!(lag["total"]["finished"].as_u64() >= Some(3), "{lag}");
     // The marker after the last retry counts as an offset too.
     assert!(

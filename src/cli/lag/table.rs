@@ -73,19 +73,6 @@ pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
             .to_owned()
     };
     let mut lines: Vec<String> = rows.into_iter().map(aligned).collect();
-    // The default commit order uses this format, so it is no finding.
-    if shown == Rows::Partitions
-        && let Some(tasks) = lag.format_2_partitions.as_deref()
-        && !tasks.is_empty()
-    {
-        lines.push(labelled(
-            "offsets",
-            &format!(
-                "format 2 in {}, which matters only for a rollback",
-                named(tasks)
-            ),
-        ));
-    }
     if let Some(jobs) = &lag.jobs {
         let full = jobs
             .is_full()
@@ -280,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn finished_records_are_shown_and_format_2_marks_only_with_the_partitions() {
+    fn finished_records_are_shown() {
         let lane = LaneLag {
             numbers: LagNumbers {
                 finished: 40,
@@ -288,18 +275,12 @@ mod tests {
             },
             ..LaneLag::default()
         };
-        let shown = |tasks, rows| {
-            let lag = PipelineLag {
-                lanes: vec![lane.clone()],
-                format_2_partitions: Some(tasks),
-                ..PipelineLag::default()
-            };
-            lines(&lag, rows).join("\n")
+        let lag = PipelineLag {
+            lanes: vec![lane],
+            ..PipelineLag::default()
         };
-        let text = shown(vec![3], Rows::Partitions);
-        assert!(text.contains("40 finished out of order\noffsets    format 2 in "));
-        assert!(!shown(vec![3], Rows::Lanes).contains("format 2"));
-        assert!(!shown(Vec::new(), Rows::Partitions).contains("format 2"));
+        let text = lines(&lag, Rows::Lanes).join("\n");
+        assert!(text.contains("40 finished out of order"), "{text}");
     }
 
     #[test]

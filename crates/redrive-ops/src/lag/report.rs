@@ -120,9 +120,6 @@ pub struct PipelineLag {
     pub total: Option<LagNumbers>,
     /// The source, the tiers by their delay, the replay lane, the control lane.
     pub lanes: Vec<LaneLag>,
-    /// The partitions whose commit mark has format 2, which version 0.1.0 cannot resume from.
-    /// `None` if the broker requests failed.
-    pub format_2_partitions: Option<Vec<i32>>,
     pub held: Vec<KeyStateReport>,
     /// `None` unless a worker reports a key that a dead letter has stopped.
     pub stopped_keys: Option<StoppedKeys>,

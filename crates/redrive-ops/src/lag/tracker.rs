@@ -157,7 +157,6 @@ impl Tracker {
             let mut found = peek(wanted);
             self.deferred.learn(reading, &mut found);
             self.learn(found, *now);
-            lag.format_2_partitions = Some(reading.format_2.iter().map(|task| task.0).collect());
             let mut backlogs = BTreeMap::new();
             let mut lanes: Vec<Lane> = reading.partitions.keys().copied().collect();
             lanes.sort_by_key(|lane| {

@@ -12,7 +12,6 @@ fn finished_records_are_not_due_and_the_oldest_unfinished_one_gives_the_age() {
     assert_eq!((total.due, total.finished, total.classic), (1, 499, 500));
     assert_eq!(total.due_lag_seconds, Some(20.0));
     assert_eq!(total.expires_in_seconds, Some(7.0 * 86_400.0 - 20.0));
-    assert_eq!(lag.format_2_partitions, Some(vec![0]));
     let lag = Lag::new("shop".to_owned(), 2.0, vec![lag]);
     let text = Exposition {
         lag: &lag,
