@@ -94,8 +94,6 @@ pub(crate) struct Deferral {
     numbers: Range<i64>,
     journals: Journals,
     has_marker: bool,
-    /// Source records before this offset need the marker: 0.3.0 would give them other versions.
-    pub(crate) earlier_bases_end: Option<Offset>,
     paused: BTreeSet<Tenant>,
     /// Who paused them. The state entry has only the names, so a later owner does not know.
     pub(crate) pause_requests: BTreeMap<Tenant, Pause>,

@@ -58,7 +58,6 @@ pub(crate) fn start(
         let first_deferred = task.deferral.stored().iter().next().map(|it| it.offset);
         task.order
             .restore(*keys, &found, first_deferred, cx.policy, cx.now.wall);
-        task.deferral.earlier_bases_end = task.order.earlier_bases_end();
     }
     if task.order.has_new_base() {
         // With the old checkpoint, the next owner would raise the base again.

@@ -60,11 +60,6 @@ impl EarlierBases {
         Some(Version(base.0.saturating_add(offset.0)))
     }
 
-    /// Returns the first offset that has the current base.
-    pub fn end(&self) -> Option<Offset> {
-        self.ranges.last().map(|range| range.0)
-    }
-
     /// Encodes the value of the state entry.
     pub fn to_bytes(&self) -> Bytes {
         let mut value = BytesMut::new();

@@ -172,9 +172,6 @@ impl Deferral {
             .stored
             .summary_with(chunks, &written.collect(), committed);
         let needs_marker = !changes.bodies.is_empty()
-            || changes
-                .summary
-                .is_some_and(|it| Some(it.first) < self.earlier_bases_end)
             || self.deleted_bodies(&changes).len() < self.stored.bodies().len()
             || self.journals.remain_after(&changes.writes);
         changes.marker = (needs_marker != self.has_marker).then_some(needs_marker);

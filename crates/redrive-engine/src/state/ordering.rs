@@ -78,12 +78,6 @@ impl KeyOrder {
         self.store = Some(Box::new(KeyStore::new(keys, offsets, policy, self.seed)));
     }
 
-    /// The offset before which deferred records keep an earlier base.
-    pub(crate) fn earlier_bases_end(&self) -> Option<Offset> {
-        let offsets = self.store.as_ref()?.offsets.as_ref()?;
-        offsets.earlier.as_ref()?.end()
-    }
-
     /// Whether offsets have a base that the state topic does not have yet.
     pub(crate) fn has_new_base(&self) -> bool {
         let offsets = self.store.as_ref().and_then(|store| store.offsets.as_ref());
