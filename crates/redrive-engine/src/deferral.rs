@@ -39,7 +39,7 @@ use crate::call::DestinationId;
 use crate::delivery::{Disposition, ReadFrom};
 use crate::memory::MemoryBudget;
 
-pub(crate) use changes::{DeferralChanges, JournalUse};
+pub(crate) use changes::DeferralChanges;
 pub(crate) use lookup::Found;
 pub(crate) use reasons::count_waiting;
 

@@ -20,7 +20,7 @@ use crate::commit_queue::bisect::Bisection;
 use crate::commit_queue::{CommitQueue, MAX_RECORDS};
 use crate::context::Context;
 use crate::control::{loss, lost_offsets, pause, withdrawal};
-use crate::deferral::{DeferralChanges, JournalUse};
+use crate::deferral::DeferralChanges;
 use crate::delivery::Settled;
 use crate::dispatch::job_slots::SlotChanges;
 use crate::dispatch::recovery;
@@ -459,14 +459,8 @@ fn plan_task(
 fn plan_deferrals(task: &Task, counts: &[usize], cx: &Context<'_>) -> DeferralChanges {
     let source = task.lanes.iter().zip(counts).next();
     let committed = source.map_or(Offset(0), |(lane, count)| lane.offset_after(*count));
-    let journals = if task.is_revoking() && task.can_write_state() {
-        JournalUse::Fold
-    } else {
-        JournalUse::Extend
-    };
     let taken = lane::all_taken(&task.lanes, counts);
-    task.deferral
-        .plan(taken, (committed, journals), &cx.policy.order)
+    task.deferral.plan(taken, committed, &cx.policy.order)
 }
 
 /// The offsets to commit: those that have moved, those that could expire, and always the source's.

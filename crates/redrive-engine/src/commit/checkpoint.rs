@@ -33,9 +33,7 @@ pub(super) struct Checkpoint {
 pub(crate) fn is_needed(task: &Task) -> bool {
     task.commit.has_started()
         && task.can_write_state()
-        && (task.order.is_clock_save_due()
-            || !all_exact(&task.lanes)
-            || task.deferral.has_journal())
+        && (task.order.is_clock_save_due() || !all_exact(&task.lanes))
 }
 
 /// Sets the timer of a task whose checkpoints are not exact.

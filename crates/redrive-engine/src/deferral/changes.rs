@@ -15,17 +15,6 @@ use super::journal::ChunkWrite;
 use super::{Deferral, Stage, digest};
 use crate::delivery::{ReadFrom, Settled};
 
-/// The journals that one transaction of a revoked task replaces, with 1 MB of chunks at most as a rule.
-const MAX_FOLDED: usize = 200;
-
-/// What a transaction does with the journals of a task.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum JournalUse {
-    Extend,
-    /// It rewrites their chunks, because the next owner may run version 0.3.0.
-    Fold,
-}
-
 /// Changes that no settled record stands for, and that no transaction has committed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Unwritten {
@@ -108,15 +97,11 @@ impl Deferral {
         !self.unwritten.is_empty()
     }
 
-    pub(crate) fn has_journal(&self) -> bool {
-        self.journals.ids().next().is_some()
-    }
-
     /// Plans a transaction that takes these records, and commits the source up to `committed`.
     pub(crate) fn plan<'a>(
         &self,
         taken: impl Iterator<Item = &'a Settled>,
-        (committed, journals): (Offset, JournalUse),
+        committed: Offset,
         order: &OrderPolicy,
     ) -> DeferralChanges {
         let mut changes = DeferralChanges {
@@ -126,10 +111,7 @@ impl Deferral {
         };
         let stored = |id: &ChunkId| self.stored.chunk(*id).cloned().unwrap_or_default();
         let chunks = &mut changes.chunks;
-        let folded = self.journals.ids().take(MAX_FOLDED);
-        let folded = folded.take_while(|_| journals == JournalUse::Fold);
-        let rewritten = folded.chain(self.unwritten.obsolete.iter().copied());
-        chunks.extend(rewritten.map(|id| (id, stored(&id))));
+        chunks.extend(self.unwritten.obsolete.iter().map(|id| (*id, stored(id))));
         for settled in taken {
             let position = settled
                 .fate
@@ -162,9 +144,8 @@ impl Deferral {
             chunk.or_insert_with_key(stored).remove(*offset);
         }
         chunks.values_mut().for_each(Chunk::compact);
-        let write = |(id, chunk): (&ChunkId, &Chunk)| match journals {
-            JournalUse::Extend => (*id, self.journals.plan(*id, self.stored.chunk(*id), chunk)),
-            JournalUse::Fold => (*id, ChunkWrite::Whole),
+        let write = |(id, chunk): (&ChunkId, &Chunk)| {
+            (*id, self.journals.plan(*id, self.stored.chunk(*id), chunk))
         };
         changes.writes = chunks.range(ChunkId::OF_SOURCE).map(write).collect();
         let written = changes.bodies.iter().map(|(at, (_, due))| (*at, *due));

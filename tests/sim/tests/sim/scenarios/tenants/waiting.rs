@@ -281,18 +281,15 @@ fn a_resend_keeps_its_order_across_kills_aborts_and_the_removal_of_the_table() {
 }
 
 #[test]
-fn a_revoked_task_leaves_its_source_records_in_the_released_format() {
+fn the_next_owner_finds_the_source_records_in_chunks_and_journals() {
     let records = (0..600).map(|key| record(SECOND + u64::from(key) * 20 * MS, key, 1, 0));
     let mut plan = Plan::new(records.collect(), |_, _| Response::USUAL);
-    for (incident, has_marker) in [(Incident::Kill(0), true), (Incident::Revoke, false)] {
+    for incident in [Incident::Kill(0), Incident::Revoke] {
         plan.incidents = vec![(0, Incident::Pause(0)), (15 * SECOND, incident)];
         let world = Run::new(&plan);
         let found = world.restore();
         assert_eq!((found.records.len(), found.lost), (600, 0));
-        assert_eq!(
-            (found.has_marker, !found.journals.is_empty()),
-            (has_marker, has_marker)
-        );
+        assert!(!found.journals.is_empty());
     }
 }
 
