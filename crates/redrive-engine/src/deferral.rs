@@ -93,7 +93,6 @@ pub(crate) struct Deferral {
     /// The numbers that this owner has given to positions in the front and the back.
     numbers: Range<i64>,
     journals: Journals,
-    has_marker: bool,
     paused: BTreeSet<Tenant>,
     /// Who paused them. The state entry has only the names, so a later owner does not know.
     pub(crate) pause_requests: BTreeMap<Tenant, Pause>,
@@ -163,7 +162,6 @@ impl Deferral {
             keys: found.records.iter_all().collect(),
             numbers: first..first,
             journals: Journals::restore(&found.journals),
-            has_marker: found.has_marker,
             backlogs: found.records.counts().keys().map(backlog).collect(),
             stored: found.records,
             paused: found.paused,

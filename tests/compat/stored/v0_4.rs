@@ -202,10 +202,7 @@ fn released_deferred_records_are_restored_from_journals_and_bodies() {
     assert_eq!((summary.count, summary.first), (8, Offset(1)));
     let source = SourceId::new(&TopicName::new("shop-customers"), None);
     let restored = RELEASED.deferrals(0).restore(source, Some(summary));
-    assert_eq!(
-        (restored.lost, restored.journals.len(), restored.has_marker),
-        (0, 1, true)
-    );
+    assert_eq!((restored.lost, restored.journals.len()), (0, 1));
     let offsets = restored.records.iter().map(|record| record.offset.0);
     assert_eq!(Vec::from_iter(offsets), [1, 2, 3, 4, 5, 6, 7]);
     assert!(

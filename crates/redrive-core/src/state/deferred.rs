@@ -20,7 +20,7 @@ pub use chunk::{Chunk, ChunkId};
 pub(crate) use entry::entry_of;
 pub use entry::{
     DeferredEntry, SourceId, StoredDeferrals, chunk_entry, is_deferral_key, journal_entry,
-    journal_key, marker_entry, paused_entry,
+    journal_key, paused_entry,
 };
 
 mod backlog;
@@ -314,8 +314,6 @@ pub struct RestoredDeferrals {
     pub obsolete_bodies: Vec<Offset>,
     /// The number of journal entries of each chunk that has any.
     pub journals: BTreeMap<ChunkId, u16>,
-    /// Whether the state topic has the [marker](marker_entry).
-    pub has_marker: bool,
     /// The records of the obsolete chunks, and the counted ones that the state topic lacks.
     pub lost: u64,
     /// As the offset metadata has them.

@@ -7,7 +7,7 @@ use redrive_core::config::policy::OrderPolicy;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::Offset;
 use redrive_core::state::deferred::{
-    Body, Chunk, ChunkId, Deferred, DeferredSummary, SourceId, body_key, marker_entry, paused_entry,
+    Body, Chunk, ChunkId, Deferred, DeferredSummary, SourceId, body_key, paused_entry,
 };
 use redrive_core::time::Timestamp;
 
@@ -62,8 +62,6 @@ pub(crate) struct DeferralChanges {
     writes: BTreeMap<ChunkId, ChunkWrite>,
     /// The records that write a body, by position, and when they became due.
     bodies: BTreeMap<Offset, (DeliveryId, Timestamp)>,
-    /// Whether the marker exists afterwards, if that changes.
-    marker: Option<bool>,
     /// The records that are deferred, for the first time or again.
     added: Vec<Offset>,
     removed: Vec<Offset>,
@@ -74,7 +72,7 @@ pub(crate) struct DeferralChanges {
 
 impl DeferralChanges {
     pub(crate) fn is_empty(&self) -> bool {
-        self.chunks.is_empty() && self.unwritten.is_empty() && self.marker.is_none()
+        self.chunks.is_empty() && self.unwritten.is_empty()
     }
 
     /// The deferred records that it reports as lost.
@@ -152,10 +150,6 @@ impl Deferral {
         changes.summary = self
             .stored
             .summary_with(chunks, &written.collect(), committed);
-        let needs_marker = !changes.bodies.is_empty()
-            || self.deleted_bodies(&changes).len() < self.stored.bodies().len()
-            || self.journals.remain_after(&changes.writes);
-        changes.marker = (needs_marker != self.has_marker).then_some(needs_marker);
         changes.has_entries = changes.summary.is_some() || !self.paused.is_empty();
         changes
     }
@@ -178,7 +172,6 @@ impl Deferral {
         chunks
             .flatten()
             .chain(bodies.map(|at| (body_key(at), None)))
-            .chain(changes.marker.map(marker_entry))
             .chain(pauses)
     }
 
@@ -196,7 +189,6 @@ impl Deferral {
         left.obsolete.clear();
         left.obsolete_bodies.clear();
         self.journals.on_committed(&changes.writes);
-        self.has_marker = changes.marker.unwrap_or(self.has_marker);
 
         let mut gaps = Vec::new();
         let mut reduced = BTreeSet::new();

@@ -40,10 +40,6 @@ impl Journals {
         Self(lengths.iter().map(journal).collect())
     }
 
-    pub(super) fn ids(&self) -> impl Iterator<Item = ChunkId> {
-        self.0.keys().copied()
-    }
-
     pub(super) fn plan(&self, id: ChunkId, old: Option<&Chunk>, new: &Chunk) -> ChunkWrite {
         let (Some(old), journal) = (old, self.of(id)) else {
             return ChunkWrite::Whole;
@@ -54,14 +50,6 @@ impl Journals {
         }
         let entries = journal.entries + 1;
         ChunkWrite::Journal(Journal { entries, changes })
-    }
-
-    /// Whether any journal is left after these writes.
-    pub(super) fn remain_after(&self, writes: &BTreeMap<ChunkId, ChunkWrite>) -> bool {
-        self.ids().any(|id| !writes.contains_key(&id))
-            || writes
-                .values()
-                .any(|it| matches!(it, ChunkWrite::Journal(_)))
     }
 
     /// The keys and values of the state entries that turn a chunk from `old` into `new`.

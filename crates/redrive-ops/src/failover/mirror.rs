@@ -546,7 +546,7 @@ fn is_foreign(record: &Record) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use redrive_core::state::deferred::marker_entry;
+    use redrive_core::state::deferred::body_key;
 
     use super::*;
     use crate::dlq::dead_letter::record;
@@ -564,8 +564,9 @@ mod tests {
                     since,
                 )
             };
-            assert!(write(written, marker_entry(true)).is_none());
-            write(deleted, marker_entry(false)).is_some()
+            let key = body_key(Offset(7));
+            assert!(write(written, (key.clone(), Some("body".into()))).is_none());
+            write(deleted, (key, None)).is_some()
         };
         assert!(is_kept(10, 60));
         assert!(!is_kept(10, 40) && !is_kept(55, 60));

@@ -1,8 +1,6 @@
 //! Deferred records and paused tenants in the state topic.
 //!
-//! The entries have the keys of held records, and a format that versions 0.1.0 and 0.2.0 do not know.
-//! So those versions stop at them with an error, instead of skipping the records. Version 0.3.0 knows
-//! neither journals nor bodies, and stops at the [marker](marker_entry) in the same way.
+//! The entries have the keys of held records, and formats that no held record has.
 //!
 //! A chunk's *journal* has the changes since its entry was written, so that a transaction that changes
 //! few records of a large chunk writes little.
@@ -38,6 +36,7 @@ pub enum DeferredEntry {
     Journal(ChunkId, u16),
     /// The record at this position.
     Body(Offset),
+    /// Versions 0.4.0 and 0.5.0 write it to stop 0.3.0. It says nothing about the records.
     Marker,
 }
 
@@ -86,12 +85,6 @@ pub fn journal_entry(id: ChunkId, index: u16, old: &Chunk, new: &Chunk) -> (Byte
     (journal_key(id, index), Some(value.freeze()))
 }
 
-/// The entry that exists while a task has a journal or a body. Version 0.3.0 cannot read it.
-pub fn marker_entry(exists: bool) -> (Bytes, Option<Bytes>) {
-    let value = exists.then(|| Bytes::from_static(&[NEW_FORMAT]));
-    (held_key(NAME, MARKER), value)
-}
-
 /// The key and the value of the entry that lists the paused tenants.
 pub fn paused_entry(tenants: &BTreeSet<Tenant>) -> (Bytes, Option<Bytes>) {
     let value = (!tenants.is_empty()).then(|| {
@@ -116,7 +109,6 @@ pub struct StoredDeferrals {
     of_bodies: BTreeMap<ChunkId, Chunk>,
     sources: BTreeMap<ChunkId, SourceId>,
     journals: BTreeSet<(ChunkId, u16)>,
-    has_marker: bool,
     paused: BTreeSet<Tenant>,
     /// The keys of the entries that cannot be read.
     unreadable: BTreeSet<Vec<u8>>,
@@ -189,7 +181,6 @@ impl StoredDeferrals {
         RestoredDeferrals {
             obsolete_bodies,
             journals: self.journals.into_iter().map(length).collect(),
-            has_marker: self.has_marker,
             lost: expected - records.len(),
             records,
             paused: self.paused,
@@ -225,7 +216,7 @@ impl StoredDeferrals {
                 }
             }
             (DeferredEntry::Body(position), _) => self.set_body(position, at, value)?,
-            (DeferredEntry::Marker, None | Some([NEW_FORMAT])) => self.has_marker = value.is_some(),
+            (DeferredEntry::Marker, None | Some([NEW_FORMAT])) => {}
             (DeferredEntry::Marker, Some(_)) => return None,
         }
         Some(())

@@ -4,7 +4,7 @@ use super::*;
 use crate::config::tenant::LONGEST_TENANT;
 use crate::record::headers::salvage_envelope;
 use crate::record::position::{Origin, TopicId, TopicName};
-use crate::state::{StateEntry, is_held_key};
+use crate::state::{StateEntry, held_key, is_held_key};
 use crate::time::Timestamp;
 
 fn source(id: u8) -> SourceId {
@@ -178,7 +178,7 @@ fn a_body_lists_its_record_and_is_read_back() {
         (position, Some("k".into()), None)
     );
 
-    let found = stored(&[marker_entry(true), body(position), body(Offset(5))]);
+    let found = stored(&[old_marker(), body(position), body(Offset(5))]);
     let found = found.restore(source(1), DeferredSummary::read("2 deferred=2@9"));
     let at = Offset(1);
     let due = Timestamp::from_millis(9);
@@ -221,11 +221,20 @@ fn a_stored_tombstone_is_due_since_its_timestamp_if_it_has_one() {
     assert_eq!(summary.unwrap().to_string(), "deferred=2@1 stored-due=70");
 }
 
-/// Version 0.3.0 stops at any value under this name that does not start with 2.
+/// As versions 0.4.0 and 0.5.0 write it.
+fn old_marker() -> (Bytes, Option<Bytes>) {
+    let key = held_key(b"\0redrive: deferred records", -2);
+    (key, Some(Bytes::from_static(&[3])))
+}
+
 #[test]
-fn the_marker_has_the_key_of_a_chunk_and_another_format() {
-    let (key, value) = marker_entry(true);
-    let (of_chunk, _) = entry(&[(1, "a", None)]);
-    assert_eq!(key[..key.len() - 8], of_chunk[..key.len() - 8]);
-    assert_eq!(value.unwrap(), [3][..]);
+fn a_marker_that_outlasts_the_records_is_ignored() {
+    let (key, value) = old_marker();
+    assert!(matches!(
+        StateEntry::read(Some(&key), value.as_deref()),
+        Ok(StateEntry::Deferred(DeferredEntry::Marker))
+    ));
+    let found = stored(&[old_marker()]);
+    assert!(found.is_empty());
+    assert_eq!(found.restore(source(1), None), RestoredDeferrals::default());
 }

@@ -244,7 +244,7 @@ fn assert_key_is_freed(mut plan: Plan) {
     assert!(first.is_dead && second.succeeded_at.is_some());
     assert!(second.succeeded_at < third.succeeded_at && third.succeeded_at < Some(20 * SECOND));
     let found = world.restore();
-    assert!(found.records.is_empty() && !found.has_marker);
+    assert!(found.records.is_empty() && found.records.bodies().is_empty());
 }
 
 #[test]
