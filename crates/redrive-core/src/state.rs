@@ -127,7 +127,7 @@ pub enum StateEntry<'a> {
     Forgotten(Forgotten),
     /// The finished offsets of the lane with this name.
     Finished(&'a str),
-    /// The marker that versions are in microseconds.
+    /// An earlier release's marker that versions are in microseconds. Nothing depends on it.
     VersionPrecision,
     /// The record at this offset of the named tier was withdrawn.
     Withdrawn(&'a str, Offset),

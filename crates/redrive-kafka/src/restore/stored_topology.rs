@@ -16,7 +16,7 @@ use redrive_core::config::sources::Placement;
 use redrive_core::record::headers::Packed;
 use redrive_core::record::pointer::Pointer;
 use redrive_core::state::deferred::is_deferral_key;
-use redrive_core::state::guard::{MICROSECONDS_KEY, Precision, fingerprint};
+use redrive_core::state::guard::{Precision, fingerprint};
 use redrive_core::state::{Setting, StateEntry};
 use redrive_core::worker::event::{Target, Transaction, Write};
 use redrive_topology::model::{Pipeline, Unwrap};
@@ -32,7 +32,6 @@ const FIELD: &str = "topology=";
 pub struct StoredTopology {
     pub(crate) hashes: Hashes,
     pub(crate) settings: Settings,
-    precision: Precision,
     /// Otherwise the order key is stored only along with deferred records.
     always_uses_key: bool,
 }
@@ -105,7 +104,6 @@ impl StoredTopology {
                 has_offset_guard: Some(order.uses_offsets()),
             },
             settings: Settings(settings),
-            precision: policy.version_precision,
             always_uses_key: order.keeps_state() || policy.tenants.is_some(),
         }
     }
@@ -134,14 +132,6 @@ impl StoredTopology {
                 .filter(|setting| self.always_uses_key || **setting != Setting::Key)
                 .filter_map(|setting| self.settings.entry(*setting, &checkpoint));
             transaction.writes.extend(entries);
-            if self.precision == Precision::Microseconds {
-                transaction.writes.push(Write {
-                    key: Some(Bytes::from_static(MICROSECONDS_KEY)),
-                    // No lane position has this format.
-                    value: Some(Bytes::from_static(&[u8::MAX])),
-                    ..checkpoint
-                });
-            }
         }
     }
 

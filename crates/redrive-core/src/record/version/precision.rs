@@ -8,8 +8,8 @@ use std::cmp::Ordering;
 use crate::record::version::Version;
 use crate::time::rfc3339;
 
-/// The key of a state entry that stops versions 0.1.0 and 0.2.0, which take it for an unreadable
-/// lane position. They would otherwise drop every new record of a known key as stale.
+/// The key of a state entry that versions 0.3.0 to 0.5.0 write under [`Precision::Microseconds`].
+/// It looks like that of a lane position, and must not be read as one.
 pub const MICROSECONDS_KEY: &[u8] = b"\0\0\0\x01p\0\0\0\x11version-precision";
 
 /// The start of 1980 in microseconds. In milliseconds, it is after the last year of RFC 3339.
