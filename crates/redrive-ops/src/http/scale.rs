@@ -71,10 +71,7 @@ fn callable(lag: &PipelineLag, total: &LagNumbers) -> u64 {
     let only_stopped = deferred(WaitReason::Pause)
         .saturating_add(deferred(WaitReason::Outage))
         .min(stopped);
-    let unable = deferred(WaitReason::Predecessor)
-        .saturating_add(only_stopped)
-        // Older workers report no reasons.
-        .max(stopped);
+    let unable = deferred(WaitReason::Predecessor).saturating_add(only_stopped);
     let awaiting_slot = lag.jobs.as_ref().map_or(0, |jobs| jobs.awaiting_slot);
     (total.due - unable.min(total.deferred)).saturating_sub(awaiting_slot)
 }
@@ -122,6 +119,5 @@ mod tests {
         for paused in [200, 350, 500] {
             assert_eq!(signal(paused, reasons.clone()), 500);
         }
-        assert_eq!(signal(200, json!({})), 800);
     }
 }
