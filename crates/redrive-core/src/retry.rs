@@ -203,10 +203,9 @@ fn next_tier(policy: &Policy, failure: &Classified, attempt: u32) -> Option<(Tie
     fitting.or_else(|| tiers().last().map(|(tier, _)| (tier, asked)))
 }
 
-/// The reasons with which earlier versions sent a record to a tier without a call: for its route, or for its tenant.
+/// The reason of a record that an earlier version sent to a tier without a call, for its route.
 pub const BREAKER_OPEN: ReasonName = ReasonName::from_static("breaker-open");
-///
-/// Only version 0.3.0 writes it.
+/// The same for its tenant. Only version 0.3.0 writes it.
 pub const TENANT_LIMIT: ReasonName = ReasonName::from_static("tenant-limit");
 
 /// Selects the tier for a record that must still wait for `remaining`: the longest whose delay

@@ -214,7 +214,7 @@ impl Assignment {
     /// 3. the next owner handles the third again, although nothing has crashed.
     ///
     /// With [`CommitOrder::Key`] the third is committed anyway. Only a shutdown continues then, so
-    /// that it usually leaves plain offsets, which tools and older versions understand.
+    /// that it usually leaves plain offsets, which tools understand.
     pub(crate) fn wind_down(
         &mut self,
         partition: Partition,

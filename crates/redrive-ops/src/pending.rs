@@ -86,8 +86,8 @@ impl PendingSelection {
         Ok(())
     }
 
-    /// Whether it includes deferred source records, in a list or for an `action`. Earlier releases
-    /// never changed them, so a change must name them or their lane.
+    /// Whether it includes deferred source records, in a list or for an `action`. A change must
+    /// name them or their lane.
     fn takes_source(&self, action: Option<PendingAction>) -> bool {
         let is_named = |name: &String| {
             Origin::read(name).is_some_and(|name| name.topic.as_str() == SOURCE_LANE)

@@ -44,7 +44,6 @@ pub struct FilterArgs {
     pub records: Vec<String>,
     /// The id of a group, as `dlq groups` prints it. Repeat the filter that `dlq groups` was given
     #[arg(long, value_name = "ID")]
-    // The last release rejects a stored job with an unknown field.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub group: Vec<String>,
     /// Comma-separated classes: permanent, transient, throttled, unknown, poison

@@ -114,12 +114,10 @@ pub struct ReplayOptions {
     /// Also send cases whose history was lost with the cases topic, although they may already be
     /// recovered or closed
     #[arg(long)]
-    // The last release rejects a stored job with an unknown field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) ignore_lost_history: bool,
     /// Call the handler even if the record is older than `expires-after`
     #[arg(long)]
-    // Earlier releases reject a stored job with an unknown field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) ignore_expiry: bool,
     /// Call the handler even if the record's version is stale or already applied. Needs

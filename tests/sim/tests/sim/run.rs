@@ -279,7 +279,7 @@ pub(crate) fn drive(world: &mut World) -> Result<(), End> {
     let patience = world.now + Duration::from_secs(120);
     advance(world, patience, World::is_closed)?;
     if world.plan.out_of_order.is_some() {
-        as_end(world.checker.check_old_version_can_start(&world.cluster))?;
+        as_end(world.checker.check_no_entries_remain(&world.cluster))?;
     }
     Ok(())
 }
@@ -326,7 +326,7 @@ fn rest(world: &mut World) -> Result<(), End> {
     // A little more than the interval of checkpoints.
     let until = world.now + Duration::from_secs(65);
     advance(world, patience, |world| world.is_idle_until(until))?;
-    as_end(world.checker.check_old_version_can_start(&world.cluster))?;
+    as_end(world.checker.check_no_entries_remain(&world.cluster))?;
     (0..world.slots.len()).try_for_each(|slot| as_end(world.check_memory_released(slot)))
 }
 

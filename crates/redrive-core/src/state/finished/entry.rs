@@ -2,7 +2,7 @@
 //!
 //! A lane's entry has its finished offsets at some earlier commit. It is written before the first
 //! of them counts, with every checkpoint of the lane, and when the offset metadata is full. Its key
-//! is that of a position, so that version 0.1.0 stops at it instead of skipping it.
+//! is that of a position.
 
 use std::collections::BTreeMap;
 

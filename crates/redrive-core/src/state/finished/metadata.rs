@@ -1,8 +1,6 @@
 //! Finished offsets in the metadata of a lane's committed offset.
 //!
-//! Version 0.1.0 ignores unknown words in the metadata, and would handle finished records again. It
-//! stops only if it can read neither the commit mark nor a position in the state topic. So the mark
-//! of a task with finished offsets has format 2, and its lane has a state entry.
+//! The mark of a task with finished offsets has format 2, and its lane has a state entry.
 
 use std::collections::BTreeMap;
 use std::fmt;

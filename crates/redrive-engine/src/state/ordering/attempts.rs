@@ -28,7 +28,7 @@ use redrive_core::time::Timestamp;
 use crate::delivery::{Disposition, Effect, Settled};
 
 /// Redundant entries that a task deletes in one transaction, besides one for each of its records.
-/// A rollback can leave any number of them.
+/// Versions before 0.3.0 never delete them, so there can be any number.
 const EXTRA_DELETIONS: usize = 100;
 
 #[derive(Debug, Default)]

@@ -1,6 +1,6 @@
 //! Tracks which offsets are committed, from the group's offsets, their metadata and the state
 //! topic. Checks that finished offsets stay finished (R1), that the records of a key commit in order
-//! (R9), and that a worker of version 0.1.0 would stop instead of repeating them (R1).
+//! (R9), and that the commit mark tells the next owner of the state entries (R1).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -70,9 +70,8 @@ impl Finished {
         mark.map_or("", String::as_str)
     }
 
-    /// The two conditions under which version 0.1.0 stops: it can read neither the commit mark nor
-    /// some position.
-    fn unreadable_for_old_version(&self, partition: i32) -> (bool, bool) {
+    /// Whether the commit mark has a format other than 1, and whether some position has.
+    fn announced_and_stored_entries(&self, partition: i32) -> (bool, bool) {
         let mut positions = self.positions.iter();
         (
             !self.mark(partition).starts_with("1 "),
@@ -226,10 +225,11 @@ impl Checker {
         }
     }
 
-    /// Checks that version 0.1.0 could take over every task.
-    pub(crate) fn check_old_version_can_start(&self, cluster: &Cluster) -> Result<(), Breach> {
-        let stops = |at: &i32| self.finished.unreadable_for_old_version(*at) != (false, false);
-        match (0..cluster.partitions()).find(stops) {
+    /// Checks that no task keeps an entry of finished offsets, or a mark that announces one.
+    pub(crate) fn check_no_entries_remain(&self, cluster: &Cluster) -> Result<(), Breach> {
+        let has_entries =
+            |at: &i32| self.finished.announced_and_stored_entries(*at) != (false, false);
+        match (0..cluster.partitions()).find(has_entries) {
             None => Ok(()),
             Some(partition) => {
                 let mark = self.finished.mark(partition);
@@ -298,18 +298,16 @@ impl Checker {
             }
             has_finished |= !known.is_empty();
         }
-        // With only one of the two, the old version would start without the mark, or a later owner
-        // would not know of the entry.
-        let (mark, position) = self.finished.unreadable_for_old_version(partition);
+        // The next owner reads the entries only if the mark announces them.
+        let (mark, position) = self.finished.announced_and_stored_entries(partition);
         let position = position
             || self.deferrals.has_entries(partition)
             || self.job_slots.iter().any(|(task, _)| *task == partition);
         if mark != position || has_finished && !mark {
             let mark = self.finished.mark(partition);
             let entries = &self.finished.entries;
-            let detail = format!(
-                "version 0.1.0 would not stop at task {partition} with `{mark}` and {entries:?}"
-            );
+            let detail =
+                format!("the mark `{mark}` of task {partition} does not match {entries:?}");
             return broken(Invariant::ONE_FATE_PER_RECORD, detail);
         }
         Ok(())
