@@ -59,7 +59,7 @@ chart: ## pack the Helm chart
 dist: ## build the release archive for this machine, with its checksum
 	@scripts/dist
 
-compat: setup ## upgrade from each release, built from git history, share a group with it, and roll back
+compat: setup ## upgrade from each release, built from git history, and share a group with the latest
 	@scripts/compat check
 
 sanitize: ## the tests of redrive-kafka and a chaos round with AddressSanitizer; PART=tests or round runs that part alone

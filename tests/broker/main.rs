@@ -24,7 +24,6 @@ mod admin_api;
 mod admin_authorization;
 mod breaker;
 mod clocks;
-mod compat;
 mod connections;
 mod control;
 mod coordinators_move;

@@ -1,4 +1,4 @@
-//! A pipeline with `guard = "latest"` moves between a release and the current version while retries wait.
+//! A pipeline with `guard = "latest"` moves to another version while retries wait.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,10 +12,10 @@ use crate::scenario::{PARTITIONS, Scenario, Worker};
 use crate::support::Kafka;
 use crate::upgrade::drain;
 
-const STALE: &str = "latest-accounts-stale";
-/// The keys of each kind in a round, enough to use both partitions.
+const STALE: &str = "shop-accounts-stale";
+/// The keys of each kind, enough to use both partitions.
 const KEYS: usize = 5;
-/// On a busy machine the retries can become due before the handover. The round is checked anyway, and then repeated.
+/// On a busy machine the retries can become due before the handover. The try is checked anyway, and then repeated.
 const MOST_TRIES: usize = 4;
 
 /// How one version passes the partitions to the other.
@@ -26,52 +26,46 @@ enum Handover {
     CrashInMixedGroup,
 }
 
-pub(crate) fn retries_move_between_the_versions(release: Release, released: &Path, current: &Path) {
-    Kafka::shared().create(STALE, PARTITIONS, &[]);
-    let mut scenario = Scenario::edited(released, "latest", "12s", |text| {
+pub(crate) fn retries_move_to_the_other_version(
+    release: Release,
+    app: &str,
+    from: &Path,
+    to: &Path,
+) {
+    let mut handovers = vec![Handover::Shutdown, Handover::Crash];
+    if release == Release::LATEST {
+        handovers.push(Handover::CrashInMixedGroup);
+    }
+    for (index, handover) in handovers.into_iter().enumerate() {
+        let retries_waited = (1..=MOST_TRIES).any(|number| {
+            println!("compat: {app}: guard = \"latest\": {handover:?}, try {number}");
+            let app = format!("{app}-latest-{index}-{number}");
+            let mut scenario = scenario(release, from, &app);
+            let old = scenario.start_worker(0);
+            to.clone_into(&mut scenario.binary);
+            let (new, retries_waited) = hand_over(&scenario, handover, old);
+            drain(&scenario, new);
+            check_topics(&scenario);
+            check_handler(release, &scenario);
+            retries_waited
+        });
+        assert!(retries_waited, "no retries waited during {handover:?}");
+    }
+}
+
+fn scenario(release: Release, binary: &Path, app: &str) -> Scenario {
+    Kafka::shared().create(&STALE.replace("shop", app), PARTITIONS, &[]);
+    Scenario::edited(binary, app, "12s", |text| {
         let (start, _) = text.split_once("guard ").unwrap();
         let start = with_slow_calls(&release.in_newest_edition(start));
         let retry = "[pipeline.accounts.retry]\nunknown = \"retry\"";
         format!("{start}guard = \"latest\"\nstale-output = {STALE:?}\n{retry}\n")
-    });
-    let mut worker = scenario.start_worker(0);
-    for handover in [
-        Handover::Shutdown,
-        Handover::Crash,
-        Handover::CrashInMixedGroup,
-    ] {
-        let mut untested = vec!["upgrade", "rollback"];
-        for number in 1..=MOST_TRIES {
-            for (direction, binary, instance) in
-                [("upgrade", current, 1), ("rollback", released, 0)]
-            {
-                let round = format!("{direction}-{handover:?}-{number}");
-                println!("compat: guard = \"latest\": {round}");
-                binary.clone_into(&mut scenario.binary);
-                let retries_waited;
-                (worker, retries_waited) = hand_over(&scenario, &round, handover, worker, instance);
-                untested.retain(|other| !retries_waited || *other != direction);
-            }
-            if untested.is_empty() {
-                break;
-            }
-        }
-        assert!(untested.is_empty(), "no retries waited during {untested:?}");
-    }
-    drain(&scenario, worker);
-    check_topics(&scenario);
-    check_handler(release, &scenario);
+    })
 }
 
 /// Replaces `old` by a new instance. Returns that, and whether all retries still waited when `old` stopped.
-fn hand_over(
-    scenario: &Scenario,
-    round: &str,
-    handover: Handover,
-    mut old: Worker,
-    instance: u32,
-) -> (Worker, bool) {
-    let joined = (handover == Handover::CrashInMixedGroup).then(|| scenario.start_worker(instance));
+fn hand_over(scenario: &Scenario, handover: Handover, mut old: Worker) -> (Worker, bool) {
+    let joined = (handover == Handover::CrashInMixedGroup).then(|| scenario.start_worker(1));
     eventually("every worker has a partition", || {
         joined
             .iter()
@@ -79,38 +73,33 @@ fn hand_over(
             .all(|it| it.tasks("accounts") > 0.0)
     });
 
-    let retried = retries_called(scenario);
-    leave_retries(scenario, round);
+    leave_retries(scenario);
     if handover == Handover::Shutdown {
         assert_eq!(old.process.stop().unwrap().code(), Some(0));
     } else {
         scenario.handler.hold_only("accept-slowly");
-        send(scenario, round, &[("interrupted", 2, "accept-slowly")]);
+        send(scenario, &[("interrupted", 2, "accept-slowly")]);
         eventually("a newer version is in a call", || {
             scenario.handler.unanswered() > 0
         });
         old.process.kill().unwrap();
         scenario.handler.release();
     }
-    let retries_waited = retries_called(scenario) == retried;
+    let retries_waited = retries_called(scenario) == 0;
 
-    let new = joined.unwrap_or_else(|| scenario.start_worker(instance));
-    send(scenario, round, &[("continued", 2, "accept")]);
+    let new = joined.unwrap_or_else(|| scenario.start_worker(1));
+    send(scenario, &[("continued", 2, "accept")]);
     let sent = source(scenario).len();
     eventually("every record is applied or stale", || {
-        scenario.outputs("accounts") + scenario.kafka.read(STALE).len() >= sent
+        scenario.outputs("accounts") + scenario.kafka.read(&scenario.expand(STALE)).len() >= sent
     });
     scenario.run(0, "versions verify --pipeline accounts");
     (new, retries_waited)
 }
 
 /// Sends each record, given as kind of key, version and plan, for all keys of its kind.
-fn send(scenario: &Scenario, round: &str, records: &[(&str, u32, &str)]) {
-    let keys = (0..KEYS).flat_map(|n| {
-        records
-            .iter()
-            .map(move |(kind, ..)| format!("{kind}-{round}-{n}"))
-    });
+fn send(scenario: &Scenario, records: &[(&str, u32, &str)]) {
+    let keys = (0..KEYS).flat_map(|n| records.iter().map(move |(kind, ..)| format!("{kind}-{n}")));
     let keys: Vec<_> = keys.collect();
     let versions = keys.iter().zip(records.iter().cycle());
     let versions: Vec<_> = versions
@@ -119,7 +108,7 @@ fn send(scenario: &Scenario, round: &str, records: &[(&str, u32, &str)]) {
     scenario.send_versions(&versions);
 }
 
-fn leave_retries(scenario: &Scenario, round: &str) {
+fn leave_retries(scenario: &Scenario) {
     let records = [
         ("alone", 1, "fail"),
         ("continued", 1, "fail"),
@@ -131,8 +120,8 @@ fn leave_retries(scenario: &Scenario, round: &str) {
     ];
     let tier = scenario.pipeline("accounts").tiers[0].topic.name.as_str();
     let committed = || scenario.kafka.read(tier).len() + scenario.outputs("accounts");
-    let expected = committed() + KEYS * records.len();
-    send(scenario, round, &records);
+    let expected = KEYS * records.len();
+    send(scenario, &records);
     eventually("the first attempts are committed", || {
         committed() >= expected
     });
@@ -147,7 +136,7 @@ fn retries_called(scenario: &Scenario) -> usize {
 fn check_topics(scenario: &Scenario) {
     let output = scenario.pipeline("accounts").output.as_ref().unwrap();
     let applied = versions(&scenario.kafka.read(output.as_str()));
-    let mut stale = versions(&scenario.kafka.read(STALE));
+    let mut stale = versions(&scenario.kafka.read(&scenario.expand(STALE)));
     for (key, sent) in versions(&source(scenario)) {
         let mut fates = stale.remove(&key).unwrap_or_default();
         fates.extend(applied.get(&key).expect(&key));

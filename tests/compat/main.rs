@@ -8,11 +8,10 @@
 
 use redrive_ledger as ledger;
 use redrive_testkit::compat::release::Release;
-use redrive_testkit::compat::{facts, interface, scenario};
+use redrive_testkit::compat::scenario;
 use redrive_testkit::{kafka as support, readback};
 
 mod growth;
-mod help;
 mod job_service;
 mod latest;
 mod open_work;
@@ -23,23 +22,22 @@ mod records;
 mod stops_and_moves;
 mod strict;
 mod take_over;
-mod tenants;
 mod upgrade;
 
 use std::panic::catch_unwind;
 use std::path::Path;
 use std::process::ExitCode;
 
-const SCENARIOS: [&str; 9] = [
-    "strict",
-    "upgrade",
-    "rollback",
-    "mixed",
-    "latest",
-    "finished",
-    "tenants",
-    "open-work",
-    "growth",
+/// Each scenario, with the first release that has its features.
+const SCENARIOS: [(&str, Release); 8] = [
+    ("upgrade", Release::V0_1),
+    ("latest", Release::V0_1),
+    ("finished", Release::V0_2),
+    ("tenants", Release::V0_3),
+    ("open-work", Release::V0_4),
+    ("growth", Release::V0_4),
+    ("strict", Release::V0_5),
+    ("mixed", Release::LATEST),
 ];
 
 fn main() -> ExitCode {
@@ -50,18 +48,27 @@ fn main() -> ExitCode {
     let release = Release::ALL.into_iter().find(|it| it.version() == version);
     match (action.as_str(), release) {
         ("check", Some(release)) => return check(release, Path::new(binary), names),
-        ("record", Some(release)) => recording::record(release, Path::new(binary)),
+        ("record", Some(Release::LATEST)) => recording::record(Path::new(binary)),
         _ => return usage(),
     }
     ExitCode::SUCCESS
 }
 
-/// Runs the named scenarios, or all of them, and continues after a failure.
+/// Runs the named scenarios, or all that the release has, and continues after a failure.
 fn check(release: Release, released: &Path, names: &[String]) -> ExitCode {
+    let known: Vec<_> = SCENARIOS
+        .into_iter()
+        .filter(|(_, first)| *first <= release)
+        .map(|(name, _)| name)
+        .collect();
     let mut names: Vec<_> = names.iter().map(String::as_str).collect();
+    if let Some(name) = names.iter().find(|name| !known.contains(name)) {
+        let version = release.version();
+        eprintln!("compat: {version} has no scenario `{name}`; choose from {known:?}");
+        return ExitCode::from(2);
+    }
     if names.is_empty() {
-        names.extend(SCENARIOS);
-        names.retain(|name| !["open-work", "growth"].contains(name) || release >= Release::V0_4);
+        names = known;
     }
     let mut code = ExitCode::SUCCESS;
     for name in names {
@@ -77,57 +84,28 @@ fn check(release: Release, released: &Path, names: &[String]) -> ExitCode {
 
 fn run(name: &str, release: Release, released: &Path) {
     let current = Path::new(env!("CARGO_BIN_EXE_redrive"));
+    let hand_over = |scenario: &dyn Fn(&str, &Path, &Path)| {
+        scenario("upgrade", released, current);
+        // In a rolling upgrade, a rebalance can also give a task to a worker that is not upgraded yet.
+        if release == Release::LATEST {
+            scenario("handback", current, released);
+        }
+    };
     match name {
-        "upgrade" => {
-            upgrade::one_version_finishes_the_work_of_the_other(release, name, released, current)
-        }
-        "rollback" => {
-            upgrade::one_version_finishes_the_work_of_the_other(release, name, current, released)
-        }
-        "mixed" => upgrade::both_versions_share_a_consumer_group(release, released, current),
-        "latest" => latest::retries_move_between_the_versions(release, released, current),
-        "finished" if release == Release::V0_1 => {
-            out_of_order::the_release_stops_at_finished_offsets(released, current)
-        }
-        "finished" => {
-            out_of_order::finished_records_are_not_repeated("upgrade", released, current);
-            out_of_order::finished_records_are_not_repeated("rollback", current, released);
-        }
-        "tenants" if release < Release::V0_3 => {
-            tenants::the_release_stops_at_deferred_records(released, current)
-        }
-        "tenants" => {
-            take_over::one_version_continues_from_the_state_of_the_other(
-                "upgrade", released, current,
-            );
-            take_over::one_version_continues_from_the_state_of_the_other(
-                "rollback", current, released,
-            );
-        }
-        "strict" if release < Release::V0_5 => {
-            strict::the_release_stops_at_a_stopped_key(released, current)
-        }
-        "strict" => {
-            strict::a_key_stays_stopped_under_the_other_version("upgrade", released, current);
-            strict::a_key_stays_stopped_under_the_other_version("rollback", current, released);
-        }
+        "upgrade" => upgrade::the_current_version_finishes_the_work(release, released, current),
+        "latest" => hand_over(&|app, from, to| {
+            latest::retries_move_to_the_other_version(release, app, from, to);
+        }),
+        "finished" => hand_over(&out_of_order::finished_records_are_not_repeated),
+        "tenants" => hand_over(&take_over::one_version_continues_from_the_state_of_the_other),
+        "open-work" => hand_over(&open_work::one_version_finishes_after_a_crash_of_the_other),
         "growth" if release < Release::V0_5 => {
-            growth::growth_is_refused_until_the_workers_are_upgraded(released, current)
+            growth::keys_move_after_the_upgrade(released, current)
         }
-        "growth" => {
-            growth::one_version_grows_beside_a_worker_of_the_other("upgrade", released, current);
-            growth::one_version_grows_beside_a_worker_of_the_other("rollback", current, released);
-        }
-        "open-work" => {
-            assert!(release >= Release::V0_4, "`{name}` needs 0.4.0 or later");
-            open_work::one_version_finishes_after_a_crash_of_the_other(
-                "upgrade", released, current,
-            );
-            open_work::one_version_finishes_after_a_crash_of_the_other(
-                "rollback", current, released,
-            );
-        }
-        _ => panic!("there is no scenario `{name}`; choose from {SCENARIOS:?}"),
+        "growth" => growth::keys_move_beside_a_released_worker(released, current),
+        "strict" => hand_over(&strict::a_key_stays_stopped_under_the_other_version),
+        "mixed" => upgrade::both_versions_share_a_consumer_group(release, released, current),
+        _ => unreachable!("`{name}` is not in SCENARIOS"),
     }
 }
 

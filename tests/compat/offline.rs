@@ -8,20 +8,17 @@
 
 mod api;
 mod decode;
-mod help;
 #[allow(dead_code, reason = "shared with the other compatibility tests")]
 mod records;
-mod schemas;
 mod stored;
 
 use std::fs::read_to_string;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use redrive_core::record::position::Offset;
 use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::state::finished::{FinishedEntries, FinishedField};
-use redrive_testkit::compat::facts::{self, Facts, assert_kept};
 use redrive_testkit::compat::release::Release;
 
 fn baselines_up_to(release: Release) -> Vec<PathBuf> {
@@ -55,33 +52,6 @@ fn with_released_names(release: Release, text: &str) -> String {
             part.replacen(name, alias.unwrap_or(name), 1)
         })
         .collect()
-}
-
-#[test]
-fn released_subcommands_and_flags_still_exist() {
-    let current = help::command_line(Path::new(env!("CARGO_BIN_EXE_redrive")));
-    assert_kept(
-        &facts::load(Release::WITH_INTERFACES, "command-line.json"),
-        &current,
-    );
-}
-
-#[test]
-fn released_topologies_compile_to_the_same_settings() {
-    let mut released = Facts::new();
-    let mut current = Facts::new();
-    for release in Release::WITH_INTERFACES {
-        let baselines = baselines_up_to(release);
-        let subject = |file: &str| format!("{} {file}", release.version());
-        for (file, lines) in decode::recorded_settings(&baselines) {
-            released.insert(subject(&file), lines);
-        }
-        for (file, lines) in decode::settings(&baselines) {
-            let lines = lines.iter().map(|line| with_released_names(release, line));
-            current.insert(subject(&file), lines.collect());
-        }
-    }
-    assert_kept(&released, &current);
 }
 
 #[test]
@@ -124,37 +94,6 @@ fn released_finished_offsets_are_read_from_the_metadata_and_the_state_topic() {
         assert_eq!(
             entries.at_commit("source", Offset(commit.offset), metadata),
             Ok(odd.collect())
-        );
-    }
-}
-
-/// Covers the metrics that only rare events create. The broker test `monitoring::scraped` checks that the documented
-/// metrics are exactly the exported ones.
-#[test]
-fn released_metrics_are_still_documented_with_their_types_and_labels() {
-    let metrics = |file: &Path| -> Facts {
-        let text = read_to_string(file).unwrap();
-        let rows = text
-            .lines()
-            .filter(|line| line.starts_with("| `"))
-            .map(|row| {
-                let cells: Vec<_> = row
-                    .split('|')
-                    .map(|cell| cell.trim_matches([' ', '`']))
-                    .collect();
-                let labels = cells[3].split(", ").filter(|label| !label.is_empty());
-                (
-                    cells[1].to_owned(),
-                    labels.chain([cells[2]]).map(str::to_owned).collect(),
-                )
-            });
-        rows.collect()
-    };
-    let current = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/metrics.md");
-    for release in Release::WITH_INTERFACES {
-        assert_kept(
-            &metrics(&release.baseline().join("metrics.txt")),
-            &metrics(&current),
         );
     }
 }

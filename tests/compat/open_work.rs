@@ -18,11 +18,11 @@ use crate::scenario::{PARTITIONS, Scenario, Worker};
 use crate::support::Kafka;
 use crate::take_over::values;
 
-pub(crate) const RETURNS: &str = "shop-billing-retry";
-pub(crate) const FAILURES: &str = "shop-billing-dlt";
-pub(crate) const TABLES: [&str; 2] = ["shop-legacy", "shop-db-items"];
+const RETURNS: &str = "shop-billing-retry";
+const FAILURES: &str = "shop-billing-dlt";
+const TABLES: [&str; 2] = ["shop-legacy", "shop-db-items"];
 
-pub(crate) fn scenario(binary: &Path, app: &str, jobs: &JobService) -> Scenario {
+fn scenario(binary: &Path, app: &str, jobs: &JobService) -> Scenario {
     for topic in TABLES.into_iter().chain([FAILURES]) {
         Kafka::shared().create(&topic.replace("shop", app), PARTITIONS, &[]);
     }
@@ -33,7 +33,7 @@ pub(crate) fn scenario(binary: &Path, app: &str, jobs: &JobService) -> Scenario 
 }
 
 /// Returns the worker that has written the state.
-pub(crate) fn leave_state(scenario: &Scenario) -> Worker {
+fn leave_state(scenario: &Scenario) -> Worker {
     let worker = scenario.start_worker(0);
     for pipeline in &scenario.topology.pipelines {
         worker.await_tasks(&pipeline.name);
@@ -49,7 +49,7 @@ pub(crate) fn one_version_finishes_after_a_crash_of_the_other(app: &str, from: &
     println!("compat: {app}: one version leaves copies, returns, open jobs and stored records");
     let jobs = JobService::start();
     let mut scenario = scenario(from, &format!("{app}-open"), &jobs);
-    // A graceful shutdown would replace the journal of the deferred records.
+    // At a graceful shutdown, 0.4.0 and 0.5.0 would replace the journal of the deferred records.
     leave_state(&scenario).process.kill().unwrap();
     let write_log = WriteLog::read(&source_metadata(&scenario, "videos")).unwrap();
     send(&scenario, TABLES[0], "row", "accept uncopied", &[]);

@@ -18,12 +18,12 @@ const FIRST_RECORDS: usize = 510;
 /// The offset base after one reset of the group's offsets.
 const BASE: i64 = 1_000_000_000_000;
 
-pub(crate) fn scenario(binary: &Path, app: &str) -> Scenario {
+fn scenario(binary: &Path, app: &str) -> Scenario {
     Scenario::edited(binary, app, "1h", |_| customers::topology())
 }
 
 /// Returns the worker that has written the state.
-pub(crate) fn leave_state(scenario: &Scenario) -> Worker {
+fn leave_state(scenario: &Scenario) -> Worker {
     let first = scenario.start_worker(0);
     let keys: Vec<_> = (0..FIRST_RECORDS).map(|n| format!("first-{n}")).collect();
     let records: Vec<_> = keys

@@ -1,4 +1,4 @@
-//! Upgrades from a released binary to the current one and rollbacks, checked by the ledger.
+//! Upgrades from a released binary to the current one, checked by the ledger.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,15 +12,16 @@ use crate::scenario::{PARTITIONS, Scenario, Worker};
 use redrive_testkit::wait::eventually;
 use redrive_topology::model::Edition;
 
-pub(crate) fn one_version_finishes_the_work_of_the_other(
+pub(crate) fn the_current_version_finishes_the_work(
     release: Release,
-    app: &str,
-    from: &Path,
-    to: &Path,
+    released: &Path,
+    current: &Path,
 ) {
-    println!("compat: {app}: one version writes state");
+    println!("compat: the release writes state");
     // The tier outlasts the first worker's shutdown, even on a slow machine.
-    let mut scenario = Scenario::edited(from, app, "30s", |text| release.in_newest_edition(text));
+    let mut scenario = Scenario::edited(released, "upgrade", "30s", |text| {
+        release.in_newest_edition(text)
+    });
     let worker = scenario.start_worker(0);
     scenario.process_first_records();
     scenario.work_on_cases();
@@ -36,8 +37,8 @@ pub(crate) fn one_version_finishes_the_work_of_the_other(
     );
     let cases = case_states(&scenario);
 
-    println!("compat: {app}: the other version finishes the work");
-    to.clone_into(&mut scenario.binary);
+    println!("compat: the current version finishes the work");
+    current.clone_into(&mut scenario.binary);
     let worker = scenario.start_worker(0);
     // Version 3 of `whole` is applied only if its guard state was restored. Version 2 of `gap` releases 3 and 4.
     scenario.send_versions(&[("whole", 3, "accept"), ("gap", 2, "accept")]);

@@ -13,13 +13,6 @@ pub fn topology() -> String {
     fs::read_to_string(Release::V0_3.baseline().join("topology/recorded.toml")).unwrap()
 }
 
-/// Appends the pipeline to another topology.
-pub fn added_to(other: &str) -> String {
-    let own = topology();
-    let start = own.find("[pipeline.customers]").unwrap();
-    format!("{other}\n{}", &own[start..])
-}
-
 /// Sends records to partition 0, each as tenant, key and plan. The value is the plan, the key and the tenant.
 pub fn send(scenario: &Scenario, records: &[(&str, &str, &str)]) {
     let values: Vec<_> = records

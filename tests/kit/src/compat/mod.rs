@@ -7,7 +7,5 @@
 )]
 
 pub mod customers;
-pub mod facts;
-pub mod interface;
 pub mod release;
 pub mod scenario;

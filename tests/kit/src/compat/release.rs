@@ -1,4 +1,4 @@
-//! The releases that the current version is compatible with. `scripts/compat` has their commits.
+//! The releases whose stored state the current version continues from. `scripts/compat` has their commits.
 
 use std::path::PathBuf;
 
@@ -14,8 +14,7 @@ pub enum Release {
 impl Release {
     /// Oldest first.
     pub const ALL: [Self; 5] = [Self::V0_1, Self::V0_2, Self::V0_3, Self::V0_4, Self::V0_5];
-    /// The releases whose baselines also have interfaces and settings. The others have only stored state.
-    pub const WITH_INTERFACES: [Self; 4] = [Self::V0_1, Self::V0_2, Self::V0_3, Self::V0_4];
+    /// The only release that may share a consumer group with the current version.
     pub const LATEST: Self = Self::V0_5;
 
     pub const fn version(self) -> &'static str {

@@ -4,7 +4,6 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::body::Bytes;
@@ -16,7 +15,6 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-use super::facts::{self, Facts};
 use super::release::Release;
 use crate::handler::{HandlerResponse, HttpHandler, text_response};
 use crate::kafka::Kafka;
@@ -39,8 +37,6 @@ pub struct Scenario {
     /// The binary that commands and new workers run.
     pub binary: PathBuf,
     pub handler: HttpHandler,
-    /// The JSON fields that each command has printed.
-    pub facts: Mutex<Facts>,
     pub directory: TempDir,
     _runtime: Runtime,
 }
@@ -115,13 +111,11 @@ impl Scenario {
         }
         let handler = runtime.block_on(HttpHandler::start("/", answer)).unwrap();
         let binary = binary.to_owned();
-        let facts = Mutex::default();
         let scenario = Self {
             kafka,
             topology,
             binary,
             handler,
-            facts,
             directory,
             _runtime: runtime,
         };
@@ -170,18 +164,11 @@ impl Scenario {
         command
     }
 
-    /// Runs a command with `--output json`, notes its fields and returns what it printed.
+    /// Runs a command with `--output json`, and returns what it printed.
     #[track_caller]
     pub fn run(&self, code: i32, line: &str) -> Vec<Value> {
-        self.run_with(code, line, &[])
-    }
-
-    /// Like [`Self::run`], with arguments that are not part of the command's name in the baselines.
-    #[track_caller]
-    pub fn run_with(&self, code: i32, line: &str, arguments: &[&str]) -> Vec<Value> {
         let output = self
             .command(line)
-            .args(arguments)
             .args(["--output", "json"])
             .output()
             .unwrap();
@@ -192,39 +179,10 @@ impl Scenario {
             Some(code),
             "exit code of `redrive {line}`\n{stdout}{stderr}"
         );
-        self.note_json(line, &stdout)
-    }
-
-    /// Like [`Self::run`], but repeats `lag` or `status` until it exits with 0. One run listens for
-    /// heartbeats for only about 3 s, and exits with 1 if none arrives.
-    pub fn run_report(&self, line: &str) {
-        eventually(&format!("`redrive {line}` exits with 0"), || {
-            let output = self
-                .command(line)
-                .args(["--output", "json"])
-                .output()
-                .unwrap();
-            let stdout = String::from_utf8_lossy(&output.stdout);
-            if output.status.success() {
-                self.note_json(line, &stdout);
-            } else {
-                println!("{stdout}{}", String::from_utf8_lossy(&output.stderr));
-            }
-            output.status.success()
-        });
-    }
-
-    pub fn note_json(&self, subject: &str, text: &str) -> Vec<Value> {
-        let text = text.replace(&self.topology.app, "shop");
-        let values: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(&text)
+        let values: Result<_, _> = serde_json::Deserializer::from_str(&stdout)
             .into_iter()
             .collect();
-        let values = values.unwrap_or_else(|error| panic!("{subject}: {error}\n{text}"));
-        let mut all = self.facts.lock().unwrap();
-        values.iter().for_each(|value| {
-            facts::of_json("$", value, all.entry(subject.to_owned()).or_default())
-        });
-        values
+        values.unwrap_or_else(|error| panic!("`redrive {line}`: {error}\n{stdout}"))
     }
 
     pub fn start_worker(&self, instance: u32) -> Worker {
