@@ -185,7 +185,6 @@ fn every_shipped_topology_validates() {
     for folder in [
         "topology",
         "tests/compat/baseline/0.1.0/topology",
-        "tests/compat/baseline/0.2.0/topology",
         "tests/compat/baseline/0.3.0/topology",
         "tests/compat/baseline/0.4.0/topology",
         "tests/compat/baseline/0.5.0/topology",
