@@ -182,7 +182,7 @@ fn decode(stored: &Stored, topology: &Topology) -> Option<String> {
         let is_source = topology
             .pipelines
             .iter()
-            .any(|it| record.key.as_deref() == Some(it.source.as_str().as_bytes()));
+            .any(|pipeline| record.key.as_deref() == Some(pipeline.source.as_str().as_bytes()));
         return Some(if is_source {
             format!("{:?}", metadata.parse::<CommitMark>().unwrap())
         } else {
@@ -206,7 +206,10 @@ fn decode(stored: &Stored, topology: &Topology) -> Option<String> {
             let case = str::from_utf8(case.value.as_ref().unwrap()).unwrap();
             let case = case.parse::<redrive::core::case::CaseId>().unwrap();
             // This reader needs the header of an attempt, which a record that was never called lacks.
-            let was_called = record.headers.iter().any(|it| it.name == name::ATTEMPT);
+            let was_called = record
+                .headers
+                .iter()
+                .any(|header| header.name == name::ATTEMPT);
             Some(if was_called {
                 format!("{case:?} {:?}", headers::read_held(&record).unwrap())
             } else {
@@ -220,7 +223,10 @@ fn decode(stored: &Stored, topology: &Topology) -> Option<String> {
         } else if topic == pipeline.control.name {
             let (head, command) = control::read(&record);
             // The released reader refuses the commands for tenants.
-            Some(command.map_or_else(|_| format!("{head:?}"), |it| format!("{head:?} {it:?}")))
+            Some(command.map_or_else(
+                |_| format!("{head:?}"),
+                |command| format!("{head:?} {command:?}"),
+            ))
         } else if topic == pipeline.cases.name {
             Some(case_entry(&record))
         } else {

@@ -70,7 +70,7 @@ fn hand_over(scenario: &Scenario, handover: Handover, mut old: Worker) -> (Worke
         joined
             .iter()
             .chain([&old])
-            .all(|it| it.tasks("accounts") > 0.0)
+            .all(|worker| worker.tasks("accounts") > 0.0)
     });
 
     leave_retries(scenario);
@@ -151,8 +151,8 @@ fn check_handler(release: Release, scenario: &Scenario) {
     let written = versions(scenario.handler.starts().iter().filter_map(|call| {
         // In edition 2, a hyphen and a hash follow the origin.
         let id = format!("{}-", call.event_id);
-        let is_called = |it: &&FetchedRecord| {
-            id.starts_with(&format!("{topic}/{}/{}-", it.partition, it.offset))
+        let is_called = |record: &&FetchedRecord| {
+            id.starts_with(&format!("{topic}/{}/{}-", record.partition, record.offset))
         };
         let record = source.iter().find(is_called).unwrap();
         (call.attempt > 1 || !record.value.as_ref().unwrap().starts_with(b"fail")).then_some(record)

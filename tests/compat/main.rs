@@ -45,7 +45,9 @@ fn main() -> ExitCode {
     let [action, version, binary, names @ ..] = arguments.as_slice() else {
         return usage();
     };
-    let release = Release::ALL.into_iter().find(|it| it.version() == version);
+    let release = Release::ALL
+        .into_iter()
+        .find(|release| release.version() == version);
     match (action.as_str(), release) {
         ("check", Some(release)) => return check(release, Path::new(binary), names),
         ("record", Some(Release::LATEST)) => recording::record(Path::new(binary)),

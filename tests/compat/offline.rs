@@ -75,12 +75,13 @@ fn released_finished_offsets_are_read_from_the_metadata_and_the_state_topic() {
         let of = |topic: &'static str| {
             stored
                 .iter()
-                .filter(move |it| it.topic == topic && it.partition == partition)
+                .filter(move |record| record.topic == topic && record.partition == partition)
         };
         let mut entries = FinishedEntries::default();
-        of("shop.orders.state").for_each(|it| entries.take(it.key.as_deref(), it.value.as_deref()));
+        of("shop.orders.state")
+            .for_each(|record| entries.take(record.key.as_deref(), record.value.as_deref()));
         let commit = of(records::OFFSETS)
-            .find(|it| it.key == Some("shop-orders".into()))
+            .find(|record| record.key == Some("shop-orders".into()))
             .unwrap();
         let metadata = str::from_utf8(commit.value.as_ref().unwrap()).unwrap();
 

@@ -24,14 +24,17 @@ struct Baseline(Release);
 impl Baseline {
     fn topic(self, name: &str) -> Vec<Stored> {
         let mut all = records::read(&self.0.baseline().join("records.jsonl"));
-        all.retain(|it| it.topic == name);
+        all.retain(|record| record.topic == name);
         assert!(!all.is_empty(), "`{name}` was not recorded");
         all
     }
 
     fn config(self, pipeline: &str) -> PipelineConfig {
         let topology = decode::compile(&self.0.baseline().join("topology/recorded.toml"));
-        let pipeline = topology.pipelines.iter().find(|it| it.name == pipeline);
+        let pipeline = topology
+            .pipelines
+            .iter()
+            .find(|candidate| candidate.name == pipeline);
         redrive_topology::released::config_of(&topology, pipeline.unwrap())
     }
 
@@ -86,7 +89,7 @@ impl Baseline {
         // The type has no public reader, so this looks for the values in its `Debug` output.
         let current = format!("{stored:?}");
         let mut entries = self.topic(config.pipeline.state.name.as_str());
-        entries.retain(|it| it.key.as_ref().unwrap().starts_with(b"\0\0\0\x01t"));
+        entries.retain(|entry| entry.key.as_ref().unwrap().starts_with(b"\0\0\0\x01t"));
         assert!(!entries.is_empty());
         for entry in entries {
             let text = str::from_utf8(&entry.value.as_ref().unwrap()[1..]).unwrap();
@@ -94,7 +97,9 @@ impl Baseline {
         }
         let (_, metadata) = self.commit(OFFSETS, config.pipeline.source.as_str());
         let mut words = metadata.split(' ');
-        let hashes = words.find_map(|it| it.strip_prefix("topology=")).unwrap();
+        let hashes = words
+            .find_map(|word| word.strip_prefix("topology="))
+            .unwrap();
         let mut fields = hashes.split('.');
         for hash in fields.by_ref().take(3) {
             let hash = u64::from_str_radix(hash, 16).unwrap();

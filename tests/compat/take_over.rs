@@ -50,7 +50,11 @@ fn leave_state(scenario: &Scenario) -> Worker {
     let state = scenario.pipeline("accounts").state.name.as_str();
     eventually("two versions wait, and one was stale", || {
         let is_late = |key: &Vec<u8>| key.ends_with(b"l\0\0\0\x04late");
-        let mut keys = scenario.kafka.read(state).into_iter().flat_map(|it| it.key);
+        let mut keys = scenario
+            .kafka
+            .read(state)
+            .into_iter()
+            .flat_map(|record| record.key);
         scenario.kafka.read(tier).len() == 2 && keys.any(|key| is_late(&key))
     });
     // A later worker cannot have measured the first of them itself.
@@ -77,7 +81,7 @@ fn await_offsets(scenario: &Scenario) {
         committed.is_ok_and(|all| {
             all.elements()
                 .iter()
-                .all(|it| it.offset() != Offset::Invalid)
+                .all(|element| element.offset() != Offset::Invalid)
         })
     });
 }
@@ -117,9 +121,12 @@ pub(crate) fn one_version_continues_from_the_state_of_the_other(app: &str, from:
     assert_eq!(worker.process.stop().unwrap().code(), Some(0));
 
     let mut outputs = values(&scenario, "customers");
-    let first = outputs.extract_if(.., |it| it.contains("first"));
+    let first = outputs.extract_if(.., |output| output.contains("first"));
     assert_eq!(first.count(), FIRST_RECORDS);
-    let shared: Vec<_> = outputs.iter().filter(|it| it.contains("shared")).collect();
+    let shared: Vec<_> = outputs
+        .iter()
+        .filter(|output| output.contains("shared"))
+        .collect();
     assert_eq!(shared, ["accept shared acme", "accept shared globex"]);
     outputs.sort();
     let expected = [
@@ -200,7 +207,7 @@ pub(crate) fn values(scenario: &Scenario, pipeline: &str) -> Vec<String> {
     let topic = scenario.pipeline(pipeline).output.as_ref().unwrap();
     let records = scenario.kafka.read(topic.as_str()).into_iter();
     records
-        .map(|it| String::from_utf8(it.value.unwrap_or_default()).unwrap())
+        .map(|record| String::from_utf8(record.value.unwrap_or_default()).unwrap())
         .collect()
 }
 
@@ -222,5 +229,7 @@ fn get(worker: &Worker, route: &str) -> Value {
     let request = format!("GET /api/v1/pipelines/customers/{route}");
     let headers = format!("Authorization: Bearer {TOKEN}\r\n");
     let response = worker.admin.call(&request, &headers, "");
-    response.map_or(Value::Null, |it| serde_json::from_str(&it.text).unwrap())
+    response.map_or(Value::Null, |response| {
+        serde_json::from_str(&response.text).unwrap()
+    })
 }

@@ -242,7 +242,7 @@ pub(crate) fn audit(scenario: &Scenario, name: &str, replayed: &[String]) -> (us
         for output in history
             .records
             .iter_mut()
-            .filter(|it| it.role == Role::Output)
+            .filter(|record| record.role == Role::Output)
         {
             output.headers.retain(|(name, _)| name != "content-type");
         }

@@ -142,7 +142,7 @@ pub fn envelope(
             (envelope, Err(Defect::BadControlHeader(bad)))
         }
     };
-    envelope.order_key = decoded.and_then(|it| it.order_key.as_ref()?.name().cloned());
+    envelope.order_key = decoded.and_then(|decoded| decoded.order_key.as_ref()?.name().cloned());
     let key = order_key(&envelope, &policy.order.key);
     input::set(&mut envelope, key, text);
     (envelope, found)

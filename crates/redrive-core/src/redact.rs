@@ -441,7 +441,10 @@ impl Redactor {
 
 /// Whether the names of tenants are masked, or the topology no longer says where they come from.
 pub(crate) fn masks_tenants(policy: &Policy) -> bool {
-    policy.tenants.as_ref().is_none_or(|it| it.are_names_masked)
+    policy
+        .tenants
+        .as_ref()
+        .is_none_or(|tenants| tenants.are_names_masked)
 }
 
 /// Whether the mask covers a header or a field that versions are read from.

@@ -244,7 +244,9 @@ impl CaseWriter<'_> {
         // An equal failure can continue a return before the broker refuses that and its case ends.
         let has_ended = self.wording == Wording::Returned
             && !is_first
-            && case.as_ref().is_some_and(|it| it.state == State::Failed);
+            && case
+                .as_ref()
+                .is_some_and(|case| case.state == State::Failed);
         if let Some((id, state)) = id.zip(state).filter(|_| !has_ended) {
             let holder = Holder {
                 name: replay.id.as_str().into(),

@@ -28,7 +28,7 @@ pub(crate) fn on_committed(
         .on_committed(&task.lanes, mark, staged, cx.outbox);
     if task
         .lane(Lane::Control)
-        .is_some_and(|it| it.window.is_empty() && it.buffered().is_empty())
+        .is_some_and(|lane| lane.window.is_empty() && lane.buffered().is_empty())
     {
         task.deferral.clear_found();
     }

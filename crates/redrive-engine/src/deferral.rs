@@ -150,12 +150,16 @@ pub(crate) fn digest(envelope: &Envelope, order: &OrderPolicy) -> Option<KeyDige
 
 impl Deferral {
     pub(crate) fn restore(found: RestoredDeferrals, now: Timestamp) -> Self {
-        let last = found.records.iter_all().next_back().map(|it| it.offset);
+        let last = found
+            .records
+            .iter_all()
+            .next_back()
+            .map(|record| record.offset);
         let bodies = found.records.bodies().keys().copied();
-        let numbered = bodies.filter(|it| Section::of(*it) != Section::Source);
+        let numbered = bodies.filter(|position| Section::of(*position) != Section::Source);
         let by_clock = now.as_millis().saturating_mul(NUMBERS_PER_MILLISECOND);
         let first = numbered
-            .map(|it| Section::number(it).next().0)
+            .map(|position| Section::number(position).next().0)
             .fold(by_clock.clamp(0, Section::NUMBERS / 4 * 3), i64::max);
         let backlog = |tenant: &Tenant| (tenant.clone(), Backlog::new(last.unwrap_or(Offset(0))));
         let mut deferral = Self {
@@ -323,7 +327,7 @@ impl Deferral {
     /// The position and the offset in the state topic of the stored retry or replay with this number,
     /// unless it was admitted or withdrawn.
     pub(crate) fn find_waiting(&self, number: Offset) -> Option<(Offset, Offset)> {
-        let positions = [Section::Front, Section::Back].map(|it| it.position(number));
+        let positions = [Section::Front, Section::Back].map(|section| section.position(number));
         positions
             .into_iter()
             .filter(|at| (0..Section::NUMBERS).contains(&number.0) && self.is_waiting(*at))
@@ -380,7 +384,10 @@ impl Deferral {
 
     /// The bytes of the loaded records.
     pub(crate) fn loaded_bytes(&self) -> usize {
-        self.backlogs.values().map(|it| it.loaded_bytes).sum()
+        self.backlogs
+            .values()
+            .map(|backlog| backlog.loaded_bytes)
+            .sum()
     }
 
     /// Picks records below `end` for the next load.
@@ -393,8 +400,9 @@ impl Deferral {
     ) {
         let max_bytes = self.share_of(budget.bytes);
         let wanted = self.wanted(budget);
-        let has_room =
-            |it: &&mut Backlog| it.loaded.len() <= wanted / 2 && it.loaded_bytes <= max_bytes;
+        let has_room = |backlog: &&mut Backlog| {
+            backlog.loaded.len() <= wanted / 2 && backlog.loaded_bytes <= max_bytes
+        };
         let Some(backlog) = self.backlogs.get_mut(tenant).filter(has_room) else {
             return;
         };
@@ -416,9 +424,13 @@ impl Deferral {
 
     /// Returns the first load for these picked records. Bodies go first.
     pub(crate) fn start_load(&mut self, picked: Vec<Offset>) -> Option<(LoadFrom, Vec<Offset>)> {
-        (self.loading_bodies, self.next_load) =
-            picked.into_iter().partition(|it| self.body(*it).is_some());
-        let bodies = self.loading_bodies.iter().filter_map(|it| self.body(*it));
+        (self.loading_bodies, self.next_load) = picked
+            .into_iter()
+            .partition(|offset| self.body(*offset).is_some());
+        let bodies = self
+            .loading_bodies
+            .iter()
+            .filter_map(|offset| self.body(*offset));
         let offsets: BTreeSet<_> = bodies.collect();
         if offsets.is_empty() {
             return self.start_next_load();
@@ -430,7 +442,7 @@ impl Deferral {
     /// Returns the load that follows the one that has ended, if there is one.
     pub(crate) fn start_next_load(&mut self) -> Option<(LoadFrom, Vec<Offset>)> {
         let mut offsets = std::mem::take(&mut self.next_load);
-        offsets.retain(|it| self.is_requested(*it));
+        offsets.retain(|offset| self.is_requested(*offset));
         offsets.sort_unstable();
         self.is_loading = !offsets.is_empty();
         self.is_loading.then_some((LoadFrom::Source, offsets))
@@ -457,7 +469,7 @@ impl Deferral {
         // An operator may have cancelled some of them during the load.
         let [unreached, compacted] = [&load.offsets, &load.compacted].map(|offsets| {
             let offsets = offsets.iter().copied();
-            Vec::from_iter(offsets.filter(|it| self.is_waiting_in_source(*it)))
+            Vec::from_iter(offsets.filter(|offset| self.is_waiting_in_source(*offset)))
         });
         for offset in unreached {
             self.unpick(offset);
@@ -465,7 +477,7 @@ impl Deferral {
         for offset in &compacted {
             self.picked.insert(*offset, Stage::Admitted);
             // The next record of its key must now wait for the one before it.
-            if let Some(key) = self.stored.get(*offset).and_then(|it| it.key) {
+            if let Some(key) = self.stored.get(*offset).and_then(|record| record.key) {
                 self.keys.remove(key, *offset);
                 self.check_successor(key, *offset);
             }
@@ -484,7 +496,7 @@ impl Deferral {
         let max_bytes = self.share_of(max_bytes);
         // It may have been given up for an earlier record of its key.
         let stage = self.picked.get_mut(&offset);
-        let stage = stage.filter(|it| **it == Stage::Requested)?;
+        let stage = stage.filter(|stage| **stage == Stage::Requested)?;
         let tenant = self.stored.get(offset)?.tenant;
         let backlog = self.backlogs.get_mut(tenant)?;
         if backlog.loaded_bytes > max_bytes {
@@ -522,7 +534,7 @@ impl Deferral {
     pub(crate) fn has_loaded(&self, tenant: &Tenant) -> bool {
         self.backlogs
             .get(tenant)
-            .is_some_and(|it| !it.loaded.is_empty())
+            .is_some_and(|backlog| !backlog.loaded.is_empty())
     }
 
     /// Whether a tenant's front is still to be picked, and only later records are loaded.
@@ -545,7 +557,11 @@ impl Deferral {
             loaded,
             ..
         } = self.backlogs.get(tenant)?;
-        let is_ready = |at: &Offset| loaded.get(at).is_some_and(|it| is_ready(*at, &it.envelope));
+        let is_ready = |at: &Offset| {
+            loaded
+                .get(at)
+                .is_some_and(|loaded| is_ready(*at, &loaded.envelope))
+        };
         next_per_key
             .iter()
             .find(|offset| is_ready(offset) && self.is_next(**offset))
@@ -595,7 +611,7 @@ impl Deferral {
     pub(crate) fn unpark(&mut self, is_parked: impl Fn(KeyHash) -> bool) {
         let free: Vec<_> = self
             .parked
-            .extract_if(.., |_, it| !is_parked(*it))
+            .extract_if(.., |_, key| !is_parked(*key))
             .collect();
         for (offset, _) in free {
             self.revisit(offset);
@@ -661,7 +677,7 @@ impl Deferral {
 
     fn is_next(&self, offset: Offset) -> bool {
         self.predecessor(offset)
-            .is_none_or(|it| self.is_admitted(it))
+            .is_none_or(|predecessor| self.is_admitted(predecessor))
     }
 
     /// Must be called when a record is loaded, and when its predecessor is admitted or removed.
@@ -688,7 +704,9 @@ impl Deferral {
         while let Some(offset) = next {
             self.take_loaded(offset);
             self.picked.remove(&offset);
-            next = self.successor(offset).filter(|it| self.is_unadmitted(*it));
+            next = self
+                .successor(offset)
+                .filter(|successor| self.is_unadmitted(*successor));
         }
     }
 

@@ -207,10 +207,12 @@ fn dequeue(
         id.lane == Lane::Source && is_deferred_instead_of_parked(task, id, dispatcher, cx);
     let order = &cx.policy.order;
     let is_last = id.lane == Lane::Replay
-        && task.waiting(id).is_some_and(|it| {
+        && task.waiting(id).is_some_and(|pending| {
             // From a tier, a delayed replay would return to the front of its key's line.
-            matches!(it.decided.as_deref(), None | Some(Disposition::Hop { .. }))
-                && write_ahead::follows_deferred(task, &it.envelope, cx.policy)
+            matches!(
+                pending.decided.as_deref(),
+                None | Some(Disposition::Hop { .. })
+            ) && write_ahead::follows_deferred(task, &pending.envelope, cx.policy)
         });
     let window = &mut task.lanes.get_mut(id.lane.index())?.window;
     window.leave_key_queue();
@@ -231,7 +233,7 @@ fn dequeue(
     };
     let deferred = match (waiting.read_from.deferred_at(), id.lane) {
         (Some(position), _) => before(position)
-            .filter(|it| !deferral.is_admitted(*it))
+            .filter(|earlier| !deferral.is_admitted(*earlier))
             .map(|_| Disposition::Defer),
         (None, Lane::Source) if is_excess => Some(Disposition::Defer),
         (None, Lane::Source) => before(id.offset).map(|_| Disposition::Defer),
@@ -260,12 +262,15 @@ fn is_deferred_instead_of_parked(
     cx: &Context<'_>,
 ) -> bool {
     cx.policy.order.parks().is_some()
-        && task.waiting(id).is_some_and(|it| {
-            it.decided.is_none()
-                && task.order.overfull_key(&it.envelope, cx.policy).is_some()
+        && task.waiting(id).is_some_and(|pending| {
+            pending.decided.is_none()
+                && task
+                    .order
+                    .overfull_key(&pending.envelope, cx.policy)
+                    .is_some()
                 && dispatcher
                     .turns()
-                    .defers(&task.deferral, &it.tenant, || true, cx)
+                    .defers(&task.deferral, &pending.tenant, || true, cx)
         })
 }
 

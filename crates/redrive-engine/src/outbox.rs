@@ -121,7 +121,7 @@ impl Outbox {
 
     /// Cancels the timers of a task. Its queued outputs stay.
     pub(crate) fn remove_task(&mut self, partition: Partition, epoch: Epoch) {
-        self.dirty.retain(|it| *it != partition);
+        self.dirty.retain(|dirty| *dirty != partition);
         self.timers
             .retain(|(_, timer)| timer.task() != (partition, epoch));
     }

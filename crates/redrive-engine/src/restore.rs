@@ -55,7 +55,12 @@ pub(crate) fn start(
         task.deferral.pause(tenant);
     }
     if let Some(keys) = found.keys.take() {
-        let first_deferred = task.deferral.stored().iter().next().map(|it| it.offset);
+        let first_deferred = task
+            .deferral
+            .stored()
+            .iter()
+            .next()
+            .map(|record| record.offset);
         task.order
             .restore(*keys, &found, first_deferred, cx.policy, cx.now.wall);
     }

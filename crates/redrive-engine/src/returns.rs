@@ -119,8 +119,9 @@ impl Returns {
     }
 
     fn find_by_token(&self, token: ReturnToken, fingerprint: u64, policy: &Policy) -> Match {
-        let is_issued =
-            |it: &&ReturnEntry| token.number <= it.returns && it.check(token.number) == token.check;
+        let is_issued = |entry: &&ReturnEntry| {
+            token.number <= entry.returns && entry.check(token.number) == token.check
+        };
         let Some(entry) = self.table.get(token.history).filter(is_issued) else {
             return Match::Unmatched;
         };
@@ -202,10 +203,14 @@ impl Returns {
 
     /// The broker has refused a return, so no failure may continue its history.
     pub(crate) fn on_refused(&mut self, delivery: DeliveryId) {
-        let Some((id, entry)) = self.staged.get_mut(&delivery).filter(|it| it.1.is_open) else {
+        let Some((id, entry)) = self
+            .staged
+            .get_mut(&delivery)
+            .filter(|(_, entry)| entry.is_open)
+        else {
             return;
         };
-        let is_current = self.table.get(*id).map(|it| it.returns) == Some(entry.returns);
+        let is_current = self.table.get(*id).map(|entry| entry.returns) == Some(entry.returns);
         entry.is_open = false;
         entry.history = None;
         if is_current {
@@ -217,7 +222,7 @@ impl Returns {
     pub(crate) fn stage(&mut self, delivery: DeliveryId, (id, entry): Change) {
         self.expired.remove(&id);
         self.deleting.remove(&id);
-        let confirmed = self.table.get(id).map(|it| it.confirmed);
+        let confirmed = self.table.get(id).map(|entry| entry.confirmed);
         if let Some(before) = confirmed.filter(|before| *before < entry.confirmed) {
             let failures = self.confirming.entry(id).or_default();
             failures.push((delivery, before));
@@ -230,7 +235,7 @@ impl Returns {
         let (id, mut entry) = self.staged.get(&delivery)?.clone();
         // A resent record shares its entry, so changes to it may be committed in any order. A
         // failure is dropped as a second report if its number is issued twice, or confirmed too early.
-        let issued = self.table.get(id).map_or(0, |it| it.returns);
+        let issued = self.table.get(id).map_or(0, |entry| entry.returns);
         entry.returns = entry.returns.max(issued);
         let uncommitted = self.confirming.get(&id).into_iter().flatten();
         entry.confirmed = uncommitted
@@ -285,7 +290,7 @@ impl Returns {
                 if let Some((id, _)) = self.staged.remove(&delivery)
                     && let Entry::Occupied(mut failures) = self.confirming.entry(id)
                 {
-                    failures.get_mut().retain(|(it, _)| *it != delivery);
+                    failures.get_mut().retain(|(failed, _)| *failed != delivery);
                     if failures.get().is_empty() {
                         failures.remove();
                     }
@@ -305,13 +310,15 @@ impl Returns {
         let now = cx.now.wall;
         let earlier = self.table.get(id);
         let entry = ReturnEntry {
-            secret: earlier.map_or_else(|| id.secret(self.seed, now), |it| it.secret),
-            returns: earlier.map_or(0, |it| it.returns),
-            confirmed: earlier.map_or(0, |it| it.confirmed),
+            secret: earlier.map_or_else(|| id.secret(self.seed, now), |earlier| earlier.secret),
+            returns: earlier.map_or(0, |earlier| earlier.returns),
+            confirmed: earlier.map_or(0, |earlier| earlier.confirmed),
             is_open: false,
             fingerprint: content_hash(envelope),
-            identity: earlier
-                .map_or_else(|| identity_of(envelope, None, cx.policy), |it| it.identity),
+            identity: earlier.map_or_else(
+                || identity_of(envelope, None, cx.policy),
+                |earlier| earlier.identity,
+            ),
             placement: PlacementHash::of(envelope.key.as_deref(), envelope.value.as_deref()),
             at: now,
             attempt: envelope.life.attempt,
@@ -330,7 +337,7 @@ fn identity_of(envelope: &Envelope, origin: Option<&Origin>, policy: &Policy) ->
     identity_hash(
         envelope,
         origin,
-        consumer.map_or(&[], |it| &it.ignored_headers),
+        consumer.map_or(&[], |consumer| &consumer.ignored_headers),
     )
 }
 
@@ -340,7 +347,7 @@ fn most_equal(policy: &Policy) -> usize {
     let first = policy.schedule.tiers().next();
     let round = first.map_or(0, |(_, delay)| delay.as_secs()).max(1);
     let half_of_rounds = policy.deadline.as_secs() / round / 2;
-    usize::try_from(half_of_rounds).map_or(MOST_EQUAL, |it| it.clamp(2, MOST_EQUAL))
+    usize::try_from(half_of_rounds).map_or(MOST_EQUAL, |half| half.clamp(2, MOST_EQUAL))
 }
 
 /// Whether the consumer has failed on a record since its replay, which starts an empty history.
@@ -348,10 +355,17 @@ pub(crate) fn has_failed_since_replay(envelope: &Envelope, fate: &Disposition) -
     let life = &envelope.life;
     // A copy that the broker has rejected loses its history, and keeps its attempts. The only
     // attempt that is not the consumer's is a rejected return.
-    let is_rejected = matches!(fate, Disposition::DeadLetter(it)
-        if matches!(it.reason, Reason::TooLarge | Reason::Refused));
+    let is_rejected = matches!(fate, Disposition::DeadLetter(letter)
+        if matches!(letter.reason, Reason::TooLarge | Reason::Refused));
     let has_failed = life.attempt > u32::from(is_rejected)
-        || life.history.entries().iter().any(|it| it.lane == "source");
-    let is_submitted = life.replay.as_ref().is_some_and(|it| it.errand.is_some());
+        || life
+            .history
+            .entries()
+            .iter()
+            .any(|entry| entry.lane == "source");
+    let is_submitted = life
+        .replay
+        .as_ref()
+        .is_some_and(|replay| replay.errand.is_some());
     !is_submitted && has_failed
 }

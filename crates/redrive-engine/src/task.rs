@@ -149,7 +149,7 @@ impl Task {
 
     pub(crate) fn has_buffered_retry(&self) -> bool {
         let mut lanes = self.lanes();
-        lanes.any(|(lane, it)| matches!(lane, Lane::Tier(_)) && !it.buffered().is_empty())
+        lanes.any(|(lane, state)| matches!(lane, Lane::Tier(_)) && !state.buffered().is_empty())
     }
 
     pub(crate) const fn is_revoking(&self) -> bool {
@@ -234,7 +234,8 @@ impl Task {
     /// share a commit.
     pub(crate) fn has_room_for_slot_waiter(&self, lane: Lane, cx: &Context<'_>) -> bool {
         let most = (cx.policy.flow.window / 4).max(1);
-        self.lane(lane).is_none_or(|it| it.slot_waiters < most)
+        self.lane(lane)
+            .is_none_or(|state| state.slot_waiters < most)
             || self.dispatch.searches_job_slot(lane)
     }
 
@@ -244,7 +245,7 @@ impl Task {
         self.lane(Lane::Source).is_some_and(|source| {
             let last_deferred = self.deferral.stored().iter().next_back();
             source.has_unread_hole(END)
-                || last_deferred.is_some_and(|it| it.offset >= source.admitted_end())
+                || last_deferred.is_some_and(|record| record.offset >= source.admitted_end())
         })
     }
 
@@ -255,7 +256,10 @@ impl Task {
             return false;
         }
         let stored = self.deferral.stored();
-        let first = stored.iter_all().next().map(|it| Section::of(it.offset));
+        let first = stored
+            .iter_all()
+            .next()
+            .map(|record| Section::of(record.offset));
         match lane {
             Lane::Source => first.is_some() && !self.is_rereading_source(),
             // The deferred records may wait for the slots that polls free, and the held ones wait

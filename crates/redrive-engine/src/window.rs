@@ -111,7 +111,11 @@ impl Window {
             0..self.in_transaction,
             self.in_transaction..self.ready.len(),
         ];
-        let before = move |part| self.ready.range(part).take_while(move |it| it.offset < end);
+        let before = move |part| {
+            self.ready
+                .range(part)
+                .take_while(move |entry| entry.offset < end)
+        };
         let entries = parts.into_iter().flat_map(before);
         entries.filter_map(|entry| entry.stage.settled())
     }

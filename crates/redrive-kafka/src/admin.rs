@@ -194,7 +194,10 @@ fn await_changes(
                     .get(&TopicName::new(&step.topic))
                     .is_some_and(is_final)
             {
-                let texts: Vec<_> = problems.iter().map(|it| it.text.as_str()).collect();
+                let texts: Vec<_> = problems
+                    .iter()
+                    .map(|problem| problem.text.as_str())
+                    .collect();
                 return Err(AdminError::Refused {
                     topic: step.topic.clone(),
                     detail: texts.join("; "),
@@ -467,7 +470,7 @@ fn compare(brokers: &Brokers, topology: &Topology) -> Result<ClusterInspection, 
         topology
             .pipelines
             .iter()
-            .filter_map(|it| Some((it, it.policy.sources.as_ref()?)))
+            .filter_map(|pipeline| Some((pipeline, pipeline.policy.sources.as_ref()?)))
     };
     let is_source = |topic: &str| all_sources().any(|(_, sources)| sources.matches(topic));
     let (listed, mut found) = brokers.topics(is_source)?;
@@ -480,7 +483,11 @@ fn compare(brokers: &Brokers, topology: &Topology) -> Result<ClusterInspection, 
             .iter()
             .map(String::as_str)
             .chain(sources.list.names());
-        topics.extend(names.filter(|it| sources.matches(it)).map(TopicName::new));
+        topics.extend(
+            names
+                .filter(|name| sources.matches(name))
+                .map(TopicName::new),
+        );
     }
     for topic in &topics {
         if !found.contains_key(topic) {

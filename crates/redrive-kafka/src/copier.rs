@@ -141,14 +141,16 @@ impl CopierThread {
 
     /// Starts or stops copying, as task 0 starts or ends. Does not block.
     pub fn follow(&mut self, source: &SourceConsumer, epochs: &OwnedEpochs) {
-        let is_running = self.started.is_some_and(|it| epochs.is_current(TASK, it));
+        let is_running = self
+            .started
+            .is_some_and(|epoch| epochs.is_current(TASK, epoch));
         let owned = source
             .lease_of(TASK)
-            .filter(|it| is_running && it.remaining().is_ok());
+            .filter(|lease| is_running && lease.remaining().is_ok());
         let has_ended = self
             .lease
             .as_ref()
-            .is_some_and(|it| it.remaining().is_err());
+            .is_some_and(|lease| lease.remaining().is_err());
         if has_ended || owned.is_some() != self.lease.is_some() {
             self.lease = owned.cloned();
             self.thread.order(self.lease.clone());
@@ -226,7 +228,10 @@ impl Ownership {
             self.lease = latest;
             self.is_new = true;
         }
-        let is_valid = self.lease.as_ref().is_some_and(|it| it.remaining().is_ok());
+        let is_valid = self
+            .lease
+            .as_ref()
+            .is_some_and(|lease| lease.remaining().is_ok());
         is_valid && !self.is_new && !self.ending.is_cancelled()
     }
 

@@ -20,8 +20,8 @@ fn attempts(tasks: &[Keys], key: &str) -> Option<(Option<i64>, Vec<i64>)> {
     tasks.iter().find_map(|task| {
         let hash = task.versions.hash(key.as_bytes());
         let attempts = task.latest.as_ref()?.attempts.get(&hash)?;
-        let failed = attempts.outstanding().map(|it| it.0).collect();
-        Some((attempts.floor_version().map(|it| it.0), failed))
+        let failed = attempts.outstanding().map(|version| version.0).collect();
+        Some((attempts.floor_version().map(|version| version.0), failed))
     })
 }
 
@@ -35,7 +35,7 @@ fn released_deferred_records_are_restored_with_their_tenants_and_keys() {
     assert_eq!(restored.lost, 0);
 
     let found = restored.records.iter();
-    let found = found.map(|it| (it.offset.0, it.tenant.as_str(), it.key));
+    let found = found.map(|record| (record.offset.0, record.tenant.as_str(), record.key));
     let expected = [
         (510, "acme", "shared"),
         (511, "globex", "shared"),
@@ -93,7 +93,7 @@ fn released_topology_settings_and_hashes_match_the_same_topology() {
     for pipeline in ["accounts", "customers"] {
         RELEASED.assert_same_topology(pipeline);
     }
-    let is_precision = |it: &Stored| it.key.as_deref() == Some(MICROSECONDS_KEY);
+    let is_precision = |record: &Stored| record.key.as_deref() == Some(MICROSECONDS_KEY);
     assert!(
         RELEASED
             .topic("shop.accounts.state")

@@ -40,7 +40,7 @@ pub fn existing_topics(pipeline: &Pipeline) -> Vec<(Role, String)> {
         pipeline
             .output
             .iter()
-            .map(|it| (Role::Output, it.to_string())),
+            .map(|topic| (Role::Output, topic.to_string())),
     );
     topics.push((Role::DeadLetter, pipeline.dead_letter.name.to_string()));
     topics.push((Role::Control, pipeline.control.name.to_string()));

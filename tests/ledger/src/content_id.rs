@@ -19,7 +19,7 @@ pub(crate) fn of(source: &Seen, scope: &str) -> String {
         foreign(source).flat_map(|(name, value)| [Some(name.as_bytes()), value.as_deref()]);
     let mut hash = Sha256::new_with_prefix(source.timestamp.to_be_bytes());
     for part in parts.into_iter().chain(headers) {
-        let length = part.map_or(-1, |it| i64::try_from(it.len()).unwrap_or(i64::MAX));
+        let length = part.map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap_or(i64::MAX));
         hash.update(length.to_be_bytes());
         hash.update(part.unwrap_or_default());
     }

@@ -43,7 +43,7 @@ pub fn audit(rules: &Rules, history: &History) -> Report {
     let restated = has_sources.then(|| sources::restate(rules, history, &mut findings));
     let (rules, history) = restated
         .as_ref()
-        .map_or((rules, history), |it| (&it.0, &it.1));
+        .map_or((rules, history), |(rules, history)| (rules, history));
     let mut ledger = Ledger::new(rules.clone());
     ledger.findings = findings;
     let (source, others) = history

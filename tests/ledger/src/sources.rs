@@ -45,8 +45,8 @@ pub(crate) fn restate(
     }
     let mut starts = history.starts.clone();
     let mut writes = history.writes.clone();
-    let started = starts.iter_mut().flatten().map(|it| &mut it.event_id);
-    for id in started.chain(writes.iter_mut().flatten().map(|it| &mut it.event_id)) {
+    let started = starts.iter_mut().flatten().map(|start| &mut start.event_id);
+    for id in started.chain(writes.iter_mut().flatten().map(|write| &mut write.event_id)) {
         *id = copies.position(copies.with_id(id), id);
     }
     let rules = Rules {
@@ -73,8 +73,13 @@ impl<'a> Copies<'a> {
             let entry = |real| (origin_of(topic, real), (topic.as_str(), real));
             uncopied.extend(records.iter().map(entry));
         }
-        let mut input = Vec::from_iter(history.records.iter().filter(|it| it.role == Role::Source));
-        input.sort_by_key(|it| (it.partition, it.offset));
+        let mut input = Vec::from_iter(
+            history
+                .records
+                .iter()
+                .filter(|seen| seen.role == Role::Source),
+        );
+        input.sort_by_key(|seen| (seen.partition, seen.offset));
         let mut by_origin = HashMap::new();
         let mut by_id = HashMap::new();
         let mut last_offsets = HashMap::new();
@@ -149,7 +154,7 @@ impl<'a> Copies<'a> {
     fn position(&self, copied: Option<&Copied<'_>>, text: &str) -> String {
         copied.map_or_else(
             || format!("{text} (unknown)"),
-            |it| self.rules.place_of(it.copy),
+            |copied| self.rules.place_of(copied.copy),
         )
     }
 
@@ -166,9 +171,9 @@ impl<'a> Copies<'a> {
                 }
                 self.with_id(&id)
             }
-            Role::Source | Role::Tier(_) | Role::DeadLetter | Role::State => {
-                origin_in(seen).ok().and_then(|it| self.by_origin.get(&it))
-            }
+            Role::Source | Role::Tier(_) | Role::DeadLetter | Role::State => origin_in(seen)
+                .ok()
+                .and_then(|origin| self.by_origin.get(&origin)),
         };
         replace(
             seen,

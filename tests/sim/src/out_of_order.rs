@@ -151,7 +151,7 @@ impl Plan {
         };
         if self
             .tenants()
-            .is_some_and(|it| it.removed_at.is_some_and(|at| at <= now))
+            .is_some_and(|tenants| tenants.removed_at.is_some_and(|at| at <= now))
         {
             options.tenants = None;
         }

@@ -25,7 +25,9 @@ mod tests {
 
     #[test]
     fn the_shares_add_up_to_the_limit_and_none_is_empty() {
-        let shares = |max_open| [0, 1, 2].map(|it| JobLimits { max_open }.share(Partition(it), 3));
+        let shares = |max_open| {
+            [0, 1, 2].map(|partition| JobLimits { max_open }.share(Partition(partition), 3))
+        };
         assert_eq!([shares(8), shares(9)], [[3, 3, 2], [3, 3, 3]]);
         assert_eq!(shares(2), [1, 1, 1]);
     }

@@ -51,7 +51,7 @@ impl Tenant {
 
     /// Reads the last [`TENANT_HEADER`], which overrides any that a producer has set.
     pub fn in_headers(headers: &[Header]) -> Self {
-        let header = headers.iter().rfind(|it| it.name == TENANT_HEADER);
+        let header = headers.iter().rfind(|header| header.name == TENANT_HEADER);
         let name = header.and_then(|header| header.value.as_deref());
         name.map(Self::new).unwrap_or_default()
     }

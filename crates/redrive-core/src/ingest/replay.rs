@@ -129,7 +129,9 @@ pub fn read_replay_record(
         envelope.foreign.extend(input::stored(&control)?);
         // An offset in the input topic of another pipeline means nothing here.
         if input::position(&envelope).topic != policy.source {
-            envelope.foreign.retain(|it| it.name != input::POSITION);
+            envelope
+                .foreign
+                .retain(|header| header.name != input::POSITION);
         }
         join_key(&mut envelope, policy);
     }

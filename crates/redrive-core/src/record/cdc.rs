@@ -51,7 +51,13 @@ pub fn is_unavailable(column: &str) -> bool {
     if let Some(items) = strip_delimiters(column, '[', ']') {
         // An array of numbers has one item for each byte of the placeholder.
         let numbers = items.split(',').map(str::trim_ascii);
-        let bytes = numbers.map(|it| it.strip_suffix(".0").unwrap_or(it).parse::<u8>().ok());
+        let bytes = numbers.map(|number| {
+            number
+                .strip_suffix(".0")
+                .unwrap_or(number)
+                .parse::<u8>()
+                .ok()
+        });
         return is_text(items) || bytes.eq(PLACEHOLDER.bytes().map(Some));
     }
     is_text(column)

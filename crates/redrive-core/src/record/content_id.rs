@@ -72,7 +72,7 @@ pub(crate) fn of(envelope: &Envelope, scope: &str, ignored: &[String]) -> Bytes 
     add(envelope.key.as_deref());
     add(envelope.value.as_deref());
     let headers = envelope.foreign.iter();
-    for header in headers.filter(|it| is_hashed(it.name.as_str(), ignored)) {
+    for header in headers.filter(|header| is_hashed(header.name.as_str(), ignored)) {
         add(Some(header.name.as_str().as_bytes()));
         add(header.value.as_deref());
     }
@@ -92,9 +92,13 @@ pub(crate) fn is_hashed(name: &str, ignored: &[String]) -> bool {
     };
     // The envelope of a replay already has the codec's `redrive-complete-row`.
     !name.starts_with(PREFIX)
-        && !IGNORED_NAMES.iter().any(|it| name.eq_ignore_ascii_case(it))
+        && !IGNORED_NAMES
+            .iter()
+            .any(|ignored_name| name.eq_ignore_ascii_case(ignored_name))
         && !IGNORED_PREFIXES.iter().any(has_prefix)
-        && !ignored.iter().any(|it| name.eq_ignore_ascii_case(it))
+        && !ignored
+            .iter()
+            .any(|ignored_name| name.eq_ignore_ascii_case(ignored_name))
 }
 
 #[cfg(test)]

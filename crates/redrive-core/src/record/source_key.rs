@@ -12,6 +12,7 @@ pub fn join(topic: &str, key: &[u8]) -> Bytes {
 
 /// The topic and the key of a [joined](join) key.
 pub fn split(joined: &[u8]) -> Option<(&str, &[u8])> {
-    let (topic, rest) = joined.split_at_checked(joined.iter().position(|it| *it == SEPARATOR)?)?;
+    let (topic, rest) =
+        joined.split_at_checked(joined.iter().position(|byte| *byte == SEPARATOR)?)?;
     Some((str::from_utf8(topic).ok()?, rest.get(1..)?))
 }

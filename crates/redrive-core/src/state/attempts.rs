@@ -163,7 +163,7 @@ impl Attempts {
         let floor = self.floor_version();
         let unlisted = floor.filter(|_| floor < unlisted_below);
         let mut failed = unlisted.into_iter().chain(self.outstanding());
-        if let Some(failed) = failed.find(|it| newest < Some(*it) && *it < version) {
+        if let Some(failed) = failed.find(|failed| newest < Some(*failed) && *failed < version) {
             return Some(EarlierFailure::Version(failed));
         }
         let lowest = newest.and_then(Version::next).max(floor);

@@ -155,7 +155,7 @@ impl DeferredRecords {
     pub fn iter_from(&self, from: Offset) -> impl Iterator<Item = Deferred<'_>> {
         let chunks = self.chunks.range(ChunkId::of(from)..);
         let records = chunks.flat_map(|(id, chunk)| chunk.iter(*id));
-        records.skip_while(move |it| it.offset < from)
+        records.skip_while(move |record| record.offset < from)
     }
 
     /// The records of all sections, in the order of their positions.

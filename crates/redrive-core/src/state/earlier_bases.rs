@@ -35,7 +35,10 @@ impl EarlierBases {
     ) -> Option<Self> {
         let first_deferred = first_deferred?;
         let stored = base_of(state.stored?);
-        let earlier = state.earlier.as_ref().filter(|it| it.raised_to == stored);
+        let earlier = state
+            .earlier
+            .as_ref()
+            .filter(|earlier| earlier.raised_to == stored);
         let raised_to = base_of(base);
         if raised_to == stored {
             return earlier.cloned();
@@ -44,7 +47,9 @@ impl EarlierBases {
             return None;
         }
         let start = found.lanes.first()?.offset();
-        let mut ranges = earlier.map(|it| it.ranges.clone()).unwrap_or_default();
+        let mut ranges = earlier
+            .map(|earlier| earlier.ranges.clone())
+            .unwrap_or_default();
         ranges.push((start, stored));
         for (end, _) in &mut ranges {
             *end = start.min(*end);

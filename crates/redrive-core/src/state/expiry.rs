@@ -95,7 +95,11 @@ impl ExpiryFilter {
     pub fn take(&mut self, offset: Offset, key: Option<&[u8]>, value: Option<&[u8]>) {
         match StateEntry::read(key, value) {
             Ok(StateEntry::Applied { key, applied }) => {
-                self.note(offset, key, applied.map(|it| (it.version, it.at)));
+                self.note(
+                    offset,
+                    key,
+                    applied.map(|applied| (applied.version, applied.at)),
+                );
             }
             Ok(StateEntry::Attempts(key)) => {
                 if let Some(stored) = value.and_then(StoredAttempts::read) {

@@ -125,10 +125,12 @@ impl MirroredTask<'_> {
             }
         }
         let times = || self.records.iter().map(|record| record.timestamp);
-        let oldest = times().min().map(|it| it.minus(CLOCK_SKEW));
+        let oldest = times().min().map(|oldest| oldest.minus(CLOCK_SKEW));
         let newest = times().max().or(self.checkpointed_at);
         // A version that was applied from then on may be of a record that the mirror lacks.
-        let unsure_from = newest.map(|it| it.minus(CLOCK_SKEW)).max(self.since);
+        let unsure_from = newest
+            .map(|newest| newest.minus(CLOCK_SKEW))
+            .max(self.since);
         for (key, records) in keys {
             let stored = self.applied.get(key).copied();
             let history = KeyHistory {
@@ -144,13 +146,15 @@ impl MirroredTask<'_> {
             }
             if has_versions {
                 let kept = self.attempts.get(key).filter(|_| repeats.is_empty());
-                if let Some(value) = kept.and_then(|it| history.attempts(it, &self.log)) {
+                if let Some(value) = kept.and_then(|attempts| history.attempts(attempts, &self.log))
+                {
                     plan.attempts.insert(Bytes::copy_from_slice(key), value);
                 }
                 let version = history.applied_version(&unproven, &repeats, unsure_from);
-                let entry = version.and_then(|it| history.entry(it, &self.log, now));
-                plan.lowered +=
-                    usize::from(entry.map(|it| it.version) < stored.map(|it| it.version));
+                let entry = version.and_then(|version| history.entry(version, &self.log, now));
+                plan.lowered += usize::from(
+                    entry.map(|entry| entry.version) < stored.map(|stored| stored.version),
+                );
                 if entry != stored {
                     let value = entry.map(|entry| entry.to_bytes());
                     plan.applied.insert(Bytes::copy_from_slice(key), value);
@@ -195,14 +199,18 @@ impl<'a> KeyHistory<'a> {
     fn unproven(&self, before: Option<Applied<'_>>) -> Vec<&'a MirroredRecord> {
         let is_latest = matches!(self.order.guard, Guard::Latest(_));
         let overtakes = is_latest && self.order.parks().is_none();
-        let finished = || self.records.iter().filter(|it| it.proof == Proof::Finished);
-        let highest = finished().filter_map(|it| it.version).max();
-        let last = finished().map(|it| it.offset).max();
-        let unversioned = finished().filter(|it| it.version.is_none());
-        let last_unversioned = unversioned.map(|it| it.offset).max();
+        let finished = || {
+            self.records
+                .iter()
+                .filter(|record| record.proof == Proof::Finished)
+        };
+        let highest = finished().filter_map(|record| record.version).max();
+        let last = finished().map(|record| record.offset).max();
+        let unversioned = finished().filter(|record| record.version.is_none());
+        let last_unversioned = unversioned.map(|record| record.offset).max();
         let reached = highest.max(self.stored.map(|stored| stored.version));
 
-        let before = before.map(|it| (it.version, it.fingerprint));
+        let before = before.map(|before| (before.version, before.fingerprint));
         let mut succeeded: BTreeMap<Version, u64> = before.into_iter().collect();
         let mut unproven = Vec::new();
         for &record in &self.records {
@@ -239,8 +247,8 @@ impl<'a> KeyHistory<'a> {
 
     /// Adds the successes that follow an unproven record, so that the key ends at its newest one.
     fn repeats(&self, unproven: &[&MirroredRecord]) -> BTreeSet<Offset> {
-        let first = unproven.first().map(|it| it.offset);
-        let lowest = unproven.iter().filter_map(|it| it.version).min();
+        let first = unproven.first().map(|record| record.offset);
+        let lowest = unproven.iter().filter_map(|record| record.version).min();
         let unversioned = self.first_unversioned(unproven);
         let follows = |record: &MirroredRecord| match record.version {
             Some(version) => {
@@ -252,14 +260,16 @@ impl<'a> KeyHistory<'a> {
         let later = self
             .records
             .iter()
-            .filter(|it| self.has_succeeded(it) && follows(it));
-        later.chain(unproven).map(|it| it.offset).collect()
+            .filter(|record| self.has_succeeded(record) && follows(record));
+        later.chain(unproven).map(|record| record.offset).collect()
     }
 
     /// Under `latest`, a tombstone without a version takes the one after its predecessor's.
     fn first_unversioned(&self, unproven: &[&MirroredRecord]) -> Option<Offset> {
-        let found = unproven.iter().find(|it| it.version.is_none());
-        found.filter(|_| !self.is_contiguous()).map(|it| it.offset)
+        let found = unproven.iter().find(|record| record.version.is_none());
+        found
+            .filter(|_| !self.is_contiguous())
+            .map(|record| record.offset)
     }
 
     /// The highest version that suppresses no record without a result.
@@ -270,18 +280,18 @@ impl<'a> KeyHistory<'a> {
         unsure_from: Option<Timestamp>,
     ) -> Option<Version> {
         let records = || self.records.iter();
-        let finished = records().filter(|it| !repeats.contains(&it.offset));
-        let succeeded = finished.filter(|it| self.has_succeeded(it));
-        let proven = succeeded.filter_map(|it| it.version).max();
+        let finished = records().filter(|record| !repeats.contains(&record.offset));
+        let succeeded = finished.filter(|record| self.has_succeeded(record));
+        let proven = succeeded.filter_map(|record| record.version).max();
         let mut kept = self.stored.map(|stored| stored.version);
         if self
             .stored
             .zip(unsure_from)
             .is_some_and(|(stored, from)| stored.at >= from)
         {
-            kept = kept.min(records().filter_map(|it| it.version).max());
+            kept = kept.min(records().filter_map(|record| record.version).max());
         }
-        if let Some(lowest) = unproven.iter().filter_map(|it| it.version).min() {
+        if let Some(lowest) = unproven.iter().filter_map(|record| record.version).min() {
             kept = kept.min(lowest.before());
         }
         proven.max(kept.filter(|_| self.first_unversioned(unproven).is_none()))
@@ -292,11 +302,15 @@ impl<'a> KeyHistory<'a> {
         let mut stored = StoredAttempts::read(value)?;
         let floor = stored.attempts.floor.as_mut()?;
         let is_tombstone = floor.position.is_tombstone();
-        let last_of = |version| self.records.iter().rfind(|it| it.version == version);
+        let last_of = |version| {
+            self.records
+                .iter()
+                .rfind(|record| record.version == version)
+        };
         // The record of a tombstone does not show the version that it was given.
         let record =
             last_of(Some(floor.version)).or_else(|| last_of(None).filter(|_| is_tombstone));
-        let offset = record.map_or(Offset(0), |it| it.offset);
+        let offset = record.map_or(Offset(0), |record| record.offset);
         floor.position =
             SourcePosition::new((log.topic.as_str(), log.partition, offset), is_tombstone);
         Some(stored.to_bytes())
@@ -304,29 +318,37 @@ impl<'a> KeyHistory<'a> {
 
     /// The entry for `version`, with an offset of the mirror. That is 0 if its record was not read.
     fn entry(&self, version: Version, log: &'a OffsetRange, now: Timestamp) -> Option<Applied<'a>> {
-        let of_version = self.records.iter().filter(|it| it.version == Some(version));
+        let of_version = self
+            .records
+            .iter()
+            .filter(|record| record.version == Some(version));
         let record = of_version
-            .max_by_key(|it| (self.has_succeeded(it), it.proof))
+            .max_by_key(|record| (self.has_succeeded(record), record.proof))
             .copied();
         let same = self.stored.filter(|stored| stored.version == version);
         let first = self.is_contiguous().then(|| {
-            let succeeded = self.records.iter().filter(|it| self.has_succeeded(it));
-            let lowest = succeeded.filter_map(|it| it.version).min();
+            let succeeded = self
+                .records
+                .iter()
+                .filter(|record| self.has_succeeded(record));
+            let lowest = succeeded.filter_map(|record| record.version).min();
             self.first_version().or(lowest).unwrap_or(version)
         });
         if first.and_then(Version::before) > Some(version) {
             return None;
         }
-        let fingerprint = same.map(|it| it.fingerprint);
-        let record_key = record.and_then(|it| it.record_key.as_deref());
+        let fingerprint = same.map(|stored| stored.fingerprint);
+        let record_key = record.and_then(|record| record.record_key.as_deref());
         Some(Applied {
             version,
             first,
-            fingerprint: fingerprint.or(record.map(|it| it.fingerprint)).unwrap_or(0),
+            fingerprint: fingerprint
+                .or(record.map(|record| record.fingerprint))
+                .unwrap_or(0),
             at: same.map_or(now, |stored| stored.at),
             topic: log.topic.as_str(),
             partition: log.partition,
-            offset: record.map_or(Offset(0), |it| it.offset),
+            offset: record.map_or(Offset(0), |record| record.offset),
             record_key: record_key.or(self.stored.and_then(|stored| stored.record_key)),
         })
     }

@@ -49,6 +49,6 @@ impl Forgotten {
             let until = value.strip_prefix(&[FORMAT])?.try_into().ok()?;
             Some(i64::from_be_bytes(until))
         };
-        Self(value.map(|it| Timestamp::from_millis(millis(it).unwrap_or(i64::MAX))))
+        Self(value.map(|value| Timestamp::from_millis(millis(value).unwrap_or(i64::MAX))))
     }
 }

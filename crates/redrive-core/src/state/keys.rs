@@ -124,7 +124,7 @@ impl Keys {
                     let stored = value.and_then(StoredAttempts::read);
                     offsets.highest = offsets
                         .highest
-                        .max(stored.and_then(|it| it.attempts.highest()));
+                        .max(stored.and_then(|stored| stored.attempts.highest()));
                 }
             }
             StateEntry::Late(of) => self.take_guard(GuardKey::Late(of), value),

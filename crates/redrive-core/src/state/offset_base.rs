@@ -84,13 +84,13 @@ pub fn base_on_mirror(value: &[u8], end: Offset) -> Option<Bytes> {
 /// Returns a base above `highest`, and above the clock if one is given.
 fn base_above(highest: Option<Version>, clock: Option<Timestamp>) -> i64 {
     let next = |number: i64, step: i64| (number / step + 1).saturating_mul(step);
-    let highest = highest.map(|it| it.0.max(0));
+    let highest = highest.map(|highest| highest.0.max(0));
     match clock {
         Some(now) => {
             let time = now.as_millis().saturating_mul(TICK).max(FIRST_CLOCK_BASE);
             next(time.max(highest.unwrap_or(0)), TICK)
         }
-        None => highest.map_or(0, |it| next(it.saturating_add(MARGIN), STEP)),
+        None => highest.map_or(0, |highest| next(highest.saturating_add(MARGIN), STEP)),
     }
 }
 
@@ -104,11 +104,13 @@ impl OffsetBase {
     pub fn has_assigned(self, envelope: &Envelope) -> bool {
         let offset = input::offset(envelope).0;
         let version = envelope.version.filter(|_| offset >= 0);
-        let base = version.and_then(|it| it.0.checked_sub(offset));
+        let base = version.and_then(|version| version.0.checked_sub(offset));
         // The replay of a dead letter from before a failover has the version of its offset on the
         // mirror, and keeps its old origin.
         let mirrored = self.version(Offset(0))..self.version(self.grown_at);
-        let is_mirrored = envelope.version.is_some_and(|it| mirrored.contains(&it));
+        let is_mirrored = envelope
+            .version
+            .is_some_and(|version| mirrored.contains(&version));
         is_mirrored && self.is_from_clock()
             || base.is_some_and(|base| {
                 let step = if base < FIRST_CLOCK_BASE { STEP } else { TICK };
@@ -194,8 +196,8 @@ impl OffsetBase {
         let base = base_above(highest, clock);
         Self {
             base,
-            first: stored.map_or(Version(base), |it| it.first),
-            grown_at: stored.map_or(Offset(0), |it| it.grown_at),
+            first: stored.map_or(Version(base), |stored| stored.first),
+            grown_at: stored.map_or(Offset(0), |stored| stored.grown_at),
         }
     }
 }
@@ -244,7 +246,7 @@ impl Restored {
             (None, _) => stored.version(read_to),
             (Some(now), Some(old)) if is_replaced => stored.reach(old, now),
             (Some(_), _) => {
-                stored.version(self.ends.first().map_or(read_to, |it| read_to.max(*it)))
+                stored.version(self.ends.first().map_or(read_to, |end| read_to.max(*end)))
             }
         });
         let base = base_above(state.highest.max(reached), clock);

@@ -467,11 +467,16 @@ impl StateSnapshot {
             .held
             .iter()
             .map(|(on, _, held, _)| (*on, held.record_key));
-        let attempted = of.attempts.iter().map(|(on, it)| (*on, it.record_key));
+        let attempted = of
+            .attempts
+            .iter()
+            .map(|(on, attempts)| (*on, attempts.record_key));
         let late = of.late.iter().map(|on| (*on, None));
         let mut seen = applied.chain(held).chain(attempted).chain(late);
         // The copier hashes a joined record key as the Java partitioner does.
-        if placement.is_some_and(|it| it != Placement::Key || order.key != OrderKey::Record) {
+        if placement
+            .is_some_and(|placement| placement != Placement::Key || order.key != OrderKey::Record)
+        {
             plan.is_unexplained = true;
             return plan;
         }
@@ -541,7 +546,10 @@ impl StateSnapshot {
                 .filter(|(on, _)| *on != to)
                 .map(|(on, _)| put(*on, applied_key(key), None)),
         );
-        let attempts = of.attempts.iter().map(|it| (it.0, GuardKey::Attempts(key)));
+        let attempts = of
+            .attempts
+            .iter()
+            .map(|(on, _)| (*on, GuardKey::Attempts(key)));
         let late = of.late.iter().map(|on| (*on, GuardKey::Late(key)));
         let left = attempts.chain(late).filter(|(on, _)| *on != to);
         plan.puts

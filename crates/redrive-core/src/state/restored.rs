@@ -69,14 +69,14 @@ pub fn has_unordered_retries(
     keys: Option<&Keys>,
     had_offset_guard: Option<bool>,
 ) -> bool {
-    let is_unfinished = mark.is_some_and(|it| it.has_unordered_retries);
-    let has_not_held = mark.is_some_and(|it| it.resume == ResumeState::On);
+    let is_unfinished = mark.is_some_and(|mark| mark.has_unordered_retries);
+    let has_not_held = mark.is_some_and(|mark| mark.resume == ResumeState::On);
     let lacks_versions = |offsets: &OffsetState| {
         offsets.stored.is_none() && offsets.has_history || had_offset_guard == Some(false)
     };
-    let offsets = keys.and_then(|it| it.offsets.as_ref());
+    let offsets = keys.and_then(|keys| keys.offsets.as_ref());
     order.parks().is_some() && (is_unfinished || has_not_held)
-        || offsets.is_some_and(|it| is_unfinished || lacks_versions(it))
+        || offsets.is_some_and(|offsets| is_unfinished || lacks_versions(offsets))
 }
 
 /// What a task does when it starts with the present order settings. `topics plan` predicts it.

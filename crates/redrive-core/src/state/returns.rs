@@ -82,7 +82,7 @@ impl HistoryId {
 impl PlacementHash {
     pub fn of(key: Option<&[u8]>, value: Option<&[u8]>) -> Self {
         let hash = Partitioner::Java.place(key.or(value).unwrap_or_default(), NonZeroU32::MAX);
-        Self(hash.map_or(0, |it| it.0.cast_unsigned()))
+        Self(hash.map_or(0, |hash| hash.0.cast_unsigned()))
     }
 
     pub fn task(self, partitions: NonZeroU32) -> Partition {
@@ -150,7 +150,8 @@ impl StoredReturns {
 
 /// The fingerprint of a record's key and value.
 pub fn content_hash(envelope: &Envelope) -> u64 {
-    let parts = [&envelope.key, &envelope.value].map(|it| fingerprint(it.as_deref()).to_be_bytes());
+    let parts =
+        [&envelope.key, &envelope.value].map(|part| fingerprint(part.as_deref()).to_be_bytes());
     xxh3_64(parts.as_flattened())
 }
 
@@ -158,9 +159,14 @@ pub fn content_hash(envelope: &Envelope) -> u64 {
 /// Publishers may reorder or repeat headers.
 pub fn identity_hash(envelope: &Envelope, origin: Option<&Origin>, ignored: &[String]) -> u64 {
     let headers = envelope.foreign.iter();
-    let headers = headers.filter(|it| is_hashed(it.name.as_str(), ignored));
-    let parts =
-        |it: &Header| [Some(it.name.as_str().as_bytes()), it.value.as_deref()].map(fingerprint);
+    let headers = headers.filter(|header| is_hashed(header.name.as_str(), ignored));
+    let parts = |header: &Header| {
+        [
+            Some(header.name.as_str().as_bytes()),
+            header.value.as_deref(),
+        ]
+        .map(fingerprint)
+    };
     let hashes = BTreeSet::from_iter(headers.map(parts))
         .into_iter()
         .flatten();

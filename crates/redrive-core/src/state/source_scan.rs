@@ -71,7 +71,7 @@ impl SourcePlace {
         let header = record
             .headers
             .iter()
-            .find(|it| it.name == name::SOURCE_PLACE)?;
+            .find(|header| header.name == name::SOURCE_PLACE)?;
         let text = str::from_utf8(header.value.as_deref()?).unwrap_or_default();
         Some(match text.parse() {
             Ok(offset @ 0..) => Self::At(Offset(offset)),

@@ -157,7 +157,10 @@ mod tests {
         let counts = counts(TierCount::default(), FINISHED_BYTES);
         let at = |offset, finished| TierPosition::new(b"retry.1s", Offset(offset), finished);
         assert!(counts.at(at(7, 0)).is_some());
-        assert_eq!([at(6, 0), at(7, 1)].map(|it| counts.at(it)), [None; 2]);
+        assert_eq!(
+            [at(6, 0), at(7, 1)].map(|position| counts.at(position)),
+            [None; 2]
+        );
     }
 
     #[test]

@@ -163,13 +163,16 @@ impl Cut {
 
 impl Digest {
     pub fn of_record(record: &Record) -> Self {
-        let event_id = record.headers.iter().find(|it| it.name == name::EVENT_ID);
+        let event_id = record
+            .headers
+            .iter()
+            .find(|header| header.name == name::EVENT_ID);
         let event_id = event_id.and_then(|header| header.value.as_deref());
         Self::of(record.key.as_deref(), record.value.as_deref(), event_id)
     }
 
     pub fn of(key: Option<&[u8]>, value: Option<&[u8]>, event_id: Option<&[u8]>) -> Self {
-        let parts = [key, value, event_id].map(|it| fingerprint(it).to_be_bytes());
+        let parts = [key, value, event_id].map(|part| fingerprint(part).to_be_bytes());
         Self(fingerprint(Some(parts.as_flattened())) >> 32)
     }
 }
@@ -294,11 +297,11 @@ impl WriteLog {
         let listed = self
             .partitions
             .iter()
-            .filter_map(|(to, it)| it.missing_from(reached(*to)));
+            .filter_map(|(to, writes)| writes.missing_from(reached(*to)));
         let unlisted = self.unlisted.and_then(|(first, last)| {
             let reached = outputs.iter().map(|to| reached(*to)).min();
             // An unplaced output can follow a named one of the same commit.
-            let reached = reached.map_or(EARLIEST, |it| it.minus(MILLISECOND));
+            let reached = reached.map_or(EARLIEST, |reached| reached.minus(MILLISECOND));
             Some(first.max(reached)).filter(|from| *from <= last)
         });
         let written = listed

@@ -60,18 +60,18 @@ impl FailureCopy {
         let (consumer, return_to) = policy.consumer.as_ref().zip(policy.return_to())?;
         let system = ForeignSystem::of(failure);
         let plain = plain::read(&failure.headers);
-        let published = system.map(|it| it.read(failure));
+        let published = system.map(|system| system.read(failure));
         let published = published.as_ref();
-        let origin = published.and_then(|it| it.origin.clone());
+        let origin = published.and_then(|published| published.origin.clone());
         let reason = plain
             .reason
-            .or_else(|| published.map(|it| it.reason.clone()));
+            .or_else(|| published.map(|published| published.reason.clone()));
         let error = published
             .filter(|_| plain.detail.is_empty())
-            .map_or(&plain.detail, |it| &it.detail);
+            .map_or(&plain.detail, |published| &published.detail);
         // A plain copy keeps the headers of an earlier failure.
-        let is_poison =
-            plain.is_poison || !plain.is_given && published.is_some_and(|it| it.is_undecodable);
+        let is_poison = plain.is_poison
+            || !plain.is_given && published.is_some_and(|published| published.is_undecodable);
         let returned = Returned::of(&failure.headers, origin.as_ref(), return_to);
         // Connect names only the connector, which says nothing about an overridden `group.id`.
         let knows_group =
@@ -80,12 +80,15 @@ impl FailureCopy {
         let may_be_stale = plain.is_given
             || [ForeignSystem::SmallRye, ForeignSystem::CloudStream]
                 .into_iter()
-                .any(|it| it.has_marker_header(failure));
+                .any(|system| system.has_marker_header(failure));
         // Only the consumer reads `return-to`, whatever its group is called now.
-        let is_returned = origin.as_ref().is_some_and(|it| it.topic == *return_to);
-        let group = published.and_then(|it| it.group.as_deref());
-        let other_group = group
-            .filter(|it| knows_group && !may_be_stale && !is_returned && *it != consumer.group);
+        let is_returned = origin
+            .as_ref()
+            .is_some_and(|origin| origin.topic == *return_to);
+        let group = published.and_then(|published| published.group.as_deref());
+        let other_group = group.filter(|group| {
+            knows_group && !may_be_stale && !is_returned && *group != consumer.group
+        });
         let report = FailureReport {
             class: if is_poison {
                 Class::Poison
@@ -100,16 +103,16 @@ impl FailureCopy {
             detail: located(error, origin.as_ref()),
             retry_after: plain.retry_after,
             origin,
-            origin_timestamp: published.and_then(|it| it.origin_timestamp),
+            origin_timestamp: published.and_then(|published| published.origin_timestamp),
             returned,
-            other_group: other_group.map(|it| cut_detail(it.to_owned())),
+            other_group: other_group.map(|group| cut_detail(group.to_owned())),
         };
         let mut record = failure.clone();
         if let Some(published) = published {
             record.headers.clone_from(&published.headers);
         }
 
-        let has_payload = published.is_none_or(|it| it.has_payload)
+        let has_payload = published.is_none_or(|published| published.has_payload)
             && (record.key.is_some() || record.value.is_some());
         let not_copied = if has_payload {
             (record.unnamed_headers > 0).then_some(Reason::BadHeaderName)
@@ -131,7 +134,7 @@ impl FailureCopy {
                     && policy
                         .sources
                         .as_ref()
-                        .is_some_and(|it| !it.is_internal(&origin.topic))
+                        .is_some_and(|sources| !sources.is_internal(&origin.topic))
             }
         };
         let wants_origin = report.origin.as_ref().is_some_and(is_wanted);
@@ -229,7 +232,9 @@ pub fn reason_for(name: &str) -> Option<Reason> {
 
 /// The consumer's error, shortened so that the origin after it is kept.
 fn located(error: &str, origin: Option<&Origin>) -> String {
-    let place = origin.map(|it| format!(" (at {it})")).unwrap_or_default();
+    let place = origin
+        .map(|origin| format!(" (at {origin})"))
+        .unwrap_or_default();
     let end = error.floor_char_boundary(LONGEST_DETAIL.saturating_sub(place.len()));
     format!("{}{place}", error.split_at(end).0)
         .trim_start()

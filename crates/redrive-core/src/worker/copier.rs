@@ -144,7 +144,7 @@ impl Topic {
     /// Whether the next record that is fetched from this partition follows the last one.
     fn is_reading(&mut self, partition: Partition) -> bool {
         let cursor = self.cursor(partition);
-        cursor.is_some_and(|it| it.is_open && !it.is_interrupted) && !self.is_suspended
+        cursor.is_some_and(|cursor| cursor.is_open && !cursor.is_interrupted) && !self.is_suspended
     }
 }
 
@@ -165,7 +165,7 @@ impl Copier {
             idle: IdleTopics::read(list_mark.as_deref()),
             list_mark,
             is_list_outdated: false,
-            was_input_used: input.iter().any(|it| it.end > Offset(0)),
+            was_input_used: input.iter().any(|progress| progress.end > Offset(0)),
             lead: Lead::new(settings.lead_records, input, now),
             changed: BTreeSet::new(),
             closed: Vec::new(),
@@ -189,19 +189,25 @@ impl Copier {
             let beginning = list_mark::reader(mark, list, self.was_input_used);
             let all = listed
                 .iter()
-                .map(|(name, it)| (name.clone(), (it.id, beginning(name))));
-            self.older = Some(all.filter(|(_, it)| it.1 != Beginning::New).collect());
+                .map(|(name, topic)| (name.clone(), (topic.id, beginning(name))));
+            self.older = Some(
+                all.filter(|(_, (_, beginning))| *beginning != Beginning::New)
+                    .collect(),
+            );
         }
         self.topics.retain(|name, topic| {
             // A second growth waits until the first is complete.
-            let has_grown = |it: &Listed| it.partitions > topic.cursors.len() && topic.behind == 0;
+            let has_grown =
+                |listed: &Listed| listed.partitions > topic.cursors.len() && topic.behind == 0;
             let is_same = listed
                 .get(name)
-                .is_some_and(|it| it.id == topic.id && !has_grown(it));
+                .is_some_and(|listed| listed.id == topic.id && !has_grown(listed));
             let stays = is_same && !topic.is_suspended;
             if !stays {
                 self.is_list_outdated |= self.idle.set(name, topic.id, true);
-                let open = (0..).zip(&topic.cursors).filter(|(_, it)| it.is_open);
+                let open = (0..)
+                    .zip(&topic.cursors)
+                    .filter(|(_, cursor)| cursor.is_open);
                 self.closed
                     .extend(open.map(|(number, _)| (name.clone(), Partition(number))));
             }
@@ -219,7 +225,11 @@ impl Copier {
     /// Where this topic starts if it has no offsets.
     pub fn beginning(&self, topic: &TopicName) -> Beginning {
         let older = self.older.as_ref().and_then(|older| older.get(topic));
-        let same = older.filter(|(id, _)| self.listed.get(topic).is_some_and(|it| it.id == *id));
+        let same = older.filter(|(id, _)| {
+            self.listed
+                .get(topic)
+                .is_some_and(|listed| listed.id == *id)
+        });
         same.map_or(Beginning::New, |(_, beginning)| *beginning)
     }
 
@@ -233,9 +243,9 @@ impl Copier {
         // Later partitions may lack offsets because they are new.
         let mark = facts
             .iter()
-            .find_map(|it| CopyMark::read(&it.stored.as_ref()?.metadata));
-        let mut first = (0..mark.map_or(1, |it| it.first_count.get())).zip(facts);
-        if first.any(|(_, it)| it.stored.is_none()) && self.idle.contains(topic, id) {
+            .find_map(|facts| CopyMark::read(&facts.stored.as_ref()?.metadata));
+        let mut first = (0..mark.map_or(1, |mark| mark.first_count.get())).zip(facts);
+        if first.any(|(_, facts)| facts.stored.is_none()) && self.idle.contains(topic, id) {
             return Plan::new(topic, id, Beginning::Unknown, facts);
         }
         Plan::new(topic, id, self.beginning(topic), facts)
@@ -251,7 +261,7 @@ impl Copier {
         let name = plan.topic;
         let older = self.older.as_mut().and_then(|older| older.remove(&name));
         self.is_list_outdated |= self.idle.set(&name, plan.id, false) || older.is_some();
-        let is_behind = |it: &&Cursor| it.until.is_some() && !it.waits();
+        let is_behind = |cursor: &&Cursor| cursor.until.is_some() && !cursor.waits();
         let topic = Topic {
             id: plan.id,
             first_count: plan.first_count,
@@ -282,13 +292,17 @@ impl Copier {
     /// Whether a topic is still as it was at the last discovery.
     pub fn is_unchanged(&self, name: &TopicName, now: Listed) -> bool {
         let listed = self.listed.get(name);
-        listed.is_some_and(|it| it.id == now.id && it.partitions >= now.partitions)
+        listed.is_some_and(|listed| listed.id == now.id && listed.partitions >= now.partitions)
     }
 
     /// The next offset of each partition of an adopted topic.
     pub fn positions(&self, name: &TopicName) -> impl Iterator<Item = (Partition, Offset)> {
-        let cursors = self.topics.get(name).into_iter().flat_map(|it| &it.cursors);
-        (0..).map(Partition).zip(cursors.map(|it| it.next))
+        let cursors = self
+            .topics
+            .get(name)
+            .into_iter()
+            .flat_map(|topic| &topic.cursors);
+        (0..).map(Partition).zip(cursors.map(|cursor| cursor.next))
     }
 
     pub fn fetch_changes(&mut self) -> FetchChanges {
@@ -359,7 +373,7 @@ impl Copier {
     pub fn is_reading(&mut self, origin: &Origin) -> bool {
         self.topics
             .get_mut(&origin.topic)
-            .is_some_and(|it| it.is_reading(origin.partition))
+            .is_some_and(|topic| topic.is_reading(origin.partition))
     }
 
     /// `place` gets the topic's first partition count.
@@ -403,7 +417,7 @@ impl Copier {
         };
         let is_ahead = topic
             .cursor(next.partition)
-            .is_some_and(|it| next.offset > it.next);
+            .is_some_and(|cursor| next.offset > cursor.next);
         if is_ahead && topic.is_reading(next.partition) {
             if topic.advance(next.partition, next.offset) {
                 self.changed.insert(next.topic.clone());

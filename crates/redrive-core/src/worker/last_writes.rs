@@ -65,7 +65,7 @@ fn digest(write: &Write) -> Digest {
     let event_id = write
         .headers
         .iter()
-        .find(|(it, _)| *it == name::EVENT_ID.as_str());
+        .find(|(header_name, _)| *header_name == name::EVENT_ID.as_str());
     let event_id = event_id.and_then(|(_, value)| value);
     Digest::of(write.key.as_deref(), write.value.as_deref(), event_id)
 }

@@ -272,7 +272,8 @@ impl Committer {
             }
         }
         task.source_limit.on_committed(&committed, &task.lanes);
-        task.returns.on_committed(committed.iter().map(|it| it.id));
+        task.returns
+            .on_committed(committed.iter().map(|settled| settled.id));
         if task.returns.has_expired() {
             cx.commit_queue.require(partition);
         }

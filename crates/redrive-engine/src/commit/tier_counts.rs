@@ -22,7 +22,9 @@ pub(super) fn after(task: &Task, taken: &[usize], cx: &Context<'_>) -> Counts {
             subtract(&mut counts, at, kind);
         }
         if let Some((lane, kind)) = entering(settled)
-            && let Some(part) = counts.get_mut(&lane).and_then(|it| kind.part_of(it))
+            && let Some(part) = counts
+                .get_mut(&lane)
+                .and_then(|counts| kind.part_of(counts))
         {
             *part = part.saturating_add(1);
         }

@@ -86,7 +86,7 @@ pub(super) fn cancel(
     let is_by_reference = envelope.life.is_by_reference;
     let defect = std::mem::replace(&mut envelope.life, life).last_failure;
     let mut all = headers::with_replay_kind(Packer::default().of_held(&envelope).to_vec(), kind);
-    if is_by_reference || defect.is_some_and(|it| it.reason == Reason::BadHeaderName) {
+    if is_by_reference || defect.is_some_and(|defect| defect.reason == Reason::BadHeaderName) {
         all = headers::with_payload_ref(all, &envelope.origin);
     }
     let withdrawal = Withdrawal {

@@ -189,7 +189,7 @@ fn find_stored(
     let found = control.withdrawals.take_result((Lane::Held, at));
     let record = found
         .and_then(read_body)
-        .filter(|it| it.offset == position)
+        .filter(|record| record.offset == position)
         .ok_or_else(|| format!("the state topic does not have it at `{at}`"))?;
     let waiting = headers::read_held(&record)
         .map_err(|bad| format!("its {bad}: it is a dead letter when its tenant can take calls"))?;

@@ -63,21 +63,22 @@ impl Deferral {
         let stored = &self.stored;
         let bodies = self.stored.bodies();
         let tenant = stored.get(offset).filter(|_| !self.is_loading)?.tenant;
-        let of_tenant = std::iter::successors(Some(offset), |it| stored.next_of(tenant, it.next()));
-        let of_any_tenant = stored.iter_from(offset).map(|it| it.offset);
+        let of_tenant =
+            std::iter::successors(Some(offset), |offset| stored.next_of(tenant, offset.next()));
+        let of_any_tenant = stored.iter_from(offset).map(|record| record.offset);
         let ahead = of_tenant
             .take(OF_TENANT)
             .chain(of_any_tenant.take(OF_ANY_TENANT));
         // A tombstone is read from the state topic.
         let has_body = bodies.contains_key(&offset);
-        let is_in_topic = |it: &Offset| bodies.contains_key(it) == has_body;
-        let in_topic = |it: Offset| self.body(it).unwrap_or(it);
+        let is_in_topic = |offset: &Offset| bodies.contains_key(offset) == has_body;
+        let in_topic = |offset: Offset| self.body(offset).unwrap_or(offset);
         let offsets: BTreeSet<_> = ahead
-            .filter(|it| is_in_topic(it) && self.is_waiting_in_source(*it))
+            .filter(|offset| is_in_topic(offset) && self.is_waiting_in_source(*offset))
             .map(in_topic)
-            .filter(|it| *it >= in_topic(offset))
+            .filter(|candidate| *candidate >= in_topic(offset))
             .collect();
-        self.lookups.found.retain(|it, _| !is_in_topic(it));
+        self.lookups.found.retain(|offset, _| !is_in_topic(offset));
         self.is_loading = true;
         self.lookups.pending = Some(offset);
         let from = if has_body {
@@ -103,7 +104,11 @@ impl Deferral {
             return false;
         };
         if load.from == LoadFrom::Source {
-            found.extend(load.compacted.iter().map(|it| (*it, Found::Compacted)));
+            found.extend(
+                load.compacted
+                    .iter()
+                    .map(|offset| (*offset, Found::Compacted)),
+            );
         }
         found.entry(requested).or_insert(Found::Missing);
         true

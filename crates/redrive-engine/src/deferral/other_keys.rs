@@ -88,7 +88,7 @@ impl Deferral {
         max_bytes: usize,
         owned_key: impl Fn(&Envelope) -> Option<KeyHash>,
     ) -> bool {
-        let is_over = |it: &&Backlog| it.loaded_bytes > max_bytes;
+        let is_over = |backlog: &&Backlog| backlog.loaded_bytes > max_bytes;
         let Some(backlog) = self.backlogs.get(tenant).filter(is_over) else {
             return true;
         };

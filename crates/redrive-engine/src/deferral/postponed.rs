@@ -21,7 +21,9 @@ impl Postponed {
     }
 
     pub(crate) fn has_any(&self, to: DestinationId) -> bool {
-        self.0.get(&to).is_some_and(|it| !it.is_empty())
+        self.0
+            .get(&to)
+            .is_some_and(|positions| !positions.is_empty())
     }
 
     pub(super) fn take_newest(&mut self, to: DestinationId) -> Option<Offset> {
@@ -29,7 +31,9 @@ impl Postponed {
     }
 
     pub(super) fn contains(&self, position: Offset) -> bool {
-        self.0.values().any(|it| it.contains(&position))
+        self.0
+            .values()
+            .any(|positions| positions.contains(&position))
     }
 
     pub(super) fn remove(&mut self, position: Offset) {

@@ -44,7 +44,10 @@ impl Deferral {
         is_stopped: impl Fn(&Tenant) -> bool,
         is_committed: impl Fn(Offset) -> bool,
     ) -> Vec<Offset> {
-        let deleted = self.stored.iter().take_while(|it| it.offset < log_start);
+        let deleted = self
+            .stored
+            .iter()
+            .take_while(|record| record.offset < log_start);
         let lost = deleted.filter(|record| match self.picked.get(&record.offset) {
             None | Some(Stage::Requested) => true,
             Some(Stage::Loaded) => is_stopped(record.tenant),

@@ -70,16 +70,24 @@ impl Rotation {
         self.size = size;
         let all_fit = backlogs.len() <= size;
         let marked = std::mem::take(&mut self.marked).into_iter();
-        let mut tenants: BTreeMap<_, _> = marked.map(|it| (it, can_load && all_fit)).collect();
+        let mut tenants: BTreeMap<_, _> =
+            marked.map(|tenant| (tenant, can_load && all_fit)).collect();
         if !std::mem::take(&mut self.is_due) {
             return tenants;
         }
         if all_fit {
-            return backlogs.keys().map(|it| (it.clone(), can_load)).collect();
+            return backlogs
+                .keys()
+                .map(|tenant| (tenant.clone(), can_load))
+                .collect();
         }
-        let has_loaded = |it: &Tenant| backlogs.get(it).is_some_and(|it| !it.loaded.is_empty());
+        let has_loaded = |tenant: &Tenant| {
+            backlogs
+                .get(tenant)
+                .is_some_and(|backlog| !backlog.loaded.is_empty())
+        };
         self.loaded.retain(has_loaded);
-        tenants.extend(self.loaded.iter().map(|it| (it.clone(), false)));
+        tenants.extend(self.loaded.iter().map(|tenant| (tenant.clone(), false)));
         if can_load {
             let count = size.saturating_sub(self.loaded.len()).max(1);
             let after = self.last.take().map_or(Bound::Unbounded, Bound::Excluded);

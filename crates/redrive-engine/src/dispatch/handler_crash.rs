@@ -56,7 +56,7 @@ impl HandlerCrashTracker {
             && !task.dispatch.is_isolated()
             && task
                 .waiting(id)
-                .is_some_and(|it| is_retry(id, it) && must_wait(it))
+                .is_some_and(|pending| is_retry(id, pending) && must_wait(pending))
     }
 
     pub(super) fn start(

@@ -175,10 +175,10 @@ pub(crate) fn on_expiry_timer(task: &mut Task, cx: &mut Context<'_>) {
         entries.filter(move |entry| !queued.contains(&(lane, entry.offset)))
     });
     let admitted = entries.filter_map(|entry| match &entry.stage {
-        DeliveryStage::Queued(it) | DeliveryStage::Running(it) | DeliveryStage::Backoff(it) => {
-            Some(JobSlotId::of(&it.envelope))
-        }
-        DeliveryStage::Settled(it) => Some(JobSlotId::of(&it.envelope)),
+        DeliveryStage::Queued(pending)
+        | DeliveryStage::Running(pending)
+        | DeliveryStage::Backoff(pending) => Some(JobSlotId::of(&pending.envelope)),
+        DeliveryStage::Settled(settled) => Some(JobSlotId::of(&settled.envelope)),
         DeliveryStage::Moving => None,
     });
     let admitted: BTreeSet<_> = admitted.collect();
@@ -265,12 +265,12 @@ fn add_write(slots: &JobSlots, settled: &Settled, writes: &mut SlotWrites, cx: &
         | Disposition::Store { .. } => false,
     };
     let slot = slots.get(id);
-    if is_final || !job::is_open(envelope) && slot.is_none_or(|it| !it.is_in_use) {
+    if is_final || !job::is_open(envelope) && slot.is_none_or(|slot| !slot.is_in_use) {
         writes.extend(slot.map(|_| (id, None)));
     } else if let Some(needed) = envelope.life.deadline_at.map(|at| last_poll(at, cx.policy))
         // A slot that has expired would be written and deleted again and again.
         && cx.now.wall <= needed.plus(EXPIRY_INTERVAL)
-        && slot.is_none_or(|it| it.expires_at < needed)
+        && slot.is_none_or(|slot| slot.expires_at < needed)
     {
         writes.insert(id, Some(needed.plus(EXPIRY_INTERVAL)));
     }

@@ -90,7 +90,7 @@ impl WorkerLimits {
 
     /// The longest interval between probes. `None` if the pipeline has no breaker.
     pub(super) fn probe_every(&self) -> Option<Duration> {
-        self.limits.breaker.map(|it| it.probe_every)
+        self.limits.breaker.map(|breaker| breaker.probe_every)
     }
 
     pub(super) const fn bucket(&self) -> &TokenBucket {

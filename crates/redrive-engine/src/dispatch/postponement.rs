@@ -126,7 +126,7 @@ impl Postponements {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Monotonic> {
-        self.0.values().map(|it| it.next_at).min()
+        self.0.values().map(|recall| recall.next_at).min()
     }
 }
 

@@ -69,7 +69,7 @@ pub(super) fn remove(task: &mut Task, at: QueuePosition) -> Option<DeliveryId> {
 /// A stored retry or replay is in `Lane::Held`, but is no new record.
 pub(super) fn share_of_waiting(task: &Task, id: DeliveryId) -> Share {
     let pending = task.waiting(id);
-    share_of(pending.map_or(id.lane, |it| it.read_from.acts_as(id.lane)))
+    share_of(pending.map_or(id.lane, |pending| pending.read_from.acts_as(id.lane)))
 }
 
 pub(super) const fn share_of(lane: Lane) -> Share {

@@ -25,7 +25,7 @@ pub(super) fn reason(task: &Task, id: DeliveryId, cx: &Context<'_>) -> Option<(R
         && id.lane != Lane::Source
         && task
             .waiting(id)
-            .is_some_and(|it| job::is_open(&it.envelope))
+            .is_some_and(|pending| job::is_open(&pending.envelope))
     {
         let detail = "its job was still open when `handler.http.accepted` was removed";
         return Some((Reason::Named(JOB_ABANDONED), detail.to_owned()));

@@ -295,7 +295,7 @@ impl Tenants {
             .filter(|(tenant, count)| {
                 self.active
                     .get(*tenant)
-                    .is_some_and(|it| it.calls == *count)
+                    .is_some_and(|activity| activity.calls == *count)
             })
             .map(|(tenant, _)| tenant)
             .collect()
@@ -324,14 +324,16 @@ impl Tenants {
     }
 
     pub(super) fn is_healthy(&self, tenant: &Tenant) -> bool {
-        self.active.get(tenant).is_some_and(|it| it.is_healthy)
+        self.active
+            .get(tenant)
+            .is_some_and(|activity| activity.is_healthy)
     }
 
     /// Whether a tenant with a record in the call queues has no recent result, and no call in flight.
     pub(super) fn is_untried(&self, tenant: &Tenant) -> bool {
         self.active
             .get(tenant)
-            .is_some_and(|it| it.calls == 1 && it.health() == Health::Unknown)
+            .is_some_and(|activity| activity.calls == 1 && activity.health() == Health::Unknown)
     }
 
     /// A call of this tenant probes the pipeline's breaker. Another would add no information.
@@ -458,13 +460,15 @@ impl Tenants {
     }
 
     pub(super) fn is_stopped(&self, tenant: &Tenant, now: Monotonic) -> bool {
-        self.active.get(tenant).is_some_and(|it| it.is_stopped(now))
+        self.active
+            .get(tenant)
+            .is_some_and(|activity| activity.is_stopped(now))
     }
 
     pub(super) fn preserves_attempts(&self, tenant: &Tenant, now: Monotonic) -> bool {
         self.active
             .get(tenant)
-            .is_some_and(|it| it.preserves_attempts(now))
+            .is_some_and(|activity| activity.preserves_attempts(now))
     }
 
     /// Whether a further record of this tenant should not wait in memory. `None` if it is the next
@@ -607,7 +611,7 @@ impl Tenants {
             && self
                 .active
                 .get(tenant)
-                .is_some_and(|it| !self.has_slot(it, capacity, now))
+                .is_some_and(|activity| !self.has_slot(activity, capacity, now))
         {
             let tenant = tenant.clone();
             let at = self.hanging.schedule(capacity, now);
@@ -623,7 +627,7 @@ impl Tenants {
     pub(super) fn statuses(&self, now: Monotonic) -> impl Iterator<Item = (&Tenant, TenantStatus)> {
         self.active
             .iter()
-            .map(move |(tenant, it)| (tenant, it.status(now)))
+            .map(move |(tenant, activity)| (tenant, activity.status(now)))
     }
 
     /// Whether a tenant, with `more` records, has more than it should keep in memory.

@@ -148,14 +148,18 @@ impl Turns {
                 all.entry(tenant.clone()).or_default().add(status);
             }
         };
-        for (tenant, status) in self.tenants.iter().flat_map(|it| it.statuses(now)) {
+        for (tenant, status) in self
+            .tenants
+            .iter()
+            .flat_map(|tenants| tenants.statuses(now))
+        {
             add(tenant, status);
         }
         for task in tasks.iter() {
             // Without tenants, the records that wait for a destination belong to none.
             let counts = task.deferral.stored().counts().iter();
             for (tenant, &deferred) in
-                counts.filter(|(it, _)| self.has_tenants() || !it.as_str().is_empty())
+                counts.filter(|(tenant, _)| self.has_tenants() || !tenant.as_str().is_empty())
             {
                 add(
                     tenant,
@@ -248,7 +252,9 @@ impl Turns {
         if queued == 0 {
             tenants.on_queues_empty();
         }
-        let mut has_new = destinations.iter().any(|it| it.scheduler.has_new_records());
+        let mut has_new = destinations
+            .iter()
+            .any(|destination| destination.scheduler.has_new_records());
         let wanted = |tenants: &mut Tenants, has_new: bool| match lookahead {
             // The best probes are those of healthy tenants, however many others are queued.
             Lookahead::Source if tenants.prefer_healthy() => usize::MAX,
@@ -314,7 +320,7 @@ impl Turns {
     pub(super) fn load_for_all(&self, load: Load, tenant: &Tenant, now: Monotonic) -> Load {
         self.tenants
             .as_ref()
-            .map_or(load, |it| it.load_for_all(load, tenant, now))
+            .map_or(load, |tenants| tenants.load_for_all(load, tenant, now))
     }
 
     /// The newest record that is queued for a failing destination, and whose tenant is healthy or,
@@ -331,8 +337,13 @@ impl Turns {
                 || scheduler.wants_untried_probe() && tenants.is_untried(tenant)
         };
         let (at, pending) = queued_records(destination, scheduler, tasks)
-            .filter(|(_, it)| may_be_healthy(&it.tenant))
-            .max_by_key(|(_, it)| (tenants.is_healthy(&it.tenant), it.envelope.origin_timestamp))?;
+            .filter(|(_, pending)| may_be_healthy(&pending.tenant))
+            .max_by_key(|(_, pending)| {
+                (
+                    tenants.is_healthy(&pending.tenant),
+                    pending.envelope.origin_timestamp,
+                )
+            })?;
         Some((at, pending.tenant.clone()))
     }
 
@@ -345,8 +356,8 @@ impl Turns {
     ) -> Option<QueuePosition> {
         let tenants = self.tenants.as_ref()?;
         let queued = || queued_records(destination, scheduler, tasks);
-        let newcomers = tenants.newcomers(queued().map(|(_, it)| &it.tenant));
-        let (at, _) = queued().find(|(_, it)| newcomers.contains(&it.tenant))?;
+        let newcomers = tenants.newcomers(queued().map(|(_, pending)| &pending.tenant));
+        let (at, _) = queued().find(|(_, pending)| newcomers.contains(&pending.tenant))?;
         Some(at)
     }
 
@@ -376,11 +387,12 @@ impl Turns {
         if picked.share == Share::New || !tenants.is_stopped(&pending.tenant, now) {
             return None;
         }
-        let (at, _) = queued_records(picked.destination, scheduler, tasks).find(|(at, it)| {
-            at.share == picked.share
-                && tenants.has_breaker(&it.tenant)
-                && !tenants.is_stopped(&it.tenant, now)
-        })?;
+        let (at, _) =
+            queued_records(picked.destination, scheduler, tasks).find(|(at, pending)| {
+                at.share == picked.share
+                    && tenants.has_breaker(&pending.tenant)
+                    && !tenants.is_stopped(&pending.tenant, now)
+            })?;
         Some(at)
     }
 
@@ -419,11 +431,11 @@ impl Turns {
                 .iter_mut()
                 .flat_map(|lane| lane.window.open_mut())
             {
-                if let DeliveryStage::Queued(it)
-                | DeliveryStage::Running(it)
-                | DeliveryStage::Backoff(it) = &mut entry.stage
+                if let DeliveryStage::Queued(pending)
+                | DeliveryStage::Running(pending)
+                | DeliveryStage::Backoff(pending) = &mut entry.stage
                 {
-                    tenants.end(&it.tenant, &mut it.turn, now);
+                    tenants.end(&pending.tenant, &mut pending.turn, now);
                 }
             }
         }
@@ -480,13 +492,13 @@ impl Turns {
     pub(super) fn preserves_attempts(&self, tenant: &Tenant, now: Monotonic) -> bool {
         self.tenants
             .as_ref()
-            .is_some_and(|it| it.preserves_attempts(tenant, now))
+            .is_some_and(|tenants| tenants.preserves_attempts(tenant, now))
     }
 
     pub(crate) fn is_stopped(&self, tenant: &Tenant, now: Monotonic) -> bool {
         self.tenants
             .as_ref()
-            .is_some_and(|it| it.is_stopped(tenant, now))
+            .is_some_and(|tenants| tenants.is_stopped(tenant, now))
     }
 
     /// Whether a tenant is stopped or hangs.
@@ -506,7 +518,7 @@ impl Turns {
     pub(super) fn fails_alone(&self, tenant: &Tenant, now: Monotonic) -> bool {
         self.tenants
             .as_ref()
-            .is_some_and(|it| it.fails_alone(tenant, now))
+            .is_some_and(|tenants| tenants.fails_alone(tenant, now))
     }
 
     /// Evicts the records that have waited too long, and lets the tasks check their backlogs.
@@ -517,7 +529,7 @@ impl Turns {
                 .ids()
                 .flat_map(|to| queued_records(to, &destinations.get(to).scheduler, tasks));
             if !tenants
-                .newcomers(queued.map(|(_, it)| &it.tenant))
+                .newcomers(queued.map(|(_, pending)| &pending.tenant))
                 .is_empty()
             {
                 tenants.on_queued_newcomer();
@@ -559,8 +571,8 @@ impl Turns {
 /// other tenants need its slot.
 pub(super) fn is_paused_at(task: &Task, id: DeliveryId) -> bool {
     !task.deferral.paused().is_empty()
-        && task.waiting(id).is_some_and(|it| {
-            task.deferral.paused().contains(&it.tenant) && !job::is_open(&it.envelope)
+        && task.waiting(id).is_some_and(|pending| {
+            task.deferral.paused().contains(&pending.tenant) && !job::is_open(&pending.envelope)
         })
 }
 
@@ -580,8 +592,9 @@ fn running(tasks: &mut Tasks, id: DeliveryId) -> Option<&mut ActiveDelivery> {
 /// Whether a waiting record can be deferred.
 pub(super) fn can_leave(task: &Task, id: DeliveryId, cx: &Context<'_>) -> bool {
     let pending = task.waiting(id).filter(|_| task.can_call());
-    pending
-        .is_some_and(|it| it.read_from.deferred_at().is_some() || cx.memory.has_room_for_deferred())
+    pending.is_some_and(|pending| {
+        pending.read_from.deferred_at().is_some() || cx.memory.has_room_for_deferred()
+    })
 }
 
 /// The records in the call queues of a destination.

@@ -69,13 +69,17 @@ impl Engine {
         let lanes = self.assignment.tasks().iter().flat_map(|task| &task.lanes);
         let mut calls = Vec::new();
         for entry in lanes.flat_map(|lane| lane.window.open()) {
-            if let DeliveryStage::Running(it) = &entry.stage
-                && let Some(first) = it.started_at
+            if let DeliveryStage::Running(pending) = &entry.stage
+                && let Some(first) = pending.started_at
             {
                 // The permit and the turn are those of the latest call, if it has them.
-                let age = now.since(first.max(it.permit.started).max(it.turn.called_at));
+                let age = now.since(
+                    first
+                        .max(pending.permit.started)
+                        .max(pending.turn.called_at),
+                );
                 if age >= HUNG_AFTER {
-                    let parties = self.dispatcher.parties_of(it, &self.config.policy);
+                    let parties = self.dispatcher.parties_of(pending, &self.config.policy);
                     calls.extend(parties.map(|party| (party, age)));
                 }
             }
@@ -139,7 +143,9 @@ impl Engine {
                 let waiting = held.saturating_add(task.deferral.count_of_key(key));
                 stopped.count += 1;
                 stopped.waiting += waiting;
-                let rank = stopped.oldest.partition_point(|it| it.since <= stop.since);
+                let rank = stopped
+                    .oldest
+                    .partition_point(|older| older.since <= stop.since);
                 if rank < StoppedKeys::LISTED {
                     let key = StoppedKey {
                         since: stop.since,
@@ -243,10 +249,10 @@ fn origin_timestamp(state: &LaneState) -> Option<Timestamp> {
         return Some(copied.ok()?.timestamp);
     };
     match &entry.stage {
-        DeliveryStage::Queued(it) | DeliveryStage::Running(it) | DeliveryStage::Backoff(it) => {
-            Some(it.envelope.origin_timestamp)
-        }
-        DeliveryStage::Settled(it) => Some(it.envelope.origin_timestamp),
+        DeliveryStage::Queued(pending)
+        | DeliveryStage::Running(pending)
+        | DeliveryStage::Backoff(pending) => Some(pending.envelope.origin_timestamp),
+        DeliveryStage::Settled(settled) => Some(settled.envelope.origin_timestamp),
         DeliveryStage::Moving => None,
     }
 }
@@ -275,8 +281,10 @@ fn head(lane: Lane, state: &LaneState, policy: &Policy, now: Now) -> Option<Head
     let due = match delayed_until {
         Some(until) => now.wall.plus(until.since(now.mono)),
         None if lane == Lane::Source && policy.sources.is_some() => {
-            let written = origin_timestamp(state).filter(|it| it.as_millis() > 0);
-            written.map_or(stamp, |it| it.min(stamp)).min(now.wall)
+            let written = origin_timestamp(state).filter(|written| written.as_millis() > 0);
+            written
+                .map_or(stamp, |written| written.min(stamp))
+                .min(now.wall)
         }
         None => stamp.plus(delay).min(now.wall),
     };

@@ -261,7 +261,7 @@ pub(crate) fn on_loaded(
     }
     let is_stopped = |tenant: &Tenant| dispatcher.turns().is_stopped(tenant, cx.now.mono);
     let source = task.lanes.get(Lane::Source.index());
-    let is_committed = |offset: Offset| source.is_some_and(|it| it.is_committed(offset));
+    let is_committed = |offset: Offset| source.is_some_and(|source| source.is_committed(offset));
     let lost = load
         .log_start
         .filter(|_| load.from == LoadFrom::Source)
@@ -347,8 +347,9 @@ fn next_ready(
         }
         Section::Front | Section::Back => can_get_key(task, envelope, cx),
     };
-    task.deferral
-        .next_loaded(tenant, |at, it| fits(at, it) && is_ready(at, it))
+    task.deferral.next_loaded(tenant, |at, envelope| {
+        fits(at, envelope) && is_ready(at, envelope)
+    })
 }
 
 fn can_get_key(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool {
@@ -361,7 +362,10 @@ fn can_get_key(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool {
 fn is_next_of_key(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool {
     let order = &cx.policy.order;
     let offset = input::offset(envelope);
-    let Some(source) = task.lane(Lane::Source).filter(|it| it.is_committed(offset)) else {
+    let Some(source) = task
+        .lane(Lane::Source)
+        .filter(|source| source.is_committed(offset))
+    else {
         return false;
     };
     let Some(key) = order.key_of(envelope) else {

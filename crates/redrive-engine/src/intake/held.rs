@@ -43,7 +43,9 @@ fn admit(stored: Envelope, decoding: Decoding, cx: &Context<'_>) -> Envelope {
         unnamed_headers: 0,
         decoded: None,
     };
-    let decoded = decoding.as_deref().and_then(|it| it.as_ref().ok());
+    let decoded = decoding
+        .as_deref()
+        .and_then(|decoded| decoded.as_ref().ok());
     let origin = stored.origin.clone();
     let (mut envelope, named) = ingest::from_source(record, decoded, origin, &cx.policy.identity);
     let hidden = stored.foreign.iter().skip(stored.headers().len());

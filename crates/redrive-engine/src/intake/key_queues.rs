@@ -31,7 +31,7 @@ pub(super) fn crowds_out_others(task: &Task, envelope: &Envelope, cx: &Context<'
 fn are_crowded(task: &Task, cx: &Context<'_>) -> bool {
     let queued = task
         .lane(Lane::Source)
-        .map_or(0, |it| it.window.behind_key());
+        .map_or(0, |source| source.window.behind_key());
     queued >= cx.policy.deferral.long_queue
         && match task.commit_order {
             CommitOrder::Key => {

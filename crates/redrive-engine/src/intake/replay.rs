@@ -55,7 +55,10 @@ pub(super) fn decode(
         if cx.policy.partial_rows {
             Completeness::in_headers(&record.headers).set(&mut envelope.foreign);
         }
-        let decoded = record.decoded.as_deref().and_then(|it| it.as_ref().ok());
+        let decoded = record
+            .decoded
+            .as_deref()
+            .and_then(|decoded| decoded.as_ref().ok());
         order = offsets::order_replay(task, &mut envelope, &kind, SourcePlace::of(&record), cx);
         follows = write_ahead::replay_wait(task, &envelope, decoded, cx);
         let must_wait = match follows {
@@ -146,10 +149,10 @@ fn has_unsettled_replay(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> b
     task.order.is_owned(envelope, order)
         && task.lane(Lane::Replay).is_some_and(|lane| {
             lane.window.iter().any(|entry| match &entry.stage {
-                DeliveryStage::Queued(it)
-                | DeliveryStage::Running(it)
-                | DeliveryStage::Backoff(it) => {
-                    order.key_of(&it.envelope) == order.key_of(envelope)
+                DeliveryStage::Queued(pending)
+                | DeliveryStage::Running(pending)
+                | DeliveryStage::Backoff(pending) => {
+                    order.key_of(&pending.envelope) == order.key_of(envelope)
                 }
                 DeliveryStage::Settled(_) | DeliveryStage::Moving => false,
             })

@@ -40,7 +40,9 @@ pub(crate) fn on_count(
         let Some(check) = &mut task.source_limit.placement else {
             continue;
         };
-        if asked_by.is_some_and(|it| (it.partition, it.epoch) == (task.partition, task.epoch)) {
+        if asked_by
+            .is_some_and(|asker| (asker.partition, asker.epoch) == (task.partition, task.epoch))
+        {
             check.on_lookup(count);
         } else {
             check.on_count(count);
@@ -138,9 +140,10 @@ fn has_read_earlier_retries(task: &Task) -> bool {
     let mut lanes = task.lanes();
     let first_stored = task.deferral.stored().iter_all().next();
     let retries = task.source_limit.unordered.as_ref();
-    lanes.all(|(lane, it)| !matches!(lane, Lane::Tier(_) | Lane::Replay) || it.has_caught_up(0))
-        && first_stored.is_none_or(|it| Section::of(it.offset) != Section::Front)
-        && retries.is_none_or(|it| it.withdrawn == 0)
+    lanes.all(|(lane, state)| {
+        !matches!(lane, Lane::Tier(_) | Lane::Replay) || state.has_caught_up(0)
+    }) && first_stored.is_none_or(|record| Section::of(record.offset) != Section::Front)
+        && retries.is_none_or(|retries| retries.withdrawn == 0)
 }
 
 fn report(task: &mut Task, wait: Option<SourceWait>, cx: &mut Context<'_>) {

@@ -272,8 +272,9 @@ pub(crate) fn skip_for_cancel(
     // That owner would have started with an earlier record of the key, and so will this one.
     let is_first = || {
         let before = |offset: &Offset| task.deferral.last_deferred_before(key, *offset);
-        !std::iter::successors(before(&input::offset(envelope)), before)
-            .any(|it| task.deferral.is_admitted(it) || task.deferral.is_waiting_in_source(it))
+        !std::iter::successors(before(&input::offset(envelope)), before).any(|earlier| {
+            task.deferral.is_admitted(earlier) || task.deferral.is_waiting_in_source(earlier)
+        })
     };
     let may_have_started = matches!(rules.first, First::Any)
         && newest.is_none()

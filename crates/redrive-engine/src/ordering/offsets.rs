@@ -95,7 +95,7 @@ pub(crate) fn order_replay(
         .as_ref()
         .and_then(|store| store.offsets.as_ref());
     let may_have_expired =
-        offsets.is_some_and(|it| it.forgotten.may_include(envelope, attempts, failed_at));
+        offsets.is_some_and(|offsets| offsets.forgotten.may_include(envelope, attempts, failed_at));
     if base.covers_dead_letter(envelope, attempts, (age, kind), order) && !may_have_expired {
         return ReplayOrder::Guarded;
     }
@@ -171,7 +171,10 @@ pub(crate) fn adopt_retry(
         return;
     };
     let offset = input::offset(envelope);
-    envelope.version = store.offsets.as_ref().map(|it| it.base.version(offset));
+    envelope.version = store
+        .offsets
+        .as_ref()
+        .map(|offsets| offsets.base.version(offset));
     if let Some(version) = envelope.version
         && (offset == newest || store.attempts.get(key).is_some())
     {
@@ -200,7 +203,7 @@ pub(crate) fn register(keys: &mut KeyOrder, envelope: &Envelope, cx: &Context<'_
         let failed = store
             .attempts
             .get(key)
-            .and_then(|it| it.failure_before(None, version, true));
+            .and_then(|attempts| attempts.failure_before(None, version, true));
         if is_partial && failed.is_some() {
             // As the floor, it would make that failed record stale before the guard can reject it.
             store.attempts.add_outstanding(record);

@@ -218,8 +218,11 @@ fn release_next(task: &mut Task, key: KeyHash, dispatcher: &mut Dispatcher, cx: 
         .held
         .get(key)
         .and_then(|state| state.blockers.dead.clone());
-    let record = store.held.get(key).and_then(|it| it.records.get(&position));
-    let is_inherited = record.is_some_and(|it| it.is_inherited);
+    let record = store
+        .held
+        .get(key)
+        .and_then(|held| held.records.get(&position));
+    let is_inherited = record.is_some_and(|record| record.is_inherited);
     if task.is_released_in_doubt(&envelope, is_inherited) {
         Arc::make_mut(&mut envelope).life.in_doubt = true;
     }

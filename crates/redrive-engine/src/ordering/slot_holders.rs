@@ -29,9 +29,12 @@ pub(crate) fn unblock(task: &mut Task, dispatcher: &mut Dispatcher, cx: &mut Con
         if let Some((queue, lane)) = task.order.active_keys.get_mut(&key).zip(lane) {
             let (first, later): (Vec<_>, Vec<_>) = queue
                 .drain(..=holder)
-                .partition(|it| may_pass(it.0, owner_lane, parks));
+                .partition(|(lane, _)| may_pass(*lane, owner_lane, parks));
             let moved = first.into_iter().chain([(owner.lane, owner.offset)]);
-            moved.chain(later).rev().for_each(|it| queue.push_front(it));
+            moved
+                .chain(later)
+                .rev()
+                .for_each(|queued| queue.push_front(queued));
             lane.window.enter_key_queue();
         }
         start_next_for_key(task, key, owner, dispatcher, cx);
@@ -68,7 +71,7 @@ fn find_blocked(task: &Task, cx: &Context<'_>) -> Option<(DeliveryId, KeyHash, u
             (can_leave || may_pass(lane, owner_lane, parks))
                 && task
                     .waiting(task.delivery_id(lane, offset))
-                    .is_some_and(|it| task.dispatch.has_job_slot(&it.envelope))
+                    .is_some_and(|pending| task.dispatch.has_job_slot(&pending.envelope))
         })?;
         Some((owner, key, holder, *lane))
     })

@@ -48,7 +48,7 @@ pub(super) fn rank(
                 .life
                 .replay
                 .as_ref()
-                .is_some_and(|it| it.case.is_some());
+                .is_some_and(|replay| replay.case.is_some());
             let own = LastRecord {
                 offset,
                 ..envelope.into()

@@ -50,7 +50,8 @@ pub(super) fn infer_version(
         }
         None => None,
     };
-    let is_deleted = position.is_tombstone() && applied.is_some_and(|it| it.version == version);
+    let is_deleted =
+        position.is_tombstone() && applied.is_some_and(|applied| applied.version == version);
     match (ambiguity, version.next()) {
         (None, Some(next)) => InferredVersion::At(next),
         (None, None) => InferredVersion::Unknown(format!(
@@ -96,7 +97,7 @@ pub(super) fn may_be_deleted(
     let is_comparable = envelope.life.replay.is_none()
         || source
             .case_floor
-            .is_none_or(|it| it.precedes(envelope.origin_timestamp));
+            .is_none_or(|floor| floor.precedes(envelope.origin_timestamp));
     !is_in_source_order(lane, envelope)
         && envelope.value.is_some()
         && !is_forced(envelope)
@@ -161,5 +162,8 @@ fn newest(store: &KeyStore, key: KeyHash, applied: Option<Entry>) -> Option<Floo
         position,
     });
     let floor = store.attempts.get(key).and_then(|attempts| attempts.floor);
-    floor.into_iter().chain(applied).max_by_key(|it| it.version)
+    floor
+        .into_iter()
+        .chain(applied)
+        .max_by_key(|candidate| candidate.version)
 }

@@ -254,18 +254,23 @@ pub(super) fn on_refused(
 fn raise_to_admitted(store: &mut KeyStore, lanes: &[LaneState], key: KeyHash, order: &OrderPolicy) {
     let lanes = lane::enumerate(lanes);
     for (lane, entry) in
-        lanes.flat_map(|(lane, state)| state.window.iter().map(move |it| (lane, it)))
+        lanes.flat_map(|(lane, state)| state.window.iter().map(move |entry| (lane, entry)))
     {
         let (entry_key, from, envelope, is_admitted) = match &entry.stage {
-            DeliveryStage::Queued(it) | DeliveryStage::Running(it) | DeliveryStage::Backoff(it) => {
-                (
-                    it.key,
-                    it.read_from,
-                    &it.envelope,
-                    it.effect_status != EffectStatus::NotAdmitted,
-                )
-            }
-            DeliveryStage::Settled(it) => (it.key, it.read_from, &it.envelope, it.effect.is_some()),
+            DeliveryStage::Queued(pending)
+            | DeliveryStage::Running(pending)
+            | DeliveryStage::Backoff(pending) => (
+                pending.key,
+                pending.read_from,
+                &pending.envelope,
+                pending.effect_status != EffectStatus::NotAdmitted,
+            ),
+            DeliveryStage::Settled(settled) => (
+                settled.key,
+                settled.read_from,
+                &settled.envelope,
+                settled.effect.is_some(),
+            ),
             DeliveryStage::Moving => continue,
         };
         if entry_key == Some(key)
@@ -381,7 +386,7 @@ fn has_earlier_deferred(task: &Task, key: &[u8], envelope: &Envelope) -> bool {
 
 /// A replay without a position in this source has arrived after all of its records.
 fn position_of(envelope: &Envelope) -> Offset {
-    let position = Some(input::offset(envelope)).filter(|it| it.0 >= 0);
+    let position = Some(input::offset(envelope)).filter(|offset| offset.0 >= 0);
     position.unwrap_or_else(|| Section::Back.start())
 }
 

@@ -51,10 +51,10 @@ impl Table {
         let open = self
             .by_content
             .range((fingerprint, true, 0, 0, HistoryId(0))..)
-            .take_while(|it| it.0 == fingerprint)
+            .take_while(|(content, ..)| *content == fingerprint)
             .take(count);
         let entries = open.filter_map(|(.., id)| self.get(*id));
-        entries.filter(|it| it.confirmed == 0).count() == count
+        entries.filter(|entry| entry.confirmed == 0).count() == count
     }
 
     pub(super) fn insert(&mut self, id: HistoryId, entry: ReturnEntry) {
@@ -69,7 +69,7 @@ impl Table {
         &mut self,
         is_due: impl FnOnce(Timestamp) -> bool,
     ) -> Option<HistoryId> {
-        let (_, id) = *self.by_age.first().filter(|it| is_due(it.0))?;
+        let (_, id) = *self.by_age.first().filter(|(at, _)| is_due(*at))?;
         self.remove(id);
         Some(id)
     }
@@ -130,5 +130,5 @@ const fn content_of(id: HistoryId, entry: &ReturnEntry) -> Content {
 }
 
 fn history_bytes(entry: &ReturnEntry) -> usize {
-    entry.history.as_ref().map_or(0, |it| it.len())
+    entry.history.as_ref().map_or(0, |history| history.len())
 }

@@ -189,7 +189,10 @@ impl JobSlots {
 
     /// Marks the slots for deletion whose time has passed, except those in `kept`.
     pub(crate) fn expire(&mut self, now: Timestamp, kept: &BTreeSet<JobSlotId>) {
-        let old = self.committed.iter().filter(|(_, it)| it.expires_at < now);
+        let old = self
+            .committed
+            .iter()
+            .filter(|(_, slot)| slot.expires_at < now);
         let old = old.map(|(id, _)| *id);
         self.expired.extend(old.filter(|id| !kept.contains(id)));
     }

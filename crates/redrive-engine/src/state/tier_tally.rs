@@ -31,9 +31,12 @@ pub(crate) enum TierRecord {
 
 impl TierRecord {
     pub(crate) fn with(headers: &[Header]) -> Self {
-        if !headers.iter().any(|it| it.name == name::OPERATION_ID) {
+        if !headers
+            .iter()
+            .any(|header| header.name == name::OPERATION_ID)
+        {
             Self::Foreign
-        } else if headers.iter().any(|it| it.name == job::JOB) {
+        } else if headers.iter().any(|header| header.name == job::JOB) {
             Self::Poll
         } else {
             Self::Retry

@@ -188,10 +188,10 @@ impl Brokers {
         let all = metadata.topics().iter();
         let wanted = all
             .clone()
-            .filter(|it| it.error().is_none() && is_wanted(it.name()));
+            .filter(|topic| topic.error().is_none() && is_wanted(topic.name()));
         let mut described = TopicDescriptions::new();
         for batch in Vec::from_iter(wanted).chunks(TOPICS_PER_REQUEST) {
-            let resources = Vec::from_iter(batch.iter().map(|it| Resource::Topic(it.name())));
+            let resources = Vec::from_iter(batch.iter().map(|topic| Resource::Topic(topic.name())));
             let client = self.client.inner();
             let request = ConfigRequest::Describe;
             let responses = configs::request_all(client, &resources, request, REQUEST_TIMEOUT)
@@ -202,7 +202,10 @@ impl Brokers {
                 }
             }
         }
-        Ok((all.map(|it| it.name().to_owned()).collect(), described))
+        Ok((
+            all.map(|topic| topic.name().to_owned()).collect(),
+            described,
+        ))
     }
 
     /// Returns an upper bound of the group's lag on a topic. Transaction markers are included.
@@ -377,5 +380,9 @@ pub(crate) fn topic_names<C: ConsumerContext>(
     within: Duration,
 ) -> KafkaResult<BTreeSet<String>> {
     let all = consumer.fetch_metadata(None, within)?;
-    Ok(all.topics().iter().map(|it| it.name().to_owned()).collect())
+    Ok(all
+        .topics()
+        .iter()
+        .map(|topic| topic.name().to_owned())
+        .collect())
 }

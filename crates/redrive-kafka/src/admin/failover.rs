@@ -97,7 +97,7 @@ impl<'a> FailoverClient<'a> {
             let list = fetch_committed(&self.consumer, &listed(topic, partitions), WITHIN)?;
             let with_metadata = |(partition, offset): (Partition, Offset)| {
                 let element = list.find_partition(topic.as_str(), partition.0);
-                let metadata = element.map(|it| it.metadata().to_owned());
+                let metadata = element.map(|element| element.metadata().to_owned());
                 (partition, (offset, metadata.unwrap_or_default()))
             };
             Ok(found(&list)?.into_iter().map(with_metadata).collect())
@@ -148,7 +148,7 @@ impl<'a> FailoverClient<'a> {
                 Ok(()) | Err(WriteError::MetadataTooLarge(_) | WriteError::Failed(_)) => None,
             };
             if !refused
-                .and_then(|it| records.get_mut(it))
+                .and_then(|index| records.get_mut(index))
                 .is_some_and(&shrink)
             {
                 return Ok(result?);

@@ -41,7 +41,7 @@ impl OwnTopics {
         let single = topology
             .pipelines
             .iter()
-            .filter(|it| it.policy.sources.is_none());
+            .filter(|pipeline| pipeline.policy.sources.is_none());
         let sources = single.map(|pipeline| {
             let size = source_of(pipeline);
             let limit = size.max_message_bytes.unwrap_or(DEFAULT_MAX_MESSAGE_BYTES);

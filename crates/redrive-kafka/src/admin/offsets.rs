@@ -395,7 +395,7 @@ impl OffsetFetcher {
                     .extend(mark.has_entries.then_some(partition));
                 reading
                     .deferred
-                    .extend(mark.deferred.map(|it| (partition, it)));
+                    .extend(mark.deferred.map(|summary| (partition, summary)));
                 reading
                     .tier_counts
                     .insert(partition, TierCounts::read(metadata));

@@ -195,7 +195,9 @@ impl TopicPlan {
     ) -> Self {
         Self::assuming(topology, drained, found, |pipeline| {
             let sources = input::sources_of(pipeline, found);
-            sources.filter_map(|(_, it)| it.max_message_bytes()).max()
+            sources
+                .filter_map(|(_, description)| description.max_message_bytes())
+                .max()
         })
     }
 
@@ -259,10 +261,10 @@ impl TopicPlan {
             let pipeline = topology
                 .pipelines
                 .iter()
-                .find(|it| it.name == wanted.pipeline);
-            let is_guarded = pipeline.is_some_and(|it| it.policy.order.keeps_state());
+                .find(|pipeline| pipeline.name == wanted.pipeline);
+            let is_guarded = pipeline.is_some_and(|pipeline| pipeline.policy.order.keeps_state());
             // A running copier keeps its partition count, so its successor would reorder keys.
-            let has_sources = pipeline.is_some_and(|it| it.policy.sources.is_some());
+            let has_sources = pipeline.is_some_and(|pipeline| pipeline.policy.sources.is_some());
             let mut change = if let TopicAction::Grow { from, to } = change
                 && (is_guarded || has_sources)
             {
@@ -399,8 +401,9 @@ impl TopicPlan {
 
     /// Returns whether a step is refused because of a missing ACL.
     pub(super) fn lacks_acl(&self) -> bool {
-        let is_acl = |it: &Problem| {
-            it.hint
+        let is_acl = |problem: &Problem| {
+            problem
+                .hint
                 .as_ref()
                 .is_some_and(|hint| hint.ends_with(ACL_HINT))
         };
@@ -445,7 +448,7 @@ impl TopicPlan {
             && let TopicDescription::Present { config, .. } = source
             && config
                 .get(TIMESTAMP_TYPE)
-                .is_some_and(|it| it == "LogAppendTime")
+                .is_some_and(|timestamp_type| timestamp_type == "LogAppendTime")
         {
             let text = format!(
                 "`{TIMESTAMP_TYPE}` is `LogAppendTime`, so records that are mirrored into this topic get new content ids \

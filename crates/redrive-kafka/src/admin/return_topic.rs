@@ -72,7 +72,10 @@ impl ConsumerGroup {
         };
         Ok(Some(Self {
             members: group::describe(kafka, pipeline, &consumer.group, WITHIN)?,
-            offsets: stored.into_iter().map(|(at, it)| (at, it.next)).collect(),
+            offsets: stored
+                .into_iter()
+                .map(|(at, stored)| (at, stored.next))
+                .collect(),
         }))
     }
 
@@ -84,7 +87,7 @@ impl ConsumerGroup {
     pub fn topics(&self) -> BTreeSet<TopicName> {
         let mut topics = BTreeSet::from_iter(self.offsets.keys().map(|(topic, _)| topic.clone()));
         if let AssignedTopics::Known(assigned) = &self.members {
-            topics.extend(assigned.iter().map(|it| TopicName::new(it)));
+            topics.extend(assigned.iter().map(|name| TopicName::new(name)));
         }
         topics
     }
@@ -110,7 +113,7 @@ impl GroupTopics {
             Self::Committed(topics) if topics.is_empty() => Err(
                 "it has no members and no offsets; unless it is a share group, check its name and start the consumer".to_owned(),
             ),
-            Self::Assigned(topics) | Self::Committed(topics) => Ok(topics.iter().any(|it| it == topic.as_str())),
+            Self::Assigned(topics) | Self::Committed(topics) => Ok(topics.iter().any(|name| name == topic.as_str())),
         }
     }
 }

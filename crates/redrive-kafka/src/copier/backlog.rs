@@ -34,7 +34,7 @@ pub(super) fn track(context: &mut Context, copier: &Copier, logs: &mut LogLookup
     for name in &new {
         backlogs.entry(name.clone()).or_default().id = copier.id_of(name);
     }
-    for name in backlogs.keys().filter(|it| refresh || new.contains(it)) {
+    for name in backlogs.keys().filter(|name| refresh || new.contains(name)) {
         places.extend(offsets::places(name, copier.positions(name).count()));
     }
     // If the request fails, the earlier ends remain.
@@ -55,7 +55,10 @@ pub(super) fn track(context: &mut Context, copier: &Copier, logs: &mut LogLookup
         // A held topic has an uncopied record. In another, one last offset may be a transaction
         // marker.
         copier.held().any(|held| held == name)
-            || backlog.left.values().any(|it| it.end.since(it.start) > 1)
+            || backlog
+                .left
+                .values()
+                .any(|range| range.end.since(range.start) > 1)
     });
 }
 
@@ -78,7 +81,7 @@ pub(super) fn report_deleted(
     }
     for name in deleted {
         let left = context.backlogs.remove(&name).unwrap_or_default().left;
-        let lost = Vec::from_iter(left.into_iter().filter(|(_, it)| !it.is_empty()));
+        let lost = Vec::from_iter(left.into_iter().filter(|(_, range)| !range.is_empty()));
         report_lost(context, &name, &lost);
     }
     Ok(())
@@ -89,7 +92,10 @@ pub(super) fn report_lost(
     topic: &TopicName,
     lost: &[(Partition, Range<Offset>)],
 ) {
-    let records = lost.iter().map(|(_, it)| it.end.since(it.start)).sum();
+    let records = lost
+        .iter()
+        .map(|(_, range)| range.end.since(range.start))
+        .sum();
     if records > 0 {
         (context.answer)(BackgroundResult::LostUncopied { records });
     }

@@ -96,10 +96,13 @@ impl Session<'_> {
             if !matches {
                 continue;
             }
-            let leaderless = topic.partitions().iter().filter(|it| it.leader() < 0);
+            let leaderless = topic
+                .partitions()
+                .iter()
+                .filter(|partition| partition.leader() < 0);
             survey
                 .leaderless
-                .extend(leaderless.map(|it| (name.clone(), Partition(it.id()))));
+                .extend(leaderless.map(|partition| (name.clone(), Partition(partition.id()))));
             names.push(name);
         }
         // The list of all topics has no ids.
@@ -123,8 +126,15 @@ impl Session<'_> {
     }
 
     fn plan(&mut self, due: &[TopicName], survey: &Survey) -> Result<Vec<Plan>, Failure> {
-        let count = |name: &TopicName| survey.listed.get(name).map_or(0, |it| it.partitions);
-        let all = due.iter().flat_map(|it| offsets::places(it, count(it)));
+        let count = |name: &TopicName| {
+            survey
+                .listed
+                .get(name)
+                .map_or(0, |listed| listed.partitions)
+        };
+        let all = due
+            .iter()
+            .flat_map(|name| offsets::places(name, count(name)));
         let mut places = Vec::from_iter(all);
         let mut stored = offsets::committed(self.fetches.consumer(), &places, TIMEOUT)?;
         places.retain(|place| !survey.leaderless.contains(place));
@@ -140,7 +150,7 @@ impl Session<'_> {
         let starts = start::resolve(self.fetches.consumer(), settings, &starting);
         // Topics that have offsets continue without their logs, as if those were offline.
         let mut logs = self.lookup.logs(settings, &places).unwrap_or_default();
-        let mut live = self.live_topics(due.iter().filter(|it| !known.contains(it)));
+        let mut live = self.live_topics(due.iter().filter(|name| !known.contains(name)));
         let mut plans = Vec::new();
         for name in due {
             let facts = offsets::places(name, count(name)).map(|place| PartitionFacts {
@@ -174,15 +184,16 @@ impl Session<'_> {
     ) -> BTreeMap<TopicName, Trouble> {
         let settings = &self.context.settings;
         let mut names = BTreeSet::from_iter(new.cloned());
-        names.retain(|it| self.context.sources.matches_by_glob(it.as_str()));
+        names.retain(|name| self.context.sources.matches_by_glob(name.as_str()));
         if names.is_empty() {
             return BTreeMap::new();
         }
-        let read =
-            ConsumerGroup::read(&settings.kafka, &settings.pipeline, |it| names.contains(it));
+        let read = ConsumerGroup::read(&settings.kafka, &settings.pipeline, |name| {
+            names.contains(name)
+        });
         let (refused, trouble) = match read {
             Ok(group) => (
-                group.map(|it| it.topics()).unwrap_or_default(),
+                group.map(|group| group.topics()).unwrap_or_default(),
                 Trouble::ReadByConsumer,
             ),
             Err(why) => {
@@ -191,7 +202,9 @@ impl Session<'_> {
             }
         };
         let refused = refused.intersection(&names);
-        refused.map(|it| (it.clone(), trouble.clone())).collect()
+        refused
+            .map(|name| (name.clone(), trouble.clone()))
+            .collect()
     }
 
     /// The topics whose offsets would fail a transaction. The error does not name them, so they are

@@ -160,10 +160,10 @@ impl OriginReader {
                     let values = record
                         .headers
                         .iter()
-                        .map(|it| &it.value)
+                        .map(|header| &header.value)
                         .chain([&record.key, &record.value]);
                     // The constant stands for the fixed-size fields.
-                    *bytes += 256 + values.flatten().map(|it| it.len()).sum::<usize>();
+                    *bytes += 256 + values.flatten().map(|value| value.len()).sum::<usize>();
                     cache.insert(
                         Origin {
                             offset: record.offset,

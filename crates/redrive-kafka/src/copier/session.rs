@@ -102,7 +102,7 @@ impl<'a> Session<'a> {
                 recommit: pipeline.policy.flow.recommit,
                 list_bytes: context.list_bytes,
             },
-            list.into_values().next().map(|it| it.metadata),
+            list.into_values().next().map(|stored| stored.metadata),
             &lookup.progress(settings, &input)?,
             now,
         );

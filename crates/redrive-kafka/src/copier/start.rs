@@ -36,7 +36,10 @@ pub(crate) fn stored_progress(
     list: &TopicList,
 ) -> KafkaResult<StartProgress> {
     let stored = offsets::committed(client, &[(input.clone(), LIST_PARTITION)], TIMEOUT)?;
-    let mark = stored.values().next().map(|it| it.metadata.as_str());
+    let mark = stored
+        .values()
+        .next()
+        .map(|stored| stored.metadata.as_str());
     Ok(StartProgress::of(mark, list))
 }
 
@@ -44,7 +47,9 @@ pub(crate) fn stored_progress(
 pub(super) fn resolve(client: &Client, settings: &TransactorSettings, places: &[Place]) -> Starts {
     try_resolve(client, settings, places).unwrap_or_else(|failure| {
         let trouble = Trouble::Unreadable(format!("cannot resolve `start`: {failure}"));
-        let refused = places.iter().map(|it| (it.0.clone(), trouble.clone()));
+        let refused = places
+            .iter()
+            .map(|(topic, _)| (topic.clone(), trouble.clone()));
         Starts {
             offsets: BTreeMap::new(),
             refused: refused.collect(),
@@ -79,7 +84,10 @@ fn of_groups(settings: &TransactorSettings, places: &[Place]) -> Result<Starts, 
     let mut starts = Starts::default();
     let mut groups = Vec::new();
     let sources = settings.pipeline.policy.sources.iter();
-    for group in sources.flat_map(|it| &it.start_groups).map(String::as_str) {
+    for group in sources
+        .flat_map(|sources| &sources.start_groups)
+        .map(String::as_str)
+    {
         // Offsets that are read after the last member has left are final.
         let members = group::describe(&settings.kafka, &settings.pipeline, group, TIMEOUT)
             .map_err(|cause| {
@@ -102,7 +110,7 @@ fn of_groups(settings: &TransactorSettings, places: &[Place]) -> Result<Starts, 
         }
         let is_pipeline = offsets
             .values()
-            .any(|it| it.metadata.parse::<CommitMark>().is_ok());
+            .any(|stored| stored.metadata.parse::<CommitMark>().is_ok());
         if is_pipeline
             && matches!(members, AssignedTopics::NoMembers)
             && let Some(lane) = unread_lane(&client, group, &read)?
@@ -110,7 +118,7 @@ fn of_groups(settings: &TransactorSettings, places: &[Place]) -> Result<Starts, 
             let trouble = Trouble::GroupRetries(group.to_owned(), lane);
             starts
                 .refused
-                .extend(read.iter().map(|it| ((*it).clone(), trouble.clone())));
+                .extend(read.iter().map(|topic| ((*topic).clone(), trouble.clone())));
         }
         groups.push((group, offsets));
     }
@@ -119,7 +127,9 @@ fn of_groups(settings: &TransactorSettings, places: &[Place]) -> Result<Starts, 
             .iter()
             .filter_map(|(group, all)| Some((*group, all.get(place)?)));
         match group_start(offsets) {
-            Ok(start) => starts.offsets.extend(start.map(|it| (place.clone(), it))),
+            Ok(start) => starts
+                .offsets
+                .extend(start.map(|offset| (place.clone(), offset))),
             Err(trouble) => {
                 starts.refused.entry(place.0.clone()).or_insert(trouble);
             }

@@ -203,10 +203,10 @@ impl Session<'_> {
         } else if form.is_some() {
             self.deliver(copies)?;
         }
-        let problem = copied.not_copied.filter(|it| *it != OTHER_GROUP);
+        let problem = copied.not_copied.filter(|problem| *problem != OTHER_GROUP);
         copies
             .not_copied
-            .extend(problem.map(|it| (copied.origin.clone(), it)));
+            .extend(problem.map(|problem| (copied.origin.clone(), problem)));
         copies.origins.push(copied.origin);
         copies.bytes += bytes;
         let input = self.context.settings.pipeline.source.clone();
@@ -260,7 +260,7 @@ impl Session<'_> {
         let timeout = config::message_timeout(&self.context.settings.pipeline).min(TIMEOUT * 2);
         let waited = self.producer.wait_within_transaction(timeout);
         let timed_out = waited.err().map(|_| RDKafkaErrorCode::MessageTimedOut);
-        let code = self.producer.delivery_failure().map(|it| it.code);
+        let code = self.producer.delivery_failure().map(|failure| failure.code);
         code.or(timed_out).map_or(Ok(()), |code| {
             Err(self.on_send_error(code, &self.producer.refused(code), copies))
         })
@@ -272,7 +272,9 @@ impl Session<'_> {
         refused: &[usize],
         copies: &Copies,
     ) -> Failure {
-        let origins = refused.iter().filter_map(|it| copies.origins.get(*it));
+        let origins = refused
+            .iter()
+            .filter_map(|index| copies.origins.get(*index));
         if record_defect(code) == Some(RecordDefect::TooLarge) {
             match self.on_too_large(&Vec::from_iter(origins.cloned())) {
                 Ok(true) => return Failure::Outdated,
@@ -281,7 +283,7 @@ impl Session<'_> {
             }
         }
         let cause = self.producer.transaction_error();
-        let cause = cause.map_or_else(|| code.to_string(), |it| it.into_detail());
+        let cause = cause.map_or_else(|| code.to_string(), |error| error.into_detail());
         let input = &self.context.settings.pipeline.source;
         Failure::Other(format!(
             "cannot write to the input topic `{input}`: {cause}"

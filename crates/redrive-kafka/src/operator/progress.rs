@@ -92,7 +92,7 @@ impl RangeReader {
         let count = self.partitions(state)?.unwrap_or(0);
         // Another task's partition may have no leader.
         let mut wanted = partitions.to_vec();
-        wanted.retain(|it| usize::try_from(it.0).is_ok_and(|number| number < count));
+        wanted.retain(|partition| usize::try_from(partition.0).is_ok_and(|number| number < count));
         if wanted.is_empty() {
             return Ok(entries);
         }
@@ -165,7 +165,7 @@ fn read(
     // records that the group's offset has passed. Those may have been deferred since.
     for (partition, (next, metadata)) in offsets(&incomplete)? {
         if let Some(progress) = all.get_mut(&partition) {
-            let first = DeferredSummary::read(&metadata).map_or(next, |it| it.first);
+            let first = DeferredSummary::read(&metadata).map_or(next, |summary| summary.first);
             progress.next = progress.next.max(next.min(first));
         }
     }

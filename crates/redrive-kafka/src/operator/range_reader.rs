@@ -256,7 +256,9 @@ impl RangeReader {
         let client = self.uncommitted()?;
         let partitions = Vec::from_iter(partitions);
         self.with_retries(topic, || {
-            let at = partitions.iter().map(|it| (*it, ClientOffset::Invalid));
+            let at = partitions
+                .iter()
+                .map(|partition| (*partition, ClientOffset::Invalid));
             let list = fetch_committed(client, &listed(topic, at)?, self.timeout)?;
             let mut metadata: BTreeMap<_, _> = list
                 .elements()
@@ -306,7 +308,12 @@ impl RangeReader {
         let scan = self.scan();
         let mut read = 0_u64;
         let mut records = 0_u64;
-        scan.begin(topic, open.values().map(|it| it.end.since(it.start)).sum());
+        scan.begin(
+            topic,
+            open.values()
+                .map(|range| range.end.since(range.start))
+                .sum(),
+        );
         scan.advance(read)?;
         self.follow(topic, open.iter().map(|(at, unread)| (*at, unread.start)))?;
         let mut converter = Converter::passing();

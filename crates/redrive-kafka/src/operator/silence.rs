@@ -67,5 +67,5 @@ fn has_heartbeat(
         }
         ControlFlow::Continue(())
     })?;
-    Ok(is_running.into_values().any(|it| it))
+    Ok(is_running.into_values().any(|is_running| is_running))
 }

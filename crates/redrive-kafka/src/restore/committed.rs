@@ -113,7 +113,7 @@ impl Committed {
 
     /// Whether an offset was committed under other topic names or ids.
     pub(super) fn differs_from(&self, now: Hashes) -> bool {
-        self.hashes.values().any(|it| it.differ_from(now))
+        self.hashes.values().any(|hashes| hashes.differ_from(now))
     }
 
     /// Whether a tool, or a version before 0.3.0, has committed the offset of this lane.
@@ -128,7 +128,11 @@ impl Committed {
     pub(super) fn id_matches(&self, topics: &BTreeMap<Lane, DescribedTopic>) -> IdMatches {
         let mut matches = IdMatches::default();
         for (lane, position) in &self.stood {
-            matches.add(*lane, position.id, topics.get(lane).and_then(|it| it.id()));
+            matches.add(
+                *lane,
+                position.id,
+                topics.get(lane).and_then(|topic| topic.id()),
+            );
         }
         matches
     }
@@ -165,8 +169,13 @@ pub(super) fn marks(
     let elements = all.elements();
     let started = elements
         .iter()
-        .filter(|it| matches!(it.offset(), ClientOffset::Offset(_)));
+        .filter(|element| matches!(element.offset(), ClientOffset::Offset(_)));
     Ok(started
-        .map(|it| (Partition(it.partition()), it.metadata().parse().ok()))
+        .map(|element| {
+            (
+                Partition(element.partition()),
+                element.metadata().parse().ok(),
+            )
+        })
         .collect())
 }

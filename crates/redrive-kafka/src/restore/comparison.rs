@@ -214,7 +214,7 @@ impl Comparison<'_> {
     fn check_sources(&self, state: &RestoredState) -> Result<(), NotRead> {
         let policy = &self.pipeline.policy;
         let noted = state.positions.get(&policy.name_of(Lane::Source));
-        let has_other_source = noted.is_some_and(|it| it.topic != policy.source);
+        let has_other_source = noted.is_some_and(|position| position.topic != policy.source);
         let change = state
             .settings
             .sources_change_to(&self.topology.settings, has_other_source);
@@ -241,7 +241,7 @@ impl Comparison<'_> {
             !keys.versions.is_empty()
                 || !keys.held.is_empty()
                 || !keys.stops.is_empty()
-                || keys.latest.iter().any(|it| !it.attempts.is_empty())
+                || keys.latest.iter().any(|latest| !latest.attempts.is_empty())
                 || keys.blockers.values().any(Blockers::in_tiers)
         });
         if let Some(change) = state
@@ -347,9 +347,9 @@ impl Comparison<'_> {
     ) -> Result<u64, KafkaError> {
         let topic = &position.topic;
         let timeout = self.timeout;
-        let exists = |it: &DescribedTopic| {
-            *it != DescribedTopic::Missing
-                && it
+        let exists = |described: &DescribedTopic| {
+            *described != DescribedTopic::Missing
+                && described
                     .id()
                     .zip(position.id)
                     .is_none_or(|(now, then)| now == then)

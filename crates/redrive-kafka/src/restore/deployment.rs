@@ -188,18 +188,18 @@ impl Findings {
         let now = comparison.topology.hashes;
         let hashes = committed.hashes.get(&Lane::Control);
         let source = state.positions.get(&policy.name_of(Lane::Source));
-        match source.filter(|it| it.topic != policy.source) {
+        match source.filter(|position| position.topic != policy.source) {
             Some(old) if comparison.unread(partition, old)? > 0 => self.warn(format!(
                 "`source` has changed, and `{}` has unread records, to which the pipeline does not return",
                 old.topic
             )),
             Some(old) => self.safe(format!("`source` has changed from `{}`", old.topic)),
-            None if hashes.is_some_and(|it| it.lanes != now.lanes) => {
+            None if hashes.is_some_and(|hashes| hashes.lanes != now.lanes) => {
                 self.safe("the retry tiers or their topics have changed");
             }
             None => {}
         }
-        if hashes.is_some_and(|it| it.ids != now.ids) {
+        if hashes.is_some_and(|hashes| hashes.ids != now.ids) {
             self.warn(
                 "`identity` or `edition` changes the idempotency keys, so the handler cannot \
                  deduplicate a call that repeats; stop the producers and let the lag reach 0 first",
@@ -211,9 +211,14 @@ impl Findings {
                 self.safe(format!("`order.{name}` has changed {change}"));
             }
         }
-        let offset = committed.stood.get(&Lane::Source).map(|it| it.offset);
+        let offset = committed
+            .stood
+            .get(&Lane::Source)
+            .map(|position| position.offset);
         let is_rewound = committed.is_foreign(Lane::Source)
-            && source.is_some_and(|it| it.topic == policy.source && offset < Some(it.offset));
+            && source.is_some_and(|position| {
+                position.topic == policy.source && offset < Some(position.offset)
+            });
         if is_rewound && !policy.order.versions().is_empty() {
             self.warn(
                 "the source is rewound, and the guard drops the repeated records as stale; to handle \
@@ -235,7 +240,7 @@ impl Findings {
         state: &mut RestoredState,
     ) -> Result<(), NotRead> {
         let policy = &comparison.pipeline.policy;
-        let offsets = state.keys.as_mut().and_then(|it| it.offsets.as_mut());
+        let offsets = state.keys.as_mut().and_then(|keys| keys.offsets.as_mut());
         if let Some(offsets) = offsets.filter(|_| !state.positions.is_empty()) {
             note_history(offsets);
         }

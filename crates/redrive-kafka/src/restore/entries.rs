@@ -175,7 +175,7 @@ impl Entries {
             })) => drop(self.positions.remove(&lane)),
             Ok(Some(StateEntry::Pause(pause))) => self.pause = pause,
             Ok(Some(StateEntry::Stage)) => {
-                self.gate.is_closed = value.is_some_and(|it| it != BETWEEN_ROUNDS);
+                self.gate.is_closed = value.is_some_and(|value| value != BETWEEN_ROUNDS);
             }
             Ok(Some(StateEntry::Placed)) => {
                 self.gate.is_placed = value.is_some();

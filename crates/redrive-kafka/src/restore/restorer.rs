@@ -517,7 +517,7 @@ impl RestoreLoop {
             config
         });
         let client = client.map_err(|error| KafkaError::ClientCreation(error.to_string()));
-        match client.and_then(|it| stored_progress(&it.0, &self.pipeline.source, list)) {
+        match client.and_then(|client| stored_progress(&client.0, &self.pipeline.source, list)) {
             Ok(StartProgress::Pending) => AttemptOutcome::NotYet("no start is stored".to_owned()),
             Ok(StartProgress::OtherList) => AttemptOutcome::Stuck(BackgroundResult::OtherList),
             Ok(StartProgress::Stored) => AttemptOutcome::Answered(BackgroundResult::StartOffsets),

@@ -114,7 +114,7 @@ impl StartResolver<'_> {
             let elements = offsets.elements();
             let mark = elements
                 .first()
-                .and_then(|it| it.metadata().parse::<CommitMark>().ok());
+                .and_then(|element| element.metadata().parse::<CommitMark>().ok());
             Ok((first(&offsets)?, mark))
         });
         let (offset, mark) =
@@ -123,13 +123,13 @@ impl StartResolver<'_> {
             // That group has not handled its deferred records, so the later ones are repeated.
             ClientOffset::Offset(offset) => {
                 let deferred = match mark {
-                    Some(mark) => mark.deferred.map(|it| it.first),
+                    Some(mark) => mark.deferred.map(|summary| summary.first),
                     None => self.first_deferred(group, partition).map_err(|error| {
                         let source = KafkaError::ClientCreation(error.to_string());
                         refused("read another group's deferred records", source)
                     })?,
                 };
-                Ok(Offset(deferred.map_or(offset, |it| it.0.min(offset))))
+                Ok(Offset(deferred.map_or(offset, |first| first.0.min(offset))))
             }
             // That group has no offset for this partition, so all its records are new.
             ClientOffset::Beginning
@@ -147,8 +147,8 @@ impl StartResolver<'_> {
         group: &str,
         partition: Partition,
     ) -> Result<Option<Offset>, OpsError> {
-        let is_part = |it: &str| {
-            it.chars()
+        let is_part = |part: &str| {
+            part.chars()
                 .all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
         };
         let parts = group.split_once('.');
@@ -167,7 +167,7 @@ impl StartResolver<'_> {
         let deferred = reader.deferred(&topic("state"), &[partition])?;
         Ok(deferred
             .get(&partition)
-            .and_then(|it| Some(it.iter().next()?.offset)))
+            .and_then(|records| Some(records.iter().next()?.offset)))
     }
 }
 

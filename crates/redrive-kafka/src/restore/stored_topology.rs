@@ -60,14 +60,17 @@ impl StoredTopology {
         let order = &pipeline.policy.order;
         let stores = [&pipeline.state, &pipeline.cases, &pipeline.dead_letter];
         // These texts are stored, so they must not change.
-        let placement = policy.sources.as_ref().map(|it| match it.placement {
-            Placement::Key => "by key",
-            Placement::SourcePartition => "by source partition",
-            Placement::Failure => "by return or key",
-        });
+        let placement = policy
+            .sources
+            .as_ref()
+            .map(|sources| match sources.placement {
+                Placement::Key => "by key",
+                Placement::SourcePartition => "by source partition",
+                Placement::Failure => "by return or key",
+            });
         let lanes: BTreeSet<_> = policy
             .topic_lanes()
-            .map(|it| policy.topic_of(it).as_str())
+            .map(|lane| policy.topic_of(lane).as_str())
             .chain(placement)
             .collect();
         let event_id = policy.identity.event_id.as_ref().map(location);
@@ -79,7 +82,7 @@ impl StoredTopology {
         };
         // An unused setting keeps its stored value, because the state that it describes stays too.
         let mut settings = BTreeMap::from([(Setting::Group, format!("`{}`", pipeline.group))]);
-        settings.extend(placement.map(|it| (Setting::Placement, it.to_owned())));
+        settings.extend(placement.map(|placement| (Setting::Placement, placement.to_owned())));
         let key = match &order.key {
             OrderKey::Record => "the record key".to_owned(),
             OrderKey::Partition => "the partition".to_owned(),
@@ -93,7 +96,7 @@ impl StoredTopology {
             };
             let offset = order.uses_offsets().then(|| OFFSET_VERSION.to_owned());
             let locations = order.versions().iter().map(location).chain(offset);
-            let locations = Vec::from_iter(locations.map(|it| it + unit));
+            let locations = Vec::from_iter(locations.map(|location| location + unit));
             settings.insert(Setting::Version, locations.join("\n"));
         }
         Self {
@@ -145,13 +148,17 @@ impl StoredTopology {
 impl Hashes {
     /// Returns `None` for an offset that a tool or a version before 0.3.0 has committed.
     pub(crate) fn read(metadata: &str) -> Option<Self> {
-        let word = metadata.split(' ').find_map(|it| it.strip_prefix(FIELD))?;
-        let mut hashes = word.split('.').map(|it| u64::from_str_radix(it, 16).ok());
+        let word = metadata
+            .split(' ')
+            .find_map(|word| word.strip_prefix(FIELD))?;
+        let mut hashes = word
+            .split('.')
+            .map(|digits| u64::from_str_radix(digits, 16).ok());
         Some(Self {
             stores: hashes.next()??,
             lanes: hashes.next()??,
             ids: hashes.next()??,
-            has_offset_guard: hashes.next().flatten().map(|it| it == 1),
+            has_offset_guard: hashes.next().flatten().map(|flag| flag == 1),
         })
     }
 
@@ -169,7 +176,7 @@ impl fmt::Display for Hashes {
             self.stores, self.lanes, self.ids
         )?;
         self.has_offset_guard
-            .map_or(Ok(()), |it| write!(f, ".{}", u8::from(it)))
+            .map_or(Ok(()), |has_guard| write!(f, ".{}", u8::from(has_guard)))
     }
 }
 
@@ -196,14 +203,14 @@ impl Settings {
     pub(crate) fn uses_offsets(&self) -> bool {
         self.0
             .get(&Setting::Version)
-            .is_some_and(|it| it == OFFSET_VERSION)
+            .is_some_and(|version| version == OFFSET_VERSION)
     }
 
     /// Describes a change between `source` and `sources`, or of the placement. `has_other_source`
     /// reveals an earlier `source` of a release that stores no settings.
     pub(crate) fn sources_change_to(&self, new: &Self, has_other_source: bool) -> Option<String> {
         let has_run = has_other_source || self.0.contains_key(&Setting::Group);
-        match [self, new].map(|it| it.0.contains_key(&Setting::Placement)) {
+        match [self, new].map(|settings| settings.0.contains_key(&Setting::Placement)) {
             [false, true] if has_run => Some("`source` has changed to `sources`".to_owned()),
             [true, false] => Some("`sources` has changed to `source`".to_owned()),
             _ => self.change_to(new, Setting::Placement).map(|change| {
@@ -275,7 +282,7 @@ mod tests {
     #[test]
     fn a_change_of_the_kind_of_source_or_of_the_placement_is_found() {
         let settings = |placement: Option<&str>| {
-            let placement = placement.map(|it| (Setting::Placement, it.to_owned()));
+            let placement = placement.map(|placement| (Setting::Placement, placement.to_owned()));
             let group = (Setting::Group, "g".to_owned());
             Settings(placement.into_iter().chain([group]).collect())
         };

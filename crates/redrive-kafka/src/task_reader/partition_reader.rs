@@ -158,7 +158,7 @@ impl<'a> PartitionReader<'a> {
         let position = positions
             .elements()
             .first()
-            .and_then(|it| it.offset().to_raw());
+            .and_then(|element| element.offset().to_raw());
         Ok(position.map(Offset))
     }
 }

@@ -101,7 +101,7 @@ impl<'a> Sender<'a> {
             stage,
             topics: SourceTopics::of(stage)?,
             obstacle: None,
-            drawn: stage.mode.drawn().map(|it| it.workload()),
+            drawn: stage.mode.drawn().map(|drawn| drawn.workload()),
             versions: BTreeMap::new(),
             sent: 0,
         })
@@ -120,9 +120,12 @@ impl<'a> Sender<'a> {
                 Some(drawn) => (drawn.key(number), format!("{number} {FILLER}")),
                 None => key_and_value(self.stage.mode, number),
             };
-            let index = self.drawn.map_or(0, |it| it.topic(number));
+            let index = self.drawn.map_or(0, |workload| workload.topic(number));
             let topic = self.stage.sources_at(number).swap_remove(index);
-            self.obstacle = self.topics.as_mut().and_then(|it| it.create(&topic).err());
+            self.obstacle = self
+                .topics
+                .as_mut()
+                .and_then(|topics| topics.create(&topic).err());
             if self.obstacle.is_some() {
                 break;
             }
@@ -153,12 +156,14 @@ impl<'a> Sender<'a> {
                 headers
             };
             let fixed_tenant = || tenant_of(number).to_string();
-            let tenant = self.drawn.map_or_else(fixed_tenant, |it| it.tenant(number));
+            let tenant = self
+                .drawn
+                .map_or_else(fixed_tenant, |workload| workload.tenant(number));
             let mut record = BaseRecord::to(&topic)
                 .key(key.as_bytes())
                 .payload(value.as_bytes())
                 .headers(add(headers, "customer", &tenant));
-            record.partition = self.drawn.and_then(|it| it.partition(number));
+            record.partition = self.drawn.and_then(|workload| workload.partition(number));
             let refused = self
                 .sender
                 .try_send(record)
@@ -177,7 +182,7 @@ impl<'a> Sender<'a> {
         let is_delivered = self.sender.producer().in_flight_count() == 0;
         let topics = self.topics.as_mut().filter(|_| is_delivered)?;
         match topics.delete_copied(&self.stage.sources_at(self.sent)) {
-            Ok(topic) => topic.map(|it| format!("deletion of the source topic {it}")),
+            Ok(topic) => topic.map(|topic| format!("deletion of the source topic {topic}")),
             Err(error) => Some(format!("a source topic was not deleted: {error:#}")),
         }
     }

@@ -54,7 +54,7 @@ impl Mode {
     }
 
     pub(super) fn has_sources(self) -> bool {
-        self.drawn().is_some_and(|it| it.has_sources())
+        self.drawn().is_some_and(|drawn| drawn.has_sources())
     }
 
     pub(super) const fn lossy(self) -> Option<Lossy> {
@@ -110,7 +110,7 @@ workers.commit-order = '{commit_order}'
     /// Whether records can be dropped as stale.
     pub(super) fn drops_records(self) -> bool {
         matches!(self.lossy(), Some(Lossy::Latest | Lossy::LatestInBatches))
-            || self.drawn().is_some_and(|it| it.drops_records())
+            || self.drawn().is_some_and(|drawn| drawn.drops_records())
     }
 
     /// The keys of the table `order`.

@@ -168,10 +168,10 @@ impl Round<'_> {
             planned: schedule(self.seed, number, &self.size, RoundPipeline::SESSION).into(),
             operator: drawn
                 .as_ref()
-                .map(|it| Operator::new(it, &stage, self.redrive, self.size.records)),
+                .map(|drawn| Operator::new(drawn, &stage, self.redrive, self.size.records)),
             rest: drawn
                 .as_ref()
-                .map(|it| Rest::new(it, &stage, &journal, self.redrive, self.folder))
+                .map(|drawn| Rest::new(drawn, &stage, &journal, self.redrive, self.folder))
                 .transpose()?,
             consumer: drawn
                 .is_some()
@@ -217,7 +217,7 @@ impl Round<'_> {
         }
         (self.tell)("reading everything back");
         done.records = sender.sent();
-        let sources = sender.topics.map(|it| it.records()).transpose()?;
+        let sources = sender.topics.map(|topics| topics.records()).transpose()?;
         let sources = sources.unwrap_or_default();
         let mut books = AuditResult::close(&stage, &group, &handler, done.records, sources)?;
         if let Some(received) = received {
@@ -307,7 +307,8 @@ impl RunningRound<'_> {
             if last.elapsed() > STALLED {
                 let silent = STALLED.as_secs();
                 let obstacle = self.sender.obstacle.take();
-                self.surprises.extend(obstacle.map(|it| format!("{it:#}")));
+                self.surprises
+                    .extend(obstacle.map(|error| format!("{error:#}")));
                 self.surprises.push(format!(
                     "`{fated}` of `{sent}` records had a fate, and for {silent} s none had; {}",
                     self.fates.last_error()

@@ -64,7 +64,7 @@ impl SourceTopics {
     /// Deletes a topic that gets no more records, if the copier has committed its ends. Returns
     /// its name.
     pub(super) fn delete_copied(&mut self, in_use: &[String]) -> Result<Option<String>> {
-        let unused = self.existing.iter().find(|it| !in_use.contains(it));
+        let unused = self.existing.iter().find(|topic| !in_use.contains(topic));
         let Some(topic) = unused
             .filter(|_| Instant::now() >= self.next_check)
             .cloned()

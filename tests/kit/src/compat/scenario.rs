@@ -63,7 +63,7 @@ impl Worker {
     /// The sum over the series of a pipeline that have this label.
     pub fn metric(&self, pipeline: &str, name: &str, label: &str) -> f64 {
         let response = self.public.ask("/metrics/process");
-        let scrape = response.map(|it| it.text).unwrap_or_default();
+        let scrape = response.map(|response| response.text).unwrap_or_default();
         let series = scrape.lines().filter(|line| {
             [name, label, &format!("{pipeline:?}")]
                 .iter()
@@ -99,7 +99,7 @@ impl Scenario {
         )
         .unwrap();
         let topology = Topology::compile(&text, "topology.toml", &environment::Process)
-            .unwrap_or_else(|it| panic!("{it}"));
+            .unwrap_or_else(|error| panic!("{error}"));
         for pipeline in &topology.pipelines {
             // With `sources`, `source` is the input topic, which `topics apply` creates.
             if pipeline.policy.sources.is_none() {
@@ -128,7 +128,7 @@ impl Scenario {
     pub fn change_topology(&mut self, text: &str) {
         fs::write(self.directory.path().join("topology.toml"), text).unwrap();
         self.topology = Topology::compile(text, "topology.toml", &environment::Process)
-            .unwrap_or_else(|it| panic!("{it}"));
+            .unwrap_or_else(|error| panic!("{error}"));
     }
 
     pub fn pipeline(&self, name: &str) -> &Pipeline {

@@ -190,7 +190,9 @@ impl Kafka {
         eventually("the broker has the new setting", || {
             let found = block_on(admin.describe_configs([&resource], &options()));
             let mut found = found.expect("describe the topic").into_iter().flatten();
-            found.any(|config| config.get(name).and_then(|it| it.value.as_deref()) == Some(value))
+            found.any(|config| {
+                config.get(name).and_then(|entry| entry.value.as_deref()) == Some(value)
+            })
         });
     }
 

@@ -39,7 +39,8 @@ fn good() -> Run {
     run.commit(Role::Source, 0, 3);
     run.commit(Role::Tier(0), 0, 1);
     for seen in &mut run.history.records {
-        let is_own = |it: &(&str, &str, i64)| seen.value.as_deref() == Some(it.0.as_bytes());
+        let is_own =
+            |source: &(&str, &str, i64)| seen.value.as_deref() == Some(source.0.as_bytes());
         let position = RECORDS.iter().position(is_own).unwrap();
         let (_, topic, offset) = RECORDS[position];
         seen.headers
@@ -158,7 +159,7 @@ fn a_content_id_hashes_the_topic() {
         run.history
             .sources
             .values_mut()
-            .for_each(|it| it.retain(is_first));
+            .for_each(|records| records.retain(is_first));
         run.history.starts = None;
         run.set(Role::Output, "first", "redrive-event-id", id);
         found(&run)

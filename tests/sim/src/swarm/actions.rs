@@ -57,13 +57,20 @@ pub(super) fn draw(plan: &Plan, swarm: &Swarm, random: &mut Random) -> Vec<(Dura
         }
     };
     let partitions = plan.partitions as u64;
-    sometimes(25, &|it| Action::ReloadTenants(tenants::draw_limits(it)));
-    sometimes(35, &|it| Action::Resend(it.below(partitions) as i32));
-    sometimes(25, &|it| Action::Rewind(*it.pick(&[0, 5, 1_000])));
+    sometimes(25, &|random| {
+        Action::ReloadTenants(tenants::draw_limits(random))
+    });
+    sometimes(
+        35,
+        &|random| Action::Resend(random.below(partitions) as i32),
+    );
+    sometimes(25, &|random| Action::Rewind(*random.pick(&[0, 5, 1_000])));
     sometimes(20, &|_| Action::Compact);
     sometimes(15, &|_| Action::Retention);
     if swarm.tenants.is_some() {
-        sometimes(30, &|it| Action::CancelDeferred(None, *it.pick(&[30, 100])));
+        sometimes(30, &|random| {
+            Action::CancelDeferred(None, *random.pick(&[30, 100]))
+        });
     }
     // Most records are deferred towards the end of a pause.
     for (until, action) in actions.clone() {

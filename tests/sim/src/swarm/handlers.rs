@@ -27,9 +27,9 @@ impl Plan {
         }
         swarm.tenants = None;
         swarm.forgets = false;
-        swarm.actions.retain(|(_, it)| {
+        swarm.actions.retain(|(_, action)| {
             matches!(
-                it,
+                action,
                 Action::Resend(_) | Action::Rewind(_) | Action::Retention
             )
         });

@@ -66,14 +66,18 @@ impl Interruption {
         plan.update = None;
         plan.has_history = false;
         plan.faults_end += start;
-        plan.faults.iter_mut().for_each(|it| it.0 += start);
-        plan.requests.iter_mut().for_each(|it| it.0 += start);
+        plan.faults.iter_mut().for_each(|(at, _)| *at += start);
+        plan.requests.iter_mut().for_each(|(at, ..)| *at += start);
         let calls = plan.out_of_order.as_mut().expect("a feature of every seed");
         calls.first_arrival = start;
         let swarm = plan.swarm.as_mut().expect("a swarm seed");
         swarm.starts_at = start;
-        swarm.actions.iter_mut().for_each(|it| it.0 += start);
-        if let Some(outage) = swarm.tenants.as_mut().and_then(|it| it.outage.as_mut()) {
+        swarm.actions.iter_mut().for_each(|(at, _)| *at += start);
+        if let Some(outage) = swarm
+            .tenants
+            .as_mut()
+            .and_then(|tenants| tenants.outage.as_mut())
+        {
             outage.during = outage.during.start + start..outage.during.end + start;
         }
         plan
@@ -85,7 +89,7 @@ impl Plan {
     pub fn starts_at(&self) -> Duration {
         self.swarm
             .as_ref()
-            .map_or(Duration::ZERO, |it| it.starts_at)
+            .map_or(Duration::ZERO, |swarm| swarm.starts_at)
     }
 
     pub fn partitioner(&self) -> Option<Partitioner> {

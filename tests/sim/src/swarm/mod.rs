@@ -114,11 +114,14 @@ pub fn add(mut plan: Plan) -> Plan {
         .take()
         .filter(|_| !is_calm)
         .and_then(|_| Update::draw(plan.seed, &policy, plan.faults_end));
-    let removal = swarm.tenants.as_ref().and_then(|it| it.removed_at);
+    let removal = swarm
+        .tenants
+        .as_ref()
+        .and_then(|tenants| tenants.removed_at);
     for at in plan
         .update
         .iter()
-        .map(|it| it.at)
+        .map(|update| update.at)
         .chain(removal)
         .collect::<Vec<_>>()
     {

@@ -33,7 +33,10 @@ impl Plan {
             plan.update = plan.update.take().and_then(redraw);
         }
         let follows_partitions = policy.order.key != OrderKey::Record
-            || policy.tenants.as_ref().is_some_and(|it| it.is_partitioned);
+            || policy
+                .tenants
+                .as_ref()
+                .is_some_and(|tenants| tenants.is_partitioned);
         policy.sources = self.sources(match follows_partitions {
             true => Placement::SourcePartition,
             false => Placement::Key,

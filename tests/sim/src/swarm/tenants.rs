@@ -98,7 +98,9 @@ impl Tenants {
     /// The outage that includes a tenant.
     pub fn outage_of(&self, tenant: &Tenant) -> Option<&Outage> {
         let number: u64 = tenant.as_str().strip_prefix('t')?.parse().ok()?;
-        self.outage.as_ref().filter(|it| number < it.tenants)
+        self.outage
+            .as_ref()
+            .filter(|outage| number < outage.tenants)
     }
 }
 
@@ -113,7 +115,7 @@ pub(super) fn draw_limits(random: &mut Random) -> Arc<TenantLimits> {
     };
     let mut default = limit(25, &[1]);
     let mut overrides = [0, 1].map(|number| (name(number), limit(40, &[1, 1, 4])));
-    overrides[1].1.concurrency = Some(overrides[1].1.weight / 2).filter(|it| *it > 0);
+    overrides[1].1.concurrency = Some(overrides[1].1.weight / 2).filter(|limit| *limit > 0);
     // Taken from a copy of the stream, so that the other draws stay as they are.
     default.concurrency = *random
         .clone()

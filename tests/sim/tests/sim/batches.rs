@@ -64,14 +64,17 @@ impl World {
 
         let rejection = outcomes
             .iter()
-            .find(|it| cause(it) == Some(&Cause::status(422)));
+            .find(|outcome| cause(outcome) == Some(&Cause::status(422)));
         if let Some(rejection) = rejection
             .cloned()
             .filter(|_| self.bug == Some(Bug::BatchRejectedWhole))
         {
             outcomes.fill(rejection);
         }
-        let ids: BTreeSet<_> = deliveries.iter().map(|it| it.envelope.event_id()).collect();
+        let ids: BTreeSet<_> = deliveries
+            .iter()
+            .map(|delivery| delivery.envelope.event_id())
+            .collect();
         let max_records = limits(self.plan.seed).max_records;
         if ids.len() != deliveries.len() || ids.len() > max_records {
             let detail = format!("a batch of {} records has {ids:?}", deliveries.len());
@@ -85,7 +88,11 @@ impl World {
             self.end_process(slot);
             return self.after(takes, Step::Start(slot));
         }
-        let outcomes = deliveries.iter().map(|it| it.id).zip(outcomes).collect();
+        let outcomes = deliveries
+            .iter()
+            .map(|delivery| delivery.id)
+            .zip(outcomes)
+            .collect();
         let mut result = BatchResult {
             id,
             excluded: Vec::new(),
@@ -94,7 +101,9 @@ impl World {
         };
         // A worker cancels a batch when it loses one of its tasks. The engine does not rely on that.
         let first = deliveries[0].id.partition;
-        let has_several = deliveries.iter().any(|it| it.id.partition != first);
+        let has_several = deliveries
+            .iter()
+            .any(|delivery| delivery.id.partition != first);
         if has_several && id.0.is_multiple_of(7) && !self.plan.is_calm() {
             cancel(&mut result);
         }
@@ -125,7 +134,10 @@ impl World {
         let records = &result.outcomes;
         let order = &self.plan.policy.order;
         let tasks: BTreeSet<_> = records.iter().map(|(id, _)| id.partition).collect();
-        let failed = records.iter().filter(|(_, it)| cause(it).is_some()).count();
+        let failed = records
+            .iter()
+            .filter(|(_, outcome)| cause(outcome).is_some())
+            .count();
         let reached = [
             !order.keeps_state(),
             order.parks().is_some(),

@@ -41,7 +41,9 @@ impl World {
             self.plan.policy_at(self.now),
             self.plan.options_at(self.now, writer),
             writer,
-            self.script.as_ref().and_then(|it| it.borrow().routing()),
+            self.script
+                .as_ref()
+                .and_then(|script| script.borrow().routing()),
             self.bug,
         );
         if self.plan.policy.tenants.is_some() && machine.options.tenants.is_none() {

@@ -89,11 +89,12 @@ pub(crate) fn origin_of(record: &Record) -> Option<RecordOrigin> {
 
 /// Like [`origin_of`], for a record that is not written yet.
 pub(crate) fn origin_of_write(headers: &[Header], value: Option<&Bytes>) -> Option<RecordOrigin> {
-    if let Some(position) = text(headers, "redrive-input").filter(|it| *it != "unknown") {
+    if let Some(position) = text(headers, "redrive-input").filter(|position| *position != "unknown")
+    {
         return parse(position);
     }
     if let (Some(topic), Some(partition), Some(offset)) = (
-        text(headers, "redrive-origin-topic").filter(|it| !it.starts_with(PREFIX)),
+        text(headers, "redrive-origin-topic").filter(|topic| !topic.starts_with(PREFIX)),
         number(headers, "redrive-origin-partition"),
         number(headers, "redrive-origin-offset"),
     ) {
@@ -137,7 +138,7 @@ pub(crate) fn origin_text(headers: &[Header]) -> Option<(String, i64)> {
 
 /// The source topic of a record of a pipeline with `sources`.
 pub(crate) fn source_topic(headers: &[Header]) -> Option<&str> {
-    text(headers, "redrive-origin-topic").filter(|it| it.starts_with(PREFIX))
+    text(headers, "redrive-origin-topic").filter(|topic| topic.starts_with(PREFIX))
 }
 
 /// Whether a record of the input topic only refers to its source record.
@@ -149,7 +150,7 @@ pub(crate) fn is_uncopied(original: &Record) -> bool {
 pub(crate) fn has_position(headers: &[Header]) -> bool {
     headers
         .iter()
-        .any(|it| matches!(it.name.as_str(), "redrive-input" | "redrive-order-key"))
+        .any(|header| matches!(header.name.as_str(), "redrive-input" | "redrive-order-key"))
 }
 
 /// The value of a header that occurs exactly once.

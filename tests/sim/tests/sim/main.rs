@@ -134,7 +134,9 @@ fn every_invariant_holds_under_every_seed() {
         assert_reached(&[&totals], missing);
     } else {
         // Only a few seeds reach these, so each has its own.
-        let rare = missing.into_iter().map(|it| (it, 1..SEEDS + 1));
+        let rare = missing
+            .into_iter()
+            .map(|situation| (situation, 1..SEEDS + 1));
         pinned::assert_revealed("rare-situations", rare, |situation, seed| {
             let passed = run(seed, None, None).unwrap_or_else(|failure| panic!("{failure}"));
             passed.reached.contains(situation)

@@ -172,8 +172,8 @@ impl Journal {
     }
 
     pub(crate) fn endings_of(&self, line: &Line<'_>) -> Vec<&Ending> {
-        let is_in = |it: &&Ending| {
-            line.binary_search_by_key(&it.root, |(root, _)| *root)
+        let is_in = |ending: &&Ending| {
+            line.binary_search_by_key(&ending.root, |(root, _)| *root)
                 .is_ok()
         };
         self.endings.iter().filter(is_in).collect()
@@ -183,27 +183,30 @@ impl Journal {
         // A scheduled record joins its key when it is due.
         let is_scheduled = |root: &RecordOrigin| {
             let due = policy.due.as_ref().filter(|_| !policy.order.is_strict);
-            due.is_some_and(|it| lineage::text(&self.records[root].headers, it.as_str()).is_some())
+            due.is_some_and(|header| {
+                lineage::text(&self.records[root].headers, header.as_str()).is_some()
+            })
         };
         for line in self.lines(&policy.order) {
             let endings = self.endings_of(&line);
             self.check_no_record_is_given_up(&line, &endings)?;
             // A rejected output takes back what was decided after it.
-            let is_taken_back = endings.iter().any(|it| {
-                matches!(&it.fate, Fate::Dead(reason) if reason == "too-large" || reason == "refused")
+            let is_taken_back = endings.iter().any(|ending| {
+                matches!(&ending.fate, Fate::Dead(reason) if reason == "too-large" || reason == "refused")
             });
-            let is_plain =
-                |it: &&Ending| !self.failed.contains(&it.root) && !is_scheduled(&it.root);
+            let is_plain = |ending: &&Ending| {
+                !self.failed.contains(&ending.root) && !is_scheduled(&ending.root)
+            };
             if policy.order.gap_timeout().is_none()
                 && let Err(finding) = check_order(endings.iter().copied().filter(is_plain))
                 && !Exemption::RejectedOutput.covers(is_taken_back && policy.order.is_guarded())
             {
                 return Err(finding);
             }
-            let is_sequential = |it: &&Ending| {
-                is_plain(it)
-                    && it.pass == Pass::First
-                    && match &it.fate {
+            let is_sequential = |ending: &&Ending| {
+                is_plain(ending)
+                    && ending.pass == Pass::First
+                    && match &ending.fate {
                         Fate::Handled | Fate::Dropped | Fate::Filtered => true,
                         Fate::Dead(reason) => ORDER_REASONS.contains(&reason.as_str()),
                         Fate::Lost | Fate::Compacted => false,
@@ -300,7 +303,7 @@ impl Journal {
 fn check_order<'a>(endings: impl Iterator<Item = &'a Ending>) -> Result<(), Finding> {
     let mut first = BTreeMap::new();
     let mut resent = BTreeMap::new();
-    for ending in endings.filter(|it| it.fate == Fate::Handled) {
+    for ending in endings.filter(|ending| ending.fate == Fate::Handled) {
         match (ending.pass, ending.call) {
             (Pass::First, Some(call)) => first.insert(call, (ending.root.offset, ending.root)),
             (Pass::Resent(index), Some(call)) => resent.insert(call, (index as i64, ending.root)),
@@ -328,9 +331,10 @@ fn last_superseded_conflict(line: &Line<'_>) -> Option<RecordOrigin> {
         .find_map(|(index, (root, record))| {
             let version = Some(versions[index]?);
             let mut earlier = line.iter().zip(&versions).take(index);
-            let conflicts =
-                earlier.any(|((_, other), it)| *it == version && other.value != record.value);
-            let is_superseded = versions.iter().skip(index).any(|it| *it > version);
+            let conflicts = earlier.any(|((_, other), other_version)| {
+                *other_version == version && other.value != record.value
+            });
+            let is_superseded = versions.iter().skip(index).any(|later| *later > version);
             (conflicts && is_superseded).then_some(*root)
         })
 }
@@ -403,7 +407,7 @@ fn check_fates(
             |ending| matches!(&ending.fate, Fate::Dead(reason) if reason != "predecessor-dead"),
         );
     for (root, record) in line {
-        let Some(Ending { fate, .. }) = endings.iter().find(|it| it.root == *root) else {
+        let Some(Ending { fate, .. }) = endings.iter().find(|ending| ending.root == *root) else {
             return found("fate", format!("{root:?} has none"));
         };
         let version = version_of(record);

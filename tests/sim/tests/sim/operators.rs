@@ -105,7 +105,7 @@ impl World {
             && self
                 .sources
                 .as_mut()
-                .is_none_or(|it| it.reserve(&id.origin));
+                .is_none_or(|sources| sources.reserve(&id.origin));
         if replays {
             return self.replay(place.partition, letter.record);
         }
@@ -194,7 +194,7 @@ impl World {
         if self
             .sources
             .as_mut()
-            .is_some_and(|it| !it.reserve(&id.origin))
+            .is_some_and(|sources| !sources.reserve(&id.origin))
         {
             return;
         }

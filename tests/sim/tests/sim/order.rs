@@ -16,7 +16,7 @@ fn plans(has_mode: fn(&OrderPolicy) -> bool) -> impl Iterator<Item = Plan> {
     let seeds = operators::FIRST_SEED + out_of_order::FIRST_SEED - 1..;
     let plans = seeds
         .map(Plan::new)
-        .filter(move |it| has_mode(&it.policy.order));
+        .filter(move |plan| has_mode(&plan.policy.order));
     plans.zip([1, 3, 1, 3]).map(|(mut plan, per_key)| {
         let policy = Arc::make_mut(&mut plan.policy);
         policy.flow.window = 2;
@@ -44,31 +44,31 @@ fn has_late_result(plan: Plan, version: fn(&redrive_core::record::Record) -> Opt
     let mut lines = journal.lines(&order);
     lines.any(|line| {
         let mut handled = journal.endings_of(&line);
-        handled.retain(|it| it.fate == Fate::Handled);
-        handled.sort_by_key(|it| it.call);
+        handled.retain(|ending| ending.fate == Fate::Handled);
+        handled.sort_by_key(|ending| ending.call);
         !handled
             .iter()
-            .filter_map(|it| version(&journal.records[&it.root]))
+            .filter_map(|ending| version(&journal.records[&ending.root]))
             .is_sorted()
     })
 }
 
 #[test]
 fn a_late_retry_follows_a_later_record_without_a_guard() {
-    let late =
-        plans(|order| !order.keeps_state()).map(|it| has_late_result(it, |it| Some(it.offset.0)));
+    let late = plans(|order| !order.keeps_state())
+        .map(|plan| has_late_result(plan, |record| Some(record.offset.0)));
     assert!(late.filter(|is_late| *is_late).count() > 0);
 }
 
 #[test]
 fn no_late_retry_lowers_the_version_under_latest() {
-    assert!(!plans(|order| rules(order).is_some()).any(|it| has_late_result(it, version_of)));
+    assert!(!plans(|order| rules(order).is_some()).any(|plan| has_late_result(plan, version_of)));
 }
 
 #[test]
 fn contiguous_versions_hold_with_the_smallest_bounds() {
     let mut plans = plans(|order| matches!(order.guard, Guard::Contiguous(_)));
-    assert!(!plans.any(|it| has_late_result(it, version_of)));
+    assert!(!plans.any(|plan| has_late_result(plan, version_of)));
 }
 
 #[test]

@@ -87,7 +87,7 @@ impl World {
             || self
                 .script
                 .as_ref()
-                .is_some_and(|it| it.borrow().is_refused(write));
+                .is_some_and(|script| script.borrow().is_refused(write));
         if !always && !bulk.refuses(write.target, record, self.faults) {
             return None;
         }

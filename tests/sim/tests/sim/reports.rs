@@ -17,7 +17,7 @@ impl World {
     pub(crate) fn is_at_rest(&self) -> bool {
         let is_idle = |slot: &super::slot::Slot| {
             let machine = slot.machine.as_ref();
-            machine.is_some_and(|it| it.memory_use().admitted == 0)
+            machine.is_some_and(|machine| machine.memory_use().admitted == 0)
                 && slot.doubtful.is_none()
                 && slot.readers.values().all(|reader| !reader.answering)
         };
@@ -26,7 +26,7 @@ impl World {
 
     pub(crate) fn check_reports(&mut self) {
         let mut partitions = 0..self.plan.partitions;
-        let checked = partitions.try_for_each(|it| self.check_task_reports(it));
+        let checked = partitions.try_for_each(|partition| self.check_task_reports(partition));
         self.judge(checked);
     }
 
@@ -35,9 +35,9 @@ impl World {
         let source = self
             .cluster
             .committed(TopicPartition::lane(Lane::Source, partition));
-        let metadata = source.map_or("", |it| it.metadata.as_str());
+        let metadata = source.map_or("", |committed| committed.metadata.as_str());
         let lost = self.mark(partition).and_then(|mark| mark.lost);
-        let lost = lost.map_or(0, |it| it.records as usize);
+        let lost = lost.map_or(0, |lost| lost.records as usize);
         // A new owner first has to read the log start offset.
         let restores = self.checker.restored.iter();
         let restored = restores
@@ -48,7 +48,10 @@ impl World {
             self.now > at + Duration::from_secs(30)
                 && self.now > restored.unwrap_or_default() + Duration::from_secs(5)
         });
-        if counts.lost.as_ref().is_some_and(|it| !it.contains(&lost))
+        if counts
+            .lost
+            .as_ref()
+            .is_some_and(|expected| !expected.contains(&lost))
             && !Exemption::LossNotNoticedYet.covers(!is_noticed)
         {
             return found("lost count", format!("`{metadata}` for {counts:?}"));
@@ -91,15 +94,17 @@ impl World {
         const SOURCE_POSITIONS: std::ops::Range<i64> = 0..1 << 47;
         let topic = Topic::State;
         let log = self.cluster.log(TopicPartition { topic, partition });
-        let entries = log.data(0, log.end()).map(|(_, it)| it);
+        let entries = log.data(0, log.end()).map(|(_, stored)| stored);
         let last: BTreeMap<_, _> = entries
-            .filter(|it| self.cluster.counts(it.by))
-            .filter_map(|it| {
-                let position = stored_offsets::body_position(it.record.key.as_deref()?)?;
-                Some((position, &it.record))
+            .filter(|stored| self.cluster.counts(stored.by))
+            .filter_map(|stored| {
+                let position = stored_offsets::body_position(stored.record.key.as_deref()?)?;
+                Some((position, &stored.record))
             })
             .collect();
-        let bodies = last.into_iter().filter(|(_, it)| it.value.is_some());
+        let bodies = last
+            .into_iter()
+            .filter(|(_, record)| record.value.is_some());
         let due = bodies.map(|(position, body)| {
             let header = if SOURCE_POSITIONS.contains(&position) {
                 "redrive-origin-timestamp"

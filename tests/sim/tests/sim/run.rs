@@ -149,7 +149,8 @@ fn run_variants(plan: Plan, bug: Option<Bug>, lines: Option<usize>) -> Result<Pa
         None | Some(Bug::MovedKeysRead | Bug::EarlierRetriesIgnored)
     );
     if let Some(plan) = plan.with_change().filter(|_| is_judged) {
-        let changed = change::run(plan, bug, lines).map_err(|it| it.named("with a change"))?;
+        let changed =
+            change::run(plan, bug, lines).map_err(|failure| failure.named("with a change"))?;
         passed.reached.extend(changed.reached);
     }
     let is_judged = matches!(

@@ -180,7 +180,7 @@ impl World {
         let records = self
             .cluster
             .read(place, from.0.max(start), usize::MAX, Isolation::Committed);
-        for record in records.iter().take_while(|it| it.offset < end) {
+        for record in records.iter().take_while(|record| record.offset < end) {
             scan.take(&self.plan.policy, record);
         }
         let wait = self.delay(1, 1_000);

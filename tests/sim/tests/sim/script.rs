@@ -100,7 +100,7 @@ impl World {
         script
             .borrow_mut()
             .finish(&call.records, &mut call.response, started);
-        let ids = call.records.iter().map(|it| it.id);
+        let ids = call.records.iter().map(|record| record.id);
         let mut outcomes: Vec<_> = ids.zip(call.response.outcomes).collect();
         let Some(id) = call.batch else {
             let (id, outcome) = outcomes.remove(0);

@@ -221,8 +221,8 @@ pub(crate) fn answer(
     }
     let outage = plan
         .tenants()
-        .and_then(|it| it.outage_of(&tenant_in(&delivery.envelope.foreign)));
-    if let Some(outage) = outage.filter(|it| it.during.contains(&now)) {
+        .and_then(|tenants| tenants.outage_of(&tenant_in(&delivery.envelope.foreign)));
+    if let Some(outage) = outage.filter(|outage| outage.during.contains(&now)) {
         let takes = if outage.cause == Cause::TimedOut {
             timeout
         } else {
@@ -284,7 +284,7 @@ pub(crate) fn answer(
 }
 
 fn may_fail(plan: &Plan, draw: u64) -> bool {
-    let percent = plan.swarm.as_ref().map_or(100, |it| it.failing);
+    let percent = plan.swarm.as_ref().map_or(100, |swarm| swarm.failing);
     draw % 100 < percent
 }
 
@@ -304,8 +304,8 @@ pub(crate) fn planned_failure(
     let written = Duration::from_millis(true_millis(written.as_millis(), 0) as u64);
     let outage = plan
         .tenants()
-        .and_then(|it| it.outage_of(&tenant_in(headers)));
-    if let Some(outage) = outage.filter(|it| it.during.contains(&written)) {
+        .and_then(|tenants| tenants.outage_of(&tenant_in(headers)));
+    if let Some(outage) = outage.filter(|outage| outage.during.contains(&written)) {
         return (attempt == 1).then(|| (outage.cause.clone(), outage.retry_after));
     }
     let status = match draw(2) % 10 {

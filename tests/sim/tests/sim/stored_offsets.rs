@@ -44,11 +44,11 @@ pub(crate) fn at_commit(
 /// The count of the deferred records in the metadata of a source offset, and when the oldest stored
 /// one became due.
 pub(crate) fn deferred_in(metadata: &str) -> (usize, Option<i64>) {
-    let value = |name| metadata.split(' ').find_map(|it| it.strip_prefix(name));
-    let count = value("deferred=").and_then(|it| it.split_once('@'));
+    let value = |name| metadata.split(' ').find_map(|word| word.strip_prefix(name));
+    let count = value("deferred=").and_then(|summary| summary.split_once('@'));
     (
         count.map_or(0, |(count, _)| count.parse().expect("a count")),
-        value("stored-due=").map(|it| it.parse().expect("a time")),
+        value("stored-due=").map(|due| due.parse().expect("a time")),
     )
 }
 

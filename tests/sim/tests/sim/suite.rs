@@ -128,7 +128,10 @@ impl Suite {
 
 /// Checks that some seed reaches each situation, unless the environment selects only a few seeds.
 pub(crate) fn assert_reached(runs: &[&Totals], expected: impl IntoIterator<Item = Situation>) {
-    let is_missing = |it: &Situation| runs.iter().all(|totals| !totals.reached.contains_key(it));
+    let is_missing = |situation: &Situation| {
+        runs.iter()
+            .all(|totals| !totals.reached.contains_key(situation))
+    };
     let missing: Vec<_> = expected.into_iter().filter(is_missing).collect();
     let are_few = number_from("REDRIVE_SIM_SEEDS").is_some_and(|seeds| seeds < SEEDS);
     assert!(

@@ -88,7 +88,12 @@ impl World {
         if self.tears_commits() {
             self.add_history(slot, &mut transaction);
         }
-        let mut tasks = Vec::from_iter(transaction.tasks.iter().filter(|it| it.mark.has_entries));
+        let mut tasks = Vec::from_iter(
+            transaction
+                .tasks
+                .iter()
+                .filter(|task| task.mark.has_entries),
+        );
         tasks.sort_by_key(|task| task.partition);
         if !tasks.is_empty() {
             let lanes = tasks.iter().flat_map(|task| {

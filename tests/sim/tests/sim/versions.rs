@@ -91,7 +91,7 @@ pub(crate) fn version_of_copy(record: &Record) -> Option<i64> {
     let origin = lineage::origin_of(record).filter(|_| is_offset);
     let fixed = || lineage::number(&record.headers, "redrive-version");
     origin
-        .map(|it| it.offset)
+        .map(|origin| origin.offset)
         .or_else(fixed)
         .or_else(|| version_of(record))
 }

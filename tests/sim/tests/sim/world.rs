@@ -643,7 +643,10 @@ impl World {
         self.faults == Faults::Over
             && !self.in_outage
             && self.actions_left == 0
-            && self.sources.as_ref().is_none_or(|it| it.is_copied())
+            && self
+                .sources
+                .as_ref()
+                .is_none_or(|sources| sources.is_copied())
             && self.checker.is_finished()
             && !self.cluster.transactions.any_open()
     }

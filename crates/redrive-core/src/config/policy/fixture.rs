@@ -72,7 +72,7 @@ pub fn failure(value: Option<&str>, headers: &[(&str, &str)]) -> crate::record::
         offset: crate::record::position::Offset(0),
         timestamp: crate::time::Timestamp::from_millis(1),
         key: value.map(|_| "k".into()),
-        value: value.map(|it| it.to_owned().into()),
+        value: value.map(|text| text.to_owned().into()),
         headers: headers.iter().map(header).collect(),
         unnamed_headers: 0,
         decoded: None,

@@ -61,7 +61,9 @@ impl<'a> ExceptionChain<'a> {
             "org.springframework.kafka.support.converter.ConversionException",
             "org.springframework.messaging.converter.MessageConversionException",
         ];
-        self.0.iter().any(|it| CLASSES.contains(&it.class))
+        self.0
+            .iter()
+            .any(|exception| CLASSES.contains(&exception.class))
     }
 
     /// The class that the exceptions imply. A timeout takes precedence, because a parser also fails

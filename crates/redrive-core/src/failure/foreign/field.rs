@@ -111,6 +111,6 @@ fn long(value: &[u8]) -> Option<i64> {
 /// The name of a consumer group, from the last header with this name.
 pub(super) fn group(headers: &[Header], name: &str) -> Option<String> {
     text(headers, name)
-        .filter(|it| !it.is_empty())
+        .filter(|group| !group.is_empty())
         .map(Cow::into_owned)
 }

@@ -28,12 +28,12 @@ pub(crate) fn read(headers: &[Header]) -> PlainMetadata {
     let name = reason.as_ref().map(Reason::to_string).unwrap_or_default();
     let own = [REASON, DETAIL, RETRY_AFTER];
     PlainMetadata {
-        is_given: headers.iter().any(|it| own.contains(&it.name)),
+        is_given: headers.iter().any(|header| own.contains(&header.name)),
         reason,
         detail: chain.detail(),
         is_poison: ["deserializ", "deserialis"]
             .iter()
-            .any(|it| name.contains(it)),
-        retry_after: seconds.map(|it| Duration::from_secs(it.into())),
+            .any(|stem| name.contains(stem)),
+        retry_after: seconds.map(|seconds| Duration::from_secs(seconds.into())),
     }
 }

@@ -21,7 +21,7 @@ const EXCEPTIONS: [&str; 4] = [
 
 pub(super) fn read(record: &Record) -> ForeignMetadata {
     let headers = record.headers.as_slice();
-    let mut hops = headers.split_inclusive(|it| it.name.as_str() == "dead-letter-offset");
+    let mut hops = headers.split_inclusive(|header| header.name.as_str() == "dead-letter-offset");
     let hop = hops.next().unwrap_or_default();
     let [class, message, cause, cause_message] = EXCEPTIONS
         .map(|name| field::first(hop, &format!("{PREFIX}{name}")).map(String::from_utf8_lossy));

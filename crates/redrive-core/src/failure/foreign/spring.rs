@@ -65,8 +65,9 @@ pub(super) fn read(record: &Record) -> ForeignMetadata {
         has_payload: true,
         is_undecodable: chain.is_of_spring_decoding(),
         // The retry-topic recoverer keeps the group that an earlier recoverer has written.
-        group: field::group(headers, "kafka_dlt-original-consumer-group")
-            .filter(|_| last_family == DLT || !names().any(|it| it == "kafka_dlt-original-topic")),
+        group: field::group(headers, "kafka_dlt-original-consumer-group").filter(|_| {
+            last_family == DLT || !names().any(|name| name == "kafka_dlt-original-topic")
+        }),
     }
 }
 

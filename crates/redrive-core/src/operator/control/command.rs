@@ -152,7 +152,8 @@ impl Command {
             Self::Pause | Self::Resume | Self::CloseTask => json!({}),
             Self::CopyUntil(limit) => {
                 let until = limit.until.as_ref();
-                let until = until.map(|offsets| Vec::from_iter(offsets.iter().map(|it| it.0)));
+                let until =
+                    until.map(|offsets| Vec::from_iter(offsets.iter().map(|offset| offset.0)));
                 json!({ "topic": limit.topic.as_str(), "partitions": limit.partitions, "until": until })
             }
             Self::PauseTenant(tenant) | Self::ResumeTenant(tenant) => {
@@ -244,8 +245,8 @@ impl Command {
             name::CLOSE_TASK => Ok(Self::CloseTask),
             name::COPY_UNTIL => {
                 let until = arguments.get("until").cloned();
-                let until =
-                    until.and_then(|it| serde_json::from_value::<Option<Vec<i64>>>(it).ok());
+                let until = until
+                    .and_then(|offsets| serde_json::from_value::<Option<Vec<i64>>>(offsets).ok());
                 let until = until.ok_or_else(|| bad("missing offsets `until`".to_owned()))?;
                 Ok(Self::CopyUntil(CopyLimit {
                     topic: TopicName::new(&sanitize(text("topic")?, LONGEST_NAME)),

@@ -37,7 +37,10 @@ pub(crate) fn exempt(envelope: &mut Envelope) {
 }
 
 pub(crate) fn exemption(envelope: &Envelope) -> Option<&Header> {
-    envelope.foreign.iter().find(|it| it.name == IGNORE_EXPIRY)
+    envelope
+        .foreign
+        .iter()
+        .find(|header| header.name == IGNORE_EXPIRY)
 }
 
 /// Parses the header of a stored record.

@@ -31,21 +31,24 @@ impl FirstOrigin {
     /// Returns the first invalid one.
     pub fn read(headers: &[Header]) -> Result<Option<Self>, BadControlHeader> {
         let control = ControlHeaders { headers };
-        let origin =
-            control.optional(&FIRST_ORIGIN, |it| Origin::read(str::from_utf8(it).ok()?))?;
+        let origin = control.optional(&FIRST_ORIGIN, |bytes| {
+            Origin::read(str::from_utf8(bytes).ok()?)
+        })?;
         let timestamp = control.optional(&FIRST_TIMESTAMP, time)?;
         Ok(origin.map(|origin| Self { origin, timestamp }))
     }
 
     pub fn set(self, envelope: &mut Envelope) {
         let headers = &mut envelope.foreign;
-        headers.retain(|it| !is_own(it));
+        headers.retain(|header| !is_own(header));
         let at = input::visible_count(headers);
         headers.splice(at..at, self.into_headers());
     }
 
     pub fn into_headers(self) -> impl Iterator<Item = Header> {
-        let timestamp = self.timestamp.map(|it| (FIRST_TIMESTAMP, it.to_string()));
+        let timestamp = self
+            .timestamp
+            .map(|timestamp| (FIRST_TIMESTAMP, timestamp.to_string()));
         let all = [(FIRST_ORIGIN, self.origin.to_string())].into_iter();
         all.chain(timestamp).map(|(name, text)| Header {
             name,
@@ -56,7 +59,7 @@ impl FirstOrigin {
 
 /// The headers of an envelope.
 pub fn of(envelope: &Envelope) -> impl Iterator<Item = &Header> {
-    envelope.foreign.iter().filter(|it| is_own(it))
+    envelope.foreign.iter().filter(|header| is_own(header))
 }
 
 /// The valid headers of a stored record.

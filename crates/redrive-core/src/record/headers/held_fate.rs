@@ -43,8 +43,8 @@ impl HeldFate {
 
     /// Whether the headers of an envelope or a state entry have [`Self::Unreadable`].
     pub fn is_unreadable(headers: &[Header]) -> bool {
-        let fate = headers.iter().rfind(|it| it.name == HELD_FATE);
-        let fate = fate.and_then(|it| Self::read(it.value.as_ref()?));
+        let fate = headers.iter().rfind(|header| header.name == HELD_FATE);
+        let fate = fate.and_then(|header| Self::read(header.value.as_ref()?));
         matches!(fate, Some(Self::Unreadable { .. }))
     }
 
@@ -125,7 +125,10 @@ impl fmt::Display for HeldFate {
 }
 
 pub(super) fn header(envelope: &Envelope) -> Option<&Header> {
-    envelope.foreign.iter().rfind(|it| it.name == HELD_FATE)
+    envelope
+        .foreign
+        .iter()
+        .rfind(|header| header.name == HELD_FATE)
 }
 
 /// Adds the header of a stored record to its envelope.

@@ -70,13 +70,15 @@ impl Copied {
 /// The source topic in the headers of a record on any of a pipeline's own topics. On the source of
 /// a pipeline without `sources`, the producer wrote that header, and it means nothing.
 pub fn topic_in(headers: &[Header]) -> Option<&str> {
-    let header = headers.iter().rfind(|it| it.name == name::ORIGIN_TOPIC)?;
+    let header = headers
+        .iter()
+        .rfind(|header| header.name == name::ORIGIN_TOPIC)?;
     str::from_utf8(header.value.as_ref()?).ok()
 }
 
 /// Sets an order key that is joined already.
 pub fn set_key(envelope: &mut Envelope, key: Option<Bytes>) {
-    let position = position_header(envelope).and_then(|it| it.value.clone());
+    let position = position_header(envelope).and_then(|header| header.value.clone());
     let position = position.unwrap_or(Bytes::from_static(UNKNOWN));
     set(envelope, key, position);
 }
@@ -114,7 +116,12 @@ pub(crate) fn is_hidden(header: &Header) -> bool {
 
 /// The number of headers before those that this module keeps at the end.
 pub(crate) fn visible_count(headers: &[Header]) -> usize {
-    headers.len() - headers.iter().rev().take_while(|it| is_hidden(it)).count()
+    headers.len()
+        - headers
+            .iter()
+            .rev()
+            .take_while(|header| is_hidden(header))
+            .count()
 }
 
 /// Whether the envelope is from a pipeline with `sources`.
@@ -138,7 +145,10 @@ pub fn without_position(envelope: &Arc<Envelope>) -> Arc<Envelope> {
 }
 
 pub(crate) fn position_header(envelope: &Envelope) -> Option<&Header> {
-    envelope.foreign.last().filter(|it| it.name == POSITION)
+    envelope
+        .foreign
+        .last()
+        .filter(|header| header.name == POSITION)
 }
 
 fn position_text(envelope: &Envelope) -> Option<&str> {
@@ -155,11 +165,13 @@ pub fn position(envelope: &Envelope) -> Origin {
 /// The offset of the record's [`position`]. If that is unknown, the number is negative: it still
 /// tells such records apart, but no record of the input topic has it.
 pub fn offset(envelope: &Envelope) -> Offset {
-    let Some(text) = position_header(envelope).and_then(|it| it.value.as_ref()) else {
+    let Some(text) = position_header(envelope).and_then(|header| header.value.as_ref()) else {
         return envelope.origin.offset;
     };
     // This runs many times for each record, so it reads only the digits.
     let digits = text.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
-    let offset = str::from_utf8(digits).ok().and_then(|it| it.parse().ok());
+    let offset = str::from_utf8(digits)
+        .ok()
+        .and_then(|digits| digits.parse().ok());
     Offset(offset.unwrap_or(!envelope.origin.offset.0))
 }

@@ -81,7 +81,7 @@ pub fn set_not_found_since(envelope: &mut Arc<Envelope>, since: Option<Timestamp
     let Some(old) = location(envelope).filter(|_| not_found_since(envelope) != since) else {
         return;
     };
-    let fragment = since.map(|it| format!("{NOT_FOUND_SINCE}{}", it.as_millis()));
+    let fragment = since.map(|since| format!("{NOT_FOUND_SINCE}{}", since.as_millis()));
     let text = format!("{}{}", old.as_str(), fragment.unwrap_or_default());
     if let Some(new) = JobLocation::new(text) {
         close(envelope);
@@ -104,7 +104,7 @@ pub fn with_masked_query(location: &[u8]) -> Vec<u8> {
 }
 
 pub(super) fn header(envelope: &Envelope) -> Option<&Header> {
-    envelope.foreign.first().filter(|it| it.name == JOB)
+    envelope.foreign.first().filter(|header| header.name == JOB)
 }
 
 /// Parses the header of a stored record.

@@ -116,11 +116,13 @@ impl Returned {
     /// Reads the untrusted headers of a record that the consumer has read at `origin`.
     pub fn of(headers: &[Header], origin: Option<&Origin>, return_to: &TopicName) -> Self {
         let scope = ReturnToken::scope_of(return_to);
-        let named = headers.iter().filter(|it| it.name == RETURN);
-        let mut tokens = named.map(|it| ReturnToken::read(it.value.as_ref()?));
-        if let Some(token) = tokens.clone().flatten().rfind(|it| it.scope == scope) {
+        let named = headers.iter().filter(|header| header.name == RETURN);
+        let mut tokens = named.map(|header| ReturnToken::read(header.value.as_ref()?));
+        if let Some(token) = tokens.clone().flatten().rfind(|token| token.scope == scope) {
             Self::As(token)
-        } else if tokens.any(|it| it.is_none()) || origin.is_some_and(|it| it.topic == *return_to) {
+        } else if tokens.any(|token| token.is_none())
+            || origin.is_some_and(|origin| origin.topic == *return_to)
+        {
             Self::Unidentified
         } else {
             Self::Unknown
@@ -159,7 +161,7 @@ impl FailureReport {
             retry_after: control
                 .optional(&RETRY_AFTER, non_negative)?
                 .map(Duration::from_secs),
-            origin: control.optional(&ORIGIN, |it| Origin::read(str::from_utf8(it).ok()?))?,
+            origin: control.optional(&ORIGIN, |bytes| Origin::read(str::from_utf8(bytes).ok()?))?,
             origin_timestamp: control.optional(&ORIGIN_TIMESTAMP, time)?,
             returned: returned.unwrap_or(Returned::Unknown),
             other_group: control.optional(&GROUP, parsed)?,
@@ -179,12 +181,12 @@ impl FailureReport {
             (DETAIL, Some(self.detail.clone())),
             (
                 RETRY_AFTER,
-                self.retry_after.map(|it| it.as_secs().to_string()),
+                self.retry_after.map(|delay| delay.as_secs().to_string()),
             ),
             (ORIGIN, self.origin.as_ref().map(Origin::to_string)),
             (
                 ORIGIN_TIMESTAMP,
-                self.origin_timestamp.map(|it| it.to_string()),
+                self.origin_timestamp.map(|timestamp| timestamp.to_string()),
             ),
             (RETURN, returned),
             (GROUP, self.other_group.clone()),

@@ -61,7 +61,8 @@ impl Precision {
     /// If either is in milliseconds, two within one millisecond are equal.
     pub fn align(self, version: Version, newest: Option<Version>) -> Version {
         let differs = |newest: &Version| Self::of(*newest) != Self::of(version);
-        let Some(newest) = newest.filter(|it| self == Self::Microseconds && differs(it)) else {
+        let Some(newest) = newest.filter(|newest| self == Self::Microseconds && differs(newest))
+        else {
             return version;
         };
         match (millis(version).cmp(&millis(newest)), Self::of(version)) {

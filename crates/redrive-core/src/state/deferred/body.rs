@@ -61,7 +61,8 @@ pub fn read_body(entry: Record) -> Option<Record> {
     let offset = body_position(entry.key.as_deref()?)?;
     let whole = entry.value.as_ref()?;
     let (.., held) = parse(whole)?;
-    let [key, value] = [held.record_key, held.value].map(|it| it.map(|it| whole.slice_ref(it)));
+    let [key, value] =
+        [held.record_key, held.value].map(|part| part.map(|bytes| whole.slice_ref(bytes)));
     Some(Record {
         offset,
         key,

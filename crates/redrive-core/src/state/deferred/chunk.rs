@@ -67,7 +67,10 @@ impl Chunk {
         let Err(index) = self.search(record.offset) else {
             return;
         };
-        let known = self.tenants.iter().position(|it| it == record.tenant);
+        let known = self
+            .tenants
+            .iter()
+            .position(|tenant| tenant == record.tenant);
         let tenant = known.unwrap_or_else(|| {
             self.tenants.push(record.tenant.clone());
             self.tenants.len() - 1
@@ -88,7 +91,11 @@ impl Chunk {
 
     /// Drops the tenants without records, and the spare capacity.
     pub fn compact(&mut self) {
-        let mut old: Vec<_> = self.tenants.drain(..).map(|it| (it, None)).collect();
+        let mut old: Vec<_> = self
+            .tenants
+            .drain(..)
+            .map(|tenant| (tenant, None))
+            .collect();
         for record in &mut self.records {
             if let Some((tenant, index)) = old.get_mut(usize::from(record.tenant)) {
                 record.tenant = *index.get_or_insert_with(|| {
@@ -103,7 +110,11 @@ impl Chunk {
 
     /// About the size of its entry, without the part that every entry has.
     pub fn stored_bytes(&self) -> usize {
-        let names = self.tenants.iter().skip(1).map(|it| 4 + it.as_str().len());
+        let names = self
+            .tenants
+            .iter()
+            .skip(1)
+            .map(|tenant| 4 + tenant.as_str().len());
         names.sum::<usize>() + self.records.len() * size_of::<Listed>()
     }
 
@@ -115,9 +126,12 @@ impl Chunk {
     /// Appends the number of removed records, 2 bytes for each, and the added ones as a chunk.
     pub(super) fn write_changes(&self, old: &Self, id: ChunkId, to: &mut BytesMut) {
         to.put_u16(u16::try_from(old.missing_in(self).count()).unwrap_or_default());
-        old.missing_in(self).for_each(|it| to.put_u16(it.at));
+        old.missing_in(self)
+            .for_each(|listed| to.put_u16(listed.at));
         let mut added = Self::default();
-        let records = self.missing_in(old).filter_map(|it| self.expand(id, it));
+        let records = self
+            .missing_in(old)
+            .filter_map(|listed| self.expand(id, listed));
         records.for_each(|record| added.insert(record));
         added.write(to);
     }
@@ -126,7 +140,9 @@ impl Chunk {
         for _ in 0..u16::from_be_bytes(rest.array()?) {
             self.remove(Offset(u16::from_be_bytes(rest.array()?).into()));
         }
-        Self::read(rest)?.iter(id).for_each(|it| self.insert(it));
+        Self::read(rest)?
+            .iter(id)
+            .for_each(|record| self.insert(record));
         self.compact();
         Some(())
     }
@@ -142,14 +158,19 @@ impl Chunk {
     ) -> impl DoubleEndedIterator<Item = Deferred<'_>> + Clone {
         self.records
             .iter()
-            .filter_map(move |it| self.expand(id, it))
+            .filter_map(move |listed| self.expand(id, listed))
     }
 
     pub(super) fn next_of(&self, id: ChunkId, tenant: &Tenant, from: Offset) -> Option<Offset> {
-        let tenant = self.tenants.iter().position(|it| it == tenant)?;
-        let start = self.records.partition_point(|it| it.offset(id) < from);
+        let tenant = self.tenants.iter().position(|known| known == tenant)?;
+        let start = self
+            .records
+            .partition_point(|listed| listed.offset(id) < from);
         let mut rest = self.records.iter().skip(start);
-        Some(rest.find(|it| usize::from(it.tenant) == tenant)?.offset(id))
+        Some(
+            rest.find(|listed| usize::from(listed.tenant) == tenant)?
+                .offset(id),
+        )
     }
 
     /// The tenants that have records, each with their number.
@@ -203,7 +224,7 @@ impl Chunk {
     }
 
     fn missing_in<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Listed> {
-        let mut others = other.records.iter().map(|it| it.at).peekable();
+        let mut others = other.records.iter().map(|listed| listed.at).peekable();
         self.records.iter().filter(move |record| {
             while others.next_if(|at| *at < record.at).is_some() {}
             others.peek() != Some(&record.at)
@@ -212,7 +233,7 @@ impl Chunk {
 
     fn search(&self, offset: Offset) -> Result<usize, usize> {
         self.records
-            .binary_search_by_key(&within(offset), |it| it.at)
+            .binary_search_by_key(&within(offset), |listed| listed.at)
     }
 
     fn expand(&self, id: ChunkId, listed: &Listed) -> Option<Deferred<'_>> {

@@ -163,7 +163,9 @@ impl StoredDeferrals {
         for id in with_bodies {
             records.set(id, records.chunk(id).cloned().unwrap_or_default());
         }
-        let expected = counted.map_or(0, |it| it.count).max(records.len());
+        let expected = counted
+            .map_or(0, |summary| summary.count)
+            .max(records.len());
         let others = self
             .sources
             .into_iter()
@@ -173,7 +175,9 @@ impl StoredDeferrals {
             records.set(*id, Chunk::default());
         }
         let bodies = records.bodies().keys().copied();
-        let obsolete_bodies: Vec<_> = bodies.filter(|it| records.get(*it).is_none()).collect();
+        let obsolete_bodies: Vec<_> = bodies
+            .filter(|offset| records.get(*offset).is_none())
+            .collect();
         for position in &obsolete_bodies {
             records.set_body(*position, None);
         }

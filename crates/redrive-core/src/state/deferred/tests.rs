@@ -157,7 +157,7 @@ fn a_journal_changes_its_chunk_until_the_chunk_is_written_again() {
     assert_eq!(journal.1.as_deref(), Some(&value[..]));
     let restore = |entries: &[_]| {
         let found = stored(entries).restore(source(1), None);
-        let offsets: Vec<_> = found.records.iter().map(|it| it.offset.0).collect();
+        let offsets: Vec<_> = found.records.iter().map(|record| record.offset.0).collect();
         (offsets, found.journals.len())
     };
     assert_eq!(restore(&[entry(&old), journal.clone()]), (vec![2, 3], 1));

@@ -77,7 +77,7 @@ fn task<'a>(
         },
         records: (0..).zip(records).map(record).collect(),
         applied: stored
-            .map(|it| (&b"a"[..], applied(it)))
+            .map(|stored| (&b"a"[..], applied(stored)))
             .into_iter()
             .collect(),
         attempts: BTreeMap::new(),
@@ -228,7 +228,7 @@ fn a_floor_gets_an_offset_of_the_mirror_unless_its_key_is_repeated() {
         let new = task.plan(&latest(), WRITTEN).attempts.remove(&b"a"[..]);
         assert_eq!(
             new,
-            offset.map(|it| entry("in", it, is_tombstone)),
+            offset.map(|offset| entry("in", offset, is_tombstone)),
             "{record:?}"
         );
     }

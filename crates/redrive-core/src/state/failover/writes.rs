@@ -89,7 +89,7 @@ impl TaskPlan {
         match entry {
             StateEntry::Return(_) => {
                 let stored = ReturnEntry::read(value).zip(complete_until);
-                !stored.is_some_and(|(it, until)| it.survives_failover(until))
+                !stored.is_some_and(|(entry, until)| entry.survives_failover(until))
             }
             StateEntry::Attempts(key) => order.uses_offsets() || self.repeated_keys.contains(key),
             StateEntry::Position { .. }

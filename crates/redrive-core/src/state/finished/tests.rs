@@ -76,7 +76,8 @@ fn a_mark_counts_the_deferred_records_after_its_other_fields() {
     let text = "2 seq=17 by=00000000000000ab of=6 held=2 deferred=3@510";
     let mark: CommitMark = text.parse().unwrap();
     assert_eq!(
-        mark.deferred.map(|it| (it.count, it.first)),
+        mark.deferred
+            .map(|deferred| (deferred.count, deferred.first)),
         Some((3, Offset(510)))
     );
     assert_eq!(mark.to_string(), text);

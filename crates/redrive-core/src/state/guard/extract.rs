@@ -29,7 +29,7 @@ pub fn read_order(
     decoded: Option<&Decoded>,
     policy: &Policy,
 ) -> Result<(), (Reason, String)> {
-    if let Some(key) = decoded.and_then(|it| it.order_key.as_ref()?.name()) {
+    if let Some(key) = decoded.and_then(|decoded| decoded.order_key.as_ref()?.name()) {
         Arc::make_mut(envelope).order_key = Some(key.clone());
     }
     if !ingest::is_joined(envelope, policy) {

@@ -54,13 +54,15 @@ impl SourcePosition {
     /// Returns whether this is in the topic of `origin`, but in another partition.
     pub fn is_in_other_partition(self, origin: &Origin) -> bool {
         let others = (0..MAX_PARTITIONS).map(Partition);
-        others.filter(|it| *it != origin.partition).any(|it| {
-            let other = Self::new(
-                (origin.topic.as_str(), it, self.offset),
-                self.is_tombstone(),
-            );
-            other == self
-        })
+        others
+            .filter(|partition| *partition != origin.partition)
+            .any(|partition| {
+                let other = Self::new(
+                    (origin.topic.as_str(), partition, self.offset),
+                    self.is_tombstone(),
+                );
+                other == self
+            })
     }
 }
 

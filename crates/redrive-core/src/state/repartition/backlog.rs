@@ -169,7 +169,7 @@ impl Backlog {
         let returned = self
             .keys
             .iter()
-            .filter(move |(key, it)| it.has_returned() || deadlocked.contains(key));
+            .filter(move |(key, records)| records.has_returned() || deadlocked.contains(key));
         returned.map(|(key, _)| &key[..])
     }
 
@@ -195,7 +195,9 @@ impl Backlog {
         let blocks = |records: &KeyRecords, span: &Span| {
             stranded.contains(&span.on)
                 && self.firsts.get(&span.on) == Some(&span.first)
-                && records.oldest_stranded().is_some_and(|it| it.on != span.on)
+                && records
+                    .oldest_stranded()
+                    .is_some_and(|oldest| oldest.on != span.on)
         };
         let blocking = self.keys.iter().flat_map(|(key, records)| {
             let spans = records.unread.iter().filter(|span| blocks(records, span));

@@ -23,7 +23,7 @@ pub fn bases_above_all_tasks(
     if snapshot.bases.is_empty() {
         return Vec::new();
     }
-    let uses_clock = snapshot.bases.values().any(|it| it.is_from_clock());
+    let uses_clock = snapshot.bases.values().any(|base| base.is_from_clock());
     raise(snapshot, partitions, now, uses_clock)
 }
 
@@ -58,7 +58,7 @@ fn raise(
     let positions = snapshot.positions.iter();
     let reached = positions.filter_map(|((_, on), noted)| Some(bases.get(on)?.reach(noted, now)));
     let highest = reached
-        .chain(bases.values().map(|it| it.version(Offset(0))))
+        .chain(bases.values().map(|base| base.version(Offset(0))))
         .max();
     let put = |partition| {
         let stored = bases.get(&partition).copied();
@@ -88,7 +88,12 @@ mod tests {
         for put in puts {
             snapshot.take(put.partition, &put.key, put.value.as_deref(), Vec::new);
         }
-        Vec::from_iter(snapshot.bases.values().map(|it| it.version(Offset(0)).0))
+        Vec::from_iter(
+            snapshot
+                .bases
+                .values()
+                .map(|base| base.version(Offset(0)).0),
+        )
     }
 
     #[test]

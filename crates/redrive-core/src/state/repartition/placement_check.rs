@@ -68,7 +68,7 @@ impl PlacementCheck {
             Reads::PlacedFrom(offset) => Rule::Known(placed.partitioner, offset),
             Reads::All => assumed(),
         });
-        let tasks = NonZeroU32::new(started).max(placed.map(|it| it.partitions));
+        let tasks = NonZeroU32::new(started).max(placed.map(|placed| placed.partitions));
         Self {
             tasks: tasks.unwrap_or(source).min(source),
             source,
@@ -114,12 +114,13 @@ impl PlacementCheck {
                 }
             }
             Rule::Assumed { candidates, .. } if has_grown => {
-                let has_moved_here =
-                    |it: &Partitioner| !explains(*it, self.tasks) && explains(*it, self.source);
+                let has_moved_here = |partitioner: &Partitioner| {
+                    !explains(*partitioner, self.tasks) && explains(*partitioner, self.source)
+                };
                 if candidates.iter().any(has_moved_here) {
                     return PlacementVerdict::Grown;
                 }
-                candidates.retain(|it| explains(*it, self.tasks));
+                candidates.retain(|partitioner| explains(*partitioner, self.tasks));
                 // With a multiple, a hash moves keys only to the new partitions.
                 if candidates.is_empty() && self.source.get() % self.tasks != 0 {
                     return PlacementVerdict::Grown;
@@ -127,7 +128,7 @@ impl PlacementCheck {
                 PlacementVerdict::Read
             }
             Rule::Assumed { candidates, lookup } => {
-                let holds = |it: &Partitioner| explains(*it, self.tasks);
+                let holds = |partitioner: &Partitioner| explains(*partitioner, self.tasks);
                 match lookup {
                     Lookup::None if candidates.iter().all(holds) => PlacementVerdict::Read,
                     Lookup::None => {

@@ -13,8 +13,11 @@ pub fn return_copies(
     let entries = snapshot.returns.values().flat_map(|task| &task.0);
     entries.filter_map(move |(id, entry)| {
         let partition = entry.placement.task(partitions);
-        let known = snapshot.returns.get(&partition).and_then(|it| it.0.get(id));
-        known.is_none_or(|it| it.at < entry.at).then(|| Put {
+        let known = snapshot
+            .returns
+            .get(&partition)
+            .and_then(|returns| returns.0.get(id));
+        known.is_none_or(|known| known.at < entry.at).then(|| Put {
             partition,
             key: id.key(),
             value: Some(entry.to_bytes()),

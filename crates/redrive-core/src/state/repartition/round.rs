@@ -26,12 +26,12 @@ pub fn opening_entries(
         puts.extend(bases_above_all_tasks(snapshot, layout.partitions, now));
     }
     let mut positions = snapshot.positions.values();
-    let source = positions.find(|it| it.topic == policy.source);
+    let source = positions.find(|position| position.topic == policy.source);
     let placed = |task| Placed {
         partitioner: layout.partitioner,
         partitions: layout.partitions,
         reads: reads(task),
-        source: source.and_then(|it| it.id),
+        source: source.and_then(|position| position.id),
     };
     let placed = BTreeMap::from_iter(layout.all().map(|task| (task, placed(task))));
     for (task, placed) in &placed {
@@ -61,7 +61,7 @@ pub fn has_closed_itself(snapshot: &StateSnapshot, task: Partition) -> bool {
 }
 
 fn open_stage(task: Partition, placed: Option<&Placed>) -> Put {
-    let limit = placed.and_then(|it| it.until());
+    let limit = placed.and_then(|placed| placed.until());
     put(task, STAGE_KEY, limit.map(|_| BETWEEN_ROUNDS.into()))
 }
 

@@ -44,26 +44,26 @@ pub fn encode(envelope: &Envelope) -> Option<Bytes> {
         ids.event_id.as_ref().map(text),
         operation_id.map(text),
         life.first_attempt_at.map(Timestamp::as_millis),
-        life.first_failure.as_ref().map(|it| {
+        life.first_failure.as_ref().map(|failure| {
             (
-                it.at.as_millis(),
-                it.class.to_string(),
-                it.reason.to_string(),
-                text(&it.lane),
+                failure.at.as_millis(),
+                failure.class.to_string(),
+                failure.reason.to_string(),
+                text(&failure.lane),
             )
         }),
         life.history.to_string(),
         life.replay
             .as_ref()
-            .map(|it| (it.id.to_string(), it.count, it.case)),
+            .map(|replay| (replay.id.to_string(), replay.count, replay.case)),
     );
     let mut array = serde_json::to_value(stored).ok()?;
     let is_exempt = expiry::exemption(envelope).is_some();
     let first = FirstOrigin::read(&envelope.foreign).ok().flatten();
-    let first = first.map(|it| {
+    let first = first.map(|first| {
         json!([
-            it.origin.to_string(),
-            it.timestamp.map(Timestamp::as_millis)
+            first.origin.to_string(),
+            first.timestamp.map(Timestamp::as_millis)
         ])
     });
     if is_exempt || first.is_some() {

@@ -38,13 +38,16 @@ fn commit(at: i64, partitions: &[i32]) -> Commit {
 
 fn log_of(commits: &[Commit]) -> WriteLog {
     let mut log = WriteLog::EMPTY;
-    for it in commits {
+    for commit in commits {
         let summary = CommitSummary {
-            oldest_due: Some(time(it.at - it.age)),
-            ..CommitSummary::empty(time(it.at))
+            oldest_due: Some(time(commit.at - commit.age)),
+            ..CommitSummary::empty(time(commit.at))
         };
-        let write = |to: &i32| LastWrite::Output(destination(*to), digest(it.at));
-        log.add(summary, &Vec::from_iter(it.partitions.iter().map(write)));
+        let write = |to: &i32| LastWrite::Output(destination(*to), digest(commit.at));
+        log.add(
+            summary,
+            &Vec::from_iter(commit.partitions.iter().map(write)),
+        );
     }
     log
 }
@@ -54,11 +57,13 @@ fn cut(commits: &[Commit], end: impl Fn(i32) -> i64) -> Cut {
     let log = log_of(commits);
     assert_eq!(WriteLog::read(&log.to_word().unwrap()).unwrap(), log);
     let mut reached = BTreeMap::new();
-    for it in commits {
-        for to in it.partitions.iter().filter(|to| it.at <= end(**to)) {
-            let named = log.reached_with(destination(*to), time(it.at), || digest(it.at));
+    for commit in commits {
+        for to in commit.partitions.iter().filter(|to| commit.at <= end(**to)) {
+            let named = log.reached_with(destination(*to), time(commit.at), || digest(commit.at));
             let known = reached.entry(destination(*to)).or_insert(None);
-            *known = named.max(*known).max(Some(time(it.at).minus(CLOCK_SKEW)));
+            *known = named
+                .max(*known)
+                .max(Some(time(commit.at).minus(CLOCK_SKEW)));
         }
     }
     let outputs = Vec::from_iter((0..30).map(destination));
@@ -163,11 +168,11 @@ proptest! {
         }));
         let end = |to: i32| at - lags[usize::try_from(to).unwrap()].map_or(0, |lag| 1 << lag);
         let cut = cut(&commits, end);
-        for it in &commits {
-            let is_complete = it.partitions.iter().all(|to| it.at <= end(*to));
-            let is_repeated = cut.due.is_some_and(|due| due <= time(it.at - it.age));
-            prop_assert!(time(it.at) >= cut.written || is_complete, "{it:?}, {cut:?}");
-            prop_assert!(time(it.at) < cut.written || is_repeated, "{it:?}, {cut:?}");
+        for commit in &commits {
+            let is_complete = commit.partitions.iter().all(|to| commit.at <= end(*to));
+            let is_repeated = cut.due.is_some_and(|due| due <= time(commit.at - commit.age));
+            prop_assert!(time(commit.at) >= cut.written || is_complete, "{commit:?}, {cut:?}");
+            prop_assert!(time(commit.at) < cut.written || is_repeated, "{commit:?}, {cut:?}");
         }
     }
 

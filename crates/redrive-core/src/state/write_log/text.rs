@@ -19,14 +19,20 @@ impl WriteLog {
         let age = |time: Timestamp| at.abs_diff(time.as_millis());
         let flags = u64::from(self.is_partial) * IS_PARTIAL;
         let mut head = vec![at.unsigned_abs(), flags, age(self.began?)];
-        head.extend(self.unlisted.iter().flat_map(|it| [age(it.0), age(it.1)]));
+        head.extend(
+            self.unlisted
+                .iter()
+                .flat_map(|span| [age(span.0), age(span.1)]),
+        );
         let steps = self
             .steps
             .iter()
-            .map(|it| vec![age(it.until), age(it.oldest_due)]);
-        let partitions = self.partitions.iter().map(|(to, it)| {
-            let mut numbers = vec![to.0, to.1.0.unsigned_abs().into(), age(it.resumed)];
-            let named = [Some(it.last), it.before_pause].into_iter().flatten();
+            .map(|step| vec![age(step.until), age(step.oldest_due)]);
+        let partitions = self.partitions.iter().map(|(to, writes)| {
+            let mut numbers = vec![to.0, to.1.0.unsigned_abs().into(), age(writes.resumed)];
+            let named = [Some(writes.last), writes.before_pause]
+                .into_iter()
+                .flatten();
             numbers.extend(named.flat_map(|(at, digest)| [age(at), digest.0]));
             numbers
         });
@@ -47,7 +53,9 @@ impl WriteLog {
 
     /// Returns `None` if the metadata has no log that this version can read.
     pub fn read(metadata: &str) -> Option<Self> {
-        let word = metadata.split(' ').find_map(|it| it.strip_prefix(FIELD))?;
+        let word = metadata
+            .split(' ')
+            .find_map(|word| word.strip_prefix(FIELD))?;
         let sections: Vec<_> = word.split(';').map(read_items).collect::<Option<_>>()?;
         let [head, steps, partitions] = sections.as_slice() else {
             return None;
@@ -103,6 +111,6 @@ fn read_items(section: &str) -> Option<Vec<Vec<u64>>> {
     let number = |digits| u64::from_str_radix(digits, 16).ok();
     let items = section.split_terminator(',');
     items
-        .map(|it| it.split('.').map(number).collect())
+        .map(|item| item.split('.').map(number).collect())
         .collect()
 }

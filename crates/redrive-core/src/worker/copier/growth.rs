@@ -33,7 +33,7 @@ impl GrowthRisk {
     /// `first` is the topic's partition count when it was first copied.
     pub fn of(policy: &Policy, first: NonZeroU32, from: usize, to: usize) -> Self {
         let orders_keys = policy.order.keeps_state() && policy.order.key != OrderKey::Partition;
-        let placement = policy.sources.as_ref().map(|it| it.placement);
+        let placement = policy.sources.as_ref().map(|sources| sources.placement);
         let first = usize::try_from(first.get()).unwrap_or(usize::MAX);
         let keeps_tasks = from.is_multiple_of(first) && to.is_multiple_of(first);
         match placement.filter(|_| orders_keys && from < to) {
@@ -79,27 +79,37 @@ impl Plan {
             return Ok(self);
         };
         let risk = GrowthRisk::of(policy, self.first_count, from, to);
-        let limit = limit.filter(|it| it.partitions == to);
-        if risk == GrowthRisk::None || limit.is_some_and(|it| it.until.is_none()) {
+        let limit = limit.filter(|limit| limit.partitions == to);
+        if risk == GrowthRisk::None || limit.is_some_and(|limit| limit.until.is_none()) {
             return Ok(self);
         }
         let cursors = (0..).map(Partition).zip(&self.cursors).take(from);
-        let uncopied = cursors.filter_map(|(on, it)| Some((on, it.next..it.until?)));
+        let uncopied = cursors.filter_map(|(on, cursor)| Some((on, cursor.next..cursor.until?)));
         let uncopied = Vec::from_iter(uncopied.filter(|(_, range)| !range.is_empty()));
-        let offsets: u64 = uncopied.iter().map(|(_, it)| it.end.since(it.start)).sum();
+        let offsets: u64 = uncopied
+            .iter()
+            .map(|(_, range)| range.end.since(range.start))
+            .sum();
         let has_no_split_key = || {
             uncopied.len() < 2
-                || offsets <= MOST_INSPECTED && inspect(&uncopied).is_some_and(|it| !it.is_split)
+                || offsets <= MOST_INSPECTED
+                    && inspect(&uncopied).is_some_and(|keys| !keys.is_split)
         };
         if risk == GrowthRisk::Order && has_no_split_key() {
             return Ok(self);
         }
-        let until = limit.and_then(|it| it.until.as_deref()).unwrap_or_default();
+        let until = limit
+            .and_then(|limit| limit.until.as_deref())
+            .unwrap_or_default();
         // Without offsets for the new partitions, the next plan finds the growth again.
         self.cursors.truncate(from);
         let mut until = until.iter();
         for cursor in &mut self.cursors {
-            cursor.until = Some(until.next().map_or(cursor.next, |it| cursor.next.max(*it)));
+            cursor.until = Some(
+                until
+                    .next()
+                    .map_or(cursor.next, |until| cursor.next.max(*until)),
+            );
         }
         if self.cursors.iter().all(super::Cursor::waits) {
             return Err(Trouble::Grown { from, to });
@@ -158,7 +168,7 @@ mod tests {
         };
         let plan = plan.in_key_order(policy, limit.as_ref(), |_| Some(keys))?;
         Ok(Vec::from_iter(
-            plan.cursors.iter().map(|it| it.until.unwrap().0),
+            plan.cursors.iter().map(|cursor| cursor.until.unwrap().0),
         ))
     }
 

@@ -80,8 +80,8 @@ impl Amount {
     }
 
     fn times(self, numerator: u64, denominator: u64) -> Self {
-        self.with(self, |it, _| {
-            it.saturating_mul(numerator) / denominator.max(1)
+        self.with(self, |amount, _| {
+            amount.saturating_mul(numerator) / denominator.max(1)
         })
     }
 
@@ -183,7 +183,7 @@ impl Lead {
         self.is_near_limit |= lead.reaches(self.limit.times(1, 2));
         self.own.add(copy);
         let index = usize::try_from(target.0).ok();
-        if let Some(backlog) = index.and_then(|it| self.partitions.get_mut(it)) {
+        if let Some(backlog) = index.and_then(|index| self.partitions.get_mut(index)) {
             backlog.recent.entry(topic.clone()).or_default().add(copy);
         }
         true
@@ -200,8 +200,8 @@ impl Lead {
     pub(super) fn end_of(&self, partition: Partition) -> Offset {
         let backlog = usize::try_from(partition.0)
             .ok()
-            .and_then(|it| self.partitions.get(it));
-        backlog.map_or(Offset(0), |it| it.progress.end)
+            .and_then(|index| self.partitions.get(index));
+        backlog.map_or(Offset(0), |backlog| backlog.progress.end)
     }
 
     pub(super) fn needs_progress(&self, now: Monotonic) -> bool {
@@ -260,5 +260,8 @@ fn backlogged(input: &[InputProgress]) -> BackloggedTopics {
 }
 
 fn unfinished(input: &[InputProgress]) -> u64 {
-    input.iter().map(|it| it.end.since(it.done)).sum()
+    input
+        .iter()
+        .map(|progress| progress.end.since(progress.done))
+        .sum()
 }

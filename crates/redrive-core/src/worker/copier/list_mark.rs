@@ -57,7 +57,12 @@ pub(super) struct IdleTopics(Vec<String>);
 impl IdleTopics {
     pub(super) fn read(mark: Option<&str>) -> Self {
         let items = mark.and_then(|mark| field(mark, "idle=")).into_iter();
-        Self(items.flat_map(|it| it.split(',')).map(Into::into).collect())
+        Self(
+            items
+                .flat_map(|list| list.split(','))
+                .map(Into::into)
+                .collect(),
+        )
     }
 
     pub(super) fn contains(&self, topic: &TopicName, id: Option<TopicId>) -> bool {
@@ -69,7 +74,7 @@ impl IdleTopics {
         let key = Self::key(topic, id);
         let before = self.0.len();
         if !is_idle {
-            self.0.retain(|it| Some(it) != key.as_ref());
+            self.0.retain(|idle| Some(idle) != key.as_ref());
         } else if !self.contains(topic, id) {
             self.0.extend(key);
         }
@@ -118,13 +123,17 @@ pub(super) fn write<'a>(
     exists: impl Fn(&str) -> bool,
     limit: usize,
 ) -> Option<String> {
-    let waiting = joined(waiting.map(|it| hash(it.as_str())));
+    let waiting = joined(waiting.map(|topic| hash(topic.as_str())));
     let mut short = format!("list1 all={} wait={waiting}", digest(list));
     if !idle.0.is_empty() {
         let latest = idle.0.iter().skip(idle.0.len().saturating_sub(MOST_IDLE));
         short = format!("{short} idle={}", joined(latest));
     }
-    let globs = joined(list.include.iter().filter(|it| it.name().is_none()));
+    let globs = joined(
+        list.include
+            .iter()
+            .filter(|pattern| pattern.name().is_none()),
+    );
     let patterns = format!("{short} in={globs} ex={}", joined(list.exclude.iter()));
     let all = joined(list.names().map(hash));
     let missing = joined(list.names().filter(|name| !exists(name)).map(hash));
@@ -151,7 +160,7 @@ pub(super) fn reader<'a>(
 ) -> impl Fn(&TopicName) -> Beginning + use<'a> {
     let words = mark.and_then(|mark| mark.strip_prefix("list1 "));
     let value = move |name: &str| field(words?, name);
-    let items = move |name: &str| value(name).into_iter().flat_map(|it| it.split(','));
+    let items = move |name: &str| value(name).into_iter().flat_map(|list| list.split(','));
     let stored = TopicList {
         include: items("in=").map(TopicPattern::new).collect(),
         exclude: items("ex=").map(TopicPattern::new).collect(),
@@ -186,5 +195,5 @@ fn hash(text: &str) -> String {
 }
 
 fn joined(items: impl Iterator<Item = impl ToString>) -> String {
-    Vec::from_iter(items.map(|it| it.to_string())).join(",")
+    Vec::from_iter(items.map(|item| item.to_string())).join(",")
 }

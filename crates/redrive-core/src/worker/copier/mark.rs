@@ -23,7 +23,7 @@ impl CopyMark {
         Some(Self {
             topic: field(words, "id=").and_then(|id| id.parse().ok()),
             first_count: field(words, "of=")?.parse().ok()?,
-            until: field(words, "until=").and_then(|it| it.parse().ok().map(Offset)),
+            until: field(words, "until=").and_then(|until| until.parse().ok().map(Offset)),
         })
     }
 

@@ -17,7 +17,7 @@ pub fn place(
     let hash = |bytes: &[u8]| {
         Partitioner::Java
             .place(bytes, partitions)
-            .map_or(0, |it| it.0)
+            .map_or(0, |partition| partition.0)
     };
     let topic = origin.topic.as_str();
     if let (Placement::Failure, Some(key)) = (placement, key) {

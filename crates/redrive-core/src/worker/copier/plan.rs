@@ -138,7 +138,7 @@ pub enum Unfinished {
 
 impl Unfinished {
     fn of(metadata: &str) -> Option<Self> {
-        if !FinishedField::read(metadata).is_ok_and(|it| it.count == 0) {
+        if !FinishedField::read(metadata).is_ok_and(|finished| finished.count == 0) {
             return Some(Self::Finished);
         }
         let mark = metadata.parse::<CommitMark>().ok()?;
@@ -168,7 +168,10 @@ pub fn group_start<'a>(
         if let Some(cause) = Unfinished::of(metadata) {
             return Err(Trouble::GroupUnfinished(group.to_owned(), cause));
         }
-        if let Some((other, _)) = found.replace((group, *next)).filter(|it| it.1 != *next) {
+        if let Some((other, _)) = found
+            .replace((group, *next))
+            .filter(|(_, earlier)| earlier != next)
+        {
             return Err(Trouble::GroupsDiffer(other.to_owned(), group.to_owned()));
         }
     }
@@ -228,20 +231,23 @@ impl Plan {
         beginning: Beginning,
         facts: &[PartitionFacts],
     ) -> Result<Self, Trouble> {
-        let mark = |it: &PartitionFacts| CopyMark::read(&it.stored.as_ref()?.metadata);
+        let mark = |facts: &PartitionFacts| CopyMark::read(&facts.stored.as_ref()?.metadata);
         let is_current = |mark: &CopyMark| mark.topic.zip(id).is_none_or(|(old, new)| old == new);
-        let stored = |it: &PartitionFacts| {
-            let next = it.stored.as_ref()?.next;
-            let mark = mark(it);
+        let stored = |facts: &PartitionFacts| {
+            let next = facts.stored.as_ref()?.next;
+            let mark = mark(facts);
             mark.as_ref()
                 .is_none_or(is_current)
-                .then(|| Cursor::at(next, mark.and_then(|it| it.until), mark.is_none()))
+                .then(|| Cursor::at(next, mark.and_then(|mark| mark.until), mark.is_none()))
         };
         let stored: Vec<_> = facts.iter().map(stored).collect();
-        let known = stored.iter().rposition(Option::is_some).map(|it| it + 1);
-        let is_untouched = facts.iter().all(|it| it.stored.is_none());
-        let is_growing = stored.iter().flatten().any(|it| it.until.is_some());
-        let is_online = facts.iter().all(|it| it.log.is_some());
+        let known = stored
+            .iter()
+            .rposition(Option::is_some)
+            .map(|last| last + 1);
+        let is_untouched = facts.iter().all(|facts| facts.stored.is_none());
+        let is_growing = stored.iter().flatten().any(|cursor| cursor.until.is_some());
+        let is_online = facts.iter().all(|facts| facts.log.is_some());
         // New partitions wait until the ends of all old ones can be stored.
         let count = known
             .filter(|_| is_growing || !is_online)
@@ -291,7 +297,10 @@ impl Plan {
             }
             cursors.push(cursor);
         }
-        if cursors.iter().all(|it| it.until.is_none() || it.waits()) {
+        if cursors
+            .iter()
+            .all(|cursor| cursor.until.is_none() || cursor.waits())
+        {
             for cursor in &mut cursors {
                 cursor.is_uncommitted |= cursor.until.take().is_some();
             }

@@ -59,10 +59,10 @@ impl Refusals {
 
     /// Forgets the records of deleted topics, since a recreated one has other records at their origins.
     pub fn on_discovered(&mut self, listed: &BTreeMap<TopicName, Listed>) {
-        let ids = listed.iter().map(|(name, it)| (name.clone(), it.id));
+        let ids = listed.iter().map(|(name, topic)| (name.clone(), topic.id));
         let before = std::mem::replace(&mut self.ids, ids.collect());
         self.forms
-            .retain(|it, _| before.get(&it.topic) == self.ids.get(&it.topic));
+            .retain(|origin, _| before.get(&origin.topic) == self.ids.get(&origin.topic));
     }
 
     pub fn on_committed(&mut self, origins: &[Origin]) {

@@ -37,7 +37,10 @@ impl World {
     }
 
     fn restart_with(&mut self, include: &[&str]) {
-        self.list.include = include.iter().map(|it| TopicPattern::new(it)).collect();
+        self.list.include = include
+            .iter()
+            .map(|pattern| TopicPattern::new(pattern))
+            .collect();
         self.copier = None;
     }
 
@@ -46,7 +49,8 @@ impl World {
     }
 
     fn progress(&self) -> [InputProgress; 1] {
-        let [done, end] = [self.done, self.input.len()].map(|it| Offset(it.try_into().unwrap()));
+        let [done, end] =
+            [self.done, self.input.len()].map(|count| Offset(count.try_into().unwrap()));
         [InputProgress {
             done,
             end,
@@ -66,7 +70,7 @@ impl World {
             list_bytes: self.list_bytes.unwrap_or(LIST_BYTES),
         };
         let mark = self.offsets.get(&(name("input"), LIST_PARTITION));
-        let mark = mark.map(|it| it.metadata.clone());
+        let mark = mark.map(|stored| stored.metadata.clone());
         Copier::new(settings, mark, &self.progress(), self.now)
     }
 
@@ -107,8 +111,10 @@ impl World {
         for place in changes.close {
             assert!(self.fetches.remove(&place).is_some());
         }
-        for it in changes.open {
-            let before = self.fetches.insert((it.topic, it.partition), it.offset);
+        for origin in changes.open {
+            let before = self
+                .fetches
+                .insert((origin.topic, origin.partition), origin.offset);
             assert_eq!(before, None);
         }
         let mut copies = Vec::new();
@@ -128,10 +134,12 @@ impl World {
         let offsets = copier.take_offsets(self.now);
         if commits {
             self.input.extend(copies);
-            for (it, metadata) in offsets {
-                let next = it.offset;
-                self.offsets
-                    .insert((it.topic, it.partition), StoredOffset { next, metadata });
+            for (origin, metadata) in offsets {
+                let next = origin.offset;
+                self.offsets.insert(
+                    (origin.topic, origin.partition),
+                    StoredOffset { next, metadata },
+                );
             }
             self.copier = Some(copier);
         }
@@ -142,8 +150,13 @@ impl World {
     }
 
     fn copied(&self, topic: &str) -> Vec<(i32, i64)> {
-        let copies = self.input.iter().filter(|it| it.topic.as_str() == topic);
-        copies.map(|it| (it.partition.0, it.offset.0)).collect()
+        let copies = self
+            .input
+            .iter()
+            .filter(|origin| origin.topic.as_str() == topic);
+        copies
+            .map(|origin| (origin.partition.0, origin.offset.0))
+            .collect()
     }
 }
 
@@ -157,7 +170,7 @@ fn only_topics_that_the_stored_list_matches_start_at_their_beginning() {
     world.set("named", &[1]);
     world.restart_with(&["*"]);
     world.run();
-    let counts = ["a1", "b1", "a2", "named"].map(|it| world.copied(it).len());
+    let counts = ["a1", "b1", "a2", "named"].map(|topic| world.copied(topic).len());
     assert_eq!(counts, [0, 0, 1, 1]);
 }
 
@@ -171,7 +184,10 @@ fn a_topic_that_was_offline_at_the_first_start_still_follows_start() {
     world.set("new", &[1]);
     world.restart_with(&["*"]);
     world.run();
-    assert_eq!(["old", "new"].map(|it| world.copied(it).len()), [0, 1]);
+    assert_eq!(
+        ["old", "new"].map(|topic| world.copied(topic).len()),
+        [0, 1]
+    );
 }
 
 #[test]
@@ -239,7 +255,7 @@ fn a_topic_that_was_invisible_until_its_offsets_expired_waits_unless_it_was_recr
 fn the_start_is_stored_once_every_topic_of_the_list_has_offsets() {
     let progress = |world: &World| {
         let mark = world.offsets.get(&(name("input"), LIST_PARTITION));
-        StartProgress::of(mark.map(|it| it.metadata.as_str()), &world.list)
+        StartProgress::of(mark.map(|stored| stored.metadata.as_str()), &world.list)
     };
     let mut world = World::of(&["a"]);
     world.set("a", &[1]);
@@ -257,10 +273,15 @@ fn the_start_is_stored_once_every_topic_of_the_list_has_offsets() {
 
 #[test]
 fn a_long_list_fits_the_metadata() {
-    let names = Vec::from_iter((0..1_000).map(|it| format!("topic-{it}")));
+    let names = Vec::from_iter((0..1_000).map(|number| format!("topic-{number}")));
     let mut world = World::of(&Vec::from_iter(names.iter().map(String::as_str)));
     world.run();
-    assert!(world.offsets.values().all(|it| it.metadata.len() <= 1_400));
+    assert!(
+        world
+            .offsets
+            .values()
+            .all(|stored| stored.metadata.len() <= 1_400)
+    );
     world.set("topic-7", &[1]);
     world.copier = None;
     world.run();
@@ -297,7 +318,10 @@ fn a_backlog_waits_for_the_tasks_and_lets_a_quiet_topic_pass() {
     world.run();
     world.set("quiet", &[1]);
     world.run();
-    assert_eq!(["busy", "quiet"].map(|it| world.copied(it).len()), [200, 1]);
+    assert_eq!(
+        ["busy", "quiet"].map(|topic| world.copied(topic).len()),
+        [200, 1]
+    );
     for _ in 0..20 {
         world.done = world.input.len();
         world.step(100_000, true);
@@ -361,7 +385,10 @@ fn drain(per_second: i64) -> (Vec<i64>, i64) {
 fn the_lead_is_bounded_and_keeps_the_handler_busy() {
     for rate in [60, 12_000, 100_000] {
         let (finished, most) = drain(rate);
-        assert!(finished[10..].iter().all(|it| *it == rate / 10), "{rate}");
+        assert!(
+            finished[10..].iter().all(|count| *count == rate / 10),
+            "{rate}"
+        );
         assert!(most <= 51_000, "{most} at {rate}");
     }
 }
@@ -405,7 +432,7 @@ fn a_start_group_with_finished_offsets_is_refused() {
 
 #[test]
 fn only_a_record_that_is_refused_alone_loses_its_value() {
-    let [small, large] = ["a/0/0", "a/0/1"].map(|it| Origin::read(it).unwrap());
+    let [small, large] = ["a/0/0", "a/0/1"].map(|origin| Origin::read(origin).unwrap());
     let mut refusals = Refusals::default();
     refusals.on_refused(&[small.clone(), large.clone()]);
     refusals.on_refused(std::slice::from_ref(&large));
@@ -460,15 +487,15 @@ proptest! {
         }
         for (topic, (_, ends)) in &world.logs {
             let mut copied = world.copied(topic.as_str());
-            copied.sort_by_key(|it| it.0);
-            let all = (0..).zip(ends).flat_map(|(at, end)| (0..*end).map(move |it| (at, it)));
+            copied.sort_by_key(|place| place.0);
+            let all = (0..).zip(ends).flat_map(|(at, end)| (0..*end).map(move |offset| (at, offset)));
             prop_assert_eq!(copied, Vec::from_iter(all));
         }
         for (topic, ends) in growths {
             let copied = world.copied(topic.as_str());
             // Partitions that are discovered together have no order.
-            let is_older = |it: &(i32, i64)| it.0 == 0 && it.1 < ends[0];
-            let is_new = |it: &(i32, i64)| usize::try_from(it.0).unwrap() == ends.len();
+            let is_older = |place: &(i32, i64)| place.0 == 0 && place.1 < ends[0];
+            let is_new = |place: &(i32, i64)| usize::try_from(place.0).unwrap() == ends.len();
             prop_assert!(copied.iter().rposition(is_older) < copied.iter().position(is_new));
         }
     }

@@ -55,7 +55,7 @@ impl OutcomeHandler<'_> {
         self.destinations.probe_again(pending.call, cx.now.mono);
         self.counts.running_polls += 1;
         let last = pending.envelope.life.last_failure.as_ref();
-        if last.is_some_and(|it| it.detail.starts_with(POLL_FAILED))
+        if last.is_some_and(|failure| failure.detail.starts_with(POLL_FAILED))
             && let Some(last) = &mut Arc::make_mut(&mut pending.envelope).life.last_failure
         {
             last.detail.clear();

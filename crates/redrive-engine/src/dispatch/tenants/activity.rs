@@ -132,7 +132,7 @@ impl Activity {
     pub(super) fn waited(&self, now: Monotonic) -> Duration {
         let firsts = Share::ALL
             .into_iter()
-            .filter_map(|it| self.queues.of(it).front());
+            .filter_map(|share| self.queues.of(share).front());
         firsts
             .map(|(_, since)| now.since(*since))
             .max()

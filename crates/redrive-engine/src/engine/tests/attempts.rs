@@ -252,7 +252,7 @@ fn a_source_record_is_stale_after_a_crash_if_only_the_next_attempt_was_committed
 
     fixture.reassign();
     let mut records = vec![other(1, "b"), one, two];
-    records.retain(|it| it.offset >= committed);
+    records.retain(|record| record.offset >= committed);
     fixture.worker.fetch(Lane::Source, records);
     fixture.run(echo);
     assert!(fixture.fates.contains(&Fate::Drop(Dropped::Stale)));

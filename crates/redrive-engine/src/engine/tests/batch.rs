@@ -79,7 +79,11 @@ fn records(offsets: std::ops::Range<i64>) -> Vec<Record> {
 }
 
 fn offsets(batch: &Batch) -> Vec<i64> {
-    batch.deliveries.iter().map(|it| it.id.offset.0).collect()
+    batch
+        .deliveries
+        .iter()
+        .map(|delivery| delivery.id.offset.0)
+        .collect()
 }
 
 impl Worker {
@@ -90,7 +94,7 @@ impl Worker {
     fn sizes(&mut self) -> Vec<usize> {
         self.batches()
             .iter()
-            .map(|it| it.deliveries.len())
+            .map(|batch| batch.deliveries.len())
             .collect()
     }
 
@@ -98,7 +102,7 @@ impl Worker {
         let outcomes = batch
             .deliveries
             .iter()
-            .map(|it| (it.id, outcome(it.id.offset.0)));
+            .map(|delivery| (delivery.id, outcome(delivery.id.offset.0)));
         let result = BatchResult {
             id: batch.id,
             excluded: Vec::new(),
@@ -180,7 +184,7 @@ fn a_refused_batch_is_halved_until_the_bad_record_is_alone() {
             batch
                 .deliveries
                 .iter()
-                .all(|it| (it.attempt, it.execution) == (1, 1))
+                .all(|delivery| (delivery.attempt, delivery.execution) == (1, 1))
         );
         calls.push(offsets(&batch));
         if offsets(&batch).contains(&5) {
@@ -329,7 +333,7 @@ fn the_other_records_of_a_cancelled_batch_are_sent_again_in_the_same_attempt() {
     let again = worker.batches().remove(0).deliveries;
     let again: Vec<_> = again
         .iter()
-        .map(|it| (it.id.partition, it.attempt))
+        .map(|delivery| (delivery.id.partition, delivery.attempt))
         .collect();
     assert_eq!(again, [(P, 1)]);
 }

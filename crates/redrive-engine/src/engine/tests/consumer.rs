@@ -58,14 +58,14 @@ impl Pipeline {
             writes.extend(worker.end(TransactionResult::Committed).writes);
         }
         assert!(worker.breaches().is_empty());
-        for write in writes.iter().filter(|it| it.target == Target::State) {
+        for write in writes.iter().filter(|write| write.target == Target::State) {
             if let Ok(StateEntry::Return(id)) = StateEntry::read(write.key.as_deref(), None) {
                 self.stored.set(id, write.value.as_deref());
             }
         }
         writes
             .into_iter()
-            .find(|it| !matches!(it.target, Target::State | Target::Cases))
+            .find(|write| !matches!(write.target, Target::State | Target::Cases))
     }
 
     fn fail(&mut self, headers: &[(&str, &str)]) -> Option<Write> {
@@ -178,7 +178,7 @@ fn a_named_origin_tells_a_second_report_from_an_equal_record() {
             ("source_attempts", "1"),
             ("source_consumer_group", group),
         ];
-        pipeline.fail(&place).map(|it| it.target)
+        pipeline.fail(&place).map(|write| write.target)
     };
     let first = Some(Target::Tier(TierIndex(0)));
     assert_eq!(
@@ -241,7 +241,10 @@ fn failures_with_other_user_headers_have_their_own_attempts_whatever_their_trace
         tier_of("3", "a"),
         tier_of("1", "b"),
     ];
-    assert_eq!(tiers, [0, 0, 0, 1].map(|it| Target::Tier(TierIndex(it))));
+    assert_eq!(
+        tiers,
+        [0, 0, 0, 1].map(|tier| Target::Tier(TierIndex(tier)))
+    );
 }
 
 #[test]
@@ -266,7 +269,7 @@ fn an_entry_of_the_last_release_is_continued() {
         .stored
         .0
         .values_mut()
-        .for_each(|it| it.identity = 0);
+        .for_each(|entry| entry.identity = 0);
     let retry = pipeline.fail(&[("ce_id", "1")]).unwrap();
     assert_eq!(retry.target, Target::Tier(TierIndex(1)));
 }
@@ -282,7 +285,7 @@ fn returns_dead_letters_and_replays_keep_the_first_origin() {
     };
     let first = |write: &Write| {
         ["origin", "timestamp"]
-            .map(|it| header(&write.headers, &format!("redrive-first-{it}")).unwrap())
+            .map(|suffix| header(&write.headers, &format!("redrive-first-{suffix}")).unwrap())
     };
     let mut pipeline = Pipeline::new(&[5]);
     let retry = pipeline.fail(&place("refunds")).unwrap();

@@ -340,7 +340,7 @@ impl Deployment {
                     });
                 }
                 Output::Job { call, poll } => {
-                    let status = (self.jobs)(&call, poll.as_ref().map(|it| it.as_str()));
+                    let status = (self.jobs)(&call, poll.as_ref().map(|poll| poll.as_str()));
                     let delivery = call.id;
                     self.answers
                         .push_back((at + self.takes, Input::JobAnswered { delivery, status }));

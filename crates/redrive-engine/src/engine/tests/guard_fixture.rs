@@ -435,7 +435,7 @@ impl GuardFixture {
             .worker
             .transactions
             .first()
-            .is_some_and(|it| it.records == 0)
+            .is_some_and(|transaction| transaction.records == 0)
         {
             self.commit();
         }
@@ -511,7 +511,10 @@ impl GuardFixture {
 /// The slots that a new owner reads after these writes.
 pub(super) fn job_slots_in<'a>(writes: impl IntoIterator<Item = &'a Write>) -> StoredJobSlots {
     let mut slots = StoredJobSlots::default();
-    for write in writes.into_iter().filter(|it| it.target == Target::State) {
+    for write in writes
+        .into_iter()
+        .filter(|write| write.target == Target::State)
+    {
         if let Ok(StateEntry::JobSlot(id)) = StateEntry::read(write.key.as_deref(), None) {
             slots.set(id, write.value.as_deref());
         }

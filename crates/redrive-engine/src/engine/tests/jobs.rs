@@ -51,8 +51,13 @@ fn scripted(policy: Policy, results: Vec<JobStatus>) -> Deployment {
 /// Requests as `x`, polls as `?`, each with its attempt.
 fn trace(deployment: &Deployment) -> String {
     let calls = deployment.calls.iter();
-    let words =
-        calls.map(|it| format!("{}{}", if it.asks { '?' } else { 'x' }, it.delivery.attempt));
+    let words = calls.map(|call| {
+        format!(
+            "{}{}",
+            if call.asks { '?' } else { 'x' },
+            call.delivery.attempt
+        )
+    });
     words.collect::<Vec<_>>().join(" ")
 }
 
@@ -143,7 +148,7 @@ fn an_open_job_shows_a_failed_poll_until_the_next_one() {
     assert_eq!(trace(&deployment), "x1 ?1 ?1");
     let details = deployment.header_values(TIER, "detail");
     assert!(
-        matches!(&details[..], [it] if it.starts_with("the last poll failed with http-500:")),
+        matches!(&details[..], [detail] if detail.starts_with("the last poll failed with http-500:")),
         "{details:?}"
     );
     assert_eq!(deployment.header_values(TIER, "history"), [""; 0]);
@@ -164,7 +169,7 @@ fn retry_after_delays_the_poll_but_not_beyond_the_deadline() {
     let seconds: Vec<_> = deployment
         .run(200_000)
         .iter()
-        .map(|it| it.at / 1_000)
+        .map(|call| call.at / 1_000)
         .collect();
     assert_eq!(seconds, [0, 30, 100]);
 }
@@ -331,7 +336,7 @@ fn the_slot_of_a_record_that_queues_behind_its_key_expires_too() {
     owner.offsets.insert((P, Lane::Source), Offset(1));
     owner.restart();
     owner.run(200);
-    let is_slot = |it: &&Write| it.target == Target::State && it.value.is_some();
+    let is_slot = |write: &&Write| write.target == Target::State && write.value.is_some();
     let reserved = owner.written.iter().filter(is_slot).cloned();
 
     let mut rewound = Deployment::new(with_jobs(1, policy), 1);
@@ -631,6 +636,9 @@ fn a_record_that_has_left_its_key_does_not_make_the_job_before_it_stale() {
 
     fixture.retry_arrives(0);
     let polled = posted(&mut fixture);
-    let offsets: Vec<_> = polled.iter().map(|it| it.envelope.origin.offset).collect();
+    let offsets: Vec<_> = polled
+        .iter()
+        .map(|call| call.envelope.origin.offset)
+        .collect();
     assert_eq!(offsets, [Offset(0)], "{:?}", fixture.fates);
 }

@@ -405,7 +405,7 @@ fn neither_the_handler_nor_a_dead_letter_gets_the_header_of_a_complete_row() {
         headers
             .to_vec()
             .iter()
-            .all(|it| it.name.as_str() != "redrive-complete-row")
+            .all(|header| header.name.as_str() != "redrive-complete-row")
     );
 }
 
@@ -474,7 +474,12 @@ fn a_dead_letter_is_not_stale_because_its_key_was_unknown_or_is_edited() {
         let copy = copy_of(&scene.task.letters[0], "r", &[("errand", errand)]);
         scene.submit(with_key(copy, Some("right")));
         scene.calls(done());
-        let reasons: Vec<_> = scene.task.dead().into_iter().map(|it| it.0).collect();
+        let reasons: Vec<_> = scene
+            .task
+            .dead()
+            .into_iter()
+            .map(|letter| letter.0)
+            .collect();
         assert_eq!(reasons[1..], ["no-version"], "{errand}");
     }
 }

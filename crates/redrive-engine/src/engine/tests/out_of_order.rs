@@ -295,7 +295,8 @@ fn the_queues_of_all_tasks_stay_below_the_lead_of_the_copier() {
     };
     policy.sources = Some(sources.into());
     let mut worker = Worker::resuming(policy, offsets(&[]));
-    let copy = |it: Record| super::sources::copy(&format!("db.a/0/{}", it.offset), it, None);
+    let copy =
+        |record: Record| super::sources::copy(&format!("db.a/0/{}", record.offset), record, None);
     let hot = records(&"a".repeat(100));
     worker.fetch(Lane::Source, hot.into_iter().map(copy).collect());
     worker.wait(50);

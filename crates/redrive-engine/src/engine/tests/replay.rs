@@ -258,7 +258,9 @@ fn only_a_replay_that_ignores_expiry_is_called_and_retried_although_it_is_too_ol
     let mut calls = deployment.run(1_000);
     deployment.restart();
     calls.extend(deployment.run(10_000));
-    let headers = calls.iter().map(|it| it.delivery.envelope.foreign.len());
+    let headers = calls
+        .iter()
+        .map(|call| call.delivery.envelope.foreign.len());
     assert_eq!(Vec::from_iter(headers), [0, 0]);
 
     send(&mut deployment, "b", &[]);

@@ -59,7 +59,7 @@ fn calls(task: &mut GuardFixture, outcome: Outcome) -> Vec<HandlerCall> {
 }
 
 fn origins(calls: &[HandlerCall]) -> Vec<String> {
-    Vec::from_iter(calls.iter().map(|it| it.envelope.origin.to_string()))
+    Vec::from_iter(calls.iter().map(|call| call.envelope.origin.to_string()))
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn a_retry_parks_only_its_own_topic_across_owners() {
         task.retry_arrives(70);
         let calls = calls(&mut task, done());
         assert_eq!(origins(&calls), ["a/2/70", "a/2/71"]);
-        let positions = calls.iter().map(|it| input::offset(&it.envelope).0);
+        let positions = calls.iter().map(|call| input::offset(&call.envelope).0);
         assert_eq!(Vec::from_iter(positions), [0, 1]);
         assert!(task.held().is_empty());
     }
@@ -110,7 +110,7 @@ fn a_record_of_a_recreated_topic_is_parked_behind_the_retry_with_its_origin() {
     assert_eq!(send(&mut task, "a/2/70", 2, done()).len(), 0);
     task.retry_arrives(70);
     let calls = calls(&mut task, done());
-    let positions = calls.iter().map(|it| input::offset(&it.envelope).0);
+    let positions = calls.iter().map(|call| input::offset(&call.envelope).0);
     assert_eq!(Vec::from_iter(positions), [0, 1]);
 }
 
@@ -127,8 +127,11 @@ fn a_record_of_a_recreated_topic_that_ends_at_once_leaves_the_retry_with_its_ori
     calls(&mut task, done());
     assert_eq!(send(&mut task, "a/2/71", 3, done()).len(), 0);
     let keys = task.keys();
-    let waiting = keys.blockers.values().flat_map(|it| &it.waiting);
-    let places = waiting.map(|it| (&it.origin.topic, it.origin.offset.0));
+    let waiting = keys
+        .blockers
+        .values()
+        .flat_map(|blockers| &blockers.waiting);
+    let places = waiting.map(|waiting| (&waiting.origin.topic, waiting.origin.offset.0));
     assert_eq!(Vec::from_iter(places), [(&task.policy.source, 0)]);
 }
 
@@ -165,7 +168,7 @@ fn a_replay_is_ordered_only_by_its_position() {
         let mut record = copy_of(&task.letters[0], "r", &more[..usize::from(is_known)]);
         record
             .headers
-            .retain(|it| it.name.as_str() != "redrive-case");
+            .retain(|header| header.name.as_str() != "redrive-case");
         task.fetch(Lane::Replay, record);
         assert_eq!(calls(&mut task, done()).len(), usize::from(is_known));
         assert_eq!(task.dead().last().unwrap().0 == "no-version", !is_known);

@@ -157,7 +157,7 @@ fn a_version_whose_output_is_refused_is_not_repeated_after_its_successor() {
     let mut executed = Vec::new();
     while !fixture.worker.deliveries.is_empty() {
         let call = fixture.worker.answer(done());
-        executed.extend(call.envelope.version.map(|it| it.0));
+        executed.extend(call.envelope.version.map(|version| version.0));
     }
     fixture.worker.wait(100);
     fixture.refuse_the_output();
@@ -190,7 +190,10 @@ fn a_held_record_is_verified_wherever_its_origin_is() {
                 _ => None,
             });
             let call = call.unwrap();
-            assert_eq!(call.envelope.version.map(|it| it.0), Some(version));
+            assert_eq!(
+                call.envelope.version.map(|version| version.0),
+                Some(version)
+            );
             let delivery = call.id;
             let finding = NotApplied;
             fixture.worker.handle(Input::Verified { delivery, finding });

@@ -23,7 +23,10 @@ pub(crate) struct OffsetVersions {
 impl OffsetVersions {
     /// The version of a record that is read from the source, or was deferred there.
     pub(crate) fn version(&self, offset: Offset) -> Version {
-        let earlier = self.earlier.as_ref().and_then(|it| it.version(offset));
+        let earlier = self
+            .earlier
+            .as_ref()
+            .and_then(|earlier| earlier.version(offset));
         earlier.unwrap_or_else(|| self.base.version(offset))
     }
 

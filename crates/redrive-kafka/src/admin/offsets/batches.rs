@@ -21,7 +21,7 @@ pub(super) fn request<T: Send, R: Send>(
     call: impl Fn(&[T]) -> KafkaResult<R> + Sync,
 ) -> KafkaResult<Vec<R>> {
     let mut by_leader: BTreeMap<_, Vec<T>> = BTreeMap::new();
-    items.for_each(|(leader, it)| by_leader.entry(leader).or_default().push(it));
+    items.for_each(|(leader, item)| by_leader.entry(leader).or_default().push(item));
     let mut by_thread: Vec<Vec<T>> = Vec::new();
     for items in by_leader.into_values() {
         match by_thread.last_mut() {

@@ -60,12 +60,16 @@ impl UncountedDeferrals {
                 Err(error) => return Err(admin_error(error, pipeline)),
             };
             for (partition, committed) in foreign {
-                let summary = stored.get(&partition).and_then(|it| below(it, committed));
+                let summary = stored
+                    .get(&partition)
+                    .and_then(|records| below(records, committed));
                 self.found.insert((partition, committed), summary);
             }
         }
         for (&(partition, _), summary) in &self.found {
-            reading.deferred.extend(summary.map(|it| (partition, it)));
+            reading
+                .deferred
+                .extend(summary.map(|summary| (partition, summary)));
             reading.format_2.extend(summary.map(|_| partition));
         }
         Ok(())
@@ -74,7 +78,10 @@ impl UncountedDeferrals {
 
 /// After a rewind, the records from the committed offset on are counted as unread.
 fn below(records: &DeferredRecords, committed: Offset) -> Option<DeferredSummary> {
-    let unread = records.iter().rev().take_while(|it| it.offset >= committed);
+    let unread = records
+        .iter()
+        .rev()
+        .take_while(|record| record.offset >= committed);
     let count = unread.fold(records.len(), |count, _| count - 1);
     let all = records.summary_with(&BTreeMap::new(), &BTreeMap::new(), committed)?;
     let first = all.first.min(committed);

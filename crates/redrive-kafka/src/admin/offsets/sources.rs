@@ -57,7 +57,10 @@ impl SourcesSnapshot {
     /// Whether it has the offsets of every partition.
     pub(crate) fn is_complete(&self) -> bool {
         self.offsets.len() == self.partitions.values().sum::<usize>()
-            && !self.absent.values().any(|it| *it == Absence::Forbidden)
+            && !self
+                .absent
+                .values()
+                .any(|absence| *absence == Absence::Forbidden)
     }
 }
 
@@ -199,7 +202,11 @@ impl Matches {
 fn absence_of(client: &OffsetConsumer, topic: &str) -> KafkaResult<Absence> {
     let metadata = client.fetch_metadata(Some(topic), WITHIN)?;
     let denied = Some(RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED);
-    if metadata.topics().iter().any(|it| it.error() == denied) {
+    if metadata
+        .topics()
+        .iter()
+        .any(|topic| topic.error() == denied)
+    {
         Ok(Absence::Forbidden)
     } else {
         Ok(Absence::Missing)
@@ -219,7 +226,7 @@ fn log_offsets(
         let mut errors = list
             .elements()
             .into_iter()
-            .filter_map(|it| it.error().err());
+            .filter_map(|element| element.error().err());
         let error = errors.find(|error| error.rdkafka_error_code() == moved);
         error.map_or_else(|| Ok(offsets_in(&list)), Err)
     })?;
@@ -240,11 +247,14 @@ pub(super) fn listed<'a>(
 
 /// Omits partitions that have an error or no offset.
 pub(super) fn offsets_in(list: &TopicPartitionList) -> Vec<(SourcePartition, Offset)> {
-    let valid = list.elements().into_iter().filter_map(|it| {
-        let (Ok(()), ClientOffset::Offset(offset)) = (it.error(), it.offset()) else {
+    let valid = list.elements().into_iter().filter_map(|element| {
+        let (Ok(()), ClientOffset::Offset(offset)) = (element.error(), element.offset()) else {
             return None;
         };
-        let id = (TopicName::new(it.topic()), Partition(it.partition()));
+        let id = (
+            TopicName::new(element.topic()),
+            Partition(element.partition()),
+        );
         Some((id, Offset(offset)))
     });
     valid.collect()

@@ -112,7 +112,7 @@ pub(super) fn advice(spec: &OwnSpec, config: &BTreeMap<String, String>) -> Vec<S
         let (Override::Value(wanted), Some(found)) = (wanted, config.get(name)) else {
             return None;
         };
-        let is_same_number = wanted.parse::<f64>().is_ok_and(|it| found.parse() == Ok(it));
+        let is_same_number = wanted.parse::<f64>().is_ok_and(|wanted| found.parse() == Ok(wanted));
         // The plan raises or refuses the other two.
         let is_planned = [MAX_MESSAGE_BYTES, "cleanup.policy"].contains(&name.as_str());
         (found != wanted && !is_same_number && !is_planned).then(|| format!(
@@ -193,7 +193,8 @@ fn problems(spec: &OwnSpec, config: &BTreeMap<String, String>) -> Vec<Problem> {
     }
     if let Some(default) = spec.default_retention_ms() {
         // -1 means no limit.
-        let is_below = |name, least| number(config, name).is_none_or(|it| (0..least).contains(&it));
+        let is_below =
+            |name, least| number(config, name).is_none_or(|millis| (0..least).contains(&millis));
         let overridden = spec.overridden_limit(RETENTION_MS);
         let needed = overridden.unwrap_or(default).min(default);
         if is_below(RETENTION_MS, needed) {

@@ -124,8 +124,13 @@ pub(super) fn inspect(
             partitions: description.partitions(),
         }));
     }
-    for glob in sources.list.include.iter().filter(|it| it.name().is_none()) {
-        if !matched.iter().any(|it| glob.matches(&it.topic)) {
+    for glob in sources
+        .list
+        .include
+        .iter()
+        .filter(|pattern| pattern.name().is_none())
+    {
+        if !matched.iter().any(|source| glob.matches(&source.topic)) {
             let text = "matches no topic that this principal may describe";
             warn(glob.as_str(), text.to_owned());
         }

@@ -322,7 +322,7 @@ fn a_new_state_topic_expires_tombstones_and_an_existing_one_need_not() {
         };
         let planned = config.remove("delete.retention.ms");
         assert_eq!(planned.as_deref(), Some("86400000"));
-        config.extend(existing.map(|it| ("delete.retention.ms".to_owned(), it.to_owned())));
+        config.extend(existing.map(|millis| ("delete.retention.ms".to_owned(), millis.to_owned())));
         let after = plan(&found);
         assert_eq!(after.verdict(), before);
         assert_eq!(after.warnings, []);
@@ -361,7 +361,7 @@ fn a_source_with_append_times_is_a_warning_only_with_content_ids() {
         let plan = TopicPlan::of(&topology, &Drained::default(), &found);
         plan.warnings
             .iter()
-            .any(|it| it.text.contains("content ids"))
+            .any(|warning| warning.text.contains("content ids"))
     };
     let scope = "t.p".to_owned();
     let content = DefaultId::Content {
@@ -401,11 +401,11 @@ fn a_missing_source_is_only_a_warning() {
     let plan = plan_with_sources("topics.partitions = 2", 1000);
     assert_eq!(plan.verdict(), PlanVerdict::Nothing);
     assert_eq!(
-        Vec::from_iter(plan.sources.iter().map(|it| it.partitions)),
+        Vec::from_iter(plan.sources.iter().map(|source| source.partitions)),
         [7, 1]
     );
     assert_eq!(
-        Vec::from_iter(plan.warnings.iter().map(|it| &it.topic)),
+        Vec::from_iter(plan.warnings.iter().map(|warning| &warning.topic)),
         ["gone"]
     );
 }
@@ -413,7 +413,13 @@ fn a_missing_source_is_only_a_warning() {
 #[test]
 fn a_larger_source_raises_the_input_topic_and_those_that_follow_it() {
     let plan = plan_with_sources("topics.partitions = 2", 5000);
-    let limit = |topic| plan.raises.iter().find(|it| it.topic == topic).unwrap().to;
+    let limit = |topic| {
+        plan.raises
+            .iter()
+            .find(|raise| raise.topic == topic)
+            .unwrap()
+            .to
+    };
     assert_eq!(limit("t.p.input"), 5000 + ROOM_FOR_HEADERS);
     assert_eq!(limit("t.p.dlq"), 5000 + 2 * ROOM_FOR_HEADERS);
 }

@@ -38,7 +38,7 @@ impl ClusterProbe<'_> {
         let mut report = AclReport::default();
         let mut copied = Vec::new();
         let pipelines = self.topology.pipelines.iter();
-        for settings in pipelines.filter_map(|it| it.policy.sources.as_ref()) {
+        for settings in pipelines.filter_map(|pipeline| pipeline.policy.sources.as_ref()) {
             let all = retry_request(|| topic_names(&self.client, REQUEST_TIMEOUT))
                 .map_err(|error| self.unreachable(&error))?;
             copied.extend(all.into_iter().filter(|topic| settings.matches(topic)));

@@ -61,13 +61,13 @@ pub(super) fn find(topology: &Topology) -> Result<Vec<Leftover>, OpsError> {
     let prefix = format!("{}.", topology.app);
     let is_declared = |topic: &str, group: &str| {
         let mut pipelines = topology.pipelines.iter();
-        pipelines.any(|it| it.group == group || it.control.name.as_str() == topic)
+        pipelines.any(|pipeline| pipeline.group == group || pipeline.control.name.as_str() == topic)
     };
     let mut leftovers = Vec::new();
     for control in &names {
         let group = control.strip_suffix(".control").unwrap_or_default();
         let pipeline = group.strip_prefix(&prefix);
-        let pipeline = pipeline.filter(|it| !it.contains('.') && *it != CANARY);
+        let pipeline = pipeline.filter(|name| !name.contains('.') && *name != CANARY);
         let Some(pipeline) = pipeline.filter(|_| !is_declared(control, group)) else {
             continue;
         };
@@ -78,7 +78,7 @@ pub(super) fn find(topology: &Topology) -> Result<Vec<Leftover>, OpsError> {
         for topic in &names {
             let Some(role) = topic
                 .strip_prefix(group)
-                .and_then(|it| it.strip_prefix('.'))
+                .and_then(|rest| rest.strip_prefix('.'))
             else {
                 continue;
             };
@@ -105,7 +105,8 @@ fn unread(reader: &RangeReader, topic: &TopicName) -> Result<u64, OpsError> {
     let offsets = reader.committed(topic, logs.iter().map(|log| log.partition))?;
     let unread = logs.iter().map(|log| {
         let next = offsets.get(&log.partition).map(|(next, _)| *next);
-        log.to.since(next.map_or(log.from, |it| it.max(log.from)))
+        log.to
+            .since(next.map_or(log.from, |next| next.max(log.from)))
     });
     Ok(unread.sum())
 }

@@ -54,7 +54,7 @@ impl RestoreLoop {
             let last = marks.last_key_value();
             started = last.map_or(started, |(task, _)| started.max(task.0.unsigned_abs() + 1));
         }
-        let placed = placed.map(|it| it.for_source(id));
+        let placed = placed.map(|placed| placed.for_source(id));
         Ok(Some(PlacementCheck::new(started, count, placed)))
     }
 
@@ -64,7 +64,8 @@ impl RestoreLoop {
         let first = Committed::fetch(&self.session, &self.pipeline, FIRST_TASK, timeout)?;
         let mark = first.mark.filter(|_| task != FIRST_TASK);
         let may_have_tenants = self.pipeline.policy.tenants.is_some();
-        let Some(mark) = mark.filter(|it| it.paused || it.has_entries && may_have_tenants) else {
+        let Some(mark) = mark.filter(|mark| mark.paused || mark.has_entries && may_have_tenants)
+        else {
             return Ok(Pauses::default());
         };
         let mut pauses = self

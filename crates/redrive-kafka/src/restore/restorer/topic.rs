@@ -180,7 +180,10 @@ impl RestoreLoop {
     }
 
     pub(super) fn count_partitions(&self, task: TaskRestore) -> AttemptOutcome {
-        match self.topics_of(&[Lane::Source]).map(|mut it| it.pop_first()) {
+        match self
+            .topics_of(&[Lane::Source])
+            .map(|mut topics| topics.pop_first())
+        {
             Ok(Some((_, DescribedTopic::There { partitions, .. }))) => {
                 AttemptOutcome::Answered(BackgroundResult::Source {
                     partitions,

@@ -33,11 +33,11 @@ impl Drawn {
             (from, Action::Pause(tenant, lasts))
         };
         // In both lists, a resume directly follows its pause.
-        for (at, action) in self.plan.swarm.iter().flat_map(|it| &it.actions) {
+        for (at, action) in self.plan.swarm.iter().flat_map(|swarm| &swarm.actions) {
             match action {
                 Simulated::PauseTenant(_) => paused_at = *at,
-                Simulated::ResumeTenant(it) => {
-                    actions.push(pause(Some(it.clone()), paused_at, *at))
+                Simulated::ResumeTenant(tenant) => {
+                    actions.push(pause(Some(tenant.clone()), paused_at, *at))
                 }
                 Simulated::ReloadTenants(limits) => {
                     // With `sources`, `partitioned` places the records, and a change blocks the tasks.

@@ -103,7 +103,9 @@ impl Drawn {
     /// The expected outcomes by dead-letter reason. `None` counts outputs.
     pub(super) fn ends(&self, sent: usize, stale: usize) -> BTreeMap<Option<&'static str>, usize> {
         let workload = self.workload();
-        let invalid = (0..sent).filter(|it| workload.is_invalid(*it)).count();
+        let invalid = (0..sent)
+            .filter(|number| workload.is_invalid(*number))
+            .count();
         let outputs = sent.saturating_sub(invalid + stale);
         BTreeMap::from([(None, outputs), (Some("http-422"), invalid)])
     }

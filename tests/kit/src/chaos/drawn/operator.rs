@@ -55,7 +55,11 @@ impl Cli {
     /// Repeats `pause` or `resume` until every task has applied it.
     fn request(&self, verb: &str, tenant: Option<&Tenant>) -> Result<()> {
         let mut arguments = vec![verb, &self.pipeline, "--by", "chaos", "--yes"];
-        arguments.extend(tenant.iter().flat_map(|it| ["--tenant", it.as_str()]));
+        arguments.extend(
+            tenant
+                .iter()
+                .flat_map(|tenant| ["--tenant", tenant.as_str()]),
+        );
         let begun = Instant::now();
         loop {
             let output = self.run(&arguments)?;
@@ -97,7 +101,7 @@ impl<'a> Operator<'a> {
 
     /// Whether no action is in progress. Returns the error of the last one, if any.
     pub(in crate::chaos) fn is_idle(&mut self) -> Result<bool> {
-        if let Some(ended) = self.running.take_if(|it| it.is_finished()) {
+        if let Some(ended) = self.running.take_if(|thread| thread.is_finished()) {
             let result = ended.join();
             result.map_err(|_| anyhow!("the operator's thread panicked"))??;
         }

@@ -69,13 +69,15 @@ pub(super) struct Allowed {
 /// Compares the report of one pipeline at rest, where every record without a fate waits for a
 /// paused tenant.
 pub(super) fn lag(report: &Value, records: &[Known], allowed: Allowed) -> Vec<String> {
-    let open = || records.iter().filter(|it| it.fate().is_none());
+    let open = || records.iter().filter(|record| record.fate().is_none());
     let count = open().count();
-    let keys = open().map(|it| &it.key);
+    let keys = open().map(|record| &record.key);
     let number = |value: &Value| usize::try_from(value.as_u64()?).ok();
     let list = |name: &str| report.get(name).and_then(Value::as_array);
     let sum = |name| -> Option<usize> {
-        let each = list(name)?.iter().map(|it| number(it.get("records")?));
+        let each = list(name)?
+            .iter()
+            .map(|entry| number(entry.get("records")?));
         each.sum()
     };
     let total = |name: &str| number(report.get("total")?.get(name)?);
@@ -120,7 +122,7 @@ pub(super) fn trace(lines: &[Value], records: &[&Known], allowed: Allowed) -> Ve
     let mut found = Vec::new();
     for record in records {
         let line = last_lines.remove(record.origin.as_str());
-        let agrees = match (record.fate(), line.and_then(|it| text(it, "verdict"))) {
+        let agrees = match (record.fate(), line.and_then(|line| text(line, "verdict"))) {
             (Some(Fate::Output), Some("succeeded"))
             | (Some(Fate::DeadLetter), Some("dead"))
             | (Some(Fate::Stale), Some("dropped"))
@@ -130,7 +132,7 @@ pub(super) fn trace(lines: &[Value], records: &[&Known], allowed: Allowed) -> Ve
             _ => false,
         };
         if !agrees {
-            let said = line.and_then(|it| text(it, "verdict_detail"));
+            let said = line.and_then(|line| text(line, "verdict_detail"));
             found.push(format!("trace says {said:?} of {record:?}"));
         }
     }

@@ -79,7 +79,10 @@ impl<'a> Rest<'a> {
             tick()?;
             // The reader can report the outage of a node afterwards.
             let records = self.records(sent, paused);
-            let open = records.iter().flatten().filter(|it| it.committed.is_none());
+            let open = records
+                .iter()
+                .flatten()
+                .filter(|record| record.committed.is_none());
             if records.is_ok() && open.clone().count() < fewest_open {
                 fewest_open = open.count();
                 since = Instant::now();
@@ -97,7 +100,9 @@ impl<'a> Rest<'a> {
             };
             let is_last_try = since.elapsed() > REPORTED_WITHIN;
             let lag = self.json(when, &["lag"])?;
-            let lag = lag.first().and_then(|it| it.pointer("/pipelines/0"));
+            let lag = lag
+                .first()
+                .and_then(|report| report.pointer("/pipelines/0"));
             let lag = reports::lag(lag.unwrap_or(&Value::Null), &records, self.allowed);
             if !lag.is_empty() && !is_last_try {
                 continue;
@@ -120,7 +125,7 @@ impl<'a> Rest<'a> {
 
     /// The source records by partition and offset.
     fn records(&mut self, sent: usize, paused: Option<&Tenant>) -> Result<Vec<Known>> {
-        let number = |it: &FetchedRecord| it.value.as_deref().and_then(number_in);
+        let number = |record: &FetchedRecord| record.value.as_deref().and_then(number_in);
         let mut fates = BTreeMap::new();
         let stale = self.stage.stale.as_deref();
         for (topic, fate) in [
@@ -130,7 +135,11 @@ impl<'a> Rest<'a> {
         .into_iter()
         .chain(stale.map(|topic| (topic, Fate::Stale)))
         {
-            fates.extend(self.reader.catch_up(topic)?.map(|it| (number(it), fate)));
+            fates.extend(
+                self.reader
+                    .catch_up(topic)?
+                    .map(|record| (number(record), fate)),
+            );
         }
         // Read after the fates, so that it has the answer behind each of them.
         let answers = self.journal.read();
@@ -149,7 +158,8 @@ impl<'a> Rest<'a> {
             Some(Known {
                 origin,
                 key,
-                is_paused: paused.is_some_and(|it| it.as_str() == self.workload.tenant(number)),
+                is_paused: paused
+                    .is_some_and(|tenant| tenant.as_str() == self.workload.tenant(number)),
                 answers: answers.get(&number).copied().unwrap_or_default(),
                 committed: fates.get(&Some(number)).copied(),
             })
@@ -163,12 +173,15 @@ impl<'a> Rest<'a> {
     /// Searches for one key of each kind of record. Returns the mismatches, and how many records
     /// were compared.
     fn trace(&self, when: &str, records: &[Known]) -> Result<(Vec<String>, usize)> {
-        let kind = |it: &Known| match it.fate() {
-            None => (None, it.answers.failures > 0, it.is_paused),
-            Some(Fate::Output) => (it.fate(), it.answers.failures > 0, false),
-            Some(Fate::DeadLetter | Fate::Stale) => (it.fate(), false, false),
+        let kind = |record: &Known| match record.fate() {
+            None => (None, record.answers.failures > 0, record.is_paused),
+            Some(Fate::Output) => (record.fate(), record.answers.failures > 0, false),
+            Some(Fate::DeadLetter | Fate::Stale) => (record.fate(), false, false),
         };
-        let by_kind: BTreeMap<_, _> = records.iter().map(|it| (kind(it), &it.key)).collect();
+        let by_kind: BTreeMap<_, _> = records
+            .iter()
+            .map(|record| (kind(record), &record.key))
+            .collect();
         let mut found = Vec::new();
         let mut traced = 0;
         let limit = SHOWN.to_string();
@@ -189,12 +202,14 @@ impl<'a> Rest<'a> {
                 )
             };
             let threads: Vec<_> = keys.into_iter().map(start).collect();
-            let ended = threads.into_iter().map(|(key, it)| (key, it.join()));
+            let ended = threads
+                .into_iter()
+                .map(|(key, thread)| (key, thread.join()));
             ended.collect::<Vec<_>>()
         });
         for (key, lines) in searches {
             let lines = lines.map_err(|_| anyhow!("the thread of a search panicked"))??;
-            let newest = records.iter().rev().filter(|it| it.key == *key);
+            let newest = records.iter().rev().filter(|record| record.key == *key);
             let newest: Vec<_> = newest.take(SHOWN).collect();
             found.extend(reports::trace(&lines, &newest, self.allowed));
             traced += newest.len();
@@ -223,9 +238,12 @@ fn json(cli: &Cli, folder: &Path, when: &str, arguments: &[&str]) -> Result<Vec<
 
 /// Fails if a key has a record without a fate, and none of the paused tenant that could hold it up.
 fn at_rest(records: Vec<Known>) -> Result<Vec<Known>> {
-    let open = || records.iter().filter(|it| it.committed.is_none());
-    let stopped: BTreeSet<_> = open().filter(|it| it.is_paused).map(|it| &it.key).collect();
-    let mut others = open().filter(|it| !stopped.contains(&it.key));
+    let open = || records.iter().filter(|record| record.committed.is_none());
+    let stopped: BTreeSet<_> = open()
+        .filter(|record| record.is_paused)
+        .map(|record| &record.key)
+        .collect();
+    let mut others = open().filter(|record| !stopped.contains(&record.key));
     if let Some(first) = others.next() {
         let more = others.count();
         return Err(anyhow!(

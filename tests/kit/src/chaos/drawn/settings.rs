@@ -219,10 +219,14 @@ fn tenants(limits: &TenantLimits, count: u32, keys: &mut Keys) {
     keys.set("tenants.partitioned", limits.is_partitioned);
     let set_limit = |keys: &mut Keys, table: &str, limit: &TenantLimit| {
         let off = || "'off'".to_owned();
-        let rate = limit.rate.map(|it| scaled(it, LOWEST_RATE.div_ceil(count)));
-        let rate = rate.map_or_else(off, |it| format!("'{it}'"));
+        let rate = limit
+            .rate
+            .map(|rate| scaled(rate, LOWEST_RATE.div_ceil(count)));
+        let rate = rate.map_or_else(off, |rate| format!("'{rate}'"));
         keys.set(&format!("{table}.rate"), rate);
-        let concurrency = limit.concurrency.map_or_else(off, |it| it.to_string());
+        let concurrency = limit
+            .concurrency
+            .map_or_else(off, |limit| limit.to_string());
         keys.set(&format!("{table}.concurrency"), concurrency);
     };
     set_limit(keys, "tenants", &limits.default);
@@ -262,17 +266,22 @@ mod tests {
             let drawn = Drawn::new(seed);
             let sources = &compiled.pipelines[0].policy.sources;
             assert_eq!(sources.is_some(), drawn.has_sources(), "seed {seed}");
-            let [real, simulated] = [&compiled.pipelines[0].policy, drawn.policy()].map(|it| {
-                let order = &it.order;
+            let [real, simulated] = [&compiled.pipelines[0].policy, drawn.policy()].map(|policy| {
+                let order = &policy.order;
                 (
                     (std::mem::discriminant(&order.guard), order.uses_offsets()),
                     (order.key.clone(), order.retrying),
-                    it.tenants.as_ref().map(|it| it.default.concurrency),
-                    it.batch.map(|it| (it.max_records, it.max_bytes)),
-                    it.limits.breaker.map(|_| it.breaker_counts),
-                    it.limits.rate.is_some(),
-                    it.jobs.is_some(),
-                    std::mem::discriminant(&it.default_id),
+                    policy
+                        .tenants
+                        .as_ref()
+                        .map(|tenants| tenants.default.concurrency),
+                    policy
+                        .batch
+                        .map(|batch| (batch.max_records, batch.max_bytes)),
+                    policy.limits.breaker.map(|_| policy.breaker_counts),
+                    policy.limits.rate.is_some(),
+                    policy.jobs.is_some(),
+                    std::mem::discriminant(&policy.default_id),
                 )
             });
             assert_eq!(real, simulated, "seed {seed}");

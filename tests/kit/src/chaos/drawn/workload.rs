@@ -44,8 +44,10 @@ impl Workload {
         Self {
             is_ordered_by_partition: order.key == OrderKey::Partition,
             has_sources: drawn.has_sources(),
-            tenants: tenants.map_or(1, |it| it.count),
-            strays: tenants.filter(|_| !may_circle).map_or(0, |it| it.strays),
+            tenants: tenants.map_or(1, |tenants| tenants.count),
+            strays: tenants
+                .filter(|_| !may_circle)
+                .map_or(0, |tenants| tenants.strays),
         }
     }
 
@@ -119,7 +121,8 @@ pub(super) fn script(
         }
         let tenant = workload.tenant(number);
         let tenants = drawn.plan.tenants();
-        if let Some(outage) = tenants.and_then(|it| it.outage_of(&tenant.as_str().into())) {
+        if let Some(outage) = tenants.and_then(|tenants| tenants.outage_of(&tenant.as_str().into()))
+        {
             if number >= drawn.records_before(outage.during.start, records) {
                 outage_began.get_or_insert_with(Instant::now);
             }

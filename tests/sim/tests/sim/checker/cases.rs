@@ -96,8 +96,8 @@ impl Checker {
         let waiting = State::Waiting(place, copy.record.offset.0);
         if let Some(resend) = resend_of(copy) {
             let index = self.resends.remove(&root).expect("it was resent");
-            let is_taken =
-                receipts(cluster, serial, &resend).all(|it| it.result != ReplayResult::Dropped);
+            let is_taken = receipts(cluster, serial, &resend)
+                .all(|receipt| receipt.result != ReplayResult::Dropped);
             if is_taken {
                 self.reached.insert(Situation::Swarm("resent"));
                 self.repeat(root, Pass::Resent(index), waiting);
@@ -218,7 +218,9 @@ impl Checker {
         {
             let key = stored.record.key.as_ref().expect("a case record has a key");
             let Some(step) = Step::read(key, stored.record.value.as_ref()) else {
-                let is_resend = key.windows(RESEND.len()).any(|it| it == RESEND.as_bytes());
+                let is_resend = key
+                    .windows(RESEND.len())
+                    .any(|window| window == RESEND.as_bytes());
                 entries += usize::from(!Exemption::ResendReceipt.covers(is_resend));
                 continue;
             };
@@ -246,9 +248,9 @@ impl Checker {
         let continued = self.continued_replays(consumed);
         for steps in [&mut found, &mut expected] {
             steps.retain(|(.., replay)| {
-                replay
-                    .as_ref()
-                    .is_none_or(|it| !Exemption::ContinuedReplay.covers(continued.contains(it)))
+                replay.as_ref().is_none_or(|replay| {
+                    !Exemption::ContinuedReplay.covers(continued.contains(replay))
+                })
             });
         }
         same("steps", found, expected)?;
@@ -369,7 +371,7 @@ impl Checker {
         let Step { id, case, .. } = step;
         let before = self.cases.known.insert(id.clone(), case.clone());
         let roots = self.cases.roots.get(&id.origin.to_string());
-        let is_shared = roots.is_some_and(|it| it.len() > 1);
+        let is_shared = roots.is_some_and(|roots| roots.len() > 1);
         let before =
             before.filter(|_| !Exemption::SharedOrigin.covers(is_shared && what == "dead-letter"));
         let is_continued =

@@ -48,7 +48,9 @@ impl TenantCalls {
             Input::Assigned(partitions) => {
                 let worker = self.of(process);
                 worker.owned.extend(partitions);
-                worker.dropped.retain(|it| !partitions.contains(it));
+                worker
+                    .dropped
+                    .retain(|partition| !partitions.contains(partition));
             }
             Input::Lost(partitions) => self.cancel(process, partitions),
             _ => {}
@@ -65,8 +67,8 @@ impl TenantCalls {
         let machine = slot
             .machine
             .as_ref()
-            .filter(|it| it.options.tenants.is_some());
-        let Some(first) = machine.and_then(|it| it.policy().tenants.as_ref()) else {
+            .filter(|machine| machine.options.tenants.is_some());
+        let Some(first) = machine.and_then(|machine| machine.policy().tenants.as_ref()) else {
             return Ok(());
         };
         let partitions = self.partitions;
@@ -98,7 +100,9 @@ impl TenantCalls {
     }
 
     pub(super) fn end(&mut self, process: Process, id: DeliveryId) {
-        self.of(process).in_flight.retain(|(it, _)| *it != id);
+        self.of(process)
+            .in_flight
+            .retain(|(in_flight, _)| *in_flight != id);
     }
 
     /// The runtime cancels the calls of the tasks that a worker drops.

@@ -70,7 +70,7 @@ impl Checker {
         let headers = &copy.record.headers;
         self.check_bytes_kept(source, original, place, copy)?;
         let origins = self.failures.origins(source, &original.record);
-        let leads = lineage::origin_text(headers).is_some_and(|it| origins.contains(&it))
+        let leads = lineage::origin_text(headers).is_some_and(|origin| origins.contains(&origin))
             && place.partition == source.place.partition
             && lineage::text(headers, "redrive-event-id").is_some();
         if !leads {
@@ -343,7 +343,7 @@ impl Checker {
             );
         }
         let original = cluster.log(source.place).at(source.offset);
-        if !original.is_some_and(|it| lineage::is_uncopied(&it.record)) {
+        if !original.is_some_and(|stored| lineage::is_uncopied(&stored.record)) {
             self.check_rejection_reason(source, answer, place, headers)?;
         }
         if reason == Some("exhausted")
@@ -365,7 +365,7 @@ impl Checker {
         let history = self.histories.get_mut(&source).expect("it was consumed");
         history.ends.dead += 1;
         let number = lineage::text(headers, "redrive-case")
-            .and_then(|it| it.rsplit('#').next()?.parse().ok())
+            .and_then(|case| case.rsplit('#').next()?.parse().ok())
             .unwrap_or(1_usize);
         let is_continued =
             self.policy.consumer.is_some() || matches!(history.pass, Pass::Resent(_));

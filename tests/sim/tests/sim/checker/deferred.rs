@@ -41,7 +41,9 @@ pub(super) struct Deferrals {
 
 impl Deferrals {
     pub(super) fn has_entries(&self, partition: i32) -> bool {
-        self.stored.get(&partition).is_some_and(|it| !it.is_empty())
+        self.stored
+            .get(&partition)
+            .is_some_and(|entries| !entries.is_empty())
     }
 }
 
@@ -114,20 +116,20 @@ impl Checker {
             let root = |offset| RecordOrigin::source(partition, offset);
             let source = SourceId::new(&self.policy.source, None);
             let found = stored[&partition].clone().restore(source, None).records;
-            with_body.retain(|it| it.place.partition != partition);
+            with_body.retain(|origin| origin.place.partition != partition);
             let bodies = found.bodies().keys();
             with_body.extend(
                 bodies
-                    .filter(|it| Section::of(**it) == Section::Source)
-                    .map(|it| root(it.0)),
+                    .filter(|position| Section::of(**position) == Section::Source)
+                    .map(|position| root(position.0)),
             );
             // Both lists ascend. Only their differences touch the set, which may be large.
-            let after: Vec<_> = found.iter().map(|it| it.offset.0).collect();
+            let after: Vec<_> = found.iter().map(|record| record.offset.0).collect();
             assert!(after.is_sorted());
             let before = std::mem::replace(offsets.entry(partition).or_default(), after);
             let mut after = offsets[&partition].iter().copied().peekable();
             for old in before {
-                while let Some(new) = after.next_if(|it| *it < old) {
+                while let Some(new) = after.next_if(|new| *new < old) {
                     listed.insert(root(new));
                 }
                 if after.next_if_eq(&old).is_none() {
@@ -172,7 +174,7 @@ impl Checker {
         let mut consumed = Vec::new();
         for root in unlisted {
             let RecordOrigin { place, offset } = root;
-            let state = self.histories.get(&root).map(|it| it.state);
+            let state = self.histories.get(&root).map(|history| history.state);
             if state != Some(State::Deferred) {
                 let detail = format!("{root:?} leaves the deferred records, but is {state:?}");
                 return broken(Invariant::ONE_FATE_PER_RECORD, detail);
@@ -237,14 +239,17 @@ impl Checker {
                 &cluster.log(root.place).at(root.offset)?.record,
             )
         };
-        for Consumed { source, .. } in consumed.iter().filter(|it| it.place.topic == Topic::Source)
+        for Consumed { source, .. } in consumed
+            .iter()
+            .filter(|record| record.place.topic == Topic::Source)
         {
             let first = RecordOrigin {
                 offset: 0,
                 ..*source
             };
             let mut earlier = self.deferrals.listed.range(first..*source);
-            if let Some(earlier) = earlier.find(|it| key(it).is_some() && key(it) == key(source))
+            if let Some(earlier) =
+                earlier.find(|earlier| key(earlier).is_some() && key(earlier) == key(source))
                 && !Exemption::RejectedOutput.covers(self.may_be_reevaluated(
                     cluster,
                     source.place,

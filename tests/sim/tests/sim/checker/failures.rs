@@ -48,7 +48,7 @@ impl Checker {
         let root = consumed.source;
         self.journal.failed.insert(root);
         self.failures.replays.remove(&root);
-        let headers = copy.map_or(&[][..], |it| &it.record.headers);
+        let headers = copy.map_or(&[][..], |copy| &copy.record.headers);
         let Some(attempt @ 1..) = lineage::number(headers, "redrive-attempt") else {
             return;
         };
@@ -65,16 +65,19 @@ impl Checker {
             },
         );
         let Failures { origins, replays } = &mut self.failures;
-        origins.extend(lineage::origin_text(headers).map(|it| (root, it)));
-        replays.extend(lineage::text(headers, "redrive-replay-id").map(|it| (root, it.to_owned())));
+        origins.extend(lineage::origin_text(headers).map(|origin| (root, origin)));
+        replays.extend(
+            lineage::text(headers, "redrive-replay-id")
+                .map(|replay_id| (root, replay_id.to_owned())),
+        );
     }
 
     /// The replays whose returns have failed, and whose cases follow these records.
     pub(super) fn continued_replays(&self, consumed: &[Consumed]) -> BTreeSet<String> {
-        let roots = consumed.iter().map(|it| it.source);
+        let roots = consumed.iter().map(|record| record.source);
         roots
-            .filter(|it| self.histories[it].pass != Pass::Replayed)
-            .filter_map(|it| self.failures.replays.get(&it).cloned())
+            .filter(|root| self.histories[root].pass != Pass::Replayed)
+            .filter_map(|root| self.failures.replays.get(&root).cloned())
             .collect()
     }
 }

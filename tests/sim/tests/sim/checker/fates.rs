@@ -51,7 +51,7 @@ impl Checker {
         self.check_responses(cluster, serial, &newly)?;
         let mut consumed = self.released(cluster, serial, by)?;
         // A stored retry that is withdrawn has its fate in the replay lane.
-        consumed.retain(|it| copies().all(|(.., copy)| copy.origin != Some(it.source)));
+        consumed.retain(|record| copies().all(|(.., copy)| copy.origin != Some(record.source)));
         consumed.extend(undeferred);
         consumed.extend(self.consume(cluster, serial, &newly, by)?);
         self.holds.consumed = consumed.iter().map(|record| record.source).collect();
@@ -72,7 +72,7 @@ impl Checker {
             let ending = match self.histories[&record.source].state {
                 State::Emitted => Some(Fate::Handled),
                 State::Dropped => Some(Fate::Dropped),
-                State::Dead => reason.map(|it| Fate::Dead(it.to_owned())),
+                State::Dead => reason.map(|reason| Fate::Dead(reason.to_owned())),
                 State::Unread | State::Deferred | State::Waiting(..) => None,
             };
             if let Some(fate) = ending {
@@ -338,7 +338,7 @@ fn writes(cluster: &Cluster, serial: TxnNumber) -> Result<BTreeMap<RecordOrigin,
             );
         };
         if place.topic == Topic::Output
-            && stored.is_some_and(|it| lineage::has_position(&it.record.headers))
+            && stored.is_some_and(|stored| lineage::has_position(&stored.record.headers))
         {
             let detail = format!("the output of {source:?} has its position");
             return broken(Invariant::COPIES_PRESERVE_RECORD, detail);

@@ -186,9 +186,13 @@ impl Checker {
                         || cluster.log(place).at(offset).is_some_and(is_cancelled)
                 }
                 State::Dead => {
-                    let last = self.journal.endings.iter().rfind(|it| it.root == *newer);
-                    last.is_some_and(|it| {
-                        matches!(&it.fate, Fate::Dead(why) if why == "cancelled" || why == "predecessor-dead")
+                    let last = self
+                        .journal
+                        .endings
+                        .iter()
+                        .rfind(|ending| ending.root == *newer);
+                    last.is_some_and(|ending| {
+                        matches!(&ending.fate, Fate::Dead(why) if why == "cancelled" || why == "predecessor-dead")
                     })
                 }
                 State::Emitted | State::Dropped => false,

@@ -128,7 +128,7 @@ impl HeldRecords {
 
     /// Whether the tasks of a commit hold more than `limit` records, not counting deferred ones.
     fn exceeds(&self, limit: usize, by: &CommitAuthor<'_>) -> bool {
-        let is_own = |partition: i32| by.tasks.iter().any(|(it, _)| *it == partition);
+        let is_own = |partition: i32| by.tasks.iter().any(|(task, _)| *task == partition);
         let places = self.standing.keys();
         let held = places.filter(|((of, key), _)| is_own(*of) && key != STORED);
         self.standing.len() > limit && held.count() > limit
@@ -183,7 +183,7 @@ impl Checker {
             .filter_map(|offset| held_records::stored(cluster, place, offset))
             .find(|copy| {
                 let made = lineage::number(&copy.record.headers, "redrive-attempt").unwrap_or(0);
-                attempts.is_none_or(|it| it == made)
+                attempts.is_none_or(|attempts| attempts == made)
             })?;
         Some(last.into_owned())
     }

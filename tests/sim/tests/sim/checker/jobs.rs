@@ -59,8 +59,9 @@ impl Checker {
     pub(crate) fn check_slots_freed(&self) -> Result<(), Finding> {
         let has_lost = |task: i32| {
             let mut endings = self.journal.endings.iter();
-            endings.any(|it| {
-                it.root.place.partition == task && matches!(it.fate, Fate::Lost | Fate::Compacted)
+            endings.any(|ending| {
+                ending.root.place.partition == task
+                    && matches!(ending.fate, Fate::Lost | Fate::Compacted)
             })
         };
         match self

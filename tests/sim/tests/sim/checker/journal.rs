@@ -80,7 +80,7 @@ impl Checker {
         let roots = self
             .histories
             .keys()
-            .filter(|it| it.place.topic == Topic::Source && !self.inherited.contains(it));
+            .filter(|root| root.place.topic == Topic::Source && !self.inherited.contains(root));
         let record = |root: &RecordOrigin| {
             let mut record = cluster.log(root.place).at(root.offset)?.record.clone();
             record.timestamp = Timestamp::from_millis(root.in_source(&record).1);
@@ -89,7 +89,7 @@ impl Checker {
         let inherited = self
             .inherited
             .iter()
-            .filter(|it| it.place.topic == Topic::Source);
+            .filter(|root| root.place.topic == Topic::Source);
         Journal {
             inherited: inherited.filter_map(record).collect(),
             records: roots.filter_map(record).collect(),
@@ -104,7 +104,7 @@ impl Checker {
         let mut held = 0;
         let mut first_waiting = BTreeMap::new();
         let histories = self.histories.iter();
-        for (root, history) in histories.filter(|(it, _)| it.place.partition == partition) {
+        for (root, history) in histories.filter(|(root, _)| root.place.partition == partition) {
             let (place, offset) = match history.state {
                 State::Unread => (root.place, root.offset),
                 State::Waiting(place, offset) => (place, offset),
@@ -118,7 +118,9 @@ impl Checker {
                 State::Emitted | State::Dropped | State::Dead => continue,
             };
             held += usize::from(place.topic == Topic::State);
-            if let Some(lane) = cluster.lanes().find(|it| Topic::from(*it) == place.topic)
+            if let Some(lane) = cluster
+                .lanes()
+                .find(|lane| Topic::from(*lane) == place.topic)
                 && offset >= cluster.log(place).start()
             {
                 let first = first_waiting.entry(lane).or_insert(offset);
@@ -133,7 +135,7 @@ impl Checker {
             deferred: deferred - deleted..=deferred,
             held,
             first_waiting,
-            lost: lost.map(|it| it.start() + deleted..=it.end() + deleted),
+            lost: lost.map(|lost| lost.start() + deleted..=lost.end() + deleted),
         }
     }
 }

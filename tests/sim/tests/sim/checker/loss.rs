@@ -69,7 +69,7 @@ impl Loss {
         let lost = self.offsets.get(&place).into_iter().flatten();
         let records = lost.clone().filter(|&&offset| {
             let stored = cluster.log(place).at(offset);
-            stored.is_some_and(|it| cluster.counts(it.by))
+            stored.is_some_and(|stored| cluster.counts(stored.by))
                 && !self.uncertain.contains(&RecordOrigin { place, offset })
         });
         let is_rewound = self.rewound.contains(&place.partition);
@@ -94,7 +94,8 @@ fn stored_loss(cluster: &Cluster, partition: i32) -> Option<Lost> {
     let log = cluster.log(TopicPartition { topic, partition });
     let (key, _) = loss::state_entry(None);
     let entries = log.data(log.start(), log.end()).map(|(_, stored)| stored);
-    let copies = entries.filter(|it| it.record.key.as_ref() == Some(&key) && cluster.counts(it.by));
+    let copies = entries
+        .filter(|stored| stored.record.key.as_ref() == Some(&key) && cluster.counts(stored.by));
     loss::from_value(copies.last()?.record.value.as_ref()?)
 }
 
@@ -122,7 +123,7 @@ impl Checker {
                 if self
                     .histories
                     .get(&root)
-                    .is_some_and(|it| it.state == State::Unread)
+                    .is_some_and(|history| history.state == State::Unread)
                 {
                     self.end_unhandled(root, Fate::Lost);
                     let is_above = offset > self.committed[&place];

@@ -102,7 +102,9 @@ impl Checker {
             partition,
         };
         // After a rewind, the state topic has the earlier position until a worker stores another.
-        if !self.noted.contains_key(&source) && places().any(|it| self.noted.contains_key(&it)) {
+        if !self.noted.contains_key(&source)
+            && places().any(|place| self.noted.contains_key(&place))
+        {
             return None;
         }
         let repeating: Vec<_> = places()

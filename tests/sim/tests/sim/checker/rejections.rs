@@ -80,7 +80,7 @@ impl Checker {
         }
         let reference = lineage::text(headers, "redrive-payload-ref");
         let origins = self.failures.origins(source, &original.record);
-        if origins.iter().all(|(it, _)| reference != Some(it)) {
+        if origins.iter().all(|(origin, _)| reference != Some(origin)) {
             return broken(
                 Invariant::COPIES_PRESERVE_RECORD,
                 format!("{reference:?} is not the origin of {source:?}"),

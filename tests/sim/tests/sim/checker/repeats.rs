@@ -52,8 +52,10 @@ impl Checker {
         let committed = cluster.committed(place)?.offset;
         let lowest = (committed - by).max(cluster.log(place).start());
         let records = self.committed_from(cluster, place, lowest);
-        let last_fixed = records.iter().rfind(|it| !self.can_rewind(cluster, **it));
-        let to = last_fixed.map_or(lowest, |it| it.offset + 1);
+        let last_fixed = records
+            .iter()
+            .rfind(|root| !self.can_rewind(cluster, **root));
+        let to = last_fixed.map_or(lowest, |root| root.offset + 1);
         if to > committed || self.finished.mark(partition).contains(" stale") {
             return None;
         }
@@ -73,7 +75,7 @@ impl Checker {
         from: i64,
     ) -> Option<Vec<RecordOrigin>> {
         let mut records = self.committed_from(cluster, place, from);
-        if !records.iter().all(|it| self.can_rewind(cluster, *it)) {
+        if !records.iter().all(|root| self.can_rewind(cluster, *root)) {
             return None;
         }
         self.finished.forget_from(place, from);
@@ -131,7 +133,7 @@ impl Checker {
         };
         let roots = self.histories.range(first..end).map(|(root, _)| *root);
         roots
-            .filter(|it| self.is_committed(place, it.offset))
+            .filter(|root| self.is_committed(place, root.offset))
             .collect()
     }
 

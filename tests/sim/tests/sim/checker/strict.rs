@@ -68,7 +68,7 @@ impl Checker {
             };
             let is_of_key = || {
                 let stored = log.at(earlier.offset);
-                stored.is_some_and(|it| order_key(order, &it.record).as_deref() == key)
+                stored.is_some_and(|stored| order_key(order, &stored.record).as_deref() == key)
             };
             if !is_finished
                 && !history.is_filtered
@@ -118,7 +118,7 @@ impl Checker {
             let root = letter.origin.expect("it is judged");
             let text = |name| lineage::text(&letter.record.headers, name);
             let case: CaseId = text("redrive-case")
-                .and_then(|it| it.parse().ok())
+                .and_then(|id| id.parse().ok())
                 .expect("a case");
             let key = order_key(&policy.order, &letter.record).map(|key| (place.partition, key));
             let Some(key) = key.filter(|_| text("redrive-reason") != Some("cancelled")) else {
@@ -134,7 +134,10 @@ impl Checker {
             }
         }
         for (key, (case, root)) in std::mem::take(&mut self.strict.stops) {
-            if self.case(&case).is_some_and(|it| it.state.is_finished()) {
+            if self
+                .case(&case)
+                .is_some_and(|case| case.state.is_finished())
+            {
                 self.strict.finished.insert(root);
             } else {
                 self.strict.stops.insert(key, (case, root));

@@ -19,22 +19,27 @@ impl Checker {
         by: &CommitAuthor<'_>,
     ) -> Result<(), Breach> {
         let offsets = &cluster.transactions.of(serial).offsets;
-        for (source, _, metadata) in offsets.iter().filter(|it| it.0.topic == Topic::Source) {
+        for (source, _, metadata) in offsets
+            .iter()
+            .filter(|(place, ..)| place.topic == Topic::Source)
+        {
             let counts = TierCounts::read(metadata);
             let lanes = by.policy.topic_lanes();
-            let tiers = lanes.filter(|it| matches!(it, Lane::Tier(_))).map(|lane| {
-                let place = TopicPartition::lane(lane, source.partition);
-                let committed = self.committed.get(&place).copied().unwrap_or(0);
-                let name = self.policy.name_of(lane);
-                let finished = self.finished.count(place);
-                let position = TierPosition::new(name.as_bytes(), Offset(committed), finished);
-                (place, position)
-            });
+            let tiers = lanes
+                .filter(|lane| matches!(lane, Lane::Tier(_)))
+                .map(|lane| {
+                    let place = TopicPartition::lane(lane, source.partition);
+                    let committed = self.committed.get(&place).copied().unwrap_or(0);
+                    let name = self.policy.name_of(lane);
+                    let finished = self.finished.count(place);
+                    let position = TierPosition::new(name.as_bytes(), Offset(committed), finished);
+                    (place, position)
+                });
             let tiers = Vec::from_iter(tiers);
             for &(place, position) in &tiers {
                 let found = counts.at(position);
                 let expected = self.unfinished_in(cluster, place, found);
-                let has_own_hash = tiers.iter().filter(|it| it.1 == position).count() == 1;
+                let has_own_hash = tiers.iter().filter(|tier| tier.1 == position).count() == 1;
                 if found != has_own_hash.then_some(expected) {
                     let detail = format!("{place:?} has {expected:?}, and is counted as {found:?}");
                     return broken(Invariant::EVERY_RECORD_ACCOUNTED_FOR, detail);
@@ -58,7 +63,7 @@ impl Checker {
         found: Option<TierCount>,
     ) -> TierCount {
         let committed = self.committed.get(&place).copied().unwrap_or(0);
-        let counted_from = found.and_then(|it| it.counted_from);
+        let counted_from = found.and_then(|count| count.counted_from);
         let mut count = TierCount {
             counted_from: counted_from.filter(|from| from.0 > committed),
             ..TierCount::default()

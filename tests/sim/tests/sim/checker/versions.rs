@@ -250,10 +250,10 @@ impl Checker {
         serial: TxnNumber,
     ) -> Result<(), Breach> {
         self.newest_before(cluster, serial)?;
-        for (key, it) in &self.versions.newest {
-            let applied = BTreeMap::from([(it.version, BTreeSet::from([it.fingerprint]))]);
+        for (key, newest) in &self.versions.newest {
+            let applied = BTreeMap::from([(newest.version, BTreeSet::from([newest.fingerprint]))]);
             self.versions.applied.insert(key.clone(), applied);
-            self.journal.applied.insert(key.clone(), it.version);
+            self.journal.applied.insert(key.clone(), newest.version);
         }
         self.take_unapplied(cluster, serial);
         self.versions.inherited_floors = self.versions.floors.clone();
@@ -273,7 +273,7 @@ impl Checker {
     /// R1: a record is dropped only in favour of a newer one that is applied or is a dead letter.
     pub(crate) fn check_superseded(&self, cluster: &Cluster) -> Result<(), Breach> {
         for (key, version) in &self.versions.superseded {
-            let applied = self.versions.newest.get(key).map(|it| it.version);
+            let applied = self.versions.newest.get(key).map(|newest| newest.version);
             let dead = self.versions.dead.get(key).copied();
             let compacted = self.versions.compacted.get(key).copied();
             let source = TopicPartition {
@@ -321,9 +321,11 @@ impl Checker {
         for (place, _, stored) in cluster.written(serial, Topic::State) {
             let Record { key, value, .. } = &stored.record;
             if let Some(GuardKey::Attempts(key)) = key.as_deref().and_then(GuardKey::read) {
-                let entry = value.as_ref().map(|it| StoredAttempts::read(it).unwrap());
+                let entry = value
+                    .as_ref()
+                    .map(|value| StoredAttempts::read(value).unwrap());
                 let floor = entry.and_then(|entry| Some(entry.attempts.floor?.version.0));
-                let floor = floor.map(|it| without_base(&self.policy.order, it));
+                let floor = floor.map(|floor| without_base(&self.policy.order, floor));
                 let key = (place.partition, key.to_vec());
                 let before = self.versions.floors.insert(key.clone(), floor).flatten();
                 if let Some(before) = before.filter(|_| self.forgets && value.is_none()) {
@@ -348,9 +350,9 @@ impl Checker {
         let key = self.known_of(cluster, record).key.1;
         let log = cluster.log(record.source.place);
         log.data(record.source.offset + 1, log.end())
-            .any(|(_, it)| {
-                cluster.counts(it.by)
-                    && order_key(&self.policy.order, &it.record).as_ref() == Some(&key)
+            .any(|(_, stored)| {
+                cluster.counts(stored.by)
+                    && order_key(&self.policy.order, &stored.record).as_ref() == Some(&key)
             })
     }
 
@@ -379,8 +381,8 @@ impl Checker {
             .versions
             .newest
             .get(&self.known_of(cluster, record).key);
-        let is_moved_tombstone = |it: &AppliedVersion| {
-            it.origin.place != record.source.place && it.fingerprint == fingerprint(None)
+        let is_moved_tombstone = |applied: &AppliedVersion| {
+            applied.origin.place != record.source.place && applied.fingerprint == fingerprint(None)
         };
         let neighbours = self.neighbours(cluster, record);
         let is_unordered = !neighbours.is_empty()
@@ -410,7 +412,10 @@ impl Checker {
             *offset < record.source.offset || has_waited && is_dropped(*offset)
         });
         let follows_stale = earlier.any(|(_, other)| {
-            let assigned = other.value.is_none().then(|| newest.map_or(0, |it| it + 1));
+            let assigned = other
+                .value
+                .is_none()
+                .then(|| newest.map_or(0, |newest| newest + 1));
             let version = version_of_copy(other).or(assigned);
             newest = newest.max(version);
             version.is_some() && version < newest
@@ -422,7 +427,7 @@ impl Checker {
         let has_failed = self.versions.floors.get(&known.key).is_some_and(|floor| {
             let is_stale = |(offset, other): &(i64, &Record)| {
                 *offset < record.source.offset
-                    && version_of_copy(other).is_some_and(|it| Some(it) < *floor)
+                    && version_of_copy(other).is_some_and(|version| Some(version) < *floor)
             };
             self.versions.inherited_floors.get(&known.key) != Some(floor)
                 || all.iter().any(is_stale)
@@ -505,7 +510,7 @@ impl Checker {
             let version = record.source.offset;
             let was = self.versions.newest.get(&key).copied();
             if self.histories[&origin].state == State::Emitted
-                && was.is_none_or(|it| it.version < version)
+                && was.is_none_or(|applied| applied.version < version)
             {
                 before.entry(key.clone()).or_insert(was);
                 self.versions.newest.insert(
@@ -660,7 +665,7 @@ impl Checker {
             );
         };
         let told = lineage::number(&copy.record.headers, "redrive-version");
-        let told = told.map(|it| without_base(&self.policy.order, it));
+        let told = told.map(|version| without_base(&self.policy.order, version));
         let known = self.known_of(cluster, record);
         if told.is_none() || told != known.version {
             let detail = format!(

@@ -97,7 +97,7 @@ fn write_event(f: &mut Formatter<'_>, event: &Input) -> fmt::Result {
             )
         }
         Input::DeferredLoaded(load) => {
-            let read: Vec<_> = load.records.iter().map(|it| it.offset.0).collect();
+            let read: Vec<_> = load.records.iter().map(|record| record.offset.0).collect();
             let partition = load.partition;
             let compacted = &load.compacted;
             let start = load.log_start;
@@ -144,7 +144,11 @@ fn write_action(f: &mut Formatter<'_>, action: &Output) -> fmt::Result {
         Output::Verify(asked) => write!(f, "Verify {}", delivery(&asked.id)),
         Output::Transact(transaction) => write_transaction(f, transaction),
         Output::Batch(batch) => {
-            let ids: Vec<_> = batch.deliveries.iter().map(|it| it.id).collect();
+            let ids: Vec<_> = batch
+                .deliveries
+                .iter()
+                .map(|delivery| delivery.id)
+                .collect();
             write!(f, "Batch {} of {ids:?}", batch.id.0)
         }
         _ => write!(f, "{action:?}"),

@@ -101,7 +101,11 @@ impl Interface {
             Self::Released(processor) => processor
                 .poll_action()
                 .map(|action| output_of(action, processor))
-                .or_else(|| processor.poll_batch().map(|it| Output::Batch(it.into())))
+                .or_else(|| {
+                    processor
+                        .poll_batch()
+                        .map(|batch| Output::Batch(batch.into()))
+                })
                 .or_else(|| processor.poll_restart().map(Output::Restart)),
         }
     }

@@ -99,7 +99,7 @@ impl SimEngine {
             && let Some(limits) = &mut Arc::make_mut(&mut given).tenants
         {
             let overrides = Arc::make_mut(limits).overrides.values_mut();
-            overrides.for_each(|it| it.concurrency = None);
+            overrides.for_each(|limit| limit.concurrency = None);
         }
         if bug == Some(Bug::MaxOpenNotDivided)
             && let Some(limits) = &mut Arc::make_mut(&mut given).jobs

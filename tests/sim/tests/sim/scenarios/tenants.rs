@@ -119,7 +119,11 @@ impl Plan {
             seed: 1,
             settings: String::new(),
             tenants: Some(String::new()),
-            partitions: records.iter().map(|it| it.partition + 1).max().unwrap(),
+            partitions: records
+                .iter()
+                .map(|record| record.partition + 1)
+                .max()
+                .unwrap(),
             workers: 1,
             memory: 200 << 20,
             until: records.last().unwrap().at + 5 * SECOND,

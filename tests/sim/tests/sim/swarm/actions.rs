@@ -39,7 +39,7 @@ impl World {
             Action::ReloadTenants(limits) => {
                 for slot in 0..self.slots.len() {
                     let machine = self.slots[slot].machine.as_ref();
-                    if machine.is_some_and(|it| it.options.tenants.is_some()) {
+                    if machine.is_some_and(|machine| machine.options.tenants.is_some()) {
                         let input = Box::new(Input::TenantLimits(Arc::clone(&limits)));
                         self.worker_after(slot, Duration::ZERO, WorkerStep::Deliver(input));
                     }
@@ -50,7 +50,9 @@ impl World {
             Action::Rewind(by) => self.begin_outage(Shutdown::Graceful, OffsetChange::Rewind(by)),
             // An input topic is never compacted.
             Action::Compact if self.sources.is_some() => {}
-            Action::Compact => (0..self.plan.partitions).for_each(|it| self.compact(it)),
+            Action::Compact => {
+                (0..self.plan.partitions).for_each(|partition| self.compact(partition))
+            }
             Action::Retention => self.apply_retention(),
             Action::CheckReports(_) if self.is_at_rest() && !self.in_outage => self.check_reports(),
             Action::CheckReports(0) => {}
@@ -74,7 +76,7 @@ impl World {
         for RecordOrigin { place, offset } in self.checker.deferred_in_source() {
             let stored = self.cluster.log(place).at(offset).expect("a source record");
             let own = tenants::tenant_in(&stored.record.headers);
-            if tenant.as_ref().is_none_or(|it| *it == own) && self.random.chance(percent) {
+            if tenant.as_ref().is_none_or(|tenant| *tenant == own) && self.random.chance(percent) {
                 let lane = SOURCE_LANE.to_owned();
                 let offset = Offset(offset);
                 self.ask(place.partition, Command::Cancel { lane, offset });
@@ -141,7 +143,7 @@ impl World {
             .cluster
             .read(place, 0, usize::MAX, Isolation::Committed);
         let mut last = BTreeMap::new();
-        for record in records.iter().filter(|it| it.offset.0 < end) {
+        for record in records.iter().filter(|record| record.offset.0 < end) {
             let Some(key) = &record.key else { continue };
             let replaced = last.insert(key, record.offset);
             let removed = record.value.is_none().then_some(record.offset);

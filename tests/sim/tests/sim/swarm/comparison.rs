@@ -84,8 +84,11 @@ impl Setting {
 }
 
 fn has_pauses(plan: &Plan) -> bool {
-    let mut commands = plan.requests.iter().map(|(.., it)| control::read(it).1);
-    commands.any(|it| matches!(it, Ok(Command::Pause)))
+    let mut commands = plan
+        .requests
+        .iter()
+        .map(|(.., request)| control::read(request).1);
+    commands.any(|command| matches!(command, Ok(Command::Pause)))
 }
 
 pub(crate) fn check(
@@ -107,7 +110,7 @@ pub(crate) fn check(
         }
         let mut checked = check_same_result(plan, &passed.journal, &without.journal);
         // A late rebalance delays the records of one run only.
-        let first_arrival = plan.out_of_order.as_ref().map(|it| it.first_arrival);
+        let first_arrival = plan.out_of_order.as_ref().map(|calls| calls.first_arrival);
         let is_settled =
             Some(passed.journal.last_opened.max(without.journal.last_opened)) < first_arrival;
         if setting == Setting::Tenants
@@ -130,7 +133,7 @@ pub(crate) fn check(
 /// Whether nothing but jobs can delay a call.
 pub(super) fn is_unhindered(plan: &Plan) -> bool {
     plan.is_calm()
-        && plan.swarm.as_ref().is_some_and(|it| it.failing == 0)
+        && plan.swarm.as_ref().is_some_and(|swarm| swarm.failing == 0)
         && plan.policy.tenants.is_none()
         && is_below_saturation(plan)
 }
@@ -143,7 +146,7 @@ pub(crate) fn check_beside_jobs(
 ) -> Result<(), Failure> {
     let with = &passed.journal;
 
-    let first_arrival = plan.out_of_order.as_ref().map(|it| it.first_arrival);
+    let first_arrival = plan.out_of_order.as_ref().map(|calls| calls.first_arrival);
     let is_comparable = with.records == without.records && Some(with.last_opened) < first_arrival;
     if !plan.is_calm()
         || Exemption::Saturated.covers(!is_unhindered(plan) || !has_job_slots(plan))
@@ -225,9 +228,9 @@ fn has_succeeded_before(journal: &Journal, at: Duration) -> bool {
 
 /// Whether a delay is that of a first success beside tenants that hang, each of which takes a second.
 fn follows_first_hangs(plan: &Plan, journal: &Journal, delay: Range<Duration>) -> bool {
-    let outage = plan.tenants().and_then(|it| it.outage.as_ref());
+    let outage = plan.tenants().and_then(|tenants| tenants.outage.as_ref());
     let rise = Duration::from_secs(MAX_NEW_HANGS as u64);
-    outage.is_some_and(|it| it.cause == Cause::TimedOut)
+    outage.is_some_and(|outage| outage.cause == Cause::TimedOut)
         && plan.policy.adaptive_concurrency
         && delay.end < delay.start + rise
         && !has_succeeded_before(journal, delay.end)
@@ -249,8 +252,8 @@ fn check_same_result(plan: &Plan, with: &Journal, without: &Journal) -> Result<(
     };
     assert!(contents(with) == contents(without), "the sources differ");
     let fate = |journal: &Journal, root: RecordOrigin| {
-        let ending = journal.endings.iter().find(|it| it.root == root);
-        ending.map(|it| it.fate.clone())
+        let ending = journal.endings.iter().find(|ending| ending.root == root);
+        ending.map(|ending| ending.fate.clone())
     };
     for line in with.lines(&plan.policy.order) {
         let determined = determined(plan, &line, without);
@@ -271,11 +274,14 @@ fn check_same_result(plan: &Plan, with: &Journal, without: &Journal) -> Result<(
 /// The records of a key whose fate does not depend on when a retry is due or a gap times out.
 fn determined(plan: &Plan, line: &Line<'_>, without: &Journal) -> Vec<RecordOrigin> {
     let order = &plan.policy.order;
-    let fails = |(root, it): &(RecordOrigin, &Record)| {
-        planned_failure(plan, *root, (&it.headers, it.timestamp), 1).is_some()
+    let fails = |(root, record): &(RecordOrigin, &Record)| {
+        planned_failure(plan, *root, (&record.headers, record.timestamp), 1).is_some()
     };
     let gap = Fate::Dead("version-gap".to_owned());
-    let has_gap = without.endings_of(line).iter().any(|it| it.fate == gap);
+    let has_gap = without
+        .endings_of(line)
+        .iter()
+        .any(|ending| ending.fate == gap);
     let follows = order.parks() == Some(OnExhausted::Follow);
     if let Some(timeout) = order.gap_timeout() {
         // A version that arrives about when its gap times out may be in time or not.
@@ -291,12 +297,12 @@ fn determined(plan: &Plan, line: &Line<'_>, without: &Journal) -> Vec<RecordOrig
         // Either of two records with the same version may be the one that is applied.
         let count = |of| {
             line.iter()
-                .filter(|(_, it)| version_of(it) == version_of(of))
+                .filter(|(_, record)| version_of(record) == version_of(of))
                 .count()
         };
         return line
             .iter()
-            .filter(|(_, it)| count(it) == 1)
+            .filter(|(_, record)| count(record) == 1)
             .map(|(root, _)| *root)
             .collect();
     }
@@ -306,16 +312,21 @@ fn determined(plan: &Plan, line: &Line<'_>, without: &Journal) -> Vec<RecordOrig
         && without
             .endings_of(line)
             .iter()
-            .any(|it| it.fate == conflict);
+            .any(|ending| ending.fate == conflict);
     if !line.iter().any(fails) && !is_followed || !order.is_guarded() && !follows {
         return line.iter().map(|(root, _)| *root).collect();
     }
-    if follows || rules(order).is_none_or(|it| it.tombstone == TombstoneVersion::Next) {
+    if follows || rules(order).is_none_or(|rules| rules.tombstone == TombstoneVersion::Next) {
         return Vec::new();
     }
     // The newest version decides what the handler ends with.
-    let newest = line.iter().filter_map(|(_, it)| version_of(it)).max();
-    let newest = line.iter().filter(|(_, it)| version_of(it) == newest);
+    let newest = line
+        .iter()
+        .filter_map(|(_, record)| version_of(record))
+        .max();
+    let newest = line
+        .iter()
+        .filter(|(_, record)| version_of(record) == newest);
     let newest: Vec<_> = newest.map(|(root, _)| *root).collect();
     if newest.len() == 1 {
         newest
@@ -328,18 +339,20 @@ fn determined(plan: &Plan, line: &Line<'_>, without: &Journal) -> Vec<RecordOrig
 fn is_below_saturation(plan: &Plan) -> bool {
     let policy = &plan.policy;
     let calls = plan.out_of_order.as_ref().expect("a swarm seed");
-    let outage = plan.tenants().and_then(|it| it.outage.as_ref());
-    let hangs = outage.is_some_and(|it| it.cause == Cause::TimedOut);
+    let outage = plan.tenants().and_then(|tenants| tenants.outage.as_ref());
+    let hangs = outage.is_some_and(|outage| outage.cause == Cause::TimedOut);
     let has_slots = policy
         .concurrency
-        .is_some_and(|it| it * 4 <= policy.flow.window * 3);
+        .is_some_and(|limit| limit * 4 <= policy.flow.window * 3);
     // The real limit has room for a short queue behind each call. A lowered one may not.
     let has_queue_room = calls.limits.queued >= policy.flow.window * policy.deferral.long_queue;
     policy.limits.rate.is_none()
         && policy.limits.flood.is_none()
-        && policy.concurrency.is_none_or(|it| it > 4)
+        && policy.concurrency.is_none_or(|limit| limit > 4)
         && policy.flow.window > 4
-        && policy.batch.is_none_or(|it| it.max_wait < MAX_DELAY / 10)
+        && policy
+            .batch
+            .is_none_or(|batch| batch.max_wait < MAX_DELAY / 10)
         && policy.deferral.tenants > 40
         && calls.memory_bytes.is_none()
         && !has_pauses(plan)
@@ -358,20 +371,22 @@ fn check_isolation(plan: &Plan, with: &Journal, without: &Journal) -> Result<(),
     let troubled = troubled_tenants(plan, with);
     let first_calls = |journal: &Journal| -> BTreeMap<_, _> {
         let calls = journal.calls.iter().rev();
-        calls.map(|it| ((it.root, it.attempt), it.at)).collect()
+        calls
+            .map(|call| ((call.root, call.attempt), call.at))
+            .collect()
     };
     let times = first_calls(with);
     let usual = first_calls(without);
     let saturated = saturated_by_new_hangs(plan, with);
     let stops_its_key = |root: &RecordOrigin| {
-        let mut endings = with.endings.iter().filter(|it| it.root == *root);
-        plan.policy.order.is_strict && endings.any(|it| matches!(it.fate, Fate::Dead(_)))
+        let mut endings = with.endings.iter().filter(|ending| ending.root == *root);
+        plan.policy.order.is_strict && endings.any(|ending| matches!(ending.fate, Fate::Dead(_)))
     };
 
     for line in with.lines(&plan.policy.order) {
         let is_troubled = line
             .iter()
-            .any(|(_, it)| troubled.contains(&tenant_in(&it.headers)));
+            .any(|(_, record)| troubled.contains(&tenant_in(&record.headers)));
         // A job waits in a tier as a retry does.
         let has_failure = plan.policy.jobs.is_some()
             || line
@@ -388,14 +403,14 @@ fn check_isolation(plan: &Plan, with: &Journal, without: &Journal) -> Result<(),
                     && (lacks_room(plan, *root, with, without)
                         || overflows_behind_gap(plan, &line, *root, with, without))
             })
-            .filter_map(|(_, it)| version_of(it))
+            .filter_map(|(_, record)| version_of(record))
             .min();
         for (root, record) in &line {
             for (call, at) in times.range((*root, 0)..=(*root, 2)) {
                 let is_late = |usual: &&Duration| {
                     let had_no_slot = saturated
                         .iter()
-                        .any(|it| *usual <= it.end() && at >= it.start());
+                        .any(|period| *usual <= period.end() && at >= period.start());
                     *at > **usual + MAX_DELAY
                         && !Exemption::TroubledTenant.covers(is_troubled)
                         && !Exemption::DelayBehindRetry.covers(has_failure && *root != line[0].0)
@@ -445,7 +460,8 @@ fn saturated_by_new_hangs(plan: &Plan, journal: &Journal) -> Vec<RangeInclusive<
         let is_in_flight = |at: &&Duration| (**at..**at + timeout).contains(&now);
         let calls = hangs.iter().filter(is_in_flight).count();
         let new_hangs = first_hangs.values().filter(is_in_flight).count();
-        if new_hangs > MAX_NEW_HANGS && plan.policy.concurrency.is_some_and(|it| calls >= it) {
+        if new_hangs > MAX_NEW_HANGS && plan.policy.concurrency.is_some_and(|limit| calls >= limit)
+        {
             periods.push(now..=now + timeout);
         }
     }
@@ -459,7 +475,7 @@ fn lacks_room(plan: &Plan, root: RecordOrigin, with: &Journal, without: &Journal
     let is_shared = plan.policy.order.held.per_worker < with.records.len();
     let overflows_too = |at: &Duration| {
         let mut times = without.put_aside.values().chain(&without.held_beyond_limit);
-        times.any(|it| it.abs_diff(*at) <= MAX_DELAY)
+        times.any(|time| time.abs_diff(*at) <= MAX_DELAY)
     };
     without.put_aside.contains_key(&root)
         || is_shared && with.put_aside.get(&root).is_some_and(overflows_too)
@@ -492,25 +508,33 @@ fn overflows_behind_gap(
 fn troubled_tenants(plan: &Plan, journal: &Journal) -> BTreeSet<Tenant> {
     let limits = plan.policy.tenants.as_ref().unwrap();
     let tenants = plan.tenants().unwrap();
-    let all = journal.records.values().map(|it| tenant_in(&it.headers));
+    let all = journal
+        .records
+        .values()
+        .map(|record| tenant_in(&record.headers));
     let mut troubled: BTreeSet<_> = all
-        .filter(|it| {
-            limits.of(it).rate.is_some()
-                || limits.of(it).concurrency.is_some()
-                || tenants.outage_of(it).is_some()
+        .filter(|tenant| {
+            limits.of(tenant).rate.is_some()
+                || limits.of(tenant).concurrency.is_some()
+                || tenants.outage_of(tenant).is_some()
         })
         .collect();
-    for (_, action) in plan.swarm.iter().flat_map(|it| &it.actions) {
+    for (_, action) in plan.swarm.iter().flat_map(|swarm| &swarm.actions) {
         if let Action::PauseTenant(tenant) = action {
             troubled.insert(tenant.clone());
         }
     }
     // Each worker sees only some of a tenant's calls, so any five failures may open a breaker.
     let mut failures: BTreeMap<Tenant, u32> = BTreeMap::new();
-    for call in journal.calls.iter().filter(|it| it.has_failed) {
+    for call in journal.calls.iter().filter(|call| call.has_failed) {
         let tenant = tenant_in(&journal.records[&call.root].headers);
         *failures.entry(tenant).or_default() += 1;
     }
-    troubled.extend(failures.into_iter().filter(|it| it.1 >= 5).map(|it| it.0));
+    troubled.extend(
+        failures
+            .into_iter()
+            .filter(|(_, count)| *count >= 5)
+            .map(|(tenant, _)| tenant),
+    );
     troubled
 }

@@ -200,7 +200,7 @@ fn collect_keys(
     let (schema, listed) = context;
     let target = node["$ref"]
         .as_str()
-        .and_then(|it| schema.pointer(&it[1..]));
+        .and_then(|reference| schema.pointer(&reference[1..]));
     let choices = ["allOf", "anyOf"].map(|name| node[name].as_array());
     for node in choices.into_iter().flatten().flatten().chain(target) {
         collect_keys(context, node, prefix, keys);
@@ -208,21 +208,21 @@ fn collect_keys(
     // A string can also be a table that names a variable or a file.
     let named = node["properties"]
         .as_object()
-        .filter(|it| !it.contains_key("env"));
+        .filter(|properties| !properties.contains_key("env"));
     let any = node["additionalProperties"]
         .is_object()
         .then(|| ("*", &node["additionalProperties"]));
     for (name, node) in named
         .into_iter()
         .flatten()
-        .map(|(name, it)| (name.as_str(), it))
+        .map(|(name, node)| (name.as_str(), node))
         .chain(any)
     {
         let key = format!("{prefix}{name}");
         let table = format!("{key}.");
         if key == "pipeline.*" {
             collect_keys(context, node, "", keys);
-        } else if key == "pipeline" || listed.iter().any(|it| it.starts_with(&table)) {
+        } else if key == "pipeline" || listed.iter().any(|other| other.starts_with(&table)) {
             collect_keys(context, node, &table, keys);
         } else {
             keys.insert(key);

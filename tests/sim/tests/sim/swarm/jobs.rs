@@ -63,8 +63,11 @@ pub(crate) struct JobCall {
 
 impl JobService {
     fn open(&self) -> impl Iterator<Item = (usize, &Job)> {
-        let jobs = self.current.values().map(|it| (*it, &self.jobs[*it]));
-        jobs.filter(|(_, it)| it.is_open)
+        let jobs = self
+            .current
+            .values()
+            .map(|index| (*index, &self.jobs[*index]));
+        jobs.filter(|(_, job)| job.is_open)
     }
 
     /// Whether a verification finds the job of a record running. Otherwise it tells the end.
@@ -264,7 +267,8 @@ impl World {
             job.is_stored.then_some(job)
         };
         for (.., output) in self.cluster.written(serial, Topic::Output) {
-            if let Some(job) = stored_job(output).filter(|it| it.is_open || it.outcome.is_none()) {
+            if let Some(job) = stored_job(output).filter(|job| job.is_open || job.outcome.is_none())
+            {
                 return found(
                     "job end",
                     format!("{:?} succeeds without its job", job.root),
@@ -305,10 +309,10 @@ impl World {
                 10 + u64::from(call.attempt),
             ));
         }
-        let existing = self.service.open().find(|(_, it)| it.root == root);
+        let existing = self.service.open().find(|(_, job)| job.root == root);
         match outcome {
-            Outcome::Failed(it) if it.cause == Cause::NotSent => return None,
-            Outcome::Failed(it) if !it.had_no_effect() => {
+            Outcome::Failed(failure) if failure.cause == Cause::NotSent => return None,
+            Outcome::Failed(failure) if !failure.had_no_effect() => {
                 if existing.is_none() && self.random.chance(50) {
                     self.reached.insert(Situation::Swarm("202 lost"));
                     self.open_job(call, source::done(&self.plan, root, call));
@@ -370,7 +374,7 @@ impl World {
         let is_scheduled = envelope
             .foreign
             .iter()
-            .any(|it| Some(&it.name) == policy.due.as_ref());
+            .any(|header| Some(&header.name) == policy.due.as_ref());
         policy.order.parks()?;
         let key = policy.order.key_of(envelope)?;
         (!Exemption::JoinsKeyLate.covers(envelope.life.replay.is_some() || is_scheduled))
@@ -384,7 +388,7 @@ impl World {
             .service
             .current
             .get(&root)
-            .map(|it| &self.service.jobs[*it])
+            .map(|index| &self.service.jobs[*index])
             && job.is_stored
             && (job.is_open || !matches!(job.outcome, Some(Outcome::Failed(_))))
         {
@@ -428,8 +432,8 @@ impl World {
         let open = self
             .service
             .open()
-            .filter(|(_, it)| self.now < it.posted_at + policy.deadline);
-        let open: Vec<_> = open.map(|(_, it)| it.root).collect();
+            .filter(|(_, job)| self.now < job.posted_at + policy.deadline);
+        let open: Vec<_> = open.map(|(_, job)| job.root).collect();
         if open.len() == most as usize {
             self.reached.insert(Situation::Swarm("max-open reached"));
         }

@@ -90,7 +90,10 @@ fn every_check_holds_for_any_subset_of_settings() {
 fn every_planted_bug_fails_its_check() {
     let bugs = Bug::IN_SWARM.map(|(bug, _)| (bug, FIRST_SEED..FIRST_SEED + SEEDS));
     pinned::assert_revealed("swarm-bugs", bugs, |bug, seed| {
-        let (_, check) = Bug::IN_SWARM.iter().find(|(it, _)| it == bug).unwrap();
+        let (_, check) = Bug::IN_SWARM
+            .iter()
+            .find(|(listed, _)| listed == bug)
+            .unwrap();
         run(seed, Some(*bug), None).is_err_and(|failure| failure.kind.to_string() == *check)
             && run(seed, None, None).is_ok()
     });
@@ -109,7 +112,7 @@ fn run_seeds(numbers: Range<u64>) -> Totals {
     let mut failing = Vec::new();
     for failure in &failures {
         let line = format!("{} {}", failure.seed, failure.kind);
-        if !text.lines().any(|it| entry(it) == line) {
+        if !text.lines().any(|known| entry(known) == line) {
             by_check
                 .entry(failure.kind.to_string())
                 .or_default()
@@ -118,8 +121,9 @@ fn run_seeds(numbers: Range<u64>) -> Totals {
         failing.push(line);
     }
     let (fixed, kept): (Vec<_>, Vec<_>) = text.lines().partition(|line| {
-        let seed = line.split(' ').next().and_then(|it| it.parse().ok());
-        seed.is_some_and(|it| seeds.contains(&it)) && !failing.iter().any(|it| it == entry(line))
+        let seed = line.split(' ').next().and_then(|word| word.parse().ok());
+        seed.is_some_and(|seed| seeds.contains(&seed))
+            && !failing.iter().any(|failure| failure == entry(line))
     });
     let mut problems = String::new();
     if number_from("REDRIVE_SIM_RECORD").is_some() {

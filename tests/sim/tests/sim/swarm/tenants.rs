@@ -29,7 +29,9 @@ pub(crate) fn add_headers(input: &mut Input, bug: Option<Bug>) {
     let records = match input {
         Input::Fetched { lane, records, .. } if *lane != Lane::Control => records,
         Input::DeferredLoaded(load) => &mut load.records,
-        Input::Shutdown(reads) => return reads.iter_mut().for_each(|it| add_headers(it, bug)),
+        Input::Shutdown(reads) => {
+            return reads.iter_mut().for_each(|input| add_headers(input, bug));
+        }
         _ => return,
     };
     for record in records {

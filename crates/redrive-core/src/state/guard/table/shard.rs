@@ -60,7 +60,7 @@ impl Shard {
         let moved = behind
             .iter()
             .zip(at.saturating_add(1)..)
-            .take_while(|&it| moves(it))
+            .take_while(|&(slot, at)| moves((slot, at)))
             .count();
         if let Some(run) = self.slots.get_mut(at..=at.saturating_add(moved)) {
             run.rotate_left(1);

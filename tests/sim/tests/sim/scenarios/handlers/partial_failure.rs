@@ -204,7 +204,7 @@ fn check_order_of_routes(part: Part) {
     check(part.of([row, long_outage], |index| index == 0), |row| {
         let first_calls = run(row).first_called_at;
         let pairs = first_calls.iter().zip(&first_calls[row.keys..]);
-        let overtaken = pairs.filter(|(it, next)| it.unwrap() > next.unwrap());
+        let overtaken = pairs.filter(|(first, next)| first.unwrap() > next.unwrap());
         let overtaken = overtaken.count();
         (overtaken == 0, format!("overtaken {overtaken}"))
     });

@@ -84,7 +84,7 @@ struct Measured {
 
 impl Script for Measured {
     fn respond(&mut self, records: &[HandlerCall], now: Duration) -> Response {
-        let numbers = records.iter().map(|it| number_in(&it.envelope.value));
+        let numbers = records.iter().map(|call| number_in(&call.envelope.value));
         let numbers: Vec<usize> = numbers.collect();
         for number in &numbers {
             self.measurement.first_called_at[*number].get_or_insert(micros(now));

@@ -23,7 +23,7 @@ fn most_in_flight(history: &History, tenant: u32, seconds: Range<u64>) -> usize 
     let calls = calls.filter(|(at, of)| *of == Some(tenant) && seconds.contains(&(at / SECOND)));
     let starts: Vec<_> = calls.map(|(at, _)| *at).collect();
     let in_flight =
-        |(n, at): (usize, &u64)| n + 1 - starts.partition_point(|it| it + LATENCY <= *at);
+        |(n, at): (usize, &u64)| n + 1 - starts.partition_point(|start| start + LATENCY <= *at);
     starts.iter().enumerate().map(in_flight).max().unwrap()
 }
 
@@ -36,7 +36,10 @@ fn a_tenant_uses_its_concurrency_and_never_exceeds_it() {
     let history = run(&plan(records(all), keys));
     let most = [0, 1, 2].map(|tenant| most_in_flight(&history, tenant, 0..25));
     assert!(matches!(most, [3, 5, 30..=64]), "{most:?}");
-    let ended = history.records.iter().map(|it| it.succeeded_at.unwrap());
+    let ended = history
+        .records
+        .iter()
+        .map(|seen| seen.succeeded_at.unwrap());
     let last = ended.max().unwrap();
     assert!(last < 22 * SECOND, "{last} µs");
 }

@@ -59,7 +59,7 @@ impl Handler {
             timeout: micros(timeout),
             awaits_success: holds && !plan.has_dead_predecessor,
             by_version: keyed
-                .filter_map(|(n, it)| Some(((it.key?, it.version), n)))
+                .filter_map(|(n, record)| Some(((record.key?, record.version), n)))
                 .collect(),
             history: History {
                 records: vec![Seen::default(); plan.records.len()],
@@ -75,8 +75,10 @@ impl Handler {
             .key
             .and_then(|key| self.by_version.get(&(key, record.version - 1)));
         let has_turn = before
-            .map(|it| &self.history.records[*it])
-            .is_none_or(|it| it.succeeded_at.is_some() || it.calls > 0 && !self.awaits_success);
+            .map(|number| &self.history.records[*number])
+            .is_none_or(|before| {
+                before.succeeded_at.is_some() || before.calls > 0 && !self.awaits_success
+            });
         assert!(has_turn, "{record:?} overtakes its predecessor");
     }
 }
@@ -86,24 +88,34 @@ impl Script for Handler {
     fn respond(&mut self, records: &[HandlerCall], now: Duration) -> script::Response {
         let now = micros(now);
         let timeout = self.timeout;
-        let number = |it: &HandlerCall| lineage::number(&it.envelope.foreign, NUMBER).unwrap();
-        let numbers: Vec<_> = records.iter().map(|it| number(it) as usize).collect();
+        let number = |call: &HandlerCall| lineage::number(&call.envelope.foreign, NUMBER).unwrap();
+        let numbers: Vec<_> = records.iter().map(|call| number(call) as usize).collect();
         let respond = |n: &usize| (self.plan.handler)(&self.plan.records[*n], now);
         let mut responses: Vec<_> = numbers.iter().map(respond).collect();
-        let is_of_call =
-            |it: &&Response| matches!(it, Response::Hang | Response::BatchRetryAfter(_));
+        let is_of_call = |response: &&Response| {
+            matches!(response, Response::Hang | Response::BatchRetryAfter(_))
+        };
         let mut scope = OutcomeScope::Record;
         if let Some(response) = responses.iter().find(is_of_call).copied() {
             responses.fill(response);
             scope = OutcomeScope::Call;
         }
-        let takes = responses.iter().map(|it| it.of(timeout).0).max().unwrap();
+        let takes = responses
+            .iter()
+            .map(|response| response.of(timeout).0)
+            .max()
+            .unwrap();
         for ((call, number), response) in records.iter().zip(numbers).zip(&responses) {
             self.assert_has_turn(number);
             let seen = &mut self.history.records[number];
             seen.calls += 1;
             seen.last_attempt = call.attempt;
-            seen.last_class = call.envelope.life.last_failure.as_ref().map(|it| it.class);
+            seen.last_class = call
+                .envelope
+                .life
+                .last_failure
+                .as_ref()
+                .map(|failure| failure.class);
             if let Response::Success(_) = response {
                 seen.succeeded_at.get_or_insert(now + takes);
             }
@@ -112,7 +124,10 @@ impl Script for Handler {
         }
         script::Response {
             takes: Duration::from_micros(takes),
-            outcomes: responses.iter().map(|it| it.of(timeout).1).collect(),
+            outcomes: responses
+                .iter()
+                .map(|response| response.of(timeout).1)
+                .collect(),
             scope,
         }
     }

@@ -190,7 +190,7 @@ fn without_a_breaker_waiting_tenants_let_an_unresponsive_handler_catch_up() {
     });
     plan.settings = "limits.breaker = 'off'".to_owned();
     let history = run(&plan);
-    let found: f64 = (0..50).map(|it| rate(&history, it, 90..120)).sum();
+    let found: f64 = (0..50).map(|tenant| rate(&history, tenant, 90..120)).sum();
     assert!((0.03..0.3).contains(&found), "{found} calls/s");
 }
 
@@ -245,7 +245,11 @@ fn a_backlog_with_few_keys_does_not_stop_the_source() {
         (park, Response::Status(500)),
     ] {
         let mut all = records(traffic().take(1_000).chain(backlog(0, 25_000)));
-        for (record, version) in all.iter_mut().filter(|it| it.tenant == Some(0)).zip(1..) {
+        for (record, version) in all
+            .iter_mut()
+            .filter(|record| record.tenant == Some(0))
+            .zip(1..)
+        {
             record.partition = 0;
             record.key = Some(1_000_002);
             record.version = version;

@@ -8,7 +8,7 @@ use crate::scenarios::SECOND;
 /// One partition with these records of one tenant, whose calls all fail.
 fn plan(count: usize, incidents: Vec<(u64, Incident)>) -> Plan {
     let mut all = records(backlog(0, count));
-    all.iter_mut().for_each(|it| it.partition = 0);
+    all.iter_mut().for_each(|record| record.partition = 0);
     Plan {
         incidents,
         until: 33 * SECOND,
@@ -52,9 +52,10 @@ fn deleted_records_of_a_failing_tenant_are_reported_at_once_and_together() {
 
 #[test]
 fn a_worker_restores_the_count_that_another_client_has_overwritten() {
-    let incidents = [Incident::ForeignCommit, Incident::Kill(0)].map(|it| (30 * SECOND, it));
+    let incidents =
+        [Incident::ForeignCommit, Incident::Kill(0)].map(|incident| (30 * SECOND, incident));
     let plan = plan(50, [&[(0, Incident::Pause(0))], &incidents[..]].concat());
     let world = Run::new(&plan);
     let deferred = world.deferred();
-    assert_eq!(deferred.map(|it| it.count), Some(50));
+    assert_eq!(deferred.map(|summary| summary.count), Some(50));
 }

@@ -33,7 +33,9 @@ fn first_tenants(
 fn latencies(plan: &Plan, history: &History, first: u32, seconds: Range<u64>) -> Vec<u64> {
     let all = plan.records.iter().zip(&history.records);
     let mut latencies: Vec<_> = all
-        .filter(|(it, _)| it.tenant >= Some(first) && seconds.contains(&(it.at / SECOND)))
+        .filter(|(record, _)| {
+            record.tenant >= Some(first) && seconds.contains(&(record.at / SECOND))
+        })
         .map(|(record, seen)| seen.succeeded_at.unwrap_or(u64::MAX) - record.at)
         .collect();
     latencies.sort_unstable();
@@ -81,7 +83,7 @@ fn a_burst_of_30_failing_tenants_delays_no_healthy_record_by_2_s() {
         let longest = latencies(&plan, &run(&plan), 30, START..60).pop().unwrap();
         found.push((interval, were_healthy, longest));
     }
-    assert!(found.iter().all(|it| it.2 <= 2 * SECOND), "{found:?}");
+    assert!(found.iter().all(|run| run.2 <= 2 * SECOND), "{found:?}");
 }
 
 #[test]
@@ -98,8 +100,11 @@ fn an_outage_of_all_1000_tenants_opens_the_breaker_and_gets_few_calls() {
         let calls = calls(&history, START..70);
         assert!(calls <= 120, "{trouble:?}: {calls} calls");
         let mut all = history.records.iter();
-        assert!(all.all(|it| it.has_ended && !it.is_dead), "{trouble:?}");
-        let most = history.records.iter().map(|it| it.last_attempt).max();
+        assert!(
+            all.all(|seen| seen.has_ended && !seen.is_dead),
+            "{trouble:?}"
+        );
+        let most = history.records.iter().map(|seen| seen.last_attempt).max();
         assert_eq!(most, Some(2), "{trouble:?}");
     }
 }
@@ -140,8 +145,10 @@ fn records_without_a_tenant_share_no_breaker_and_no_retry_after() {
     for trouble in [Response::RetryAfter(60), Response::Status(503)] {
         // Every second record has no tenant. Ten of those fail, and the later ones would succeed.
         let mut all = records((0..400).map(|n| (n * 50 * MS, 1)));
-        all.iter_mut().step_by(2).for_each(|it| it.tenant = None);
-        let is_bad = |it: &Produced| it.tenant.is_none() && it.at / SECOND == 2;
+        all.iter_mut()
+            .step_by(2)
+            .for_each(|record| record.tenant = None);
+        let is_bad = |record: &Produced| record.tenant.is_none() && record.at / SECOND == 2;
         let plan = Plan::new(all, move |record, _| match is_bad(record) {
             true => trouble,
             false => Response::USUAL,
@@ -157,7 +164,9 @@ fn records_without_a_tenant_share_no_breaker_and_no_retry_after() {
 #[test]
 fn an_outage_opens_the_breaker_while_only_records_without_a_tenant_arrive() {
     let mut all = records((0..3_000).map(|n| (n * 10 * MS, 1)));
-    all.iter_mut().skip(100).for_each(|it| it.tenant = None);
+    all.iter_mut()
+        .skip(100)
+        .for_each(|record| record.tenant = None);
     let history = run(&Plan::new(all, first_tenants(1, Response::Status(503), MS)));
     assert!(history.breaker_opened);
     assert!(calls(&history, START..30) <= 60);
@@ -170,8 +179,9 @@ fn the_backlogs_of_2500_tenants_in_one_partition_delay_no_other_and_drain() {
     let twice = (0..2 * LIMITED).map(|n| (u64::from(n) * MS, n / 2));
     let others = (0..100).map(|n| (u64::from(n) * 200 * MS, LIMITED + n));
     let mut all = records(twice.chain(others));
-    all.iter_mut().for_each(|it| it.partition = 0);
-    let without_table = [Incident::RemoveTable, Incident::Kill(0)].map(|it| (25 * SECOND, it));
+    all.iter_mut().for_each(|record| record.partition = 0);
+    let without_table =
+        [Incident::RemoveTable, Incident::Kill(0)].map(|incident| (25 * SECOND, incident));
     for incidents in [Vec::new(), without_table.to_vec()] {
         let plan = Plan {
             tenants: Some("rate = '1/30s'".to_owned()),

@@ -53,10 +53,10 @@ impl Run {
         let incidents = plan
             .incidents
             .iter()
-            .map(|(at, it)| (*at, Event::Incident(*it)));
+            .map(|(at, incident)| (*at, Event::Incident(*incident)));
         let records = plan.records.iter().enumerate();
-        let records = records.map(|(number, it)| (it.at, Event::Produce(number)));
-        let seconds = (1..=plan.until / SECOND).map(|it| (it * SECOND, Event::Sample));
+        let records = records.map(|(number, record)| (record.at, Event::Produce(number)));
+        let seconds = (1..=plan.until / SECOND).map(|second| (second * SECOND, Event::Sample));
         let mut events: Vec<_> = incidents.chain(records).chain(seconds).collect();
         events.push((plan.until, Event::Sample));
         events.sort_by_key(|(at, _)| *at);
@@ -79,8 +79,8 @@ impl Run {
                     }
                 }
                 Event::Sample => {
-                    let engines = world.slots.iter().flat_map(|it| &it.machine);
-                    let held = engines.map(|it| it.memory_use().held);
+                    let engines = world.slots.iter().flat_map(|slot| &slot.machine);
+                    let held = engines.map(|engine| engine.memory_use().held);
                     most_held_bytes = held.fold(most_held_bytes, usize::max);
                     if unwritten == 0 && world.checker.has_ended_all() && world.is_at_rest() {
                         break;
@@ -125,7 +125,7 @@ fn record_of(world: &World, number: usize, produced: &Produced) -> Record {
     };
     let tenant = produced
         .tenant
-        .map(|it| (CUSTOMER, name(it.into()).to_string()));
+        .map(|tenant| (CUSTOMER, name(tenant.into()).to_string()));
     let headers = [(NUMBER, number.to_string()), (VERSION, version)];
     let headers = headers
         .into_iter()
@@ -143,7 +143,7 @@ fn record_of(world: &World, number: usize, produced: &Produced) -> Record {
 fn write_originals(world: &mut World, plan: &Plan) -> Vec<Record> {
     let mut originals = Vec::new();
     let records = plan.records.iter().enumerate();
-    for (number, produced) in records.filter(|(_, it)| (plan.is_resent)(it)) {
+    for (number, produced) in records.filter(|(_, record)| (plan.is_resent)(record)) {
         let place = source(produced.partition);
         let offset = world.cluster.log(place).end();
         let original = record_of(world, number, &Produced { at: 0, ..*produced });
@@ -213,7 +213,7 @@ fn apply(world: &mut World, plan: &Plan, incident: Incident) {
         Incident::Compaction => {
             for place in places {
                 let records = read(world, Topic::Source, place.partition);
-                for tombstone in records.iter().filter(|it| it.value.is_none()) {
+                for tombstone in records.iter().filter(|record| record.value.is_none()) {
                     world.cluster.compact(place, tombstone.offset.0);
                 }
             }
@@ -236,15 +236,15 @@ fn add_endings(world: &World, history: &mut History) {
     for ending in journal
         .endings
         .iter()
-        .filter(|it| !matches!(it.fate, Fate::Lost | Fate::Compacted))
+        .filter(|ending| !matches!(ending.fate, Fate::Lost | Fate::Compacted))
     {
         let number = lineage::number(&journal.records[&ending.root].headers, NUMBER).unwrap();
         let seen = &mut history.records[number as usize];
         seen.has_ended = true;
         seen.is_dead = matches!(ending.fate, Fate::Dead(_));
     }
-    let losses = (0..world.plan.partitions).filter_map(|it| world.mark(it)?.lost);
-    history.lost = losses.map(|it| it.records).sum();
+    let losses = (0..world.plan.partitions).filter_map(|partition| world.mark(partition)?.lost);
+    history.lost = losses.map(|lost| lost.records).sum();
 }
 
 fn read(world: &World, topic: Topic, partition: i32) -> Vec<Record> {

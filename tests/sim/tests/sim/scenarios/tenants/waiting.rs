@@ -56,7 +56,7 @@ fn resend() -> Plan {
 fn run_to_success(plan: &Plan) -> Run {
     let world = Run::new(plan);
     let failed = world.history.records.iter().enumerate();
-    let failed = failed.filter(|(_, it)| it.succeeded_at.is_none() || !it.has_ended);
+    let failed = failed.filter(|(_, seen)| seen.succeeded_at.is_none() || !seen.has_ended);
     assert_eq!(failed.take(3).map(|(n, _)| n).collect::<Vec<_>>(), [0; 0]);
     assert_eq!(world.deferred(), None);
     world
@@ -87,16 +87,24 @@ fn a_waiting_retry_keeps_its_last_failure_and_is_stored_once() {
 fn a_rate_keeps_the_order_of_a_resend() {
     let plan = resend();
     let world = run_to_success(&plan);
-    let keys = world.log(Topic::Cases).into_iter().filter_map(|it| it.key);
+    let keys = world
+        .log(Topic::Cases)
+        .into_iter()
+        .filter_map(|record| record.key);
     let receipts = keys.map(|key| String::from_utf8_lossy(&key).into_owned());
-    assert_eq!(receipts.filter(|it| it.contains("recovered")).count(), 300);
+    assert_eq!(
+        receipts
+            .filter(|receipt| receipt.contains("recovered"))
+            .count(),
+        300
+    );
 }
 
 #[test]
 fn a_new_record_stays_behind_a_waiting_replay_of_its_key() {
     let records = vec![record(SECOND, 0, 1, 0), record(2 * SECOND, 0, 2, 1)];
     let mut plan = Plan::new(records, |_, _| Response::USUAL);
-    plan.is_resent = |it| it.version == 1;
+    plan.is_resent = |record| record.version == 1;
     plan.until = 60 * SECOND;
     plan.incidents = vec![
         (0, Incident::Pause(0)),
@@ -177,7 +185,13 @@ fn a_reference_costs_at_most_200_bytes_of_state_at_any_rate() {
         plan.incidents = vec![(0, Incident::Pause(0)), (resumed, Incident::Resume(0))];
         plan.tenants = Some(format!("rate = '{rate}'"));
         plan.until = 3 * resumed;
-        let size = |it: &Record| [&it.key, &it.value].into_iter().flatten().flatten().count();
+        let size = |record: &Record| {
+            [&record.key, &record.value]
+                .into_iter()
+                .flatten()
+                .flatten()
+                .count()
+        };
         let world = run_to_success(&plan);
         let bytes: usize = world.log(Topic::State).iter().map(size).sum();
         assert!(bytes / 1_200 <= 200, "{rate}: {}", bytes / 1_200);
@@ -212,7 +226,7 @@ fn a_replay_behind_a_deferred_record_blocks_no_other_replay() {
     ];
     let mut plan = Plan::new(records, |_, _| Response::USUAL);
     plan.settings = "order = { guard = 'latest', version = { header = 'rev' } }".to_owned();
-    plan.is_resent = |it| it.tenant == Some(1);
+    plan.is_resent = |record| record.tenant == Some(1);
     plan.until = 60 * SECOND;
     plan.incidents = vec![
         (0, Incident::Pause(0)),
@@ -304,7 +318,7 @@ fn the_backlog_of_one_key_does_not_delay_another_key_of_its_tenant() {
         plan.memory = memory;
         plan.until = 100 * SECOND;
         let seen = Run::new(&plan).history.records;
-        assert!(seen.iter().all(|it| it.succeeded_at.is_some()));
+        assert!(seen.iter().all(|seen| seen.succeeded_at.is_some()));
         let at = seen.last().unwrap().succeeded_at.unwrap();
         assert!(at < 12 * SECOND, "behind {count} records: {at} µs");
     }

@@ -32,9 +32,9 @@ impl World {
     /// Returns whether the command has nothing to do.
     pub(super) fn continue_growth(&mut self) -> bool {
         // The command reads stable offsets.
-        let mut sources =
-            (0..self.plan.partitions).map(|it| TopicPartition::lane(Lane::Source, it));
-        if sources.any(|it| self.cluster.has_pending_offsets(it)) {
+        let mut sources = (0..self.plan.partitions)
+            .map(|partition| TopicPartition::lane(Lane::Source, partition));
+        if sources.any(|place| self.cluster.has_pending_offsets(place)) {
             return false;
         }
         let growth = self.growth().expect("a growth").clone();
@@ -66,9 +66,9 @@ impl World {
             None,
             backlog.homes(),
         ));
-        assert!(moves.iter().all(|it| !it.is_unexplained));
-        let is_refused =
-            backlog.returned().next().is_some() || moves.iter().any(|it| it.is_in_conflict);
+        assert!(moves.iter().all(|task_move| !task_move.is_unexplained));
+        let is_refused = backlog.returned().next().is_some()
+            || moves.iter().any(|task_move| task_move.is_in_conflict);
         let may_move =
             !is_refused && step != NextStep::Wait && state.task_with_deferrals().is_none();
         self.changes.command.has_refused = is_refused;
@@ -76,7 +76,7 @@ impl World {
             let is_placed = |task| state.placed.contains(&task) && limit_of(task).is_none();
             let is_done = step == NextStep::Finish
                 && layout.all().all(is_placed)
-                && moves.iter().all(|it| it.puts.is_empty());
+                && moves.iter().all(|task_move| task_move.puts.is_empty());
             let has_settled = self.now >= self.changes.command.stranded_at + growth.settle;
             if may_move && has_settled && !is_done {
                 tasks().for_each(|task| self.ask(task.0, Request::CloseTask));
@@ -103,7 +103,7 @@ impl World {
             NextStep::Finish => "grown under load",
             NextStep::Round | NextStep::Wait => "grown in rounds",
         }));
-        let mut puts = Vec::from_iter(moves.into_iter().flat_map(|it| it.puts));
+        let mut puts = Vec::from_iter(moves.into_iter().flat_map(|task_move| task_move.puts));
         puts.extend(opening_entries(
             &state,
             &policy,
@@ -138,10 +138,15 @@ impl World {
 
     pub(super) fn keys_of(&self, partition: i32) -> Keys {
         let mut keys = Keys::for_order(KeyHasher::new(0), &self.plan.policy.order);
-        for it in self.committed_records(Topic::State, partition) {
-            let headers = || it.headers.clone();
-            keys.take_record(it.offset, it.key.as_deref(), it.value.as_deref(), headers)
-                .expect("a readable entry");
+        for record in self.committed_records(Topic::State, partition) {
+            let headers = || record.headers.clone();
+            keys.take_record(
+                record.offset,
+                record.key.as_deref(),
+                record.value.as_deref(),
+                headers,
+            )
+            .expect("a readable entry");
         }
         keys
     }
@@ -189,7 +194,7 @@ impl World {
         for (task, record) in finished {
             if let Some(key) = record
                 .key
-                .filter(|_| since.is_some_and(|it| it <= record.timestamp))
+                .filter(|_| since.is_some_and(|since| since <= record.timestamp))
             {
                 backlog.add_finished(task, &key, record.timestamp);
             }

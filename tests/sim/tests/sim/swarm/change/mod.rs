@@ -63,7 +63,7 @@ pub(crate) fn run(plan: Plan, bug: Option<Bug>, lines: Option<usize>) -> Result<
             world.schedule(at + delay, Step::SeeGrowth);
         }
         let patience = world.plan.faults_end + world.plan.settle_timeout() * 4;
-        advance(world, patience, |it| it.changes.has_ended)?;
+        advance(world, patience, |world| world.changes.has_ended)?;
         if let Some(detail) = world.changes.surprise.take() {
             return Err(wrong(Finding {
                 check: "plan",
@@ -92,8 +92,8 @@ impl World {
     }
 
     fn source_partitions(&self) -> NonZeroU32 {
-        let before = self.growth().filter(|it| self.now < it.at);
-        count(before.map_or(self.plan.partitions, |it| it.from))
+        let before = self.growth().filter(|growth| self.now < growth.at);
+        count(before.map_or(self.plan.partitions, |growth| growth.from))
     }
 
     /// Writes a record by the partition count that its producer knows.
@@ -116,11 +116,11 @@ impl World {
             .take_if(|key| partitioner.place(key, count(known)).is_none());
         let placed = record.key.as_deref();
         let placed = placed.and_then(|key| partitioner.place(key, count(known)));
-        let partition = placed.map_or(place.partition % known, |it| it.0);
+        let partition = placed.map_or(place.partition % known, |placed| placed.0);
         if self
             .plan
             .partition_of(record.key.as_deref())
-            .is_some_and(|it| it != partition)
+            .is_some_and(|placed| placed != partition)
         {
             self.changes.command.stranded_at = self.now;
         }
@@ -132,10 +132,10 @@ impl World {
         self.checker.root_written(root, &self.plan, self.now);
         let mut machines = self.slots.iter().flat_map(|slot| &slot.machine);
         let is_ordered = self.plan.policy_at(self.now).order.keeps_state()
-            && machines.all(|it| it.policy().order.keeps_state());
+            && machines.all(|machine| machine.policy().order.keeps_state());
         self.changes.rows.on_written(root, is_ordered);
         let has_versions = !self.plan.policy.order.versions().is_empty();
-        if self.growth().is_some_and(|it| it.shares_keys) && !has_versions {
+        if self.growth().is_some_and(|growth| growth.shares_keys) && !has_versions {
             self.changes.rows.on_shared_key(root, timestamp);
         }
     }
@@ -155,17 +155,20 @@ impl World {
         let machine = self.slots[slot].machine.as_ref().expect("a running worker");
         let order = &machine.policy().order;
         found.keys.take_if(|_| !order.keeps_state());
-        let offsets = found.keys.as_mut().and_then(|it| it.offsets.as_mut());
+        let offsets = found.keys.as_mut().and_then(|keys| keys.offsets.as_mut());
         if let Some(offsets) = offsets.filter(|_| found.mark.is_some()) {
             note_history(offsets);
         }
         let tiers = self
             .cluster
             .lanes()
-            .filter(|it| matches!(it, Lane::Tier(_)));
+            .filter(|lane| matches!(lane, Lane::Tier(_)));
         let unread = tiers.map(|tier| {
             let place = TopicPartition::lane(tier, partition);
-            let next = self.cluster.committed(place).map_or(0, |it| it.offset);
+            let next = self
+                .cluster
+                .committed(place)
+                .map_or(0, |committed| committed.offset);
             Ok::<_, Infallible>((self.cluster.log(place).last_stable() - next).max(0) as u64)
         });
         let Ok(verdict) =
@@ -202,7 +205,7 @@ impl World {
             None => true,
             Some(SourceWait::UnorderedRetries) => verdict == Some(&OrderStart::AwaitsRetries),
             Some(SourceWait::Grown | SourceWait::Misplaced(_)) => {
-                self.growth().is_some_and(|it| self.now >= it.at)
+                self.growth().is_some_and(|growth| self.now >= growth.at)
             }
         };
         if !is_announced {
@@ -220,7 +223,9 @@ impl World {
 
     /// Takes the next step of `topics grow`, and looks whether anything is left to do.
     pub(crate) fn check_change(&mut self) {
-        let is_running = self.growth().is_none_or(|it| self.now >= it.command_at);
+        let is_running = self
+            .growth()
+            .is_none_or(|growth| self.now >= growth.command_at);
         let has_grown = is_running && (self.growth().is_none() || self.continue_growth());
         let is_at_rest = || {
             self.faults == Faults::Over

@@ -47,7 +47,7 @@ impl Rows {
 
     /// Two producers that write to different partitions in the same millisecond give no order.
     fn are_concurrent(&self, one: &Write, other: &Write) -> bool {
-        let at = |it: &Write| self.shared.get(&it.root);
+        let at = |write: &Write| self.shared.get(&write.root);
         one.root.place != other.root.place && at(one).is_some() && at(one) == at(other)
     }
 
@@ -59,7 +59,7 @@ impl Rows {
             Outcome::Failed(failure) => !failure.had_no_effect(),
         };
         let root = RecordOrigin::of(envelope);
-        let version = envelope.version.map(|it| it.0);
+        let version = envelope.version.map(|version| version.0);
         let age = if order.versions().is_empty() {
             Some(self.serials[&root])
         } else {
@@ -76,16 +76,17 @@ impl Rows {
     pub(super) fn check(&self, world: &World) -> Result<(), Finding> {
         let succeeded = succeeded(world)?;
         for (key, writes) in &self.writes {
-            let counts =
-                |it: &&Write| self.ordered.contains(&it.root) && succeeded.contains(&it.root);
-            let Some(newest) = writes.iter().filter(counts).max_by_key(|it| it.age) else {
+            let counts = |write: &&Write| {
+                self.ordered.contains(&write.root) && succeeded.contains(&write.root)
+            };
+            let Some(newest) = writes.iter().filter(counts).max_by_key(|write| write.age) else {
                 continue;
             };
-            let highest = writes.iter().max_by_key(|it| it.version);
+            let highest = writes.iter().max_by_key(|write| write.version);
             let rows = writes.last().into_iter().chain(highest);
             if let Some(row) = rows
-                .min_by_key(|it| it.age)
-                .filter(|it| it.age < newest.age && !self.are_concurrent(it, newest))
+                .min_by_key(|write| write.age)
+                .filter(|row| row.age < newest.age && !self.are_concurrent(row, newest))
             {
                 return found(
                     "changed",

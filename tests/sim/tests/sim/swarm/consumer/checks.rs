@@ -30,12 +30,15 @@ impl World {
         let returned = Return {
             origin: envelope.origin.to_string(),
             attempt: life.attempt,
-            replay: replay.map(|it| it.id.to_string()),
+            replay: replay.map(|replay| replay.id.to_string()),
             at: self.now,
         };
         let message = &mut self.consumer.messages[message_in(&envelope.foreign)?];
         message.replays.extend(returned.replay.clone());
-        let is_resent = message.replays.iter().any(|it| it.starts_with(RESEND));
+        let is_resent = message
+            .replays
+            .iter()
+            .any(|replay_id| replay_id.starts_with(RESEND));
         message.is_linear &= !is_resent && message.replays.len() <= message.dead_letters;
         self.consumer.calls.insert(root, returned);
 
@@ -44,7 +47,7 @@ impl World {
             .consumer
             .roots
             .get(&root)
-            .map(|it| &self.consumer.reports[*it]);
+            .map(|index| &self.consumer.reports[*index]);
         if let Some(report) = report.filter(|_| delay.is_some() && life.attempt > 0)
             && let wait = report.retry_after.max(self.plan.policy.schedule.delays[0])
             && self.now + skew < report.at + wait
@@ -77,8 +80,8 @@ impl World {
         let first = std::mem::replace(&mut self.consumer.endings, endings.len());
         let dropped = endings[first..]
             .iter()
-            .filter(|it| it.fate == Fate::Dropped);
-        let dropped: Vec<_> = dropped.map(|it| it.root).collect();
+            .filter(|ending| ending.fate == Fate::Dropped);
+        let dropped: Vec<_> = dropped.map(|ending| ending.root).collect();
         dropped
             .into_iter()
             .try_for_each(|root| self.check_failure(root, None))
@@ -93,7 +96,7 @@ impl World {
         let has_time = lineage::text(headers, "redrive-first-timestamp").is_some();
         let is_faithful = (&record.key, &record.value) == (&original.key, &original.value)
             && lineage::foreign(headers)
-                .filter(|it| ![STAMP, MIRROR_HEADER].contains(&it.name.as_str()))
+                .filter(|header| ![STAMP, MIRROR_HEADER].contains(&header.name.as_str()))
                 .eq(lineage::foreign(&original.headers))
             && lineage::text(headers, TOKEN).is_some()
             && headers.len()
@@ -101,21 +104,21 @@ impl World {
                     + 1
                     + first.iter().count()
                     + usize::from(has_time)
-            && first.is_none_or(|it| it.starts_with(EVENTS));
+            && first.is_none_or(|origin| origin.starts_with(EVENTS));
         if !is_faithful {
             return found("return", format!("{record:?} returns {original:?}"));
         }
         // Equal messages share their attempts.
         let equal = Vec::from_iter(self.consumer.equal_to(message));
-        let returns: u32 = equal.iter().map(|it| it.returns).sum();
-        let histories: u32 = equal.iter().map(|it| it.most_histories()).sum();
+        let returns: u32 = equal.iter().map(|message| message.returns).sum();
+        let histories: u32 = equal.iter().map(|message| message.most_histories()).sum();
         let most = histories * self.plan.policy.schedule.most_attempts();
         // A failure that names its return cannot loop: without an entry, it is a dead letter.
-        let may_restart = equal
-            .iter()
-            .any(|it| it.publisher == Publisher::PlainWithoutToken && it.may_lack_entry);
+        let may_restart = equal.iter().any(|message| {
+            message.publisher == Publisher::PlainWithoutToken && message.may_lack_entry
+        });
         if returns >= most
-            && !Exemption::ForkedHistory.covers(equal.iter().any(|it| it.was_repeated))
+            && !Exemption::ForkedHistory.covers(equal.iter().any(|message| message.was_repeated))
             && !Exemption::ReturnEntryGone.covers(may_restart)
             && !Exemption::FailureRepeatedOnMirror.covers(
                 matches!(message.interrupted_by, Some(Event::Failover(_))) && returns < most * 2,
@@ -154,7 +157,10 @@ impl World {
                 Some(_) | None => Ok(()),
             };
         }
-        let since = report.after.as_ref().map_or(report.at, |it| it.at);
+        let since = report
+            .after
+            .as_ref()
+            .map_or(report.at, |previous| previous.at);
         message.may_lack_entry |= self.now + skew >= since + self.plan.policy.deadline;
         let Err(finding) = self.check_history(root, index, written) else {
             return Ok(());
@@ -199,9 +205,10 @@ impl World {
             return Ok(());
         }
         let (origin, _) = lineage::origin_text(headers).expect("an origin");
-        let follows = report.after.as_ref().map_or(attempt == 1, |it| {
-            (attempt, &origin) == (i64::from(it.attempt) + 1, &it.origin)
-                && (it.replay.is_none() || text("redrive-replay-id") == it.replay.as_deref())
+        let follows = report.after.as_ref().map_or(attempt == 1, |previous| {
+            (attempt, &origin) == (i64::from(previous.attempt) + 1, &previous.origin)
+                && (previous.replay.is_none()
+                    || text("redrive-replay-id") == previous.replay.as_deref())
         });
         if std::mem::replace(&mut report.is_continued, true) || !follows {
             let reason = text("redrive-reason");
@@ -209,7 +216,11 @@ impl World {
                 format!("{root:?} is attempt {attempt} of {origin}, {reason:?}: {report:?}");
             return found("history", detail);
         }
-        if report.after.as_ref().is_some_and(|it| it.replay.is_some()) {
+        if report
+            .after
+            .as_ref()
+            .is_some_and(|previous| previous.replay.is_some())
+        {
             self.reached.insert(Situation::Swarm("failed after replay"));
         }
         Ok(())

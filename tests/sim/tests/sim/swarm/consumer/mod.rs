@@ -124,7 +124,7 @@ impl Consumer {
     /// What the copier makes of a record. `None` unless the pipeline has a consumer.
     pub(crate) fn normalise(&self, failure: &Record, policy: &Policy) -> Option<FailureCopy> {
         let mut copy = FailureCopy::of(failure, policy)?;
-        if let Some(found) = copy.wanted().map(|it| self.read.get(it).cloned()) {
+        if let Some(found) = copy.wanted().map(|origin| self.read.get(origin).cloned()) {
             copy.complete(found.ok_or_else(|| "it is deleted".to_owned()));
         }
         Some(copy)
@@ -133,7 +133,8 @@ impl Consumer {
     /// The messages with the key and the value of this one, which is among them.
     fn equal_to<'a>(&'a self, message: &'a Message) -> impl Iterator<Item = &'a Message> {
         let Record { key, value, .. } = &message.record;
-        let is_equal = move |it: &&Message| it.record.key == *key && it.record.value == *value;
+        let is_equal =
+            move |other: &&Message| other.record.key == *key && other.record.value == *value;
         self.messages.iter().filter(is_equal)
     }
 
@@ -199,7 +200,7 @@ impl World {
         let message = &mut consumer.messages[index];
         let quirk = message
             .quirk
-            .and_then(|(at, it)| (at == message.returns).then_some(it));
+            .and_then(|(at, quirk)| (at == message.returns).then_some(quirk));
         let topic = after.as_ref().map(|_| topic_name(Topic::Output));
         let origin = Origin {
             topic: TopicName::new(topic.as_deref().unwrap_or(EVENTS)),
@@ -216,7 +217,7 @@ impl World {
             ..record
         };
         let mut failure = message.publisher.failure(record.clone(), &origin, GROUP);
-        let is_changed = quirk.is_some_and(|it| it.change_token(&mut failure, earlier));
+        let is_changed = quirk.is_some_and(|quirk| quirk.change_token(&mut failure, earlier));
         let is_twice = quirk == Some(Quirk::Twice);
         let is_identified = after.is_some() && message.publisher != Publisher::PlainWithoutToken;
         message.is_linear &=

@@ -44,7 +44,9 @@ impl Publisher {
     /// The failure of a record that `group` has read at `origin`.
     pub(super) fn failure(self, mut record: Record, origin: &Origin, group: &str) -> Record {
         if !matches!(self, Self::Plain | Self::Karafka) {
-            record.headers.retain(|it| it.name.as_str() != TOKEN);
+            record
+                .headers
+                .retain(|header| header.name.as_str() != TOKEN);
         }
         let (prefix, count, group_name) = match self {
             Self::Plain | Self::PlainWithoutToken => return record,
@@ -82,19 +84,22 @@ impl Quirk {
 
     /// Changes the token of a failure. Returns whether it has.
     pub(super) fn change_token(self, failure: &mut Record, earlier: Option<String>) -> bool {
-        let issued = lineage::text(&failure.headers, TOKEN).and_then(|it| it.rsplit_once('-'));
+        let issued =
+            lineage::text(&failure.headers, TOKEN).and_then(|token| token.rsplit_once('-'));
         let token = match self {
             Self::Forged => issued.map(|(start, _)| format!("{start}-7")),
             Self::Malformed => Some("7".to_owned()),
             Self::Stale => earlier,
             Self::Twice | Self::OtherGroup | Self::OriginDeleted => None,
         };
-        token.map(|it| set_header(failure, TOKEN, it)).is_some()
+        token
+            .map(|token| set_header(failure, TOKEN, token))
+            .is_some()
     }
 }
 
 pub(crate) fn set_header(record: &mut Record, name: &str, value: String) {
-    record.headers.retain(|it| it.name.as_str() != name);
+    record.headers.retain(|header| header.name.as_str() != name);
     record.headers.push(Header {
         name: HeaderName::new(name),
         value: Some(Bytes::from(value)),

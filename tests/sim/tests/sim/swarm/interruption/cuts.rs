@@ -45,11 +45,11 @@ impl World {
         if self.plan.swarm.is_none() {
             return Vec::new();
         }
-        let targets = BTreeSet::from_iter(sent.writes.iter().map(|it| it.target));
+        let targets = BTreeSet::from_iter(sent.writes.iter().map(|write| write.target));
         let name = |target: Target| (target, TopicName::new(&topic_name(target.into())));
         let names = BTreeMap::from_iter(targets.into_iter().map(name));
-        let placed = sent.writes.iter().map(|it| self.to_send(slot, it).0);
-        let placed = Vec::from_iter(placed.map(|it| Some(Partition(it.partition))));
+        let placed = sent.writes.iter().map(|write| self.to_send(slot, write).0);
+        let placed = Vec::from_iter(placed.map(|place| Some(Partition(place.partition))));
         let mut writes = last_writes(&sent.writes, &placed, |target| names.get(&target));
         let tasks = sent.tasks.iter().filter_map(|task| {
             Some(LoggedCommit {
@@ -70,7 +70,7 @@ impl Cuts {
         let mut offsets = BTreeMap::new();
         let mut write_logs = BTreeMap::new();
         for task in tasks.clone().map(Partition) {
-            let commits = Vec::from_iter(old.commits.iter().filter(|it| it.task == task));
+            let commits = Vec::from_iter(old.commits.iter().filter(|commit| commit.task == task));
             let most = *random.pick(&[0, 3, 10]);
             let mirrored = commits.len().saturating_sub(random.index(most + 1));
             for commit in &commits[..mirrored] {
@@ -85,18 +85,18 @@ impl Cuts {
             if place.topic != Topic::Source {
                 records
                     .iter()
-                    .for_each(|it| progress.add(destination(place), it));
+                    .for_each(|record| progress.add(destination(place), record));
             } else if let Some(first) = records.first() {
                 progress.add_first_source_record(Partition(place.partition), first);
             }
         }
         let is_output =
-            |it: &&TopicPartition| matches!(it.topic, Topic::Output | Topic::StaleOutput);
+            |place: &&TopicPartition| matches!(place.topic, Topic::Output | Topic::StaleOutput);
         let outputs = Vec::from_iter(logs.keys().filter(is_output).map(destination));
         let mut cuts = Self::default();
         for task in tasks {
-            let of_task = logs.keys().filter(|it| it.partition == task);
-            let own = of_task.filter(|it| it.topic != Topic::Source && !is_output(it));
+            let of_task = logs.keys().filter(|place| place.partition == task);
+            let own = of_task.filter(|place| place.topic != Topic::Source && !is_output(place));
             let own = Vec::from_iter(own.map(destination));
             if let Some(cut) = progress.cut(Partition(task), &own, &outputs) {
                 cuts.by_task.insert(task, cut);
@@ -114,25 +114,31 @@ impl Cuts {
         task: i32,
     ) {
         let cut = self.by_task[&task];
-        let is_read = |place, it: &Record| offsets.get(place).is_some_and(|next| it.offset < *next);
+        let is_read =
+            |place, record: &Record| offsets.get(place).is_some_and(|next| record.offset < *next);
         let mut waiting = BTreeSet::new();
-        for (place, records) in logs.iter().filter(|(it, _)| it.partition == task) {
-            let has_result = |it: &&Record| {
-                let due = lineage::number(&it.headers, "redrive-due").map(Timestamp::from_millis);
-                is_read(place, it) && cut.covers_retry(due.unwrap_or(it.timestamp), it.timestamp)
+        for (place, records) in logs.iter().filter(|(place, _)| place.partition == task) {
+            let has_result = |record: &&Record| {
+                let due =
+                    lineage::number(&record.headers, "redrive-due").map(Timestamp::from_millis);
+                is_read(place, record)
+                    && cut.covers_retry(due.unwrap_or(record.timestamp), record.timestamp)
             };
             match place.topic {
                 Topic::Tier(_) => {
-                    let copies = records.iter().filter(|it| !has_result(it));
+                    let copies = records.iter().filter(|record| !has_result(record));
                     waiting.extend(copies.filter_map(origin_of));
                 }
                 Topic::Replay => {
-                    let is_withdrawn =
-                        |it: &&Record| lineage::text(&it.headers, "redrive-replay-id").is_none();
+                    let is_withdrawn = |record: &&Record| {
+                        lineage::text(&record.headers, "redrive-replay-id").is_none()
+                    };
                     waiting.extend(records.iter().filter(is_withdrawn).filter_map(origin_of));
                 }
                 Topic::State => {
-                    let at_cut = records.iter().take_while(|it| it.timestamp < cut.written);
+                    let at_cut = records
+                        .iter()
+                        .take_while(|record| record.timestamp < cut.written);
                     waiting.extend(stored(old, task, &records[..at_cut.count()]));
                     waiting.extend(stored(old, task, records));
                 }
@@ -141,14 +147,14 @@ impl Cuts {
         }
         let source = TopicPartition::lane(Lane::Source, task);
         let time = cut.source_time();
-        let is_before = |it: &&Record| {
-            let is_early = time.as_millis() > 0 && it.timestamp < time;
-            is_read(&source, it) && (is_early || old.bug == Some(Bug::UnprovenSkipped))
+        let is_before = |record: &&Record| {
+            let is_early = time.as_millis() > 0 && record.timestamp < time;
+            is_read(&source, record) && (is_early || old.bug == Some(Bug::UnprovenSkipped))
         };
         let before = logs[&source].iter().take_while(is_before);
-        let before = before.map(|it| RecordOrigin::source(task, it.offset.0));
+        let before = before.map(|record| RecordOrigin::source(task, record.offset.0));
         self.finished
-            .extend(before.filter(|it| !waiting.contains(it)));
+            .extend(before.filter(|root| !waiting.contains(root)));
     }
 }
 
@@ -161,21 +167,21 @@ fn destination(place: &TopicPartition) -> Destination {
 fn stored(old: &World, task: i32, entries: &[Record]) -> Vec<RecordOrigin> {
     let mut deferrals = StoredDeferrals::default();
     let mut copies = BTreeMap::new();
-    for it in entries {
-        let key = it.key.as_deref().expect("a key");
-        deferrals.take(it.offset, Some(key), it.value.as_deref());
+    for entry in entries {
+        let key = entry.key.as_deref().expect("a key");
+        deferrals.take(entry.offset, Some(key), entry.value.as_deref());
         let is_held = matches!(
             StateEntry::read(Some(key), None),
             Ok(StateEntry::Held { .. })
         );
         if is_held || body_position(key).is_some() {
-            copies.insert(key, it.value.as_ref().and_then(|_| origin_of(it)));
+            copies.insert(key, entry.value.as_ref().and_then(|_| origin_of(entry)));
         }
     }
     let source = SourceId::new(&old.plan.policy.source, None);
     let deferred = deferrals.restore(source, None).records;
     let deferred = deferred
         .iter()
-        .map(|it| RecordOrigin::source(task, it.offset.0));
+        .map(|record| RecordOrigin::source(task, record.offset.0));
     deferred.chain(copies.into_values().flatten()).collect()
 }

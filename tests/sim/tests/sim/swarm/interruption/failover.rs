@@ -29,20 +29,25 @@ pub(super) fn plan(mirror: &Mirror, new: &mut World) -> (State, Offsets) {
     if new.plan.policy.order.is_strict {
         Exemption::StopsNotMirrored.count();
     }
-    for (root, it) in &mirror.source {
-        new.cluster.append_plain(root.place, it.record.clone());
+    for (root, mirrored) in &mirror.source {
+        new.cluster
+            .append_plain(root.place, mirrored.record.clone());
     }
     let policy = new.plan.policy.clone();
     let now = new.wall(0);
     let tasks = 0..new.plan.partitions;
-    let plans: Vec<_> = tasks.map(|it| plan_task(mirror, new, it)).collect();
+    let plans: Vec<_> = tasks.map(|task| plan_task(mirror, new, task)).collect();
     let mut state = State(mirror.state.0.clone());
     let skipped = Situation::Swarm("finished before the cut");
     new.reached
         .extend((!mirror.cuts.finished.is_empty()).then_some(skipped));
     let mut offsets = Offsets::new();
     for (task, plan) in (0..).zip(&plans) {
-        let mirrored = mirror.state.0.iter().filter(|it| it.0 == task);
+        let mirrored = mirror
+            .state
+            .0
+            .iter()
+            .filter(|(partition, ..)| *partition == task);
         let mirrored = mirrored.map(|(_, key, value)| (key, value));
         let until = mirror.cuts.by_task.get(&task).map(|cut| cut.written);
         for (key, value) in plan.entries(&policy.order, mirrored, until) {
@@ -87,19 +92,25 @@ fn plan_task(mirror: &Mirror, new: &World, task: i32) -> TaskPlan {
     let place = TopicPartition::lane(Lane::Source, task);
     let has_versions = policy.order.is_guarded() && !policy.order.uses_offsets();
     let records = mirror.source.iter().filter(|(root, _)| root.place == place);
-    let records = records.map(|(root, it)| {
-        let key = order_key(&policy.order, &it.record).map(Bytes::from);
-        let proof = match mirror.proof(it.origin) {
+    let records = records.map(|(root, mirrored)| {
+        let key = order_key(&policy.order, &mirrored.record).map(Bytes::from);
+        let proof = match mirror.proof(mirrored.origin) {
             Proof::Missing if new.plan.excludes(Topic::Source, root.offset) => Proof::Filtered,
             proof => proof,
         };
         MirroredRecord {
             offset: Offset(root.offset),
-            timestamp: it.record.timestamp,
-            record_key: it.record.key.clone().filter(|it| Some(it) != key.as_ref()),
+            timestamp: mirrored.record.timestamp,
+            record_key: mirrored
+                .record
+                .key
+                .clone()
+                .filter(|record_key| Some(record_key) != key.as_ref()),
             key: key.filter(|_| new.bug != Some(Bug::LaterRecordsNotRepeated)),
-            version: version_of(&it.record).filter(|_| has_versions).map(Version),
-            fingerprint: fingerprint(it.record.value.as_deref()),
+            version: version_of(&mirrored.record)
+                .filter(|_| has_versions)
+                .map(Version),
+            fingerprint: fingerprint(mirrored.record.value.as_deref()),
             proof,
         }
     });
@@ -119,15 +130,22 @@ fn plan_task(mirror: &Mirror, new: &World, task: i32) -> TaskPlan {
     for entry in mirror.state.entries(task) {
         match entry {
             StateEntry::Applied { key, applied } => {
-                mirrored.applied.extend(applied.map(|it| (key, it)));
+                mirrored
+                    .applied
+                    .extend(applied.map(|applied| (key, applied)));
             }
             StateEntry::Position { lane, position } if lane == "source" => {
-                mirrored.checkpointed_at = position.map(|it| it.at);
+                mirrored.checkpointed_at = position.map(|position| position.at);
             }
             _ => {}
         }
     }
-    for (_, key, value) in mirror.state.0.iter().filter(|it| it.0 == task) {
+    for (_, key, value) in mirror
+        .state
+        .0
+        .iter()
+        .filter(|(partition, ..)| *partition == task)
+    {
         if let Some(GuardKey::Attempts(key)) = GuardKey::read(key) {
             mirrored.attempts.insert(key, value);
         }
@@ -139,10 +157,10 @@ fn mark(mirror: &Mirror, new: &World, task: i32, plan: &TaskPlan) -> String {
     let entries = || mirror.state.entries(task);
     let count = InitialPartitionCount(new.plan.partitions as u32);
     plan.metadata(CommitMark {
-        paused: entries().any(|it| matches!(it, StateEntry::Pause(_))),
+        paused: entries().any(|entry| matches!(entry, StateEntry::Pause(_))),
         // The simulated failover writes no case floor.
         has_entries: !plan.finished.is_empty()
-            || entries().any(|it| it == StateEntry::PausedTenants),
+            || entries().any(|entry| entry == StateEntry::PausedTenants),
         ..plan.mark(&new.plan.policy, count)
     })
 }

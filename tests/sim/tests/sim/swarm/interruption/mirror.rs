@@ -83,11 +83,11 @@ impl Mirror {
                 mirror.source.insert(root, Mirrored { origin, record });
             }
             mirror.state.take(partition, &copy(Topic::State));
-            for it in copy(Topic::Output) {
+            for output in copy(Topic::Output) {
                 mirror
                     .outputs
-                    .insert(origin_of(&it).expect("it has a source record"));
-                mirror.contents.insert((it.key, it.value));
+                    .insert(origin_of(&output).expect("it has a source record"));
+                mirror.contents.insert((output.key, output.value));
             }
             let mut failed = copy(Topic::DeadLetter);
             if old.plan.policy.order.is_strict {
@@ -97,7 +97,7 @@ impl Mirror {
             mirror.failed.extend(failed.iter().filter_map(origin_of));
         }
         mirror.cuts = Cuts::find(old, &logs, &mut random);
-        mirror.cuts.finished.retain(|it| !stopping.contains(it));
+        mirror.cuts.finished.retain(|root| !stopping.contains(root));
         mirror
     }
 
@@ -117,12 +117,14 @@ impl Mirror {
         let order = &new.plan.policy.order;
         let before = old.checker.journal(&old.cluster);
         let after = new.checker.journal(&new.cluster);
-        let has_output = |it: &Mirrored| self.outputs.contains(&it.origin);
-        let results = (0..old.plan.partitions)
-            .flat_map(|task| [Topic::Output, Topic::DeadLetter].map(|it| committed(old, it, task)));
-        let results = BTreeSet::from_iter(results.flatten().filter_map(|it| origin_of(&it)));
-        for (root, it) in &self.source {
-            let Mirrored { origin, record } = it;
+        let has_output = |mirrored: &Mirrored| self.outputs.contains(&mirrored.origin);
+        let results = (0..old.plan.partitions).flat_map(|task| {
+            [Topic::Output, Topic::DeadLetter].map(|topic| committed(old, topic, task))
+        });
+        let results =
+            BTreeSet::from_iter(results.flatten().filter_map(|record| origin_of(&record)));
+        for (root, source) in &self.source {
+            let Mirrored { origin, record } = source;
             let keys = [before.keys.get(origin), after.keys.get(root)];
             let keys: BTreeSet<_> = keys.into_iter().flatten().flatten().collect();
             if policy.default_id.is_content()
@@ -151,18 +153,18 @@ impl Mirror {
             let mut of_key = self
                 .source
                 .iter()
-                .filter(|(at, it)| is_of_key(at, &it.record));
-            let is_applied = |it: &Mirrored| {
-                has_output(it)
-                    || !results.contains(&it.origin)
-                        && fates(&before, it.origin).any(|fate| *fate == Fate::Handled)
+                .filter(|(at, mirrored)| is_of_key(at, &mirrored.record));
+            let is_applied = |mirrored: &Mirrored| {
+                has_output(mirrored)
+                    || !results.contains(&mirrored.origin)
+                        && fates(&before, mirrored.origin).any(|fate| *fate == Fate::Handled)
             };
             let is_superseded = order.is_guarded()
                 && of_key
                     .clone()
                     .any(|(_, other)| is_applied(other) && !is_older(&other.record));
             let needs_none = !results.contains(origin) && fates(&before, *origin).count() > 0;
-            let has_result = has_output(it) || self.failed.contains(origin) || needs_none;
+            let has_result = has_output(source) || self.failed.contains(origin) || needs_none;
             let first = self.first_version(policy, root.place.partition, key.as_deref());
             let is_early = version_of(record).is_some_and(|version| Some(version) < first);
             let is_duplicate = policy.consumer.is_some() && self.is_reported_again(record, &after);
@@ -179,7 +181,7 @@ impl Mirror {
             let repeated = of_key.find(|(at, other)| {
                 is_older(&other.record) && fates(&after, **at).any(|fate| *fate == Fate::Handled)
             });
-            let is_left_out = has_output(it) && !is_passed_on;
+            let is_left_out = has_output(source) && !is_passed_on;
             if let Some((older, _)) = repeated.filter(|_| {
                 is_left_out && !Exemption::UnorderedReturn.covers(policy.consumer.is_some())
             }) {
@@ -192,11 +194,11 @@ impl Mirror {
 
     /// Whether the record of a failure has returned on the mirror, or another report of it counts.
     fn is_reported_again(&self, failure: &Record, after: &Journal) -> bool {
-        let content = |it: &Record| (it.key.clone(), it.value.clone());
+        let content = |record: &Record| (record.key.clone(), record.value.clone());
         self.contents.contains(&content(failure))
             || after.records.iter().any(|(at, other)| {
                 content(other) == content(failure)
-                    && fates(after, *at).any(|it| *it != Fate::Dropped)
+                    && fates(after, *at).any(|fate| *fate != Fate::Dropped)
             })
     }
 
@@ -216,7 +218,7 @@ impl Mirror {
 fn keep_resolved(letters: &mut Vec<Record>, cases: &[Record]) {
     let steps = cases
         .iter()
-        .filter_map(|it| Step::read(it.key.as_ref()?, it.value.as_ref()));
+        .filter_map(|record| Step::read(record.key.as_ref()?, record.value.as_ref()));
     let cases: BTreeMap<_, _> = steps.map(|step| (step.id.to_string(), step.case)).collect();
     letters.retain(|letter| {
         let case = lineage::text(&letter.headers, "redrive-case").and_then(|id| cases.get(id));
@@ -225,6 +227,9 @@ fn keep_resolved(letters: &mut Vec<Record>, cases: &[Record]) {
 }
 
 fn fates(journal: &Journal, root: RecordOrigin) -> impl Iterator<Item = &Fate> {
-    let endings = journal.endings.iter().filter(move |it| it.root == root);
-    endings.map(|it| &it.fate)
+    let endings = journal
+        .endings
+        .iter()
+        .filter(move |ending| ending.root == root);
+    endings.map(|ending| &ending.fate)
 }

@@ -45,7 +45,7 @@ pub(crate) fn run(
     let event = interruption.event;
     let mut old = World::new(interruption.plan.clone(), bug, lines);
     run_world(&mut old, |old| match event {
-        Event::Failover(at) => advance(old, Duration::MAX, |it| it.now >= at),
+        Event::Failover(at) => advance(old, Duration::MAX, |world| world.now >= at),
         Event::Growth(_) | Event::StateLoss => drive(old),
     })?;
     let mut new = World::new(interruption.next_plan(old.now), bug, lines);
@@ -76,7 +76,10 @@ pub(crate) fn run(
                 let place = TopicPartition::lane(lane, partition);
                 new.cluster.pad(place, old.cluster.log(place).end());
                 let committed = old.cluster.committed(place);
-                offsets.extend(committed.map(|it| (place, it.offset, it.metadata.clone())));
+                offsets.extend(
+                    committed
+                        .map(|committed| (place, committed.offset, committed.metadata.clone())),
+                );
             }
         }
         start(&old, new, state, offsets)?;
@@ -113,7 +116,12 @@ fn grown_state(old: &World, new: &World) -> Result<State, Finding> {
         state.take(partition, &committed(old, Topic::State, partition));
     }
     // These refer to cases and to records in tiers.
-    state.retain(|_, it| !matches!(it, StateEntry::Blockers { .. } | StateEntry::Withdrawn(..)));
+    state.retain(|_, entry| {
+        !matches!(
+            entry,
+            StateEntry::Blockers { .. } | StateEntry::Withdrawn(..)
+        )
+    });
     let snapshot = state.snapshot();
     let policy = &new.plan.policy;
     let partitions = NonZeroU32::new(new.plan.partitions as u32).unwrap();
@@ -154,7 +162,10 @@ fn check_versions_moved(before: &State, after: &State, plan: &Plan) -> Result<()
             continue;
         };
         let to = plan.partition_of(Some(key).filter(|_| is_by_record));
-        if !after.entries(to.unwrap_or(*from)).any(|it| it == known) {
+        if !after
+            .entries(to.unwrap_or(*from))
+            .any(|entry| entry == known)
+        {
             return found("moved version", format!("{to:?} lacks {known:?}"));
         }
     }
@@ -170,23 +181,25 @@ fn committed(world: &World, topic: Topic, partition: i32) -> Vec<Record> {
 
 impl State {
     fn take(&mut self, partition: i32, records: &[Record]) {
-        for it in records {
-            self.put(partition, it.key.clone().unwrap(), it.value.clone());
+        for record in records {
+            self.put(partition, record.key.clone().unwrap(), record.value.clone());
         }
     }
 
     fn put(&mut self, partition: i32, key: Bytes, value: Option<Bytes>) {
-        self.0.retain(|it| (it.0, &it.1) != (partition, &key));
+        self.0
+            .retain(|stored| (stored.0, &stored.1) != (partition, &key));
         self.0.extend(value.map(|value| (partition, key, value)));
     }
 
     fn entries(&self, partition: i32) -> impl Iterator<Item = StateEntry<'_>> {
-        let of_task = self.0.iter().filter(move |it| it.0 == partition);
+        let of_task = self.0.iter().filter(move |stored| stored.0 == partition);
         of_task.map(|(_, key, value)| entry(key, value))
     }
 
     fn retain(&mut self, keeps: impl Fn(i32, &StateEntry<'_>) -> bool) {
-        self.0.retain(|it| keeps(it.0, &entry(&it.1, &it.2)));
+        self.0
+            .retain(|stored| keeps(stored.0, &entry(&stored.1, &stored.2)));
     }
 
     fn snapshot(&self) -> StateSnapshot {

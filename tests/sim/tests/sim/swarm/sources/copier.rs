@@ -83,7 +83,7 @@ impl Sources {
             .copiers
             .open
             .as_ref()
-            .is_some_and(|it| world.now > it.begun + timeout)
+            .is_some_and(|open| world.now > open.begun + timeout)
         {
             self.fence(world)?;
         }
@@ -104,7 +104,9 @@ impl Sources {
             let epoch = self.copiers.epoch;
             let is_updated = !world.has_copier_faults() || self.random.chance(10);
             let list = self.topics.lists.of(slot, is_updated).clone();
-            let is_same = |it: &Process| (it.life, it.epoch) == (life, epoch) && it.list == list;
+            let is_same = |process: &Process| {
+                (process.life, process.epoch) == (life, epoch) && process.list == list
+            };
             let mut process = match process.filter(is_same) {
                 Some(process) => process,
                 None => self.start(world, life, list)?,
@@ -150,9 +152,9 @@ impl Sources {
             .topics
             .offsets
             .get(&(policy.source.clone(), LIST_PARTITION));
-        let mark = mark.map(|it| match world.bug {
+        let mark = mark.map(|stored| match world.bug {
             Some(Bug::ListChangeMissed) => complete_list_mark(&list, |_| true),
-            Some(_) | None => it.metadata.clone(),
+            Some(_) | None => stored.metadata.clone(),
         });
         let now = world.now;
         Ok(Process {
@@ -219,7 +221,7 @@ impl Sources {
             let place = TopicPartition::lane(Lane::Source, task.0);
             let copy = match failure {
                 Some(failure) => {
-                    let earlier = writes.iter().filter(|(it, _)| *it == place).count();
+                    let earlier = writes.iter().filter(|(target, _)| *target == place).count();
                     let offset = world.cluster.log(place).end() + earlier as i64;
                     let root = RecordOrigin { place, offset };
                     copy_of_failure(failure, (&origin, root), form, world.wall(0))
@@ -237,7 +239,7 @@ impl Sources {
                 start: process.start.take(),
                 topics: origins
                     .iter()
-                    .map(|it| process.adopted[&it.topic])
+                    .map(|origin| process.adopted[&origin.topic])
                     .collect(),
                 origins,
                 refused,
@@ -255,7 +257,10 @@ impl Sources {
         world.log_line(format_args!("copier: {ending:?} {:?}", open.offsets));
         if ending == TxnEnd::Committed || world.bug == Some(Bug::CopyOffsetsOutside) {
             self.topics.commit(open.offsets);
-            if open.start.is_some_and(|it| self.topics.commit_start(it)) {
+            if open
+                .start
+                .is_some_and(|start| self.topics.commit_start(start))
+            {
                 world.note_sources("skipped by start");
             }
         }
@@ -295,22 +300,22 @@ impl Process {
         self.discover_at = world.now + DISCOVERY_INTERVAL;
         let now = Monotonic::from_start(world.now);
         let matching = topics.on(&self.list);
-        let listed = matching.iter().map(|(_, it)| {
-            let id = Some(it.id);
-            let partitions = it.logs.len();
-            (it.name.clone(), Listed { id, partitions })
+        let listed = matching.iter().map(|(_, topic)| {
+            let id = Some(topic.id);
+            let partitions = topic.logs.len();
+            (topic.name.clone(), Listed { id, partitions })
         });
         let listed = listed.collect();
         refusals.on_discovered(&listed);
         let due = self.copier.discover(listed, now);
         for (index, topic) in matching
             .into_iter()
-            .filter(|(_, it)| due.contains(&it.name))
+            .filter(|(_, topic)| due.contains(&topic.name))
         {
             let facts = (0..).map(Partition).zip(&topic.logs).map(|(number, log)| {
                 let stored = topics.offsets.get(&(topic.name.clone(), number)).cloned();
                 let end = match &stored {
-                    Some(it) if world.bug == Some(Bug::GrowthBarrierMissing) => it.next,
+                    Some(stored) if world.bug == Some(Bug::GrowthBarrierMissing) => stored.next,
                     Some(_) | None => Offset(log.end),
                 };
                 PartitionFacts {
@@ -333,7 +338,7 @@ impl Process {
         if self.copier.needs_progress(now) {
             let before = std::mem::replace(&mut self.progress, progress(world));
             let both = self.progress.iter().zip(before);
-            self.finished += both.map(|(it, old)| it.done.since(old.done)).sum::<u64>();
+            self.finished += both.map(|(new, old)| new.done.since(old.done)).sum::<u64>();
             self.copier.on_progress(&self.progress, now);
         }
     }
@@ -346,10 +351,11 @@ impl Process {
         random: &mut Random,
     ) -> Vec<(Origin, Option<&'a SourceRecord>)> {
         let changes = self.copier.fetch_changes();
-        self.fetches.retain(|it, _| !changes.close.contains(it));
-        for it in changes.open {
-            let from = (self.adopted[&it.topic], it.offset.0);
-            self.fetches.insert((it.topic, it.partition), from);
+        self.fetches
+            .retain(|place, _| !changes.close.contains(place));
+        for origin in changes.open {
+            let from = (self.adopted[&origin.topic], origin.offset.0);
+            self.fetches.insert((origin.topic, origin.partition), from);
         }
         let mut fetches: Vec<_> = self.fetches.iter_mut().collect();
         let first = random.index(fetches.len());
@@ -368,7 +374,7 @@ impl Process {
             };
             let mut records = log.records.range(*next..);
             let taken = records.by_ref().take(*random.pick(&[0, 3, 500]));
-            fetched.extend(taken.map(|(offset, it)| (at(*offset), Some(it))));
+            fetched.extend(taken.map(|(offset, record)| (at(*offset), Some(record))));
             *next = records.next().map_or(log.end, |(offset, _)| *offset);
             fetched.push((at(*next), None));
         }
@@ -407,10 +413,13 @@ fn lead_records(world: &World) -> u64 {
 fn progress(world: &World) -> Vec<InputProgress> {
     let of_task = |partition| {
         let place = TopicPartition::lane(Lane::Source, partition);
-        let task = world.cluster.committed(place).map(|it| StoredOffset {
-            next: Offset(it.offset),
-            metadata: it.metadata.clone(),
-        });
+        let task = world
+            .cluster
+            .committed(place)
+            .map(|committed| StoredOffset {
+                next: Offset(committed.offset),
+                metadata: committed.metadata.clone(),
+            });
         let log = world.cluster.log(place);
         InputProgress::new(&(Offset(log.start())..Offset(log.end())), task.as_ref())
     };
@@ -423,7 +432,7 @@ fn copy_of_failure(
     form: Option<Form>,
     now: Timestamp,
 ) -> Record {
-    if form.is_some_and(|it| it != Form::Alone) {
+    if form.is_some_and(|form| form != Form::Alone) {
         failure.not_copied.get_or_insert(Reason::TooLarge);
         failure.record.value = None;
     }
@@ -437,7 +446,7 @@ fn copy_of_failure(
 fn copy_of(source: &SourceRecord, origin: &Origin, form: Option<Form>, now: Timestamp) -> Record {
     let record = &source.record;
     let not_copied = form
-        .filter(|it| *it != Form::Alone)
+        .filter(|form| *form != Form::Alone)
         .map(|_| Reason::TooLarge)
         .or((record.unnamed_headers > 0).then_some(Reason::BadHeaderName));
     let copied = Copied {

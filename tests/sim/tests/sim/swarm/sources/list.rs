@@ -62,7 +62,7 @@ impl Lists {
         let is_older = self
             .committed
             .as_ref()
-            .is_none_or(|it| !it.contains(topic.as_str()));
+            .is_none_or(|list| !list.contains(topic.as_str()));
         self.starts_at_end && is_older
     }
 }
@@ -70,7 +70,7 @@ impl Lists {
 /// The list as names, or as a glob with excludes.
 fn list_without(excluded: &BTreeSet<u64>, random: &mut Random) -> TopicList {
     let pattern = |number: u64| TopicPattern::new(&format!("{PREFIX}{number}"));
-    let names = (0..NAMES).filter(|it| !excluded.contains(it));
+    let names = (0..NAMES).filter(|number| !excluded.contains(number));
     let names: Vec<_> = names.map(pattern).collect();
     match !names.is_empty() && random.chance(30) {
         true => TopicList {

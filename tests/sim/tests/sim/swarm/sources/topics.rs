@@ -115,32 +115,35 @@ impl Topics {
     }
 
     pub(super) fn live(&self) -> impl Iterator<Item = (usize, &Topic)> {
-        self.all.iter().enumerate().filter(|(_, it)| !it.is_deleted)
+        self.all
+            .iter()
+            .enumerate()
+            .filter(|(_, topic)| !topic.is_deleted)
     }
 
     pub(super) fn on(&self, list: &TopicList) -> Vec<(usize, &Topic)> {
-        let is_on = |(_, it): &(usize, &Topic)| list.contains(it.name.as_str());
+        let is_on = |(_, topic): &(usize, &Topic)| list.contains(topic.name.as_str());
         self.live().filter(is_on).collect()
     }
 
     pub(super) fn is_copied(&self) -> bool {
         let listed = self.on(&self.lists.current);
-        let mut logs = listed.iter().flat_map(|(_, it)| &it.logs);
-        logs.all(|it| it.uncopied.is_empty())
+        let mut logs = listed.iter().flat_map(|(_, topic)| &topic.logs);
+        logs.all(|log| log.uncopied.is_empty())
     }
 
     pub(super) fn first_uncopied(&self) -> Vec<Timestamp> {
         let listed = self.on(&self.lists.current);
-        let logs = listed.iter().flat_map(|(_, it)| &it.logs);
-        let first = logs.filter_map(|it| it.records.get(it.uncopied.front()?));
-        first.map(|it| it.record.timestamp).collect()
+        let logs = listed.iter().flat_map(|(_, topic)| &topic.logs);
+        let first = logs.filter_map(|log| log.records.get(log.uncopied.front()?));
+        first.map(|first| first.record.timestamp).collect()
     }
 
     /// The number of records with this origin, also in deleted topics.
     fn count_at(&self, origin: &Origin) -> usize {
-        let named = self.all.iter().filter(|it| it.name == origin.topic);
-        let logs = named.filter_map(|it| it.logs.get(origin.partition.0 as usize));
-        logs.filter(|it| it.records.contains_key(&origin.offset.0))
+        let named = self.all.iter().filter(|topic| topic.name == origin.topic);
+        let logs = named.filter_map(|topic| topic.logs.get(origin.partition.0 as usize));
+        logs.filter(|log| log.records.contains_key(&origin.offset.0))
             .count()
     }
 
@@ -152,13 +155,17 @@ impl Topics {
     /// What a copier that starts now with this list must make of `start`.
     pub(super) fn start_with(&self, list: &TopicList) -> Start {
         let mut older = self.on(list);
-        older.retain(|(_, it)| {
-            self.lists.skips(&it.name) && self.offsets.keys().all(|(name, _)| *name != it.name)
+        older.retain(|(_, topic)| {
+            self.lists.skips(&topic.name)
+                && self.offsets.keys().all(|(name, _)| *name != topic.name)
         });
-        let ends = |it: &Topic| it.logs.iter().map(|log| log.end).collect();
+        let ends = |topic: &Topic| topic.logs.iter().map(|log| log.end).collect();
         Start {
             list: list.clone(),
-            skipped: older.iter().map(|(index, it)| (*index, ends(it))).collect(),
+            skipped: older
+                .iter()
+                .map(|(index, topic)| (*index, ends(topic)))
+                .collect(),
         }
     }
 
@@ -168,8 +175,8 @@ impl Topics {
         let mut skips = false;
         for (index, ends) in start.skipped {
             for (log, end) in self.all[index].logs.iter_mut().zip(ends) {
-                skips |= log.uncopied.front().is_some_and(|it| *it < end);
-                log.uncopied.retain(|it| *it >= end);
+                skips |= log.uncopied.front().is_some_and(|offset| *offset < end);
+                log.uncopied.retain(|offset| *offset >= end);
             }
         }
         skips
@@ -177,7 +184,7 @@ impl Topics {
 
     /// The offsets of a new topic are often those of the input topic too. A recreated one starts at 0.
     fn create(&mut self, number: i32, random: &mut Random) {
-        let is_new = self.all.iter().all(|it| it.number != number);
+        let is_new = self.all.iter().all(|topic| topic.number != number);
         let count = match self.placement {
             // Another count would move keys to other tasks.
             Placement::SourcePartition => 1 + number as u64 % 3,
@@ -204,7 +211,7 @@ impl Topics {
     /// Changes one topic, and says how.
     pub(super) fn change(&mut self, now: Duration, random: &mut Random) -> &'static str {
         let number = random.below(NAMES) as i32;
-        let Some(topic) = self.all.iter_mut().rfind(|it| it.number == number) else {
+        let Some(topic) = self.all.iter_mut().rfind(|topic| topic.number == number) else {
             self.create(number, random);
             return "source created";
         };
@@ -301,8 +308,8 @@ impl Topics {
 
     pub(super) fn commit(&mut self, offsets: Vec<(Origin, String)>) {
         for (origin, metadata) in offsets {
-            let id = CopyMark::read(&metadata).and_then(|it| it.topic);
-            if let Some(topic) = self.all.iter_mut().find(|it| Some(it.id) == id) {
+            let id = CopyMark::read(&metadata).and_then(|mark| mark.topic);
+            if let Some(topic) = self.all.iter_mut().find(|topic| Some(topic.id) == id) {
                 topic.known = topic.known.max(origin.partition.0 as usize + 1);
             }
             let next = origin.offset;
@@ -323,9 +330,9 @@ impl Topics {
         let (name, partition, offset, timestamp) =
             lineage::origin_in(&copy.headers).expect("a copy has an origin");
         let origin = format!("{name}/{partition}/{offset}");
-        let has_it = |it: &&mut Topic| {
-            let log = it.logs.get(partition as usize);
-            it.name.as_str() == name && log.is_some_and(|it| it.records.contains_key(&offset))
+        let has_it = |topic: &&mut Topic| {
+            let log = topic.logs.get(partition as usize);
+            topic.name.as_str() == name && log.is_some_and(|log| log.records.contains_key(&offset))
         };
         let Some(topic) = self.all.get_mut(topic).filter(has_it) else {
             return found("copy", format!("{origin} is no source record"));
@@ -377,7 +384,7 @@ impl Topics {
             newest.insert(partition as usize, serial);
         }
         let earlier = order_key(order, copy).and_then(|key| self.tasks.insert(key, task));
-        match earlier.filter(|it| *it != task) {
+        match earlier.filter(|earlier| *earlier != task) {
             Some(other) => found("copy order", format!("{origin} is not in task {other}")),
             None => Ok(None),
         }

@@ -39,9 +39,9 @@ pub(crate) fn decode(input: &mut Input) {
         Input::Shutdown(reads) => return reads.iter_mut().for_each(decode),
         _ => return,
     };
-    for record in records.iter_mut().filter(|it| it.value.is_some()) {
+    for record in records.iter_mut().filter(|record| record.value.is_some()) {
         record.decoded = Some(Box::new(Ok(Decoded {
-            order_key: key_in(record).map(|it| Found::Text(Bytes::copy_from_slice(it))),
+            order_key: key_in(record).map(|key| Found::Text(Bytes::copy_from_slice(key))),
             ..Decoded::default()
         })));
     }
