@@ -374,12 +374,16 @@ impl Redactor {
         } else {
             mask.clone()
         };
-        let key = key.filter(|_| !mask.is_empty());
+        let key = if mask.is_empty() { None } else { key };
         let is_object = |key: &&[u8]| key.trim_ascii_start().starts_with(b"{") && is_json(key);
         // A key with fields can have columns that the value lacks.
         let key_fields = decoded.key.or(key.filter(is_object));
         // A tombstone has no value that shows whether its key is a masked field.
-        let bare_key = key.filter(|_| decoded.value.or(value).is_none() && key_fields.is_none());
+        let bare_key = if decoded.value.or(value).is_none() && key_fields.is_none() {
+            key
+        } else {
+            None
+        };
         let secret_key = bare_key.filter(|key| key.len() >= SHORTEST_SECRET_KEY);
         let secrets = mask
             .secrets(decoded.value.or(value), headers)

@@ -256,10 +256,7 @@ impl<'a> StateEntry<'a> {
                 if let Some(lane) = finished::lane_in(whole) {
                     return Ok(Self::Finished(lane));
                 }
-                let lane = rest
-                    .part()
-                    .filter(|_| rest.0.is_empty())
-                    .ok_or(BadStateEntry::Key)?;
+                let lane = rest.last_part().ok_or(BadStateEntry::Key)?;
                 let lane = str::from_utf8(lane)
                     .map_err(|_| BadStateEntry::Key)?
                     .to_owned();
@@ -272,10 +269,7 @@ impl<'a> StateEntry<'a> {
                 Ok(Self::Position { lane, position })
             }
             APPLIED => {
-                let key = rest
-                    .part()
-                    .filter(|_| rest.0.is_empty())
-                    .ok_or(BadStateEntry::Key)?;
+                let key = rest.last_part().ok_or(BadStateEntry::Key)?;
                 let bad = |format, length| BadStateEntry::Applied {
                     key: key.to_vec(),
                     format,
@@ -290,9 +284,8 @@ impl<'a> StateEntry<'a> {
                 }
                 let key = rest.part().ok_or(BadStateEntry::Key)?;
                 let position = rest
-                    .part()
-                    .and_then(|position| position.try_into().ok())
-                    .filter(|_| rest.0.is_empty());
+                    .last_part()
+                    .and_then(|position| position.try_into().ok());
                 let position = position.map(i64::from_be_bytes).ok_or(BadStateEntry::Key)?;
                 let bad = |format, length| {
                     let problem = format!("format `{format}`, `{length}` bytes");
@@ -314,10 +307,7 @@ impl<'a> StateEntry<'a> {
                 })
             }
             BLOCKERS => {
-                let key = rest
-                    .part()
-                    .filter(|_| rest.0.is_empty())
-                    .ok_or(BadStateEntry::Key)?;
+                let key = rest.last_part().ok_or(BadStateEntry::Key)?;
                 let bad = |format, length| BadStateEntry::Blockers {
                     key: key.to_vec(),
                     format,
@@ -375,7 +365,7 @@ pub fn position_key(lane: &str) -> Bytes {
 pub(crate) fn position_name(key: &[u8]) -> Option<&str> {
     let mut rest = PartReader(key);
     rest.part().filter(|kind| *kind == POSITION)?;
-    str::from_utf8(rest.part().filter(|_| rest.0.is_empty())?).ok()
+    str::from_utf8(rest.last_part()?).ok()
 }
 
 /// Whether the group's offset of one of redrive's own topics was set back behind its checkpoint. The
@@ -461,6 +451,12 @@ impl<'a> PartReader<'a> {
         let (part, rest) = self.0.split_at_checked(length)?;
         self.0 = rest;
         Some(part)
+    }
+
+    /// The next part, if no bytes follow it.
+    pub(crate) fn last_part(&mut self) -> Option<&'a [u8]> {
+        let part = self.part()?;
+        self.0.is_empty().then_some(part)
     }
 }
 

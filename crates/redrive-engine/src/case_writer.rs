@@ -247,7 +247,9 @@ impl CaseWriter<'_> {
             && case
                 .as_ref()
                 .is_some_and(|case| case.state == State::Failed);
-        if let Some((id, state)) = id.zip(state).filter(|_| !has_ended) {
+        if let Some((id, state)) = id.zip(state)
+            && !has_ended
+        {
             let holder = Holder {
                 name: replay.id.as_str().into(),
                 lease: Duration::ZERO,

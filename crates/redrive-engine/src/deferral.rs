@@ -302,7 +302,9 @@ impl Deferral {
             self.unpick(next);
         }
         // After a rewind, the offset can be listed already.
-        if let Some(key) = key.filter(|_| self.stored.get(position).is_none()) {
+        if let Some(key) = key
+            && self.stored.get(position).is_none()
+        {
             self.keys.insert(key, position);
             self.check_successor(key, position);
         }
@@ -318,7 +320,9 @@ impl Deferral {
         if let Some(stage) = from.deferred_at().and_then(|at| self.picked.get_mut(&at)) {
             *stage = Stage::Admitted;
         }
-        if let Some(key) = key.filter(|_| self.stored.get(position).is_none()) {
+        if let Some(key) = key
+            && self.stored.get(position).is_none()
+        {
             self.keys.remove(key, position);
             self.check_successor(key, position);
         }
@@ -458,7 +462,10 @@ impl Deferral {
         }
         if load.from == LoadFrom::State {
             for position in std::mem::take(&mut self.loading_bodies) {
-                match self.body(position).filter(|_| self.is_requested(position)) {
+                if !self.is_requested(position) {
+                    continue;
+                }
+                match self.body(position) {
                     Some(at) if load.offsets.binary_search(&at).is_err() => return Some(at),
                     Some(_) => self.unpick(position),
                     None => {}
@@ -684,7 +691,9 @@ impl Deferral {
     fn note_if_next(&mut self, offset: Offset) -> Option<()> {
         let is_head = self.picked.get(&offset) == Some(&Stage::Loaded) && self.is_next(offset);
         let backlog = self.backlogs.get_mut(self.stored.get(offset)?.tenant)?;
-        backlog.next_per_key.extend(is_head.then_some(offset));
+        if is_head {
+            backlog.next_per_key.insert(offset);
+        }
         Some(())
     }
 

@@ -52,7 +52,11 @@ impl Engine {
         writer: WriterId,
         seed: u64,
     ) -> Self {
-        let routing = routing.filter(|_| config.policy.batch.is_none());
+        let routing = if config.policy.batch.is_some() {
+            None
+        } else {
+            routing
+        };
         Self {
             assignment: Assignment::new(seed),
             dispatcher: Dispatcher::new(&config.policy, routing, seed),

@@ -296,9 +296,17 @@ fn pop_due(task: &mut Task, lane: Lane, cx: &mut Context<'_>) -> Option<Buffered
         return None;
     }
     let timer = Timer::LaneDue(task.partition, task.epoch, lane);
-    let queues_until = key_queues::source_waits_until(task, cx).filter(|_| lane == Lane::Source);
+    let queues_until = if lane == Lane::Source {
+        key_queues::source_waits_until(task, cx)
+    } else {
+        None
+    };
     let state = task.lane_mut(lane)?;
-    let delayed_until = state.delayed_until(cx.now.mono).filter(|_| !is_withdrawn);
+    let delayed_until = if is_withdrawn {
+        None
+    } else {
+        state.delayed_until(cx.now.mono)
+    };
     if let Some(due) = delayed_until.or(queues_until) {
         if state.wakes_at.is_none_or(|at| at > due) {
             state.wakes_at = Some(due);
@@ -395,7 +403,11 @@ fn enter_window(
             // the start.
             let may_block =
                 !(is_filtered && matches!(read_from.acts_as(id.lane), Lane::Source | Lane::Held));
-            let tracked = key.filter(|_| may_block && task.order.holds_records());
+            let tracked = if may_block && task.order.holds_records() {
+                key
+            } else {
+                None
+            };
             let held_fate = if tracked.is_none() || !order.is_strict {
                 None
             } else if read_from.is_source_record(id.lane) {

@@ -371,7 +371,11 @@ fn settle(
         ..
     } = *pending;
     // A failure depends on no other record, unless the guard caused it.
-    let follows = follows.filter(|_| life_before_guard.is_some() || fate.is_success());
+    let follows = if life_before_guard.is_some() || fate.is_success() {
+        follows
+    } else {
+        None
+    };
     let mut settled = Box::new(Settled {
         id,
         envelope,

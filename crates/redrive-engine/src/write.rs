@@ -265,10 +265,12 @@ fn body(
     now: Timestamp,
     packer: &mut Packer,
 ) -> Option<Write> {
+    if !settled.writes_body() {
+        return None;
+    }
     let envelope = &*settled.envelope;
-    let position = settled.fate.deferred_at(settled.read_from, envelope);
     let record = Deferred {
-        offset: position.filter(|_| settled.writes_body())?,
+        offset: settled.fate.deferred_at(settled.read_from, envelope)?,
         tenant: &settled.tenant,
         key: digest(envelope, &policy.order),
     };

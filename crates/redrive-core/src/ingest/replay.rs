@@ -61,10 +61,12 @@ pub fn read_replay_record(
         problem: HeaderProblem::Missing,
     })?;
     let count = |name| {
-        Ok(control
-            .optional(name, non_negative)?
-            .filter(|_| errand == ReplayKind::Import)
-            .unwrap_or(0))
+        let count = control.optional(name, non_negative)?.unwrap_or(0);
+        Ok(if errand == ReplayKind::Import {
+            count
+        } else {
+            0
+        })
     };
     let life = read_retry_state(&control, count(&name::ATTEMPT)?, count(&name::EXECUTIONS)?)?;
     let life = RetryState {

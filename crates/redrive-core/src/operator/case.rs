@@ -185,27 +185,27 @@ impl Case {
 
     /// Returns when the claim expires or expired.
     pub fn lease_end(&self) -> Option<Timestamp> {
-        let holder = self
-            .holder
-            .as_ref()
-            .filter(|_| self.state == State::Claimed)?;
+        if self.state != State::Claimed {
+            return None;
+        }
+        let holder = self.holder.as_ref()?;
         Some(self.changed.plus(holder.lease))
     }
 
     /// Returns the operator who holds the claim at `now`.
     pub fn owner(&self, now: Timestamp) -> Option<&str> {
-        self.holder
-            .as_ref()
-            .filter(|_| self.state_at(now) == State::Claimed)
-            .map(|holder| &*holder.name)
+        if self.state_at(now) != State::Claimed {
+            return None;
+        }
+        self.holder.as_ref().map(|holder| &*holder.name)
     }
 
     /// Returns the id of the replay that holds or finished the case.
     pub fn replay(&self) -> Option<&str> {
-        self.holder
-            .as_ref()
-            .filter(|_| self.state != State::Claimed)
-            .map(|holder| &*holder.name)
+        if self.state == State::Claimed {
+            return None;
+        }
+        self.holder.as_ref().map(|holder| &*holder.name)
     }
 
     /// Formats the state and its holder for display.

@@ -263,7 +263,8 @@ impl Secrets {
                     shown.push_str(if at < hidden_to { "" } else { MASKED });
                     hidden_to = hidden_to.max(at.saturating_add(secret.len()));
                 }
-                None => shown.extend((at >= hidden_to).then_some(letter)),
+                None if at >= hidden_to => shown.push(letter),
+                None => {}
             }
         }
         shown

@@ -59,12 +59,12 @@ impl Pointer {
                 item: item(name),
             }),
         };
-        let names = text.split('.').filter(|_| !text.is_empty());
-        Self::new(
-            text,
-            names.map(named).collect::<Result<_, _>>()?,
-            Notation::Avro,
-        )
+        let steps = if text.is_empty() {
+            Vec::new()
+        } else {
+            text.split('.').map(named).collect::<Result<_, _>>()?
+        };
+        Self::new(text, steps, Notation::Avro)
     }
 
     fn new(text: &str, steps: Vec<Step>, notation: Notation) -> Result<Self, BadPointer> {
@@ -149,9 +149,11 @@ fn step(escaped: &str) -> Result<Step, BadPointer> {
 }
 
 fn item(name: &str) -> Option<usize> {
-    name.parse()
-        .ok()
-        .filter(|_| name == "0" || name.starts_with(|c: char| matches!(c, '1'..='9')))
+    if name == "0" || name.starts_with(|c: char| matches!(c, '1'..='9')) {
+        name.parse().ok()
+    } else {
+        None
+    }
 }
 
 impl fmt::Display for Pointer {

@@ -122,8 +122,12 @@ impl Restorer<'_> {
         edited: &str,
         path: &str,
     ) -> Result<Option<String>, UnknownStars> {
-        let texts = string(shown).zip(string(edited));
-        let Some((shown_text, edited_text)) = texts.filter(|_| edited.contains(MASKED)) else {
+        let texts = if edited.contains(MASKED) {
+            string(shown).zip(string(edited))
+        } else {
+            None
+        };
+        let Some((shown_text, edited_text)) = texts else {
             return Ok((shown == edited).then(|| original.to_owned()));
         };
         let original_text = string(original);

@@ -85,7 +85,7 @@ impl<'a> GuardKey<'a> {
             LATE => Self::Late,
             _ => return None,
         };
-        rest.part().filter(|_| rest.0.is_empty()).map(kind)
+        rest.last_part().map(kind)
     }
 
     /// Encodes the entry key.
@@ -159,9 +159,13 @@ impl Attempts {
         uses_offsets: bool,
     ) -> Option<EarlierFailure> {
         // With offsets, the list keeps its lowest versions, and the floor can be a success.
-        let unlisted_below = self.unlisted_below().filter(|_| !uses_offsets);
+        let unlisted_below = if uses_offsets {
+            None
+        } else {
+            self.unlisted_below()
+        };
         let floor = self.floor_version();
-        let unlisted = floor.filter(|_| floor < unlisted_below);
+        let unlisted = if floor < unlisted_below { floor } else { None };
         let mut failed = unlisted.into_iter().chain(self.outstanding());
         if let Some(failed) = failed.find(|failed| newest < Some(*failed) && *failed < version) {
             return Some(EarlierFailure::Version(failed));
@@ -220,8 +224,10 @@ impl Attempts {
 
     /// If the list is full, any version below its first may be outstanding too.
     fn unlisted_below(&self) -> Option<Version> {
-        let is_full = self.outstanding.len() >= MAX_OUTSTANDING;
-        self.outstanding.first().copied().filter(|_| is_full)
+        if self.outstanding.len() < MAX_OUTSTANDING {
+            return None;
+        }
+        self.outstanding.first().copied()
     }
 }
 

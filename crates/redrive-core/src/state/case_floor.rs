@@ -44,7 +44,10 @@ impl CaseFloor {
 
     /// Returns `None` for any other record of the cases topic.
     pub fn read(key: Option<&[u8]>, value: Option<&[u8]>) -> Option<Self> {
-        Self::from_value(value.filter(|_| key == Some(KEY))?)
+        if key != Some(KEY) {
+            return None;
+        }
+        Self::from_value(value?)
     }
 
     /// Decodes the value of either entry.

@@ -189,10 +189,11 @@ impl FromStr for LaneMark {
     /// Parses the text form, ignoring unknown fields.
     fn from_str(text: &str) -> Result<Self, BadCommitMark> {
         let mut words = text.split(' ');
-        let known = words.next() == Some("1");
-        let id = words
-            .find_map(|word| word.strip_prefix("id=")?.parse().ok())
-            .filter(|_| known);
+        let id = if words.next() == Some("1") {
+            words.find_map(|word| word.strip_prefix("id=")?.parse().ok())
+        } else {
+            None
+        };
         id.map(Self).ok_or_else(|| BadCommitMark {
             text: text.to_owned(),
         })

@@ -145,8 +145,9 @@ impl MirroredTask<'_> {
                 plan.repeated_keys.insert(Bytes::copy_from_slice(key));
             }
             if has_versions {
-                let kept = self.attempts.get(key).filter(|_| repeats.is_empty());
-                if let Some(value) = kept.and_then(|attempts| history.attempts(attempts, &self.log))
+                if repeats.is_empty()
+                    && let Some(attempts) = self.attempts.get(key)
+                    && let Some(value) = history.attempts(attempts, &self.log)
                 {
                     plan.attempts.insert(Bytes::copy_from_slice(key), value);
                 }
@@ -237,7 +238,9 @@ impl<'a> KeyHistory<'a> {
                 || record.proof == Proof::Filtered && self.is_contiguous() && version > reached;
             if lacks_result {
                 let is_explained = is_dropped || overtakes && is_overtaken;
-                unproven.extend((!is_explained).then_some(record));
+                if !is_explained {
+                    unproven.push(record);
+                }
             } else if self.has_succeeded(record) {
                 succeeded.extend(version.map(|version| (version, record.fingerprint)));
             }
@@ -266,10 +269,11 @@ impl<'a> KeyHistory<'a> {
 
     /// Under `latest`, a tombstone without a version takes the one after its predecessor's.
     fn first_unversioned(&self, unproven: &[&MirroredRecord]) -> Option<Offset> {
+        if self.is_contiguous() {
+            return None;
+        }
         let found = unproven.iter().find(|record| record.version.is_none());
-        found
-            .filter(|_| !self.is_contiguous())
-            .map(|record| record.offset)
+        found.map(|record| record.offset)
     }
 
     /// The highest version that suppresses no record without a result.
@@ -294,7 +298,10 @@ impl<'a> KeyHistory<'a> {
         if let Some(lowest) = unproven.iter().filter_map(|record| record.version).min() {
             kept = kept.min(lowest.before());
         }
-        proven.max(kept.filter(|_| self.first_unversioned(unproven).is_none()))
+        if self.first_unversioned(unproven).is_some() {
+            return proven;
+        }
+        proven.max(kept)
     }
 
     /// The attempts entry with its floor at an offset of the mirror. That is 0 if its record was not read.
@@ -308,8 +315,10 @@ impl<'a> KeyHistory<'a> {
                 .rfind(|record| record.version == version)
         };
         // The record of a tombstone does not show the version that it was given.
-        let record =
-            last_of(Some(floor.version)).or_else(|| last_of(None).filter(|_| is_tombstone));
+        let mut record = last_of(Some(floor.version));
+        if record.is_none() && is_tombstone {
+            record = last_of(None);
+        }
         let offset = record.map_or(Offset(0), |record| record.offset);
         floor.position =
             SourcePosition::new((log.topic.as_str(), log.partition, offset), is_tombstone);

@@ -52,7 +52,7 @@ impl JobSlotId {
     pub(super) fn read(key: &[u8]) -> Option<Self> {
         let mut rest = PartReader(key);
         rest.part().filter(|kind| *kind == JOB_SLOT)?;
-        let id = rest.part().filter(|_| rest.0.is_empty())?;
+        let id = rest.last_part()?;
         Some(Self(u64::from_be_bytes(id.try_into().ok()?)))
     }
 }

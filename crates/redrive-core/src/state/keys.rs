@@ -108,8 +108,9 @@ impl Keys {
                 | BadStateEntry::Blockers { .. }
                 | BadStateEntry::Clock { .. }),
             ) => {
-                self.bad
-                    .extend(matters.then(|| (key.unwrap_or_default().to_vec(), bad)));
+                if matters {
+                    self.bad.insert(key.unwrap_or_default().to_vec(), bad);
+                }
                 return Ok(None);
             }
             other => other?,

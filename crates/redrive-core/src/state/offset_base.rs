@@ -103,7 +103,7 @@ impl OffsetBase {
     /// Returns whether the version of a retry or replay can have come from this task.
     pub fn has_assigned(self, envelope: &Envelope) -> bool {
         let offset = input::offset(envelope).0;
-        let version = envelope.version.filter(|_| offset >= 0);
+        let version = if offset >= 0 { envelope.version } else { None };
         let base = version.and_then(|version| version.0.checked_sub(offset));
         // The replay of a dead letter from before a failover has the version of its offset on the
         // mirror, and keeps its old origin.
@@ -240,7 +240,7 @@ impl Restored {
             || state
                 .stored
                 .map_or(state.has_history, OffsetBase::is_from_clock);
-        let clock = now.filter(|_| uses_clock);
+        let clock = if uses_clock { now } else { None };
         // A fixed margin would take the versions ahead of the clock.
         let reached = state.stored.map(|stored| match (clock, checkpoint) {
             (None, _) => stored.version(read_to),

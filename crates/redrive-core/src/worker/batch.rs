@@ -57,7 +57,7 @@ pub fn estimated_size(envelope: &Envelope) -> usize {
 pub fn ids(envelope: &Envelope) -> impl Iterator<Item = Bytes> {
     let own = envelope.foreign.iter().filter_map(|header| {
         let is_id = header.name.as_str().eq_ignore_ascii_case("ce_id");
-        header.value.clone().filter(|_| is_id)
+        if is_id { header.value.clone() } else { None }
     });
     own.chain([envelope.event_id()])
         .chain(envelope.identity.operation_id.clone())

@@ -66,9 +66,13 @@ impl FailureCopy {
         let reason = plain
             .reason
             .or_else(|| published.map(|published| published.reason.clone()));
-        let error = published
-            .filter(|_| plain.detail.is_empty())
-            .map_or(&plain.detail, |published| &published.detail);
+        let error = if plain.detail.is_empty()
+            && let Some(published) = published
+        {
+            &published.detail
+        } else {
+            &plain.detail
+        };
         // A plain copy keeps the headers of an earlier failure.
         let is_poison = plain.is_poison
             || !plain.is_given && published.is_some_and(|published| published.is_undecodable);
@@ -119,7 +123,9 @@ impl FailureCopy {
         } else {
             Some(NO_PAYLOAD)
         };
-        record.value.take_if(|_| not_copied.is_some());
+        if not_copied.is_some() {
+            record.value = None;
+        }
 
         // A share group's dead letter never has the record's headers.
         let lacks_headers = system == Some(ForeignSystem::ShareGroup);
@@ -149,7 +155,10 @@ impl FailureCopy {
 
     /// The origin whose record would add the payload, the headers or the token of a return.
     pub fn wanted(&self) -> Option<&Origin> {
-        self.report.origin.as_ref().filter(|_| self.wants_origin)
+        if !self.wants_origin {
+            return None;
+        }
+        self.report.origin.as_ref()
     }
 
     /// For a failure from before a failover. The mirror may have another record at its origin.
@@ -190,9 +199,11 @@ impl FailureCopy {
         self.record = Record {
             offset: self.record.offset,
             timestamp: self.record.timestamp,
-            value: found.value.filter(|_| self.not_copied.is_none()),
             ..found
         };
+        if self.not_copied.is_some() {
+            self.record.value = None;
+        }
     }
 
     /// The input partition. State is stored by it, so the result must never change.

@@ -459,7 +459,7 @@ impl Copier {
                     let mark = CopyMark {
                         topic: topic.id,
                         first_count: topic.first_count,
-                        until: cursor.until.filter(|_| !topic.is_partial),
+                        until: if topic.is_partial { None } else { cursor.until },
                     };
                     let origin = Origin {
                         topic: name.clone(),

@@ -69,7 +69,11 @@ pub(super) fn apply_fallback(
     }
     // The effect of a success is undone. That of a failure, which only starts a version sequence,
     // is kept.
-    let effect = settled.effect.take_if(|_| succeeded);
+    let effect = if succeeded {
+        settled.effect.take()
+    } else {
+        None
+    };
     let verdict = Verdict { class, reason };
     if cx.policy.order.is_strict && settled.fate.hold_position().is_some() {
         return settled.envelope.value.is_some()

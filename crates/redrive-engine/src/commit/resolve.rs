@@ -248,7 +248,9 @@ impl Committer {
         }
         for settled in &committed {
             if let Disposition::Answered(reply) = &settled.fate {
-                self.closed.extend(reply.closes_task.then_some(partition));
+                if reply.closes_task {
+                    self.closed.push(partition);
+                }
                 cx.outbox.report(Report::Answered {
                     partition,
                     reply: reply.clone(),

@@ -124,9 +124,11 @@ impl Deferral {
             let Some(offset) = position else { continue };
             changes.added.push(offset);
             let has_body = settled.writes_body();
-            changes
-                .bodies
-                .extend(has_body.then_some((offset, (settled.id, settled.body_due()))));
+            if has_body {
+                changes
+                    .bodies
+                    .insert(offset, (settled.id, settled.body_due()));
+            }
             if has_body || settled.read_from != ReadFrom::Deferred(offset) {
                 let chunk = chunks.entry(ChunkId::of(offset)).or_insert_with_key(stored);
                 chunk.insert(Deferred {

@@ -62,7 +62,10 @@ impl Deferral {
     pub(crate) fn start_lookup(&mut self, offset: Offset) -> Option<(LoadFrom, Vec<Offset>)> {
         let stored = &self.stored;
         let bodies = self.stored.bodies();
-        let tenant = stored.get(offset).filter(|_| !self.is_loading)?.tenant;
+        if self.is_loading {
+            return None;
+        }
+        let tenant = stored.get(offset)?.tenant;
         let of_tenant =
             std::iter::successors(Some(offset), |offset| stored.next_of(tenant, offset.next()));
         let of_any_tenant = stored.iter_from(offset).map(|record| record.offset);

@@ -31,7 +31,9 @@ impl FailingKeys {
     }
 
     pub(super) fn record_success(&mut self, key: Option<KeyHash>) {
-        if let Some(key) = key.filter(|_| !self.0.is_empty()) {
+        if let Some(key) = key
+            && !self.0.is_empty()
+        {
             self.0.remove(&key);
         }
     }

@@ -92,9 +92,11 @@ impl Contents {
         let ids: Vec<_> = batch::ids(envelope).collect();
         let has_new_ids = ids.iter().all(|id| !self.ids.contains(id));
         self.ids.extend(ids);
-        let key = order
-            .key_of(envelope)
-            .filter(|_| order.key != OrderKey::Partition);
+        let key = if order.key == OrderKey::Partition {
+            None
+        } else {
+            order.key_of(envelope)
+        };
         let hash = key.map(|key| self.keys.hasher().hash_one(key));
         hash.is_none_or(|hash| self.keys.insert(hash)) && has_new_ids
     }

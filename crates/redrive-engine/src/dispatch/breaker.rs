@@ -416,8 +416,11 @@ impl Breaker {
 
     /// The policy, if [`BreakerRule::Automatic`] applies.
     pub(crate) fn automatic(&self) -> Option<BreakerPolicy> {
-        self.policy
-            .filter(|_| self.counts_outages() && self.rule == BreakerRule::Automatic)
+        if self.counts_outages() && self.rule == BreakerRule::Automatic {
+            self.policy
+        } else {
+            None
+        }
     }
 
     fn count(&mut self, call: BreakerTally, now: Monotonic) {

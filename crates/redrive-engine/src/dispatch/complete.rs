@@ -359,7 +359,11 @@ impl Dispatcher {
                     self.outcome_rules()
                         .record_signal(&pending, signal, cx.now.mono);
                 }
-                let wait = failure.retry_after.filter(|_| !is_refusal);
+                let wait = if is_refusal {
+                    None
+                } else {
+                    failure.retry_after
+                };
                 // It needs another turn of its tenant.
                 let wait = wait.or(self.turns.has_tenants().then_some(Duration::ZERO));
                 requeue(task, id, pending, wait, cx);

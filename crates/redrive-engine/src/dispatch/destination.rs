@@ -62,9 +62,11 @@ impl Destinations {
         let adapts = policy.adaptive_concurrency && !policy.handler_timeout.is_zero();
         let destination = |_| Destination {
             breaker: Breaker::new(policy.breaker_counts, policy.breaker_rule),
-            limiter: ceiling
-                .filter(|_| adapts)
-                .map(|ceiling| ConcurrencyLimiter::new(ceiling, policy.handler_timeout)),
+            limiter: if adapts {
+                ceiling.map(|ceiling| ConcurrencyLimiter::new(ceiling, policy.handler_timeout))
+            } else {
+                None
+            },
             scheduler: Scheduler::default(),
             in_flight: 0,
             called_at: Monotonic::default(),

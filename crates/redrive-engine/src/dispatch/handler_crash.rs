@@ -143,13 +143,10 @@ pub(super) fn spread(
     random: &mut Random,
     cx: &Context<'_>,
 ) -> Duration {
-    let shortest = cx
-        .policy
-        .schedule
-        .tiers()
-        .next()
-        .filter(|_| cut_count(pending) > 1);
-    let Some((_, shortest)) = shortest else {
+    if cut_count(pending) <= 1 {
+        return wait;
+    }
+    let Some((_, shortest)) = cx.policy.schedule.tiers().next() else {
         return wait;
     };
     let left = pending

@@ -159,10 +159,10 @@ impl CrashIsolation {
 
 /// The source offsets of the records that are first in the call queues of an isolated task.
 fn candidates(task: &Task) -> impl Iterator<Item = (Share, Offset)> {
-    let shares = Share::ALL
-        .into_iter()
-        .filter(|_| task.dispatch.is_isolated() && task.can_call());
-    shares.filter_map(|share| {
+    Share::ALL.into_iter().filter_map(|share| {
+        if !task.dispatch.is_isolated() || !task.can_call() {
+            return None;
+        }
         let pending = task.waiting(task.dispatch.first(share)?)?;
         Some((share, input::offset(&pending.envelope)))
     })

@@ -177,7 +177,9 @@ impl<'a> OutcomeHandler<'a> {
 
     fn count_success(&mut self, pending: &ActiveDelivery, cx: &Context<'_>) {
         self.counts.succeeded += 1;
-        if let Some(started) = pending.started_at.filter(|_| pending.executions == 1) {
+        if let Some(started) = pending.started_at
+            && pending.executions == 1
+        {
             self.counts.times.add(cx.now.mono.since(started));
         }
         for party in party::parties_of(pending, self.destinations, cx.policy) {

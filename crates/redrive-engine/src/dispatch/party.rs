@@ -49,7 +49,9 @@ pub(super) fn count_failure(
     for party in parties_of(delivery, destinations, policy) {
         counts.add_failure(party, &failure);
     }
-    if let Some(key) = delivery.key.filter(|_| policy.order.keeps_state()) {
+    if let Some(key) = delivery.key
+        && policy.order.keeps_state()
+    {
         counts.add_key_failure(key, failure);
     }
 }

@@ -88,8 +88,11 @@ pub(crate) fn info_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> Rec
             let queued = lane.window.behind_key() / window * window;
             (most + queued).max(lane.window.len().saturating_sub(count))
         };
-        let reach = lanes().map(reach).max();
-        let reach = reach.filter(|_| task.commit_order == CommitOrder::Key);
+        let reach = if task.commit_order == CommitOrder::Key {
+            lanes().map(reach).max()
+        } else {
+            None
+        };
         info.in_doubt_count = info.in_doubt_count.max(reach.unwrap_or(most));
     }
     info
@@ -116,7 +119,11 @@ pub(super) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
         // Any record that is held or deferred now may have been released.
         let deferred = task.deferral.stored().iter().next_back();
         let finished = task.lanes.first().and_then(|source| source.finished.end());
-        let source_end = found.ends.first().filter(|_| is_position_unknown).copied();
+        let source_end = if is_position_unknown {
+            found.ends.first().copied()
+        } else {
+            None
+        };
         let all = source_end.or(found.lanes.first().map(|source| source.offset()));
         let held = if inherited.in_doubt_count > 0 {
             all.max(finished)
@@ -125,8 +132,9 @@ pub(super) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
         } else {
             previous.in_doubt_held_end
         };
-        inherited.in_doubt_held_end =
-            held.filter(|_| cx.policy.order.holds() || !task.deferral.stored().is_empty());
+        if cx.policy.order.holds() || !task.deferral.stored().is_empty() {
+            inherited.in_doubt_held_end = held;
+        }
     }
     if let Some(limit) = cx.policy.failure.crash_limit {
         inherited.starts = previous.starts;

@@ -46,7 +46,10 @@ pub(super) fn reason(task: &Task, id: DeliveryId, cx: &Context<'_>) -> Option<(R
         let detail = "the process died twice while it handled this record and no other";
         return Some((Reason::Lethal, detail.to_owned()));
     }
-    let limit = expires_after.filter(|_| !verifies)?;
+    if verifies {
+        return None;
+    }
+    let limit = expires_after?;
     expiry::has_expired(&pending.envelope, limit, cx.now.wall).then(|| {
         let created = pending.envelope.origin_timestamp.to_rfc3339();
         let limit = format_duration(limit);

@@ -51,9 +51,10 @@ impl Dispatcher {
         let healthy_probe = (is_failing && scheduler.wants_healthy_probe(probe_at))
             .then(|| self.turns.healthy_probe(to, scheduler, tasks))
             .flatten();
-        let blocked_until = probe_at
-            .filter(|_| !allows_first_attempts && healthy_probe.is_none())
-            .max(self.limits.bucket().empty_until(now));
+        let mut blocked_until = self.limits.bucket().empty_until(now);
+        if !allows_first_attempts && healthy_probe.is_none() {
+            blocked_until = blocked_until.max(probe_at);
+        }
         let next_call = self.next_slot(to, cx).max(NextCall::after(blocked_until));
         if let NextCall::At(at) = next_call {
             self.wakeup.no_later_than(at);
@@ -245,13 +246,14 @@ impl Dispatcher {
             attempt: pending.envelope.life.attempt.saturating_add(1),
             execution: pending.executions.max(1),
             due: pending.due,
-            lateness: pending
-                .due
-                .filter(|_| is_first)
-                .map(|due| now.wall.since(due)),
+            lateness: if is_first {
+                pending.due.map(|due| now.wall.since(due))
+            } else {
+                None
+            },
             json: None,
         };
-        let release = pending.release.filter(|_| is_first);
+        let release = if is_first { pending.release } else { None };
         *stage = DeliveryStage::Running(pending);
 
         *task.dispatch.in_flight_mut(to)? += 1;

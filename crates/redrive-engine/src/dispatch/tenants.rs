@@ -567,7 +567,9 @@ impl Tenants {
                                 Lane::Held => is_stopped,
                             }
                             && can_evict(*id);
-                        leaving.extend(leaves.then_some(*id));
+                        if leaves {
+                            leaving.push(*id);
+                        }
                         !leaves
                     });
                 }
@@ -592,7 +594,9 @@ impl Tenants {
             self.update(&tenant, now, |activity| {
                 for share in Share::ALL {
                     activity.queues.of_mut(share).retain(|(id, _)| {
-                        taken.extend((id.partition == partition).then_some(*id));
+                        if id.partition == partition {
+                            taken.push(*id);
+                        }
                         id.partition != partition
                     });
                 }

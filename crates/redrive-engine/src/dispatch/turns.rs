@@ -411,9 +411,11 @@ impl Turns {
         if tenants.all(|other| other == first) {
             return Some(first);
         }
-        for id in ids.filter(|_| scope == OutcomeScope::Call) {
-            if let Some(pending) = running(tasks, id) {
-                pending.turn.shares_failure = true;
+        if scope == OutcomeScope::Call {
+            for id in ids {
+                if let Some(pending) = running(tasks, id) {
+                    pending.turn.shares_failure = true;
+                }
             }
         }
         None
@@ -591,10 +593,10 @@ fn running(tasks: &mut Tasks, id: DeliveryId) -> Option<&mut ActiveDelivery> {
 
 /// Whether a waiting record can be deferred.
 pub(super) fn can_leave(task: &Task, id: DeliveryId, cx: &Context<'_>) -> bool {
-    let pending = task.waiting(id).filter(|_| task.can_call());
-    pending.is_some_and(|pending| {
-        pending.read_from.deferred_at().is_some() || cx.memory.has_room_for_deferred()
-    })
+    task.can_call()
+        && task.waiting(id).is_some_and(|pending| {
+            pending.read_from.deferred_at().is_some() || cx.memory.has_room_for_deferred()
+        })
 }
 
 /// The records in the call queues of a destination.

@@ -124,7 +124,11 @@ fn match_failure(
     }
     let fate = end_attempt(&mut envelope, report, cx);
     let is_first_retry = earlier.is_none() && matches!(fate, Disposition::Retry { .. });
-    let named = report.origin.as_ref().filter(|_| is_first_retry);
+    let named = if is_first_retry {
+        report.origin.as_ref()
+    } else {
+        None
+    };
     let change = change.or_else(|| named.map(|origin| returns.first_entry(&envelope, origin, cx)));
     (Admission::Settle { envelope, fate }, change)
 }

@@ -183,9 +183,10 @@ pub(super) fn release(
 
 /// The position below which records may be loaded.
 fn loadable_end(task: &Task) -> Offset {
-    task.lane(Lane::Source)
-        .filter(|_| task.is_rereading_source())
-        .map_or(END, LaneState::admitted_end)
+    if !task.is_rereading_source() {
+        return END;
+    }
+    task.lane(Lane::Source).map_or(END, LaneState::admitted_end)
 }
 
 fn request_load(
@@ -262,11 +263,13 @@ pub(crate) fn on_loaded(
     let is_stopped = |tenant: &Tenant| dispatcher.turns().is_stopped(tenant, cx.now.mono);
     let source = task.lanes.get(Lane::Source.index());
     let is_committed = |offset: Offset| source.is_some_and(|source| source.is_committed(offset));
-    let lost = load
-        .log_start
-        .filter(|_| load.from == LoadFrom::Source)
-        .map(|start| task.deferral.lose_before(start, is_stopped, is_committed))
-        .unwrap_or_default();
+    let lost = if load.from == LoadFrom::Source
+        && let Some(start) = load.log_start
+    {
+        task.deferral.lose_before(start, is_stopped, is_committed)
+    } else {
+        Vec::new()
+    };
     if let Some((first, last)) = lost.first().zip(lost.last()) {
         cx.outbox.push(Output::DeferredLost {
             partition: task.partition,

@@ -21,7 +21,10 @@ use crate::ordering::strict;
 
 /// Gives a reloaded state entry the headers that it would get if its record arrived now.
 pub(crate) fn decode_again(entry: &mut Record, cx: &Context<'_>) {
-    let held = Held::in_entry(entry).filter(|_| HeldFate::is_unreadable(&entry.headers));
+    if !HeldFate::is_unreadable(&entry.headers) {
+        return;
+    }
+    let held = Held::in_entry(entry);
     let Some(Ok(stored)) = held.map(|held| held.envelope(entry.headers.clone())) else {
         return;
     };

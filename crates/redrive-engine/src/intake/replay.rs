@@ -98,7 +98,9 @@ pub(super) fn decode(
     match kind {
         ReplayKind::Import => {
             // Its version may come from the offsets of another topic.
-            envelope.version.take_if(|_| cx.policy.order.uses_offsets());
+            if cx.policy.order.uses_offsets() {
+                envelope.version = None;
+            }
             if let Some(id) = cx.policy.default_id.of(&envelope) {
                 envelope.identity.event_id = Some(id);
             }
@@ -219,8 +221,10 @@ fn drop_or_delay(
     }
     let mut envelope = Arc::clone(envelope);
     let due = if let Admission::Settle { fate, .. } = &admission {
-        let fate = strict::fate_for_head(Lane::Replay, &envelope, fate);
-        let Some(fate) = fate.filter(|_| cx.policy.order.is_strict) else {
+        if !cx.policy.order.is_strict {
+            return admission;
+        }
+        let Some(fate) = strict::fate_for_head(Lane::Replay, &envelope, fate) else {
             return admission;
         };
         fate.set(&mut envelope);

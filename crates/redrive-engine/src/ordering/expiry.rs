@@ -166,14 +166,12 @@ fn advance(task: &mut Task, cx: &mut Context<'_>) {
 }
 
 fn start_pass(task: &mut Task, from: Offset, cx: &mut Context<'_>) {
-    let Some(age) = cx
-        .policy
-        .order
-        .forget_after
-        .filter(|_| task.is_active(Lane::Held))
-    else {
+    let Some(age) = cx.policy.order.forget_after else {
         return;
     };
+    if !task.is_active(Lane::Held) {
+        return;
+    }
     let lanes = task.lanes().filter(|(lane, state)| {
         matches!(lane, Lane::Source | Lane::Replay | Lane::Tier(_))
             && state.presence == LaneTopicState::Present
@@ -185,7 +183,7 @@ fn start_pass(task: &mut Task, from: Offset, cx: &mut Context<'_>) {
         .next()
         .map(|first| first.offset);
     let lanes = lanes.map(|(lane, state)| {
-        let deferred = deferred.filter(|_| lane == Lane::Source);
+        let deferred = if lane == Lane::Source { deferred } else { None };
         (
             lane,
             deferred.map_or(state.committed, |first| first.min(state.committed)),

@@ -280,7 +280,10 @@ pub(crate) fn skip_for_cancel(
         && newest.is_none()
         && write_ahead::is_inherited(&task.lanes, envelope, cx)
         && is_first();
-    let Some(source) = task.lane(Lane::Source).filter(|_| may_have_started) else {
+    if !may_have_started {
+        return Ok(None);
+    }
+    let Some(source) = task.lane(Lane::Source) else {
         return Ok(None);
     };
     // That earlier record can also be unfinished in the source. The skip would make it stale.
@@ -403,8 +406,10 @@ fn decide_parking(
     }
     if uses_offsets && !is_source_record && envelope.life.replay.is_none() {
         // Once it is held, a scheduled record would look like one in source order.
-        let is_current = is_current(store, key, lane, envelope);
-        return overflow(cx).filter(|_| is_current).map(settle_as);
+        if !is_current(store, key, lane, envelope) {
+            return None;
+        }
+        return overflow(cx).map(settle_as);
     }
     let hold = Disposition::Hold {
         position: state.next_position(),

@@ -123,11 +123,11 @@ pub(crate) fn order_replay(
         task.partition,
         grown_at,
     );
-    let rank = match task.lane(Lane::Source).filter(|_| is_scannable) {
-        Some(source) if source.is_committed(offset) => {
+    let rank = match task.lane(Lane::Source) {
+        Some(source) if is_scannable && source.is_committed(offset) => {
             source_index::rank(task, envelope, offset, cx)
         }
-        Some(source) if offset < source.first_unadmitted() => None,
+        Some(source) if is_scannable && offset < source.first_unadmitted() => None,
         Some(_) | None => Some(SourceRank::Unknown),
     };
     let is_parked = task

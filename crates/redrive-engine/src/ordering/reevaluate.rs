@@ -241,7 +241,8 @@ fn start_sequence(lanes: &mut [LaneState], id: DeliveryId, key: KeyHash, first: 
         return;
     }
     if let Some(settled) = settled_mut(lanes, id)
-        && let Some(version) = settled.envelope.version.filter(|_| settled.in_sequence)
+        && let Some(version) = settled.envelope.version
+        && settled.in_sequence
     {
         settled.effect = Entry::begun_with(first.or(version)).map(|newest| Effect { key, newest });
     }

@@ -161,7 +161,10 @@ pub(crate) fn on_commit_planned(
     order: &OrderPolicy,
     now: Timestamp,
 ) {
-    let Some(store) = keys.store.as_mut().filter(|_| plan.saves_attempts) else {
+    if !plan.saves_attempts {
+        return;
+    }
+    let Some(store) = keys.store.as_mut() else {
         return;
     };
     if store.offsets.is_some() && store.attempts.len() > 0 {
@@ -238,7 +241,9 @@ pub(crate) fn write_task(task: &Task, plan: KeyWrites, now: Now, writes: &mut Ve
         let clock = TaskClock(store.clock.elapsed(now.mono));
         writes.push(entry(clock_key(), Some(clock.to_bytes())));
     }
-    if let Some(offsets) = store.offsets.as_ref().filter(|_| plan.saves_base) {
+    if let Some(offsets) = store.offsets.as_ref()
+        && plan.saves_base
+    {
         writes.push(entry(OFFSET_BASE_KEY.into(), Some(offsets.base.to_bytes())));
         if let Some(earlier) = &offsets.earlier {
             writes.push(entry(EARLIER_BASES_KEY.into(), Some(earlier.to_bytes())));
@@ -246,10 +251,8 @@ pub(crate) fn write_task(task: &Task, plan: KeyWrites, now: Now, writes: &mut Ve
     }
     let attempts = store.attempts.entries(now.wall);
     writes.extend(attempts.map(|(key, value)| entry(key, value)));
-    if let Some(offsets) = store
-        .offsets
-        .as_ref()
-        .filter(|_| task.order.has_tombstones())
+    if let Some(offsets) = store.offsets.as_ref()
+        && task.order.has_tombstones()
     {
         writes.push(entry(FORGOTTEN_KEY.into(), offsets.forgotten.to_bytes()));
     }
@@ -343,7 +346,11 @@ fn applied_value(settled: &Settled, effect: &Effect, order: &OrderPolicy, now: T
     // It orders later tombstones.
     let position = input::position(envelope);
     let applied = Applied {
-        record_key: envelope.key.as_deref().filter(|_| has_record_key),
+        record_key: if has_record_key {
+            envelope.key.as_deref()
+        } else {
+            None
+        },
         version: effect.newest.version,
         first,
         fingerprint,

@@ -181,10 +181,13 @@ pub(super) fn take_back(
         fate.set(envelope);
     }
     let life = &mut Arc::make_mut(envelope).life;
-    let is_replay = life.replay.is_some();
+    if life.replay.is_none() {
+        life.first_attempt_at = None;
+        life.first_failure = None;
+    }
     *life = RetryState {
-        first_attempt_at: life.first_attempt_at.filter(|_| is_replay),
-        first_failure: life.first_failure.take().filter(|_| is_replay),
+        first_attempt_at: life.first_attempt_at,
+        first_failure: life.first_failure.take(),
         history: life.history.clone(),
         in_doubt: life.in_doubt,
         replay: life.replay.clone(),

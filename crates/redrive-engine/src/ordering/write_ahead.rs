@@ -131,7 +131,13 @@ pub(super) fn on_settled(
     if !matches!(order.guard, Guard::Latest(_)) {
         return;
     }
-    let order_key = || order.key_of(&settled.envelope).filter(|_| is_outstanding);
+    let order_key = || {
+        if is_outstanding {
+            order.key_of(&settled.envelope)
+        } else {
+            None
+        }
+    };
     let Some(key) = settled
         .key
         .or_else(|| Some(store.applied.hash(order_key()?)))
@@ -233,10 +239,9 @@ pub(super) fn on_refused(
     order: &OrderPolicy,
 ) {
     // A refused retry releases its key. The key's records are committed in order.
-    if let Some(last) = store
-        .staged
-        .get(&key)
-        .filter(|_| store.mode.holds() && effect.is_none())
+    if let Some(last) = store.staged.get(&key)
+        && store.mode.holds()
+        && effect.is_none()
     {
         store.waiting.set_predecessor(key, last.at);
     }
@@ -483,9 +488,10 @@ fn unapplied<'a>(
     envelope: &'a Envelope,
     order: &'a OrderPolicy,
 ) -> Option<Unapplied<'a>> {
-    let version = envelope
-        .version
-        .filter(|_| matches!(order.guard, Guard::Latest(_)))?;
+    if !matches!(order.guard, Guard::Latest(_)) {
+        return None;
+    }
+    let version = envelope.version?;
     let is_unapplied = match store.offsets {
         Some(_) => is_current(store, key, lane, envelope),
         None => store.applied.get(key).map(|entry| entry.version) < Some(version),

@@ -120,15 +120,14 @@ impl JobSlots {
 
     /// No tenant takes the last of several slots if it has all the others.
     pub(crate) fn has_free_for(&self, tenant: &Tenant) -> bool {
-        let Some(SlotTenants { counts, .. }) = self
-            .tenants
-            .as_ref()
-            .filter(|_| self.limit > 1 && self.free() == 1)
-        else {
-            return self.free() > 0;
-        };
-        counts.keys().any(|other| other != tenant)
-            || counts.is_empty() && self.inherited != InheritedSlots::Awaited
+        if let Some(SlotTenants { counts, .. }) = &self.tenants
+            && self.limit > 1
+            && self.free() == 1
+        {
+            return counts.keys().any(|other| other != tenant)
+                || counts.is_empty() && self.inherited != InheritedSlots::Awaited;
+        }
+        self.free() > 0
     }
 
     /// Whether the last slot is denied to another tenant, so that this one passes those that wait.

@@ -62,7 +62,9 @@ impl KeyOrder {
         now: Timestamp,
     ) {
         // The pipeline may replace others, whose versions the handler has.
-        if let Some(state) = keys.offsets.as_mut().filter(|_| policy.sources.is_some()) {
+        if let Some(state) = keys.offsets.as_mut()
+            && policy.sources.is_some()
+        {
             note_history(state);
         }
         let offsets = keys.offsets.as_ref().map(|state| {

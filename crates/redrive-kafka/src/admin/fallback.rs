@@ -80,8 +80,10 @@ pub(super) fn search<E>(
 fn alternatives(wanted: &NewTopicSpec, leeway: &Leeway) -> Vec<NewTopicSpec> {
     let is_free = |name: &str| !leeway.fixed.contains(name);
     let free_number = |name: &str| {
-        let value = wanted.config.get(name).filter(|_| is_free(name))?;
-        value.parse::<u64>().ok()
+        if !is_free(name) {
+            return None;
+        }
+        wanted.config.get(name)?.parse::<u64>().ok()
     };
     let with = |base: &NewTopicSpec, name: &str, value: u64| {
         let mut changed = base.clone();

@@ -603,14 +603,16 @@ pub(super) fn unknown_limit(detail: &str) -> String {
 fn leeway(wanted: &TopicSpec, spec: &OwnSpec, source_limit: Option<usize>) -> Leeway {
     let mut fixed: BTreeSet<String> = spec.overrides.keys().cloned().collect();
     // Dead letters must not outlive their cases, and their retention is often a legal limit.
-    fixed.extend((wanted.role == "dlq").then(|| RETENTION_MS.to_owned()));
-    Leeway {
-        least_bytes: source_limit
-            .filter(|_| !fixed.contains(MAX_MESSAGE_BYTES))
-            // The operator tools write batches of this size.
-            .map(|limit| limit.max(ROOM_FOR_HEADERS)),
-        fixed,
+    if wanted.role == "dlq" {
+        fixed.insert(RETENTION_MS.to_owned());
     }
+    let least_bytes = if fixed.contains(MAX_MESSAGE_BYTES) {
+        None
+    } else {
+        // The operator tools write batches of this size.
+        source_limit.map(|limit| limit.max(ROOM_FOR_HEADERS))
+    };
+    Leeway { least_bytes, fixed }
 }
 
 fn drain(here: &TopicDescription, source: &TopicDescription) -> TopicAction {

@@ -425,11 +425,17 @@ pub(crate) fn internal_compression<'a>(
     // zstd is fast, and a record that fit the source fits these topics whichever codec it had.
     let tiers = pipeline.tiers.iter().map(|tier| &tier.topic);
     let input = pipeline.policy.sources.as_ref().map(|_| &pipeline.source);
-    tiers
+    let topics = tiers
         .chain([&pipeline.state, &pipeline.replay])
         .map(|topic| &topic.name)
-        .chain(input)
-        .filter(|_| kafka.compression().is_none())
+        .chain(input);
+    let compressed = if kafka.compression().is_none() {
+        Vec::from_iter(topics)
+    } else {
+        Vec::new()
+    };
+    compressed
+        .into_iter()
         .map(|topic| (topic, (c"compression.codec", c"zstd")))
 }
 

@@ -103,10 +103,11 @@ pub(crate) fn default_ca_location(kafka: &Kafka, environment: &dyn Environment) 
     }
     // Without a location, the CMake build of librdkafka always searches. The other build leaves it
     // to OpenSSL, which can use several locations.
+    if !cfg!(feature = "oidc") {
+        return None;
+    }
     let mut locations = variables.into_iter().flatten().chain(installed);
-    locations
-        .find(has_content)
-        .filter(|_| cfg!(feature = "oidc"))
+    locations.find(has_content)
 }
 
 /// The file with the OAUTHBEARER token. As in the Java client, a `file:` URL names it.

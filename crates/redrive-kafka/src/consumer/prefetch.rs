@@ -112,14 +112,17 @@ impl Prefetch {
         consumer: &BaseConsumer<CallbackContext>,
     ) -> Self {
         let largest = largest_fetch(kafka);
+        let adapts_wait = !kafka.properties.contains_key(FETCH_WAIT)
+            && number(config.get("fetch.min.bytes")).is_none_or(|bytes| bytes <= 1);
         let mut prefetch = Self {
             limit,
             size: FetchSize::new(limit.bytes, largest),
             applied: (!kafka.properties.contains_key(FETCH_MAX_BYTES)).then_some(largest),
-            wait: number(config.get(FETCH_WAIT))
-                .filter(|_| !kafka.properties.contains_key(FETCH_WAIT))
-                .filter(|_| number(config.get("fetch.min.bytes")).is_none_or(|bytes| bytes <= 1))
-                .map(FetchWait::new),
+            wait: if adapts_wait {
+                number(config.get(FETCH_WAIT)).map(FetchWait::new)
+            } else {
+                None
+            },
         };
         prefetch.apply(consumer);
         prefetch

@@ -77,7 +77,9 @@ pub(super) fn report_deleted(
                 .is_some_and(|(new, old)| new != old),
             None => is_unknown(consumer, name)?,
         };
-        deleted.extend(is_deleted.then(|| name.clone()));
+        if is_deleted {
+            deleted.push(name.clone());
+        }
     }
     for name in deleted {
         let left = context.backlogs.remove(&name).unwrap_or_default().left;

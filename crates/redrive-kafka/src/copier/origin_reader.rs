@@ -95,7 +95,9 @@ impl OriginReader {
         if idle >= CACHE_FOR {
             self.clear_cache();
         }
-        self.client.take_if(|_| idle >= PATIENCE);
+        if idle >= PATIENCE {
+            self.client = None;
+        }
     }
 
     fn clear_cache(&mut self) {

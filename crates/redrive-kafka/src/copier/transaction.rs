@@ -181,7 +181,9 @@ impl Session<'_> {
         if form.is_some_and(|form| form != Form::Alone) {
             not_copied = Some(Reason::TooLarge);
         }
-        given.retain(|_| form.is_none_or(Form::has_headers));
+        if !form.is_none_or(Form::has_headers) {
+            given.clear();
+        }
         let copied = Copied {
             origin,
             timestamp: fetched.timestamp(),
@@ -191,10 +193,12 @@ impl Session<'_> {
         if let Some(failure) = &failure {
             headers = failure.report.added_to(&headers);
         }
+        let has_key = form.is_none_or(Form::has_key);
+        let has_value = copied.not_copied.is_none();
         let content = RecordContent {
             timestamp: None,
-            key: key.filter(|_| form.is_none_or(Form::has_key)),
-            value: value.filter(|_| copied.not_copied.is_none()),
+            key: if has_key { key } else { None },
+            value: if has_value { value } else { None },
             headers: &headers,
         };
         let index = copies.origins.len();

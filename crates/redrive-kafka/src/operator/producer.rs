@@ -233,9 +233,9 @@ impl Undelivered<'_> {
     fn into_error(self) -> WriteError {
         match self {
             Self::Record(topic, code, index) if record_defect(code).is_some() => {
+                let is_too_large = record_defect(code) == Some(RecordDefect::TooLarge);
                 WriteError::Refused {
-                    too_large: index
-                        .filter(|_| record_defect(code) == Some(RecordDefect::TooLarge)),
+                    too_large: if is_too_large { index } else { None },
                     topic: topic.clone(),
                     detail: code.to_string(),
                 }

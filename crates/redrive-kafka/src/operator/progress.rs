@@ -134,9 +134,12 @@ fn read(
         let field = FinishedField::read(&metadata).map_err(|bad| unreadable(partition, bad))?;
         let has_deferred = DeferredSummary::read(&metadata).is_some();
         let is_foreign = is_source && metadata.parse::<CommitMark>().is_err();
-        foreign.extend(is_foreign.then_some(partition));
-        incomplete
-            .extend((is_foreign || has_deferred || !field.is_complete()).then_some(partition));
+        if is_foreign {
+            foreign.push(partition);
+        }
+        if is_foreign || has_deferred || !field.is_complete() {
+            incomplete.push(partition);
+        }
         let finished = field.listed;
         let deferred = DeferredRecords::default();
         all.insert(

@@ -265,7 +265,9 @@ impl Comparison<'_> {
             } else {
                 state.settings.change_to(&self.topology.settings, setting)
             };
-            if let Some(change) = change.filter(|_| has_keys) {
+            if let Some(change) = change
+                && has_keys
+            {
                 return refuse(&format!(
                     "`order.{name}` has changed {change}, but the stored versions and held records depend \
                      on it; revert the change, or drain the pipeline, stop all workers, delete `{}` and \

@@ -241,7 +241,9 @@ impl Findings {
     ) -> Result<(), NotRead> {
         let policy = &comparison.pipeline.policy;
         let offsets = state.keys.as_mut().and_then(|keys| keys.offsets.as_mut());
-        if let Some(offsets) = offsets.filter(|_| !state.positions.is_empty()) {
+        if let Some(offsets) = offsets
+            && !state.positions.is_empty()
+        {
             note_history(offsets);
         }
         let keys = state.keys.as_deref();

@@ -145,7 +145,9 @@ impl SourceCheck {
         self.next = pause.map(|pause| (MonotonicTimer::start(), pause));
         if found == Sources::Unknown {
             // The client would keep asking a coordinator that has moved.
-            self.client.take_if(|_| response.is_err());
+            if response.is_err() {
+                self.client = None;
+            }
             return Ok(false);
         }
         Ok(std::mem::replace(&mut self.sources, found) != self.sources)

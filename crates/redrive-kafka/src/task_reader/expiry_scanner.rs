@@ -57,7 +57,9 @@ impl ExpiryScanner {
                     } = scan;
                     let wanted = || !ending.is_cancelled() && epochs.is_current(partition, epoch);
                     let found = wanted().then(|| Pass::run(&kafka, &pipeline, &scan, &wanted));
-                    if let Some(found) = found.filter(|_| wanted()) {
+                    if let Some(found) = found
+                        && wanted()
+                    {
                         let found = found.unwrap_or_else(|detail| {
                             answer(BackgroundResult::ExpiryScanFailed { partition, detail });
                             ExpiryScanResult::default()

@@ -206,8 +206,11 @@ impl Reader<'_> {
                 }
                 // It starts at the first record, or a distant broker would use it up.
                 let slice = slice.get_or_insert_with(MonotonicTimer::start);
-                job.next()
-                    .filter(|_| skipped <= max_skipped && slice.elapsed() <= TRY)
+                if skipped <= max_skipped && slice.elapsed() <= TRY {
+                    job.next()
+                } else {
+                    None
+                }
             }
             Found::NoRecord { log, position } => {
                 job.on_log(log);
@@ -252,7 +255,10 @@ impl Job {
     /// The next offset to read. At least one record is read, whatever its size.
     fn next(&self) -> Option<Offset> {
         let is_full = matches!(&self.load, Load::Deferred(load) if self.bytes > load.max_bytes);
-        self.left.front().copied().filter(|_| !is_full)
+        if is_full {
+            return None;
+        }
+        self.left.front().copied()
     }
 
     /// Adds the record at [`Self::next`].

@@ -113,8 +113,13 @@ pub(super) struct OutputCompression {
 
 impl OutputCompression {
     pub(super) fn new(kafka: &Kafka, pipeline: &Pipeline) -> Self {
-        let (levels, samples) = topic_spec::outputs(pipeline)
-            .filter(|_| kafka.compression().is_none())
+        let topics = if kafka.compression().is_none() {
+            Vec::from_iter(topic_spec::outputs(pipeline))
+        } else {
+            Vec::new()
+        };
+        let (levels, samples) = topics
+            .into_iter()
             .map(|topic| {
                 (
                     (topic.clone(), Level::Normal),

@@ -171,7 +171,9 @@ fn kebab(name: &str) -> String {
     let mut words = String::new();
     let mut before = ' ';
     let mut chars = name.chars().peekable();
-    while let Some(c) = chars.next().filter(|_| words.len() < ReasonName::LONGEST) {
+    while let Some(c) = chars.next()
+        && words.len() < ReasonName::LONGEST
+    {
         let ends_acronym = chars.peek().is_some_and(char::is_ascii_lowercase);
         let begins_word = !before.is_ascii_alphanumeric()
             || c.is_ascii_uppercase() && (!before.is_ascii_uppercase() || ends_acronym);

@@ -45,6 +45,12 @@ pub(super) fn read(record: &Record) -> ForeignMetadata {
         .caused_by(cause.as_deref(), cause.as_ref().and(message.as_deref()))
         .traced(trace.as_deref());
 
+    // The retry-topic recoverer keeps the group that an earlier recoverer has written.
+    let group = if last_family != DLT && names().any(|name| name == "kafka_dlt-original-topic") {
+        None
+    } else {
+        field::group(headers, "kafka_dlt-original-consumer-group")
+    };
     let attempts = attempts(headers);
     ForeignMetadata {
         origin: field::binary_origin(original),
@@ -64,10 +70,7 @@ pub(super) fn read(record: &Record) -> ForeignMetadata {
         headers: field::own(record, is_added),
         has_payload: true,
         is_undecodable: chain.is_of_spring_decoding(),
-        // The retry-topic recoverer keeps the group that an earlier recoverer has written.
-        group: field::group(headers, "kafka_dlt-original-consumer-group").filter(|_| {
-            last_family == DLT || !names().any(|name| name == "kafka_dlt-original-topic")
-        }),
+        group,
     }
 }
 

@@ -205,7 +205,8 @@ impl CaseIndex {
                 cases: count.cases.saturating_add(*cases),
                 oldest: count.oldest.min(oldest),
             };
-            if let Some(origin_timestamp) = kind.reference.filter(|_| state != State::EvidenceLost)
+            if let Some(origin_timestamp) = kind.reference
+                && state != State::EvidenceLost
             {
                 let referring = tally
                     .references

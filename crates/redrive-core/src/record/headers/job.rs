@@ -78,9 +78,12 @@ pub fn not_found_since(envelope: &Envelope) -> Option<Timestamp> {
 
 /// A location that has no room for the time keeps its job open until the deadline.
 pub fn set_not_found_since(envelope: &mut Arc<Envelope>, since: Option<Timestamp>) {
-    let Some(old) = location(envelope).filter(|_| not_found_since(envelope) != since) else {
+    let Some(old) = location(envelope) else {
         return;
     };
+    if not_found_since(envelope) == since {
+        return;
+    }
     let fragment = since.map(|since| format!("{NOT_FOUND_SINCE}{}", since.as_millis()));
     let text = format!("{}{}", old.as_str(), fragment.unwrap_or_default());
     if let Some(new) = JobLocation::new(text) {

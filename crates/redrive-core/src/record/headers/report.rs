@@ -138,8 +138,11 @@ impl FailureReport {
 
     /// Where the consumer has first read the record, if this is its first failure.
     pub fn first_origin(&self) -> Option<FirstOrigin> {
+        if self.is_repeat() {
+            return None;
+        }
         Some(FirstOrigin {
-            origin: self.origin.clone().filter(|_| !self.is_repeat())?,
+            origin: self.origin.clone()?,
             timestamp: self.origin_timestamp,
         })
     }

@@ -28,8 +28,10 @@ impl FinishedField {
     pub fn read(metadata: &str) -> Result<Self, BadFinishedOffsets> {
         let mut words = metadata.split(' ');
         let is_ours = matches!(words.next(), Some("1" | "2"));
-        let field = words.find_map(|word| word.strip_prefix(FIELD));
-        let Some(field) = field.filter(|_| is_ours) else {
+        if !is_ours {
+            return Ok(Self::default());
+        }
+        let Some(field) = words.find_map(|word| word.strip_prefix(FIELD)) else {
             return Ok(Self::default());
         };
         let (count, listed) = field

@@ -247,8 +247,10 @@ impl Backlog {
             return NextStep::Finish;
         }
         let is_freed = |(on, limit): (Partition, Offset)| {
-            let first = self.firsts.get(&on).copied();
-            let Some(first) = first.filter(|_| stranded.contains(&on)) else {
+            if !stranded.contains(&on) {
+                return false;
+            }
+            let Some(&first) = self.firsts.get(&on) else {
                 return false;
             };
             // Before the first round, a task stops by its own check, at an unknown offset.

@@ -34,10 +34,11 @@ pub fn encode(envelope: &Envelope) -> Option<Bytes> {
     let life = &envelope.life;
     let ids = &envelope.identity;
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-    let operation_id = ids
-        .operation_id
-        .as_ref()
-        .filter(|_| ids.operation_id != ids.event_id);
+    let operation_id = if ids.operation_id == ids.event_id {
+        None
+    } else {
+        ids.operation_id.as_ref()
+    };
     let stored: Stored = (
         envelope.origin.to_string(),
         envelope.origin_timestamp.as_millis(),

@@ -33,10 +33,13 @@ impl GrowthRisk {
     /// `first` is the topic's partition count when it was first copied.
     pub fn of(policy: &Policy, first: NonZeroU32, from: usize, to: usize) -> Self {
         let orders_keys = policy.order.keeps_state() && policy.order.key != OrderKey::Partition;
+        if !orders_keys || to <= from {
+            return Self::None;
+        }
         let placement = policy.sources.as_ref().map(|sources| sources.placement);
         let first = usize::try_from(first.get()).unwrap_or(usize::MAX);
         let keeps_tasks = from.is_multiple_of(first) && to.is_multiple_of(first);
-        match placement.filter(|_| orders_keys && from < to) {
+        match placement {
             None | Some(Placement::Failure) => Self::None,
             Some(Placement::SourcePartition) if !keeps_tasks => Self::Tasks,
             Some(Placement::Key | Placement::SourcePartition) if to.is_multiple_of(from) => {

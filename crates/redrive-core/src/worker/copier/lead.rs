@@ -117,10 +117,12 @@ impl Backlog {
             }
             let part = progress.done.since(range.start);
             let whole = range.end.since(range.start);
-            for (name, left) in topics.iter_mut().filter(|_| part > 0) {
-                let amount = left.times(part, whole);
-                left.remove(amount);
-                finished(name, amount);
+            if part > 0 {
+                for (name, left) in topics.iter_mut() {
+                    let amount = left.times(part, whole);
+                    left.remove(amount);
+                    finished(name, amount);
+                }
             }
             range.start = range.start.max(progress.done);
             break;

@@ -249,9 +249,11 @@ impl Plan {
         let is_growing = stored.iter().flatten().any(|cursor| cursor.until.is_some());
         let is_online = facts.iter().all(|facts| facts.log.is_some());
         // New partitions wait until the ends of all old ones can be stored.
-        let count = known
-            .filter(|_| is_growing || !is_online)
-            .unwrap_or(facts.len());
+        let count = if is_growing || !is_online {
+            known.unwrap_or(facts.len())
+        } else {
+            facts.len()
+        };
         let grown_to = known.is_some_and(|known| known < count).then_some(count);
         let first_count = facts
             .iter()
@@ -273,7 +275,7 @@ impl Plan {
                         return Err(Trouble::OffsetsGone);
                     }
                     let follows_start = is_untouched && beginning == Beginning::Start;
-                    let start = facts.start.filter(|_| follows_start);
+                    let start = if follows_start { facts.start } else { None };
                     Cursor::at(start.unwrap_or(log.start), None, true)
                 }
             };
@@ -310,7 +312,7 @@ impl Plan {
             first_count: first_count.ok_or(Trouble::Missing)?,
             lost,
             grown_to,
-            grown_from: known.filter(|_| grown_to.is_some()),
+            grown_from: if grown_to.is_some() { known } else { None },
             is_partial: false,
             id,
             cursors,

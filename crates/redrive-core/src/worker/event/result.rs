@@ -142,6 +142,9 @@ impl Outputs {
         if let Target::Named(place) = target {
             return self.named.get(usize::from(place)).map(|(_, topic)| topic);
         }
-        self.main.as_ref().filter(|_| target == Target::Output)
+        if target != Target::Output {
+            return None;
+        }
+        self.main.as_ref()
     }
 }

@@ -110,9 +110,8 @@ impl Throttle {
                 .copied()
                 .filter(|until| *until > now)
         };
-        idle()
-            .min()
-            .filter(|_| self.is_full(in_flight + idle().count()))
+        let earliest = idle().min()?;
+        self.is_full(in_flight + idle().count()).then_some(earliest)
     }
 
     pub(super) fn start(&mut self, kind: CallKind, now: Monotonic) -> ThrottleTicket {

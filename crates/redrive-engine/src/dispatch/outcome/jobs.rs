@@ -199,9 +199,9 @@ impl OutcomeHandler<'_> {
         cx: &Context<'_>,
     ) -> AfterCall {
         let has_time = pending.envelope.life.deadline_at > Some(cx.now.wall);
-        match wait_for_poll(pending, retry_after, cx).filter(|_| has_time) {
-            Some(fate) => AfterCall::Settle(fate),
-            None => self.job_lost(lane, pending, reason, detail, cx),
+        match wait_for_poll(pending, retry_after, cx) {
+            Some(fate) if has_time => AfterCall::Settle(fate),
+            Some(_) | None => self.job_lost(lane, pending, reason, detail, cx),
         }
     }
 }

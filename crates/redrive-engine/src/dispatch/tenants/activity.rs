@@ -220,7 +220,9 @@ impl Activity {
         self.is_healthy = false;
         self.is_alone = call.responded_from > self.failing_from;
         self.hangs = call.has_hung && self.is_alone;
-        self.scheduled_at.take_if(|_| !self.hangs);
+        if !self.hangs {
+            self.scheduled_at = None;
+        }
         if self.consecutive_failures >= FAILURES_TO_OPEN
             && let Some(probe_every) = probe_every
         {

@@ -42,9 +42,8 @@ impl Backoffs {
     pub(crate) fn effective(&self, part: Part) -> Option<WriteBackoff> {
         match part {
             Part::Records => self.records,
-            Part::Requests => self
-                .requests
-                .or(self.records.filter(|_| self.blocks_state_topic())),
+            Part::Requests if self.blocks_state_topic() => self.requests.or(self.records),
+            Part::Requests => self.requests,
         }
     }
 

@@ -116,7 +116,10 @@ impl Control {
             number,
         };
         let is_settled = self.knows_case(&id, staged) && !self.cases.requested.contains_key(&id);
-        let Some(index) = self.cases().filter(|_| is_settled) else {
+        if !is_settled {
+            return Reservation::Undecided;
+        }
+        let Some(index) = self.cases() else {
             return Reservation::Undecided;
         };
         let is_import = *kind == ReplayKind::Import;

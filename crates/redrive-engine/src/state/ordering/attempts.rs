@@ -362,8 +362,11 @@ impl<'a> Unapplied<'a> {
         else {
             return None;
         };
+        if *due >= now {
+            return None;
+        }
         Some(Self {
-            key: settled.key.filter(|_| *due < now)?,
+            key: settled.key?,
             version: settled.envelope.version?,
             envelope: &settled.envelope,
             order,
@@ -381,7 +384,11 @@ impl<'a> Unapplied<'a> {
         let is_in_value = matches!(self.order.key, OrderKey::Value(_));
         Names {
             order_key: Bytes::copy_from_slice(self.order.key_of(self.envelope).unwrap_or_default()),
-            record_key: self.envelope.key.clone().filter(|_| is_in_value),
+            record_key: if is_in_value {
+                self.envelope.key.clone()
+            } else {
+                None
+            },
         }
     }
 }

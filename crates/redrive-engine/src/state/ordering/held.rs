@@ -342,7 +342,9 @@ impl HeldRecords {
         {
             record.stage = HeldStage::Held;
             // A recreated state topic repeats offsets, and each offset must identify one record.
-            if let Some(offset) = stored.filter(|_| stored > self.last_stored) {
+            if let Some(offset) = stored
+                && stored > self.last_stored
+            {
                 self.last_stored = stored;
                 record.body = HeldBytes::At {
                     offset,

@@ -224,7 +224,9 @@ impl KeyStore {
         let at = (settled.id.lane, settled.id.offset);
         settled.effect = self.effect_of(settled, order);
         settled.dead_predecessor = self.dead_predecessor(settled, order);
-        if let Some(key) = settled.key.filter(|_| self.mode.holds()) {
+        if let Some(key) = settled.key
+            && self.mode.holds()
+        {
             // The records of a key are committed one after another, whatever their fates.
             let newest = settled.effect.map(|effect| effect.newest);
             settled.follows = match self.staged.entry(key) {

@@ -77,7 +77,10 @@ impl OffsetFetcher {
         let kind = |peek: &Peek| (peek.id.lane, peek.isolation);
         wanted.sort_by_key(kind);
         for alike in wanted.chunk_by(|one, next| kind(one) == kind(next)) {
-            let Some(first) = alike.first().filter(|_| !left.is_zero()) else {
+            if left.is_zero() {
+                break;
+            }
+            let Some(first) = alike.first() else {
                 break;
             };
             let topic = self.pipeline.topic_of(first.id.lane).as_str();
@@ -138,7 +141,9 @@ impl OffsetFetcher {
         client.incremental_assign(&listed(wanted)?)?;
         // Otherwise librdkafka may take a second to look up the leaders.
         client.fetch_metadata(Some(topic), within)?;
-        while let Some(left) = clock.remaining_of(within).filter(|_| !open.is_empty()) {
+        while let Some(left) = clock.remaining_of(within)
+            && !open.is_empty()
+        {
             let (partition, peeked) = match client.poll(left) {
                 Some(Ok(record)) if record.topic() == topic => {
                     let stamp =

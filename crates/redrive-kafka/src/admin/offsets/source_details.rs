@@ -79,7 +79,9 @@ fn fetch(
     let topics: BTreeSet<_> = open.keys().map(|(topic, _)| topic).collect();
     raw::leaders(client, &Vec::from_iter(topics), WITHIN)?;
     let mut is_denied = false;
-    while let Some(left) = clock.remaining_of(WITHIN).filter(|_| !open.is_empty()) {
+    while let Some(left) = clock.remaining_of(WITHIN)
+        && !open.is_empty()
+    {
         let found = match client.poll(left) {
             Some(Ok(record)) => {
                 let id = (

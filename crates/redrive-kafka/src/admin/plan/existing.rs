@@ -47,7 +47,9 @@ pub(super) fn own(spec: &OwnSpec, source: Source<'_>, here: &TopicDescription) -
             partitions, config, ..
         } => {
             let mut problems = problems(spec, config);
-            if let Some((source, _)) = source.filter(|_| *partitions > needed) {
+            if let Some((source, _)) = source
+                && *partitions > needed
+            {
                 problems.push(Problem {
                     text: format!(
                         "has `{partitions}` partitions, its source `{source}` has `{needed}`"
@@ -94,8 +96,10 @@ pub(super) fn below_source(
     here: &TopicDescription,
 ) -> Option<String> {
     let is_overridden = spec.overrides.contains_key(MAX_MESSAGE_BYTES);
-    let (_, source) =
-        source.filter(|_| is_overridden && matches!(spec.shape, Shape::AsSource(_)))?;
+    if !is_overridden || !matches!(spec.shape, Shape::AsSource(_)) {
+        return None;
+    }
+    let (_, source) = source?;
     let source = source.max_message_bytes()?;
     let limit = here.max_message_bytes().max(spec.size_limit(source))?;
     (limit < source).then(|| {

@@ -118,11 +118,13 @@ pub(super) fn inspect(
                 ),
             ),
         }
-        matched.extend((description.partitions() > 0).then(|| MatchedSource {
-            pipeline: pipeline.name.clone(),
-            topic: topic.to_owned(),
-            partitions: description.partitions(),
-        }));
+        if description.partitions() > 0 {
+            matched.push(MatchedSource {
+                pipeline: pipeline.name.clone(),
+                topic: topic.to_owned(),
+                partitions: description.partitions(),
+            });
+        }
     }
     for glob in sources
         .list

@@ -55,12 +55,12 @@ fn read(path: &Path) -> Result<CString, String> {
     }
     // RFC 6750 allows fewer characters. This catches a whole JSON response or header instead.
     let is_valid = |byte: u8| byte.is_ascii_graphic() && byte != b'"';
-    CString::new(token)
-        .ok()
-        .filter(|_| token.bytes().all(is_valid))
-        .ok_or_else(|| {
-            "it contains spaces, quotes or other characters that a token cannot have".to_owned()
-        })
+    if token.bytes().all(is_valid)
+        && let Ok(token) = CString::new(token)
+    {
+        return Ok(token);
+    }
+    Err("it contains spaces, quotes or other characters that a token cannot have".to_owned())
 }
 
 #[cfg(test)]

@@ -68,9 +68,12 @@ pub(super) fn find(topology: &Topology) -> Result<Vec<Leftover>, OpsError> {
         let group = control.strip_suffix(".control").unwrap_or_default();
         let pipeline = group.strip_prefix(&prefix);
         let pipeline = pipeline.filter(|name| !name.contains('.') && *name != CANARY);
-        let Some(pipeline) = pipeline.filter(|_| !is_declared(control, group)) else {
+        let Some(pipeline) = pipeline else {
             continue;
         };
+        if is_declared(control, group) {
+            continue;
+        }
         let mut removed = any.clone();
         group.clone_into(&mut removed.group);
         let reader = reader(&removed)?;

@@ -38,9 +38,10 @@ impl RestoreLoop {
     ) -> Result<Option<PlacementCheck>, NotRead> {
         let policy = &self.pipeline.policy;
         let has_keys = policy.order.keeps_state() && policy.order.key != OrderKey::Partition;
-        let Some(&DescribedTopic::There { id, partitions }) =
-            source.filter(|_| has_keys && policy.sources.is_none())
-        else {
+        if !has_keys || policy.sources.is_some() {
+            return Ok(None);
+        }
+        let Some(&DescribedTopic::There { id, partitions }) = source else {
             return Ok(None);
         };
         let Some(count) = u32::try_from(partitions).ok().and_then(NonZeroU32::new) else {
@@ -62,7 +63,7 @@ impl RestoreLoop {
     pub(super) fn inherited_pauses(&self, task: Partition) -> Result<Pauses, NotRead> {
         let timeout = self.timeout.get();
         let first = Committed::fetch(&self.session, &self.pipeline, FIRST_TASK, timeout)?;
-        let mark = first.mark.filter(|_| task != FIRST_TASK);
+        let mark = if task == FIRST_TASK { None } else { first.mark };
         let may_have_tenants = self.pipeline.policy.tenants.is_some();
         let Some(mark) = mark.filter(|mark| mark.paused || mark.has_entries && may_have_tenants)
         else {

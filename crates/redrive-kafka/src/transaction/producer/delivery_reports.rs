@@ -172,9 +172,10 @@ pub(crate) fn record_defect(code: RDKafkaErrorCode) -> Option<RecordDefect> {
 /// One rejected topic fails the whole request, and the other topics' records time out. Only the log
 /// names the topic; librdkafka's errors do not.
 fn refused_topic<'text>(facility: &str, text: &'text str) -> Option<&'text str> {
-    let (_, reports) = text
-        .split_once("Failed to add partition \"")
-        .filter(|_| facility == "ADDPARTS")?;
+    if facility != "ADDPARTS" {
+        return None;
+    }
+    let (_, reports) = text.split_once("Failed to add partition \"")?;
     let (topic, why) = reports.split_once('"')?;
     let innocent = "Operation not attempted";
     (!why.contains(innocent)).then_some(topic)

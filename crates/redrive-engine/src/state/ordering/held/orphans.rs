@@ -66,9 +66,9 @@ impl HeldRecords {
                     .iter()
                     .map(|blocker| (blocker.origin.clone(), *key)),
             );
-            check
-                .aside
-                .extend((!listed.aside.is_empty()).then(|| (*key, listed.aside.clone())));
+            if !listed.aside.is_empty() {
+                check.aside.insert(*key, listed.aside.clone());
+            }
         }
         self.orphan_check.is_some()
     }
