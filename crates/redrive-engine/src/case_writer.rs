@@ -179,64 +179,15 @@ impl CaseWriter<'_> {
             ..
         } = &*settled.envelope;
         let is_first = settled.id.lane == Lane::Replay && replay.errand.is_some();
-        let imported = is_import(&settled.envelope);
         let id = replay.case.map(|number| CaseId {
             origin: origin.clone(),
             number,
         });
         let case = id.as_ref().and_then(|id| self.case(id));
-        let next = opened.map(ToString::to_string).unwrap_or_default();
-        let (result, state, detail) = match &settled.fate {
-            Disposition::Filtered => (
-                ReplayResult::Recovered,
-                Some(State::Recovered),
-                FILTERED_NOTE.to_owned(),
-            ),
-            Disposition::Emit(_) => (
-                ReplayResult::Recovered,
-                Some(State::Recovered),
-                String::new(),
-            ),
-            Disposition::DeadLetter(_) if imported => (ReplayResult::Imported, None, next),
-            Disposition::DeadLetter(Verdict { class, reason }) => (
-                ReplayResult::Failed,
-                Some(State::Failed),
-                format!("{class} {reason}, now case `{next}`"),
-            ),
-            Disposition::Drop(Dropped::Duplicate) => (
-                ReplayResult::Duplicate,
-                Some(State::Duplicate),
-                String::new(),
-            ),
-            Disposition::Drop(Dropped::Stale) => {
-                (ReplayResult::Stale, Some(State::Stale), String::new())
-            }
-            Disposition::Drop(Dropped::Withdrawn) => {
-                let detail = match &case {
-                    _ if imported => "it is there already".to_owned(),
-                    Some(case) if case.state_at(self.now) > State::Open => {
-                        format!("its case is {}", self.wording.describe(case, self.now))
-                    }
-                    Some(_) | None => "it is on its way already".to_owned(),
-                };
-                (ReplayResult::Dropped, None, detail)
-            }
-            Disposition::Retry { .. }
-            | Disposition::Hop { .. }
-            | Disposition::Wait { .. }
-            | Disposition::Hold { .. }
-            | Disposition::Store { .. }
-                if is_first || settled.id.lane == Lane::Source =>
-            {
-                (ReplayResult::Waiting, Some(State::Replaying), String::new())
-            }
-            Disposition::Retry { .. }
-            | Disposition::Hop { .. }
-            | Disposition::Wait { .. }
-            | Disposition::Hold { .. }
-            | Disposition::Defer
-            | Disposition::Store { .. }
-            | Disposition::Answered(_) => return,
+        let Some((result, state, detail)) =
+            self.replay_result(settled, case.as_ref(), opened, is_first)
+        else {
+            return;
         };
         let subject = id
             .as_ref()
@@ -286,6 +237,72 @@ impl CaseWriter<'_> {
         };
         self.write(receipt.key(), receipt.to_bytes());
         *self.staged.results.entry(result).or_default() += 1;
+    }
+
+    /// The result of a replayed record, the next state of its case, and the detail of both. `None` if
+    /// the fate changes neither.
+    fn replay_result(
+        &self,
+        settled: &Settled,
+        case: Option<&Case>,
+        opened: Option<&CaseId>,
+        is_first: bool,
+    ) -> Option<(ReplayResult, Option<State>, String)> {
+        let imported = is_import(&settled.envelope);
+        let next = opened.map(ToString::to_string).unwrap_or_default();
+        let result = match &settled.fate {
+            Disposition::Filtered => (
+                ReplayResult::Recovered,
+                Some(State::Recovered),
+                FILTERED_NOTE.to_owned(),
+            ),
+            Disposition::Emit(_) => (
+                ReplayResult::Recovered,
+                Some(State::Recovered),
+                String::new(),
+            ),
+            Disposition::DeadLetter(_) if imported => (ReplayResult::Imported, None, next),
+            Disposition::DeadLetter(Verdict { class, reason }) => (
+                ReplayResult::Failed,
+                Some(State::Failed),
+                format!("{class} {reason}, now case `{next}`"),
+            ),
+            Disposition::Drop(Dropped::Duplicate) => (
+                ReplayResult::Duplicate,
+                Some(State::Duplicate),
+                String::new(),
+            ),
+            Disposition::Drop(Dropped::Stale) => {
+                (ReplayResult::Stale, Some(State::Stale), String::new())
+            }
+            Disposition::Drop(Dropped::Withdrawn) => {
+                let detail = match case {
+                    _ if imported => "it is there already".to_owned(),
+                    Some(case) if case.state_at(self.now) > State::Open => {
+                        format!("its case is {}", self.wording.describe(case, self.now))
+                    }
+                    Some(_) | None => "it is on its way already".to_owned(),
+                };
+                (ReplayResult::Dropped, None, detail)
+            }
+            Disposition::Retry { .. }
+            | Disposition::Hop { .. }
+            | Disposition::Wait { .. }
+            | Disposition::Hold { .. }
+            | Disposition::Store { .. }
+                if is_first || settled.id.lane == Lane::Source =>
+            {
+                (ReplayResult::Waiting, Some(State::Replaying), String::new())
+            }
+            Disposition::Retry { .. }
+            | Disposition::Hop { .. }
+            | Disposition::Wait { .. }
+            | Disposition::Hold { .. }
+            | Disposition::Defer
+            | Disposition::Store { .. }
+            | Disposition::Answered(_) => return None,
+        };
+        Some(result)
     }
 
     fn write_step(&mut self, step: &Step) {

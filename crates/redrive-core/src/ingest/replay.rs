@@ -56,29 +56,7 @@ pub fn read_replay_record(
             named: Ok(()),
         });
     }
-    let replay = replay(&control)?.ok_or(BadControlHeader {
-        name: name::REPLAY_ID,
-        problem: HeaderProblem::Missing,
-    })?;
-    let count = |name| {
-        let count = control.optional(name, non_negative)?.unwrap_or(0);
-        Ok(if errand == ReplayKind::Import {
-            count
-        } else {
-            0
-        })
-    };
-    let life = read_retry_state(&control, count(&name::ATTEMPT)?, count(&name::EXECUTIONS)?)?;
-    let life = RetryState {
-        replay: Some(
-            Replay {
-                errand: Some(errand.clone()),
-                ..replay
-            }
-            .into(),
-        ),
-        ..life
-    };
+    let life = read_life(&control, &errand)?;
     let due = control.optional(&name::DUE, time)?;
     if due.is_some_and(|due| due.since(record.timestamp) > LONGEST_WAIT) {
         return Err(BadControlHeader {
@@ -121,22 +99,7 @@ pub fn read_replay_record(
         life,
         ..found
     };
-    envelope.foreign.extend(expiry::stored(&control)?);
-    if policy.consumer.is_some() {
-        envelope
-            .foreign
-            .extend(first_origin::stored(&record.headers)?);
-    }
-    if policy.sources.is_some() {
-        envelope.foreign.extend(input::stored(&control)?);
-        // An offset in the input topic of another pipeline means nothing here.
-        if input::position(&envelope).topic != policy.source {
-            envelope
-                .foreign
-                .retain(|header| header.name != input::POSITION);
-        }
-        join_key(&mut envelope, policy);
-    }
+    add_stored_headers(&mut envelope, &control, policy)?;
     if errand == ReplayKind::Import {
         envelope.life.last_failure = Some(last_failure(&control)?);
         envelope.life.is_by_reference = control.optional(&name::PAYLOAD_REF, id)?.is_some();
@@ -148,4 +111,59 @@ pub fn read_replay_record(
         operator: control.optional(&name::OPERATOR, parsed)?,
         named,
     })
+}
+
+/// The retry state with the replay. Only an import keeps its counts.
+fn read_life(
+    control: &ControlHeaders<'_>,
+    errand: &ReplayKind,
+) -> Result<RetryState, BadControlHeader> {
+    let replay = replay(control)?.ok_or(BadControlHeader {
+        name: name::REPLAY_ID,
+        problem: HeaderProblem::Missing,
+    })?;
+    let count = |name| {
+        let count = control.optional(name, non_negative)?.unwrap_or(0);
+        Ok(if *errand == ReplayKind::Import {
+            count
+        } else {
+            0
+        })
+    };
+    let life = read_retry_state(control, count(&name::ATTEMPT)?, count(&name::EXECUTIONS)?)?;
+    Ok(RetryState {
+        replay: Some(
+            Replay {
+                errand: Some(errand.clone()),
+                ..replay
+            }
+            .into(),
+        ),
+        ..life
+    })
+}
+
+/// Adds the control headers that the envelope carries among its own.
+fn add_stored_headers(
+    envelope: &mut Envelope,
+    control: &ControlHeaders<'_>,
+    policy: &Policy,
+) -> Result<(), BadControlHeader> {
+    envelope.foreign.extend(expiry::stored(control)?);
+    if policy.consumer.is_some() {
+        envelope
+            .foreign
+            .extend(first_origin::stored(control.headers)?);
+    }
+    if policy.sources.is_some() {
+        envelope.foreign.extend(input::stored(control)?);
+        // An offset in the input topic of another pipeline means nothing here.
+        if input::position(envelope).topic != policy.source {
+            envelope
+                .foreign
+                .retain(|header| header.name != input::POSITION);
+        }
+        join_key(envelope, policy);
+    }
+    Ok(())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{
-    Applied, BadStateEntry, Blockers, EARLIER_BASES_KEY, EarlierBases, GuardKey, LatestState,
+    Applied, BadStateEntry, Blockers, EARLIER_BASES_KEY, EarlierBases, GuardKey, Held, LatestState,
     OffsetBase, OffsetState, StateEntry, Stop, StoredAttempts, TaskClock, is_held_key, read_value,
 };
 use crate::config::policy::{Guard, OrderPolicy};
@@ -96,38 +96,11 @@ impl Keys {
         value: Option<&'a [u8]>,
         headers: impl FnOnce() -> Vec<Header>,
     ) -> Result<Option<StateEntry<'a>>, BadStateEntry> {
-        // Without ordering, only held records left by earlier settings matter.
-        let matters = self.order.keeps_state() || key.is_some_and(is_held_key);
-        let entry = match StateEntry::read(key, value) {
-            Ok(StateEntry::Applied { .. } | StateEntry::Blockers { .. }) if !matters => {
-                return Ok(None);
-            }
-            Err(
-                bad @ (BadStateEntry::Applied { .. }
-                | BadStateEntry::Held { .. }
-                | BadStateEntry::Blockers { .. }
-                | BadStateEntry::Clock { .. }),
-            ) => {
-                if matters {
-                    self.bad.insert(key.unwrap_or_default().to_vec(), bad);
-                }
-                return Ok(None);
-            }
-            other => other?,
+        let Some(entry) = self.read_entry(key, value)? else {
+            return Ok(None);
         };
-        if !self.bad.is_empty() {
-            self.bad.remove(key.unwrap_or_default());
-        }
         match entry {
-            StateEntry::Attempts(of) => {
-                self.take_guard(GuardKey::Attempts(of), value);
-                if let Some(offsets) = &mut self.offsets {
-                    let stored = value.and_then(StoredAttempts::read);
-                    offsets.highest = offsets
-                        .highest
-                        .max(stored.and_then(|stored| stored.attempts.highest()));
-                }
-            }
+            StateEntry::Attempts(of) => self.take_attempts(of, value),
             StateEntry::Late(of) => self.take_guard(GuardKey::Late(of), value),
             StateEntry::OffsetBase => self.take_base(key.unwrap_or_default(), value),
             StateEntry::Forgotten(forgotten) => {
@@ -140,31 +113,11 @@ impl Keys {
                 key: of,
                 position,
                 held: Some(held),
-            } => match held.envelope(headers()) {
-                Ok(envelope) => {
-                    if let Some(offsets) = &mut self.offsets {
-                        offsets.highest = offsets.highest.max(envelope.version);
-                    }
-                    let entry = HeldEntry {
-                        offset,
-                        weight: envelope.weight(),
-                        tag: fingerprint(held.value),
-                        fits: held.is_releasable(&self.order, (of, position), &envelope),
-                        due: held.due,
-                        stamp: envelope.origin_timestamp,
-                    };
-                    self.held.insert((of.to_vec(), position), entry);
-                }
-                Err(problem) => {
-                    let problem = problem.to_string();
-                    let bad = BadStateEntry::Held {
-                        key: of.to_vec(),
-                        place: position,
-                        problem,
-                    };
+            } => {
+                if let Err(bad) = self.take_held(offset, (of, position), &held, headers()) {
                     self.bad.insert(key.unwrap_or_default().to_vec(), bad);
                 }
-            },
+            }
             StateEntry::Held {
                 key,
                 position,
@@ -223,6 +176,77 @@ impl Keys {
             | StateEntry::Unknown => return Ok(Some(entry)),
         }
         Ok(None)
+    }
+
+    /// Parses a record. Returns `None` if it does not matter, or is noted as unreadable.
+    fn read_entry<'a>(
+        &mut self,
+        key: Option<&'a [u8]>,
+        value: Option<&'a [u8]>,
+    ) -> Result<Option<StateEntry<'a>>, BadStateEntry> {
+        // Without ordering, only held records left by earlier settings matter.
+        let matters = self.order.keeps_state() || key.is_some_and(is_held_key);
+        let entry = match StateEntry::read(key, value) {
+            Ok(StateEntry::Applied { .. } | StateEntry::Blockers { .. }) if !matters => {
+                return Ok(None);
+            }
+            Err(
+                bad @ (BadStateEntry::Applied { .. }
+                | BadStateEntry::Held { .. }
+                | BadStateEntry::Blockers { .. }
+                | BadStateEntry::Clock { .. }),
+            ) => {
+                if matters {
+                    self.bad.insert(key.unwrap_or_default().to_vec(), bad);
+                }
+                return Ok(None);
+            }
+            other => other?,
+        };
+        if !self.bad.is_empty() {
+            self.bad.remove(key.unwrap_or_default());
+        }
+        Ok(Some(entry))
+    }
+
+    fn take_attempts(&mut self, of: &[u8], value: Option<&[u8]>) {
+        self.take_guard(GuardKey::Attempts(of), value);
+        if let Some(offsets) = &mut self.offsets {
+            let stored = value.and_then(StoredAttempts::read);
+            offsets.highest = offsets
+                .highest
+                .max(stored.and_then(|stored| stored.attempts.highest()));
+        }
+    }
+
+    /// Indexes the held record at `position` of the order key `of`, whose entry is at `offset`.
+    fn take_held(
+        &mut self,
+        offset: Offset,
+        (of, position): (&[u8], i64),
+        held: &Held<'_>,
+        headers: Vec<Header>,
+    ) -> Result<(), BadStateEntry> {
+        let envelope = held
+            .envelope(headers)
+            .map_err(|problem| BadStateEntry::Held {
+                key: of.to_vec(),
+                place: position,
+                problem: problem.to_string(),
+            })?;
+        if let Some(offsets) = &mut self.offsets {
+            offsets.highest = offsets.highest.max(envelope.version);
+        }
+        let entry = HeldEntry {
+            offset,
+            weight: envelope.weight(),
+            tag: fingerprint(held.value),
+            fits: held.is_releasable(&self.order, (of, position), &envelope),
+            due: held.due,
+            stamp: envelope.origin_timestamp,
+        };
+        self.held.insert((of.to_vec(), position), entry);
+        Ok(())
     }
 
     /// Returns an unreadable entry that no later entry has replaced.

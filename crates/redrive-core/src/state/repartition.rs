@@ -90,6 +90,17 @@ pub struct Put {
     pub headers: Vec<Header>,
 }
 
+impl Put {
+    const fn without_headers(partition: Partition, key: Bytes, value: Option<Bytes>) -> Self {
+        Self {
+            partition,
+            key,
+            value,
+            headers: Vec::new(),
+        }
+    }
+}
+
 /// The plan for one order key.
 #[derive(Debug, Default)]
 pub struct Move<'a> {
@@ -159,7 +170,7 @@ struct KeyEntries<'a> {
     stops: Vec<Partition>,
 }
 
-impl KeyEntries<'_> {
+impl<'a> KeyEntries<'a> {
     /// The attempts entry and the late mark that `to` lacks, merged from all partitions.
     fn guard_entries_for(
         &self,
@@ -179,6 +190,83 @@ impl KeyEntries<'_> {
         let late = (!self.late.is_empty() && !self.late.contains(&to))
             .then(|| (GuardKey::Late(key).to_bytes(), late_value(Offset(0))));
         attempts.into_iter().chain(late).collect()
+    }
+
+    fn newest(&self) -> Option<&(Partition, Applied<'a>)> {
+        self.applied
+            .iter()
+            .max_by_key(|(_, applied)| (applied.version, applied.at))
+    }
+
+    /// The partition and the record key of each entry, beginning with the newest version.
+    fn record_keys(&self) -> impl Iterator<Item = (Partition, Option<&'a [u8]>)> {
+        let applied = self
+            .newest()
+            .into_iter()
+            .chain(&self.applied)
+            .map(|(on, applied)| (*on, applied.record_key));
+        let held = self
+            .held
+            .iter()
+            .map(|(on, _, held, _)| (*on, held.record_key));
+        let attempted = self
+            .attempts
+            .iter()
+            .map(|(on, attempts)| (*on, attempts.record_key));
+        let late = self.late.iter().map(|on| (*on, None));
+        applied.chain(held).chain(attempted).chain(late)
+    }
+
+    /// The blockers in `task`, if a record of the key is in its tiers.
+    fn retrying_in(&self, task: Partition) -> Option<&(Partition, &'a [u8])> {
+        self.blockers.iter().find(|(on, value)| {
+            *on == task && Blockers::read(value).is_some_and(|blockers| blockers.in_tiers())
+        })
+    }
+
+    /// Whether the entries cannot be merged in `to`.
+    fn is_in_conflict(&self, order: &OrderPolicy, to: Partition) -> bool {
+        let counts = matches!(order.guard, Guard::Contiguous(_));
+        let mut neighbours = self.held.iter().zip(self.held.iter().skip(1));
+        // Each task numbers its parked records independently.
+        let collides = neighbours.any(|((on, position, ..), (other, next, ..))| {
+            on != other && (!counts || position == next)
+        });
+        // A held version before the start of the sequence would be dropped as stale without ever
+        // being applied. One within the sequence is a duplicate.
+        let is_passed = self.newest().is_some_and(|(at, applied)| {
+            counts
+                && self.held.iter().any(|(on, position, ..)| {
+                    on != at && *position < applied.first.unwrap_or(applied.version).0
+                })
+        });
+        let is_blocked = self.retrying_in(to).is_some() || !self.stops.is_empty();
+        let is_overtaken = !counts && is_blocked && self.held.iter().any(|(on, ..)| *on != to);
+        // The case stays in its task, and its end must release the key in the same transaction.
+        let leaves_case = self.stops.iter().any(|on| *on != to);
+        collides || is_passed || is_overtaken || leaves_case
+    }
+
+    fn move_blockers(&self, to: Partition, plan: &mut Move<'_>) {
+        let key = plan.key;
+        // The tiers that the key leaves are empty. Blockers there only matter to the records held
+        // in the same partition.
+        let beside = self.held.first().map(|(on, ..)| *on);
+        let kept = self
+            .blockers
+            .iter()
+            .find(|(on, _)| beside.is_none_or(|beside| beside == *on));
+        let kept = self.retrying_in(to).or(kept);
+        let moved = kept.filter(|(on, _)| *on != to);
+        plan.puts.extend(moved.map(|(_, value)| {
+            Put::without_headers(to, blockers_key(key), Some(Bytes::copy_from_slice(value)))
+        }));
+        let ended = self
+            .blockers
+            .iter()
+            .filter(|(on, _)| *on != to || kept.is_none());
+        plan.puts
+            .extend(ended.map(|(on, _)| Put::without_headers(*on, blockers_key(key), None)));
     }
 }
 
@@ -455,24 +543,7 @@ impl StateSnapshot {
             key,
             ..Move::default()
         };
-        let newest = of
-            .applied
-            .iter()
-            .max_by_key(|(_, applied)| (applied.version, applied.at));
-        let applied = newest
-            .into_iter()
-            .chain(&of.applied)
-            .map(|(on, applied)| (*on, applied.record_key));
-        let held = of
-            .held
-            .iter()
-            .map(|(on, _, held, _)| (*on, held.record_key));
-        let attempted = of
-            .attempts
-            .iter()
-            .map(|(on, attempts)| (*on, attempts.record_key));
-        let late = of.late.iter().map(|on| (*on, None));
-        let mut seen = applied.chain(held).chain(attempted).chain(late);
+        let newest = of.newest();
         // The copier hashes a joined record key as the Java partitioner does.
         if placement
             .is_some_and(|placement| placement != Placement::Key || order.key != OrderKey::Record)
@@ -480,24 +551,20 @@ impl StateSnapshot {
             plan.is_unexplained = true;
             return plan;
         }
+        let mut record_keys = of.record_keys();
         let seen = match order.key {
             OrderKey::Partition => return plan,
-            OrderKey::Record => seen
+            OrderKey::Record => record_keys
                 .next()
-                .map(|seen| seen.0)
-                .or(of.blockers.first().map(|seen| seen.0))
+                .map(|(on, _)| on)
+                .or(of.blockers.first().map(|(on, _)| *on))
                 .or(of.stops.first().copied())
                 .zip(Some(key)),
-            OrderKey::Value(_) => seen.find_map(|(on, key)| Some((on, key?))),
+            OrderKey::Value(_) => record_keys.find_map(|(on, key)| Some((on, key?))),
         };
         plan.is_unexplained =
             placement.is_none() && seen.is_some_and(|(on, key)| layout.is_unexplained(key, on));
-        let put = |partition, key, value| Put {
-            partition,
-            key,
-            value,
-            headers: Vec::new(),
-        };
+        let put = Put::without_headers;
         let version_for = |to| {
             let lacking = newest.filter(|(_, applied)| !of.applied.contains(&(to, *applied)));
             let applied = lacking.map(|(_, applied)| (applied_key(key), applied.to_bytes()));
@@ -511,28 +578,7 @@ impl StateSnapshot {
             plan.is_copied = !plan.puts.is_empty();
             return plan;
         };
-        let counts = matches!(order.guard, Guard::Contiguous(_));
-        let mut neighbours = of.held.iter().zip(of.held.iter().skip(1));
-        // Each task numbers its parked records independently.
-        let collides = neighbours.any(|((on, position, ..), (other, next, ..))| {
-            on != other && (!counts || position == next)
-        });
-        // A held version before the start of the sequence would be dropped as stale without ever
-        // being applied. One within the sequence is a duplicate.
-        let is_passed = newest.is_some_and(|(at, applied)| {
-            counts
-                && of.held.iter().any(|(on, position, ..)| {
-                    on != at && *position < applied.first.unwrap_or(applied.version).0
-                })
-        });
-        let retrying = of.blockers.iter().find(|(on, value)| {
-            *on == to && Blockers::read(value).is_some_and(|blockers| blockers.in_tiers())
-        });
-        let is_blocked = retrying.is_some() || !of.stops.is_empty();
-        let is_overtaken = !counts && is_blocked && of.held.iter().any(|(on, ..)| *on != to);
-        // The case stays in its task, and its end must release the key in the same transaction.
-        let leaves_case = of.stops.iter().any(|on| *on != to);
-        if collides || is_passed || is_overtaken || leaves_case {
+        if of.is_in_conflict(order, to) {
             return Move {
                 is_in_conflict: true,
                 ..plan
@@ -554,6 +600,14 @@ impl StateSnapshot {
         let left = attempts.chain(late).filter(|(on, _)| *on != to);
         plan.puts
             .extend(left.map(|(on, key)| put(on, key.to_bytes(), None)));
+        self.move_held(of, to, &mut plan);
+        of.move_blockers(to, &mut plan);
+        plan
+    }
+
+    /// Moves the held records of a key to `to`, with their gap deadlines on its clock.
+    fn move_held(&self, of: &KeyEntries<'_>, to: Partition, plan: &mut Move<'_>) {
+        let key = plan.key;
         let clock = |of| self.clocks.get(&of).copied().unwrap_or_default();
         for (on, position, held, headers) in of.held.iter().filter(|(on, ..)| *on != to) {
             // A parked record is recognized by having no gap deadline, so zero must stay zero.
@@ -569,30 +623,12 @@ impl StateSnapshot {
             let value = Some(Held { due, ..*held }.to_bytes());
             plan.puts.push(Put {
                 headers: headers.to_vec(),
-                ..put(to, held_key(key, *position), value)
+                ..Put::without_headers(to, held_key(key, *position), value)
             });
-            plan.puts.push(put(*on, held_key(key, *position), None));
+            plan.puts
+                .push(Put::without_headers(*on, held_key(key, *position), None));
             plan.held = plan.held.saturating_add(1);
         }
-        // The tiers that the key leaves are empty. Blockers there only matter to the records held
-        // in the same partition.
-        let beside = of.held.first().map(|(on, ..)| *on);
-        let kept = of
-            .blockers
-            .iter()
-            .find(|(on, _)| beside.is_none_or(|beside| beside == *on));
-        let kept = retrying.or(kept);
-        let moved = kept.filter(|(on, _)| *on != to);
-        plan.puts.extend(
-            moved.map(|(_, value)| put(to, blockers_key(key), Some(Bytes::copy_from_slice(value)))),
-        );
-        let ended = of
-            .blockers
-            .iter()
-            .filter(|(on, _)| *on != to || kept.is_none());
-        plan.puts
-            .extend(ended.map(|(on, _)| put(*on, blockers_key(key), None)));
-        plan
     }
 }
 

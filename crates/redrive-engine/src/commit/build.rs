@@ -10,7 +10,7 @@ use redrive_core::state::commit_mark::{CommitMark, ResumeState};
 use redrive_core::state::deferred::SourceId;
 use redrive_core::state::loss::Lost;
 use redrive_core::state::write_log::CommitSummary;
-use redrive_core::worker::event::{Part, Target, TaskCommit, Transaction, TransactionId};
+use redrive_core::worker::event::{Part, Target, TaskCommit, Transaction, TransactionId, Write};
 
 use super::finished::FinishedPlan;
 use super::write_backoff::Scope;
@@ -138,6 +138,18 @@ impl Committer {
         self.last_served = last_with_records.or(self.last_served);
 
         let transaction = self.encode(&mut open, probe, tasks, cx);
+        self.on_begun(open, purpose, tasks, cx);
+        cx.outbox.push(Output::Transact(Box::new(transaction)));
+    }
+
+    /// Makes `open` the open transaction, and notes that in its tasks and in the queue.
+    fn on_begun(
+        &mut self,
+        open: OpenTransaction,
+        purpose: Purpose,
+        tasks: &mut Tasks,
+        cx: &mut Context<'_>,
+    ) {
         for plan in &open.tasks {
             if let Some(task) = tasks.get_mut(plan.partition) {
                 task.dispatch.on_commit_begun(plan.mark.recovery);
@@ -161,7 +173,6 @@ impl Committer {
             .on_begun(open.tasks.iter().map(|task| task.partition), tasks);
         self.next_id = TransactionId(open.id.0.saturating_add(1));
         self.open = Some(open);
-        cx.outbox.push(Output::Transact(Box::new(transaction)));
     }
 
     /// The tasks of a regular transaction, in round-robin order.
@@ -253,21 +264,7 @@ impl Committer {
             .map(|plan| (plan.partition, plan.key_writes));
         state_write::write_blockers(tasks, key_writes, &taken, cx, &mut writes);
         for (task, plan) in planned() {
-            state_write::write_task(task, plan.key_writes, cx.now, &mut writes);
-            withdrawal::write_tombstones(task, &plan.counts, cx, &mut writes);
-            checkpoint::write(task, &plan.checkpoints, &plan.counts, cx, &mut writes);
-            plan.finished.write(task.partition, cx, &mut writes);
-            if task.can_write_state() {
-                writes.extend(task.returns.tombstones(task.partition, cx.now.wall));
-            }
-            writes.extend(loss::write(task, plan.stored_loss, cx.now.wall));
-            plan.job_slots.write(task, cx.now.wall, &mut writes);
-            if !plan.deferrals.is_empty() {
-                let source = SourceId::new(&cx.policy.source, task.commit.topic_id(Lane::Source));
-                let entry =
-                    |(key, value)| write::state_entry(task.partition, key, value, cx.now.wall);
-                writes.extend(task.deferral.entries(&plan.deferrals, source).map(entry));
-            }
+            write_task_state(task, plan, cx, &mut writes);
         }
         let targets = writes
             .iter()
@@ -301,6 +298,24 @@ impl Committer {
             records: taken.len(),
             probe,
         }
+    }
+}
+
+/// Writes the state entries of a task that belong to no single record.
+fn write_task_state(task: &Task, plan: &OpenTask, cx: &Context<'_>, writes: &mut Vec<Write>) {
+    state_write::write_task(task, plan.key_writes, cx.now, writes);
+    withdrawal::write_tombstones(task, &plan.counts, cx, writes);
+    checkpoint::write(task, &plan.checkpoints, &plan.counts, cx, writes);
+    plan.finished.write(task.partition, cx, writes);
+    if task.can_write_state() {
+        writes.extend(task.returns.tombstones(task.partition, cx.now.wall));
+    }
+    writes.extend(loss::write(task, plan.stored_loss, cx.now.wall));
+    plan.job_slots.write(task, cx.now.wall, writes);
+    if !plan.deferrals.is_empty() {
+        let source = SourceId::new(&cx.policy.source, task.commit.topic_id(Lane::Source));
+        let entry = |(key, value)| write::state_entry(task.partition, key, value, cx.now.wall);
+        writes.extend(task.deferral.entries(&plan.deferrals, source).map(entry));
     }
 }
 

@@ -16,7 +16,7 @@ use super::{Committer, OpenTask, OpenTransaction, build, checkpoint, offset_chec
 use crate::commit_queue::{CommitOutcome, CommitQueue};
 use crate::context::Context;
 use crate::control;
-use crate::delivery::{DeliveryStage, Disposition};
+use crate::delivery::{DeliveryStage, Disposition, Settled};
 use crate::dispatch::Dispatcher;
 use crate::ordering::{expiry, gap, source_index, state_write, stop_write, write_ahead};
 use crate::task::{Task, TaskPhase};
@@ -247,31 +247,7 @@ impl Committer {
                 .on_committed(partition, lane, state);
         }
         for settled in &committed {
-            if let Disposition::Answered(reply) = &settled.fate {
-                if reply.closes_task {
-                    self.closed.push(partition);
-                }
-                cx.outbox.report(Report::Answered {
-                    partition,
-                    reply: reply.clone(),
-                });
-            }
-            let mut fate = Fate::from(&settled.fate);
-            if cx.policy.consumer.is_some() && fate == Fate::Emit {
-                fate = Fate::Returned;
-            }
-            task.commit.count_committed(&settled.fate);
-            let key = (partition, settled.id.lane, fate);
-            if settled.read_from.is_stored() {
-                *fates.stored.entry(key.clone()).or_default() += 1;
-            }
-            *fates.counts.entry(key).or_default() += 1;
-            if self.reports_records {
-                let envelope = Arc::clone(&settled.envelope);
-                fates
-                    .records
-                    .push((settled.id, envelope, settled.fate.clone()));
-            }
+            self.report_fate(task, settled, fates, cx);
         }
         task.source_limit.on_committed(&committed, &task.lanes);
         task.returns
@@ -303,6 +279,42 @@ impl Committer {
         }
         checkpoint::schedule(task, cx);
         breaches
+    }
+
+    /// Reports and counts the fate of a committed record.
+    fn report_fate(
+        &mut self,
+        task: &mut Task,
+        settled: &Settled,
+        fates: &mut Committed,
+        cx: &mut Context<'_>,
+    ) {
+        let partition = task.partition;
+        if let Disposition::Answered(reply) = &settled.fate {
+            if reply.closes_task {
+                self.closed.push(partition);
+            }
+            cx.outbox.report(Report::Answered {
+                partition,
+                reply: reply.clone(),
+            });
+        }
+        let mut fate = Fate::from(&settled.fate);
+        if cx.policy.consumer.is_some() && fate == Fate::Emit {
+            fate = Fate::Returned;
+        }
+        task.commit.count_committed(&settled.fate);
+        let key = (partition, settled.id.lane, fate);
+        if settled.read_from.is_stored() {
+            *fates.stored.entry(key.clone()).or_default() += 1;
+        }
+        *fates.counts.entry(key).or_default() += 1;
+        if self.reports_records {
+            let envelope = Arc::clone(&settled.envelope);
+            fates
+                .records
+                .push((settled.id, envelope, settled.fate.clone()));
+        }
     }
 }
 

@@ -153,35 +153,7 @@ fn apply(
             let message = format!("`{}` is due now", withdrawal.origin);
             (message, Trace::Withdrawn(withdrawal))
         }
-        Command::Cancel { lane, offset } => {
-            let by = head.by.as_deref().unwrap_or_default();
-            let ticket = head
-                .ticket
-                .as_ref()
-                .map(|ticket| format!(" for `{ticket}`"))
-                .unwrap_or_default();
-            let kind = ReplayKind::Cancel(format!("cancelled by `{by}`{ticket}"));
-            let withdrawal = if lane == SOURCE_LANE {
-                deferred_source::cancel(task, *offset, &kind, cx)?
-            } else {
-                let withdrawal = withdrawal::withdraw(task, request, lane, *offset, &kind, cx)?;
-                Some((withdrawal, None))
-            };
-            let Some((withdrawal, skipped)) = withdrawal else {
-                let message = "compaction has replaced it, so it ends without a dead letter";
-                return Ok((Applied::Done(message.to_owned()), Trace::Audit, None));
-            };
-            skip = skipped;
-            let origin = &withdrawal.origin;
-            let message = if cx.policy.jobs.is_some() {
-                format!(
-                    "`{origin}` ends as a dead letter `cancelled`; if its job is open, that may still finish"
-                )
-            } else {
-                format!("`{origin}` is not handled, and ends as a dead letter `cancelled`")
-            };
-            (message, Trace::Withdrawn(withdrawal))
-        }
+        Command::Cancel { lane, offset } => return cancel(task, request, head, lane, *offset, cx),
         Command::Pause => {
             let pause = Some(pause_of(head));
             pause::set(task, pause.clone(), cx);
@@ -229,6 +201,43 @@ fn apply(
         }
     };
     Ok((Applied::Done(message), trace, skip))
+}
+
+/// Cancels the waiting record at `offset` of `lane`, for the request at offset `request`.
+fn cancel(
+    task: &mut Task,
+    request: Offset,
+    head: &Head,
+    lane: &str,
+    offset: Offset,
+    cx: &mut Context<'_>,
+) -> Result<(Applied, Trace, Option<Skip>), String> {
+    let by = head.by.as_deref().unwrap_or_default();
+    let ticket = head
+        .ticket
+        .as_ref()
+        .map(|ticket| format!(" for `{ticket}`"))
+        .unwrap_or_default();
+    let kind = ReplayKind::Cancel(format!("cancelled by `{by}`{ticket}"));
+    let withdrawal = if lane == SOURCE_LANE {
+        deferred_source::cancel(task, offset, &kind, cx)?
+    } else {
+        let withdrawal = withdrawal::withdraw(task, request, lane, offset, &kind, cx)?;
+        Some((withdrawal, None))
+    };
+    let Some((withdrawal, skip)) = withdrawal else {
+        let message = "compaction has replaced it, so it ends without a dead letter";
+        return Ok((Applied::Done(message.to_owned()), Trace::Audit, None));
+    };
+    let origin = &withdrawal.origin;
+    let message = if cx.policy.jobs.is_some() {
+        format!(
+            "`{origin}` ends as a dead letter `cancelled`; if its job is open, that may still finish"
+        )
+    } else {
+        format!("`{origin}` is not handled, and ends as a dead letter `cancelled`")
+    };
+    Ok((Applied::Done(message), Trace::Withdrawn(withdrawal), skip))
 }
 
 fn pause_of(head: &Head) -> Pause {

@@ -96,26 +96,7 @@ pub(super) fn decode(
 
     let inspection = Inspection::take(task, Lane::Replay, &mut record);
     match kind {
-        ReplayKind::Import => {
-            // Its version may come from the offsets of another topic.
-            if cx.policy.order.uses_offsets() {
-                envelope.version = None;
-            }
-            if let Some(id) = cx.policy.default_id.of(&envelope) {
-                envelope.identity.event_id = Some(id);
-            }
-            let verdict = match &envelope.life.last_failure {
-                Some(last) => Verdict {
-                    class: last.class,
-                    reason: last.reason.clone(),
-                },
-                None => failure::poison(Reason::BadControlHeader),
-            };
-            Admission::Settle {
-                envelope: envelope.into(),
-                fate: Disposition::DeadLetter(verdict),
-            }
-        }
+        ReplayKind::Import => import(envelope, cx),
         ReplayKind::Cancel(mut detail) => {
             if headers::job::is_open(&envelope) {
                 detail.push_str("; its job was open, and may still finish");
@@ -142,6 +123,28 @@ pub(super) fn decode(
             let admission = apply_order(&mut task.order, admission, order, cx);
             drop_or_delay(task, admission, wait, follows, cx)
         }
+    }
+}
+
+/// An imported record becomes a dead letter again, with its last failure.
+fn import(mut envelope: Envelope, cx: &Context<'_>) -> Admission {
+    // Its version may come from the offsets of another topic.
+    if cx.policy.order.uses_offsets() {
+        envelope.version = None;
+    }
+    if let Some(id) = cx.policy.default_id.of(&envelope) {
+        envelope.identity.event_id = Some(id);
+    }
+    let verdict = match &envelope.life.last_failure {
+        Some(last) => Verdict {
+            class: last.class,
+            reason: last.reason.clone(),
+        },
+        None => failure::poison(Reason::BadControlHeader),
+    };
+    Admission::Settle {
+        envelope: envelope.into(),
+        fate: Disposition::DeadLetter(verdict),
     }
 }
 

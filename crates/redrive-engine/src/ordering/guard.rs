@@ -27,6 +27,7 @@ use redrive_core::worker::event::{Dropped, Part};
 use super::tombstone::{self, InferredVersion};
 use super::{strict, write_ahead};
 use crate::context::Context;
+use crate::deferral::Deferral;
 use crate::delivery::{ActiveDelivery, DeliveryStage, Disposition, EffectStatus, Settled};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::failure;
@@ -96,14 +97,7 @@ pub(super) fn evaluate(
         Guard::Latest(_) | Guard::Contiguous(_) => store.newest(key, (id.lane, id.offset)),
     };
     pending.follows = follows;
-    if let Some(version) = pending.envelope.version
-        && cx.policy.version_precision == Precision::Microseconds
-    {
-        let floor = store.attempts.get(key).and_then(Attempts::floor_version);
-        let highest = floor.max(newest.map(|entry| entry.version));
-        Arc::make_mut(&mut pending.envelope).version =
-            Some(Precision::Microseconds.align(version, highest));
-    }
+    align_version(store, key, &mut pending, newest, cx);
     let is_contiguous = store.mode == OrderMode::Contiguous;
     let lane = pending.read_from.acts_as(id.lane);
     let source = tombstone::TaskSource {
@@ -115,14 +109,8 @@ pub(super) fn evaluate(
     if let (Decision::Settle(Disposition::DeadLetter(verdict), _), Some(position)) =
         (&decision, pending.read_from.held_position())
         && verdict.reason == Reason::VersionGap
-        && let Some(key) = cx.policy.order.key_of(&pending.envelope)
-        && (task.deferral.has_key(key)
-            || task
-                .deferral
-                .may_stop_topic(&pending.envelope.origin.topic, cx.policy))
+        && may_defer_missing_version(&task.deferral, &pending.envelope, cx.policy)
     {
-        // The missing version may be among the deferred records, or not be copied because of them.
-
         decision = Decision::HoldAgain(position);
     }
     match decision {
@@ -172,6 +160,32 @@ pub(super) fn evaluate(
     }
     entry.stage = DeliveryStage::Queued(pending);
     Evaluation::Dispatch
+}
+
+/// Aligns the version of a record with the highest one of its key, which may have another precision.
+fn align_version(
+    store: &KeyStore,
+    key: KeyHash,
+    pending: &mut ActiveDelivery,
+    newest: Option<Entry>,
+    cx: &Context<'_>,
+) {
+    if let Some(version) = pending.envelope.version
+        && cx.policy.version_precision == Precision::Microseconds
+    {
+        let floor = store.attempts.get(key).and_then(Attempts::floor_version);
+        let highest = floor.max(newest.map(|entry| entry.version));
+        Arc::make_mut(&mut pending.envelope).version =
+            Some(Precision::Microseconds.align(version, highest));
+    }
+}
+
+/// Whether the version that a record waits for may be among the deferred records, or not be copied
+/// because of them.
+fn may_defer_missing_version(deferral: &Deferral, envelope: &Envelope, policy: &Policy) -> bool {
+    policy.order.key_of(envelope).is_some_and(|key| {
+        deferral.has_key(key) || deferral.may_stop_topic(&envelope.origin.topic, policy)
+    })
 }
 
 /// Whether a record that has passed a contiguous guard is no longer the next version of its key.

@@ -166,20 +166,7 @@ pub(super) fn on_settled(
     }
     if store.offsets.is_some() {
         store.attempts.add_outstanding(record);
-        // A record would be stale without its entry. The deadline bounds only the retries that follow
-        // a call, and does not run before the first one. The entry can be much older than that call
-        // if the record is a replay, or is read again after a restart.
-        let is_bounded = matches!(&settled.fate, Disposition::Retry { verdict, .. }
-            if verdict.reason != Reason::Named(BREAKER_OPEN))
-            || matches!(
-                settled.fate,
-                Disposition::Wait {
-                    waits_for: WaitsFor::Poll,
-                    ..
-                }
-            );
-        let is_from_tier = matches!(settled.id.lane, Lane::Tier(_));
-        if !is_bounded || !is_from_tier || settled.read_from.is_stored() {
+        if needs_renewal(settled) {
             store.attempts.renew(record);
         }
         return;
@@ -196,6 +183,25 @@ pub(super) fn on_settled(
     if is_unexpected && (keys.active_keys.contains_key(&key) || store.staged.contains_key(&key)) {
         raise_to_admitted(store, lanes, key, order);
     }
+}
+
+/// Whether the attempts entry of an outstanding record must be renewed, under `version = "offset"`.
+///
+/// A record would be stale without its entry. The deadline bounds only the retries that follow a
+/// call, and does not run before the first one. The entry can be much older than that call if the
+/// record is a replay, or is read again after a restart.
+fn needs_renewal(settled: &Settled) -> bool {
+    let is_bounded = matches!(&settled.fate, Disposition::Retry { verdict, .. }
+        if verdict.reason != Reason::Named(BREAKER_OPEN))
+        || matches!(
+            settled.fate,
+            Disposition::Wait {
+                waits_for: WaitsFor::Poll,
+                ..
+            }
+        );
+    let is_from_tier = matches!(settled.id.lane, Lane::Tier(_));
+    !is_bounded || !is_from_tier || settled.read_from.is_stored()
 }
 
 /// An operator has cancelled a deferred source record. It is outstanding from now on, as a retry is:

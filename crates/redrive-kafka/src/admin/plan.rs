@@ -289,12 +289,7 @@ impl TopicPlan {
             });
         }
         for pipeline in &topology.pipelines {
-            let (matched, warnings) = input::inspect(pipeline, found);
-            plan.sources.extend(matched);
-            plan.warnings.extend(warnings);
-            for (topic, source) in input::sources_of(pipeline, found) {
-                plan.warn_of_append_time(pipeline, topic, source);
-            }
+            plan.add_sources(pipeline, found);
         }
         plan.warnings
             .extend(drained.shadowed().iter().map(|(topic, other)| SettingWarning {
@@ -304,6 +299,16 @@ impl TopicPlan {
                 ),
             }));
         plan
+    }
+
+    /// Adds the topics that match the pipeline's `sources`, and the warnings about them.
+    fn add_sources(&mut self, pipeline: &Pipeline, found: &BTreeMap<TopicName, TopicDescription>) {
+        let (matched, warnings) = input::inspect(pipeline, found);
+        self.sources.extend(matched);
+        self.warnings.extend(warnings);
+        for (topic, source) in input::sources_of(pipeline, found) {
+            self.warn_of_append_time(pipeline, topic, source);
+        }
     }
 
     /// Turns every `Hold` into a `Grow`, for a caller that repartitions the state.

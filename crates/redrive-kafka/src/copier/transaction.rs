@@ -24,7 +24,7 @@ use crate::transaction::producer::{
 };
 use redrive_core::record::class::Reason;
 use redrive_core::record::headers::input::Copied;
-use redrive_core::record::position::{Origin, TopicName};
+use redrive_core::record::position::{Origin, Partition, TopicName};
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::time::Monotonic;
 use redrive_core::worker::consumer::{FailureCopy, OTHER_GROUP};
@@ -213,6 +213,18 @@ impl Session<'_> {
             .extend(problem.map(|problem| (copied.origin.clone(), problem)));
         copies.origins.push(copied.origin);
         copies.bytes += bytes;
+        self.send(content, partition, index, form, copies)
+    }
+
+    /// Sends the copy at `index` of `copies`. One with a `form` is delivered at once.
+    fn send(
+        &mut self,
+        content: RecordContent<'_>,
+        partition: Partition,
+        index: usize,
+        form: Option<Form>,
+        copies: &Copies,
+    ) -> Result<(), Failure> {
         let input = self.context.settings.pipeline.source.clone();
         let send = |session: &Self| {
             session

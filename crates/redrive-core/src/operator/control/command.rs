@@ -267,34 +267,38 @@ impl Command {
                     .map(Self::AcknowledgeLoss)
                     .ok_or_else(|| bad("missing timestamp `until`".to_owned()))
             }
-            name::ACCEPT_REPEATS => {
-                let ranges = arguments.get("ranges").and_then(Value::as_array);
-                let ranges = ranges.filter(|ranges| !ranges.is_empty());
-                let ranges = ranges.ok_or_else(|| bad("missing or empty `ranges`".to_owned()))?;
-                let range = |range: &Value| {
-                    let text = range
-                        .as_str()
-                        .ok_or_else(|| bad("a range is not a string".to_owned()))?;
-                    text.parse::<OffsetRange>()
-                        .map_err(|error| bad(sanitize(&error.to_string(), LONGEST_NAME)))
-                };
-                Ok(Self::AcceptRepeats(
-                    ranges.iter().map(range).collect::<Result<_, _>>()?,
-                ))
-            }
-            name::SKIP_VERSIONS => {
-                let key = arguments.get("key").and_then(Value::as_str);
-                let key = key.and_then(|key| STANDARD.decode(key).ok());
-                let key = key.ok_or_else(|| bad("missing base64 `key`".to_owned()))?;
-                let to = arguments.get("to").and_then(Value::as_i64);
-                let to = to.ok_or_else(|| bad("missing version `to`".to_owned()))?;
-                Ok(Self::SkipVersions {
-                    key: Bytes::from(key),
-                    to: Version(to),
-                })
-            }
+            name::ACCEPT_REPEATS => Self::read_accept_repeats(arguments).map_err(bad),
+            name::SKIP_VERSIONS => Self::read_skip_versions(arguments).map_err(bad),
             _ => Err(unknown()),
         }
+    }
+
+    fn read_accept_repeats(arguments: &Value) -> Result<Self, String> {
+        let ranges = arguments.get("ranges").and_then(Value::as_array);
+        let ranges = ranges.filter(|ranges| !ranges.is_empty());
+        let ranges = ranges.ok_or_else(|| "missing or empty `ranges`".to_owned())?;
+        let range = |range: &Value| {
+            let text = range
+                .as_str()
+                .ok_or_else(|| "a range is not a string".to_owned())?;
+            text.parse::<OffsetRange>()
+                .map_err(|error| sanitize(&error.to_string(), LONGEST_NAME))
+        };
+        Ok(Self::AcceptRepeats(
+            ranges.iter().map(range).collect::<Result<_, _>>()?,
+        ))
+    }
+
+    fn read_skip_versions(arguments: &Value) -> Result<Self, String> {
+        let key = arguments.get("key").and_then(Value::as_str);
+        let key = key.and_then(|key| STANDARD.decode(key).ok());
+        let key = key.ok_or_else(|| "missing base64 `key`".to_owned())?;
+        let to = arguments.get("to").and_then(Value::as_i64);
+        let to = to.ok_or_else(|| "missing version `to`".to_owned())?;
+        Ok(Self::SkipVersions {
+            key: Bytes::from(key),
+            to: Version(to),
+        })
     }
 }
 
