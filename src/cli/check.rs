@@ -504,8 +504,9 @@ fn pipeline_to_json(config: &PipelineConfig) -> Value {
         },
     });
     if let Some(fields) = value.as_object_mut() {
-        fields.extend(sources::to_json(pipeline).map(|it| ("sources".to_owned(), it)));
-        fields.extend(consumer::to_json(pipeline).map(|it| ("consumer".to_owned(), it)));
+        fields.extend(sources::to_json(pipeline).map(|sources| ("sources".to_owned(), sources)));
+        fields
+            .extend(consumer::to_json(pipeline).map(|consumer| ("consumer".to_owned(), consumer)));
         if let Some(unwrap) = config.unwrap {
             fields.insert("unwrap".to_owned(), unwrap.as_str().into());
         }

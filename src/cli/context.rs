@@ -56,11 +56,15 @@ impl DlqCommonArgs {
         out: &mut dyn Write,
         command: impl Fn(&DlqContext, &mut dyn Write) -> Result<ExitCode>,
     ) -> Result<ExitCode> {
-        let is_named = self.pipeline.is_some() || positional.iter().any(|it| is_pipeline_name(it));
+        let is_named =
+            self.pipeline.is_some() || positional.iter().any(|word| is_pipeline_name(word));
         if is_named || topology.pipelines.len() < 2 {
             return command(&self.open(topology, positional, file)?, out);
         }
-        let names = topology.pipelines.iter().map(|it| it.name.as_str());
+        let names = topology
+            .pipelines
+            .iter()
+            .map(|pipeline| pipeline.name.as_str());
         each_pipeline::run(names, self.output, out, |name, out| {
             let mut context = DlqContext::open(topology, Some(name), self.output, file)?;
             context.is_one_of_many = true;

@@ -106,8 +106,8 @@ pub(crate) fn run(
     let positional = args.command.positional();
     if args.command.covers_all_pipelines() {
         args.common
-            .for_each(topology, positional, file, out, |it, out| {
-                run_in(args, it, out)
+            .for_each(topology, positional, file, out, |context, out| {
+                run_in(args, context, out)
             })
     } else {
         run_in(args, &args.common.open(topology, positional, file)?, out)

@@ -24,7 +24,9 @@ pub(super) fn run<'a>(
         let mut printed = Vec::new();
         match command(name, &mut printed) {
             Ok(own) => {
-                code = code.filter(|it| *it != ExitCode::SUCCESS).or(Some(own));
+                code = code
+                    .filter(|earlier| *earlier != ExitCode::SUCCESS)
+                    .or(Some(own));
                 match output {
                     OutputFormat::Text => {
                         print_text(name, &String::from_utf8_lossy(&printed), out)?

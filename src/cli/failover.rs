@@ -71,7 +71,7 @@ pub(super) fn run(
     };
     let since = args.since.as_deref().map(|text| {
         timestamp::parse_or_ago(text, now)
-            .and_then(|it| (it <= now).then_some(it).ok_or("it is in the future"))
+            .and_then(|since| (since <= now).then_some(since).ok_or("it is in the future"))
             .map_err(|cause| bad("--since", cause, "pass a duration such as `1h`, or a time"))
     });
     let requester = args.request.yes().then(|| args.request.requester());

@@ -70,7 +70,7 @@ pub(crate) fn run(
     let lines = |lag: &PipelineLag| {
         let paused = lag.tenants.iter().flat_map(Tenants::paused);
         let mut lines = table::lines(lag, rows);
-        lines.extend(paused.map(|it| report::labelled("tenant", &tenants::summary(it))));
+        lines.extend(paused.map(|tenant| report::labelled("tenant", &tenants::summary(tenant))));
         lines
     };
     match &args.command {

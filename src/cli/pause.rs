@@ -73,7 +73,9 @@ pub(super) fn send_to_all_tasks(
     let requester = args.request_args.requester()?;
     let operation = PauseOperation::prepare(topology, pipeline, change, tenant_name.as_deref())?;
     let redactor = Redactor::for_tenants(&pipeline.policy, Redaction::Masked);
-    let tenant_name = operation.tenant().map(|it| redactor.name(it.as_str()));
+    let tenant_name = operation
+        .tenant()
+        .map(|tenant| redactor.name(tenant.as_str()));
     let flag = match &tenant_name {
         None => String::new(),
         // Stars would be a valid name if the command were pasted.
@@ -126,7 +128,7 @@ pub(super) fn send_to_all_tasks(
             )?;
             print_unapplied(&lines, out)?;
             let not_paused = ControlResult::Answered(Decision::TenantNotPaused);
-            if applied > 0 && lines.iter().all(|it| it.result == not_paused) {
+            if applied > 0 && lines.iter().all(|line| line.result == not_paused) {
                 writeln!(
                     out,
                     "warning: this tenant was not paused; check the name, unless you meant to close its circuit breaker"

@@ -112,8 +112,8 @@ pub(crate) fn run(
     match &*args.command {
         PendingCommand::Ls { .. } | PendingCommand::Show { .. } => {
             args.common
-                .for_each(topology, positional, file, out, |it, out| {
-                    run_in(args, it, out)
+                .for_each(topology, positional, file, out, |context, out| {
+                    run_in(args, context, out)
                 })
         }
         PendingCommand::Expedite(_) | PendingCommand::Cancel(_) => {

@@ -50,9 +50,15 @@ impl<'a> Numbers<'a> {
         let (many, one): (Vec<&Pipeline>, Vec<_>) = topology
             .pipelines
             .iter()
-            .partition(|it| it.policy.sources.is_some());
-        let is_named = |name: &String| given.iter().any(|it| it.pipeline.as_ref() == Some(name));
-        if let Some(Pipeline { name, .. }) = many.into_iter().find(|it| is_named(&it.name)) {
+            .partition(|pipeline| pipeline.policy.sources.is_some());
+        let is_named = |name: &String| {
+            given
+                .iter()
+                .any(|number| number.pipeline.as_ref() == Some(name))
+        };
+        if let Some(Pipeline { name, .. }) =
+            many.into_iter().find(|pipeline| is_named(&pipeline.name))
+        {
             return Err(BadInput::Flag {
                 what: format!(
                     "--partitions does not apply to pipeline `{name}`, which has `sources`"
@@ -60,7 +66,10 @@ impl<'a> Numbers<'a> {
                 hint: "set `topics.partitions` in the topology".to_owned(),
             });
         }
-        match one.into_iter().find(|it| numbers.of(it).is_none()) {
+        match one
+            .into_iter()
+            .find(|pipeline| numbers.of(pipeline).is_none())
+        {
             None => Ok(numbers),
             Some(Pipeline { name, source, .. }) => Err(BadInput::Flag {
                 what: format!("the partition count of the source `{source}` is not given"),
@@ -71,7 +80,11 @@ impl<'a> Numbers<'a> {
 
     /// The last occurrence wins.
     pub(super) fn of(self, pipeline: &Pipeline) -> Option<usize> {
-        let last = |name| self.0.iter().rfind(|it| it.pipeline.as_deref() == name);
+        let last = |name| {
+            self.0
+                .iter()
+                .rfind(|number| number.pipeline.as_deref() == name)
+        };
         let given = last(Some(pipeline.name.as_str())).or_else(|| last(None))?;
         Some(given.number)
     }

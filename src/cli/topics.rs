@@ -196,7 +196,7 @@ fn text(plan: &Plan<'_>, out: &mut dyn Write) -> io::Result<()> {
             let mut sources = plan
                 .sources()
                 .iter()
-                .filter(|it| it.pipeline == topic.pipeline);
+                .filter(|source| source.pipeline == topic.pipeline);
             for MatchedSource {
                 topic, partitions, ..
             } in sources.by_ref().take(LISTED_SOURCES)

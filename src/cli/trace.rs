@@ -141,7 +141,10 @@ fn run_in(
         let range = request
             .since
             .map(|at| format!(" since {}", at.to_rfc3339()));
-        let topic = args.source_topic.as_ref().map(|it| format!(" of `{it}`"));
+        let topic = args
+            .source_topic
+            .as_ref()
+            .map(|topic| format!(" of `{topic}`"));
         let what = format!(
             "record{}{} has the {what} `{}`",
             topic.unwrap_or_default(),
@@ -178,7 +181,10 @@ fn run_in(
         (Verdict::Waiting, "pending ls"),
     ];
     if let Some((_, command)) = next.into_iter().find(|(verdict, _)| has(*verdict)) {
-        let topic = args.source_topic.iter().map(|it| ("source-topic", it));
+        let topic = args
+            .source_topic
+            .iter()
+            .map(|topic| ("source-topic", topic));
         let words = [(flag, text)].into_iter().chain(topic);
         let words = words.map(|(flag, text)| redactor.argument(flag, text).into());
         context.next(out, command, &words.collect::<Vec<String>>())?;
@@ -212,11 +218,11 @@ fn unread_topic(pipeline: &Pipeline, selected: Option<&str>, id: Option<&str>) -
     let origin =
         id.and_then(|id| Origin::read(id).or_else(|| Origin::read(id.rsplit_once('-')?.0)));
     // A position in the input topic also finds a record.
-    let origin = origin.filter(|it| it.topic != pipeline.source);
-    let name = selected.filter(|it| !it.contains('*'));
+    let origin = origin.filter(|origin| origin.topic != pipeline.source);
+    let name = selected.filter(|pattern| !pattern.contains('*'));
     let mut topics = name
         .into_iter()
-        .chain(origin.as_ref().map(|it| it.topic.as_str()));
+        .chain(origin.as_ref().map(|origin| origin.topic.as_str()));
     topics
         .find(|topic| !reads(pipeline, topic))
         .map(str::to_owned)

@@ -103,8 +103,8 @@ pub(crate) fn run(
     let covered = topology
         .pipelines
         .iter()
-        .filter(|it| is_list || it.policy.order.keeps_state());
-    let names: Vec<&str> = covered.map(|it| it.name.as_str()).collect();
+        .filter(|pipeline| is_list || pipeline.policy.order.keeps_state());
+    let names: Vec<&str> = covered.map(|pipeline| pipeline.name.as_str()).collect();
     let is_skip = matches!(command, Some(VersionsCommand::Skip(_)));
     if named.is_some() || is_skip || topology.pipelines.len() < 2 || names.is_empty() {
         return run_in(args, named, topology, file, out);
@@ -151,7 +151,9 @@ fn run_in(
 
 /// Follows a key in text output.
 fn of_topic(topic: Option<&str>) -> String {
-    topic.map(|it| format!(" of {it}")).unwrap_or_default()
+    topic
+        .map(|topic| format!(" of {topic}"))
+        .unwrap_or_default()
 }
 
 /// Warns if an open transaction hides the end of the state topic. Call it before the read.

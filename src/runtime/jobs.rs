@@ -10,7 +10,7 @@ use redrive_core::retry::job::JobStatus;
 /// Refuses a `max-open` that leaves a partition without a slot.
 pub(super) fn check_limit(policy: &Policy, partitions: usize) -> Result<(), RunError> {
     let partitions = u32::try_from(partitions).unwrap_or(u32::MAX);
-    let Some(limits) = policy.jobs.filter(|it| it.max_open < partitions) else {
+    let Some(limits) = policy.jobs.filter(|limits| limits.max_open < partitions) else {
         return Ok(());
     };
     let detail = format!(
@@ -23,11 +23,11 @@ pub(super) fn check_limit(policy: &Policy, partitions: usize) -> Result<(), RunE
 
 /// Encodes the outputs of a job, passes the trace context on to them, and masks error details.
 pub(crate) fn finish(status: &mut JobStatus, encoder: Option<&OutputEncoder>, record: &Envelope) {
-    let scrub = |failure: &mut Failure| encoder.iter().for_each(|it| it.scrub(failure));
+    let scrub = |failure: &mut Failure| encoder.iter().for_each(|encoder| encoder.scrub(failure));
     match status {
         JobStatus::Running { .. } => {}
         JobStatus::Ended(outcome) => {
-            encoder.iter().for_each(|it| it.handled(outcome));
+            encoder.iter().for_each(|encoder| encoder.handled(outcome));
             outcome::pass_on_trace(&record.foreign, outcome);
         }
         JobStatus::NotFound(failure) | JobStatus::NoAnswer(failure) => scrub(failure),

@@ -99,7 +99,10 @@ pub(crate) fn run_with(
     let _entered = runtime.enter();
     runtime.spawn(open_files::watch());
     // Report handler configuration errors before contacting any other service.
-    for config in configs.iter().filter(|it| it.pipeline.workers.threads > 0) {
+    for config in configs
+        .iter()
+        .filter(|config| config.pipeline.workers.threads > 0)
+    {
         build_with(config, handlers, None)?;
     }
     let codecs = redrive_codec::build_all(&configs)?;

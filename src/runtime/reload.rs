@@ -80,12 +80,20 @@ fn apply(running: &Topology, newer: &Topology, distributor: &LimitDistributor) {
     let pipelines = newer.pipelines.iter();
     let pipelines = pipelines.filter(|_| newer.edition == running.edition);
     // A tenant's whole limit in each task assumes a placement that the running copier lacks.
-    let placement = |it: &Pipeline| it.policy.sources.as_ref().map(|sources| sources.placement);
+    let placement = |pipeline: &Pipeline| {
+        pipeline
+            .policy
+            .sources
+            .as_ref()
+            .map(|sources| sources.placement)
+    };
     let pipelines = pipelines.filter(|new| {
         let mut old = running.pipelines.iter().filter(|old| old.name == new.name);
         old.all(|old| placement(old) == placement(new))
     });
-    let configs: Vec<_> = pipelines.map(|it| PipelineConfig::of(newer, it)).collect();
+    let configs: Vec<_> = pipelines
+        .map(|pipeline| PipelineConfig::of(newer, pipeline))
+        .collect();
     Reloaded::Read {
         limited: distributor.limit(&configs),
         needs_restart: running.needs_restart_for(newer),

@@ -228,7 +228,7 @@ fn assert_documented(document: &Value, operation: &Value, (status, body): &(u16,
     let response = &operation["responses"][status.to_string()];
     let shared = response["$ref"]
         .as_str()
-        .map(|it| document.pointer(&it[1..]).unwrap());
+        .map(|reference| document.pointer(&reference[1..]).unwrap());
     let schema = &shared.unwrap_or(response)["content"]["application/json"]["schema"];
     assert!(schema.is_object(), "{status} is not documented: {body}");
     let schema = json!({ "allOf": [schema], "components": document["components"] });

@@ -604,7 +604,7 @@ fn the_web_ui_pages_through_a_list_and_exports_claims_and_closes_a_selection() {
         .as_array()
         .unwrap()
         .iter()
-        .map(|it| it["case"].clone())
+        .map(|letter| letter["case"].clone())
         .collect();
     assert_eq!(closed, [51, 1, 0].map(|offset| json!(shop.case(offset))));
 

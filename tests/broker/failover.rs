@@ -53,7 +53,7 @@ fn write_to(kafka: &Kafka, topic: &str, records: &[FetchedRecord]) {
 pub(crate) fn write_to_partition(kafka: &Kafka, to: (&str, i32), records: &[FetchedRecord]) {
     let (topic, partition) = to;
     let producer: BaseProducer = kafka.config().create().unwrap();
-    for it in records {
+    for fetched in records {
         let add = |all: OwnedHeaders, (key, value): &(String, Option<Vec<u8>>)| {
             all.insert(Header {
                 key,
@@ -63,10 +63,10 @@ pub(crate) fn write_to_partition(kafka: &Kafka, to: (&str, i32), records: &[Fetc
         let record = BaseRecord::<[u8], [u8]> {
             topic,
             partition: Some(partition),
-            payload: it.value.as_deref(),
-            key: it.key.as_deref(),
-            timestamp: it.timestamp,
-            headers: Some(it.headers.iter().fold(OwnedHeaders::new(), add)),
+            payload: fetched.value.as_deref(),
+            key: fetched.key.as_deref(),
+            timestamp: fetched.timestamp,
+            headers: Some(fetched.headers.iter().fold(OwnedHeaders::new(), add)),
             delivery_opaque: (),
         };
         producer.send(record).unwrap();
@@ -86,7 +86,7 @@ fn records(texts: &[&str], timestamp: i64) -> Vec<FetchedRecord> {
             key: Some(key.into()),
             value: Some(text.as_bytes().to_vec()),
             headers: headers
-                .map(|(name, it)| (name.to_owned(), Some(it.into())))
+                .map(|(name, value)| (name.to_owned(), Some(value.into())))
                 .into(),
         }
     };
@@ -104,7 +104,7 @@ pub(crate) fn run_command(topology: &str, line: &str, fail: Option<&str>) -> (Op
         .arg(file.path());
     let ran = command
         .env("USER", "oncall")
-        .envs(fail.map(|it| (VARIABLE, it)));
+        .envs(fail.map(|actions| (VARIABLE, actions)));
     let ran = ran.output().unwrap();
     eprint!("{}", String::from_utf8_lossy(&ran.stderr));
     (ran.status.code(), String::from_utf8(ran.stdout).unwrap())
@@ -173,7 +173,7 @@ impl Scene {
             .kafka
             .read(source)
             .last()
-            .map_or(0, |it| it.offset + 1);
+            .map_or(0, |record| record.offset + 1);
         eventually("the source is committed", || {
             self.committed(source)
                 .is_some_and(|(offset, _)| offset == end)
@@ -208,8 +208,8 @@ impl Scene {
             &pipeline.replay,
         ];
         let topics = [test.source(), test.tier(0), test.dlq()].into_iter();
-        let topics = topics.chain(pipeline.output.iter().map(|it| it.as_str()));
-        let topics = topics.chain(own.map(|it| it.name.as_str()));
+        let topics = topics.chain(pipeline.output.iter().map(|topic| topic.as_str()));
+        let topics = topics.chain(own.map(|topic| topic.name.as_str()));
         Vec::from_iter(topics.map(|topic| Original {
             topic: topic.to_owned(),
             records: test.kafka.read_stable(topic),
@@ -219,9 +219,11 @@ impl Scene {
 
     fn recreate(&self, old: &[Original]) {
         let test = &self.test;
-        old.iter().for_each(|it| test.kafka.delete(&it.topic));
+        old.iter()
+            .for_each(|original| test.kafka.delete(&original.topic));
         eventually("the old offsets are deleted", || {
-            old.iter().all(|it| self.committed(&it.topic).is_none())
+            old.iter()
+                .all(|original| self.committed(&original.topic).is_none())
         });
         test.draft.create(test.kafka);
         write(test.source(), &records(&["expired 1", "expired 2"], now()));
@@ -234,7 +236,10 @@ impl Scene {
         let copied = &original.records[range];
         write(topic, copied);
         if let Some((offset, metadata)) = &original.committed {
-            let unread = copied.iter().filter(|it| it.offset >= *offset).count();
+            let unread = copied
+                .iter()
+                .filter(|record| record.offset >= *offset)
+                .count();
             let first = if topic == self.test.source() {
                 SHIFT
             } else {
@@ -245,7 +250,7 @@ impl Scene {
                 .kafka
                 .read_stable(topic)
                 .last()
-                .map_or(first, |it| it.offset + 1);
+                .map_or(first, |record| record.offset + 1);
             commit(
                 &self.test,
                 (topic, 0),
@@ -304,10 +309,10 @@ impl Scene {
     /// The values of the outputs, in order for each key.
     fn outputs(&self) -> Vec<String> {
         let mut all = self.test.kafka.read_stable(self.test.output());
-        all.sort_by_key(|it| it.key.clone());
+        all.sort_by_key(|record| record.key.clone());
         Vec::from_iter(
             all.into_iter()
-                .map(|it| String::from_utf8(it.value.unwrap()).unwrap()),
+                .map(|record| String::from_utf8(record.value.unwrap()).unwrap()),
         )
     }
 }
@@ -390,7 +395,7 @@ mod further {
         let drafts = || [content_draft(), content_draft().without_output()];
         for (history, draft) in [30, 300]
             .into_iter()
-            .flat_map(|it| drafts().map(|draft| (it, draft)))
+            .flat_map(|history| drafts().map(|draft| (history, draft)))
         {
             let scene = Scene::new(&draft.fail("bad", None, "permanent"));
             let texts = Vec::from_iter((0..history).map(|number| format!("key-{number} 1")));
@@ -488,7 +493,9 @@ mod further {
         scene.work();
         let last_id = || {
             let all = scene.test.kafka.read_stable(scene.test.output());
-            let last = all.iter().find(|it| it.value.as_deref() == Some(b"a 2"));
+            let last = all
+                .iter()
+                .find(|record| record.value.as_deref() == Some(b"a 2"));
             last.unwrap().text("redrive-operation-id")
         };
         let id = last_id();
@@ -503,7 +510,9 @@ mod further {
         assert_eq!((scene.outputs(), last_id()), (vec!["a 2".to_owned()], id));
 
         let mut scene = scene;
-        scene.test.change(|it| it.fail("bad", None, "permanent"));
+        scene
+            .test
+            .change(|draft| draft.fail("bad", None, "permanent"));
         scene.send(&["bad 1"]);
         scene.work();
         let letters = scene.test.kafka.read_stable(scene.test.dlq());
@@ -529,7 +538,10 @@ mod further {
             "waiting_dead_lettered",
             "dead_letters",
         ];
-        assert_eq!(counts.map(|it| report[it].as_u64().unwrap()), [2, 2, 1, 1]);
+        assert_eq!(
+            counts.map(|field| report[field].as_u64().unwrap()),
+            [2, 2, 1, 1]
+        );
         scene.send(&["bad 2"]);
         scene
             .work_until(|| scene.test.dead_letters().len() == 3 && scene.test.outputs().len() == 3);
@@ -538,7 +550,7 @@ mod further {
         let letters = scene.test.dead_letters();
         let orphan = letters
             .iter()
-            .find(|it| it.text("redrive-reason") == "failover");
+            .find(|letter| letter.text("redrive-reason") == "failover");
         assert_eq!(orphan.unwrap().value.as_deref(), Some(&b"slower 1"[..]));
         for letter in &letters[1..] {
             let case = letter.text("redrive-case");
@@ -635,7 +647,10 @@ mod further {
             "deferred_at_most",
             "tasks_with_paused_tenants",
         ];
-        assert_eq!(counts.map(|it| report[it].as_u64().unwrap()), [2, 2, 1]);
+        assert_eq!(
+            counts.map(|field| report[field].as_u64().unwrap()),
+            [2, 2, 1]
+        );
         scene.work();
         assert_eq!(scene.outputs(), ["b 1"]);
         request("resume --tenant=a --yes");

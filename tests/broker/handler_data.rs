@@ -120,7 +120,7 @@ fn with_rows(delay: &str, first_calls: &'static [(i64, Behaviour)]) -> TestPipel
     TestPipeline::of(&draft).served_by(handler)
 }
 
-fn send(it: &TestPipeline, keys: impl IntoIterator<Item = usize>, versions: &[Option<i64>]) {
+fn send(test: &TestPipeline, keys: impl IntoIterator<Item = usize>, versions: &[Option<i64>]) {
     let mut records = Vec::new();
     for key in keys {
         for version in versions {
@@ -136,34 +136,36 @@ fn send(it: &TestPipeline, keys: impl IntoIterator<Item = usize>, versions: &[Op
             headers,
         )
     });
-    it.kafka
-        .produce_with_headers(it.pipeline.source.as_str(), None, records);
+    test.kafka
+        .produce_with_headers(test.pipeline.source.as_str(), None, records);
 }
 
-fn wait_until_consumed(it: &TestPipeline, lane: Lane) {
-    let records = it.kafka.read_stable(it.pipeline.topic_of(lane).as_str());
+fn wait_until_consumed(test: &TestPipeline, lane: Lane) {
+    let records = test
+        .kafka
+        .read_stable(test.pipeline.topic_of(lane).as_str());
     let end = records.last().map_or(0, |last| last.offset + 1);
     eventually("the lane is consumed", || {
-        committed_of(it.kafka, &it.pipeline, lane) >= end
+        committed_of(test.kafka, &test.pipeline, lane) >= end
     });
 }
 
-fn drain(it: &TestPipeline, process: Binary) {
-    wait_until_consumed(it, Lane::Source);
-    wait_until_consumed(it, TIER);
+fn drain(test: &TestPipeline, process: Binary) {
+    wait_until_consumed(test, Lane::Source);
+    wait_until_consumed(test, TIER);
     assert_eq!(process.end().code(), Some(0));
 }
 
 /// Checks the versions of the live rows in both models.
-fn assert_rows(it: &TestPipeline, expected: &[i64]) {
-    let writes = it.handler().writes();
+fn assert_rows(test: &TestPipeline, expected: &[i64]) {
+    let writes = test.handler().writes();
     let row = |record: FetchedRecord| {
         (
             record.key.clone(),
             record.value.as_ref().map(|_| record.number("rev")),
         )
     };
-    let sent = Vec::from_iter(it.kafka.read(it.source()).into_iter().map(row));
+    let sent = Vec::from_iter(test.kafka.read(test.source()).into_iter().map(row));
     for model in Model::ALL {
         let mut applies = model.filter();
         let applied: Vec<_> = writes
@@ -181,8 +183,10 @@ fn assert_rows(it: &TestPipeline, expected: &[i64]) {
     }
 }
 
-fn dead_letter_reasons(it: &TestPipeline) -> Vec<String> {
-    let letters = it.kafka.read_stable(it.pipeline.dead_letter.name.as_str());
+fn dead_letter_reasons(test: &TestPipeline) -> Vec<String> {
+    let letters = test
+        .kafka
+        .read_stable(test.pipeline.dead_letter.name.as_str());
     letters
         .iter()
         .map(|letter| letter.text("redrive-reason"))

@@ -75,7 +75,9 @@ impl Scene {
         let runtime = Runtime::new().unwrap();
         let table = Arc::new(Table::default());
         let handler = Arc::clone(&table);
-        let server = runtime.block_on(Server::start(move |it| ready(handler.respond(&it))));
+        let server = runtime.block_on(Server::start(move |request| {
+            ready(handler.respond(&request))
+        }));
         let draft = TopologyBuilder::new(Kafka::shared(), partitions)
             .http(&server.url)
             .tiers(&["1s"])
@@ -92,13 +94,13 @@ impl Scene {
     }
 
     fn new(partitions: i32, order: &str) -> Self {
-        let scene = Self::draft(partitions, |it| it.order(order));
+        let scene = Self::draft(partitions, |draft| draft.order(order));
         scene.draft.create(Kafka::shared());
         scene
     }
 
     fn with_sources(partitions: i32, order: &str) -> Self {
-        let mut scene = Self::draft(2, |it| it.order(order).sources());
+        let mut scene = Self::draft(2, |draft| draft.order(order).sources());
         scene.source = scene.draft.one_of_sources("orders");
         Kafka::shared().create(&scene.source, partitions, &[]);
         scene.draft.create(Kafka::shared());
@@ -158,7 +160,7 @@ impl Scene {
             .clone();
         eventually("every key has a retry", || {
             let retries = Kafka::shared().read(tier.as_str());
-            let keys = retries.iter().map(|it| &it.key);
+            let keys = retries.iter().map(|retry| &retry.key);
             u32::try_from(std::collections::BTreeSet::from_iter(keys).len()) == Ok(KEYS)
         });
     }

@@ -298,7 +298,7 @@ fn search_for_the_marker(depth: Depth, audited: &[&str]) {
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     for action in audited {
         assert!(
-            audits.iter().any(|it| it.contains(action)),
+            audits.iter().any(|audit| audit.contains(action)),
             "{action}: {audits:?}"
         );
     }
@@ -391,7 +391,7 @@ fn an_edit_keeps_the_masked_fields_that_it_has_not_changed() {
     assert_eq!(worker.end().code(), Some(0));
 
     let outputs = shop.orders.outputs().into_iter();
-    let handled = outputs.map(|it| serde_json::from_slice(&it.value.unwrap()).unwrap());
+    let handled = outputs.map(|output| serde_json::from_slice(&output.value.unwrap()).unwrap());
     assert_eq!(
         handled.collect::<Vec<Value>>(),
         [value("fine", 1), value("fine", 2)]

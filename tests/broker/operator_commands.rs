@@ -17,7 +17,7 @@ use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
 /// Produces versions of one key, so that only one call is in flight at a time.
-fn send(it: &TestPipeline, versions: Range<usize>) {
+fn send(test: &TestPipeline, versions: Range<usize>) {
     let values: Vec<String> = versions
         .map(|rev| json!({ "rev": rev }).to_string())
         .collect();
@@ -25,15 +25,15 @@ fn send(it: &TestPipeline, versions: Range<usize>) {
         .iter()
         .map(|value| (Some(&b"key"[..]), Some(value.as_bytes())))
         .collect();
-    Kafka::shared().produce(it.pipeline.source.as_str(), Some(0), &records);
+    Kafka::shared().produce(test.pipeline.source.as_str(), Some(0), &records);
 }
 
 /// Repeats a command until it exits with `code` and prints `words`, because a busy worker may
 /// respond too late.
-fn run_until(it: &TestPipeline, arguments: &[&str], code: i32, words: &str) -> String {
+fn run_until(test: &TestPipeline, arguments: &[&str], code: i32, words: &str) -> String {
     let mut result = Default::default();
     eventually(words, || {
-        result = redrive(&it.text, arguments);
+        result = redrive(&test.text, arguments);
         println!("{}{}", result.1, result.2);
         result.0 == Some(code) && result.1.contains(words)
     });
@@ -41,10 +41,10 @@ fn run_until(it: &TestPipeline, arguments: &[&str], code: i32, words: &str) -> S
 }
 
 /// Polls `redrive status` until the predicate holds.
-fn await_status(it: &TestPipeline, what: &str, is: impl Fn(&Value) -> bool) -> Value {
+fn await_status(test: &TestPipeline, what: &str, is: impl Fn(&Value) -> bool) -> Value {
     let mut status = Value::Null;
     eventually(what, || {
-        let (code, stdout, stderr) = redrive(&it.text, &["status", "--output", "json"]);
+        let (code, stdout, stderr) = redrive(&test.text, &["status", "--output", "json"]);
         status = serde_json::from_str::<Value>(&stdout).expect(&stderr)["pipelines"][0].take();
         println!("{status}");
         assert_eq!(status["exit_code"], json!(code));
@@ -55,10 +55,10 @@ fn await_status(it: &TestPipeline, what: &str, is: impl Fn(&Value) -> bool) -> V
 
 /// Asserts that a newly started worker has both tasks, reports who paused them, and has handled
 /// none of the `waiting` records.
-fn assert_paused(it: &TestPipeline, waiting: usize) {
+fn assert_paused(test: &TestPipeline, waiting: usize) {
     // By the second response, the worker has had time to handle a record.
     for _ in 0..2 {
-        let status = await_status(it, "all workers respond", |status| {
+        let status = await_status(test, "all workers respond", |status| {
             // A task applies a queued pause some time after it is restored.
             status["exit_code"] == 0
                 && status["restoring"] == json!([])
@@ -77,26 +77,26 @@ fn assert_paused(it: &TestPipeline, waiting: usize) {
     }
 }
 
-fn resume_until(it: &TestPipeline, outputs: usize, status: &str, process: Binary) {
+fn resume_until(test: &TestPipeline, outputs: usize, status: &str, process: Binary) {
     run_until(
-        it,
+        test,
         &["resume", "--yes"],
         0,
         "applied by 2 of 2 tasks\nnext: redrive status",
     );
     eventually("the remaining records are handled", || {
-        it.outputs().len() >= outputs
+        test.outputs().len() >= outputs
     });
-    run_until(it, &["status", "--verbose"], 0, &format!("  {status}: "));
+    run_until(test, &["status", "--verbose"], 0, &format!("  {status}: "));
     assert_eq!(
-        (process.end().code(), it.outputs().len()),
+        (process.end().code(), test.outputs().len()),
         (Some(0), outputs)
     );
 }
 
 /// Waits until the workers report these shares of the rate, in ascending order.
-fn wait_for_rates(it: &TestPipeline, expected: &[f64]) {
-    await_status(it, "the workers have their rates", |status| {
+fn wait_for_rates(test: &TestPipeline, expected: &[f64]) {
+    await_status(test, "the workers have their rates", |status| {
         let workers = status["workers"].as_array().unwrap().iter();
         let mut rates: Vec<f64> = workers
             .filter_map(|worker| worker["rate"].as_f64())

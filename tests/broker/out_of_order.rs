@@ -41,25 +41,25 @@ fn with_slow_key(pairs: usize) -> TestPipeline {
     test
 }
 
-fn run_until(it: &TestPipeline, outputs: usize) -> Binary {
-    let process = it.run(0);
-    it.await_outputs(outputs);
+fn run_until(test: &TestPipeline, outputs: usize) -> Binary {
+    let process = test.run(0);
+    test.await_outputs(outputs);
     process
 }
 
-fn source_at(it: &TestPipeline, offset: Offset) -> TopicPartitionList {
+fn source_at(test: &TestPipeline, offset: Offset) -> TopicPartitionList {
     let mut list = TopicPartitionList::new();
-    list.add_partition_offset(it.pipeline.source.as_str(), 0, offset)
+    list.add_partition_offset(test.pipeline.source.as_str(), 0, offset)
         .unwrap();
     list
 }
 
 /// The group's offset and its metadata.
-fn committed(it: &TestPipeline) -> (Offset, String) {
-    let list = source_at(it, Offset::Invalid);
-    let found = it
+fn committed(test: &TestPipeline) -> (Offset, String) {
+    let list = source_at(test, Offset::Invalid);
+    let found = test
         .kafka
-        .group_client(&it.pipeline.group)
+        .group_client(&test.pipeline.group)
         .committed_offsets(list, BROKER_TIMEOUT)
         .unwrap();
     let element = &found.elements()[0];
@@ -67,13 +67,13 @@ fn committed(it: &TestPipeline) -> (Offset, String) {
 }
 
 /// Lets the slow calls end and audits the run. Returns the offsets that were called twice.
-fn finish(it: &TestPipeline, process: Binary, outputs: usize) -> Vec<String> {
-    it.handler().release();
-    it.drain();
-    assert_eq!(it.close([process]).output, outputs);
+fn finish(test: &TestPipeline, process: Binary, outputs: usize) -> Vec<String> {
+    test.handler().release();
+    test.drain();
+    assert_eq!(test.close([process]).output, outputs);
 
     let mut calls = BTreeMap::<_, usize>::new();
-    for start in it.handler().starts() {
+    for start in test.handler().starts() {
         let offset = origin_of(&start.event_id)
             .rsplit('/')
             .next()

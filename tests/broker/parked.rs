@@ -42,20 +42,20 @@ fn stopped() -> TestPipeline {
     parking
 }
 
-fn send(it: &TestPipeline, key: &str, values: &[impl AsRef<[u8]>]) {
-    it.produce(values.iter().map(|value| (key, value)));
+fn send(test: &TestPipeline, key: &str, values: &[impl AsRef<[u8]>]) {
+    test.produce(values.iter().map(|value| (key, value)));
 }
 
-fn wait_for_source_offset(it: &TestPipeline, offset: i64) {
+fn wait_for_source_offset(test: &TestPipeline, offset: i64) {
     eventually("the source is read", || {
-        committed_of(it.kafka, &it.pipeline, Lane::Source) >= offset
+        committed_of(test.kafka, &test.pipeline, Lane::Source) >= offset
     });
 }
 
 /// Waits for `count` outputs and returns their values.
-fn output_values(it: &TestPipeline, count: usize) -> Vec<String> {
-    it.await_outputs(count);
-    it.outputs()
+fn output_values(test: &TestPipeline, count: usize) -> Vec<String> {
+    test.await_outputs(count);
+    test.outputs()
         .into_iter()
         .map(|found| String::from_utf8(found.value.unwrap()).unwrap())
         .collect()

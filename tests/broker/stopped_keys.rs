@@ -25,23 +25,23 @@ fn a_stopped_key_is_shown_and_can_be_released_after_its_case_has_expired() {
         .http(&handler.url)
         .tiers(&["30m"])
         .order("guard = \"strict\"\n");
-    let it = TestPipeline::of(&draft).served_by(handler);
-    it.produce([
+    let test = TestPipeline::of(&draft).served_by(handler);
+    test.produce([
         ("k", "rejected"),
         ("k", "a"),
         ("k", "b"),
         ("r", FAILS),
         ("r", "c"),
     ]);
-    let case = format!("{}/0/0#1", it.source());
-    let worker = it.run(0);
+    let case = format!("{}/0/0#1", test.source());
+    let worker = test.run(0);
     let prints = |arguments: &[&str], part: &str| {
-        let (_, stdout, stderr) = redrive(&it.text, arguments);
+        let (_, stdout, stderr) = redrive(&test.text, arguments);
         assert!(stdout.contains(part), "{arguments:?}: {stdout}{stderr}");
     };
 
     eventually("`status` names the key", || {
-        let (_, status, _) = redrive(&it.text, &["status"]);
+        let (_, status, _) = redrive(&test.text, &["status"]);
         status.contains("stopped    `k` for ")
             && status.contains(&format!("by case {case}, with 2 records behind it"))
             && status.contains("held: predecessor 3")
@@ -63,12 +63,12 @@ fn a_stopped_key_is_shown_and_can_be_released_after_its_case_has_expired() {
     );
 
     assert_eq!(worker.end().code(), Some(0));
-    for topic in [it.dlq(), it.pipeline.cases.name.as_str()] {
-        let end = it.kafka.read(topic).last().unwrap().offset + 1;
-        it.kafka.delete_before(topic, 0, end);
+    for topic in [test.dlq(), test.pipeline.cases.name.as_str()] {
+        let end = test.kafka.read(topic).last().unwrap().offset + 1;
+        test.kafka.delete_before(topic, 0, end);
     }
-    let _worker = it.run(0);
+    let _worker = test.run(0);
     prints(&["dlq", "show", &case], "its key, with 2 held records");
     prints(&[&close[..], &["--yes"]].concat(), &case);
-    it.await_outputs(2);
+    test.await_outputs(2);
 }

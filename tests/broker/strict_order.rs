@@ -41,7 +41,7 @@ fn amount(number: i64) -> i64 {
 /// Applies `<account> <number>` once.
 fn book(attempt: u32, value: Bytes) -> HandlerResponse {
     let (account, number) = str::from_utf8(&value).unwrap().split_once(' ').unwrap();
-    let [account, number] = [account, number].map(|it| it.parse::<i64>().unwrap());
+    let [account, number] = [account, number].map(|digits| digits.parse::<i64>().unwrap());
     if account % 3 == 0 && number == REJECTED && !IS_FIXED.load(Ordering::SeqCst) {
         return text_response(StatusCode::UNPROCESSABLE_ENTITY, "unknown currency");
     }

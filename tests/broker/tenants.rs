@@ -51,7 +51,7 @@ pub(crate) fn outputs(pipeline: &Pipeline) -> Vec<u64> {
     let number = |value: Vec<u8>| serde_json::from_slice::<Value>(&value).unwrap()["n"].as_u64();
     found
         .into_iter()
-        .filter_map(|it| number(it.value?))
+        .filter_map(|record| number(record.value?))
         .collect()
 }
 
@@ -98,9 +98,9 @@ fn stored_name(payments: &TestPipeline, origin: &str) -> String {
     let records = serde_json::Deserializer::from_str(&listed).into_iter::<Value>();
     let record = records
         .map(Result::unwrap)
-        .find(|it| it["origin"] == origin);
-    let name = record.as_ref().and_then(|it| it["record"].as_str());
-    let name = name.filter(|it| it.starts_with("deferred/0/"));
+        .find(|line| line["origin"] == origin);
+    let name = record.as_ref().and_then(|line| line["record"].as_str());
+    let name = name.filter(|name| name.starts_with("deferred/0/"));
     name.expect(&listed).to_owned()
 }
 
@@ -361,7 +361,10 @@ fn deferred_records_prevent_unsafe_changes_and_survive_a_reload_and_the_removal_
     for (changed, key) in [(by_field, "`order.key`"), (slow.source(&other), "`source`")] {
         let refused = Binary::run(&changed.text(Kafka::shared()), 0);
         eventually("the change is refused", || {
-            let ready = open.ask("/ready").map(|it| it.text).unwrap_or_default();
+            let ready = open
+                .ask("/ready")
+                .map(|response| response.text)
+                .unwrap_or_default();
             ready.contains(&format!("{key} has changed")) && ready.contains("deferred records")
         });
         assert_eq!(refused.end().code(), Some(0));

@@ -53,7 +53,7 @@ fn deleted_records_of_a_paused_tenant_are_logged_once_and_can_be_acknowledged() 
     let log = log.contents();
     let lines: Vec<_> = log
         .lines()
-        .filter(|it| it.contains("records were deleted"))
+        .filter(|line| line.contains("records were deleted"))
         .collect();
     assert!(
         matches!(lines[..], [line] if line.contains("count=500")),

@@ -122,9 +122,13 @@ fn the_demo_pipeline_runs_without_segment_settings_and_short_retention() {
         value: Some("text/plain; charset=utf-8"),
     };
     let headers = OwnedHeaders::new().insert(content_type);
-    let records = values
-        .iter()
-        .map(|it| (Some(it.as_bytes()), Some(it.as_bytes()), headers.clone()));
+    let records = values.iter().map(|value| {
+        (
+            Some(value.as_bytes()),
+            Some(value.as_bytes()),
+            headers.clone(),
+        )
+    });
     kafka.produce_with_headers("orders", None, records);
     let process = Binary::run(&text, 0);
     eventually("every record has its fate", || {

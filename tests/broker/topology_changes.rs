@@ -43,46 +43,46 @@ fn deployment(change: impl FnOnce(TopologyBuilder) -> TopologyBuilder) -> TestPi
 
 /// A stopped pipeline that has applied one record with the `rev` 1000 and the `seq` 1.
 fn guarded() -> TestPipeline {
-    let it = deployment(|draft| draft.key("decode", "'json'").order(BY_REV));
-    it.produce([("k", r#"{"rev":1000,"seq":1}"#)]);
-    run_until(&it, &it.text, 1);
-    it
+    let test = deployment(|draft| draft.key("decode", "'json'").order(BY_REV));
+    test.produce([("k", r#"{"rev":1000,"seq":1}"#)]);
+    run_until(&test, &test.text, 1);
+    test
 }
 
 /// Creates another source topic with one record.
-fn new_source(it: &TestPipeline) -> String {
-    let topic = it.kafka.topic("source", 1);
-    it.kafka
+fn new_source(test: &TestPipeline) -> String {
+    let topic = test.kafka.topic("source", 1);
+    test.kafka
         .produce(&topic, None, &[(Some(b"new"), Some(b"new"))]);
     topic
 }
 
 /// Runs `topology` until [`RETRIES`] records wait in its tier.
-fn fill_tier(it: &TestPipeline, topology: &str, tier: &str) {
-    it.produce((0..RETRIES).map(|key| (key.to_string(), "fails")));
+fn fill_tier(test: &TestPipeline, topology: &str, tier: &str) {
+    test.produce((0..RETRIES).map(|key| (key.to_string(), "fails")));
     let process = Binary::run(topology, 0);
-    eventually("the retries wait", || it.kafka.count(tier) == RETRIES);
+    eventually("the retries wait", || test.kafka.count(tier) == RETRIES);
     assert!(process.end().success());
 }
 
 /// Runs until there are exactly `outputs` in total, and returns the log.
-fn run_until(it: &TestPipeline, topology: &str, outputs: usize) -> String {
+fn run_until(test: &TestPipeline, topology: &str, outputs: usize) -> String {
     let worker = Worker::start(topology, 0);
-    it.await_outputs(outputs);
+    test.await_outputs(outputs);
     let log = worker.stop();
-    assert_eq!(it.outputs().len(), outputs);
+    assert_eq!(test.outputs().len(), outputs);
     log
 }
 
-fn assert_refused(it: &TestPipeline, topology: &str, reason: &str) {
-    let calls = it.handler().calls();
+fn assert_refused(test: &TestPipeline, topology: &str, reason: &str) {
+    let calls = test.handler().calls();
     let worker = Worker::start(topology, 0);
     eventually("the task starts or is refused", || {
         worker.logged(reason) || worker.is_restored()
     });
     assert!(!worker.is_restored(), "the task started");
     worker.stop();
-    assert_eq!(it.handler().calls(), calls);
+    assert_eq!(test.handler().calls(), calls);
 }
 
 impl Worker {
@@ -108,27 +108,28 @@ impl Worker {
 }
 
 fn change_the_source_in_a_rolling_restart(protocol: &'static str) {
-    let it = deployment(|draft| draft.protocol(protocol));
+    let test = deployment(|draft| draft.protocol(protocol));
     let probes = Probes::on_free_port();
-    fill_tier(&it, &it.text, it.tier(0));
-    it.handler().hold();
-    let old = Worker::start(&it.text, 0);
-    eventually("the retries run", || it.handler().unanswered() == RETRIES);
+    fill_tier(&test, &test.text, test.tier(0));
+    test.handler().hold();
+    let old = Worker::start(&test.text, 0);
+    eventually("the retries run", || test.handler().unanswered() == RETRIES);
 
-    let changed = it.changed(|draft| draft.source(&new_source(&it)).listen(probes.address()));
+    let changed = test.changed(|draft| draft.source(&new_source(&test)).listen(probes.address()));
     let new = Worker::start(&changed, 1);
     eventually("the new process waits or calls the handler", || {
-        probes.responds_with("/ready", 503, OTHER_SOURCE) || it.handler().unanswered() > 2 * RETRIES
+        probes.responds_with("/ready", 503, OTHER_SOURCE)
+            || test.handler().unanswered() > 2 * RETRIES
     });
-    it.handler().release();
-    it.await_outputs(RETRIES);
+    test.handler().release();
+    test.await_outputs(RETRIES);
     old.stop();
-    it.await_outputs(RETRIES + 1);
+    test.await_outputs(RETRIES + 1);
     eventually("the new process is ready", || probes.are_healthy());
     let log = new.stop();
 
     assert_eq!(
-        (it.outputs().len(), it.handler().starts().len()),
+        (test.outputs().len(), test.handler().starts().len()),
         (RETRIES + 1, 2 * RETRIES + 1)
     );
     assert!(
@@ -144,13 +145,13 @@ fn a_process_with_a_new_source_waits_until_the_old_ones_have_stopped() {
 
 #[test]
 fn a_task_whose_group_was_deleted_logs_where_it_resumes_and_how_to_start_over() {
-    let it = deployment(|draft| draft);
-    it.produce([("k", "first")]);
-    assert!(!run_until(&it, &it.text, 1).contains("to start over"));
-    delete_group(it.kafka, &it.pipeline);
-    it.produce([("k", "second")]);
+    let test = deployment(|draft| draft);
+    test.produce([("k", "first")]);
+    assert!(!run_until(&test, &test.text, 1).contains("to start over"));
+    delete_group(test.kafka, &test.pipeline);
+    test.produce([("k", "second")]);
 
-    let log = run_until(&it, &it.text, 2);
+    let log = run_until(&test, &test.text, 2);
 
     assert!(
         log.contains("resuming from the position in the state topic")
@@ -161,55 +162,55 @@ fn a_task_whose_group_was_deleted_logs_where_it_resumes_and_how_to_start_over() 
 
 #[test]
 fn stored_versions_are_not_compared_with_those_of_another_field() {
-    let it = guarded();
-    it.produce([("k", r#"{"rev":2000,"seq":2}"#)]);
-    let changed = it.changed(|draft| draft.order(BY_SEQ));
+    let test = guarded();
+    test.produce([("k", r#"{"rev":2000,"seq":2}"#)]);
+    let changed = test.changed(|draft| draft.order(BY_SEQ));
 
     assert_refused(
-        &it,
+        &test,
         &changed,
         "`order.version` has changed from field `rev` to field `seq`",
     );
     // Unwrapping turns a timestamp in microseconds into text, which is read in milliseconds.
     assert_refused(
-        &it,
-        &it.changed(|draft| draft.key("unwrap", "'connect'")),
+        &test,
+        &test.changed(|draft| draft.key("unwrap", "'connect'")),
         "from field `rev` to unwrapped field `rev`",
     );
     // Version 0.2.0 stores no settings.
     let setting = (Some(&b"\0\0\0\x01t\0\0\0\x07version"[..]), None);
-    it.kafka
-        .produce(it.pipeline.state.name.as_str(), Some(0), &[setting]);
+    test.kafka
+        .produce(test.pipeline.state.name.as_str(), Some(0), &[setting]);
     assert_refused(
-        &it,
-        &it.changed(|draft| draft.order("guard = 'latest'\nversion = 'offset'")),
+        &test,
+        &test.changed(|draft| draft.order("guard = 'latest'\nversion = 'offset'")),
         "`order.version` has changed to the offset",
     );
 
-    it.kafka.delete(it.pipeline.state.name.as_str());
-    it.draft.apply(it.kafka);
-    run_until(&it, &changed, 2);
+    test.kafka.delete(test.pipeline.state.name.as_str());
+    test.draft.apply(test.kafka);
+    run_until(&test, &changed, 2);
 }
 
 #[test]
 fn versions_can_become_finer_but_not_coarser() {
-    let it = deployment(|draft| draft.key("decode", "'json'").order(BY_REV));
+    let test = deployment(|draft| draft.key("decode", "'json'").order(BY_REV));
     let send = |micros: u32| {
-        it.produce([(
+        test.produce([(
             "k",
             format!(r#"{{"rev":"2024-02-29T12:00:00.{micros:06}Z"}}"#),
         )])
     };
     send(5_500);
-    run_until(&it, &it.text, 1);
+    run_until(&test, &test.text, 1);
     let finer = format!("{BY_REV}\nversion-precision = 'microseconds'");
 
     [4_000, 6_100, 6_400].into_iter().for_each(send);
-    run_until(&it, &it.changed(|draft| draft.order(&finer)), 3);
+    run_until(&test, &test.changed(|draft| draft.order(&finer)), 3);
 
     assert_refused(
-        &it,
-        &it.text,
+        &test,
+        &test.text,
         "from field `rev` in microseconds to field `rev`",
     );
 }

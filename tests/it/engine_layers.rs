@@ -129,7 +129,7 @@ fn internal_files(path: PathBuf) -> Vec<PathBuf> {
             .collect(),
         Err(_) => Vec::from_iter(
             path.extension()
-                .is_some_and(|it| it == "rs")
+                .is_some_and(|extension| extension == "rs")
                 .then_some(path),
         ),
     }
@@ -164,7 +164,7 @@ fn only_adapters_name_the_released_types() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     for file in ["src", "crates"]
         .into_iter()
-        .flat_map(|it| internal_files(root.join(it)))
+        .flat_map(|directory| internal_files(root.join(directory)))
     {
         let name = file.strip_prefix(root).unwrap().to_str().unwrap();
         assert!(

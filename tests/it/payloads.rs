@@ -87,7 +87,8 @@ impl Lab {
              retry.tiers = []\n{keys}",
             registry.url
         );
-        let topology = Topology::compile(&text, "f", &Process).unwrap_or_else(|it| panic!("{it}"));
+        let topology =
+            Topology::compile(&text, "f", &Process).unwrap_or_else(|errors| panic!("{errors}"));
         let configs = PipelineConfig::all(&topology);
         Self {
             codec: build_all(&configs).unwrap().remove(0),

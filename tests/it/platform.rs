@@ -263,7 +263,7 @@ fn each_pipeline_can_have_its_own_partition_count_and_size_limit() {
     );
     let size = |name: &str| {
         let mut topics = all["topics"].as_array().unwrap().iter();
-        let topic = topics.find(|it| it["topic"] == name).unwrap();
+        let topic = topics.find(|topic| topic["topic"] == name).unwrap();
         json!([topic["partitions"], topic["config"]["max.message.bytes"]])
     };
     assert_eq!(

@@ -30,7 +30,7 @@ fn modules(source: &Path) -> Modules {
                     .unwrap()
                     .map(|entry| entry.unwrap().path()),
             );
-        } else if path.extension().is_some_and(|it| it == "rs") {
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
             let mut module = path.strip_prefix(source).unwrap().with_extension("");
             if module.ends_with("mod") || module == Path::new("lib") {
                 module.pop();
@@ -92,7 +92,9 @@ fn files_per_type(modules: &Modules) -> BTreeMap<(Option<&Path>, &str), usize> {
 #[test]
 fn operator_commands_do_not_use_the_kafka_crate() {
     for (module, code) in modules(&root().join("src/cli")) {
-        let is_allowed = MAY_NAME_KAFKA.iter().any(|it| module.starts_with(it));
+        let is_allowed = MAY_NAME_KAFKA
+            .iter()
+            .any(|prefix| module.starts_with(prefix));
         let mut lines = code
             .lines()
             .filter(|line| !line.trim_start().starts_with("//"));
@@ -109,7 +111,7 @@ fn no_type_has_inherent_methods_in_more_than_five_files() {
     let crates = fs::read_dir(root().join("crates")).unwrap();
     let crates = crates.map(|entry| entry.unwrap().path());
     for directory in crates
-        .filter(|it| it.is_dir())
+        .filter(|path| path.is_dir())
         .chain([root().to_path_buf()])
     {
         let modules = modules(&directory.join("src"));

@@ -80,7 +80,7 @@ impl Verified {
     fn new(mut claims: Map<String, Value>) -> Self {
         // Some issuers let users enter any address. Amazon Cognito sends the flag as a string.
         let verified = claims.get("email_verified");
-        if verified.is_some_and(|it| *it == false || *it == "false") {
+        if verified.is_some_and(|flag| *flag == false || *flag == "false") {
             claims.remove("email");
         }
         let expiry = claims.get("exp").and_then(Value::as_f64);

@@ -163,7 +163,7 @@ impl Codec {
             masked: mask
                 .filter(|_| !documents.is_empty())
                 .cloned()
-                .map(|it| (it, documents)),
+                .map(|mask| (mask, documents)),
             keys,
             name_check: name_check.map(|check| (check, Arc::clone(&delivery.envelope))),
         })))
@@ -225,16 +225,21 @@ impl OutputEncoder {
     /// cannot be converted.
     pub fn secrets(&self) -> Option<Secrets> {
         let (mask, documents) = self.masked.as_ref()?;
-        documents.iter().try_fold(Secrets::default(), |all, it| {
-            Some(all.merged(mask.secrets(Some(&it.to_json().ok()?), &[])))
-        })
+        documents
+            .iter()
+            .try_fold(Secrets::default(), |all, document| {
+                Some(all.merged(mask.secrets(Some(&document.to_json().ok()?), &[])))
+            })
     }
 
     /// For a record with these headers whose bytes may not show its masked fields. `None` if they
     /// show all, or if it cannot be converted.
     pub fn redactor(&self, headers: &[Header]) -> Option<Redactor> {
         let (mask, documents) = self.masked.as_ref()?;
-        let json: Option<Vec<_>> = documents.iter().map(|it| it.to_json().ok()).collect();
+        let json: Option<Vec<_>> = documents
+            .iter()
+            .map(|document| document.to_json().ok())
+            .collect();
         Some(Redactor::for_documents(&json?, headers, mask))
     }
 

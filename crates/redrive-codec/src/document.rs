@@ -316,7 +316,9 @@ impl Document {
         let mut in_json = |body: &Bytes| plan.in_json(body).map_err(|not| not.to_string());
         let decoded = match &self.form {
             DocumentFormat::Json(body, _) => in_json(body),
-            DocumentFormat::Connect(payload, _) => payload.readable().and_then(|it| in_json(&it)),
+            DocumentFormat::Connect(payload, _) => {
+                payload.readable().and_then(|json| in_json(&json))
+            }
             DocumentFormat::Framed(frame @ Frame { body, .. }, schema, _) => match &schema.kind {
                 SchemaKind::Json(schema) => {
                     in_json(body).and_then(|decoded| schema.check(body).map(|()| decoded))

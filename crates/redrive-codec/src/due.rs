@@ -10,7 +10,12 @@ const EARLIEST: Timestamp = Timestamp::from_millis(1_000_000_000_000);
 
 pub(super) fn warn_if_small(headers: &[Header], name: &HeaderName, warnings: &DataWarnings) {
     let header = headers.iter().rfind(|header| header.name == *name);
-    let number = header.and_then(|it| str::from_utf8(it.value.as_ref()?).ok()?.parse::<i64>().ok());
+    let number = header.and_then(|header| {
+        str::from_utf8(header.value.as_ref()?)
+            .ok()?
+            .parse::<i64>()
+            .ok()
+    });
     // Producers write 0 for "no delay".
     if number.is_some_and(|number| number != 0)
         && let Ok(Some(due)) = read_source_due_time(headers, name, EARLIEST)

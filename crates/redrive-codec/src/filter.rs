@@ -66,7 +66,12 @@ pub(super) fn excludes(
     let is_excluded = record.matches(filter) == Some(false);
     if is_excluded {
         let warnings = &resolver.warnings;
-        warning::of_missing_fields(filter, record, |it| document.schema_without(it), warnings);
+        warning::of_missing_fields(
+            filter,
+            record,
+            |place| document.schema_without(place),
+            warnings,
+        );
         warning::of_notations(filter, record, warnings);
     }
     Ok(is_excluded)

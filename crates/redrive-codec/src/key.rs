@@ -50,7 +50,11 @@ impl Codec {
 
     /// If so, the keys of tombstones are decoded too.
     pub(super) fn reads_key_field(&self) -> bool {
-        self.routes_read_key || self.filter.as_ref().is_some_and(|it| it.reads_key_field())
+        self.routes_read_key
+            || self
+                .filter
+                .as_ref()
+                .is_some_and(|filter| filter.reads_key_field())
     }
 
     /// Whether the JSON of a key can differ from its bytes.

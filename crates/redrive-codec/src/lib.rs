@@ -420,8 +420,10 @@ impl Codec {
             }
             record.decoded = decoding.map(Box::new);
             // The handler already has the record of an open job, so its result is still awaited.
-            let is_open_job =
-                || matches!(lane, Lane::Tier(_)) && record.headers.iter().any(|it| it.name == JOB);
+            let is_open_job = || {
+                matches!(lane, Lane::Tier(_))
+                    && record.headers.iter().any(|header| header.name == JOB)
+            };
             filtered.extend((is_excluded && !is_open_job()).then_some(record.offset));
             false
         });

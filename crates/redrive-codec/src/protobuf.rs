@@ -55,7 +55,8 @@ impl ProtobufSchema {
         let root = self.message(frame.in_header.as_ref().unwrap_or(&frame.body));
         let mut kind = root.map(|(kind, _)| kind);
         for step in place.steps() {
-            let Some(message) = kind.filter(|it| it.package_name() != "google.protobuf") else {
+            let Some(message) = kind.filter(|message| message.package_name() != "google.protobuf")
+            else {
                 return false;
             };
             let Some(field) = message.get_field_by_json_name(&step.name) else {

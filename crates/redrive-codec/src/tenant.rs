@@ -50,13 +50,20 @@ impl NameCheck {
         if self.checked.load(Ordering::Relaxed) >= FIRST_RECORDS {
             return;
         }
-        let Some(name) = record.headers.last().and_then(|it| it.value.as_deref()) else {
+        let Some(name) = record
+            .headers
+            .last()
+            .and_then(|header| header.value.as_deref())
+        else {
             return;
         };
         self.checked.fetch_add(1, Ordering::Relaxed);
         let value = if resolver.renders(Side::Value) {
             let opened = resolver.open(Side::Value, record.into(), &mut Awaited::default());
-            opened.ok().flatten().and_then(|it| it.to_json().ok())
+            opened
+                .ok()
+                .flatten()
+                .and_then(|document| document.to_json().ok())
         } else {
             record.value.clone()
         };

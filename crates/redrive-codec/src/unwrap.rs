@@ -189,10 +189,17 @@ impl Unwrapped {
             .open_payload(Side::Key, parts, awaited)
             .map_err(of_key)?;
         // To Connect, a null payload is a tombstone.
-        let value = value.filter(|value| value.payload().is_some_and(|it| it.text() != "null"));
+        let value = value.filter(|value| {
+            value
+                .payload()
+                .is_some_and(|payload| payload.text() != "null")
+        });
         let fields = key.as_ref().and_then(Document::payload);
         let topic = resolver.topic_of(parts).unwrap_or(resolver.source.as_str());
-        let mut event = match value.as_ref().and_then(|it| Some((it, it.payload()?))) {
+        let mut event = match value
+            .as_ref()
+            .and_then(|value| Some((value, value.payload()?)))
+        {
             Some((value, payload)) if is_debezium => {
                 let event = debezium::event(payload, fields, &mut resolver.null_columns)
                     .map_err(|why| value.is(&why))?;

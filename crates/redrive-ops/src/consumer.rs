@@ -54,21 +54,24 @@ pub(crate) fn concerns(
     let Some(checks) = Checks::open(kafka, pipeline) else {
         return Vec::new();
     };
-    let is_wanted =
-        |it: &TopicName| it == checks.return_to || checks.sources.matches_by_glob(it.as_str());
+    let is_wanted = |topic: &TopicName| {
+        topic == checks.return_to || checks.sources.matches_by_glob(topic.as_str())
+    };
     let group = ConsumerGroup::read(kafka, pipeline, is_wanted)
         .ok()
         .flatten();
     let group = group.as_ref();
     let unread = match Subscription::check(kafka, pipeline) {
         Some(Subscription::Missing(text)) => Some(text),
-        Some(Subscription::Found(_)) => group.and_then(|it| checks.unread_returns(it, now).ok()?),
+        Some(Subscription::Found(_)) => {
+            group.and_then(|group| checks.unread_returns(group, now).ok()?)
+        }
         Some(Subscription::Unknown(_)) | None => None,
     };
     let found = [
         (
             Concern::LiveSource,
-            group.and_then(|it| checks.live_source(it)),
+            group.and_then(|group| checks.live_source(group)),
         ),
         (Concern::ReturnsUnread, unread),
         (Concern::FailuresUnread, checks.unlisted_failures()),
@@ -97,7 +100,7 @@ impl<'a> Checks<'a> {
 
     fn live_source(&self, group: &ConsumerGroup) -> Option<String> {
         let mut topics = group.topics().into_iter();
-        let topic = topics.find(|it| self.sources.matches_by_glob(it.as_str()))?;
+        let topic = topics.find(|topic| self.sources.matches_by_glob(topic.as_str()))?;
         Some(format!(
             "`sources` matches `{topic}`, which group `{}` reads, so its records would be handled twice; add it to `exclude-sources`, or list it by name if it has failures",
             self.group
@@ -112,7 +115,7 @@ impl<'a> Checks<'a> {
         let mut ranges = self.logs.ranges(self.return_to)?;
         for range in &mut ranges {
             let next = group.offset(self.return_to, range.partition);
-            range.from = next.map_or(range.from, |it| it.max(range.from));
+            range.from = next.map_or(range.from, |offset| offset.max(range.from));
         }
         let mut age = Duration::ZERO;
         self.logs.read_until(&ranges, |_, record| {
@@ -147,7 +150,7 @@ impl<'a> Checks<'a> {
         let existing = self.logs.topic_names().ok()?;
         let has_records = |name: &String| {
             let ranges = self.logs.bounds(&TopicName::new(name)).unwrap_or_default();
-            ranges.iter().any(|it| it.from < it.to)
+            ranges.iter().any(|range| range.from < range.to)
         };
         let is_unlisted = |name: &String| existing.contains(name) && !self.sources.matches(name);
         let name = names.into_iter().filter(is_unlisted).find(has_records)?;
@@ -170,8 +173,8 @@ impl<'a> Checks<'a> {
             |_, record| {
                 let report = FailureReport::read(&record.headers).ok();
                 if let Some(group) = report
-                    .and_then(|it| it.other_group)
-                    .filter(|it| it != self.group)
+                    .and_then(|report| report.other_group)
+                    .filter(|group| group != self.group)
                 {
                     *counts.entry(group).or_default() += 1;
                 }

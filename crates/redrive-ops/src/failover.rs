@@ -335,7 +335,7 @@ fn refuse(
 fn action<'a>(actor: &'a Actor, request: &FailoverRequest) -> AuditAction<'a> {
     let since = request
         .since
-        .map(|it| format!(" --since={}", it.to_rfc3339()));
+        .map(|since| format!(" --since={}", since.to_rfc3339()));
     let flags = [
         since.as_deref(),
         request.offsets_preserved.then_some(" --offsets-preserved"),

@@ -305,7 +305,8 @@ impl<'a> PendingRecords<'a> {
             .into_iter()
             .chain(names.iter().map(|name| name.topic.as_str()));
         let is_known = |word| {
-            [DEFERRED_LANE, SOURCE_LANE].contains(&word) || tiers.iter().any(|it| it.label == word)
+            [DEFERRED_LANE, SOURCE_LANE].contains(&word)
+                || tiers.iter().any(|tier| tier.label == word)
         };
         if let Some(unknown) = asked.find(|word| !is_known(*word)) {
             let known = tiers
@@ -395,7 +396,7 @@ impl<'a> PendingRecords<'a> {
     ) -> Result<(), DlqError> {
         let names = names
             .iter()
-            .map(|it| (it.topic.as_str(), it.partition, it.offset));
+            .map(|name| (name.topic.as_str(), name.partition, name.offset));
         let names: BTreeSet<_> = names.collect();
         let is_named = |lane, task, at| names.is_empty() || names.contains(&(lane, task, at));
         let takes_source = selection.takes_source(action);

@@ -255,12 +255,15 @@ impl Repartitioning<'_> {
 /// A limit that is too low does not concern the keys.
 fn needs_nothing(plan: &TopicPlan) -> bool {
     let mut changes = plan.steps().iter().map(|step| &step.change);
-    changes.all(|it| matches!(it, TopicAction::Keep { .. } | TopicAction::Drain { .. }))
+    changes.all(|change| matches!(change, TopicAction::Keep { .. } | TopicAction::Drain { .. }))
 }
 
 /// The partition count of the tasks' source after the plan.
 fn partition_count(plan: &TopicPlan, source: &TopicName) -> Option<NonZeroU32> {
-    let step = plan.steps().iter().find(|it| it.topic == source.as_str())?;
+    let step = plan
+        .steps()
+        .iter()
+        .find(|step| step.topic == source.as_str())?;
     let TopicAction::Grow { to, .. } = step.change else {
         return plan.kept(source);
     };

@@ -57,8 +57,8 @@ pub struct RequestPreview<'a> {
 impl<'a> RequestPreview<'a> {
     pub fn of(requests: &'a [PreparedRequest]) -> Self {
         let mut requests = Vec::from_iter(requests);
-        requests.sort_by_key(|it| it.obstacle.is_none());
-        let refused = requests.partition_point(|it| it.obstacle.is_some());
+        requests.sort_by_key(|request| request.obstacle.is_none());
+        let refused = requests.partition_point(|request| request.obstacle.is_some());
         Self { requests, refused }
     }
 }
@@ -237,7 +237,10 @@ impl BatchSequence {
             return Ok(requests.iter().map(unsent).collect());
         }
         let responses = ask()?;
-        self.first_unsent = responses.iter().find(|it| it.is_unsent()).cloned();
+        self.first_unsent = responses
+            .iter()
+            .find(|response| response.is_unsent())
+            .cloned();
         Ok(responses)
     }
 

@@ -230,26 +230,31 @@ pub fn trace(client: &PipelineClient, request: &TraceRequest) -> Result<Trace, D
         (&pipeline.dead_letter.name, Place::DeadLetter, None),
     ];
     for (topic, place, progress) in tiers.chain(others) {
-        search.cover(topic, |it| it.read_copies(topic, place, progress))?;
+        search.cover(topic, |search| search.read_copies(topic, place, progress))?;
     }
-    search.cover(&pipeline.cases.name, |it| {
+    search.cover(&pipeline.cases.name, |search| {
         // A lookup that has failed leaves the origins unchecked only if there was a failover.
-        if it.failover.is_none() && !it.found.is_empty() && LastFailover::of(client)?.is_some() {
+        if search.failover.is_none()
+            && !search.found.is_empty()
+            && LastFailover::of(client)?.is_some()
+        {
             failover?;
         }
-        it.read_cases()
+        search.read_cases()
     })?;
     // A verdict needs neither the source nor the topics that follow.
     let unread = search
         .coverage
         .incomplete()
-        .map(|it| it.topic.clone())
+        .map(|topic| topic.topic.clone())
         .find(|topic| !is_source(client, topic));
     if let Some(topic) = policy.order.stale_output() {
-        search.cover(topic, |it| it.read_copies(topic, Place::Stale, None))?;
+        search.cover(topic, |search| {
+            search.read_copies(topic, Place::Stale, None)
+        })?;
     }
     for topic in BTreeSet::from_iter(pipeline.output.iter().chain(pipeline.outputs.values())) {
-        search.cover(topic, |it| it.read_outputs(topic))?;
+        search.cover(topic, |search| search.read_outputs(topic))?;
     }
     search.finish(&snapshot, unread.as_deref())
 }
@@ -295,11 +300,12 @@ impl Search<'_> {
             }
             let letter = DeadLetter::new(topic, partition, record);
             if is_wanted && self.has_tenant(&letter) {
-                let is_finished = progress.is_none_or(|it| it.is_committed(&letter.place));
+                let is_finished =
+                    progress.is_none_or(|progress| progress.is_committed(&letter.place));
                 let id = self.record_of(&letter);
                 let detail = error_text(client, place, &letter);
-                self.add_record(id, &letter, |it| {
-                    it.add_copy(place, &letter, is_finished, detail)
+                self.add_record(id, &letter, |evidence| {
+                    evidence.add_copy(place, &letter, is_finished, detail)
                 });
             }
             if let Some(mirrored) = self
@@ -340,11 +346,11 @@ impl Search<'_> {
                     let letter = DeadLetter::new(topic, partition, Record { key, ..record });
                     // The entry is not the record's value, so only its header has the tenant.
                     let tenant = Tenant::in_headers(&letter.record.headers);
-                    let has_tenant = self.request.tenant.iter().all(|it| *it == tenant);
+                    let has_tenant = self.request.tenant.iter().all(|wanted| *wanted == tenant);
                     if has_tenant && self.is_wanted(&letter.record) {
                         let id = self.record_of(&letter);
-                        self.add(id.clone(), |it| {
-                            it.add_copy(Place::Held, &letter, true, None)
+                        self.add(id.clone(), |evidence| {
+                            evidence.add_copy(Place::Held, &letter, true, None)
                         });
                         held.insert(slot, id);
                     }
@@ -352,14 +358,14 @@ impl Search<'_> {
                 Ok(StateEntry::Deferred(DeferredEntry::Body(position))) => {
                     stored.remove(&(partition, position));
                     let offset = record.offset;
-                    if let Some(record) = read_body(record).filter(|it| self.is_wanted(it)) {
+                    if let Some(record) = read_body(record).filter(|body| self.is_wanted(body)) {
                         let letter = DeadLetter::new(topic, partition, Record { offset, ..record });
                         if !self.has_tenant(&letter) {
                             return;
                         }
                         let id = self.record_of(&letter);
-                        self.add_record(id.clone(), &letter, |it| {
-                            it.add_copy(
+                        self.add_record(id.clone(), &letter, |evidence| {
+                            evidence.add_copy(
                                 Place::Stored,
                                 &letter,
                                 true,
@@ -420,7 +426,7 @@ impl Search<'_> {
             if let Some(evidence) = self.found.get_mut(&id) {
                 let origin = blockers
                     .get(&key)
-                    .map(|it| RecordRef::of(it, input_topic).to_string());
+                    .map(|blocker| RecordRef::of(blocker, input_topic).to_string());
                 let stop = stops
                     .get(&key)
                     .map(|case| format!("case {case}, which has stopped its key"));
@@ -447,7 +453,7 @@ impl Search<'_> {
                 reader.steps(&reader.case_ranges(&DlqSource::Own)?, |task, step| {
                     if mirrored.knows(&step.id)
                         || written_at(&self.found, step.case.born).next().is_some()
-                        || cases.iter().any(|it| it.origin == step.id.origin)
+                        || cases.iter().any(|case| case.origin == step.id.origin)
                     {
                         steps.push((task, step));
                     }
@@ -496,7 +502,7 @@ impl Search<'_> {
             && self
                 .coverage
                 .incomplete()
-                .all(|it| !is_source(client, &it.topic));
+                .all(|topic| !is_source(client, &topic.topic));
         let is_complete = identity.event_id.is_none() && !self.default_id.is_content() || has_all;
         each_record(client, topic, self.since, |partition, record| {
             let event = text(&record, &name::EVENT_ID).unwrap_or_default();
@@ -528,10 +534,9 @@ impl Search<'_> {
 
     /// A return has no ids, but its token names its history.
     fn read_returns(&mut self, topic: &TopicName) -> Result<(), DlqError> {
-        let histories = self
-            .found
-            .iter_mut()
-            .filter_map(|(id, it)| Some((HistoryId::at(id.origin.as_ref()?, id.written), it)));
+        let histories = self.found.iter_mut().filter_map(|(id, evidence)| {
+            Some((HistoryId::at(id.origin.as_ref()?, id.written), evidence))
+        });
         let mut histories = BTreeMap::from_iter(histories);
         each_record(self.client, topic, self.since, |partition, record| {
             if let Returned::As(token) = Returned::of(&record.headers, None, topic)
@@ -549,7 +554,7 @@ impl Search<'_> {
             || self
                 .mirrored
                 .iter()
-                .any(|it| !it.sources(&self.found, record).is_empty())
+                .any(|mirrored| !mirrored.sources(&self.found, record).is_empty())
     }
 
     fn has_topic(&self, topic: &str) -> bool {
@@ -563,7 +568,7 @@ impl Search<'_> {
         self.request
             .tenant
             .iter()
-            .all(|it| RecordReader::new(self.client).has_tenant(letter, it))
+            .all(|tenant| RecordReader::new(self.client).has_tenant(letter, tenant))
     }
 
     /// Like [`Self::add`], for the source record or a copy with its value.
@@ -592,8 +597,9 @@ impl Search<'_> {
     fn has_id(&self, record: &Record) -> bool {
         let subject = &self.request.subject;
         let header = |name: &HeaderName| text(record, name);
-        let is_event =
-            |id| header(&name::EVENT_ID).is_some_and(|it| unique_id::is_named_by(it, id));
+        let is_event = |id| {
+            header(&name::EVENT_ID).is_some_and(|event_id| unique_id::is_named_by(event_id, id))
+        };
         subject.event_id().is_some_and(is_event)
             || subject
                 .operation_id()
@@ -601,7 +607,7 @@ impl Search<'_> {
             || self
                 .origin
                 .as_ref()
-                .is_some_and(|it| has_origin(record, it))
+                .is_some_and(|origin| has_origin(record, origin))
     }
 
     fn has_key(&self, record: &Record) -> bool {
@@ -645,7 +651,7 @@ fn error_text(client: &PipelineClient, place: Place, copy: &DeadLetter) -> Optio
         Place::Held | Place::Replay | Place::Stale => false,
     };
     copy.text(&name::DETAIL)
-        .filter(|it| has_failed && !it.is_empty())?;
+        .filter(|detail| has_failed && !detail.is_empty())?;
     Some(
         RecordReader::new(client)
             .view(copy, Redaction::Hidden)
@@ -656,7 +662,7 @@ fn error_text(client: &PipelineClient, place: Place, copy: &DeadLetter) -> Optio
 /// Whether it is the topic that the tasks read, or one of `sources`.
 pub(crate) fn is_source(client: &PipelineClient, topic: &str) -> bool {
     let policy = &client.pipeline.policy;
-    topic == policy.source.as_str() || policy.sources.iter().any(|it| it.matches(topic))
+    topic == policy.source.as_str() || policy.sources.iter().any(|sources| sources.matches(topic))
 }
 
 /// For a record that redrive has written.
@@ -669,6 +675,6 @@ fn has_origin(record: &Record, origin: &Origin) -> bool {
 fn first_blocker(blockers: Blockers) -> Option<Origin> {
     let retry = blockers.waiting.into_iter().next();
     retry
-        .map(|it| it.origin)
-        .or(blockers.dead.map(|it| it.origin))
+        .map(|retry| retry.origin)
+        .or(blockers.dead.map(|letter| letter.origin))
 }

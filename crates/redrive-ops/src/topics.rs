@@ -83,7 +83,9 @@ impl<'a> Plan<'a> {
             return Ok(self.verdict() == PlanVerdict::Changes);
         }
         let mut accepted = self.topology.clone();
-        accepted.pipelines.retain(|it| !self.refuses(&it.name));
+        accepted
+            .pipelines
+            .retain(|pipeline| !self.refuses(&pipeline.name));
         if accepted.pipelines.is_empty() {
             return Ok(false);
         }
@@ -152,14 +154,20 @@ impl<'a> Plan<'a> {
 
     fn refused_changes(&self) -> impl Iterator<Item = &Change> {
         let changes = self.changes().iter();
-        changes.filter(|it| it.verdict == ChangeVerdict::Refused)
+        changes.filter(|change| change.verdict == ChangeVerdict::Refused)
     }
 
     fn refuses(&self, pipeline: &str) -> bool {
         let steps = self.changes.steps().iter();
-        let mut steps = steps.filter(|it| it.pipeline == pipeline);
-        steps.any(|it| matches!(it.change, TopicAction::Refuse(_) | TopicAction::Hold { .. }))
-            || self.refused_changes().any(|it| it.pipeline == pipeline)
+        let mut steps = steps.filter(|step| step.pipeline == pipeline);
+        steps.any(|step| {
+            matches!(
+                step.change,
+                TopicAction::Refuse(_) | TopicAction::Hold { .. }
+            )
+        }) || self
+            .refused_changes()
+            .any(|change| change.pipeline == pipeline)
     }
 
     fn raise_of(&self, planned: &PlannedChange) -> Option<&Raise> {

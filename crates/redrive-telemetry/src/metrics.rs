@@ -304,7 +304,7 @@ impl Families {
             ),
             gauges: GAUGES
                 .iter()
-                .map(|it| gauge(it.name, it.help, &["pipeline", "worker"]))
+                .map(|family| gauge(family.name, family.help, &["pipeline", "worker"]))
                 .collect(),
             batch_records: histogram(
                 "batch_records",

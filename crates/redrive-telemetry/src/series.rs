@@ -214,7 +214,10 @@ impl Executions {
             let metric = histogram.metric();
             let counted = metric.get_histogram();
             let mut below = 0;
-            let buckets = counted.get_bucket().iter().map(|it| it.cumulative_count());
+            let buckets = counted
+                .get_bucket()
+                .iter()
+                .map(|bucket| bucket.cumulative_count());
             for (sum, count) in calls
                 .iter_mut()
                 .zip(buckets.chain([counted.get_sample_count()]))

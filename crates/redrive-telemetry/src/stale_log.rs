@@ -149,7 +149,8 @@ mod tests {
             };
             log.record(&fate, &FateCounts::new(), at(second));
             lines.extend(log.poll(at(second)).into_iter().map(|entry| {
-                let partitions = Vec::from_iter(entry.partitions.iter().map(|it| it.0));
+                let partitions =
+                    Vec::from_iter(entry.partitions.iter().map(|partition| partition.0));
                 format!("{second} {:?} {} {partitions:?}", entry.kind, entry.count)
             }));
         }

@@ -27,13 +27,17 @@ impl TenantCheck {
         if self.remaining == 0 {
             return None;
         }
-        let has_tenant = |it: &Record| Tenant::in_headers(&it.headers) != Tenant::default();
+        let has_tenant = |record: &Record| Tenant::in_headers(&record.headers) != Tenant::default();
         if records.iter().any(has_tenant) {
             self.remaining = 0;
             return None;
         }
         let counted = records.iter().filter(|record| {
-            record.value.is_some() && record.headers.iter().any(|it| it.name == TENANT_HEADER)
+            record.value.is_some()
+                && record
+                    .headers
+                    .iter()
+                    .any(|header| header.name == TENANT_HEADER)
         });
         self.remaining = self.remaining.saturating_sub(counted.count());
         (self.remaining == 0).then_some(NoTenantFound)

@@ -170,7 +170,12 @@ fn topology(
     let fixed = RestartOnlyValues::of(text, parser.environment, &pipelines);
     let (pipelines, settings) = pipelines
         .into_iter()
-        .map(|it| (it.pipeline.clone(), (it.pipeline.name.clone(), it)))
+        .map(|config| {
+            (
+                config.pipeline.clone(),
+                (config.pipeline.name.clone(), config),
+            )
+        })
         .unzip();
     let (oidc, token_headers) = oidc?.unzip();
     Ok(Topology {
@@ -232,7 +237,9 @@ fn pipelines(
             pipeline::read(parser, field, &defaults, name, protocol, registry)
         })
         .collect();
-    let incomplete = drafts.iter().find_map(|it| it.as_ref().err().copied());
+    let incomplete = drafts
+        .iter()
+        .find_map(|draft| draft.as_ref().err().copied());
     let drafts: Vec<_> = drafts.into_iter().flatten().collect();
     conflicts::check(parser, &drafts, app.ok());
     incomplete.map_or(Ok(()), Err)?;

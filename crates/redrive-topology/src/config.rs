@@ -44,7 +44,9 @@ impl PipelineConfig {
     /// The configuration of each pipeline, in the order of `topology.pipelines`.
     pub fn all(topology: &Topology) -> Vec<Self> {
         let pipelines = topology.pipelines.iter();
-        pipelines.map(|it| Self::of(topology, it)).collect()
+        pipelines
+            .map(|pipeline| Self::of(topology, pipeline))
+            .collect()
     }
 
     /// The configuration of one of the topology's pipelines.
@@ -57,7 +59,7 @@ impl PipelineConfig {
         Self {
             app: topology.app.clone(),
             pipeline: pipeline.clone(),
-            registry: registry.map(|it| (it, topology.registry_options.clone())),
+            registry: registry.map(|registry| (registry, topology.registry_options.clone())),
             data_warnings: DataWarnings::default(),
             ..settings.unwrap_or_else(|| Self::with_defaults(&topology.app, pipeline))
         }

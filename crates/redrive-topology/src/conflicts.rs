@@ -67,12 +67,12 @@ fn check_shared(parser: &Parser<'_>, drafts: &[PipelineDraft], shared: &TopicNam
 
 /// Reports entries of `sources` that are topics of the canary, or of a tier that was removed.
 fn check_undeclared(parser: &Parser<'_>, drafts: &[PipelineDraft], app: &str) {
-    let with_sources = drafts.iter().filter(|it| it.source.list().is_some());
-    for TopicRef { name, at } in with_sources.flat_map(|it| &it.source.named) {
+    let with_sources = drafts.iter().filter(|draft| draft.source.list().is_some());
+    for TopicRef { name, at } in with_sources.flat_map(|draft| &draft.source.named) {
         let owner = name.as_str().split('.').nth(1).unwrap_or_default();
-        let is_declared = |it: &PipelineDraft| it.own.iter().any(|own| own.name == *name);
+        let is_declared = |draft: &PipelineDraft| draft.own.iter().any(|own| own.name == *name);
         if app_of_internal(name.as_str()) == Some(app)
-            && (owner == CANARY || drafts.iter().any(|it| it.name == owner))
+            && (owner == CANARY || drafts.iter().any(|draft| draft.name == owner))
             && !drafts.iter().any(is_declared)
         {
             let message = format!("source `{name}` is reserved for pipeline `{owner}`");
@@ -160,7 +160,7 @@ fn check_use(
 /// Reports a `return-to` of two pipelines. Each would take the other's returns for its own.
 fn check_return_topics(parser: &Parser<'_>, drafts: &[PipelineDraft]) {
     let mut owners = BTreeMap::new();
-    for draft in drafts.iter().filter(|it| it.has_consumer) {
+    for draft in drafts.iter().filter(|draft| draft.has_consumer) {
         for TopicRef { name, at } in &draft.outputs {
             if let Some(other) = owners.insert(name, &draft.name) {
                 let message = format!(

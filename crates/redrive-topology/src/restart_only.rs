@@ -50,10 +50,13 @@ impl RestartOnlyValues {
             environment,
         );
         // Here `partitioned` decides the input partition of a record.
-        for policy in configs.iter().map(|it| &it.pipeline.policy) {
+        for policy in configs.iter().map(|config| &config.pipeline.policy) {
             if policy.sources.is_some()
                 && policy.order.key == OrderKey::Record
-                && policy.tenants.as_ref().is_some_and(|it| it.is_partitioned)
+                && policy
+                    .tenants
+                    .as_ref()
+                    .is_some_and(|limits| limits.is_partitioned)
             {
                 fixed.note(
                     &["pipeline", &policy.name, "tenants", "partitioned"],

@@ -224,7 +224,8 @@ impl<V: Values> Placeholders for Setting<V> {
 
 impl<V: Values + Show<T>, T: Copy> Placeholders for Setting<V, Defaults<T>> {
     fn fill(&self, text: &str) -> String {
-        let [one, two] = [self.defaults.one, self.defaults.two].map(|it| self.values.show(it));
+        let [one, two] =
+            [self.defaults.one, self.defaults.two].map(|default| self.values.show(default));
         let default = if one == two {
             format!("`{one}`")
         } else {

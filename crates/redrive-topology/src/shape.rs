@@ -42,8 +42,10 @@ pub(crate) struct Key {
 impl Key {
     /// The description, with the range and the default filled in.
     pub(crate) fn description(&self) -> String {
-        self.placeholders
-            .map_or_else(|| self.template.to_owned(), |it| it.fill(self.template))
+        self.placeholders.map_or_else(
+            || self.template.to_owned(),
+            |placeholders| placeholders.fill(self.template),
+        )
     }
 }
 

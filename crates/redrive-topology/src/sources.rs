@@ -41,7 +41,7 @@ pub(crate) struct InputTopic {
 impl SourceDraft {
     pub(crate) fn read(parser: &Parser<'_>, pipeline: &Section<'_>) -> Self {
         let excluded = pipeline.field("exclude-sources");
-        let exclude = excluded.iter().flat_map(|it| patterns(parser, it));
+        let exclude = excluded.iter().flat_map(|field| patterns(parser, field));
         let exclude: Vec<_> = exclude.map(|(pattern, _)| pattern).collect();
         let Some(field) = pipeline.field("sources") else {
             report_unused(parser, excluded);
@@ -51,7 +51,7 @@ impl SourceDraft {
                 kind: source
                     .as_ref()
                     .map_err(|reported| *reported)
-                    .map(|it| SourceKind::One(it.name.clone())),
+                    .map(|topic| SourceKind::One(topic.name.clone())),
                 named: source.into_iter().collect(),
             };
         };
@@ -60,7 +60,7 @@ impl SourceDraft {
             let hint = "add the topic to `sources`, and remove `source`";
             parser.report_with_hint(Code::NoEffect, &source.key_at, message, hint);
         }
-        if field.value.as_array().is_some_and(|it| it.is_empty()) {
+        if field.value.as_array().is_some_and(|items| items.is_empty()) {
             let message = format!("`{}` is empty", field.path);
             let hint = "list topics or globs, like `[\"orders\", \"db.public.*\"]`";
             parser.report_with_hint(Code::OutOfRange, &field.at, message, hint);
@@ -69,7 +69,10 @@ impl SourceDraft {
         let mut named = Vec::new();
         for (pattern, at) in patterns(parser, &field) {
             // The `*` of a glob is matched as a character, which only another `*` matches.
-            if let Some(other) = exclude.iter().find(|it| it.matches(pattern.as_str())) {
+            if let Some(other) = exclude
+                .iter()
+                .find(|excluded| excluded.matches(pattern.as_str()))
+            {
                 let message =
                     format!("`exclude-sources` has `{other}`, so `{pattern}` is never read");
                 parser.report_with_hint(Code::NoEffect, &at, message, "remove one of them");
@@ -127,7 +130,7 @@ pub(crate) fn settings(
     key: &OrderKey,
     tenants: Option<&TenantLimits>,
 ) -> Sources {
-    let by_key = *key == OrderKey::Record && !tenants.is_some_and(|it| it.is_partitioned);
+    let by_key = *key == OrderKey::Record && !tenants.is_some_and(|limits| limits.is_partitioned);
     Sources {
         list,
         reserved: BTreeSet::new(),

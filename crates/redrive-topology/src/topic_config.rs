@@ -83,7 +83,9 @@ impl ConfigDraft {
     fn check_cases_outlive_dead_letters(&self, parser: &Parser<'_>, topics: &[(&str, Cleanup)]) {
         let retention = |role: &str| {
             let own = self.by_role.get(role).into_iter().flatten();
-            let entry = own.chain(&self.all).find(|it| it.name == "retention.ms")?;
+            let entry = own
+                .chain(&self.all)
+                .find(|entry| entry.name == "retention.ms")?;
             let Override::Value(value) = &entry.value else {
                 return None;
             };

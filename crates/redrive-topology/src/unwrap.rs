@@ -24,7 +24,8 @@ pub(crate) fn read(
         parser.report_with_hint(Code::WrongType, &field.at, message, hint);
         return None;
     }
-    let [connect, debezium] = [Unwrap::Connect, Unwrap::Debezium].map(|it| (it.as_str(), Some(it)));
+    let [connect, debezium] =
+        [Unwrap::Connect, Unwrap::Debezium].map(|unwrap| (unwrap.as_str(), Some(unwrap)));
     let unwrap = field
         .word(parser, &[connect, debezium, ("off", None)])
         .ok()??;
@@ -106,7 +107,10 @@ fn extend_mask(mask: &mut Mask, rows: &[&str]) {
     for pointer in &pointers {
         for column in rows.iter().filter_map(|row| below(row, pointer.as_str())) {
             let places = rows.iter().map(|row| format!("{row}{column}"));
-            add_missing(&mut mask.pointers, places.filter_map(|it| it.parse().ok()));
+            add_missing(
+                &mut mask.pointers,
+                places.filter_map(|place| place.parse().ok()),
+            );
         }
     }
     // A name matches at any depth, so `after.card` only needs `card` beside it.
@@ -120,10 +124,10 @@ fn extend_mask(mask: &mut Mask, rows: &[&str]) {
     // Tools show a change event without its `payload` wrapper.
     let unwrapped = pointers
         .iter()
-        .filter_map(|it| below("/payload", it.as_str()));
+        .filter_map(|pointer| below("/payload", pointer.as_str()));
     add_missing(
         &mut mask.pointers,
-        unwrapped.filter_map(|it| it.parse().ok()),
+        unwrapped.filter_map(|place| place.parse().ok()),
     );
 }
 

@@ -19,9 +19,11 @@ pub(super) struct StrimziUser<'a> {
 
 impl<'a> StrimziUser<'a> {
     pub(super) fn of(principal: &'a str, kafka: &Kafka) -> Result<Self, BadInput> {
-        let mechanisms = ["sasl.mechanism", "sasl.mechanisms"].map(|it| kafka.properties.get(it));
+        let mechanisms =
+            ["sasl.mechanism", "sasl.mechanisms"].map(|name| kafka.properties.get(name));
         let mut mechanisms = mechanisms.into_iter().flatten();
-        let is_scram = mechanisms.any(|it| it.plain.eq_ignore_ascii_case("SCRAM-SHA-512"));
+        let is_scram =
+            mechanisms.any(|mechanism| mechanism.plain.eq_ignore_ascii_case("SCRAM-SHA-512"));
         let (name, authentication) = match principal.strip_prefix("User:CN=") {
             Some(name) => (Some(name), Some("tls")),
             None => (

@@ -20,7 +20,7 @@ pub(super) fn describe(pipeline: &Pipeline) -> Vec<(&'static str, String)> {
         format!("`sources` must also match the topic that gets its failures of {topic}"),
     ];
     let mut lines = vec![("return-to", topic.to_string())];
-    lines.extend(duties.map(|it| ("note", it)));
+    lines.extend(duties.map(|duty| ("note", duty)));
     if pipeline.start == Start::Earliest && !pipeline.tiers.is_empty() {
         let warning = "`start = \"earliest\"` returns every old failure to the consumer";
         lines.push(("warning", warning.to_owned()));

@@ -21,7 +21,7 @@ impl TopicSummary {
         let has_source = topology
             .pipelines
             .iter()
-            .any(|it| it.policy.sources.is_none());
+            .any(|pipeline| pipeline.policy.sources.is_none());
         if partitions.is_empty() && has_source {
             return Ok(Self {
                 own: with(&|_| Some(1)),

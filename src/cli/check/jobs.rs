@@ -94,7 +94,7 @@ fn describe_rule(JobRule { when, json, exists }: &JobRule) -> String {
     if text.is_empty() {
         text.push_str("2xx");
     }
-    let field = json.as_ref().map_or("code", |it| it.as_str());
+    let field = json.as_ref().map_or("code", |pointer| pointer.as_str());
     if !when.code.is_empty() {
         return format!("{text} with {field} {}", when.code.join(", "));
     }

@@ -113,7 +113,7 @@ fn version_warning(source: &Source) -> Option<String> {
     } else if ["ms", "us", "ns"].iter().any(|unit| {
         // An application's own field can end like these, as `event_ts_ms` does.
         let field = path.strip_suffix(&format!("_ts_{unit}"));
-        let parent = field.map(|it| it.rsplit('_').next().unwrap_or_default());
+        let parent = field.map(|prefix| prefix.rsplit('_').next().unwrap_or_default());
         matches!(parent, Some("" | "source" | "payload"))
     }) {
         "changes can share this time, and a connector can repeat them with a new one"

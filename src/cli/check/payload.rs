@@ -47,7 +47,10 @@ pub(super) fn describe(config: &PipelineConfig) -> impl Iterator<Item = (&'stati
     let lines = [
         ("decode", name_of(pipeline.decode)),
         ("decode-key", name_of(*decode_key)),
-        ("unwrap", config.unwrap.map(|it| it.as_str().to_owned())),
+        (
+            "unwrap",
+            config.unwrap.map(|unwrap| unwrap.as_str().to_owned()),
+        ),
         (
             "schemas",
             (!schemas.is_empty()).then(|| format!("{} for single-object encoding", schemas.len())),

@@ -16,9 +16,9 @@ pub(super) fn warnings(config: &PipelineConfig) -> Vec<String> {
     let conditions = config
         .filter
         .iter()
-        .chain(routes.iter().filter_map(|it| it.when.as_ref()));
+        .chain(routes.iter().filter_map(|route| route.when.as_ref()));
     let parts = conditions.flat_map(parts).chain(placeholders(routes));
-    let mut warnings: Vec<_> = parts.filter_map(|it| of_part(it, unwrap)).collect();
+    let mut warnings: Vec<_> = parts.filter_map(|part| of_part(part, unwrap)).collect();
     if unwrap == Unwrap::Debezium {
         let all = of_order(config).into_iter().chain(of_requests(config));
         let found = all.filter(|(applies, _)| *applies);
@@ -75,7 +75,7 @@ fn of_requests(config: &PipelineConfig) -> [(bool, &'static str); 4] {
              REPLICA IDENTITY FULL, add a PATCH route with `when.exact.header.cdc-partial = \"true\"`",
         ),
         (
-            patches().any(|it| it.success_statuses.contains(&404) && !reads(it, &partial)),
+            patches().any(|route| route.success_statuses.contains(&404) && !reads(route, &partial)),
             "a PATCH that accepts 404 loses a row whose insert has failed; restrict it with \
              `when.exact.header.cdc-partial = \"true\"`, and send other updates as PUT",
         ),

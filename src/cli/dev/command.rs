@@ -45,7 +45,8 @@ pub(super) fn parse(line: &str, file: &Path) -> Result<SlashCommand, InvalidInpu
     if words.is_empty() || words == ["help"] {
         return Ok(SlashCommand::Help);
     }
-    if let Some(("source-topic", rest)) = words.split_first().map(|(it, rest)| (&**it, rest)) {
+    if let Some(("source-topic", rest)) = words.split_first().map(|(first, rest)| (&**first, rest))
+    {
         return match rest {
             [topic] => Ok(SlashCommand::SourceTopic(topic.clone())),
             _ => Err(InvalidInput(

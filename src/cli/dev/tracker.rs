@@ -182,7 +182,7 @@ impl<'a> Tracker<'a> {
                     let unread = self.unread.iter().filter(|(_, count)| **count > 0);
                     let largest = unread
                         .flat_map(|(value, _)| value)
-                        .max_by_key(|it| it.len());
+                        .max_by_key(|bytes| bytes.len());
                     self.count_unread(largest.cloned().as_deref(), -1);
                 } else {
                     self.count_unread(record.value.as_deref(), -1);

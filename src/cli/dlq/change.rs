@@ -143,7 +143,10 @@ pub(super) fn run(
     };
     // Version skips are sorted within a batch, so all requests are in one.
     let requests = Batches {
-        total: requests.iter().map(|it| 1 + usize::from(it.skips())).sum(),
+        total: requests
+            .iter()
+            .map(|request| 1 + usize::from(request.skips()))
+            .sum(),
         batches: &mut std::iter::once(requests),
     };
     ask(
@@ -195,15 +198,19 @@ pub(in crate::cli) fn ask(
         let responses = sequence.send(&requests, || sender.ask(action, &requests, progress));
         let responses = responses.inspect_err(|_| bar.finish_and_clear())?;
         if context.is_json() {
-            bar.suspend(|| responses.iter().try_for_each(|it| json_line(out, it)))?;
+            bar.suspend(|| {
+                responses
+                    .iter()
+                    .try_for_each(|response| json_line(out, response))
+            })?;
         }
         for (result, count) in tally(&responses) {
             *results.entry(result).or_default() += count;
         }
-        let ids = responses.iter().filter(|it| it.is_queued());
+        let ids = responses.iter().filter(|response| response.is_queued());
         queued.extend(
             ids.take(MAX_LISTED - queued.len())
-                .map(|it| it.request.clone()),
+                .map(|response| response.request.clone()),
         );
         listed.extend(responses);
         listed.sort_by_key(RequestOutcome::is_applied);

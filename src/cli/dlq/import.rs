@@ -152,7 +152,11 @@ fn import(
             )
         }));
         all.push(("results", request_args.yes().then(|| counts(&done.results))));
-        all.extend(done.troubles.iter().map(|it| ("problem", Some(it.clone()))));
+        all.extend(
+            done.troubles
+                .iter()
+                .map(|trouble| ("problem", Some(trouble.clone()))),
+        );
         let note = "not called by an import; `dlq replay` sends the cases to it";
         all.push(("handler", Some(note.to_owned())));
         print_fields(out, all)?;

@@ -84,7 +84,7 @@ pub(super) fn run(args: &ShowArgs, context: &DlqContext, out: &mut dyn Write) ->
     // JSON keeps the released form, `closed(wont-fix)`.
     let closed = state
         .strip_prefix("closed(")
-        .and_then(|it| it.split_once(')'));
+        .and_then(|rest| rest.split_once(')'));
     let in_words = closed.map_or(state.clone(), |(end, rest)| {
         format!("closed as {end}{rest}")
     });
@@ -236,13 +236,13 @@ pub(in crate::cli) fn print_timeline(
 ) -> io::Result<()> {
     table::print(
         out,
-        entries.iter().map(|it| {
-            let detail = it
+        entries.iter().map(|entry| {
+            let detail = entry
                 .detail
                 .as_ref()
                 .map(|text| format!(": {}", text.as_str()));
-            let what = format!("{}{}", it.what, detail.unwrap_or_default());
-            vec![time(it.at), it.place.clone(), what]
+            let what = format!("{}{}", entry.what, detail.unwrap_or_default());
+            vec![time(entry.at), entry.place.clone(), what]
         }),
     )
 }

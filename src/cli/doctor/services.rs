@@ -45,8 +45,12 @@ pub(super) async fn registry(topology: &Topology) -> Vec<Finding> {
 
 /// The subject of a source topic's values. It need not exist, so any name that a glob matches will do.
 fn value_subject(pipeline: &Pipeline) -> String {
-    let list = pipeline.policy.sources.as_ref().map(|it| &it.list);
-    let listed = list.and_then(|it| it.names().next().or(Some(it.include.first()?.as_str())));
+    let list = pipeline
+        .policy
+        .sources
+        .as_ref()
+        .map(|sources| &sources.list);
+    let listed = list.and_then(|list| list.names().next().or(Some(list.include.first()?.as_str())));
     let topic = listed.unwrap_or(pipeline.source.as_str());
     format!("{}-value", topic.replace('*', "any"))
 }

@@ -91,19 +91,23 @@ pub(crate) fn show(
         );
     }
     for mut lag in reports(topology, pipelines)? {
-        for it in &mut lag.pipelines {
-            let Some((pipeline, redaction, names)) = naming.get_mut(&it.pipeline) else {
+        for pipeline_lag in &mut lag.pipelines {
+            let Some((pipeline, redaction, names)) = naming.get_mut(&pipeline_lag.pipeline) else {
                 continue;
             };
-            if let Some(tenants) = &mut it.tenants {
+            if let Some(tenants) = &mut pipeline_lag.tenants {
                 tenants.show_names(*redaction);
             }
-            if let Some(stopped) = &mut it.stopped_keys {
+            if let Some(stopped) = &mut pipeline_lag.stopped_keys {
                 names.fill(stopped, (topology, pipeline), *redaction);
             }
         }
         lag.problems = problems::rank(&lag.pipelines);
-        let Some(worst) = lag.pipelines.iter().min_by_key(|it| urgency(it)) else {
+        let Some(worst) = lag
+            .pipelines
+            .iter()
+            .min_by_key(|pipeline| urgency(pipeline))
+        else {
             break;
         };
         let next = &format!("{}{file}", next_command(worst));
@@ -131,8 +135,11 @@ pub(crate) fn show(
         };
         writeln!(out, "{text}")?;
         if !args.watch {
-            let is_strict_failure =
-                args.strict && lag.pipelines.iter().any(|it| it.needs_attention);
+            let is_strict_failure = args.strict
+                && lag
+                    .pipelines
+                    .iter()
+                    .any(|pipeline| pipeline.needs_attention);
             return Ok(ExitCode::from(
                 worst.exit_code.max(u8::from(is_strict_failure)),
             ));
@@ -153,14 +160,18 @@ pub(crate) fn in_full(
     next: &str,
 ) -> Vec<String> {
     let mut all = Vec::new();
-    for it in &lag.pipelines {
-        for (index, (label, reason)) in conditions(it).into_iter().enumerate() {
+    for pipeline in &lag.pipelines {
+        for (index, (label, reason)) in conditions(pipeline).into_iter().enumerate() {
             all.push(match index {
-                0 => format!("{}  {label}: {reason}", it.pipeline),
+                0 => format!("{}  {label}: {reason}", pipeline.pipeline),
                 _ => format!("  also {label}: {reason}"),
             });
         }
-        let below = it.failure.iter().flat_map(failure_lines).chain(lines(it));
+        let below = pipeline
+            .failure
+            .iter()
+            .flat_map(failure_lines)
+            .chain(lines(pipeline));
         all.extend(below.map(|line| format!("  {line}")));
         all.push(String::new());
     }

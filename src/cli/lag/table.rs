@@ -35,23 +35,34 @@ pub(in crate::cli) enum Rows {
 /// unreachable.
 pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
     let mut rows = Vec::from_iter(lag.total.map(|_| HEAD.map(str::to_owned)));
-    rows.extend(lag.sources.iter().flat_map(|it| source_rows(it, shown)));
+    rows.extend(
+        lag.sources
+            .iter()
+            .flat_map(|sources| source_rows(sources, shown)),
+    );
     for lane in &lag.lanes {
-        let is_new = lane.partitions.iter().all(|it| it.committed.is_none());
+        let is_new = lane
+            .partitions
+            .iter()
+            .all(|partition| partition.committed.is_none());
         rows.push(row(
             lane.lane.clone(),
             &lane.numbers,
             is_new.then(|| "no offset committed".to_owned()),
         ));
-        for it in lane
+        for partition in lane
             .partitions
             .iter()
-            .filter(|it| shown == Rows::Partitions && it.numbers.classic > 0)
+            .filter(|partition| shown == Rows::Partitions && partition.numbers.classic > 0)
         {
-            let place = it
+            let place = partition
                 .committed
                 .map(|committed| format!("at offset {committed}"));
-            rows.push(row(format!("  {}", it.partition), &it.numbers, place));
+            rows.push(row(
+                format!("  {}", partition.partition),
+                &partition.numbers,
+                place,
+            ));
         }
     }
     let mut widths = HEAD.map(|_| 0);
@@ -154,47 +165,51 @@ fn source_rows(sources: &SourcesLag, shown: Rows) -> Vec<[String; HEAD.len()]> {
     };
     let note = format!("{} source {topics}{folded}", sources.matched);
     let mut rows = vec![row("uncopied".to_owned(), &sources.uncopied, Some(note))];
-    rows.extend(sources.topics.iter().take(limit).map(|it| {
+    rows.extend(sources.topics.iter().take(limit).map(|topic| {
         let notes = [
-            it.trouble.map(|trouble| trouble.text()),
-            it.retention_risk.then_some("retention risk"),
+            topic.trouble.map(|trouble| trouble.text()),
+            topic.retention_risk.then_some("retention risk"),
         ];
         let note = Vec::from_iter(notes.into_iter().flatten()).join(", ");
         row(
-            format!("  {}", it.topic),
-            &it.uncopied,
+            format!("  {}", topic.topic),
+            &topic.uncopied,
             Some(note).filter(|note| !note.is_empty()),
         )
     }));
     rows
 }
 
-fn row(name: String, it: &LagNumbers, note: Option<String>) -> [String; HEAD.len()] {
+fn row(name: String, numbers: &LagNumbers, note: Option<String>) -> [String; HEAD.len()] {
     // Shorter stalls are normal.
     let lasts = |what: &str, seconds: f64| {
         (seconds >= 10.0).then(|| format!("{what} for {}", span(seconds)))
     };
     let notes = [
         note,
-        (it.finished > 0).then(|| format!("{} finished out of order", it.finished)),
-        (it.deferred > 0).then(|| format!("{} deferred", it.deferred)),
-        (it.withdrawn > 0).then(|| format!("{} expedited or cancelled", it.withdrawn)),
-        lasts("no commit", it.stalled_seconds),
-        lasts("a transaction open", it.pinned_seconds),
+        (numbers.finished > 0).then(|| format!("{} finished out of order", numbers.finished)),
+        (numbers.deferred > 0).then(|| format!("{} deferred", numbers.deferred)),
+        (numbers.withdrawn > 0).then(|| format!("{} expedited or cancelled", numbers.withdrawn)),
+        lasts("no commit", numbers.stalled_seconds),
+        lasts("a transaction open", numbers.pinned_seconds),
     ];
     [
         name,
-        match it.due_accuracy {
-            Accuracy::Estimate => marked(it.due, Accuracy::Estimate),
+        match numbers.due_accuracy {
+            Accuracy::Estimate => marked(numbers.due, Accuracy::Estimate),
             // Like Kafka's own lag.
-            Accuracy::Exact | Accuracy::AtMost => it.due.to_string(),
+            Accuracy::Exact | Accuracy::AtMost => numbers.due.to_string(),
         },
-        it.due_lag_seconds.map_or_else(|| "?".to_owned(), time),
-        marked(it.waiting, it.waiting_accuracy),
-        it.next_due_seconds.map_or_else(|| "-".to_owned(), time),
-        it.uncommitted.to_string(),
-        it.lost.to_string(),
-        it.expires_in_seconds.map_or_else(|| "-".to_owned(), time),
+        numbers.due_lag_seconds.map_or_else(|| "?".to_owned(), time),
+        marked(numbers.waiting, numbers.waiting_accuracy),
+        numbers
+            .next_due_seconds
+            .map_or_else(|| "-".to_owned(), time),
+        numbers.uncommitted.to_string(),
+        numbers.lost.to_string(),
+        numbers
+            .expires_in_seconds
+            .map_or_else(|| "-".to_owned(), time),
         notes.into_iter().flatten().collect::<Vec<_>>().join(", "),
     ]
 }

@@ -9,33 +9,38 @@ use redrive_ops::lag::report::PipelineLag;
 
 /// Each cause with its effects.
 pub(super) fn problems(all: &[Problem], file: FileFlag<'_>) -> Vec<String> {
-    let causes = all.iter().filter(|it| it.caused_by.is_none());
-    causes.flat_map(|it| problem(it, all, file)).collect()
+    let causes = all.iter().filter(|problem| problem.caused_by.is_none());
+    causes.flat_map(|cause| problem(cause, all, file)).collect()
 }
 
 /// Ends with an empty line.
-fn problem(it: &Problem, all: &[Problem], file: FileFlag<'_>) -> Vec<String> {
-    let level = if it.needs_attention {
+fn problem(cause: &Problem, all: &[Problem], file: FileFlag<'_>) -> Vec<String> {
+    let level = if cause.needs_attention {
         "PROBLEM"
     } else {
         "NOTE"
     };
-    let example = it.example.as_ref().map(|example| match &example.detail {
+    let example = cause.example.as_ref().map(|example| match &example.detail {
         Some(detail) => format!("{}: {detail}", example.summary()),
         None => example.summary(),
     });
-    let command = it.actions.iter().find_map(|action| action.command.as_ref());
+    let command = cause
+        .actions
+        .iter()
+        .find_map(|action| action.command.as_ref());
     let details = [
-        ("why", it.explanation.clone()),
+        ("why", cause.explanation.clone()),
         (
             "since",
-            it.since.map(|at| Timestamp::from_millis(at).to_rfc3339()),
+            cause
+                .since
+                .map(|at| Timestamp::from_millis(at).to_rfc3339()),
         ),
-        ("records", it.records.map(|records| records.to_string())),
+        ("records", cause.records.map(|records| records.to_string())),
         ("example", example),
         ("next", command.map(|command| format!("{command}{file}"))),
     ];
-    let mut lines = vec![format!("{level}  {}: {}", it.pipeline, it.title)];
+    let mut lines = vec![format!("{level}  {}: {}", cause.pipeline, cause.title)];
     lines.extend(
         details
             .into_iter()
@@ -43,15 +48,15 @@ fn problem(it: &Problem, all: &[Problem], file: FileFlag<'_>) -> Vec<String> {
     );
     for effect in all
         .iter()
-        .filter(|one| one.caused_by.as_ref() == Some(&it.id))
+        .filter(|one| one.caused_by.as_ref() == Some(&cause.id))
     {
         let mut text = effect.title.clone();
         text.extend(effect.explanation.as_ref().map(|why| format!(": {why}")));
         let resume = effect
             .actions
             .iter()
-            .find(|it| it.kind == ActionKind::Resume);
-        let command = resume.and_then(|it| it.command.as_ref());
+            .find(|action| action.kind == ActionKind::Resume);
+        let command = resume.and_then(|action| action.command.as_ref());
         text.extend(command.map(|command| format!("; after the fix, run {command}{file}")));
         lines.push(format!("  {}", labelled("effect", &text)));
     }
@@ -60,12 +65,16 @@ fn problem(it: &Problem, all: &[Problem], file: FileFlag<'_>) -> Vec<String> {
 }
 
 pub(super) fn pipelines(all: &[PipelineLag]) -> Vec<String> {
-    let width = all.iter().map(|it| it.pipeline.len()).max().unwrap_or(0);
-    let line = |it: &PipelineLag| {
-        let (label, reason) = conditions(it).first().copied().unwrap_or_default();
-        let rate = it.rate_per_second.filter(|rate| *rate > 0.0);
-        let errors = it.error_share.filter(|share| *share > 0.0);
-        let mut line = format!("{:<width$}  {label}: {reason}", it.pipeline);
+    let width = all
+        .iter()
+        .map(|pipeline| pipeline.pipeline.len())
+        .max()
+        .unwrap_or(0);
+    let line = |pipeline: &PipelineLag| {
+        let (label, reason) = conditions(pipeline).first().copied().unwrap_or_default();
+        let rate = pipeline.rate_per_second.filter(|rate| *rate > 0.0);
+        let errors = pipeline.error_share.filter(|share| *share > 0.0);
+        let mut line = format!("{:<width$}  {label}: {reason}", pipeline.pipeline);
         line.extend(rate.map(|rate| format!("; {rate:.1} calls/s")));
         line.extend(errors.map(|share| format!("; {:.1}% fail", share * 100.0)));
         line

@@ -31,7 +31,11 @@ pub(super) fn run(
     let partitions = Numbers::partitions(&args.partitions, topology)?;
     let limits = Numbers::new(&args.max_message_bytes, topology)?;
     let target = args.format.target()?;
-    let own = own_topics(topology, |it| partitions.of(it), |it| limits.of(it));
+    let own = own_topics(
+        topology,
+        |pipeline| partitions.of(pipeline),
+        |pipeline| limits.of(pipeline),
+    );
     for warning in &own.warnings {
         print_stderr(format_args!("warning: {}: {}", warning.topic, warning.text));
     }
@@ -39,14 +43,18 @@ pub(super) fn run(
     match target {
         Target::Table => table::print(
             out,
-            topics.map(|it| vec![it.topic.clone(), it.spec.format_summary()]),
+            topics.map(|topic| vec![topic.topic.clone(), topic.spec.format_summary()]),
         ),
         Target::Json => writeln!(out, "{}", serde_json::to_string_pretty(&own)?),
         Target::Strimzi { cluster } => topics.try_for_each(|topic| strimzi(topic, cluster, out)),
         Target::Terraform => {
             writeln!(out, "{}", manifest::TERRAFORM_HEADER)?;
             let variable = format!("{}_replication_factor", name::terraform(&topology.app));
-            if own.topics.iter().any(|it| it.spec.replication.is_none()) {
+            if own
+                .topics
+                .iter()
+                .any(|topic| topic.spec.replication.is_none())
+            {
                 replication_variable(&variable, out)?;
             }
             topics.try_for_each(|topic| terraform(topic, &variable, out))

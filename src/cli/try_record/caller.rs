@@ -137,7 +137,7 @@ impl Caller {
             thread::sleep(SCHEMA_POLL_INTERVAL);
         }
         let mut names = record.headers.iter().map(|header| &header.name);
-        if let Some(added) = names.rposition(|it| *it == name::ORIGIN_TOPIC)
+        if let Some(added) = names.rposition(|header| *header == name::ORIGIN_TOPIC)
             && self.real_topic.is_some()
         {
             record.headers.remove(added);

@@ -93,11 +93,14 @@ impl InputArgs {
         if let Some(case) = &self.dead_letter {
             let client = PipelineClient::open(topology, pipeline, Arc::new(move || clock.now()))?;
             let (case, record) = Replayer::new(&client).unsent_copy(case, self.verified)?;
-            let position = record.headers.iter().rfind(|it| it.name == POSITION);
-            let position =
-                position.and_then(|it| Origin::read(str::from_utf8(it.value.as_ref()?).ok()?));
+            let position = record
+                .headers
+                .iter()
+                .rfind(|header| header.name == POSITION);
+            let position = position
+                .and_then(|header| Origin::read(str::from_utf8(header.value.as_ref()?).ok()?));
             return Ok(Input {
-                partition: position.map_or(case.origin.partition, |it| it.partition),
+                partition: position.map_or(case.origin.partition, |position| position.partition),
                 real_topic: None,
                 provenance: Provenance::DeadLetter(case),
                 record,

@@ -155,10 +155,10 @@ impl Report {
             },
             tenant: None,
             attempt: fate.attempt,
-            failure: reported.map(|it| FailureView {
-                class: it.class.as_str(),
-                reason: redactor.detail(&it.reason.to_string()),
-                detail: redactor.detail(&it.detail),
+            failure: reported.map(|failure| FailureView {
+                class: failure.class.as_str(),
+                reason: redactor.detail(&failure.reason.to_string()),
+                detail: redactor.detail(&failure.detail),
                 rule: None,
             }),
             calls: calls
@@ -179,7 +179,7 @@ impl Report {
     pub(super) fn is_failure(&self) -> bool {
         match self.next {
             Next::Commit { .. } | Next::Return { .. } | Next::Filter | Next::Delay(_) => false,
-            Next::Poll(_) => self.calls.last().is_some_and(|it| it.failure.is_some()),
+            Next::Poll(_) => self.calls.last().is_some_and(|call| call.failure.is_some()),
             Next::Retry { .. } | Next::DeadLetter { .. } | Next::Wait => true,
         }
     }

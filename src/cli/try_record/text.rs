@@ -172,7 +172,10 @@ fn next_fields(report: &Report) -> Vec<Fact> {
     };
     let tenant = report.tenant.as_ref();
     let mut fields = vec![
-        ("tenant", tenant.map(|it| shown_name(Some(it.as_str())))),
+        (
+            "tenant",
+            tenant.map(|tenant| shown_name(Some(tenant.as_str()))),
+        ),
         (
             "handler",
             report.calls.is_empty().then(|| "not called".to_owned()),

@@ -13,7 +13,7 @@ pub(in crate::cli) fn select(
 ) -> Result<TopicName, String> {
     let named = named(pipeline);
     let sources = pipeline.policy.sources.as_ref();
-    let has_one_entry = sources.is_none_or(|it| it.list.include.len() == 1);
+    let has_one_entry = sources.is_none_or(|sources| sources.list.include.len() == 1);
     let problem = match (given, named.as_slice()) {
         (None, [only]) if has_one_entry => return Ok(only.clone()),
         (None, _) => "can read more than one source topic".to_owned(),

@@ -74,7 +74,9 @@ impl HeartbeatPublisher {
         let started = *self.started.get_or_insert(now.wall);
         let learnt = self.cache.learnt(&self.key);
         let mut heartbeat = Heartbeat {
-            totals: telemetry.totals().map(|it| Totals::new(started, it)),
+            totals: telemetry
+                .totals()
+                .map(|totals| Totals::new(started, totals)),
             at: now.wall.as_millis(),
             writer: self.writer.0,
             host: self.host.clone(),

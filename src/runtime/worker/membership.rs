@@ -81,7 +81,10 @@ impl Membership {
         &mut self,
         source: &mut SourceConsumer,
     ) -> Result<(), ClientError> {
-        if let Some(revocation) = self.revocation.take_if(|it| it.unreleased.is_empty()) {
+        if let Some(revocation) = self
+            .revocation
+            .take_if(|revocation| revocation.unreleased.is_empty())
+        {
             source.answer(&revocation.all)?;
             fail_point!(GivenBack);
         }

@@ -37,7 +37,7 @@ fn sign_in(port: &AdminPort, user: &str) -> Browser {
 fn send(incident: &Incident, values: &[&str]) {
     let records = values
         .iter()
-        .map(|it| (Some(it.as_bytes()), Some(it.as_bytes())));
+        .map(|value| (Some(value.as_bytes()), Some(value.as_bytes())));
     let source = incident.fixture.source();
     Kafka::shared().produce(source, None, &Vec::from_iter(records));
 }

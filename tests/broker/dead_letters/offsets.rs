@@ -193,7 +193,7 @@ fn assert_newest(incident: &Incident, partition: i32, values: &str) {
     let mut earlier = Vec::new();
     eventually(values, || {
         let letters = Kafka::shared().read(topic).into_iter();
-        (newest, earlier) = letters.partition(|it| it.value.as_deref() == Some(last));
+        (newest, earlier) = letters.partition(|letter| letter.value.as_deref() == Some(last));
         !newest.is_empty()
     });
     let version = newest[0].number("redrive-version");

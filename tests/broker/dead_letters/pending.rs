@@ -185,7 +185,10 @@ mod soak {
         let pipeline = incident.fixture.pipeline.clone();
         let count = |field: &str, value: &str| {
             let results = lines(&text, 1, "pending expedite --all --yes");
-            results.iter().filter(|it| it[field] == value).count()
+            results
+                .iter()
+                .filter(|result| result[field] == value)
+                .count()
         };
         incident.restart_after(|_| {
             let silent: BaseConsumer = ClientConfig::new()

@@ -134,7 +134,7 @@ fn a_resumed_job_matches_the_last_failure_unless_the_release_started_it() {
         incident
             .lines(0, "dlq ls")
             .iter()
-            .map(|it| it["reason"].clone())
+            .map(|letter| letter["reason"].clone())
             .collect::<Vec<_>>()
     };
 

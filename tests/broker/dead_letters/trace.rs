@@ -58,7 +58,9 @@ fn words(topology: &str, arguments: &str) -> Vec<String> {
 }
 
 fn without_output(topology: &str) -> String {
-    let kept = topology.lines().filter(|it| !it.starts_with("output ="));
+    let kept = topology
+        .lines()
+        .filter(|line| !line.starts_with("output ="));
     Vec::from_iter(kept).join("\n")
 }
 
@@ -103,7 +105,7 @@ fn every_verdict_agrees_with_the_handlers_journal() {
             .flat_map(|topic| Kafka::shared().read(topic.as_str()));
         let operation = written
             .map(|found| found.text("redrive-operation-id"))
-            .find(|it| origin_of(it) == id)
+            .find(|operation| origin_of(operation) == id)
             .unwrap();
         assert_eq!(
             words(&text, &format!("--operation-id {operation}")),
@@ -112,7 +114,10 @@ fn every_verdict_agrees_with_the_handlers_journal() {
 
         Kafka::shared().produce(source.as_str(), None, &[(Some(b"new"), Some(b"new"))]);
         assert_eq!(words(&text, "--key new"), ["not-yet-handled"]);
-        let waiting = expected.iter().position(|it| *it == "waiting").unwrap();
+        let waiting = expected
+            .iter()
+            .position(|verdict| *verdict == "waiting")
+            .unwrap();
         let id = format!("{source}/0/{waiting}");
         assert_eq!(words(&text, &format!("{id} --since 0s")), ["waiting"]);
 
@@ -227,7 +232,7 @@ fn a_search_that_is_cancelled_or_out_of_time_gives_no_wrong_verdict() {
     );
 
     let late = search(Scan::default().limited_to(Duration::ZERO)).unwrap();
-    let incomplete = Vec::from_iter(late.coverage.incomplete().map(|it| it.topic.as_str()));
+    let incomplete = Vec::from_iter(late.coverage.incomplete().map(|topic| topic.topic.as_str()));
     let pipeline = &incident.fixture.pipeline;
     assert_eq!(
         incomplete,

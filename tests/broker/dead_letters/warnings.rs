@@ -89,7 +89,7 @@ fn every_command_that_stops_at_an_open_transaction_names_the_partition() {
                 let names = |topic: String| {
                     stderr
                         .lines()
-                        .any(|it| it.contains("incomplete") && it.contains(&topic))
+                        .any(|line| line.contains("incomplete") && line.contains(&topic))
                 };
                 assert!(
                     topics.iter().all(|topic| names(format!("`{topic}/0`"))),
@@ -142,7 +142,7 @@ fn cases_from_before_the_cases_topic_was_recreated_are_reported_and_replayed_onl
             .as_array()
             .unwrap()
             .iter()
-            .any(|it| it["kind"] == "history-lost")
+            .any(|warning| warning["kind"] == "history-lost")
     );
 
     incident.set_failures(NONE_FAILS);

@@ -174,16 +174,15 @@ impl Release {
     /// if `hook` is empty.
     fn command(&self, pod: &Value, container: &Value, hook: &str, ordinal: u32) -> Command {
         let data = |kind: &str, name: &Value| {
-            let is_there = |it: &Value| {
-                it["metadata"]["annotations"]["helm.sh/hook"]
+            let is_there = |object: &Value| {
+                object["metadata"]["annotations"]["helm.sh/hook"]
                     .as_str()
                     .unwrap_or("")
                     == hook
             };
-            let found = self
-                .objects
-                .iter()
-                .find(|it| it["kind"] == kind && it["metadata"]["name"] == *name && is_there(it));
+            let found = self.objects.iter().find(|object| {
+                object["kind"] == kind && object["metadata"]["name"] == *name && is_there(object)
+            });
             &found.unwrap_or_else(|| panic!("there is no {kind} {name}"))["data"]
         };
         let inside = |path: &str| format!("{}{path}", self.root.path().display());

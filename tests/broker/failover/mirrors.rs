@@ -20,7 +20,7 @@ fn a_mirror_that_continues_after_a_drill_is_recognised() {
     scene.recreate(&at_drill);
     at_drill
         .iter()
-        .for_each(|it| scene.copy(it, 0..it.records.len()));
+        .for_each(|original| scene.copy(original, 0..original.records.len()));
     scene.failover("--yes", "done");
     scene.assert_refused("--check", "after a drill");
     for (before, after) in at_drill.iter().zip(&at_loss) {
@@ -75,7 +75,7 @@ fn a_header_that_the_mirror_adds_is_named_until_it_is_ignored() {
         assert!(warnings.contains(&format!("`{name}`")), "{warnings}");
         scene
             .test
-            .change(|it| it.key("identity.ignore-headers", &format!("['{name}']")));
+            .change(|draft| draft.key("identity.ignore-headers", &format!("['{name}']")));
         assert_eq!(
             scene.failover("--since=1h --yes", "done")["ids_confirmed"],
             0
@@ -124,7 +124,10 @@ fn a_mirror_with_prefixed_topics_continues_and_then_changes_to_the_local_source(
     scene.test.change(|_| local);
     scene.send(&["c 1"]);
     scene.work();
-    assert_eq!(["a 1", "c 1"].map(|it| keys(&handler, it).len()), [1, 1]);
+    assert_eq!(
+        ["a 1", "c 1"].map(|value| keys(&handler, value).len()),
+        [1, 1]
+    );
 }
 
 #[test]
@@ -140,7 +143,7 @@ fn the_records_of_producers_that_have_moved_are_handled() {
     // It arrives before the mirror's last record, and so lies below the group's offset.
     write(scene.test.source(), &records(&["early 1"], sent - 2_000));
     old.iter()
-        .for_each(|it| scene.copy(it, 0..it.records.len()));
+        .for_each(|original| scene.copy(original, 0..original.records.len()));
 
     scene.send(&["late 1"]);
     thread::scope(|scope| {
@@ -166,8 +169,13 @@ fn a_drained_fail_back_without_an_output_repeats_nothing() {
     for cluster in 0..3 {
         let tier = scene.test.tier(0);
         scene.work_until(|| {
-            let last = scene.test.kafka.read(tier).last().map(|it| it.offset);
-            last.is_some() && scene.committed(tier).map(|it| it.0) > last
+            let last = scene
+                .test
+                .kafka
+                .read(tier)
+                .last()
+                .map(|record| record.offset);
+            last.is_some() && scene.committed(tier).map(|(offset, _)| offset) > last
         });
         scene.mirror(|_, all| Some(all));
         let report = scene.failover("--yes", "done");
@@ -177,7 +185,7 @@ fn a_drained_fail_back_without_an_output_repeats_nothing() {
             "waiting_dead_lettered",
         ];
         assert_eq!(
-            counts.map(|it| report[it].as_u64().unwrap()),
+            counts.map(|field| report[field].as_u64().unwrap()),
             [0; 3],
             "{cluster}: {report}"
         );

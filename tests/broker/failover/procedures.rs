@@ -30,8 +30,8 @@ pub(super) fn handler() -> Server {
 /// The idempotency key of each call with this value.
 pub(super) fn keys(handler: &Server, value: impl AsRef<[u8]>) -> Vec<String> {
     let calls = handler.seen().into_iter();
-    let calls = calls.filter(|it| it.body == value.as_ref());
-    Vec::from_iter(calls.map(|it| it.header("idempotency-key").unwrap().to_owned()))
+    let calls = calls.filter(|call| call.body == value.as_ref());
+    Vec::from_iter(calls.map(|call| call.header("idempotency-key").unwrap().to_owned()))
 }
 
 #[track_caller]
@@ -51,7 +51,7 @@ fn with_preserved_offsets(draft: &TopologyBuilder) -> Scene {
 /// The JSON lines of a command.
 fn lines(scene: &Scene, line: &str) -> Vec<Value> {
     let (_, text) = scene.command(&format!("{line} --output=json"), None);
-    Vec::from_iter(text.lines().map(|it| serde_json::from_str(it).unwrap()))
+    Vec::from_iter(text.lines().map(|line| serde_json::from_str(line).unwrap()))
 }
 
 /// Runs a replay or a resend beside a worker, and returns the number of records that it has sent.
@@ -66,9 +66,9 @@ fn sent_by(scene: &Scene, line: &str) -> u64 {
 /// The origin and the verdict of each record that `trace` finds.
 fn traced(scene: &Scene, subject: &str) -> Vec<String> {
     let lines = lines(scene, &format!("trace {subject}"));
-    let verdict = |it: &Value| {
-        let origin = it["origin"].as_str().unwrap_or_default();
-        Some(format!("{origin} {}", it["verdict"].as_str()?))
+    let verdict = |line: &Value| {
+        let origin = line["origin"].as_str().unwrap_or_default();
+        Some(format!("{origin} {}", line["verdict"].as_str()?))
     };
     Vec::from_iter(lines.iter().filter_map(verdict))
 }
@@ -102,10 +102,10 @@ fn failing_back_reuses_no_id_or_case_id_and_offset_versions_still_rise() {
 
     assert_eq!(cases.len(), 3, "{cases:?}");
     let calls = handler.seen();
-    let ids = BTreeSet::from_iter(calls.iter().map(|it| it.header("idempotency-key")));
+    let ids = BTreeSet::from_iter(calls.iter().map(|call| call.header("idempotency-key")));
     assert_eq!((calls.len(), ids.len()), (7, 7));
-    let version = |it: &RecordedRequest| it.header("redrive-version").unwrap().parse().unwrap();
-    let of_key = calls.iter().filter(|it| it.body.starts_with(b"a"));
+    let version = |call: &RecordedRequest| call.header("redrive-version").unwrap().parse().unwrap();
+    let of_key = calls.iter().filter(|call| call.body.starts_with(b"a"));
     let versions: Vec<u64> = of_key.map(version).collect();
     assert!(versions.is_sorted_by(|a, b| a < b), "{versions:?}");
 }
@@ -230,7 +230,10 @@ fn a_payload_reference_to_another_record_is_not_replayed_but_its_record_can_be_r
     let offset = SHIFT + 2;
     let origin = format!("{source}/0/{offset}");
     let found = traced(&scene, "--key=bad");
-    assert!(found.iter().any(|it| it.starts_with(&origin)), "{found:?}");
+    assert!(
+        found.iter().any(|line| line.starts_with(&origin)),
+        "{found:?}"
+    );
     let resend = format!("resend --origin={origin}-{}", offset + 1);
     assert_eq!(sent_by(&scene, &resend), 1);
     assert_repeated_with_its_key(&handler, value);
@@ -324,8 +327,8 @@ fn with_offset_versions(handler: &Server) -> Scene {
 /// The `Redrive-Version` of each call with this value.
 fn versions(handler: &Server, value: &str) -> Vec<i64> {
     let calls = handler.seen().into_iter();
-    let calls = calls.filter(|it| it.body == value.as_bytes());
-    Vec::from_iter(calls.map(|it| it.header("redrive-version").unwrap().parse().unwrap()))
+    let calls = calls.filter(|call| call.body == value.as_bytes());
+    Vec::from_iter(calls.map(|call| call.header("redrive-version").unwrap().parse().unwrap()))
 }
 
 /// Replays all dead letters, of which the dry run must predict `stale` as stale and none as failed.
@@ -356,7 +359,7 @@ fn an_old_dead_letter_is_ordered_by_its_offset_on_the_mirror() {
     assert_repeated_with_its_key(&handler, "bad last");
     scene.send(&["a 3"]);
     scene.work();
-    let of_key = ["a 1", "bad last", "a 3"].map(|it| versions(&handler, it));
+    let of_key = ["a 1", "bad last", "a 3"].map(|value| versions(&handler, value));
     assert!(of_key.concat().is_sorted_by(|a, b| a < b), "{of_key:?}");
 }
 

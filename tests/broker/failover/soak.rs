@@ -55,7 +55,7 @@ fn a_mirror_with_prefixed_names_is_rehearsed_fails_over_and_fails_back() {
     eventually("a rehearsal succeeds", || standby.is_ready());
     main.send(orders(SETTLED + 1..=LAST));
     eventually("the mirror has new records", || {
-        standby.source().iter().any(|it| it.version > LAGGING)
+        standby.source().iter().any(|order| order.version > LAGGING)
     });
     main.kafka.kill();
     worker.kill();
@@ -121,7 +121,7 @@ fn fail_over(lagging: Lagging) {
     }
 
     // The producer switches over, and first sends again what the mirror lacks.
-    standby.send(orders(1..=LAST + 1).filter(|it| !mirrored.contains(it)));
+    standby.send(orders(1..=LAST + 1).filter(|order| !mirrored.contains(order)));
     let newest = orders(LAST + 1..=LAST + 1);
     await_outcome(&main, &standby, &newest.chain(mirrored).collect());
     assert_eq!(worker.end().code(), Some(0));
@@ -134,7 +134,9 @@ fn lose_cluster(main: &Site, standby: &Site, lagging: Lagging) {
     let (worker, _log) = main.work();
     let await_call = |version| {
         eventually("the handler gets the new version", || {
-            main.calls().iter().any(|it| it.order.version >= version)
+            main.calls()
+                .iter()
+                .any(|call| call.order.version >= version)
         });
     };
     let load = |versions: RangeInclusive<u32>| {
@@ -148,9 +150,9 @@ fn lose_cluster(main: &Site, standby: &Site, lagging: Lagging) {
     for (pipeline, _) in PIPELINES {
         eventually(&format!("`{pipeline}` is mirrored"), || {
             let outputs = standby.outputs(pipeline);
-            let is_stopped = |it: &Order| pipeline == STOPPED && it.key == REJECTED.key;
-            let mut settled = orders(SETTLED..=SETTLED).filter(|it| !is_stopped(it));
-            (pipeline == SINK || settled.all(|it| outputs.contains(&it)))
+            let is_stopped = |order: &Order| pipeline == STOPPED && order.key == REJECTED.key;
+            let mut settled = orders(SETTLED..=SETTLED).filter(|order| !is_stopped(order));
+            (pipeline == SINK || settled.all(|order| outputs.contains(&order)))
                 && standby.has_positions(pipeline)
         });
     }
@@ -161,7 +163,7 @@ fn lose_cluster(main: &Site, standby: &Site, lagging: Lagging) {
     load(SETTLED + 1..=LAGGING);
     drop(lagging_mirror);
     load(LAGGING + 1..=AHEAD);
-    let is_ahead = |it: &Order| it.version >= AHEAD;
+    let is_ahead = |order: &Order| order.version >= AHEAD;
     eventually("the other topics are ahead", || {
         (lagging == Lagging::Source || standby.source().iter().any(is_ahead))
             && (lagging == Lagging::Output || standby.outputs("unordered").iter().any(is_ahead))
@@ -171,7 +173,7 @@ fn lose_cluster(main: &Site, standby: &Site, lagging: Lagging) {
     main.kafka.kill();
     worker.kill();
 
-    let is_behind = |it: &Order| it.version <= LAGGING;
+    let is_behind = |order: &Order| order.version <= LAGGING;
     match lagging {
         Lagging::Source => assert!(standby.source().iter().all(is_behind)),
         Lagging::Output => assert!(standby.outputs("unordered").iter().all(is_behind)),
@@ -192,7 +194,7 @@ fn assert_blocked(standby: &Site) {
             eventually(&format!("task {task} of {group} names the command"), || {
                 log.contents()
                     .lines()
-                    .any(|line| words.iter().all(|it| line.contains(it)))
+                    .any(|line| words.iter().all(|word| line.contains(word)))
             });
         }
     }
@@ -224,9 +226,9 @@ fn assert_counts(report: &Value, standby: &Site, mirrored: &BTreeSet<Order>) {
     let count = |value: &Value| usize::try_from(value.as_u64().unwrap()).unwrap();
     let pipeline = report["pipeline"].as_str().unwrap();
     let calls = standby.calls().into_iter();
-    let is_replay = |it: &Call| pipeline == STOPPED && it.order == REJECTED;
-    let calls = calls.filter(|it| it.pipeline == pipeline && !is_replay(it));
-    let repeats = BTreeSet::from_iter(calls.map(|it| it.order)).len();
+    let is_replay = |call: &Call| pipeline == STOPPED && call.order == REJECTED;
+    let calls = calls.filter(|call| call.pipeline == pipeline && !is_replay(call));
+    let repeats = BTreeSet::from_iter(calls.map(|call| call.order)).len();
     let bound = count(&report["repeats_at_most"]);
     println!("{repeats} repeats of {} records: {report}", mirrored.len());
     assert!(repeats <= bound);
@@ -238,8 +240,8 @@ fn assert_counts(report: &Value, standby: &Site, mirrored: &BTreeSet<Order>) {
     let source = standby.kafka.read(SOURCE);
     for partition in (0..PARTITIONS).filter(|_| pipeline != COPIED) {
         let tasks = report["tasks"].as_array().unwrap();
-        let task = tasks.iter().find(|it| it["partition"] == partition);
-        let last = source.iter().rfind(|it| it.partition == partition);
+        let task = tasks.iter().find(|task| task["partition"] == partition);
+        let last = source.iter().rfind(|order| order.partition == partition);
         assert_eq!(task.unwrap()["end"], last.unwrap().offset + 1);
     }
     // The handler's failures never exhaust the retries.
@@ -251,7 +253,7 @@ fn assert_counts(report: &Value, standby: &Site, mirrored: &BTreeSet<Order>) {
         standby.kafka.count(dlq) >= rejected + expected
     });
     let letters = standby.kafka.read_stable(dlq);
-    let reasons = Vec::from_iter(letters.iter().map(|it| it.text("redrive-reason")));
-    let reasons = Vec::from_iter(reasons.into_iter().filter(|it| *it != "http-422"));
+    let reasons = Vec::from_iter(letters.iter().map(|letter| letter.text("redrive-reason")));
+    let reasons = Vec::from_iter(reasons.into_iter().filter(|reason| *reason != "http-422"));
     assert_eq!(reasons, vec!["failover"; expected]);
 }

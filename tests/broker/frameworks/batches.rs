@@ -40,11 +40,11 @@ fn only_the_bad_records_of_signed_batches_become_dead_letters() {
     );
     let results = pipeline.results().into_iter();
     let results: Vec<Value> = results
-        .map(|it| serde_json::from_slice(&it.value.unwrap()).unwrap())
+        .map(|record| serde_json::from_slice(&record.value.unwrap()).unwrap())
         .collect();
     let mut accepted: Vec<_> = results
         .iter()
-        .map(|it| it["accepted"].as_u64().unwrap())
+        .map(|result| result["accepted"].as_u64().unwrap())
         .collect();
     accepted.sort_unstable();
     assert_eq!(

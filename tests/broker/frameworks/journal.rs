@@ -22,12 +22,21 @@ impl Journal {
     pub(super) fn read(path: &Path) -> Self {
         let text = std::fs::read_to_string(path).unwrap();
         // The handler may be writing the last line.
-        let lines = text.split_inclusive('\n').filter(|it| it.ends_with('\n'));
-        Self(lines.map(|it| serde_json::from_str(it).unwrap()).collect())
+        let lines = text
+            .split_inclusive('\n')
+            .filter(|line| line.ends_with('\n'));
+        Self(
+            lines
+                .map(|line| serde_json::from_str(line).unwrap())
+                .collect(),
+        )
     }
 
     pub(super) fn count(&self, event: Event) -> usize {
-        self.0.iter().filter(|(_, it, _)| *it == event).count()
+        self.0
+            .iter()
+            .filter(|(_, logged, _)| *logged == event)
+            .count()
     }
 
     /// By id, the seconds from the handler's first call until it first accepted the order.

@@ -16,39 +16,39 @@ fn retries_are_counted_exactly_after_kills_a_freeze_and_rebalances() {
         .tiers(&["300ms", "30m"])
         .fail("once", Some(1), "transient")
         .fail("down", None, "transient");
-    let it = TestPipeline::of(&draft);
-    let mut first = it.run(0);
-    let second = it.run(1);
+    let test = TestPipeline::of(&draft);
+    let mut first = test.run(0);
+    let second = test.run(1);
     for round in 0..ROUNDS {
         eventually("both workers have partitions", || {
-            is_balanced(it.kafka, &it.pipeline.group, 2)
+            is_balanced(test.kafka, &test.pipeline.group, 2)
         });
-        let before = it.outputs().len();
-        it.send_words(RECORDS_PER_ROUND, |number| match number % 5 {
+        let before = test.outputs().len();
+        test.send_words(RECORDS_PER_ROUND, |number| match number % 5 {
             0 | 1 => "down",
             2 => "once",
             _ => "good",
         });
-        it.await_outputs(before + 1);
+        test.await_outputs(before + 1);
         first.kill();
-        first = it.run(0);
+        first = test.run(0);
         if round == 1 {
             second.freeze();
-            it.expire(1);
+            test.expire(1);
             second.thaw();
         }
     }
     eventually("over 2,000 retries wait in the long tier", || {
-        it.copies(1).len() > 2_000
+        test.copies(1).len() > 2_000
     });
-    let ledger = it.close_unfinished([first, second]);
+    let ledger = test.close_unfinished([first, second]);
 
-    let stopped = await_lag(&it, "the pipeline is stopped", |sample| {
+    let stopped = await_lag(&test, "the pipeline is stopped", |sample| {
         sample.is("STOPPED")
     });
     let tiers = list(&stopped.0["lanes"]).iter().filter(|lane| {
         let topic = lane["topic"].as_str();
-        topic == Some(it.tier(0)) || topic == Some(it.tier(1))
+        topic == Some(test.tier(0)) || topic == Some(test.tier(1))
     });
     let counted: i64 = tiers.map(|lane| integer(&lane["retries"])).sum();
     assert_eq!(counted, ledger.waiting as i64, "{}", stopped.0["lanes"]);

@@ -37,7 +37,7 @@ fn lag_is_exact_with_transactions_compaction_retention_and_empty_lanes() {
             ("segment.ms", "1200000"),
         ],
     );
-    let it = TestPipeline::on(kafka, &TopologyBuilder::new(kafka, 7).source(source));
+    let test = TestPipeline::on(kafka, &TopologyBuilder::new(kafka, 7).source(source));
     let [
         plain,
         aborted,
@@ -47,7 +47,7 @@ fn lag_is_exact_with_transactions_compaction_retention_and_empty_lanes() {
         expired,
         _empty,
     ] = [0, 1, 2, 3, 4, 5, 6].map(|at| (source, at));
-    let mut model = LogModel::of(&it);
+    let mut model = LogModel::of(&test);
     model.write(expired, "old", 7_200..7_208);
     model.write(expired, "new", 20..23);
     model.log(expired).start = 8;
@@ -78,15 +78,17 @@ fn lag_is_exact_with_transactions_compaction_retention_and_empty_lanes() {
             == 1
     });
 
-    let page = start_page(&it);
+    let page = start_page(&test);
     let served = page.until("the loss is seen", |sample| sample.is("LOST"));
-    let once = await_lag(&it, "the open transaction is reported as stuck", |sample| {
-        sample.finds("LSO_STUCK")
-    });
+    let once = await_lag(
+        &test,
+        "the open transaction is reported as stuck",
+        |sample| sample.finds("LSO_STUCK"),
+    );
     for sample in [&served, &once] {
         model.assert_matches(sample, source, Some(3_600.0));
-        model.assert_matches(sample, it.pipeline.control.name.as_str(), None);
-        model.assert_matches(sample, it.pipeline.replay.name.as_str(), None);
+        model.assert_matches(sample, test.pipeline.control.name.as_str(), None);
+        model.assert_matches(sample, test.pipeline.replay.name.as_str(), None);
         assert!(sample.0["cases"].is_null(), "only workers count cases");
     }
     assert!(
@@ -96,7 +98,7 @@ fn lag_is_exact_with_transactions_compaction_retention_and_empty_lanes() {
     );
     assert_eq!(once.0["exit_code"], 1);
     page.assert_metrics_agree();
-    assert_eq!(assert_kafka_agrees(&it, &once), 6);
+    assert_eq!(assert_kafka_agrees(&test, &once), 6);
 
     // Cached timestamps of first records must be dropped once those records are consumed.
     model.commit(&[(plain, 10), (aborted, 7), (open, 4)]);
@@ -113,13 +115,13 @@ fn lag_is_exact_with_transactions_compaction_retention_and_empty_lanes() {
 #[test]
 fn tier_lag_is_split_into_due_and_waiting_and_an_open_web_ui_gets_a_timeline() {
     let kafka = Kafka::shared();
-    let it = TestPipeline::on(
+    let test = TestPipeline::on(
         kafka,
         &TopologyBuilder::new(kafka, 3).tiers(&["100ms", "30m"]),
     );
-    let short = it.tier(0);
-    let long = it.tier(1);
-    let mut model = LogModel::of(&it);
+    let short = test.tier(0);
+    let long = test.tier(1);
+    let mut model = LogModel::of(&test);
     // A transaction marker that is older than the delay, followed by records that are not.
     model.transact((short, 0), 5..7, End::Commit);
     eventually("the transaction is committed", || kafka.count(short) == 2);
@@ -136,7 +138,7 @@ fn tier_lag_is_split_into_due_and_waiting_and_an_open_web_ui_gets_a_timeline() {
         ((long, 2), 0),
     ]);
 
-    let page = start_page(&it);
+    let page = start_page(&test);
     let unwatched = page.latest();
     assert!(unwatched.0["timeline"].is_null());
     let watched = page
@@ -144,7 +146,7 @@ fn tier_lag_is_split_into_due_and_waiting_and_an_open_web_ui_gets_a_timeline() {
         .take(20)
         .find(|sample| sample.0["timeline"].is_array())
         .expect("a timeline");
-    for sample in [&unwatched, &watched, &measure(&it)] {
+    for sample in [&unwatched, &watched, &measure(&test)] {
         model.assert_matches(sample, short, Some(WEEK + 0.1));
         model.assert_matches(sample, long, Some(WEEK + 1_800.0));
     }
@@ -160,39 +162,39 @@ fn tier_lag_is_split_into_due_and_waiting_and_an_open_web_ui_gets_a_timeline() {
 #[test]
 fn describe_and_read_acls_suffice_for_everything_but_retention() {
     let kafka = acl_broker();
-    let it = TestPipeline::on(kafka, &TopologyBuilder::new(kafka, 1).tiers(&["30m"]));
-    let mut model = LogModel::of(&it);
-    model.write((it.source(), 0), "key", 10..15);
-    model.write((it.tier(0), 0), "key", 20..23);
-    let replay = it.pipeline.replay.name.as_str();
+    let test = TestPipeline::on(kafka, &TopologyBuilder::new(kafka, 1).tiers(&["30m"]));
+    let mut model = LogModel::of(&test);
+    model.write((test.source(), 0), "key", 10..15);
+    model.write((test.tier(0), 0), "key", 20..23);
+    let replay = test.pipeline.replay.name.as_str();
     model.write((replay, 0), "key", 40..44);
     model.commit(&[
-        ((it.source(), 0), 1),
-        ((it.tier(0), 0), 0),
+        ((test.source(), 0), 1),
+        ((test.tier(0), 0), 0),
         ((replay, 0), 1),
     ]);
-    allow_only(kafka, AclOperation::JoinGroup, &it.pipeline.group);
+    allow_only(kafka, AclOperation::JoinGroup, &test.pipeline.group);
     let own = [
-        &it.pipeline.control,
-        &it.pipeline.state,
-        &it.pipeline.cases,
-        &it.pipeline.dead_letter,
+        &test.pipeline.control,
+        &test.pipeline.state,
+        &test.pipeline.cases,
+        &test.pipeline.dead_letter,
     ];
-    for topic in
-        own.map(|topic| topic.name.as_str())
-            .into_iter()
-            .chain([it.source(), it.tier(0), replay])
-    {
+    for topic in own.map(|topic| topic.name.as_str()).into_iter().chain([
+        test.source(),
+        test.tier(0),
+        replay,
+    ]) {
         allow_only(kafka, AclOperation::ReadTopic, topic);
     }
     // The broker applies ACLs and topics in order, so the ACLs are in effect once this topic
     // exists.
     kafka.topic("later", 1);
 
-    let page = start_page(&it);
+    let page = start_page(&test);
     let sample = page.latest();
-    model.assert_matches(&sample, it.source(), None);
-    model.assert_matches(&sample, it.tier(0), None);
+    model.assert_matches(&sample, test.source(), None);
+    model.assert_matches(&sample, test.tier(0), None);
     model.assert_matches(&sample, replay, None);
     assert!(
         sample.is("STOPPED")
@@ -204,10 +206,10 @@ fn describe_and_read_acls_suffice_for_everything_but_retention() {
 #[test]
 fn lag_watch_prints_a_line_per_refresh_and_exits_when_its_pipe_closes() {
     let kafka = Kafka::shared();
-    let it = TestPipeline::on(kafka, &TopologyBuilder::new(kafka, 1));
+    let test = TestPipeline::on(kafka, &TopologyBuilder::new(kafka, 1));
     let file = NamedTempFile::new().unwrap();
     let (reader, writer) = std::io::pipe().unwrap();
-    std::fs::write(&file, it.draft.text(kafka)).unwrap();
+    std::fs::write(&file, test.draft.text(kafka)).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_redrive"));
     command
         .args(["lag", "--watch", "--output", "json", "-f"])
@@ -223,7 +225,7 @@ fn lag_watch_prints_a_line_per_refresh_and_exits_when_its_pipe_closes() {
         });
     };
     shows(0);
-    LogModel::of(&it).write((it.source(), 0), "key", 0..3);
+    LogModel::of(&test).write((test.source(), 0), "key", 0..3);
     shows(3);
     drop(lines);
     eventually("the watch exits", || watch.ended().is_some());

@@ -29,17 +29,17 @@ const RECORDS: i64 = 20;
 #[test]
 fn a_refresh_sends_four_list_offsets_requests_for_any_number_of_lanes() {
     let proxy = Proxy::shared();
-    let mut it = TestPipeline::on(
+    let mut test = TestPipeline::on(
         &proxy.kafka,
         &TopologyBuilder::new(&proxy.kafka, 5).tiers(&["10m", "30m"]),
     );
     let id = proxy.kafka.name("counted");
-    it.change(|draft| draft.property("client.id", &format!("\"{id}\"")));
-    let mut model = LogModel::of(&it);
-    for topic in [it.source(), it.tier(0), it.tier(1)] {
+    test.change(|draft| draft.property("client.id", &format!("\"{id}\"")));
+    let mut model = LogModel::of(&test);
+    for topic in [test.source(), test.tier(0), test.tier(1)] {
         model.write((topic, 1), "key", 0..3);
     }
-    let page = start_page(&it);
+    let page = start_page(&test);
     assert_eq!(page.latest().total("waiting"), 6);
     // SIGHUP is meant for workers, and must not stop the web UI.
     page.process.reload("");

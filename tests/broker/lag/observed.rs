@@ -18,28 +18,28 @@ use crate::process::eventually;
 pub(super) const COUNTS: [&str; 5] = ["due", "waiting", "uncommitted", "lost", "classic"];
 
 /// The topology text for a process that listens on `probes`.
-pub(super) fn served_text(it: &TestPipeline, probes: &Probes) -> String {
-    let text = it.draft.clone().listen(probes.address()).text(it.kafka);
+pub(super) fn served_text(test: &TestPipeline, probes: &Probes) -> String {
+    let text = test.draft.clone().listen(probes.address()).text(test.kafka);
     text.replace("[http]\n", "[http]\ncompat = true\n")
 }
 
-pub(super) fn start_worker(it: &TestPipeline, instance: u32) -> Served {
+pub(super) fn start_worker(test: &TestPipeline, instance: u32) -> Served {
     let probes = Probes::on_free_port();
     Served {
-        process: Binary::run(&served_text(it, &probes), instance),
+        process: Binary::run(&served_text(test, &probes), instance),
         probes,
     }
 }
 
-pub(super) fn start_page(it: &TestPipeline) -> Served {
-    Served::page(&served_text(it, &Probes::on_free_port()))
+pub(super) fn start_page(test: &TestPipeline) -> Served {
+    Served::page(&served_text(test, &Probes::on_free_port()))
 }
 
 /// Runs `redrive lag` until the condition holds, and returns that sample.
-pub(super) fn await_lag(it: &TestPipeline, what: &str, is: impl Fn(&Sample) -> bool) -> Sample {
+pub(super) fn await_lag(test: &TestPipeline, what: &str, is: impl Fn(&Sample) -> bool) -> Sample {
     Sample::first(what, is, || {
         let (code, stdout, stderr) =
-            redrive(&it.draft.text(it.kafka), &["lag", "--output", "json"]);
+            redrive(&test.draft.text(test.kafka), &["lag", "--output", "json"]);
         eprint!("{stderr}");
         let sample = Sample::of(&stdout);
         assert_eq!(sample.0["exit_code"], json!(code));
@@ -47,14 +47,14 @@ pub(super) fn await_lag(it: &TestPipeline, what: &str, is: impl Fn(&Sample) -> b
     })
 }
 
-pub(super) fn measure(it: &TestPipeline) -> Sample {
-    await_lag(it, "the brokers answer", |_| true)
+pub(super) fn measure(test: &TestPipeline) -> Sample {
+    await_lag(test, "the brokers answer", |_| true)
 }
 
 /// Repeats a command until it is applied, because a busy worker may respond too late.
-pub(super) fn request(it: &TestPipeline, arguments: &[&str]) {
+pub(super) fn request(test: &TestPipeline, arguments: &[&str]) {
     eventually("the workers apply the request", || {
-        let (code, stdout, stderr) = redrive(&it.draft.text(it.kafka), arguments);
+        let (code, stdout, stderr) = redrive(&test.draft.text(test.kafka), arguments);
         println!("{stdout}{stderr}");
         code == Some(0)
     });
@@ -62,22 +62,22 @@ pub(super) fn request(it: &TestPipeline, arguments: &[&str]) {
 
 /// Asserts that `kafka-consumer-groups` has a row for every partition with a committed offset,
 /// and that its lag equals `classic`. Returns the number of rows.
-pub(super) fn assert_kafka_agrees(it: &TestPipeline, sample: &Sample) -> usize {
+pub(super) fn assert_kafka_agrees(test: &TestPipeline, sample: &Sample) -> usize {
     let output = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/kafka"))
         .args([
             "groups",
             "--bootstrap-server",
-            it.kafka.bootstrap(),
+            test.kafka.bootstrap(),
             "--timeout",
             "60000",
         ])
-        .args(["--describe", "--group", &it.pipeline.group])
+        .args(["--describe", "--group", &test.pipeline.group])
         .output()
         .expect("run scripts/kafka");
     let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     let rows = printed
         .lines()
-        .filter(|line| line.starts_with(&it.pipeline.group));
+        .filter(|line| line.starts_with(&test.pipeline.group));
     let mut theirs: Vec<_> = rows
         .map(|row| row.split_whitespace().collect::<Vec<_>>()[1..6].join(" "))
         .collect();

@@ -126,8 +126,8 @@ fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
     let draft = TopologyBuilder::new(kafka, PARTITIONS)
         .http(&handler.url)
         .key("decode", "\"json\"");
-    let it = TestPipeline::on(kafka, &draft.key("limits.rate", &slow));
-    let worker = start_worker(&it, 0);
+    let test = TestPipeline::on(kafka, &draft.key("limits.rate", &slow));
+    let worker = start_worker(&test, 0);
     let writer: Writer = kafka
         .config()
         .set("enable.idempotence", "true")
@@ -146,7 +146,7 @@ fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
             let value = if sent == UNDECODABLE { "{" } else { "{}" };
             writer
                 .send(
-                    BaseRecord::to(it.source())
+                    BaseRecord::to(test.source())
                         .partition(sent as i32 % PARTITIONS)
                         .key(&key)
                         .payload(value),
@@ -171,19 +171,19 @@ fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
     });
     worker
         .process
-        .reload(&served_text(&it, &worker.probes).replace(&slow, &fast));
+        .reload(&served_text(&test, &worker.probes).replace(&slow, &fast));
     // The web UI starts now, so its rates do not include the old limit.
     let raised = now();
-    let page = start_page(&it);
+    let page = start_page(&test);
     eventually("the backlog has drained to one step's records", || {
         step(&[&worker, &page]) < rate / 4
     });
     let drained = now();
     writer.flush(BROKER_TIMEOUT).expect("flush");
     eventually("all decodable records have an output", || {
-        kafka.count(&it.draft.output_topic()) as i64 == sent - 1
+        kafka.count(&test.draft.output_topic()) as i64 == sent - 1
     });
-    let dead = kafka.read(it.pipeline.dead_letter.name.as_str());
+    let dead = kafka.read(test.pipeline.dead_letter.name.as_str());
     assert_eq!(
         dead.into_iter()
             .map(|found| found.value.unwrap())
@@ -193,7 +193,7 @@ fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
 
     page.latest();
     let [of_worker, of_page] = samples;
-    seen.assert_matches(&of_worker, it.source());
+    seen.assert_matches(&of_worker, test.source());
     let most = of_worker
         .values()
         .map(|sample| sample.total("due"))

@@ -30,11 +30,11 @@ struct Snapshot {
     ended: i64,
 }
 
-fn snapshot(it: &TestPipeline, [stable, all]: &[BaseConsumer; 2]) -> Snapshot {
+fn snapshot(test: &TestPipeline, [stable, all]: &[BaseConsumer; 2]) -> Snapshot {
     let began = now();
     let mut list = TopicPartitionList::new();
     let mut offsets = BTreeMap::new();
-    for topic in [it.source(), it.tier(0)] {
+    for topic in [test.source(), test.tier(0)] {
         list.add_partition_range(topic, 0, PARTITIONS - 1);
     }
     for element in all
@@ -89,18 +89,18 @@ fn check_if_bracketed(sample: &Sample, snapshots: &[Snapshot]) -> bool {
 #[test]
 fn offsets_are_accurate_under_load_and_lag_is_zero_after_the_drain() {
     let kafka = Kafka::shared();
-    let it = TestPipeline::on(
+    let test = TestPipeline::on(
         kafka,
         &TopologyBuilder::new(kafka, PARTITIONS)
             .tiers(&["1s"])
             .fail("1", Some(1), "transient"),
     );
-    let worker = start_worker(&it, 0);
+    let worker = start_worker(&test, 0);
     let writer = transactional(kafka);
     let clients = ["read_committed", "read_uncommitted"].map(|level| {
         kafka
             .config()
-            .set("group.id", &it.pipeline.group)
+            .set("group.id", &test.pipeline.group)
             .set("isolation.level", level)
             .create()
             .unwrap()
@@ -120,14 +120,14 @@ fn offsets_are_accurate_under_load_and_lag_is_zero_after_the_drain() {
             for number in 0..BATCH {
                 writer
                     .send(
-                        BaseRecord::to(it.source())
+                        BaseRecord::to(test.source())
                             .key(&number.to_string())
                             .payload(""),
                     )
                     .expect("send");
             }
             writer.flush(BROKER_TIMEOUT).expect("flush");
-            snapshots.push(snapshot(&it, &clients));
+            snapshots.push(snapshot(&test, &clients));
             if commits {
                 writer.commit_transaction(BROKER_TIMEOUT)
             } else {
@@ -150,7 +150,7 @@ fn offsets_are_accurate_under_load_and_lag_is_zero_after_the_drain() {
     });
 
     eventually("all are handled", || {
-        kafka.count(&it.draft.output_topic()) == sent
+        kafka.count(&test.draft.output_topic()) == sent
     });
     let done = now();
     let drained = worker.until("every count is 0", |sample| {
@@ -171,5 +171,8 @@ fn offsets_are_accurate_under_load_and_lag_is_zero_after_the_drain() {
         drained.0["total"]["next_due_seconds"].is_null()
             && drained.0["total"]["expires_in_seconds"].is_null()
     );
-    assert_eq!(assert_kafka_agrees(&it, &drained), 4 * PARTITIONS as usize);
+    assert_eq!(
+        assert_kafka_agrees(&test, &drained),
+        4 * PARTITIONS as usize
+    );
 }

@@ -29,14 +29,14 @@ fn waiting_and_held_records_are_not_due_but_a_paused_or_stopped_backlog_is() {
     let draft = TopologyBuilder::new(kafka, 1)
         .tiers(&["30m"])
         .fail("down", None, "transient");
-    let it = TestPipeline::on(kafka, &draft.order("while-retrying = \"park\"\n"));
-    let source = (it.source(), 0);
-    let mut model = LogModel::of(&it);
+    let test = TestPipeline::on(kafka, &draft.order("while-retrying = \"park\"\n"));
+    let source = (test.source(), 0);
+    let mut model = LogModel::of(&test);
     model.write(source, "down", 50..55);
     model.write(source, "up", 10..13);
     model.log(source).committed = Some(8);
     let oldest_held = model.log(source).times[1].unwrap();
-    let worker = start_worker(&it, 0);
+    let worker = start_worker(&test, 0);
     let waiting = worker.until("one waits and four are held", |sample| {
         let held = &sample.0["held"][0];
         sample.is("WAITING")
@@ -49,10 +49,10 @@ fn waiting_and_held_records_are_not_due_but_a_paused_or_stopped_backlog_is() {
         "oldest_seconds",
         Some(waiting.since(oldest_held)),
     );
-    let copied = kafka.read(it.tier(0))[0].timestamp.unwrap();
+    let copied = kafka.read(test.tier(0))[0].timestamp.unwrap();
     let assert_matches = |model: &LogModel<'_>, sample: &Sample, exit_code: i32| {
-        model.assert_matches(sample, it.source(), None);
-        let tier = sample.partition(it.tier(0), 0);
+        model.assert_matches(sample, test.source(), None);
+        let tier = sample.partition(test.tier(0), 0);
         assert_eq!(
             json!([tier["due"], tier["waiting"], tier["due_lag_seconds"]]),
             json!([0, 1, 0.0])
@@ -75,18 +75,18 @@ fn waiting_and_held_records_are_not_due_but_a_paused_or_stopped_backlog_is() {
     assert_matches(&model, &waiting, 0);
     worker.assert_metrics_agree();
 
-    request(&it, &["pause", "--yes"]);
+    request(&test, &["pause", "--yes"]);
     model.write(source, "up", 3..9);
     assert_matches(
         &model,
         &worker.until("the pipeline is paused", |sample| {
-            sample.is("PAUSED") && sample.partition(it.source(), 0)["due"] == 6
+            sample.is("PAUSED") && sample.partition(test.source(), 0)["due"] == 6
         }),
         0,
     );
     assert_matches(
         &model,
-        &await_lag(&it, "the worker's heartbeat arrives", |sample| {
+        &await_lag(&test, "the worker's heartbeat arrives", |sample| {
             sample.is("PAUSED")
         }),
         0,
@@ -95,7 +95,7 @@ fn waiting_and_held_records_are_not_due_but_a_paused_or_stopped_backlog_is() {
     worker.end();
     assert_matches(
         &model,
-        &await_lag(&it, "the pipeline is stopped", |sample| {
+        &await_lag(&test, "the pipeline is stopped", |sample| {
             sample.is("STOPPED")
         }),
         1,
@@ -106,13 +106,13 @@ fn waiting_and_held_records_are_not_due_but_a_paused_or_stopped_backlog_is() {
 fn cases_are_added_up_over_tasks_and_outlive_their_worker() {
     let kafka = Kafka::shared();
     let draft = TopologyBuilder::new(kafka, 2).fail("bad", None, "permanent");
-    let it = TestPipeline::on(kafka, &draft.key("dead-letter.retention", "\"1h\""));
+    let test = TestPipeline::on(kafka, &draft.key("dead-letter.retention", "\"1h\""));
     let began = now();
-    let mut model = LogModel::of(&it);
-    model.write((it.source(), 0), "bad", 900..902);
-    model.write((it.source(), 1), "bad", 900..901);
+    let mut model = LogModel::of(&test);
+    model.write((test.source(), 0), "bad", 900..902);
+    model.write((test.source(), 1), "bad", 900..901);
     let are_open = |sample: &Sample| sample.0["cases"]["states"]["open"] == 3;
-    let worker = start_worker(&it, 0);
+    let worker = start_worker(&test, 0);
     let sample = worker.until("three cases are open", are_open);
     let cases = &sample.0["cases"];
     // The age counts from the dead letter, whose time is truncated to seconds, not from the source
@@ -124,13 +124,13 @@ fn cases_are_added_up_over_tasks_and_outlive_their_worker() {
 
     worker.end();
     assert!(
-        await_lag(&it, "the pipeline is stopped", |sample| sample
+        await_lag(&test, "the pipeline is stopped", |sample| sample
             .is("STOPPED"))
         .0["cases"]
             .is_null()
     );
-    let _worker = start_worker(&it, 0);
-    await_lag(&it, "the next worker has read them", are_open);
+    let _worker = start_worker(&test, 0);
+    await_lag(&test, "the next worker has read them", are_open);
 }
 
 /// `STALLED` and `LSO_STUCK` take a minute, so they are checked only at full size.
@@ -149,16 +149,16 @@ fn time_lag_grows_behind_a_hanging_handler_and_an_open_transaction() {
         .http_with(&handler.url, "30s", &[])
         .retry("unknown", "'retry'")
         .retry("in-place", "{ executions = 10, budget = '5m' }");
-    let it = TestPipeline::on(kafka, &draft);
-    let hung = (it.source(), 0);
-    let pinned = (it.source(), 1);
-    let mut model = LogModel::of(&it);
+    let test = TestPipeline::on(kafka, &draft);
+    let hung = (test.source(), 0);
+    let pinned = (test.source(), 1);
+    let mut model = LogModel::of(&test);
     let began = now();
     model.write(hung, "key", 31..35);
     model.transact(pinned, 0..1, End::StayOpen);
     model.log(hung).committed = Some(0);
     model.log(pinned).committed = Some(0);
-    let worker = start_worker(&it, 0);
+    let worker = start_worker(&test, 0);
     eventually("the handler is called", || handler.unanswered() > 0);
     let behind = worker.until("both tasks have begun, and one is behind", |sample| {
         sample.finds("BEHIND")
@@ -167,7 +167,7 @@ fn time_lag_grows_behind_a_hanging_handler_and_an_open_transaction() {
                 .partitions()
                 .all(|(_, reported)| reported["committed"] == 0)
     });
-    model.assert_matches(&behind, it.source(), None);
+    model.assert_matches(&behind, test.source(), None);
 
     if size::is_full() {
         let first = worker.until("one is stuck", |sample| {
@@ -177,9 +177,9 @@ fn time_lag_grows_behind_a_hanging_handler_and_an_open_transaction() {
             sample.finds("STALLED") && sample.is("LSO_STUCK")
         });
         assert!(first.since(began) >= 60.0 && both.since(behind.at()) < 70.0);
-        model.assert_matches(&both, it.source(), None);
+        model.assert_matches(&both, test.source(), None);
         assert!(
-            measure(&it).finds("STALLED"),
+            measure(&test).finds("STALLED"),
             "a single `redrive lag` also reports it"
         );
     }
@@ -193,15 +193,15 @@ fn time_lag_grows_behind_a_hanging_handler_and_an_open_transaction() {
 #[test]
 fn a_loss_is_reported_across_kills_until_it_is_acknowledged() {
     let kafka = Kafka::shared();
-    let it = TestPipeline::on(kafka, &TopologyBuilder::new(kafka, 1));
-    let source = (it.source(), 0);
-    let mut model = LogModel::of(&it);
+    let test = TestPipeline::on(kafka, &TopologyBuilder::new(kafka, 1));
+    let source = (test.source(), 0);
+    let mut model = LogModel::of(&test);
     model.write(source, "key", 0..20);
     model.commit(&[(source, 5)]);
-    kafka.delete_before(it.source(), 0, 12);
+    kafka.delete_before(test.source(), 0, 12);
     let has_passed = |offset: i64| {
         eventually("a worker has committed all records", || {
-            committed_of(kafka, &it.pipeline, Lane::Source) == offset
+            committed_of(kafka, &test.pipeline, Lane::Source) == offset
         })
     };
     let loss = |sample: Sample| {
@@ -211,15 +211,15 @@ fn a_loss_is_reported_across_kills_until_it_is_acknowledged() {
             sample.0["losses"][0]["records"]
         ])
     };
-    let worker = start_worker(&it, 0);
+    let worker = start_worker(&test, 0);
     has_passed(20);
     worker.process.kill();
-    assert_eq!(loss(measure(&it)), json!(["LOST", 1, 7]));
+    assert_eq!(loss(measure(&test)), json!(["LOST", 1, 7]));
 
-    let worker = start_worker(&it, 0);
+    let worker = start_worker(&test, 0);
     model.write(source, "key", 0..1);
     let resumed = worker.until("the new worker resumes", |sample| {
-        sample.partition(it.source(), 0)["committed"] == 21
+        sample.partition(test.source(), 0)["committed"] == 21
     });
     assert_eq!(loss(resumed), json!(["LOST", 1, 7]));
     assert!(
@@ -229,13 +229,13 @@ fn a_loss_is_reported_across_kills_until_it_is_acknowledged() {
     );
 
     request(
-        &it,
+        &test,
         &[
             "lag", "ack", "--by", "on-call", "--ticket", "OPS-1", "--yes",
         ],
     );
-    await_lag(&it, "the loss is cleared", |sample| sample.is("OK"));
-    let line = &audits(kafka, &it.topology, &it.pipeline)[0];
+    await_lag(&test, "the loss is cleared", |sample| sample.is("OK"));
+    let line = &audits(kafka, &test.topology, &test.pipeline)[0];
     assert_eq!(
         [&line["by"], &line["ticket"], &line["result"]],
         ["on-call", "OPS-1", "obeyed"],
@@ -243,16 +243,16 @@ fn a_loss_is_reported_across_kills_until_it_is_acknowledged() {
     );
     worker.process.kill();
 
-    let _worker = start_worker(&it, 0);
+    let _worker = start_worker(&test, 0);
     model.write(source, "key", 0..1);
     has_passed(22);
-    assert!(!measure(&it).finds("LOST"), "the loss must not reappear");
+    assert!(!measure(&test).finds("LOST"), "the loss must not reappear");
 }
 
 #[test]
 fn the_series_of_a_revoked_partition_disappear_at_the_next_scrape() {
     let kafka = Kafka::shared();
-    let it = TestPipeline::on(
+    let test = TestPipeline::on(
         kafka,
         &TopologyBuilder::new(kafka, 4)
             .tiers(&["30m"])
@@ -265,11 +265,11 @@ fn the_series_of_a_revoked_partition_disappear_at_the_next_scrape() {
             .filter_map(|mut series| series.labels.remove("partition"))
             .collect()
     };
-    let first = start_worker(&it, 0);
+    let first = start_worker(&test, 0);
     first.latest();
     eventually("the first exports all", || exported(&first).len() == 4);
 
-    let second = start_worker(&it, 1);
+    let second = start_worker(&test, 1);
     let mut taken = BTreeSet::new();
     eventually("the second exports its half", || {
         taken = exported(&second);

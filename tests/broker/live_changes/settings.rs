@@ -75,7 +75,11 @@ mod full {
         eventually("the group has a member", || {
             let client = kafka.group_client(&group);
             let groups = client.fetch_group_list(Some(&group), Duration::from_secs(60));
-            groups.is_ok_and(|it| it.groups().iter().any(|it| !it.members().is_empty()))
+            groups.is_ok_and(|list| {
+                list.groups()
+                    .iter()
+                    .any(|group| !group.members().is_empty())
+            })
         });
         assert!(rewind(&group, &scene.source).is_err());
         assert!(!kafka.delete_group(&group));

@@ -80,7 +80,7 @@ impl<'a> Commands<'a> {
         ];
         let mut all = definitions("");
         for (name, why) in EXEMPT {
-            let found = all.iter().position(|it| it.name == name);
+            let found = all.iter().position(|command| command.name == name);
             all.remove(found.expect(why));
         }
         Self {
@@ -108,7 +108,7 @@ impl<'a> Commands<'a> {
 
     /// Runs the commands that have `--yes`, in the order of the help: a resume follows its pause.
     pub(super) fn change(&self, transcript: &Transcript) {
-        for command in self.all.iter().filter(|it| it.has("--yes")) {
+        for command in self.all.iter().filter(|command| command.has("--yes")) {
             let base = [self.base(command), vec!["--yes".to_owned()]].concat();
             if !filters(command).is_empty() {
                 self.run(&base, &filters(command), transcript);
@@ -131,7 +131,7 @@ impl<'a> Commands<'a> {
         if (depth == Depth::Everything || runs.is_empty()) && !filters(command).is_empty() {
             runs.extend(self.run(&base, &filters(command), transcript));
         }
-        if command.options.iter().any(|it| it == "--output") {
+        if command.options.iter().any(|option| option == "--output") {
             let json = [base, vec!["--output=json".to_owned()]].concat();
             runs.extend(self.run(&json, &flags, transcript));
         }
@@ -183,8 +183,8 @@ impl<'a> Commands<'a> {
         names.dedup();
         for name in names {
             let found = values()
-                .find(|it| it.1 == name)
-                .filter(|it| !it.2.is_empty());
+                .find(|(_, known, _)| *known == name)
+                .filter(|(_, _, value)| !value.is_empty());
             words.extend(found.map(|(_, _, value)| {
                 if name.starts_with("--") {
                     format!("{name}={value}")
@@ -197,7 +197,7 @@ impl<'a> Commands<'a> {
         if command.name == "topics grow" {
             words.push("--dry-run".to_owned());
         }
-        if command.options.iter().any(|it| it == "--ticket") {
+        if command.options.iter().any(|option| option == "--ticket") {
             words.push("--ticket=OPS-1".to_owned());
         }
         words
@@ -206,7 +206,7 @@ impl<'a> Commands<'a> {
 
 impl Definition {
     fn has(&self, flag: &str) -> bool {
-        self.flags.iter().any(|it| it == flag)
+        self.flags.iter().any(|own| own == flag)
     }
 }
 

@@ -57,7 +57,7 @@ fn lists_name_tenants_and_blockers_and_a_selection_follows_its_record() {
     assert_eq!(search("other")["records"], json!([]));
     let found = search(MARKER);
     let timeline = found["records"][0]["timeline"].as_array().unwrap();
-    let detail = timeline.iter().find_map(|it| it.get("detail"));
+    let detail = timeline.iter().find_map(|entry| entry.get("detail"));
     assert_eq!(detail, Some(&blocker["detail"]), "{found}");
     assert_eq!(
         [

@@ -30,7 +30,9 @@ impl<'a> Routes<'a> {
             let path = path.replace("{pipeline}", &shop.orders.pipeline.name);
             for (method, operation) in methods.as_object().unwrap() {
                 let body = &operation["requestBody"]["content"]["application/json"]["schema"];
-                let named = body["$ref"].as_str().map(|it| document.pointer(&it[1..]));
+                let named = body["$ref"]
+                    .as_str()
+                    .map(|reference| document.pointer(&reference[1..]));
                 all.push(Route {
                     request: format!("{} {}", method.to_uppercase(), path.replace("{id}", JOB)),
                     schema: named.flatten().unwrap_or(body).clone(),
@@ -90,7 +92,7 @@ impl<'a> Routes<'a> {
             let body = Value::from_iter([base, extras].concat());
             let (status, mut reply) = self.shop.admin.call("ada", &route.request, &body);
             // A preview returns the caller's own filter, to be sent again with `yes`.
-            if let Some(filter) = reply.get_mut("filter").filter(|it| it.is_object()) {
+            if let Some(filter) = reply.get_mut("filter").filter(|filter| filter.is_object()) {
                 for (name, sent) in body["filter"].as_object().into_iter().flatten() {
                     assert_eq!(filter[name].take(), *sent);
                 }

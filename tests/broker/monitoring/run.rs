@@ -143,7 +143,10 @@ pub(super) fn page_with_sources(missing: &[&str]) -> (Probes, Binary, String) {
     let page = Binary::spawn(command.arg(file.path()), None);
     let mut scrape = String::new();
     eventually("the uncopied record has an expiry", || {
-        scrape = probes.ask("/metrics").map(|it| it.text).unwrap_or_default();
+        scrape = probes
+            .ask("/metrics")
+            .map(|response| response.text)
+            .unwrap_or_default();
         sum(&scrape, "source_expires_in_seconds") > 0.0
     });
     (probes, page, scrape)

@@ -66,6 +66,6 @@ fn a_baseline_has_rows_of_its_own() {
     let report: Value = serde_json::from_slice(&run.stdout).unwrap();
     let rows = report["tables"][0]["rows"].as_array().unwrap();
     let baseline = format!("baseline: {}", rows[0]["name"].as_str().unwrap());
-    assert!(rows.iter().any(|it| it["name"] == baseline), "{report}");
-    assert!(rows.iter().all(|it| it["runs"][1].is_null()), "{report}");
+    assert!(rows.iter().any(|row| row["name"] == baseline), "{report}");
+    assert!(rows.iter().all(|row| row["runs"][1].is_null()), "{report}");
 }

@@ -34,7 +34,7 @@ fn returned(scene: &Scene, number: usize) -> FetchedRecord {
     let record = scene.test.outputs().remove(number - 1);
     assert_eq!(record.value.as_deref(), Some(&b"v"[..]));
     let names = record.headers.iter().map(|(name, _)| name.as_str());
-    let names = Vec::from_iter(names.filter(|it| !it.starts_with("redrive-first-")));
+    let names = Vec::from_iter(names.filter(|name| !name.starts_with("redrive-first-")));
     assert_eq!(names, ["own", "redrive-return"]);
     assert_eq!(record.text("own"), "1");
     record
@@ -47,7 +47,7 @@ fn dead_letter(scene: &Scene, case: &str) -> FetchedRecord {
             .test
             .dead_letters()
             .into_iter()
-            .find(|it| it.text("redrive-case") == case)
+            .find(|letter| letter.text("redrive-case") == case)
     };
     eventually(&case, || find().is_some());
     find().unwrap()
@@ -179,7 +179,11 @@ fn an_old_failure_keeps_its_time_and_a_skipped_one_is_shown_and_recovered() {
         assert_eq!(code, Some(0), "{line}: {told}");
     }
     assert_eq!(process.end().code(), Some(0));
-    let values = scene.test.outputs().into_iter().filter_map(|it| it.value);
+    let values = scene
+        .test
+        .outputs()
+        .into_iter()
+        .filter_map(|output| output.value);
     assert_eq!(
         Vec::from_iter(values),
         [&b"new"[..], b"billing-2", b"audit"]

@@ -19,8 +19,10 @@ fn draft() -> TopologyBuilder {
 
 /// Produces records with distinct keys.
 fn fill(scene: &Scene, topic: &str, partition: Option<i32>, count: usize) {
-    let keys = Vec::from_iter((0..count).map(|it| it.to_string()));
-    let records = keys.iter().map(|it| (Some(it.as_bytes()), Some(&b"v"[..])));
+    let keys = Vec::from_iter((0..count).map(|number| number.to_string()));
+    let records = keys
+        .iter()
+        .map(|key| (Some(key.as_bytes()), Some(&b"v"[..])));
     scene
         .test
         .kafka
@@ -158,7 +160,7 @@ fn a_record_that_is_too_large_becomes_a_reference_in_its_place() {
     scene.send("a", &[("k", "1"), ("k", &large), ("k", "3")]);
     copies(&scene, 3);
     let copies = kafka.read(input);
-    let values = Vec::from_iter(copies.iter().map(|it| it.value.as_deref()));
+    let values = Vec::from_iter(copies.iter().map(|copy| copy.value.as_deref()));
     assert_eq!(values, [Some(&b"1"[..]), None, Some(&b"3"[..])]);
     assert_eq!(copies[1].text("redrive-reason"), "too-large");
     assert_eq!(copies[1].key.as_deref(), Some(&b"k"[..]));
@@ -173,13 +175,13 @@ fn a_record_that_fits_only_with_the_strong_codec_is_copied_whole() {
     kafka.alter(&scene.topic("a"), "max.message.bytes", "9000000");
     // lz4 finds nothing in random letters, and zstd halves them.
     let letters = incompressible(1_500_000).into_iter();
-    let large = String::from_iter(letters.map(|it| char::from(b'a' + it % 16)));
+    let large = String::from_iter(letters.map(|byte| char::from(b'a' + byte % 16)));
     scene.send("a", &[("k", "1"), ("k", &large), ("k", "3")]);
     copies(&scene, 3);
     let lengths = kafka
         .read(input)
         .into_iter()
-        .map(|it| it.value.map(|it| it.len()));
+        .map(|record| record.value.map(|value| value.len()));
     assert_eq!(Vec::from_iter(lengths), [Some(1), Some(1_500_000), Some(1)]);
 }
 

@@ -37,7 +37,7 @@ impl Scene {
     fn send(&self, topic: &str, records: &[(&str, &str)]) {
         let bytes = records
             .iter()
-            .map(|it| (Some(it.0.as_bytes()), Some(it.1.as_bytes())));
+            .map(|(key, value)| (Some(key.as_bytes()), Some(value.as_bytes())));
         self.test
             .kafka
             .produce(&self.topic(topic), None, &Vec::from_iter(bytes));

@@ -34,7 +34,9 @@ fn send_revision(scene: &Scene, revision: usize) {
     for topic in TOPICS {
         let value = |key| format!(r#"{{"row":"{topic}{key}","rev":{revision}}}"#);
         let texts = Vec::from_iter((0..KEYS).map(|key| (key.to_string(), value(key))));
-        let records = texts.iter().map(|(key, it)| (key.as_str(), it.as_str()));
+        let records = texts
+            .iter()
+            .map(|(key, value)| (key.as_str(), value.as_str()));
         scene.send(topic, &Vec::from_iter(records));
     }
 }
@@ -55,7 +57,10 @@ fn work_until(scene: &Scene, revision: u64) {
     let process = scene.test.run(0);
     eventually(&format!("every row is at revision {revision}"), || {
         let rows = revisions(scene);
-        rows.len() == 2 * KEYS && rows.values().all(|it| it.last() == Some(&revision))
+        rows.len() == 2 * KEYS
+            && rows
+                .values()
+                .all(|revisions| revisions.last() == Some(&revision))
     });
     assert_eq!(process.end().code(), Some(0));
 }
@@ -85,7 +90,7 @@ fn growing_the_input_topic_moves_the_versions_of_its_keys() {
     work_until(&scene, 3);
     assert_every_row_has(&scene, &[2, 3]);
     let copies = scene.test.kafka.read(scene.test.source());
-    assert!(copies.iter().any(|it| it.partition > 1));
+    assert!(copies.iter().any(|copy| copy.partition > 1));
 }
 
 #[test]
@@ -120,10 +125,10 @@ fn mirror(scene: &mut Scene, prefix: &str, keep: impl Fn(&str, i32, usize) -> us
     let own = [&pipeline.state, &pipeline.cases, &pipeline.control];
     let own = own.into_iter().chain([&pipeline.replay]);
     let topics = own
-        .map(|it| it.name.as_str())
+        .map(|topic| topic.name.as_str())
         .chain([test.source(), test.dlq(), test.output()])
-        .chain(pipeline.tiers.iter().map(|it| it.topic.name.as_str()))
-        .chain(sources.iter().map(|it| it.0.as_str()));
+        .chain(pipeline.tiers.iter().map(|tier| tier.topic.name.as_str()))
+        .chain(sources.iter().map(|(topic, _)| topic.as_str()));
     let old = Vec::from_iter(topics.map(|topic| {
         let offsets = (0..test.draft.partitions).map(|task| committed(test, (topic, task)));
         (
@@ -146,13 +151,13 @@ fn mirror(scene: &mut Scene, prefix: &str, keep: impl Fn(&str, i32, usize) -> us
             test.draft.partitions,
             &[],
         );
-        scene.test.change(|it| it.topic_prefix(prefix));
+        scene.test.change(|draft| draft.topic_prefix(prefix));
     }
     scene.test.draft.create(kafka);
     for (topic, all, offsets) in &old {
         let mirrored = format!("{prefix}{topic}");
         for partition in 0..3 {
-            let records = all.iter().filter(|it| it.partition == partition);
+            let records = all.iter().filter(|record| record.partition == partition);
             let mut records = Vec::from_iter(records.cloned());
             if !records.is_empty() {
                 records.truncate(keep(topic, partition, records.len()));
@@ -160,7 +165,10 @@ fn mirror(scene: &mut Scene, prefix: &str, keep: impl Fn(&str, i32, usize) -> us
             }
             if let Some(Some((offset, metadata))) = offsets.get(usize::try_from(partition).unwrap())
             {
-                let read = records.iter().filter(|it| it.offset < *offset).count();
+                let read = records
+                    .iter()
+                    .filter(|record| record.offset < *offset)
+                    .count();
                 commit(
                     &scene.test,
                     (&mirrored, partition),
@@ -242,7 +250,7 @@ fn after_a_failover_a_record_is_traced_once_and_a_resend_warns_of_its_new_key() 
     assert_eq!(
         traced
             .lines()
-            .filter(|it| !it.contains("\"verdict\":null"))
+            .filter(|line| !line.contains("\"verdict\":null"))
             .count(),
         2,
         "{traced}"
@@ -315,7 +323,9 @@ fn written() -> BTreeMap<String, Vec<u64>> {
             revisions.push(value["rev"].as_u64().unwrap());
         }
     }
-    rows.into_iter().map(|(row, it)| (row, it.1)).collect()
+    rows.into_iter()
+        .map(|(row, (_, revisions))| (row, revisions))
+        .collect()
 }
 
 /// Steps 3 to 5 of `docs/reference/sources.md#move-to-sources`.
@@ -325,7 +335,7 @@ fn stop_cleanly(old: &TestPipeline, mut process: Binary) {
         let report: Value = serde_json::from_str(&report).unwrap();
         let lanes = report["pipelines"][0]["lanes"].as_array().unwrap();
         let held = report["pipelines"][0]["held"].as_array();
-        let holds_nothing = held.into_iter().flatten().all(|it| it["records"] == 0);
+        let holds_nothing = held.into_iter().flatten().all(|task| task["records"] == 0);
         holds_nothing
             && lanes.iter().all(|lane| {
                 let may_be_due = lane["lane"] == "source";
@@ -352,8 +362,8 @@ fn two_pipelines_move_to_sources_under_load() {
         draft.workers("commit-order", "\"key\"")
     };
     let mut scene = Scene::new(draft(), &[("a", 1), ("b", 3)]);
-    let old = TOPICS.map(|it| TestPipeline::of(&draft().source(&scene.topic(it))));
-    let groups = old.each_ref().map(|it| it.pipeline.group.as_str());
+    let old = TOPICS.map(|name| TestPipeline::of(&draft().source(&scene.topic(name))));
+    let groups = old.each_ref().map(|test| test.pipeline.group.as_str());
     scene
         .test
         .change(|draft| draft.start(&format!("{{ group = {groups:?} }}")));
@@ -362,7 +372,7 @@ fn two_pipelines_move_to_sources_under_load() {
     let await_revision = |revision: usize| {
         eventually(&format!("every row reaches revision {revision}"), || {
             let rows = written();
-            rows.len() == 2 * KEYS && rows.values().all(|it| it.len() >= revision)
+            rows.len() == 2 * KEYS && rows.values().all(|revisions| revisions.len() >= revision)
         });
     };
     let process = thread::scope(|scope| {
@@ -375,7 +385,7 @@ fn two_pipelines_move_to_sources_under_load() {
                 send_revision(scene, sent.fetch_add(1, Ordering::SeqCst) + 1);
             }
         });
-        let processes = old.each_ref().map(|it| it.run(0));
+        let processes = old.each_ref().map(|test| test.run(0));
         await_revision(11);
         FAILS.store(false, Ordering::SeqCst);
         for (old, process) in old.iter().zip(processes) {
@@ -391,6 +401,6 @@ fn two_pipelines_move_to_sources_under_load() {
     assert_eq!(process.end().code(), Some(0));
 
     let expected = Vec::from_iter(1..=u64::try_from(sent).unwrap());
-    assert!(written().values().all(|it| *it == expected));
+    assert!(written().values().all(|revisions| *revisions == expected));
     assert_eq!(WRITES.lock().unwrap().len(), sent * 2 * KEYS);
 }

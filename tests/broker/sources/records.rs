@@ -106,7 +106,7 @@ fn equal_keys_of_two_topics_wait_and_are_traced_apart() {
     let keys = |command: &str| {
         let report = document(&scene, 0, command);
         let keys = report["keys"].as_array().unwrap().iter();
-        Value::from_iter(keys.map(|it| json!([it["source_topic"], it["key"]])))
+        Value::from_iter(keys.map(|key| json!([key["source_topic"], key["key"]])))
     };
     assert_eq!(keys("versions k"), json!([[a, "k"], [b, "k"]]));
     assert_eq!(keys("versions k --source-topic *.b"), json!([[b, "k"]]));
@@ -138,7 +138,11 @@ fn a_resend_selects_by_origin_and_reads_the_source_for_records_without_copies() 
     eventually("the copier reads both topics", || {
         scene.send("b", &[("k", "b")]);
         let outputs = scene.test.outputs();
-        let has = |value: &[u8]| outputs.iter().any(|it| it.value.as_deref() == Some(value));
+        let has = |value: &[u8]| {
+            outputs
+                .iter()
+                .any(|output| output.value.as_deref() == Some(value))
+        };
         has(b"a2") && has(b"b")
     });
 

@@ -349,7 +349,7 @@ async fn a_rust_handler_gets_a_batch_record_by_record_unless_it_takes_batches() 
     let outcomes = AnyHandler::new(Single).handle_batch(three()).await.unwrap();
     let expected = three()
         .into_iter()
-        .map(|it| Outcome::output(&it.envelope, Some(it.envelope.event_id())));
+        .map(|delivery| Outcome::output(&delivery.envelope, Some(delivery.envelope.event_id())));
     assert_eq!(outcomes, expected.collect::<Vec<_>>());
 
     let outcomes = AnyHandler::new(Short).handle_batch(three()).await.unwrap();
@@ -381,7 +381,7 @@ async fn a_record_without_the_body_part_is_left_out_of_its_batch() {
     );
     let events: Vec<Value> = serde_json::from_slice(&server.only().body).unwrap();
     assert_eq!(
-        Value::from_iter(events.iter().map(|it| it["data"].clone())),
+        Value::from_iter(events.iter().map(|event| event["data"].clone())),
         json!([1, [3]])
     );
 }

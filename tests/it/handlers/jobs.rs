@@ -21,7 +21,7 @@ fn accepting(server: &Server, keys: &str) -> AnyHandler {
 }
 
 async fn call(handler: &AnyHandler, poll: Option<&str>) -> JobStatus {
-    let poll = poll.map(|it| JobLocation::new(it.to_owned()).unwrap());
+    let poll = poll.map(|url| JobLocation::new(url.to_owned()).unwrap());
     call_job(handler.clone(), delivery(envelope(Some(b"video"))), poll).await
 }
 
@@ -34,7 +34,9 @@ fn summary(status: JobStatus) -> String {
     match status {
         JobStatus::Running { location, .. } => format!("running {}", location.as_str()),
         JobStatus::Ended(Outcome::Done(_)) => "done".to_owned(),
-        JobStatus::Ended(Outcome::Failed(it)) => classify(&[], &it).verdict.reason.to_string(),
+        JobStatus::Ended(Outcome::Failed(failure)) => {
+            classify(&[], &failure).verdict.reason.to_string()
+        }
         JobStatus::NotFound(_) => "not found".to_owned(),
         JobStatus::NoAnswer(Failure {
             cause: Cause::Named { reason, .. },
@@ -233,7 +235,12 @@ async fn assert_states(
     path: &'static str,
     states: &[(&'static str, &str)],
 ) {
-    let server = service(opened, path, states.iter().map(|it| it.0).collect()).await;
+    let server = service(
+        opened,
+        path,
+        states.iter().map(|(state, _)| *state).collect(),
+    )
+    .await;
     let handler = accepting(&server, keys);
     for (body, expected) in states {
         let found = open_and_poll(&handler, &handler).await;

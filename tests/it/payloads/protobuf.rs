@@ -131,7 +131,9 @@ fn a_repeated_id_of_zero_gives_a_warning() {
         record.offset.0 = offset;
         lab.read(record).unwrap();
         let warnings = lab.warnings.take();
-        let found = warnings.iter().any(|it| it.message.contains("the id 0"));
+        let found = warnings
+            .iter()
+            .any(|warning| warning.message.contains("the id 0"));
         assert_eq!(found, warns, "{warnings:?}");
     }
 }

@@ -25,7 +25,8 @@ fn lab_with_sources(keys: &str, registry: &Stub) -> Lab {
          retry.tiers = []\n{keys}",
         registry.url
     );
-    let topology = Topology::compile(&text, "f", &Process).unwrap_or_else(|it| panic!("{it}"));
+    let topology =
+        Topology::compile(&text, "f", &Process).unwrap_or_else(|errors| panic!("{errors}"));
     let mut configs = PipelineConfig::all(&topology);
     let sources = Sources::new(TopicList::default(), "");
     configs[0].pipeline.policy.sources = Some(sources.into());
@@ -117,6 +118,6 @@ fn a_handler_gets_the_table_of_a_tombstones_topic_and_not_its_position() {
         .prepare(&mut delivery, &mut Awaited::default())
         .unwrap();
     let headers = delivery.envelope.foreign.iter();
-    let values: Vec<_> = headers.flat_map(|it| it.value.clone()).collect();
+    let values: Vec<_> = headers.flat_map(|header| header.value.clone()).collect();
     assert_eq!(values, ["delete", "orders", "public"]);
 }

@@ -55,7 +55,11 @@ fn with_mask(key: &str, cards: &[&str]) -> (bool, Vec<&'static str>) {
     };
     let mut records: Vec<Record> = cards.iter().map(with_card).collect();
     codec.decode_lane(Lane::Source, &mut records, &mut Awaited::default());
-    let kinds = config.data_warnings.take().into_iter().map(|it| it.kind);
+    let kinds = config
+        .data_warnings
+        .take()
+        .into_iter()
+        .map(|warning| warning.kind);
     let limits = config.pipeline.policy.tenants.as_ref().unwrap();
     (limits.are_names_masked, kinds.collect())
 }

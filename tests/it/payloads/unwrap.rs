@@ -108,13 +108,13 @@ pub(super) fn deliver(lab: &mut Lab, record: Record) -> (Delivery, Box<OutputEnc
 fn seen(lab: &mut Lab, record: Record) -> [String; 3] {
     let text = |bytes: Option<&bytes::Bytes>| {
         bytes
-            .map_or("-", |it| str::from_utf8(it).unwrap())
+            .map_or("-", |bytes| str::from_utf8(bytes).unwrap())
             .to_owned()
     };
     let (delivery, _) = deliver(lab, record);
     let headers = delivery.envelope.foreign.iter();
     let headers: Vec<_> = headers
-        .map(|it| format!("{}={}", it.name.as_str(), text(it.value.as_ref())))
+        .map(|header| format!("{}={}", header.name.as_str(), text(header.value.as_ref())))
         .collect();
     [
         text(delivery.envelope.key.as_ref()),
@@ -160,7 +160,7 @@ fn a_handler_gets_the_row_the_key_and_headers_that_a_record_cannot_forge() {
         let own = ["cdc-op", "CDC-Table", "ce_cdcop", "cdc-unavailable", "own"];
         let record = own
             .iter()
-            .fold(record, |it, name| with_header(it, name, "x"));
+            .fold(record, |record, name| with_header(record, name, "x"));
         let headers =
             format!("cdc-op={name} cdc-table=orders cdc-schema=public cdc-database=shop own=x");
         assert_eq!(
@@ -274,7 +274,10 @@ fn nested_types_are_converted_and_everything_else_is_copied() {
 fn every_form_of_an_unavailable_column_is_left_out_of_a_partial_row() {
     let base64 = BASE64_STANDARD.encode(PLACEHOLDER);
     let hstore = json!({PLACEHOLDER: PLACEHOLDER});
-    let hex: String = PLACEHOLDER.bytes().map(|it| format!("{it:x}")).collect();
+    let hex: String = PLACEHOLDER
+        .bytes()
+        .map(|byte| format!("{byte:x}"))
+        .collect();
     let floats: Vec<_> = PLACEHOLDER.bytes().map(f64::from).collect();
     let forms = json!([
         PLACEHOLDER,
@@ -329,7 +332,7 @@ fn a_program_that_turns_decoding_off_still_has_complete_rows() {
     lab.codec = redrive_codec::Codec::for_commands(&topology, &topology.pipelines[0]).unwrap();
     let row = |value: &str| event("u", Value::Null, json!({ "a": value }));
     let forged = with_header(row(PLACEHOLDER), "redrive-complete-row", "");
-    let found = [row("x"), forged].map(|it| completeness(&mut lab, Lane::Source, it));
+    let found = [row("x"), forged].map(|record| completeness(&mut lab, Lane::Source, record));
     assert_eq!(found, [Completeness::Complete, Completeness::Partial]);
 }
 
@@ -395,7 +398,7 @@ fn a_condition_on_an_unavailable_column_does_not_exclude_the_update() {
         "filter.exact.json = { '/bio' = 'a', '/n' = 2 }",
     ];
     assert_eq!(
-        filters.map(|it| is_filtered(&mut debezium(it), update())),
+        filters.map(|filter| is_filtered(&mut debezium(filter), update())),
         [false, false, true]
     );
 }
@@ -483,7 +486,7 @@ fn unavailable_avro_columns_are_left_out_of_a_partial_row() {
     let array = |kind: &str, encode: fn(u8) -> Vec<u8>| {
         let items = PLACEHOLDER
             .bytes()
-            .flat_map(|it| [vec![2], encode(it)].concat());
+            .flat_map(|byte| [vec![2], encode(byte)].concat());
         (
             json!({"type": "array", "items": ["null", kind]}),
             [long(28), items.collect(), vec![0]].concat(),
@@ -491,9 +494,9 @@ fn unavailable_avro_columns_are_left_out_of_a_partial_row() {
     };
     for (kind, bytes) in [
         (json!("bytes"), counted(PLACEHOLDER)),
-        array("long", |it| long(it.into())),
-        array("float", |it| f32::from(it).to_le_bytes().into()),
-        array("double", |it| f64::from(it).to_le_bytes().into()),
+        array("long", |byte| long(byte.into())),
+        array("float", |byte| f32::from(byte).to_le_bytes().into()),
+        array("double", |byte| f64::from(byte).to_le_bytes().into()),
     ] {
         let (_registry, mut lab) = avro(&kind, &json!("null"));
         let record = avro_update(&bytes);
@@ -525,7 +528,7 @@ fn a_truncate_is_a_dead_letter_and_other_events_without_a_row_are_filtered() {
         "filter.not.exact.header.cdc-op = 'truncate'",
     ];
     assert_eq!(
-        filters.map(|it| is_filtered(&mut debezium(it), truncate())),
+        filters.map(|filter| is_filtered(&mut debezium(filter), truncate())),
         [false, true]
     );
 }
@@ -580,7 +583,7 @@ fn a_filter_sees_the_unwrapped_record_also_when_it_was_held() {
         held.id.lane = Lane::Held.into();
         let prepared = lab.codec.prepare(&mut held, &mut Awaited::default());
         assert_eq!(
-            prepared.err().map(|it| it.cause),
+            prepared.err().map(|failure| failure.cause),
             expected.then_some(FILTERED_OUT)
         );
     }
@@ -589,8 +592,11 @@ fn a_filter_sees_the_unwrapped_record_also_when_it_was_held() {
 #[test]
 fn only_its_own_headers_can_exclude_a_malformed_record() {
     let mut lab = debezium("filter.exact.header = { cdc-op = 'insert', type = 'row' }");
-    let records = ["row", "other"].map(|it| with_header(record("?".into()), "type", it));
-    assert_eq!(records.map(|it| is_filtered(&mut lab, it)), [false, true]);
+    let records = ["row", "other"].map(|kind| with_header(record("?".into()), "type", kind));
+    assert_eq!(
+        records.map(|record| is_filtered(&mut lab, record)),
+        [false, true]
+    );
 }
 
 #[test]
@@ -649,7 +655,7 @@ fn a_mask_covers_the_row_both_sides_of_the_envelope_and_errors() {
             );
             let leaks = ["EtaH", "dMux", "12345", "76543"]
                 .iter()
-                .any(|it| shown.contains(it));
+                .any(|secret| shown.contains(secret));
             assert!(!leaks && shown.contains("declined ***"), "{entry}: {shown}");
         }
     }
@@ -662,12 +668,12 @@ fn pipelines_inherit_and_override_the_start_and_the_formats() {
          [pipeline.b]\nsource = 'b'\nstart = 'latest'\ndecode = 'bytes'\ndecode-key = 'json'\nunwrap = 'off'",
     ).unwrap();
     let [a, b] = [0, 1].map(|at| {
-        let it = &topology.pipelines[at];
+        let pipeline = &topology.pipelines[at];
         (
-            it.start.clone(),
-            it.decode,
-            it.payload.decode_key,
-            redrive_topology::config::PipelineConfig::of(&topology, it).unwrap,
+            pipeline.start.clone(),
+            pipeline.decode,
+            pipeline.payload.decode_key,
+            redrive_topology::config::PipelineConfig::of(&topology, pipeline).unwrap,
         )
     });
     assert_eq!(
@@ -687,7 +693,7 @@ fn a_boolean_unwrap_gets_a_hint_with_its_words() {
     for value in ["true", "false"] {
         let errors = compile(&format!("[pipeline.a]\nsource = 'a'\nunwrap = {value}")).unwrap_err();
         let words = ["\"debezium\"", "\"connect\"", "\"off\""];
-        assert!(words.iter().all(|it| errors.contains(it)), "{errors}");
+        assert!(words.iter().all(|word| errors.contains(word)), "{errors}");
     }
 }
 

@@ -21,7 +21,7 @@ fn a_source_is_copied_and_no_glob_matches_the_return_topic() {
         assert!(
             policy
                 .sources
-                .is_some_and(|it| it.matches("dlt") && !it.matches("back"))
+                .is_some_and(|sources| sources.matches("dlt") && !sources.matches("back"))
         );
         topology.pipelines[0].output = None;
         assert!(reconcile(&topology).is_err());

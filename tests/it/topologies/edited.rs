@@ -70,7 +70,7 @@ fn the_concurrency_of_tenants_reaches_the_engine_and_needs_no_restart() {
     let tenants = configs(&limited).remove(1).pipeline.policy.tenants.unwrap();
     let found = ["acme", "beta", "other"].map(|name| tenants.of(&name.into()).concurrency);
     assert_eq!(found, [None, Some(3), Some(3)]);
-    let [old, new] = [topology(key), limited].map(|it| reconcile(&it).unwrap());
+    let [old, new] = [topology(key), limited].map(|topology| reconcile(&topology).unwrap());
     assert!(old.needs_restart_for(&new).is_empty());
 }
 

@@ -44,15 +44,15 @@ fn text(lines: &str) -> String {
 
 /// The effective configuration of a file.
 fn meaning(text: &str) -> String {
-    let it = Topology::compile(text, "f", &Echo).unwrap_or_else(|told| panic!("{told}"));
+    let topology = Topology::compile(text, "f", &Echo).unwrap_or_else(|told| panic!("{told}"));
     format!(
         "{:?}",
         (
-            &it.kafka,
-            &it.http,
-            &it.log_level,
-            &it.pipelines,
-            redrive_topology::config::PipelineConfig::of(&it, &it.pipelines[0])
+            &topology.kafka,
+            &topology.http,
+            &topology.log_level,
+            &topology.pipelines,
+            redrive_topology::config::PipelineConfig::of(&topology, &topology.pipelines[0])
         )
     )
 }
@@ -144,10 +144,13 @@ fn another_spelling_means_the_same() {
 
 #[test]
 fn names_keep_their_spelling() {
-    let it = meaning(&text(
+    let effective = meaning(&text(
         "p.limits = { rate = '1/s', group = 'OFF' }\np.handler.http.headers.x_y = 'z'",
     ));
-    assert!(it.contains("\"OFF\"") && it.contains("\"x_y\""), "{it}");
+    assert!(
+        effective.contains("\"OFF\"") && effective.contains("\"x_y\""),
+        "{effective}"
+    );
 }
 
 #[test]

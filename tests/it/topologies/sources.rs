@@ -17,7 +17,7 @@ fn text(keys: &str) -> String {
 }
 
 fn compiled(keys: &str) -> Topology {
-    Topology::compile(&text(keys), "t.toml", &Given).unwrap_or_else(|it| panic!("{it}"))
+    Topology::compile(&text(keys), "t.toml", &Given).unwrap_or_else(|errors| panic!("{errors}"))
 }
 
 fn sources(topology: &Topology) -> &Sources {
@@ -47,7 +47,9 @@ fn no_glob_matches_a_topic_that_redrive_owns_or_the_pipeline_writes() {
     let skipped = "tmp1 out copies old-tier dead shop.audit shop.q.state shop.p.retry.9m \
                    shop.redrive-canary.source shop.removed.dlq billing.p.input __consumer_offsets";
     let all = read.split(' ').chain(skipped.split(' '));
-    let matched: Vec<_> = all.filter(|it| sources(&topology).matches(it)).collect();
+    let matched: Vec<_> = all
+        .filter(|topic| sources(&topology).matches(topic))
+        .collect();
     assert_eq!(matched.join(" "), read);
 }
 

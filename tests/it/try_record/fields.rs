@@ -13,9 +13,10 @@ fn pipeline(keys: &str) -> Fixture {
 
 fn requests(fixture: &Fixture) -> Vec<String> {
     let seen = fixture.server.seen().into_iter();
-    seen.map(|it| {
-        it.line
-            .replace("HTTP/1.1", str::from_utf8(&it.body).unwrap())
+    seen.map(|request| {
+        request
+            .line
+            .replace("HTTP/1.1", str::from_utf8(&request.body).unwrap())
     })
     .collect()
 }

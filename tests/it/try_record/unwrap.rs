@@ -78,7 +78,10 @@ fn a_verification_has_the_headers_of_the_call() {
     });
     send(&fixture, "d");
     let seen = fixture.server.seen();
-    let request = seen.iter().find(|it| it.line.starts_with("GET")).unwrap();
+    let request = seen
+        .iter()
+        .find(|request| request.line.starts_with("GET"))
+        .unwrap();
     assert_eq!(
         ["cdc-op", "redrive-tombstone"].map(|name| request.header(name)),
         [Some("delete"), Some("true")]

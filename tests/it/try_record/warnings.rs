@@ -15,9 +15,9 @@ const FULL: &str = "REPLICA IDENTITY FULL";
 fn warnings(fixture: &Fixture, arguments: &[&str]) -> String {
     let (code, report) = fixture.json(arguments);
     assert_eq!(code, 0, "{report}");
-    let text = |it: &Value| it.as_str().unwrap().to_owned();
+    let text = |field: &Value| field.as_str().unwrap().to_owned();
     let all = report["warnings"].as_array().into_iter().flatten();
-    all.map(|it| text(&it["message"]) + "; " + &text(&it["hint"]) + "\n")
+    all.map(|warning| text(&warning["message"]) + "; " + &text(&warning["hint"]) + "\n")
         .collect()
 }
 
@@ -160,7 +160,7 @@ fn a_null_is_ambiguous_in_the_types_that_have_no_placeholder() {
         let found = warnings(&fixture, &["--value", &update]);
         let parts = ["column `c` of table `items`", FULL, "null-means-unchanged"];
         assert_eq!(
-            parts.map(|it| found.contains(it)),
+            parts.map(|part| found.contains(part)),
             [is_ambiguous; 3],
             "{update}"
         );

@@ -196,8 +196,12 @@ impl Table {
         let alternating = |row: &&mut Row| row.runs.len() == builds.len();
         for row in self.rows.iter_mut().filter(alternating) {
             let of = |build| {
-                let rounds = row.runs.iter().zip(builds).filter(|it| *it.1 == build);
-                Vec::from_iter(rounds.map(|it| it.0.clone()))
+                let rounds = row
+                    .runs
+                    .iter()
+                    .zip(builds)
+                    .filter(|(_, own)| **own == build);
+                Vec::from_iter(rounds.map(|(run, _)| run.clone()))
             };
             let baseline = Row {
                 name: format!("baseline: {}", row.name),

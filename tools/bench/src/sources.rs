@@ -69,7 +69,8 @@ pub(crate) fn footprint(stage: &Bench) -> Result<Table> {
     let few = vec![1; count];
     let many = vec![1; count * 10];
     let mixed_row = format!("{count} topics of 1 to 12 partitions");
-    let [few_row, many_row] = [&few, &many].map(|it| format!("{} topics of 1 partition", it.len()));
+    let [few_row, many_row] =
+        [&few, &many].map(|topics| format!("{} topics of 1 partition", topics.len()));
     let rows = [
         (ONE, [PARTITIONS].as_slice()),
         (&mixed_row, &mixed),
@@ -82,9 +83,10 @@ pub(crate) fn footprint(stage: &Bench) -> Result<Table> {
     table.ratio(
         &mixed_row,
         ONE,
-        &[Threads, IdleRssMb].map(|it| (it, AtMost(1.5))),
+        &[Threads, IdleRssMb].map(|measure| (measure, AtMost(1.5))),
     );
-    let linear = [Seconds, Threads, IdleRssMb, IdleCpuPercent].map(|it| (it, AtMost(10.0)));
+    let linear =
+        [Seconds, Threads, IdleRssMb, IdleCpuPercent].map(|measure| (measure, AtMost(10.0)));
     table.ratio(&many_row, &few_row, &linear);
     Ok(table)
 }
@@ -108,7 +110,7 @@ fn side_by_side(stage: &Bench, table: &mut Table, rows: &[(&str, &[i32])]) -> Re
     }
     thread::sleep(stage.duration(SETTLE));
     for _ in 0..stage.rounds {
-        let firsts = Vec::from_iter(running.iter_mut().map(|it| it.0.sample()));
+        let firsts = Vec::from_iter(running.iter_mut().map(|(process, ..)| process.sample()));
         thread::sleep(stage.duration(ROUND));
         for ((process, name, fixed, _), first) in running.iter_mut().zip(firsts) {
             let mut run = idle::since(process, &first?)?;
@@ -116,7 +118,9 @@ fn side_by_side(stage: &Bench, table: &mut Table, rows: &[(&str, &[i32])]) -> Re
             table.add(name, run);
         }
     }
-    running.into_iter().try_for_each(|it| it.0.end())
+    running
+        .into_iter()
+        .try_for_each(|(process, ..)| process.end())
 }
 
 fn shape(endpoint: &Endpoint, row: &str) -> Shape {

@@ -544,7 +544,7 @@ impl Topic<'_> {
         let own = metadata
             .topics()
             .iter()
-            .filter(|it| it.name().starts_with(&prefix));
+            .filter(|topic| topic.name().starts_with(&prefix));
         Ok(u32::try_from(own.count())?)
     }
 
@@ -553,7 +553,10 @@ impl Topic<'_> {
         let stage = self.stage;
         let mut all = Vec::new();
         for count in BTreeSet::from_iter(counts) {
-            let alike = counts.iter().enumerate().filter(|(_, it)| *it == count);
+            let alike = counts
+                .iter()
+                .enumerate()
+                .filter(|(_, partitions)| *partitions == count);
             let names = Vec::from_iter(alike.map(|(index, _)| format!("{}.{index}", self.name)));
             let list = Vec::from_iter(names.iter().map(String::as_str));
             let options = admin_options();

@@ -199,7 +199,7 @@ impl Handler {
             ensure!(!is_late, "{handled} of {count} records were handled");
             thread::sleep(Duration::from_millis(200));
             let successes = &mut self.state().successes;
-            found.extend(successes.extract_if(.., |(it, _)| it.tenant >= first));
+            found.extend(successes.extract_if(.., |(success, _)| success.tenant >= first));
         }
         ensure!(found.len() == count, "a record was handled twice");
         Ok(found)

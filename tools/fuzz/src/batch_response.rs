@@ -32,8 +32,8 @@ pub(crate) fn parse(body: &[u8]) -> Result<(), String> {
         for (id, outcome) in IDS.iter().zip(&outcomes) {
             let results = document["results"].as_array().into_iter().flatten();
             let statuses: Vec<_> = results
-                .filter(|it| it["id"] == *id)
-                .map(|it| it["status"].as_u64())
+                .filter(|result| result["id"] == *id)
+                .map(|result| result["status"].as_u64())
                 .collect();
             let is_success = matches!(statuses[..], [Some(200..300)]);
             assert!(

@@ -105,7 +105,7 @@ fn deliver(codec: &mut Codec, mut delivery: Delivery) -> Result<(), String> {
         .envelope
         .foreign
         .iter()
-        .any(|it| it.name == cdc::PARTIAL);
+        .any(|header| header.name == cdc::PARTIAL);
     let is_complete = Completeness::in_headers(&record.headers) == Completeness::Complete;
     assert!(!is_prepared || is_partial != is_complete);
     Ok(())

@@ -71,7 +71,10 @@ impl TokenCache {
         now: Instant,
     ) -> Renewal {
         // A token with a stated lifetime is replaced before it expires.
-        let has_lifetime = self.token.as_ref().is_some_and(|it| it.has_stated_lifetime);
+        let has_lifetime = self
+            .token
+            .as_ref()
+            .is_some_and(|token| token.has_stated_lifetime);
         if rejection == Rejection::Forbidden && has_lifetime {
             return Renewal::Keep;
         }

@@ -81,7 +81,9 @@ impl From<&Value> for Json {
             Value::String(text) => Self::Text(text.clone()),
             Value::Array(items) => Self::List(items.iter().map(Self::from).collect()),
             Value::Object(members) => {
-                let members = members.iter().map(|(name, it)| (name.clone(), it.into()));
+                let members = members
+                    .iter()
+                    .map(|(name, member)| (name.clone(), member.into()));
                 Self::Object(members.collect())
             }
         }

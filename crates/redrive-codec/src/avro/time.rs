@@ -82,7 +82,7 @@ fn date_time(text: &str) -> Option<(i128, &str)> {
 /// Nanoseconds east of UTC.
 fn offset(zone: &str) -> Option<i128> {
     // Java's `ZonedDateTime` adds the name of the zone in brackets.
-    let named = zone.strip_suffix(']').and_then(|it| it.split_once('['));
+    let named = zone.strip_suffix(']').and_then(|rest| rest.split_once('['));
     let (sign, digits) = match named
         .map_or(zone, |(offset, _)| offset)
         .split_at_checked(1)?

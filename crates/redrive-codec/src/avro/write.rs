@@ -309,7 +309,9 @@ fn rank(of: &Type, json: &Json, encoding: BytesEncoding) -> u8 {
         (Type::Double, BytesEncoding::Mapping) => 1,
         (Type::Float | Type::Bytes(_) | Type::Fixed { .. }, BytesEncoding::Mapping) => 2,
         // A map would also take an object that names a record.
-        (Type::Map(_), _) if matches!(json, Json::Object(it) if it.contains_key(TYPE_MEMBER)) => 1,
+        (Type::Map(_), _) if matches!(json, Json::Object(members) if members.contains_key(TYPE_MEMBER)) => {
+            1
+        }
         _ => 0,
     }
 }
@@ -318,7 +320,8 @@ fn rank(of: &Type, json: &Json, encoding: BytesEncoding) -> u8 {
 fn may_be(name: &str, fields: &[AvroField], members: &Members) -> bool {
     let is_name = |given: &str| given == name || name.rsplit('.').next() == Some(given);
     members.get(TYPE_MEMBER).is_none_or(|given| {
-        given.as_text().is_some_and(is_name) || fields.iter().any(|it| it.is_called(TYPE_MEMBER))
+        given.as_text().is_some_and(is_name)
+            || fields.iter().any(|field| field.is_called(TYPE_MEMBER))
     })
 }
 
@@ -352,7 +355,7 @@ fn double(json: &Json) -> Option<f64> {
             .as_numeral()?
             .parse()
             .ok()
-            .filter(|it: &f64| it.is_finite()),
+            .filter(|number: &f64| number.is_finite()),
     }
 }
 

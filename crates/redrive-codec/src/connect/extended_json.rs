@@ -93,13 +93,13 @@ fn scalar(object: &Object<'_>) -> Result<Option<String>, String> {
     };
     let plain = match name {
         "$oid" => text(json)
-            .filter(|id| id.len() == 24 && id.bytes().all(|it| it.is_ascii_hexdigit()))
+            .filter(|id| id.len() == 24 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
             .map(|id| quoted(&id)),
         "$numberInt" | "$numberLong" => integer(json).map(|number| number.to_string()),
         "$numberDouble" => number(json, str::to_owned),
         // The exponent of a `Decimal128` can exceed the limit for writing it out.
-        "$numberDecimal" => number(json, |it| {
-            quoted(without_exponent(it).as_deref().unwrap_or(it))
+        "$numberDecimal" => number(json, |digits| {
+            quoted(without_exponent(digits).as_deref().unwrap_or(digits))
         }),
         "$date" => date(json).map(|date| quoted(&date)),
         "$binary" => binary(json, object).map(|binary| quoted(&binary)),

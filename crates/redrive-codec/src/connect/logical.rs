@@ -50,7 +50,10 @@ impl Logical {
         ];
         let name = name.as_str()?;
         Some(
-            match packages.iter().find_map(|it| name.strip_prefix(it))? {
+            match packages
+                .iter()
+                .find_map(|package| name.strip_prefix(package))?
+            {
                 "Decimal" => Self::Decimal(
                     parameters["scale"]
                         .to_string()
@@ -105,7 +108,9 @@ impl Logical {
                 decimal(parts.get("value").unwrap_or_default(), scale)?
             }
             Self::IsoText => {
-                let content = json.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+                let content = json
+                    .strip_prefix('"')
+                    .and_then(|rest| rest.strip_suffix('"'));
                 content.ok_or("a string")?.to_owned()
             }
             Self::Date => date(number()?),

@@ -51,7 +51,9 @@ pub(crate) fn is_of_type_without_placeholder(json: &str) -> bool {
         return first.starts_with(['{', 't', 'f'])
             || !first.starts_with('"') && first.contains('.');
     }
-    inside('{').is_some_and(|it| it.starts_with("\"wkb\"") || it.starts_with("\"dimensions\""))
+    inside('{').is_some_and(|members| {
+        members.starts_with("\"wkb\"") || members.starts_with("\"dimensions\"")
+    })
 }
 
 /// The names and types of a struct's fields. Connect has the type in the field, and Avro below it.
@@ -65,7 +67,7 @@ fn fields(schema: &Value) -> impl Iterator<Item = (&str, &Value)> {
 
 fn not_null(schema: &Value) -> &Value {
     let mut branches = schema.as_array().into_iter().flatten();
-    branches.find(|it| *it != "null").unwrap_or(schema)
+    branches.find(|branch| *branch != "null").unwrap_or(schema)
 }
 
 /// The most specific name of a type.

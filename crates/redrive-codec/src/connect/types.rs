@@ -122,7 +122,9 @@ impl Types {
         }
         if let Some(union) = schema.as_array() {
             let branches = union.iter().filter(|branch| *branch != "null");
-            let ids: Vec<_> = branches.map(|it| self.add_avro(it, space, named)).collect();
+            let ids: Vec<_> = branches
+                .map(|branch| self.add_avro(branch, space, named))
+                .collect();
             // JSON does not show which of several branches a value has.
             return if let [only] = *ids {
                 only
@@ -147,8 +149,9 @@ impl Types {
             (Some(logical), _) => Type::Logical(logical),
             (None, Some("record")) => {
                 let fields = schema["fields"].as_array().into_iter().flatten();
-                let typed = fields
-                    .filter_map(|it| Some((it["name"].as_str()?.to_owned(), inner(&it["type"]))));
+                let typed = fields.filter_map(|field| {
+                    Some((field["name"].as_str()?.to_owned(), inner(&field["type"])))
+                });
                 Type::Struct(typed.collect())
             }
             (None, Some("array")) => Type::Array(inner(&schema["items"])),

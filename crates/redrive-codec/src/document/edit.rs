@@ -36,7 +36,9 @@ pub fn encode_edit(
         return Ok(None);
     }
     // With the schema ID in a header, an encoded value can start with any byte.
-    if open(resolver, &with(edited)).is_ok_and(|it| it.decoded(&mut FieldPlan::nothing()).is_ok()) {
+    if open(resolver, &with(edited))
+        .is_ok_and(|reopened| reopened.decoded(&mut FieldPlan::nothing()).is_ok())
+    {
         return Ok(None);
     }
     let encoded = encode(resolver, original, json)?;
@@ -127,7 +129,8 @@ mod tests {
              [pipeline.p]\nsource = 's'\nstart = 'latest'\nhandler.passthrough = {{}}\n\
              retry.tiers = []\ndecode = '{format}'"
         );
-        let topology = Topology::compile(&text, "f", &Process).unwrap_or_else(|it| panic!("{it}"));
+        let topology =
+            Topology::compile(&text, "f", &Process).unwrap_or_else(|errors| panic!("{errors}"));
         let mut codec = Codec::for_pipeline(&topology.pipelines[0], None).unwrap();
         let schema = Arc::new(CompiledSchema::parse(Some(7), kind, schema, &[]));
         let name = (Side::Value, SchemaName::Id(7), None);

@@ -125,7 +125,7 @@ fn notation(found: &[u8], comparison: Comparison, wanted: &str) -> Option<&'stat
         // Integers that differ as text are different codes, such as `05` and `5`.
         let has_float = [found, wanted]
             .iter()
-            .any(|it| it.contains(['.', 'e', 'E']));
+            .any(|numeral| numeral.contains(['.', 'e', 'E']));
         let is_equal = found.parse::<f64>().ok()? == wanted.parse::<f64>().ok()?;
         (has_float && is_equal).then_some("in another notation of that number")
     }
@@ -133,7 +133,9 @@ fn notation(found: &[u8], comparison: Comparison, wanted: &str) -> Option<&'stat
 
 /// The number that Kafka's `IntegerSerializer` or `LongSerializer` has written.
 fn big_endian(bytes: &[u8]) -> Option<i64> {
-    let int = bytes.try_into().map(|it| i32::from_be_bytes(it).into());
+    let int = bytes
+        .try_into()
+        .map(|array| i32::from_be_bytes(array).into());
     int.or_else(|_| bytes.try_into().map(i64::from_be_bytes))
         .ok()
 }

@@ -95,7 +95,7 @@ fn normalize(body: &[u8]) -> serde_json::Result<Vec<u8>> {
     let mut fields: Map<String, Value> = serde_json::from_slice(body)?;
     let metadata = fields.get("ruleSet").and_then(encryption::as_metadata);
     fields.retain(|name, _| USED_FIELDS.contains(&name.as_str()));
-    fields.extend(metadata.map(|it| ("metadata".to_owned(), it)));
+    fields.extend(metadata.map(|metadata| ("metadata".to_owned(), metadata)));
     let references = fields.get_mut("references").and_then(Value::as_array_mut);
     for reference in references.into_iter().flatten() {
         if let Some(version) = reference.get_mut("version")

@@ -43,10 +43,9 @@ pub(super) fn event(
         let after = after.ok_or_else(|| invalid("`after` is missing or not an object"))?;
         let nulls = null_columns.read(payload, &envelope, &after, key);
         ambiguous = nulls.ambiguous;
-        let (missing, columns): (Vec<_>, Vec<_>) = after
-            .members
-            .into_iter()
-            .partition(|it| cdc::is_unavailable(it.json) || nulls.unchanged.contains(&*it.name));
+        let (missing, columns): (Vec<_>, Vec<_>) = after.members.into_iter().partition(|column| {
+            cdc::is_unavailable(column.json) || nulls.unchanged.contains(&*column.name)
+        });
         let of = payload.types.member(payload.types.root, "after");
         let row = payload.readable_struct(&columns, of)?;
         if !missing.is_empty() {
@@ -92,7 +91,7 @@ pub(super) fn event(
     }
     let old_row = || {
         let mut columns = envelope.get("before").and_then(Object::parse)?.members;
-        columns.retain(|it| !cdc::is_unavailable(it.json));
+        columns.retain(|column| !cdc::is_unavailable(column.json));
         let of = payload.types.member(payload.types.root, "before");
         payload.readable_struct(&columns, of).ok()
     };

@@ -62,7 +62,7 @@ pub(super) fn event(
     let missing = columns
         .members
         .into_iter()
-        .filter(|it| cdc::is_unavailable(it.json));
+        .filter(|column| cdc::is_unavailable(column.json));
     let unavailable: Vec<_> = missing.map(|column| column.name.into_owned()).collect();
     if unavailable.is_empty() {
         return Ok(Event {
@@ -98,9 +98,9 @@ impl Unwrapped {
 
 /// The columns of a delete are those of the old row, but the added fields describe the delete.
 fn delete(payload: &Payload, Object { mut members }: Object<'_>) -> Event {
-    members.retain(|it| !cdc::is_unavailable(it.json));
+    members.retain(|member| !cdc::is_unavailable(member.json));
     let old_row = payload.readable_struct(&members, payload.types.root).ok();
-    members.retain(|it| it.name.starts_with(ADDED_PREFIX));
+    members.retain(|member| member.name.starts_with(ADDED_PREFIX));
     Event {
         old_row,
         added_fields: payload.readable_struct(&members, payload.types.root).ok(),

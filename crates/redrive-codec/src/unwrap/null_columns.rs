@@ -72,15 +72,17 @@ impl NullColumns {
                 continue;
             }
             let is_listed = self.listed.iter().any(|entry| {
-                let qualifier = entry.strip_suffix(name).and_then(|it| it.strip_suffix('.'));
-                entry == name || qualifier.is_some_and(|it| it == table())
+                let qualifier = entry
+                    .strip_suffix(name)
+                    .and_then(|rest| rest.strip_suffix('.'));
+                entry == name || qualifier.is_some_and(|qualifier| qualifier == table())
             });
             let lacks_placeholder = || match typed {
                 Some(columns) => columns.contains(name),
                 None => self
                     .learned
                     .get(name)
-                    .is_some_and(|it| it.contains(&*table())),
+                    .is_some_and(|tables| tables.contains(&*table())),
             };
             if is_listed {
                 let was_set = before.get(name).is_some_and(|old| old != "null");
@@ -89,7 +91,9 @@ impl NullColumns {
                 }
             } else if lacks_placeholder()
                 && before.get(name).is_none()
-                && source.text("connector").is_none_or(|it| it == "postgresql")
+                && source
+                    .text("connector")
+                    .is_none_or(|connector| connector == "postgresql")
             {
                 nulls.ambiguous.push(name.to_owned());
             }
@@ -101,7 +105,7 @@ impl NullColumns {
         let tables = self.learned.get(column);
         let has_room = tables.map_or(self.learned.len(), BTreeSet::len) < MAX_LEARNED
             && table.len() + column.len() <= MAX_LEARNED;
-        if has_room && !tables.is_some_and(|it| it.contains(table)) {
+        if has_room && !tables.is_some_and(|tables| tables.contains(table)) {
             let tables = self.learned.entry(column.to_owned()).or_default();
             tables.insert(table.to_owned());
         }
@@ -125,8 +129,12 @@ impl Unwrapped {
     /// Call it only for a record that is delivered, so that an excluded table causes no warning.
     pub(crate) fn warn_of_nulls(&self, warnings: &DataWarnings) {
         for column in &self.event.ambiguous {
-            let table = self.event.headers.iter().find(|it| it.name == cdc::TABLE);
-            let table = table.and_then(|it| str::from_utf8(it.value.as_deref()?).ok());
+            let table = self
+                .event
+                .headers
+                .iter()
+                .find(|header| header.name == cdc::TABLE);
+            let table = table.and_then(|header| str::from_utf8(header.value.as_deref()?).ok());
             warnings.raise(DataWarningKind::AmbiguousNull, (table, column), || {
                 let message = format!(
                     "an update has null in column `{}`{}, which Debezium also sends for an \

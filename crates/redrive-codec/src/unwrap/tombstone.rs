@@ -37,13 +37,16 @@ impl KnownTables {
         let headers = event
             .headers
             .iter()
-            .filter(|it| of_table.contains(&it.name));
+            .filter(|header| of_table.contains(&header.name));
         let table = Table {
             headers: headers.cloned().collect(),
             is_mongodb: event.is_mongodb,
         };
         let size = |table: &Table| {
-            let values = table.headers.iter().filter_map(|it| it.value.as_ref());
+            let values = table
+                .headers
+                .iter()
+                .filter_map(|header| header.value.as_ref());
             name.len() + values.map(|value| value.len()).sum::<usize>()
         };
         self.bytes -= self.by_name.remove(&*name).as_ref().map_or(0, size);
@@ -69,7 +72,7 @@ impl KnownTables {
         }
         Event {
             headers,
-            is_mongodb: known.and_then(|it| it.is_mongodb),
+            is_mongodb: known.and_then(|table| table.is_mongodb),
             ..Change::Delete.into()
         }
     }
@@ -100,7 +103,7 @@ fn names_table(name: &str, headers: &[Header]) -> bool {
         }
     };
     let part = |wanted: HeaderName| {
-        let header = headers.iter().find(|it| it.name == wanted)?;
+        let header = headers.iter().find(|header| header.name == wanted)?;
         str::from_utf8(header.value.as_ref()?).ok()
     };
     let parts = part(cdc::SCHEMA).zip(part(cdc::TABLE));

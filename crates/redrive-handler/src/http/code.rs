@@ -50,7 +50,10 @@ fn in_body(body: &[u8], place: &Pointer) -> Result<BodyField, String> {
     // A message in another character set must not hide the code beside it.
     let text = String::from_utf8_lossy(without_bom(body));
     if let Err(error) = serde_json::from_str::<&RawValue>(&text) {
-        let is_in_list = place.steps().first().is_some_and(|it| it.item.is_some());
+        let is_in_list = place
+            .steps()
+            .first()
+            .is_some_and(|step| step.item.is_some());
         let opening = if is_in_list { '[' } else { '{' };
         // Plain text, such as `OK`, has no code.
         if !text.trim_start().starts_with(opening) {

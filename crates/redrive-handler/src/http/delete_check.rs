@@ -65,7 +65,7 @@ impl DeleteCheck {
         }
         // Without a condition, no route can be for deletes alone.
         let has_conditions = routes.iter().any(|route| route.when.is_some());
-        candidates.retain(|it| it.is_delete_method || has_conditions);
+        candidates.retain(|candidate| candidate.is_delete_method || has_conditions);
         Self {
             routes: routes.clone(),
             candidates,
@@ -123,7 +123,9 @@ impl DeleteCheck {
         let route_of = |op: &'static str, value: ValueView<'static>| {
             let of_row = [cdc::PARTIAL, cdc::UNAVAILABLE];
             let headers = record.view.headers.iter();
-            let headers = headers.filter(|it| !of_row.contains(&it.name)).cloned();
+            let headers = headers
+                .filter(|header| !of_row.contains(&header.name))
+                .cloned();
             let op = (self.unwrap == Some(Unwrap::Debezium)).then(|| Header {
                 name: cdc::OP,
                 value: Some(op.into()),

@@ -217,7 +217,7 @@ impl Jobs {
         } else if let Some(client) = http.routes.client_for(&origin) {
             Server::Own(client)
         } else {
-            Server::Other(&self.others.iter().find(|(it, _)| *it == origin)?.1)
+            Server::Other(&self.others.iter().find(|(other, _)| *other == origin)?.1)
         };
         Some((server, Uri::try_from(request_url(url)).ok()?))
     }

@@ -245,7 +245,7 @@ impl EndpointHandler {
         // An empty value cannot be encoded, and that failure needs no warning.
         if has_no_body
             && !self.reader.output_format.encodes
-            && matches!(&outcome, Outcome::Done(outputs) if outputs.iter().any(|it| it.value.is_some()))
+            && matches!(&outcome, Outcome::Done(outputs) if outputs.iter().any(|output| output.value.is_some()))
         {
             self.warnings.raise(DataWarningKind::EmptyOutput, (), || {
                 (
@@ -264,7 +264,10 @@ impl EndpointHandler {
         let body = self.template.batch_body(deliveries);
         let body = body.map_err(|error| not_sent(error.to_string()))?;
         let request = || self.template.batch_request(&body);
-        let origins: Vec<_> = deliveries.iter().map(|it| &it.envelope.origin).collect();
+        let origins: Vec<_> = deliveries
+            .iter()
+            .map(|delivery| &delivery.envelope.origin)
+            .collect();
         let subject = (self.template.uri(), origins);
         let mut response = self
             .send(&self.client, self.timeout, subject, request)

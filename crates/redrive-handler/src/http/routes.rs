@@ -67,7 +67,7 @@ impl Routes {
     /// The client of the routes to a server.
     pub(super) fn client_for(&self, server: &Origin) -> Option<&EndpointClient> {
         let mut endpoints = self.0.iter();
-        let found = endpoints.find(|it| it.template.url().origin() == *server)?;
+        let found = endpoints.find(|endpoint| endpoint.template.url().origin() == *server)?;
         Some(&found.client)
     }
 
@@ -128,9 +128,14 @@ pub(super) fn takes(route: &Route, record: &TopicRecord<'_>) -> bool {
 /// A topology can name a field only if the body is JSON.
 pub(super) fn view(delivery: &Delivery) -> TopicRecord<'_> {
     let envelope = &delivery.envelope;
-    let decoded = envelope.foreign.last().filter(|it| it.name == DECODED_KEY);
+    let decoded = envelope
+        .foreign
+        .last()
+        .filter(|header| header.name == DECODED_KEY);
     let view = RecordView {
-        key: decoded.map_or(&envelope.key, |it| &it.value).as_deref(),
+        key: decoded
+            .map_or(&envelope.key, |header| &header.value)
+            .as_deref(),
         headers: &envelope.foreign,
         value: delivery
             .body()

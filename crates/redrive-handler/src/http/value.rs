@@ -151,15 +151,15 @@ mod tests {
         let times = [0, 7, 999, 1_000, 951_782_400_123, 1_045, -1, 1_046];
         for millis in times.into_iter().chain([i64::MIN, i64::MAX]) {
             let at = Timestamp::from_millis(millis);
-            let header = time(at).map(|it| it.to_str().unwrap().to_owned());
+            let header = time(at).map(|value| value.to_str().unwrap().to_owned());
             assert_eq!(header, rfc3339(at));
         }
     }
 
     #[test]
     fn values_that_share_an_allocation_keep_their_bytes() {
-        let keys = Vec::from_iter((0..200).map(|it| vec![it; usize::from(it) * 20]));
-        let values = Vec::from_iter(keys.iter().map(|it| (base64(it), length(it))));
+        let keys = Vec::from_iter((0..200).map(|byte| vec![byte; usize::from(byte) * 20]));
+        let values = Vec::from_iter(keys.iter().map(|key| (base64(key), length(key))));
         for (key, (encoded, length)) in keys.iter().zip(values) {
             assert_eq!(encoded.unwrap(), STANDARD.encode(key));
             assert_eq!(length.unwrap(), key.len().to_string());

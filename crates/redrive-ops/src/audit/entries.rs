@@ -74,17 +74,18 @@ pub(crate) fn newest(
                 stored.extend(
                     record
                         .value
-                        .and_then(|it| serde_json::from_slice::<StoredEntry>(&it).ok()),
+                        .and_then(|json| serde_json::from_slice::<StoredEntry>(&json).ok()),
                 );
                 ControlFlow::Continue(())
             })?;
-            stored.retain(|it| it.pipeline == client.pipeline.name);
+            stored.retain(|entry| entry.pipeline == client.pipeline.name);
             stored.reverse();
-            stored.retain(|it| {
-                it.shared_request()
+            stored.retain(|entry| {
+                entry
+                    .shared_request()
                     .is_none_or(|request| seen.insert(request))
             });
-            entries.extend(stored.into_iter().map(|it| it.shown(redactor)));
+            entries.extend(stored.into_iter().map(|entry| entry.shown(redactor)));
             range.to = from;
         }
     }
@@ -119,7 +120,9 @@ impl StoredEntry {
             _ => rest.to_owned(),
         };
         let argument = |word: &String| {
-            let condition = word.strip_prefix("--").and_then(|it| it.split_once('='));
+            let condition = word
+                .strip_prefix("--")
+                .and_then(|option| option.split_once('='));
             let (name, value) = condition.unwrap_or(("cases", word.as_str()));
             String::from(redactor.argument(name, value))
         };

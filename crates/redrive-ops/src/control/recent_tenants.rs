@@ -53,11 +53,11 @@ fn nearest(wanted: &Tenant, others: &BTreeSet<Tenant>, redactor: &Redactor) -> O
         others
             .iter()
             .map(Tenant::as_str)
-            .filter(|it| !it.is_empty())
+            .filter(|name| !name.is_empty())
     };
     let lowercase = wanted.as_str().to_lowercase();
     let name = suggest::nearest(wanted.as_str(), names())
-        .or_else(|| names().find(|it| it.to_lowercase().starts_with(&lowercase)))?;
+        .or_else(|| names().find(|name| name.to_lowercase().starts_with(&lowercase)))?;
     Some(redactor.name(name).to_string())
 }
 

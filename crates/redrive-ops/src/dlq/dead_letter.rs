@@ -188,7 +188,7 @@ impl DeadLetter {
     pub(super) fn last_failure(&self) -> Option<String> {
         let reason = self
             .parsed(&name::REASON)
-            .filter(|it| matches!(it, Reason::Exhausted | Reason::Deadline))?;
+            .filter(|reason| matches!(reason, Reason::Exhausted | Reason::Deadline))?;
         // A full history ends with a count like `+7`, and the last failure may be among those.
         let complete = self.text(&name::HISTORY).filter(|text| !text.contains('+'));
         let history: History = complete

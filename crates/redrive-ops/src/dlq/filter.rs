@@ -442,12 +442,15 @@ impl Filter {
             && self
                 .source_topic
                 .iter()
-                .all(|it| it.matches(id.origin.topic.as_str()))
+                .all(|pattern| pattern.matches(id.origin.topic.as_str()))
     }
 
     /// The conditions on the source topic.
     pub(super) fn topics(&self) -> impl Iterator<Item = TopicPattern> {
-        let of_origin = self.origin.iter().map(|it| TopicPattern::new(&it.topic));
+        let of_origin = self
+            .origin
+            .iter()
+            .map(|origin| TopicPattern::new(&origin.topic));
         of_origin.chain(self.source_topic.clone())
     }
 

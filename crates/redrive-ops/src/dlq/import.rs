@@ -334,7 +334,9 @@ impl<'a> Importer<'a> {
         }));
         let mut all = letter.record.headers;
         // An exported position is that of another input topic.
-        all.retain(|it| it.name != POSITION && own.iter().all(|own| own.name != it.name));
+        all.retain(|header| {
+            header.name != POSITION && own.iter().all(|own| own.name != header.name)
+        });
         all.extend(own);
         (
             &self.client.pipeline.replay.name,

@@ -67,7 +67,8 @@ impl<'a> PayloadRefChecker<'a> {
         if starts.get(partition).is_none_or(|start| offset < start) {
             return Ok(true);
         }
-        let is_old = LastFailover::of(self.client)?.is_some_and(|it| it.follows(&letter.id));
+        let is_old =
+            LastFailover::of(self.client)?.is_some_and(|failover| failover.follows(&letter.id));
         let reader = RecordReader::new(self.client);
         Ok(is_old && reader.with_payload(letter.clone())?.is_none())
     }
@@ -90,10 +91,11 @@ impl RecordReader<'_> {
         if letter.is_lost_retry() {
             // With `sources`, the origin is a position in the input topic.
             let found = found.filter(|_| policy.sources.is_none());
-            let is_old = LastFailover::of(self.client)?.is_some_and(|it| it.follows(&letter.id));
+            let is_old =
+                LastFailover::of(self.client)?.is_some_and(|failover| failover.follows(&letter.id));
             return Ok(found
                 .filter(|_| !is_old)
-                .and_then(|it| of_lost_retry(letter, it)));
+                .and_then(|record| of_lost_retry(letter, record)));
         }
         let Some(found) = found.filter(|found| may_be_source_of(found, &letter)) else {
             return Ok(None);
@@ -117,7 +119,7 @@ impl RecordReader<'_> {
             return Ok(None);
         }
         let found = logs.record(&origin.topic, origin.partition, origin.offset)?;
-        Ok(found.filter(|it| it.offset == origin.offset))
+        Ok(found.filter(|record| record.offset == origin.offset))
     }
 
     /// With `handler.consumer`, a source record is a failure. Returns the record that has failed, or
@@ -127,7 +129,7 @@ impl RecordReader<'_> {
         else {
             return Ok(Some(source));
         };
-        if LastFailover::of(self.client)?.is_some_and(|it| !it.trusts_origin(letter)) {
+        if LastFailover::of(self.client)?.is_some_and(|failover| !failover.trusts_origin(letter)) {
             failure.distrust_origin();
         }
         if let Some(origin) = failure.wanted()
@@ -143,7 +145,9 @@ impl RecordReader<'_> {
     fn is_same_on_mirror(&self, letter: &DeadLetter, found: &Record) -> Result<bool, DlqError> {
         let client = self.client;
         let origin = &letter.id.origin;
-        let Some(failover) = LastFailover::of(client)?.filter(|it| it.follows(&letter.id)) else {
+        let Some(failover) =
+            LastFailover::of(client)?.filter(|failover| failover.follows(&letter.id))
+        else {
             return Ok(true);
         };
         let policy = &client.pipeline.policy;
@@ -174,7 +178,7 @@ fn of_lost_retry(mut letter: DeadLetter, found: Record) -> Option<DeadLetter> {
     letter.case.born = found.timestamp;
     let made_up = [name::EVENT_ID, name::OPERATION_ID, name::ORIGIN_TIMESTAMP];
     let headers = &mut letter.record.headers;
-    headers.retain(|it| !made_up.contains(&it.name));
+    headers.retain(|header| !made_up.contains(&header.name));
     headers.push(header(name::ORIGIN_TIMESTAMP, found.timestamp.as_millis()));
     Some(with_content(letter, found))
 }
@@ -205,7 +209,8 @@ mod tests {
         };
         let imported = at(60, vec![header(name::REPLAYS, 0)]);
         let letter = DeadLetter::new(&TopicName::new("dlq"), Partition(0), imported);
-        let may_be = [1, 61, 120].map(|it| may_be_source_of(&at(it, Vec::new()), &letter));
+        let may_be =
+            [1, 61, 120].map(|minutes| may_be_source_of(&at(minutes, Vec::new()), &letter));
         assert_eq!(may_be, [true, true, false]);
     }
 

@@ -68,8 +68,9 @@ impl DeadLetter {
         let trusts_id = policy.identity.event_id == Some(Source::Header(name::EVENT_ID));
         let whole = trusts_id.then(|| record.clone());
         let mut letter = Self::outside(topic, partition, record);
-        let read = whole.map(|it| from_source(it, None, letter.place.clone(), &policy.identity).0);
-        let id = read.and_then(|it| it.identity.event_id);
+        let read =
+            whole.map(|record| from_source(record, None, letter.place.clone(), &policy.identity).0);
+        let id = read.and_then(|admitted| admitted.identity.event_id);
         letter.record.headers.extend(id.map(|id| Header {
             name: name::EVENT_ID,
             value: Some(id),
@@ -85,11 +86,11 @@ impl DeadLetter {
         record: Record,
     ) -> Self {
         let failure = FailureCopy::of(&record, policy);
-        let report = failure.as_ref().map(|it| it.report.clone());
+        let report = failure.as_ref().map(|copy| copy.report.clone());
         let (record, is_partial, reason) = match failure {
-            Some(it) => {
-                let is_partial = it.wanted().is_some() || it.not_copied.is_some();
-                (it.record, is_partial, it.not_copied)
+            Some(copy) => {
+                let is_partial = copy.wanted().is_some() || copy.not_copied.is_some();
+                (copy.record, is_partial, copy.not_copied)
             }
             None => (record, false, None),
         };
@@ -98,7 +99,7 @@ impl DeadLetter {
             letter.add_report(report);
         }
         let reference = is_partial.then(|| header(name::PAYLOAD_REF, &letter.place));
-        let reason = reason.map(|it| header(name::REASON, it));
+        let reason = reason.map(|reason| header(name::REASON, reason));
         letter
             .record
             .headers

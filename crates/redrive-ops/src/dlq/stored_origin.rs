@@ -63,8 +63,11 @@ impl<'a> LastFailover<'a> {
             };
             client
                 .logs
-                .read(ranges.get(..1).unwrap_or_default(), |_, it| {
-                    floor = floor.max(CaseFloor::read(it.key.as_deref(), it.value.as_deref()));
+                .read(ranges.get(..1).unwrap_or_default(), |_, record| {
+                    floor = floor.max(CaseFloor::read(
+                        record.key.as_deref(),
+                        record.value.as_deref(),
+                    ));
                     ControlFlow::Continue(())
                 })?;
             client.case_floor.get_or_init(|| floor);

@@ -185,7 +185,9 @@ impl Versions<'_> {
         completeness.set(&mut envelope.foreign);
         if policy.sources.is_some() {
             envelope.life.is_by_reference = letter.text(&name::PAYLOAD_REF).is_some();
-            let position = letter.text(&POSITION).map(|it| header(POSITION, it));
+            let position = letter
+                .text(&POSITION)
+                .map(|position| header(POSITION, position));
             envelope.foreign.extend(position);
             ingest::join_key(&mut envelope, policy);
         }
@@ -271,7 +273,11 @@ impl Versions<'_> {
             // It is the last record of its key, so it is held or retried itself.
             (_, Some(OffsetOrder::Scanned)) if self.is_parked(task, key) => Err(NoCall::Retrying),
             (_, Some(OffsetOrder::Scanned)) => {
-                let base = self.of_task(task).offsets.as_ref().and_then(|it| it.stored);
+                let base = self
+                    .of_task(task)
+                    .offsets
+                    .as_ref()
+                    .and_then(|offsets| offsets.stored);
                 let version = base.map(|base| base.version(input::offset(record)));
                 self.check_partial_row((task, key), None, version, record)?;
                 Ok(None)
@@ -280,7 +286,9 @@ impl Versions<'_> {
             (Guard::Latest(rules), None) => {
                 let applied = self.applied(key, task).map(|(_, entry)| entry.version);
                 let highest = applied.max(self.attempted(key, task));
-                let version = record.version.map(|it| self.precision.align(it, highest));
+                let version = record
+                    .version
+                    .map(|version| self.precision.align(version, highest));
                 self.check_partial_row((task, key), applied, version, record)?;
                 predict_latest(rules, self.of_task(task), hash, version, record).map(Some)
             }
@@ -336,7 +344,7 @@ impl Versions<'_> {
 
     /// Under `guard = "strict"`, whether a replay need not wait for a dead letter or a retry.
     pub(super) fn is_head(&self, (task, key): (Partition, &[u8]), record: &Envelope) -> bool {
-        let Some(stop) = self.tasks.get(&task).and_then(|it| it.stops.get(key)) else {
+        let Some(stop) = self.tasks.get(&task).and_then(|keys| keys.stops.get(key)) else {
             return !self.is_parked(task, key);
         };
         let case = record.life.replay.as_ref().and_then(|replay| replay.case);
@@ -356,7 +364,7 @@ impl Versions<'_> {
     pub(super) fn stopping_cases(&self) -> BTreeSet<(Partition, CaseId)> {
         let tasks = self.tasks.iter();
         tasks
-            .flat_map(|(task, keys)| keys.stops.values().map(|it| (*task, it.case.clone())))
+            .flat_map(|(task, keys)| keys.stops.values().map(|stop| (*task, stop.case.clone())))
             .collect()
     }
 
@@ -382,7 +390,7 @@ impl Versions<'_> {
         let uses_offsets = policy.order.uses_offsets();
         let failed = attempts(self.of_task(task), hash)
             .zip(version)
-            .and_then(|(it, version)| it.failure_before(newest, version, uses_offsets));
+            .and_then(|(attempts, version)| attempts.failure_before(newest, version, uses_offsets));
         // A parked record would be held until that retry has ended.
         if policy.partial_rows
             && failed.is_some()
@@ -426,7 +434,7 @@ impl Versions<'_> {
         {
             let is_pending = attempts
                 .zip(record.version)
-                .is_some_and(|(of, it)| of.is_pending(it));
+                .is_some_and(|(of, version)| of.is_pending(version));
             return Some(if is_pending {
                 OffsetOrder::Pending
             } else {
@@ -453,8 +461,8 @@ impl Versions<'_> {
             .of_task(task)
             .offsets
             .as_ref()
-            .filter(|it| !it.has_grown);
-        let base = state.and_then(|it| it.stored);
+            .filter(|offsets| !offsets.has_grown);
+        let base = state.and_then(|offsets| offsets.stored);
         base.map_or(Offset(i64::MAX), OffsetBase::grown_on_mirror_at)
     }
 
@@ -482,16 +490,22 @@ fn predict_latest(
     let applied = keys.versions.get(key);
     let floor = attempts(keys, key).and_then(|attempts| attempts.floor);
     // Source positions matter only with `tombstone-without-version = "next"`.
-    let source_order = keys.latest.as_ref().and_then(|it| it.source_order.as_ref());
+    let source_order = keys
+        .latest
+        .as_ref()
+        .and_then(|latest| latest.source_order.as_ref());
     let newest = source_order.and_then(|order| {
         let applied = applied.zip(order.applied.get(key));
         let applied = applied.map(|(Entry { version, .. }, position)| Floor { version, position });
-        floor.into_iter().chain(applied).max_by_key(|it| it.version)
+        floor
+            .into_iter()
+            .chain(applied)
+            .max_by_key(|floor| floor.version)
     });
-    let deletion = newest.filter(|it| it.position.is_tombstone());
+    let deletion = newest.filter(|floor| floor.position.is_tombstone());
     let is_deleted = deletion
         .zip(applied)
-        .is_some_and(|(it, applied)| it.version == applied.version);
+        .is_some_and(|(deletion, applied)| deletion.version == applied.version);
     let version = match (version, newest) {
         (Some(version), _) => Some(version),
         (None, None) => None,
@@ -500,7 +514,8 @@ fn predict_latest(
         (None, Some(_)) => return Err(NoCall::Rejected(Reason::NoVersion)),
     };
     let is_superseded = version < floor.map(|floor| floor.version);
-    let may_be_deleted = value.is_some() && deletion.is_some_and(|it| !it.position.precedes(own));
+    let may_be_deleted =
+        value.is_some() && deletion.is_some_and(|deletion| !deletion.position.precedes(own));
     match judge::latest(rules, applied, version, value) {
         Judgement::Admitted { .. } if is_superseded => Err(NoCall::Stale),
         Judgement::Admitted { version } if !may_be_deleted => Ok(version),

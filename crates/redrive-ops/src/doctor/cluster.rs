@@ -58,7 +58,7 @@ pub fn check_cluster<E>(
         topology
             .pipelines
             .iter()
-            .flat_map(|it| own_consumer(kafka, it, now)),
+            .flat_map(|pipeline| own_consumer(kafka, pipeline, now)),
     );
     report(findings)?;
     for pipeline in &topology.pipelines {
@@ -195,7 +195,11 @@ fn acls(AclReport { missing, unchecked }: AclReport) -> Vec<Finding> {
 fn own_consumer(kafka: &Kafka, pipeline: &Pipeline, now: Timestamp) -> Vec<Finding> {
     let subscription = subscription(kafka, pipeline);
     let concerns = consumer::concerns(kafka, pipeline, now);
-    let is_known = |text: &str| subscription.as_ref().is_some_and(|it| it.message == text);
+    let is_known = |text: &str| {
+        subscription
+            .as_ref()
+            .is_some_and(|finding| finding.message == text)
+    };
     let concerns = concerns.into_iter().filter(|(_, text)| !is_known(text));
     let findings = Vec::from_iter(concerns.map(|(concern, text)| match concern {
         Concern::LiveSource => Check::Topics.failed(text),

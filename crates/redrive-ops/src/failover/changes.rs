@@ -88,8 +88,8 @@ impl Changes {
         let mut tasks = source::read(mirror, &oldest_waiting)?;
         let times = tasks
             .values()
-            .flat_map(|it| &it.records)
-            .map(|it| it.record.timestamp);
+            .flat_map(|task| &task.records)
+            .map(|source_record| source_record.record.timestamp);
         let from = since.map(|since| times.fold(since, Timestamp::min).minus(CLOCK_SKEW));
         let mut results = Results::read(mirror, from, &mut ids, &mut report.counts)?;
         stopping.keep_unresolved(&results);
@@ -102,7 +102,7 @@ impl Changes {
             task.records
                 .extend(missing.remove(partition).into_iter().flatten());
         }
-        let records = || tasks.values().flat_map(|it| &it.records);
+        let records = || tasks.values().flat_map(|task| &task.records);
         let ids = ids.check(mirror, (group, topics), records());
         if request.offsets_preserved && ids.moved > 0 {
             report.refusals.push(format!(
@@ -125,7 +125,7 @@ impl Changes {
         let identity = &policy.identity;
         let has_own_ids = identity.event_id.is_some() || identity.operation_id.is_some();
         report.counts.keeps_keys = keeps_key(has_own_ids || policy.default_id.is_content())
-            && records().all(|it| keeps_key(it.has_portable_key));
+            && records().all(|source_record| keeps_key(source_record.has_portable_key));
         report.counts.ids_confirmed = ids.confirmed;
 
         let floor = CaseFloor::at(now);
@@ -144,21 +144,24 @@ impl Changes {
         let mut repeats = Repeats::default();
         for (partition, task) in tasks {
             let plan = plan_task(mirror, &task, report);
-            for it in &task.records {
-                let is_repeat = plan.repeats.contains(&it.record.offset);
+            for source_record in &task.records {
+                let is_repeat = plan.repeats.contains(&source_record.record.offset);
                 if is_repeat && policy.order.is_strict {
-                    repeats.add(partition, it, &waiting);
+                    repeats.add(partition, source_record, &waiting);
                 }
                 let counts = &mut report.counts;
                 counts.new_keys_at_most +=
-                    usize::from(is_repeat && !keeps_key(it.has_portable_key));
+                    usize::from(is_repeat && !keeps_key(source_record.has_portable_key));
                 counts.assumed_finished_at_least += usize::from(
-                    since.is_some() && !is_repeat && it.record.proof == Proof::Finished,
+                    since.is_some() && !is_repeat && source_record.record.proof == Proof::Finished,
                 );
-                let copies = it.contents.iter().filter(|it| waiting.contains_key(it));
-                if copies.filter(|it| in_source.insert(**it)).count() > 0 {
+                let copies = source_record
+                    .contents
+                    .iter()
+                    .filter(|content| waiting.contains_key(content));
+                if copies.filter(|content| in_source.insert(**content)).count() > 0 {
                     counts.waiting_restarted +=
-                        usize::from(is_repeat && it.record.proof == Proof::Missing);
+                        usize::from(is_repeat && source_record.record.proof == Proof::Missing);
                 }
             }
             changes.plans.insert(partition, plan);
@@ -333,18 +336,26 @@ fn plan_task(mirror: &Mirror<'_>, task: &SourcePartition, report: &mut FailoverR
     let stored = BTreeSet::from_iter(applied.keys().copied());
     let mirrored = MirroredTask {
         log: task.log.clone(),
-        records: task.records.iter().map(|it| it.record.clone()).collect(),
+        records: task
+            .records
+            .iter()
+            .map(|source_record| source_record.record.clone())
+            .collect(),
         applied,
         attempts,
-        checkpointed_at: mirror.checkpoint(partition, "source").map(|it| it.at),
+        checkpointed_at: mirror
+            .checkpoint(partition, "source")
+            .map(|checkpoint| checkpoint.at),
         since: mirror.since,
     };
     let mut plan = mirrored.plan(&mirror.client.pipeline.policy.order, mirror.client.now());
     // The offsets of the records that an input topic still lacks are only estimates.
     let end = task.log.to;
     let finished = plan.finished.ranges().iter();
-    plan.finished = finished.map(|it| it.start..it.end.min(end)).collect();
-    plan.resume = plan.resume.filter(|it| *it < end);
+    plan.finished = finished
+        .map(|range| range.start..range.end.min(end))
+        .collect();
+    plan.resume = plan.resume.filter(|offset| *offset < end);
     counts.versions += stored
         .iter()
         .filter(|key| !plan.applied.contains_key(**key))
@@ -353,15 +364,18 @@ fn plan_task(mirror: &Mirror<'_>, task: &SourcePartition, report: &mut FailoverR
     counts.versions_lowered += plan.lowered;
     counts.repeats_at_most += plan.repeats.len();
     counts.deferred_at_most += task.deferred.count;
-    let records = task.records.iter().map(|it| &it.record);
-    let repeats = records.filter(|it| plan.repeats.contains(&it.offset));
+    let records = task
+        .records
+        .iter()
+        .map(|source_record| &source_record.record);
+    let repeats = records.filter(|record| plan.repeats.contains(&record.offset));
     report.tasks.push(TaskReport {
         partition: partition.0,
         resume_at: plan.resume.unwrap_or(task.log.to).0,
         end: task.log.to.0,
         complete_until: mirror.cut(partition).map(|cut| cut.written.to_rfc3339()),
         oldest_repeat: repeats
-            .map(|it| it.timestamp)
+            .map(|record| record.timestamp)
             .min()
             .map(Timestamp::to_rfc3339),
         repeats_at_most: plan.repeats.len(),
@@ -380,7 +394,8 @@ fn count_requests(mirror: &Mirror<'_>, counts: &mut FailoverCounts) {
 
 fn entries_of(mirror: &Mirror<'_>, task: Partition, plan: &TaskPlan) -> Entries {
     let mirrored = mirror.entries(task);
-    let mirrored = mirrored.filter_map(|(_, it)| it.key.as_ref().zip(it.value.as_ref()));
+    let mirrored =
+        mirrored.filter_map(|(_, record)| record.key.as_ref().zip(record.value.as_ref()));
     let complete_until = mirror.cut(task).map(|cut| cut.written);
     plan.entries(
         &mirror.client.pipeline.policy.order,
@@ -398,7 +413,7 @@ fn source_metadata(
     let mut entries = mirror.entries(task);
     plan.metadata(CommitMark {
         topic,
-        paused: entries.any(|(it, _)| matches!(it, StateEntry::Pause(_))),
+        paused: entries.any(|(entry, _)| matches!(entry, StateEntry::Pause(_))),
         lost: mirror.mark(task).and_then(|mark| mark.lost),
         ..plan.mark(&mirror.client.pipeline.policy, initial_partitions)
     })
@@ -408,10 +423,10 @@ fn source_metadata(
 fn bases_of(mirror: &Mirror<'_>) -> StateSnapshot {
     let mut snapshot = StateSnapshot::default();
     for task in mirror.source().iter().map(|log| log.partition) {
-        for (entry, it) in mirror.entries(task) {
+        for (entry, record) in mirror.entries(task) {
             if matches!(entry, StateEntry::OffsetBase | StateEntry::Position { .. }) {
-                let key = it.key.as_deref().unwrap_or_default();
-                snapshot.take(task, key, it.value.as_deref(), Vec::new);
+                let key = record.key.as_deref().unwrap_or_default();
+                snapshot.take(task, key, record.value.as_deref(), Vec::new);
             }
         }
     }

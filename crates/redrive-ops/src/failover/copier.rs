@@ -112,15 +112,15 @@ impl<'a> Copier<'a> {
             for log in &logs {
                 let seen = seen.remove(&log.partition).unwrap_or_default();
                 let missing = input.missing(&seen);
-                let committed = mirrored.get(&log.partition).map(|it| it.0);
+                let committed = mirrored.get(&log.partition).map(|(offset, _)| *offset);
                 if request.since.is_none() && input.may_be_skipped(&seen, &missing, committed) {
                     unclear.get_or_insert_with(|| format!("{topic}/{}", log.partition));
                 }
                 let last = seen
                     .iter()
-                    .rfind(|it| it.copied.is_some())
-                    .map(|it| it.offset);
-                let first = missing.iter().find(|it| Some(**it) > last);
+                    .rfind(|record| record.copied.is_some())
+                    .map(|record| record.offset);
+                let first = missing.iter().find(|offset| Some(**offset) > last);
                 // A task verifies only the records that its source has when it starts. The copier does
                 // not read a topic with a prefix.
                 let copies_all =
@@ -151,7 +151,7 @@ impl<'a> Copier<'a> {
             let (new, old): (Vec<_>, Vec<_>) = logs
                 .iter()
                 .filter_map(from_gap)
-                .partition(|it| waiting.contains(&it.partition));
+                .partition(|range| waiting.contains(&range.partition));
             for logs in [old, new] {
                 client.logs.read(&logs, |partition, record| {
                     let offset = record.offset;
@@ -222,7 +222,7 @@ impl<'a> Copier<'a> {
         input: &Input,
     ) -> Result<(), OpsError> {
         let names = mirror.topic_names.iter();
-        for name in names.filter(|it| sources.matches(it) && !mirror.is_copied(it)) {
+        for name in names.filter(|name| sources.matches(name) && !mirror.is_copied(name)) {
             let topic = TopicName::new(name);
             let logs = log_of(mirror.client, &topic)?;
             let mark = CopyMark {
@@ -246,7 +246,9 @@ impl<'a> Copier<'a> {
     ) -> Record {
         let missing = self.missing.entry(task).or_default();
         let log = mirror.source().iter().find(|log| log.partition == task);
-        let next = missing.last().map(|it| it.record.offset.next());
+        let next = missing
+            .last()
+            .map(|source_record| source_record.record.offset.next());
         copy.offset = next.or(log.map(|log| log.to)).unwrap_or(Offset(0));
         let pipeline = &mirror.client.pipeline;
         missing.push(SourceRecord::read(versions, pipeline, task, &copy));
@@ -288,21 +290,26 @@ impl Input {
     ) -> Result<Self, OpsError> {
         let mut input = Self::empty(placement, partitions);
         mirror.each(&mirror.client.pipeline.source, None, |task, record| {
-            if let Ok(it) = Copied::read(&record.headers) {
+            if let Ok(copied) = Copied::read(&record.headers) {
                 let named = FailureReport::read(&record.headers)
                     .ok()
-                    .and_then(|it| it.origin);
+                    .and_then(|report| report.origin);
                 let record = by_named_origin(record, named.as_ref());
-                let id = identity(&it.origin, it.timestamp, &record, it.not_copied.is_none());
+                let id = identity(
+                    &copied.origin,
+                    copied.timestamp,
+                    &record,
+                    copied.not_copied.is_none(),
+                );
                 input
                     .copies
-                    .insert((id, it.origin.offset), record.timestamp);
+                    .insert((id, copied.origin.offset), record.timestamp);
                 input.reached.insert(task, record.timestamp);
-                let of_topic = input.placed.entry(it.origin.topic);
+                let of_topic = input.placed.entry(copied.origin.topic);
                 let now = (record.timestamp, task);
                 let newest = of_topic
                     .or_default()
-                    .entry(it.origin.partition)
+                    .entry(copied.origin.partition)
                     .or_insert(now);
                 *newest = now.max(*newest);
             }
@@ -346,8 +353,10 @@ impl Input {
                     self.place(&origin, None, *first_count) == *task
                 })
         };
-        let mark = mirrored.values().find_map(|it| CopyMark::read(&it.1));
-        mark.map(|it| it.first_count)
+        let mark = mirrored
+            .values()
+            .find_map(|(_, metadata)| CopyMark::read(metadata));
+        mark.map(|mark| mark.first_count)
             .or_else(|| (1..=count).rev().filter_map(NonZeroU32::new).find(explains))
             .or(NonZeroU32::new(count))
             .unwrap_or(NonZeroU32::MIN)
@@ -367,10 +376,10 @@ impl Input {
         mirror.client.logs.read(logs, |partition, record| {
             let origin = origin_of(&topic, partition, &record);
             let (task, record) = match FailureCopy::of(&record, &mirror.client.pipeline.policy) {
-                Some(it) => (
-                    it.wanted()
-                        .map_or(it.task(self.partitions), |_| UNKNOWN_TASK),
-                    by_named_origin(it.record, it.report.origin.as_ref()),
+                Some(copy) => (
+                    copy.wanted()
+                        .map_or(copy.task(self.partitions), |_| UNKNOWN_TASK),
+                    by_named_origin(copy.record, copy.report.origin.as_ref()),
                 ),
                 None => (
                     self.place(&origin, record.key.as_deref(), first_count),
@@ -401,18 +410,18 @@ impl Input {
         let mut missing = BTreeSet::new();
         let mut passed = BTreeSet::new();
         let mut copied_by = None;
-        let copied = seen.iter().filter(|it| it.copied.is_some());
-        let newest = copied.map(|it| it.timestamp).max();
-        for it in seen.iter().rev() {
-            if let Some(copied) = it.copied {
-                passed.extend((it.task != UNKNOWN_TASK).then_some(it.task));
+        let copied = seen.iter().filter(|record| record.copied.is_some());
+        let newest = copied.map(|record| record.timestamp).max();
+        for record in seen.iter().rev() {
+            if let Some(copied) = record.copied {
+                passed.extend((record.task != UNKNOWN_TASK).then_some(record.task));
                 copied_by = Some(copied.plus(CLOCK_SKEW));
             }
-            let reached = self.reached.get(&it.task).copied();
+            let reached = self.reached.get(&record.task).copied();
             let is_ahead =
-                !passed.contains(&it.task) && copied_by.is_none_or(|by| reached <= Some(by));
-            if is_ahead || Some(it.timestamp) > newest {
-                missing.insert(it.offset);
+                !passed.contains(&record.task) && copied_by.is_none_or(|by| reached <= Some(by));
+            if is_ahead || Some(record.timestamp) > newest {
+                missing.insert(record.offset);
             }
         }
         missing
@@ -428,13 +437,13 @@ impl Input {
     ) -> bool {
         let newest = self.reached.values().max();
         let mut begun = BTreeSet::new();
-        seen.iter().any(|it| {
-            begun.extend(it.copied.map(|_| it.task));
-            let reached = self.reached.get(&it.task).or(newest);
-            missing.contains(&it.offset)
-                && !begun.contains(&it.task)
-                && committed.is_none_or(|next| it.offset < next)
-                && reached.is_none_or(|reached| it.timestamp < reached.minus(CLOCK_SKEW))
+        seen.iter().any(|record| {
+            begun.extend(record.copied.map(|_| record.task));
+            let reached = self.reached.get(&record.task).or(newest);
+            missing.contains(&record.offset)
+                && !begun.contains(&record.task)
+                && committed.is_none_or(|next| record.offset < next)
+                && reached.is_none_or(|reached| record.timestamp < reached.minus(CLOCK_SKEW))
         })
     }
 }
@@ -450,7 +459,9 @@ fn unassumed(
     };
     let mut logs = mirror.client.logs.since(whole.to_vec(), |_| since)?;
     for (log, whole) in logs.iter_mut().zip(whole) {
-        let committed = mirrored.get(&log.partition).map_or(log.to, |it| it.0);
+        let committed = mirrored
+            .get(&log.partition)
+            .map_or(log.to, |(offset, _)| *offset);
         log.from = log.from.min(committed).max(whole.from);
     }
     Ok(logs)
@@ -459,7 +470,9 @@ fn unassumed(
 /// The partitions that a topic has gained, and that may still have been waiting for the old ones.
 fn new_partitions(logs: &[OffsetRange], mirrored: &TopicOffsets) -> BTreeSet<Partition> {
     let is_new = |partition: &Partition| match mirrored.get(partition) {
-        Some((_, metadata)) => CopyMark::read(metadata).and_then(|it| it.until) == Some(Offset(0)),
+        Some((_, metadata)) => {
+            CopyMark::read(metadata).and_then(|mark| mark.until) == Some(Offset(0))
+        }
         None => mirrored.keys().max().is_some_and(|last| last < partition),
     };
     logs.iter()
@@ -543,15 +556,15 @@ mod tests {
             reached: (0..).map(Partition).zip(reached.map(at)).collect(),
             ..Input::empty(Placement::Key, NonZeroU32::new(2).unwrap())
         };
-        let seen = Vec::from_iter((0..).zip(records).map(|(offset, it)| Seen {
+        let seen = Vec::from_iter((0..).zip(records).map(|(offset, (task, copied))| Seen {
             offset: Offset(offset),
             timestamp: at(10),
-            task: Partition(it.0),
-            copied: it.1.map(at),
+            task: Partition(*task),
+            copied: copied.map(at),
         }));
         let missing = input.missing(&seen);
         let is_unclear = input.may_be_skipped(&seen, &missing, None);
-        (missing.iter().map(|it| it.0).collect(), is_unclear)
+        (missing.iter().map(|offset| offset.0).collect(), is_unclear)
     }
 
     #[test]

@@ -153,8 +153,9 @@ pub(super) fn import(mut copy: Record, now: Timestamp) -> Record {
         header(name::DETAIL, MAY_BE_HANDLED),
     ];
     let dropped = [name::DUE, name::GAP_DUE, name::CASE, name::FORCED];
-    copy.headers
-        .retain(|it| !dropped.contains(&it.name) && own.iter().all(|own| own.name != it.name));
+    copy.headers.retain(|header| {
+        !dropped.contains(&header.name) && own.iter().all(|own| own.name != header.name)
+    });
     copy.headers.extend(own);
     Record {
         timestamp: now,

@@ -53,7 +53,7 @@ pub(super) fn next_logs(
     let pipeline = &mirror.client.pipeline;
     let last_in = |topic: &TopicName| mirror.last_records(log_of(mirror.client, topic)?);
     let mut writes: BTreeMap<Partition, Vec<(LastWrite, Timestamp)>> = BTreeMap::new();
-    for topic in logged_topics(pipeline).map(|it| &it.name) {
+    for topic in logged_topics(pipeline).map(|topic| &topic.name) {
         let stored = last_in(topic)?;
         let mut last = BTreeMap::from_iter(stored.iter().map(|(task, record)| (*task, record)));
         let written = records.iter().filter(|(to, ..)| *to == topic);

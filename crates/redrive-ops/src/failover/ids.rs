@@ -57,7 +57,7 @@ impl Id {
         let unique = str::from_utf8(id).ok().and_then(|text| {
             let (origin, hash) = text.rsplit_once('-')?;
             Origin::read(origin).filter(|_| unique_id::is_named_by(text, origin))?;
-            Some([origin.rsplit_once('/')?.0, hash].map(|it| Some(it.as_bytes())))
+            Some([origin.rsplit_once('/')?.0, hash].map(|part| Some(part.as_bytes())))
         });
         Self {
             portable: unique.map_or_else(|| hash(&[Some(id)]), |parts| hash(&parts)),
@@ -97,22 +97,27 @@ impl StoredIds {
         let mut matches: BTreeMap<u128, bool> = BTreeMap::new();
         let mut added = added_headers(mirror);
         let mut has_records = false;
-        for it in records {
+        for source_record in records {
             has_records = true;
-            let ids = || it.earlier_id.into_iter().chain([it.id]);
+            let ids = || {
+                source_record
+                    .earlier_id
+                    .into_iter()
+                    .chain([source_record.id])
+            };
             if ids().any(|id| id.is_in(&self.all)) {
                 check.confirmed += 1;
                 check.moved += usize::from(!ids().any(|id| self.all.contains(&id)));
             }
-            let [content, _] = it.contents;
+            let [content, _] = source_record.contents;
             if let Some(stored) = self
                 .by_content
                 .get(&content)
-                .filter(|_| it.has_portable_key)
+                .filter(|_| source_record.has_portable_key)
             {
-                *matches.entry(content).or_default() |= it.id.is_in(stored);
+                *matches.entry(content).or_default() |= source_record.id.is_in(stored);
             }
-            added.extend(it.has_msk_header.then_some(MSK_HEADER));
+            added.extend(source_record.has_msk_header.then_some(MSK_HEADER));
         }
         check.difference = changed_settings(mirror, group, topics).map(str::to_owned);
         if check.difference.is_some() || policy.identity.operation_id.is_some() {
@@ -163,14 +168,14 @@ fn changed_settings(
     let mut committed = mirror
         .source()
         .iter()
-        .filter_map(|it| mirror.committed(it.partition));
+        .filter_map(|log| mirror.committed(log.partition));
     if committed.any(|(_, metadata)| group.has_other_ids(metadata, unwrap)) {
         return Some(OTHER_IDENTITY);
     }
     let is_source = |topic: &str| topic == pipeline.source.as_str() || mirror.is_copied(topic);
     let mut warnings = topics.warnings().iter();
     let has_new_timestamps =
-        warnings.any(|it| is_source(&it.topic) && it.text.contains("LogAppendTime"));
+        warnings.any(|warning| is_source(&warning.topic) && warning.text.contains("LogAppendTime"));
     has_new_timestamps.then_some("the source replaces timestamps")
 }
 

@@ -107,7 +107,7 @@ impl<'a> Mirror<'a> {
         if mirror.lacks_waiting_records() {
             let wait = longest_wait(&pipeline.policy);
             let widened =
-                |since: Timestamp| wait.map_or(EARLIEST, |it| since.minus(it).max(EARLIEST));
+                |since: Timestamp| wait.map_or(EARLIEST, |wait| since.minus(wait).max(EARLIEST));
             mirror.assume_finished_before(request.since.map(widened));
         }
         mirror.prefix = mirror.find_prefix();
@@ -121,7 +121,7 @@ impl<'a> Mirror<'a> {
         for topic in outputs_of(pipeline) {
             let prefixed = format!("{}{topic}", mirror.prefix);
             let mirrored = mirror.topic_names.get(&prefixed);
-            let topic = mirrored.map_or_else(|| topic.clone(), |it| TopicName::new(it));
+            let topic = mirrored.map_or_else(|| topic.clone(), |name| TopicName::new(name));
             let log = log_of(client, &topic)?;
             mirror.outputs.insert(topic, log);
         }
@@ -148,12 +148,17 @@ impl<'a> Mirror<'a> {
         let is_missing = |lane: &MirroredLane| {
             let has_read = |log: &OffsetRange| {
                 let position = self.checkpoint(log.partition, &lane.name);
-                position.is_some_and(|it| it.offset > Offset(0))
+                position.is_some_and(|checkpoint| checkpoint.offset > Offset(0))
             };
             self.log(&lane.topic).iter().all(|log| log.to == Offset(0))
                 && self.source().iter().any(has_read)
         };
-        !self.has_state() || self.lanes.iter().filter(|it| it.is_tier()).any(is_missing)
+        !self.has_state()
+            || self
+                .lanes
+                .iter()
+                .filter(|lane| lane.is_tier())
+                .any(is_missing)
     }
 
     /// The warning that more is repeated than `--since` says.
@@ -179,7 +184,7 @@ impl<'a> Mirror<'a> {
             .old_sources()
             .filter_map(|old| pipeline.source.as_str().strip_suffix(old.as_str()));
         // After a drill, some checkpoints have the names of this cluster.
-        let longest = prefixes.max_by_key(|it| it.len());
+        let longest = prefixes.max_by_key(|prefix| prefix.len());
         longest
             .unwrap_or_else(|| pipeline.topic_prefix())
             .to_owned()
@@ -207,7 +212,7 @@ impl<'a> Mirror<'a> {
 
     pub(super) fn has_unreadable_state(&self) -> bool {
         let mut all = self.state.values().flat_map(BTreeMap::values);
-        all.any(|it| entry_of(it).is_none() && !is_foreign(it))
+        all.any(|record| entry_of(record).is_none() && !is_foreign(record))
     }
 
     /// Returns the tasks of which compaction has removed a record that was held after the cut.
@@ -256,7 +261,7 @@ impl<'a> Mirror<'a> {
     /// The log beside a lane's offset, if it has the history of the source's.
     pub(super) fn write_log_of(&self, lane: &MirroredLane, task: Partition) -> Option<WriteLog> {
         let of_source = WriteLog::read(&self.committed(task)?.1)?;
-        WriteLog::read(&lane.offsets.get(&task)?.1).filter(|it| it.has_history_of(&of_source))
+        WriteLog::read(&lane.offsets.get(&task)?.1).filter(|log| log.has_history_of(&of_source))
     }
 
     /// Tells the records whose timestamps show how far the mirror has copied a topic that others
@@ -265,20 +270,20 @@ impl<'a> Mirror<'a> {
         let logs = self
             .source()
             .iter()
-            .filter_map(|it| self.write_log(it.partition));
-        let until = logs.map(|it| it.at().minus(CLOCK_SKEW)).max();
+            .filter_map(|log| self.write_log(log.partition));
+        let until = logs.map(|log| log.at().minus(CLOCK_SKEW)).max();
         move |record| {
             until.is_none_or(|until| record.timestamp <= until)
                 && record
                     .headers
                     .iter()
-                    .any(|it| it.name == name::EVENT_ID || it.name == RETURN)
+                    .any(|header| header.name == name::EVENT_ID || header.name == RETURN)
         }
     }
 
     /// Whether retention has deleted retries of a task that the mirrored offsets have not passed.
     pub(super) fn has_expired_retries(&self, task: Partition) -> bool {
-        self.lanes.iter().filter(|it| it.is_tier()).any(|lane| {
+        self.lanes.iter().filter(|lane| lane.is_tier()).any(|lane| {
             let next = lane.offsets.get(&task).map_or(Offset(0), |(next, _)| *next);
             self.log(&lane.topic)
                 .iter()
@@ -348,7 +353,9 @@ impl<'a> Mirror<'a> {
                 last.insert(partition, record);
                 ControlFlow::Continue(())
             })?;
-            ranges.retain(|it| !last.contains_key(&it.partition) && tail(it).from > it.from);
+            ranges.retain(|range| {
+                !last.contains_key(&range.partition) && tail(range).from > range.from
+            });
             length = length.saturating_mul(TAIL_OFFSETS);
         }
         Ok(last)
@@ -419,7 +426,10 @@ impl<'a> Mirror<'a> {
             let (kind, committed) = if lane.name == "source" {
                 (Lane::Source, self.mark(task).and_then(|mark| mark.topic))
             } else {
-                let mark = lane.offsets.get(&task).and_then(|it| it.1.parse().ok());
+                let mark = lane
+                    .offsets
+                    .get(&task)
+                    .and_then(|(_, metadata)| metadata.parse().ok());
                 (Lane::Replay, mark.map(|LaneMark(id)| id))
             };
             offsets.add(kind, committed, lane.id);
@@ -433,7 +443,7 @@ impl<'a> Mirror<'a> {
 
     fn has_failed_over(&self, task: Partition) -> bool {
         let entries = self.state.get(&task);
-        entries.is_some_and(|it| it.contains_key(Setting::CaseFloor.key()))
+        entries.is_some_and(|entries| entries.contains_key(Setting::CaseFloor.key()))
     }
 
     /// A topic whose end or group offsets have moved since the mirror was read. Producers may write to
@@ -450,7 +460,9 @@ impl<'a> Mirror<'a> {
         };
         let ends = |log: &[OffsetRange]| Vec::from_iter(log.iter().map(|range| range.to));
         let watched = self.logs.iter();
-        for (topic, log) in watched.filter(|(it, _)| request.keep_origin_ids || !is_source(it)) {
+        for (topic, log) in
+            watched.filter(|(topic, _)| request.keep_origin_ids || !is_source(topic))
+        {
             if ends(&log_of(self.client, topic)?) != ends(log) {
                 return Ok(Some(topic));
             }

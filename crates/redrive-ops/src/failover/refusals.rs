@@ -91,7 +91,7 @@ fn other_names(mirror: &Mirror<'_>) -> Option<String> {
     let has_sources = pipeline.policy.sources.is_some();
     let is_empty = |topic: &TopicName| mirror.log(topic).iter().all(|log| log.to == Offset(0));
     let has_no_records =
-        is_empty(&pipeline.source) && mirror.copied_logs().all(|it| is_empty(it.0));
+        is_empty(&pipeline.source) && mirror.copied_logs().all(|(topic, _)| is_empty(topic));
     let is_wanted = |name: &str| {
         let is_source = match &pipeline.policy.sources {
             Some(sources) => sources.matches(name),

@@ -101,7 +101,10 @@ impl Results {
     /// What the dead letters prove of the `count` records with this content. They prove nothing unless
     /// each of those has one.
     pub(super) fn proof(&self, content: u128, count: usize) -> Option<Proof> {
-        let letters = self.failed.get(&content).filter(|it| it.len() >= count)?;
+        let letters = self
+            .failed
+            .get(&content)
+            .filter(|letters| letters.len() >= count)?;
         letters.values().max().copied()
     }
 
@@ -113,8 +116,10 @@ impl Results {
         let origin = copies::origin_timestamp(copy).zip(copies::origin_offset(copy));
         origin.is_some_and(|(written, offset)| {
             let contents = copies::contents(policy, copy, written);
-            let mut letters = contents.iter().filter_map(|it| self.failed.get(it));
-            letters.any(|it| it.contains_key(&offset))
+            let mut letters = contents
+                .iter()
+                .filter_map(|content| self.failed.get(content));
+            letters.any(|of_content| of_content.contains_key(&offset))
         })
     }
 
@@ -140,7 +145,7 @@ impl Results {
             return;
         };
         let case = parsed::<CaseId>(letter, &name::CASE).and_then(|id| self.cases.get(&id));
-        let proof = if case.is_some_and(|it| it.state == State::Recovered) {
+        let proof = if case.is_some_and(|case| case.state == State::Recovered) {
             Proof::Finished
         } else {
             Proof::Failed
@@ -178,7 +183,7 @@ pub(super) fn replay_of(record: &Record) -> Option<u128> {
         text(record, &name::REPLAY_ID)?,
         text(record, &name::EVENT_ID)?,
     ];
-    Some(hash(&parts.map(|it| Some(it.as_bytes()))))
+    Some(hash(&parts.map(|part| Some(part.as_bytes()))))
 }
 
 pub(super) fn hash(parts: &[Option<&[u8]>]) -> u128 {

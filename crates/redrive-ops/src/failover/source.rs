@@ -69,7 +69,7 @@ pub(super) fn read(
     let due = |task| match mirror.cut(task) {
         Some(cut) => {
             let due = cut.source_time();
-            moved_from.get(&task).map_or(due, |it| due.min(*it))
+            moved_from.get(&task).map_or(due, |moved| due.min(*moved))
         }
         None => Timestamp::from_millis(0),
     };
@@ -82,7 +82,7 @@ pub(super) fn read(
     let oldest = |task| {
         oldest_waiting
             .get(&task)
-            .map_or(due(task), |it| due(task).min(it.minus(skew)))
+            .map_or(due(task), |waiting| due(task).min(waiting.minus(skew)))
     };
     let waiting = client.logs.since(mirror.source().to_vec(), oldest)?;
     // Old records are needed to check the ids against the outputs, and the versions of a guard.
@@ -186,7 +186,7 @@ impl SourceRecord {
             .of(&envelope)
             .unwrap_or_else(|| envelope.event_id());
         let key = policy.order.key_of(&envelope);
-        let record_key = record.key.as_deref().filter(|it| Some(*it) != key);
+        let record_key = record.key.as_deref().filter(|bytes| Some(*bytes) != key);
         Self {
             record: MirroredRecord {
                 offset: record.offset,
@@ -212,7 +212,7 @@ impl SourceRecord {
             has_msk_header: record
                 .headers
                 .iter()
-                .any(|it| it.name.as_str() == MSK_HEADER),
+                .any(|header| header.name.as_str() == MSK_HEADER),
         }
     }
 }
@@ -226,27 +226,39 @@ impl SourcePartition {
         stopping: &BTreeSet<u128>,
     ) {
         let mut counts: BTreeMap<u128, usize> = BTreeMap::new();
-        let contents = self.records.iter().flat_map(|it| it.contents);
-        for content in contents.filter(|it| results.has_letter(*it)) {
+        let contents = self
+            .records
+            .iter()
+            .flat_map(|source_record| source_record.contents);
+        for content in contents.filter(|content| results.has_letter(*content)) {
             *counts.entry(content).or_default() += 1;
         }
         let mut repeated_keys = BTreeSet::new();
-        for it in &mut self.records {
+        for source_record in &mut self.records {
             let of_content = |content: &u128| results.proof(*content, *counts.get(content)?);
-            let mut proof = it.contents.iter().find_map(of_content);
+            let mut proof = source_record.contents.iter().find_map(of_content);
             // A key stays stopped only by a record that no repeat must precede.
-            if it.contents.iter().any(|it| stopping.contains(it)) {
+            if source_record
+                .contents
+                .iter()
+                .any(|content| stopping.contains(content))
+            {
                 proof = proof.filter(|proof| {
-                    *proof == Proof::Failed && !repeated_keys.contains(&it.record.key)
+                    *proof == Proof::Failed && !repeated_keys.contains(&source_record.record.key)
                 });
             }
-            let is_before_cut = it.record.offset < self.finished_before
-                && it.copy_in(waiting).is_none()
-                && !self.deferred.may_include(it.record.key.as_deref());
+            let is_before_cut = source_record.record.offset < self.finished_before
+                && source_record.copy_in(waiting).is_none()
+                && !self
+                    .deferred
+                    .may_include(source_record.record.key.as_deref());
             let proof = proof.or(is_before_cut.then_some(Proof::Finished));
-            it.record.proof = it.record.proof.max(proof.unwrap_or(Proof::Missing));
-            if it.record.proof == Proof::Missing && !stopping.is_empty() {
-                repeated_keys.insert(it.record.key.clone());
+            source_record.record.proof = source_record
+                .record
+                .proof
+                .max(proof.unwrap_or(Proof::Missing));
+            if source_record.record.proof == Proof::Missing && !stopping.is_empty() {
+                repeated_keys.insert(source_record.record.key.clone());
             }
         }
     }
@@ -260,7 +272,7 @@ impl DeferredReferences {
         let mut found = Self::listed(live().collect(), source);
         let released = mirror.released(task).map(|(_, record)| record);
         let earlier = live()
-            .filter(|it| Some(it.timestamp) < since)
+            .filter(|record| Some(record.timestamp) < since)
             .chain(released);
         found
             .keys
@@ -287,7 +299,7 @@ impl DeferredReferences {
         let records = stored.restore(source, None).records;
         Self {
             count: records.len(),
-            keys: records.iter().map(|it| it.key).collect(),
+            keys: records.iter().map(|record| record.key).collect(),
         }
     }
 

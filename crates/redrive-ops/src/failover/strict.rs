@@ -179,7 +179,7 @@ impl StoppingLetters {
             }
         }
         let is_in = |contents: &BTreeSet<u128>, letter: &Record| {
-            copies::content_of(policy, letter).is_some_and(|it| contents.contains(&it))
+            copies::content_of(policy, letter).is_some_and(|content| contents.contains(&content))
         };
         for ((task, origin), letters) in self.0 {
             let before = mirrored.remove(&(task, origin.clone()));
@@ -187,10 +187,14 @@ impl StoppingLetters {
                 origin: origin.clone(),
                 number,
             };
-            if let Some(repeated) = letters.values().find(|it| is_in(&repeats.contents, it)) {
+            if let Some(repeated) = letters
+                .values()
+                .find(|letter| is_in(&repeats.contents, letter))
+            {
                 // The dead letter of an edit has another value.
-                let is_same = |it| text(it, &name::EVENT_ID) == text(repeated, &name::EVENT_ID);
-                for (number, letter) in letters.iter().filter(|(_, it)| is_same(*it)) {
+                let is_same =
+                    |other| text(other, &name::EVENT_ID) == text(repeated, &name::EVENT_ID);
+                for (number, letter) in letters.iter().filter(|(_, letter)| is_same(*letter)) {
                     let id = case_id(*number);
                     results.lost_letters.remove(&id);
                     let born = copies::origin_timestamp(letter).unwrap_or(letter.timestamp);
@@ -212,12 +216,14 @@ impl StoppingLetters {
             };
             // The dead letter of a lost retry does not have the timestamp of its record.
             let is_lost_retry = parsed(letter, &name::REASON) == Some(Reason::Named(RETRY_LOST));
-            let has_record = letters.values().any(|it| is_in(in_source, it));
+            let has_record = letters.values().any(|letter| is_in(in_source, letter));
             if has_record
                 || (before.is_some() || !is_import)
                     && (is_lost_retry || repeats.follow(&key, &envelope))
             {
-                let since = before.as_ref().map_or(letter.timestamp, |(_, it)| it.since);
+                let since = before
+                    .as_ref()
+                    .map_or(letter.timestamp, |(_, stop)| stop.since);
                 let key = before.map_or(key, |(key, _)| (task, key));
                 let case = case_id(*number);
                 stops.stop(key, Stop { case, since }, results, now);

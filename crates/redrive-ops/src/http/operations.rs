@@ -315,9 +315,12 @@ async fn tenants(
         .lag
         .latest()
         .ok_or_else(ApiError::not_ready)?;
-    let own = lag.pipelines.iter().find(|it| it.pipeline == pipeline);
+    let own = lag
+        .pipelines
+        .iter()
+        .find(|candidate| candidate.pipeline == pipeline);
     let tenants = own
-        .and_then(|it| it.tenants.as_ref())
+        .and_then(|lag| lag.tenants.as_ref())
         .map(Tenants::for_viewer);
     Ok(ApiResponse::ok(&NamedTenants { tenants }))
 }

@@ -45,7 +45,10 @@ async fn history(
     let Path(name) = pipeline?;
     let lag = feed.latest().ok_or_else(ApiError::not_ready)?;
     let history = feed.history(&name).ok_or_else(|| {
-        let known = lag.pipelines.iter().map(|it| it.pipeline.as_str());
+        let known = lag
+            .pipelines
+            .iter()
+            .map(|pipeline| pipeline.pipeline.as_str());
         ApiError::no_pipeline(&name, &Vec::from_iter(known))
     })?;
     Ok(respond(

@@ -25,11 +25,15 @@ async fn scale(State(feed): State<Feed>, Path(name): Path<String>) -> Response {
     let Some(lag) = feed.latest() else {
         return unknown("the first lag report is not ready yet");
     };
-    let Some(it) = lag.pipelines.iter().find(|it| it.pipeline == name) else {
+    let Some(pipeline) = lag
+        .pipelines
+        .iter()
+        .find(|pipeline| pipeline.pipeline == name)
+    else {
         let known: Vec<_> = lag
             .pipelines
             .iter()
-            .map(|it| it.pipeline.as_str())
+            .map(|pipeline| pipeline.pipeline.as_str())
             .collect();
         let text = format!(
             "there is no such pipeline\nhint: available pipelines: `{}`\n",
@@ -37,15 +41,15 @@ async fn scale(State(feed): State<Feed>, Path(name): Path<String>) -> Response {
         );
         return (StatusCode::NOT_FOUND, text).into_response();
     };
-    let Some(total) = it.total else {
-        return unknown(&it.reason);
+    let Some(total) = pipeline.total else {
+        return unknown(&pipeline.reason);
     };
     let numbers = json!({
         "pipeline": name,
-        "at": it.at,
-        "state": it.state,
-        "tasks": it.tasks,
-        "due": callable(it, &total),
+        "at": pipeline.at,
+        "state": pipeline.state,
+        "tasks": pipeline.tasks,
+        "due": callable(pipeline, &total),
         "due_lag_seconds": total.due_lag_seconds,
         "waiting": total.waiting,
     });

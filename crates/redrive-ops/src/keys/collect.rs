@@ -240,7 +240,7 @@ impl StateCollector {
                 let stored = stored.and_then(StoredAttempts::read);
                 of_key.unresolved = stored
                     .iter()
-                    .flat_map(|it| it.attempts.outstanding())
+                    .flat_map(|entry| entry.attempts.outstanding())
                     .collect();
             }
             // `key_of` has no key for the other kinds.

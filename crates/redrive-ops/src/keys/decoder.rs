@@ -66,7 +66,7 @@ impl KeyDecoder {
         log.read(|logged| {
             let entry = StateEntry::read(logged.key, logged.value);
             let Some(stored) =
-                key_of(&entry).filter(|it| unavailable.is_none() && topics.includes(it))
+                key_of(&entry).filter(|stored| unavailable.is_none() && topics.includes(stored))
             else {
                 return;
             };
@@ -79,7 +79,11 @@ impl KeyDecoder {
             match decoded {
                 Ok(decoded) => {
                     for (text, keys) in &mut found {
-                        if text == key || decoded.as_ref().is_some_and(|it| it.matches(text)) {
+                        if text == key
+                            || decoded
+                                .as_ref()
+                                .is_some_and(|decoded| decoded.matches(text))
+                        {
                             keys.insert(stored.to_vec());
                         }
                     }
@@ -97,10 +101,16 @@ impl KeyDecoder {
                 return BTreeSet::from([topics.join(text)]);
             }
             let is_verbatim = |stored: &Vec<u8>| topics.split(stored).1 == text;
-            let verbatim: Vec<_> = keys.iter().filter(|it| is_verbatim(it)).cloned().collect();
+            let verbatim: Vec<_> = keys
+                .iter()
+                .filter(|key| is_verbatim(key))
+                .cloned()
+                .collect();
             let has_topic_of =
                 |one: &[u8], other: &[u8]| topics.split(one).0 == topics.split(other).0;
-            keys.retain(|key| is_verbatim(key) || !verbatim.iter().any(|it| has_topic_of(it, key)));
+            keys.retain(|key| {
+                is_verbatim(key) || !verbatim.iter().any(|other| has_topic_of(other, key))
+            });
             keys
         });
         Ok(resolved.collect())

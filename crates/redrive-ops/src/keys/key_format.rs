@@ -25,7 +25,7 @@ impl KeyTopics {
     /// The topic and the key in a stored key.
     pub(super) fn split<'a>(&self, stored: &'a [u8]) -> (Option<&'a str>, &'a [u8]) {
         match self.0.as_ref().and_then(|_| source_key::split(stored)) {
-            Some((topic, key)) => (Some(topic).filter(|it| !it.is_empty()), key),
+            Some((topic, key)) => (Some(topic).filter(|topic| !topic.is_empty()), key),
             None => (None, stored),
         }
     }

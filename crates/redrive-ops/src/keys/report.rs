@@ -201,9 +201,9 @@ impl KeyReport {
             applied: of_key
                 .applied
                 .as_ref()
-                .map(|it| AppliedReport::of(it, of_key)),
+                .map(|applied| AppliedReport::of(applied, of_key)),
             attempted_version: attempted.map(|version| version.0),
-            unresolved: of_key.unresolved.iter().map(|it| it.0).collect(),
+            unresolved: of_key.unresolved.iter().map(|version| version.0).collect(),
             kept_until: of_key
                 .applied
                 .as_ref()

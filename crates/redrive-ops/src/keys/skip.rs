@@ -26,10 +26,10 @@ pub struct Skip {
 impl Skip {
     pub fn of(gathered: &StateCollector, key: Vec<u8>, partition: Partition, to: Version) -> Self {
         let known = gathered.keys.get(&(key.clone(), partition));
-        let held_and_skipped = known.map_or(0, |it| it.held.range(..=to.0).count());
+        let held_and_skipped = known.map_or(0, |state| state.held.range(..=to.0).count());
         Self {
-            applied: known.and_then(|it| Some(it.applied.as_ref()?.version)),
-            held_behind: known.map_or(0, |it| it.held.len() - held_and_skipped),
+            applied: known.and_then(|state| Some(state.applied.as_ref()?.version)),
+            held_behind: known.map_or(0, |state| state.held.len() - held_and_skipped),
             held_and_skipped,
             partition,
             key,
@@ -152,7 +152,7 @@ mod tests {
                 .applied(0, "a/k", 4, 1)
                 .applied(0, "b/k", 4, 1);
             log.read(|logged| gathered.take(logged));
-            check_one_topic(&gathered, &without_mask().name("k")).map_err(|it| it.to_string())
+            check_one_topic(&gathered, &without_mask().name("k")).map_err(|error| error.to_string())
         };
         assert!(check("*").unwrap_err().contains("topics: `a`, `b`"));
         assert_eq!(check("a*"), Ok(()));

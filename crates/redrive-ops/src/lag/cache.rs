@@ -80,7 +80,9 @@ impl HeartbeatCache {
     pub fn are_tenants_masked(&self, key: &str, now: Monotonic) -> bool {
         let pipeline = key.split_once('/').map_or(key, |(pipeline, _)| pipeline);
         let live = self.live(pipeline, now);
-        let mut summaries = live.iter().filter_map(|(_, it)| it.tenants.as_ref());
+        let mut summaries = live
+            .iter()
+            .filter_map(|(_, heartbeat)| heartbeat.tenants.as_ref());
         summaries.any(TenantSummary::masks_names)
     }
 
@@ -107,7 +109,7 @@ impl HeartbeatCache {
                         .departures()
                         .get_mut(key)
                         .into_iter()
-                        .for_each(|(_, it)| it.graceful = true),
+                        .for_each(|(_, worker)| worker.graceful = true),
                 }
             }
             Some(Ok(heartbeat)) => drop(self.lock().insert(
@@ -147,7 +149,7 @@ impl HeartbeatCache {
             now.since(*heard) < DEPARTURE_SHOWN && !board.contains_key(key)
         });
         of(&departed, pipeline)
-            .map(|(_, (_, it))| it.clone())
+            .map(|(_, (_, worker))| worker.clone())
             .collect()
     }
 

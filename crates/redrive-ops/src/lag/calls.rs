@@ -55,7 +55,8 @@ struct CallSample {
 impl CallHistory {
     /// Takes the calls since the previous sample.
     pub fn record(&mut self, counts: CallCounts, now: Monotonic) {
-        let failed = sum(counts.failed.values().map(|it| it.count)).saturating_sub(counts.uncalled);
+        let failed = sum(counts.failed.values().map(|failures| failures.count))
+            .saturating_sub(counts.uncalled);
         self.has_failed_request =
             failed > counts.failed_polls || self.has_failed_request && counts.succeeded == 0;
         // Running polls show that a failed poll was an exception. They far outnumber requests, so
@@ -71,7 +72,7 @@ impl CallHistory {
         self.bursts.record(&counts, now);
         self.latency.record(counts.times, now);
         let rejections = counts.failed.iter().filter(|(kind, _)| is_rejection(kind));
-        if let Some((kind, failures)) = rejections.max_by_key(|(_, it)| it.count) {
+        if let Some((kind, failures)) = rejections.max_by_key(|(_, failures)| failures.count) {
             self.rejection = Some((now, kind.clone(), failures.clone()));
         }
         if succeeded > 0 || failed > 0 {
@@ -124,10 +125,9 @@ impl CallHistory {
             bursts: self.bursts.summary(url, now),
             latency: self.latency.summary(now),
             success_age: self.succeeded_at.map(age),
-            rejection: self
-                .rejection
-                .as_ref()
-                .map(|(at, kind, it)| summarise(kind, &it.detail, it.count, age(*at), url)),
+            rejection: self.rejection.as_ref().map(|(at, kind, failures)| {
+                summarise(kind, &failures.detail, failures.count, age(*at), url)
+            }),
         }
     }
 }

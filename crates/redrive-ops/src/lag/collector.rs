@@ -150,16 +150,20 @@ impl Collector {
         };
         let partitions = pipelines
             .iter()
-            .map(|it| {
-                let sources = it.sources.as_ref().map_or(0, |sources| sources.partitions);
-                it.tasks
-                    .saturating_mul(it.lanes.len())
+            .map(|pipeline| {
+                let sources = pipeline
+                    .sources
+                    .as_ref()
+                    .map_or(0, |sources| sources.partitions);
+                pipeline
+                    .tasks
+                    .saturating_mul(pipeline.lanes.len())
                     .saturating_add(sources)
             })
             .sum();
         let workers = pipelines
             .iter()
-            .map(|it| it.workers.len())
+            .map(|pipeline| pipeline.workers.len())
             .max()
             .unwrap_or(0);
         let pause = times(PAUSE_PER_PARTITION, partitions)
@@ -237,27 +241,27 @@ impl Refresh<'_> {
 
 fn timeline(gauge: &OffsetFetcher, tracker: &Tracker, now: Timestamp) -> Option<Vec<Upcoming>> {
     // Each has the number of its records in the earlier buckets.
-    let mut waiting: Vec<(Waiting, u64)> = tracker.waiting().map(|it| (it, 0)).collect();
+    let mut waiting: Vec<(Waiting, u64)> = tracker.waiting().map(|range| (range, 0)).collect();
     let upcoming = |within_seconds| {
         let until = now.plus(Duration::from_secs(within_seconds));
         let ids: Vec<_> = waiting
             .iter()
-            .filter(|(it, _)| it.first_due < Some(until))
-            .map(|(it, _)| it.id)
+            .filter(|(range, _)| range.first_due < Some(until))
+            .map(|(range, _)| range.id)
             .collect();
         let later = gauge.first_due_from(&ids, until)?;
         let mut records = 0_u64;
-        waiting.retain_mut(|(it, earlier)| {
+        waiting.retain_mut(|(range, earlier)| {
             // Transaction markers before the first record wait with it, whatever their timestamps.
-            if it.first_due >= Some(until) {
+            if range.first_due >= Some(until) {
                 return true;
             }
-            let Range { start, end } = it.offsets;
-            let reached = later.get(&it.id).copied().unwrap_or(end);
-            let due = retries::share(it.records, reached.since(start), end.since(start));
+            let Range { start, end } = range.offsets;
+            let reached = later.get(&range.id).copied().unwrap_or(end);
+            let due = retries::share(range.records, reached.since(start), end.since(start));
             records = records.saturating_add(due.saturating_sub(*earlier));
             *earlier = due.max(*earlier);
-            *earlier < it.records
+            *earlier < range.records
         });
         Some(Upcoming {
             within_seconds,

@@ -35,52 +35,52 @@ const OF_PARTITION: [Family<LagNumbers>; 10] = [
     (
         "redrive_due_records",
         "Records of a tier, or offsets of another lane, that are due and have no fate.",
-        |it| Some(approximate(it.due)),
+        |numbers| Some(approximate(numbers.due)),
     ),
     (
         "redrive_deferred_records",
         "Due records that are deferred; absent if there are none.",
-        |it| (it.deferred > 0).then(|| approximate(it.deferred)),
+        |numbers| (numbers.deferred > 0).then(|| approximate(numbers.deferred)),
     ),
     (
         "redrive_waiting_records",
         "Records that are not due yet.",
-        |it| Some(approximate(it.waiting)),
+        |numbers| Some(approximate(numbers.waiting)),
     ),
     (
         "redrive_uncommitted_records",
         "Offsets behind the first record of an open transaction.",
-        |it| Some(approximate(it.uncommitted)),
+        |numbers| Some(approximate(numbers.uncommitted)),
     ),
     (
         "redrive_finished_records",
         "Offsets above the committed offset whose records are committed too.",
-        |it| Some(approximate(it.finished)),
+        |numbers| Some(approximate(numbers.finished)),
     ),
     (
         "redrive_classic_lag_records",
         "High watermark minus committed offset.",
-        |it| Some(approximate(it.classic)),
+        |numbers| Some(approximate(numbers.classic)),
     ),
     (
         "redrive_due_lag_seconds",
         "For how long the first record without a fate has been due.",
-        |it| it.due_lag_seconds,
+        |numbers| numbers.due_lag_seconds,
     ),
     (
         "redrive_next_due_seconds",
         "Seconds until the first waiting record is due.",
-        |it| it.next_due_seconds,
+        |numbers| numbers.next_due_seconds,
     ),
     (
         "redrive_retention_margin_offsets",
         "Committed offset minus log start.",
-        |it| Some(signed(it.retention_margin)),
+        |numbers| Some(signed(numbers.retention_margin)),
     ),
     (
         "redrive_expires_in_seconds",
         "Until retention may delete the first record without a fate.",
-        |it| it.expires_in_seconds,
+        |numbers| numbers.expires_in_seconds,
     ),
 ];
 
@@ -89,12 +89,12 @@ const COMPAT: [Family<LagNumbers>; 2] = [
     (
         "kafka_consumergroup_group_lag",
         "As redrive_due_records.",
-        |it| Some(approximate(it.due)),
+        |numbers| Some(approximate(numbers.due)),
     ),
     (
         "kafka_consumergroup_group_lag_seconds",
         "As redrive_due_lag_seconds.",
-        |it| it.due_lag_seconds,
+        |numbers| numbers.due_lag_seconds,
     ),
 ];
 
@@ -102,17 +102,17 @@ const OF_TASK: [Family<KeyStateReport>; 3] = [
     (
         "redrive_held_records",
         "Records that are held behind their keys.",
-        |it| count(it.records),
+        |held| count(held.records),
     ),
     (
         "redrive_held_oldest_seconds",
         "Age of the oldest held record, by its timestamp in the source.",
-        |it| it.oldest_seconds,
+        |held| held.oldest_seconds,
     ),
     (
         "redrive_version_keys",
         "Keys of which the guard has a version.",
-        |it| count(it.version_keys?),
+        |held| count(held.version_keys?),
     ),
 ];
 
@@ -120,25 +120,25 @@ const OF_PIPELINE: [Family<PipelineLag>; 11] = [
     (
         "redrive_jobs_in_progress",
         "Jobs that the handler has accepted and not finished.",
-        |it| it.total.map(|_| approximate(it.jobs_in_progress())),
+        |lag| lag.total.map(|_| approximate(lag.jobs_in_progress())),
     ),
     (
         "redrive_jobs_full_tasks",
         "Working tasks that have used their share of max-open.",
-        |it| {
-            it.total.and(count(
-                it.jobs.as_ref().map_or(0, |jobs| jobs.full_tasks.len()),
+        |lag| {
+            lag.total.and(count(
+                lag.jobs.as_ref().map_or(0, |jobs| jobs.full_tasks.len()),
             ))
         },
     ),
     (
         "redrive_consecutive_failures",
         "Failed calls since the last success while a pipeline is FAILING, else 0.",
-        |it| {
-            it.recent_calls.map(|calls| {
-                if it.nothing_succeeds {
-                    approximate(calls.consecutive_failures.max(it.evidence.uncalled))
-                } else if it.is_failing() {
+        |lag| {
+            lag.recent_calls.map(|calls| {
+                if lag.nothing_succeeds {
+                    approximate(calls.consecutive_failures.max(lag.evidence.uncalled))
+                } else if lag.is_failing() {
                     approximate(calls.consecutive_failures)
                 } else {
                     0.0
@@ -149,42 +149,42 @@ const OF_PIPELINE: [Family<PipelineLag>; 11] = [
     (
         "redrive_case_evidence_expires_seconds",
         "Seconds until retention may delete the evidence of the first case that needs attention.",
-        |it| it.cases.as_ref()?.evidence_expires_seconds,
+        |lag| lag.cases.as_ref()?.evidence_expires_seconds,
     ),
     (
         "redrive_unacknowledged_lost_records",
         "Offsets that were deleted unread, until `redrive lag ack`.",
-        |it| it.total.map(|_| approximate(it.lost())),
+        |lag| lag.total.map(|_| approximate(lag.lost())),
     ),
     (
         "redrive_live_workers",
         "Workers of all processes with a recent heartbeat.",
-        |it| count(it.workers.len()),
+        |lag| count(lag.workers.len()),
     ),
     (
         "redrive_arrivals_per_second",
         "Records per second written to the source.",
-        |it| Some(it.forecast?.arrivals_per_second),
+        |lag| Some(lag.forecast?.arrivals_per_second),
     ),
     (
         "redrive_completions_per_second",
         "Records per second handled successfully.",
-        |it| Some(it.forecast?.completions_per_second),
+        |lag| Some(lag.forecast?.completions_per_second),
     ),
     (
         "redrive_drain_seconds",
         "Seconds until the backlog is drained; absent if there is none or it does not shrink.",
-        |it| it.forecast?.drain_seconds.map(approximate),
+        |lag| lag.forecast?.drain_seconds.map(approximate),
     ),
     (
         "redrive_lag_refresh_seconds",
         "Duration of the last lag refresh.",
-        |it| Some(it.took_seconds),
+        |lag| Some(lag.took_seconds),
     ),
     (
         "redrive_lag_refreshed_timestamp_seconds",
         "Unix time of the last lag refresh.",
-        |it| Some(signed(it.at) / 1000.0),
+        |lag| Some(signed(lag.at) / 1000.0),
     ),
 ];
 
@@ -232,17 +232,17 @@ const OF_STOPS: [Family<StoppedKeys>; 3] = [
     (
         "redrive_stopped_keys",
         "Keys that dead letters have stopped.",
-        |it| Some(approximate(it.count)),
+        |stopped| Some(approximate(stopped.count)),
     ),
     (
         "redrive_stopped_key_records",
         "Records that wait behind stopped keys.",
-        |it| Some(approximate(it.waiting)),
+        |stopped| Some(approximate(stopped.waiting)),
     ),
     (
         "redrive_stopped_key_oldest_seconds",
         "For how long the first of those keys has been stopped.",
-        |it| Some(it.oldest.first().map_or(0.0, |key| key.age_seconds)),
+        |stopped| Some(stopped.oldest.first().map_or(0.0, |key| key.age_seconds)),
     ),
 ];
 
@@ -250,12 +250,12 @@ const OF_TENANT: [Family<TenantReport>; 2] = [
     (
         "redrive_tenant_deferred_records",
         "Deferred records of the tenants with the most backlog and failures.",
-        |it| Some(approximate(it.deferred)),
+        |tenant| Some(approximate(tenant.deferred)),
     ),
     (
         "redrive_tenant_recent_failures",
         "Failed calls of those tenants since each last had a minute without any.",
-        |it| Some(approximate(it.failures)),
+        |tenant| Some(approximate(tenant.failures)),
     ),
 ];
 
@@ -263,12 +263,12 @@ const OF_SOURCES: [Family<SourcesLag>; 2] = [
     (
         "redrive_source_topics",
         "Topics that match `sources`.",
-        |it| count(it.matched),
+        |sources| count(sources.matched),
     ),
     (
         "redrive_source_topics_in_trouble",
         "Source topics that cannot be copied or have lost records.",
-        |it| count(it.in_trouble().count()),
+        |sources| count(sources.in_trouble().count()),
     ),
 ];
 
@@ -276,17 +276,17 @@ const OF_SOURCE_TOPIC: [Family<LagNumbers>; 3] = [
     (
         "redrive_source_uncopied_records",
         "Offsets of the worst source topics that are not copied to the input topic yet.",
-        |it| Some(approximate(it.due)),
+        |numbers| Some(approximate(numbers.due)),
     ),
     (
         "redrive_source_lag_seconds",
         "Age of the oldest uncopied record of those topics.",
-        |it| it.due_lag_seconds,
+        |numbers| numbers.due_lag_seconds,
     ),
     (
         "redrive_source_expires_in_seconds",
         "Until retention may delete an uncopied record of those topics.",
-        |it| it.expires_in_seconds,
+        |numbers| numbers.expires_in_seconds,
     ),
 ];
 
@@ -319,14 +319,14 @@ impl fmt::Display for Exposition<'_> {
         let mut topics = Vec::new();
         let mut troubles = Vec::new();
         let mut problems = BTreeMap::new();
-        for it in &self.lag.pipelines {
-            let of = labels(&[("app", &self.lag.app), ("pipeline", &it.pipeline)]);
+        for pipeline in &self.lag.pipelines {
+            let of = labels(&[("app", &self.lag.app), ("pipeline", &pipeline.pipeline)]);
             let with = |further: &[(&'static str, &str)]| [of.clone(), labels(further)].concat();
-            let own = self.own.map(|board| board.own_tasks(&it.pipeline));
+            let own = self.own.map(|board| board.own_tasks(&pipeline.pipeline));
             let is_shown = |task| own.as_ref().is_none_or(|own| own.contains(&task));
-            for lane in &it.lanes {
+            for lane in &pipeline.lanes {
                 for one in lane.partitions.iter().filter(|one| is_shown(one.partition)) {
-                    let group = &it.group;
+                    let group = &pipeline.group;
                     let topic = &lane.topic;
                     let number = &one.partition.to_string();
                     partitions.push((
@@ -341,7 +341,7 @@ impl fmt::Display for Exposition<'_> {
                     }));
                 }
             }
-            if let Some(all) = &it.sources {
+            if let Some(all) = &pipeline.sources {
                 sources.push((of.clone(), all));
                 // One process exports these, so that a sum over all processes is right. The owner
                 // of task 0 runs the copier.
@@ -362,19 +362,20 @@ impl fmt::Display for Exposition<'_> {
                     compat.extend(compat_series(all).filter(|_| self.compat));
                 }
             }
-            let held = it.held.iter().filter(|held| is_shown(held.partition));
+            let held = pipeline.held.iter().filter(|held| is_shown(held.partition));
             tasks.extend(
                 held.map(|held| (with(&[("partition", &held.partition.to_string())]), held)),
             );
             let place = |state| {
-                it.findings
+                pipeline
+                    .findings
                     .iter()
                     .position(|finding| finding.state == state)
             };
             states.extend(
                 PipelineState::ALL.map(|state| (with(&[("state", state.as_str())]), place(state))),
             );
-            let incident = it.incident.as_ref().map(|incident| incident.kind);
+            let incident = pipeline.incident.as_ref().map(|incident| incident.kind);
             incidents.extend(
                 IncidentKind::ALL
                     .map(|kind| (with(&[("kind", kind.as_str())]), incident == Some(kind))),
@@ -383,7 +384,7 @@ impl fmt::Display for Exposition<'_> {
                 states,
                 oldest_seconds,
                 ..
-            }) = &it.cases
+            }) = &pipeline.cases
             {
                 let of_state = |(state, count): (&&str, &u64)| {
                     (
@@ -393,7 +394,7 @@ impl fmt::Display for Exposition<'_> {
                 };
                 cases.extend(states.iter().map(of_state));
             }
-            for (rank, tenant) in (1..).zip(it.tenants.iter().flat_map(|all| &all.top)) {
+            for (rank, tenant) in (1..).zip(pipeline.tenants.iter().flat_map(|all| &all.top)) {
                 let name = tenant
                     .name
                     .as_ref()
@@ -404,7 +405,7 @@ impl fmt::Display for Exposition<'_> {
                 .lag
                 .problems
                 .iter()
-                .filter(|one| one.affects(&it.pipeline));
+                .filter(|one| one.affects(&pipeline.pipeline));
             for one in found.take(MAX_PROBLEMS) {
                 let kind = one.kind.as_str();
                 let party_kind = one.party.kind.as_str();
@@ -414,10 +415,13 @@ impl fmt::Display for Exposition<'_> {
                 *problems.entry(labels).or_insert(false) |= one.needs_attention;
             }
             // Only workers know the stopped keys.
-            if !it.workers.is_empty() {
-                stops.push((of.clone(), it.stopped_keys.clone().unwrap_or_default()));
+            if !pipeline.workers.is_empty() {
+                stops.push((
+                    of.clone(),
+                    pipeline.stopped_keys.clone().unwrap_or_default(),
+                ));
             }
-            pipelines.push((of, it));
+            pipelines.push((of, pipeline));
         }
         write(f, &OF_PARTITION, &partitions)?;
         write(f, &COMPAT, &compat)?;
@@ -440,7 +444,7 @@ fn compat_series(sources: &SourcesLag) -> impl Iterator<Item = (Labels, Cow<'_, 
     let all = sources
         .topics
         .iter()
-        .map(|it| (it.topic.as_str(), it.uncopied));
+        .map(|topic| (topic.topic.as_str(), topic.uncopied));
     let others = all.clone().skip(MAX_TOPICS).map(|(_, numbers)| numbers);
     let others = others.reduce(LagNumbers::and).map(|sum| ("(others)", sum));
     all.take(MAX_TOPICS).chain(others).map(|(topic, numbers)| {
@@ -462,7 +466,7 @@ fn write<T>(
     for (name, help, value) in families {
         let known = series
             .iter()
-            .filter_map(|(labels, it)| Some(gauge(labels, value(it.borrow())?)));
+            .filter_map(|(labels, subject)| Some(gauge(labels, value(subject.borrow())?)));
         let metrics = Vec::from_iter(known);
         if metrics.is_empty() {
             continue;

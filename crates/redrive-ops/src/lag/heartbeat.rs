@@ -160,7 +160,10 @@ impl WorkerReport {
             gauges: heartbeat.gauges,
             hung: heartbeat.hung,
             calls: heartbeat.calls.clone(),
-            totals: heartbeat.totals.clone().map(|it| (heartbeat.at, it)),
+            totals: heartbeat
+                .totals
+                .clone()
+                .map(|totals| (heartbeat.at, totals)),
         }
     }
 }

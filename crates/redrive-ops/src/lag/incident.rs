@@ -47,9 +47,9 @@ impl IncidentKind {
 pub(super) fn assess(lag: &mut PipelineLag) {
     // A consumer reports only its failures, so they show nothing about the share of calls that fail.
     let reported = lag.recent_calls.take_if(|_| lag.return_to.is_some());
-    lag.error_share = lag.recent_calls.and_then(|it| {
-        let all = it.failed.saturating_add(it.succeeded);
-        (all > 0).then(|| approximate(it.failed) / approximate(all))
+    lag.error_share = lag.recent_calls.and_then(|calls| {
+        let all = calls.failed.saturating_add(calls.succeeded);
+        (all > 0).then(|| approximate(calls.failed) / approximate(all))
     });
     let dead_letters = open_dead_letters(lag);
     let failing = lag
@@ -60,7 +60,8 @@ pub(super) fn assess(lag: &mut PipelineLag) {
         Some(_) => failing.is_some_and(|calls| all_fail(&calls)),
         None => lag.return_to.is_none() && rates_show_no_success(lag),
     };
-    if let Some(calls) = reported.filter(|it| it.failed > 0 && it.age_seconds < Some(IDLE_SECONDS))
+    if let Some(calls) =
+        reported.filter(|calls| calls.failed > 0 && calls.age_seconds < Some(IDLE_SECONDS))
         && lag.state >= PipelineState::Behind
     {
         let failures = plural(calls.failed, "recent failure");
@@ -105,8 +106,11 @@ fn find(lag: &PipelineLag, failing: Option<RecentCalls>, dead_letters: u64) -> O
             check_url: None,
         });
     }
-    let detail = lag.failure.as_ref().and_then(|it| it.detail.as_deref());
-    let is_poll = detail.is_some_and(|it| it.starts_with("poll: "));
+    let detail = lag
+        .failure
+        .as_ref()
+        .and_then(|failure| failure.detail.as_deref());
+    let is_poll = detail.is_some_and(|detail| detail.starts_with("poll: "));
     let noun = if is_poll { "poll" } else { "call" };
     let mut reason = failing.map_or_else(
         || format!("no {noun}s are succeeding"),
@@ -166,10 +170,13 @@ fn all_end_without_a_call(lag: &PipelineLag) -> bool {
 /// For workers that do not report their calls: records arrive, none succeeds, and some are retried
 /// or dead-lettered.
 fn rates_show_no_success(lag: &PipelineLag) -> bool {
-    lag.forecast.is_some_and(|it| {
-        let some_fail =
-            it.dead_letters_per_second > 0.0 || lag.total.is_some_and(|total| total.waiting > 0);
-        it.keeps_up && it.arrivals_per_second > 0.0 && it.completions_per_second == 0.0 && some_fail
+    lag.forecast.is_some_and(|forecast| {
+        let some_fail = forecast.dead_letters_per_second > 0.0
+            || lag.total.is_some_and(|total| total.waiting > 0);
+        forecast.keeps_up
+            && forecast.arrivals_per_second > 0.0
+            && forecast.completions_per_second == 0.0
+            && some_fail
     })
 }
 

@@ -66,7 +66,13 @@ impl JobTracker {
         let policy = &sample.pipeline.policy;
         let now = sample.now.mono;
         let before = std::mem::take(&mut self.0);
-        if policy.jobs.is_none() && sample.reading.marks.values().all(|it| it.jobs.is_none()) {
+        if policy.jobs.is_none()
+            && sample
+                .reading
+                .marks
+                .values()
+                .all(|mark| mark.jobs.is_none())
+        {
             return None;
         }
         let mut jobs = OpenJobs {
@@ -75,7 +81,7 @@ impl JobTracker {
         };
         let partitions = u32::try_from(sample.reading.tasks().count()).unwrap_or(u32::MAX);
         for (task, mark) in &sample.reading.marks {
-            let open = mark.jobs.map_or(0, |it| it.open);
+            let open = mark.jobs.map_or(0, |jobs| jobs.open);
             let mut open = u64::try_from(open).unwrap_or(u64::MAX);
             jobs.in_progress = jobs.in_progress.saturating_add(open);
             jobs.tasks.extend((open > 0).then_some(task.0));
@@ -85,7 +91,7 @@ impl JobTracker {
                 .filter_map(|(lane, lag)| {
                     let at = lag
                         .partitions
-                        .binary_search_by_key(&task.0, |it| it.partition);
+                        .binary_search_by_key(&task.0, |partition| partition.partition);
                     Some((*lane, lag.partitions.get_mut(at.ok()?)?))
                 })
                 .collect();
@@ -95,18 +101,25 @@ impl JobTracker {
                     lane: *lane,
                 };
                 let offsets = sample.reading.offsets.get(&id);
-                offsets.is_some_and(|it| it.first_waiting.is_some_and(|first| first < it.stable))
+                offsets.is_some_and(|offsets| {
+                    offsets
+                        .first_waiting
+                        .is_some_and(|first| first < offsets.stable)
+                })
             });
             // Without a count, the mark does not say in which tiers they are. Most are in the shortest.
-            for (_, it) in own.iter_mut().filter(|(_, it)| it.retries.is_none()) {
-                let polls = open.min(it.numbers.waiting);
+            for (_, partition) in own
+                .iter_mut()
+                .filter(|(_, partition)| partition.retries.is_none())
+            {
+                let polls = open.min(partition.numbers.waiting);
                 open -= polls;
-                it.numbers.waiting -= polls;
+                partition.numbers.waiting -= polls;
             }
-            let share = policy.jobs.map(|it| it.share(*task, partitions));
+            let share = policy.jobs.map(|limits| limits.share(*task, partitions));
             // If jobs end in every commit, no mark shows all slots taken.
-            let is_full = mark.jobs.is_some_and(|it| {
-                it.is_full || share.is_some_and(|share| it.open >= share - share / 10)
+            let is_full = mark.jobs.is_some_and(|jobs| {
+                jobs.is_full || share.is_some_and(|share| jobs.open >= share - share / 10)
             });
             let was = before.get(task);
             let seen_full = is_full

@@ -60,8 +60,11 @@ impl Memory {
     pub(super) fn add_lost_workers(&self, lag: &mut PipelineLag) {
         let now = Timestamp::from_millis(lag.at);
         for lost in &self.lost_workers {
-            let is_known = lag.workers.iter().any(|it| it.name == lost.name)
-                || lag.departed_workers.iter().any(|it| it.name == lost.name);
+            let is_known = lag.workers.iter().any(|worker| worker.name == lost.name)
+                || lag
+                    .departed_workers
+                    .iter()
+                    .any(|worker| worker.name == lost.name);
             if !is_known && now.since(Timestamp::from_millis(lost.last_seen)) < DEPARTURE_SHOWN {
                 lag.departed_workers.push(lost.clone());
             }
@@ -113,11 +116,12 @@ impl Memory {
         lag: &PipelineLag,
         open_transactions: Vec<OpenTransaction>,
     ) -> Self {
-        let states = lag.findings.iter().map(|it| it.label);
-        let incident = lag.incident.iter().map(|it| it.kind.as_str());
-        let warnings = lag.warnings.iter().map(|it| it.kind.as_str());
+        let states = lag.findings.iter().map(|finding| finding.label);
+        let incident = lag.incident.iter().map(|incident| incident.kind.as_str());
+        let warnings = lag.warnings.iter().map(|warning| warning.kind.as_str());
         let since = |label: &str| {
-            let since = before.and_then(|it| it.since.get(label).copied().unwrap_or(Some(lag.at)));
+            let since =
+                before.and_then(|memory| memory.since.get(label).copied().unwrap_or(Some(lag.at)));
             (label.to_owned(), since)
         };
         let none = Self::default();
@@ -125,7 +129,10 @@ impl Memory {
         let failing_parties = parties::failing(lag, &before.failing_parties);
         let is_failing = parties::rest_fails(lag, &failing_parties, before)
             || lag.is_failing() && failing_parties.is_empty();
-        let lost = lag.departed_workers.iter().filter(|it| !it.graceful);
+        let lost = lag
+            .departed_workers
+            .iter()
+            .filter(|worker| !worker.graceful);
         Self {
             since: states.chain(incident).chain(warnings).map(since).collect(),
             failing_since: is_failing.then(|| before.failing_since.unwrap_or(lag.at)),

@@ -71,7 +71,8 @@ impl Feed {
 
     fn update(&self, lag: Lag, now: Monotonic) {
         self.histories.record(&lag, now);
-        let failure = |it: &PipelineLag| Some((it.pipeline.clone(), it.failure.clone()?));
+        let failure =
+            |pipeline: &PipelineLag| Some((pipeline.pipeline.clone(), pipeline.failure.clone()?));
         self.failures
             .send_replace(lag.pipelines.iter().filter_map(failure).collect());
         let problems = lag.problems.clone();
@@ -144,7 +145,10 @@ impl Monitor {
                     Detail::Timeline
                 }
             })?;
-            let has_brokers = lag.pipelines.iter().any(|it| it.total.is_some());
+            let has_brokers = lag
+                .pipelines
+                .iter()
+                .any(|pipeline| pipeline.total.is_some());
             let now = clocks().mono;
             feed.update(lag, now);
             if has_brokers {

@@ -145,40 +145,46 @@ impl Evidence {
         policy: &Policy,
     ) -> Self {
         let dead_letters = dead_letters::total(workers.clone().map(|worker| &worker.dead_letters));
-        let reported = workers.clone().flat_map(|it| &it.parties);
-        let calls = workers.clone().filter_map(|it| it.recent.as_ref());
-        let uncalled = sum(calls.clone().map(|it| it.uncalled));
+        let reported = workers.clone().flat_map(|worker| &worker.parties);
+        let calls = workers.clone().filter_map(|worker| worker.recent.as_ref());
+        let uncalled = sum(calls.clone().map(|recent| recent.uncalled));
         let mut parties: BTreeMap<&Subject, PartySummary> = BTreeMap::new();
         for worker in workers {
             let recent = worker.recent.as_ref();
-            let calls_of_workers = recent.map_or((0, 0), |it| {
-                (it.succeeded, it.failed.saturating_add(it.uncalled))
+            let calls_of_workers = recent.map_or((0, 0), |recent| {
+                (
+                    recent.succeeded,
+                    recent.failed.saturating_add(recent.uncalled),
+                )
             });
             let is_party =
-                |it: &&PartySummary| !matches!(it.subject, Subject::Key | Subject::Unknown);
-            for it in worker.parties.iter().filter(is_party) {
+                |party: &&PartySummary| !matches!(party.subject, Subject::Key | Subject::Unknown);
+            for party in worker.parties.iter().filter(is_party) {
                 let own = PartySummary {
                     calls_of_workers,
-                    ..it.clone()
+                    ..party.clone()
                 };
                 parties
-                    .entry(&it.subject)
+                    .entry(&party.subject)
                     .and_modify(|all| all.add(&own))
                     .or_insert(own);
             }
         }
-        let keys = reported.filter(|it| it.subject == Subject::Key);
-        let rejections = calls.clone().filter_map(|it| it.rejection.as_ref());
-        let latencies = calls.clone().filter_map(|it| it.latency);
+        let keys = reported.filter(|party| party.subject == Subject::Key);
+        let rejections = calls.clone().filter_map(|recent| recent.rejection.as_ref());
+        let latencies = calls.clone().filter_map(|recent| recent.latency);
         Self {
             slow: latencies
-                .filter(|it| it.slow_for.is_some())
-                .max_by_key(|it| it.slow_for),
+                .filter(|latency| latency.slow_for.is_some())
+                .max_by_key(|latency| latency.slow_for),
             parties: parties.into_values().collect(),
-            key: keys.max_by_key(|it| it.consecutive_failures).cloned(),
-            bursts: calls.clone().flat_map(|it| it.bursts.clone()).collect(),
-            success_age: calls.filter_map(|it| it.success_age).min(),
-            rejection: rejections.min_by_key(|it| it.age).cloned(),
+            key: keys.max_by_key(|key| key.consecutive_failures).cloned(),
+            bursts: calls
+                .clone()
+                .flat_map(|recent| recent.bursts.clone())
+                .collect(),
+            success_age: calls.filter_map(|recent| recent.success_age).min(),
+            rejection: rejections.min_by_key(|rejection| rejection.age).cloned(),
             uncalled,
             dead_letters,
             is_strict: policy.order.is_strict,
@@ -190,7 +196,10 @@ impl Evidence {
     /// The parties that fail, each with when that began.
     pub(super) fn failing(&self) -> impl Iterator<Item = (&PartySummary, i64)> {
         self.memory.failing_parties.iter().filter_map(|party| {
-            let summary = self.parties.iter().find(|it| it.subject == party.subject)?;
+            let summary = self
+                .parties
+                .iter()
+                .find(|summary| summary.subject == party.subject)?;
             Some((summary, party.since))
         })
     }
@@ -201,6 +210,6 @@ pub(super) fn deferred(lag: &PipelineLag, subject: &Subject) -> Option<u64> {
     let Subject::Tenant(name) = subject else {
         return None;
     };
-    let mut top = lag.tenants.iter().flat_map(|it| &it.top);
-    Some(top.find(|it| it.tenant.as_str() == name)?.deferred)
+    let mut top = lag.tenants.iter().flat_map(|tenants| &tenants.top);
+    Some(top.find(|tenant| tenant.tenant.as_str() == name)?.deferred)
 }

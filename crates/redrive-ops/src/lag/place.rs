@@ -26,11 +26,11 @@ impl<'a> Place<'a> {
 
 pub(super) fn lane_partitions(lag: &PipelineLag) -> impl Iterator<Item = Place<'_>> {
     lag.lanes.iter().flat_map(|lane| {
-        lane.partitions.iter().map(|it| Place {
+        lane.partitions.iter().map(|partition| Place {
             name: &lane.lane,
-            partition: Some(it.partition),
+            partition: Some(partition.partition),
             retention_seconds: lane.retention_seconds,
-            numbers: &it.numbers,
+            numbers: &partition.numbers,
         })
     })
 }
@@ -53,7 +53,9 @@ pub(super) fn worst_of<'a>(
     places: impl Iterator<Item = Place<'a>>,
     measure: impl Fn(&Place<'a>) -> Option<f64>,
 ) -> Option<(f64, String)> {
-    let measured: Vec<_> = places.filter_map(|it| Some((measure(&it)?, it))).collect();
+    let measured: Vec<_> = places
+        .filter_map(|place| Some((measure(&place)?, place)))
+        .collect();
     let (most, place) = measured
         .iter()
         .min_by(|one, other| other.0.total_cmp(&one.0))?;

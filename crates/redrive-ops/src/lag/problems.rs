@@ -81,7 +81,7 @@ pub fn rank(pipelines: &[PipelineLag]) -> Vec<Problem> {
     for lag in pipelines {
         let mut of_parties = of_party::find(lag);
         let mut others = of_pipeline::find(lag, &of_parties);
-        others.retain(|it| !of_burst::merge(it, &mut of_parties));
+        others.retain(|problem| !of_burst::merge(problem, &mut of_parties));
         all.extend(others);
         all.extend(of_parties);
     }
@@ -93,7 +93,7 @@ pub fn rank(pipelines: &[PipelineLag]) -> Vec<Problem> {
             kind
         }
     };
-    all.sort_by_key(|it| (Reverse(it.needs_attention), rank_of(it.kind)));
+    all.sort_by_key(|problem| (Reverse(problem.needs_attention), rank_of(problem.kind)));
     for lag in pipelines {
         causes::link(lag, &mut all);
     }
@@ -151,7 +151,7 @@ impl Problem {
     }
 
     pub(super) fn affects(&self, pipeline: &str) -> bool {
-        self.pipeline == pipeline || self.other_pipelines.iter().any(|it| it == pipeline)
+        self.pipeline == pipeline || self.other_pipelines.iter().any(|other| other == pipeline)
     }
 }
 
@@ -162,7 +162,7 @@ impl Example {
             reason: failure.reason.clone(),
             status: failure.status,
             detail: Some(failure.detail.clone())
-                .filter(|it| !it.is_empty() && !lag.evidence.is_public),
+                .filter(|detail| !detail.is_empty() && !lag.evidence.is_public),
             at: lag.at.saturating_sub_unsigned(failure.age),
         }
     }

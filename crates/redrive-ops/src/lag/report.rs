@@ -67,7 +67,7 @@ impl Lag {
         Vec::with_capacity(
             self.pipelines
                 .iter()
-                .flat_map(|it| &it.lanes)
+                .flat_map(|pipeline| &pipeline.lanes)
                 .map(|lane| lane.partitions.len() * PER_PARTITION)
                 .sum(),
         )
@@ -361,7 +361,11 @@ impl LaneLag {
         self.numbers = numbers.reduce(LagNumbers::and).unwrap_or_default();
         let is_exact = self.numbers.waiting_accuracy == Accuracy::Exact;
         self.waiting_records = is_exact.then_some(self.numbers.waiting);
-        self.retries = self.partitions.iter().map(|it| it.retries).sum();
+        self.retries = self
+            .partitions
+            .iter()
+            .map(|partition| partition.retries)
+            .sum();
     }
 }
 

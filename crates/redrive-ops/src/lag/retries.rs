@@ -23,7 +23,10 @@ pub(super) fn exact_count(
     }
     let reading = sample.reading;
     let committed = reading.offsets.get(&id)?.committed?;
-    let finished = reading.finished.get(&id).map_or(0, |it| it.count);
+    let finished = reading
+        .finished
+        .get(&id)
+        .map_or(0, |finished| finished.count);
     let position = TierPosition::new(policy.name_of(id.lane).as_bytes(), committed, finished);
     let count = reading.tier_counts.get(&id.partition)?.at(position)?;
     let is_complete = count.counted_from.is_none()

@@ -33,7 +33,7 @@ impl SourcesLag {
     /// The topics whose trouble needs an operator.
     pub(super) fn in_trouble(&self) -> impl Iterator<Item = (&str, SourceTrouble)> {
         let topics = self.topics.iter();
-        topics.filter_map(|it| Some((it.topic.as_str(), it.serious_trouble()?)))
+        topics.filter_map(|topic| Some((topic.topic.as_str(), topic.serious_trouble()?)))
     }
 }
 
@@ -50,12 +50,18 @@ pub struct SourceTopicLag {
 impl SourceTopicLag {
     /// Trouble comes first, then retention risk, age and size.
     pub(super) fn worst_first(&self, other: &Self) -> Ordering {
-        let class = |it: &Self| {
-            let trouble = it.serious_trouble();
-            (trouble.is_none(), trouble, !it.retention_risk)
+        let class = |topic: &Self| {
+            let trouble = topic.serious_trouble();
+            (trouble.is_none(), trouble, !topic.retention_risk)
         };
-        let age = |it: &Self| it.uncopied.due_lag_seconds.unwrap_or_default();
-        let size = |it: &Self| (it.uncopied.due, it.uncopied.classic, it.trouble.is_some());
+        let age = |topic: &Self| topic.uncopied.due_lag_seconds.unwrap_or_default();
+        let size = |topic: &Self| {
+            (
+                topic.uncopied.due,
+                topic.uncopied.classic,
+                topic.trouble.is_some(),
+            )
+        };
         class(self)
             .cmp(&class(other))
             .then(age(other).total_cmp(&age(self)))
@@ -64,7 +70,8 @@ impl SourceTopicLag {
 
     /// Every new topic lacks offsets until the copier discovers it.
     fn serious_trouble(&self) -> Option<SourceTrouble> {
-        self.trouble.filter(|it| *it != SourceTrouble::NoOffsets)
+        self.trouble
+            .filter(|trouble| *trouble != SourceTrouble::NoOffsets)
     }
 }
 

@@ -173,52 +173,52 @@ mod tests {
 
     #[test]
     fn deleted_finished_records_that_only_the_state_topic_lists_are_not_lost() {
-        let it = with_finished([50, 0, 50, 50, 50], &field(49, 48, 50)).1;
-        assert_eq!((it.lost, it.finished), (1, 49));
+        let numbers = with_finished([50, 0, 50, 50, 50], &field(49, 48, 50)).1;
+        assert_eq!((numbers.lost, numbers.finished), (1, 49));
     }
 
     #[test]
     fn finished_records_that_retention_has_deleted_are_not_lost() {
-        let (spans, it) = with_finished([10, 2, 20, 20, 20], &field(8, 4, 12));
+        let (spans, numbers) = with_finished([10, 2, 20, 20, 20], &field(8, 4, 12));
         assert_eq!(
-            (it.lost, it.finished, it.due, spans.next),
+            (numbers.lost, numbers.finished, numbers.due, spans.next),
             (2, 8, 8, Offset(12))
         );
     }
 
     #[test]
     fn an_incomplete_list_counts_in_full() {
-        let it = with_finished([0, 2, 20, 20, 20], &field(10, 15, 17)).1;
-        assert_eq!((it.finished, it.due), (10, 8));
+        let numbers = with_finished([0, 2, 20, 20, 20], &field(10, 15, 17)).1;
+        assert_eq!((numbers.finished, numbers.due), (10, 8));
     }
 
     #[test]
     fn a_record_before_a_finished_one_is_due_whatever_its_timestamp() {
-        let it = with_finished([0, 2, 2, 20, 20], &field(5, 4, 9)).1;
-        assert_eq!((it.due, it.finished, it.waiting), (2, 5, 11));
+        let numbers = with_finished([0, 2, 2, 20, 20], &field(5, 4, 9)).1;
+        assert_eq!((numbers.due, numbers.finished, numbers.waiting), (2, 5, 11));
     }
 
     proptest! {
         #[test]
         fn every_offset_is_counted_once(offsets in [0..20_i64, 0..20, 0..20, 0..20, 0..20], from in 0..25_i64, length in 0..10_i64, unlisted in 0..10_u64) {
             let finished = field(length.unsigned_abs() + unlisted, from, from + length);
-            let it = with_finished(offsets, &finished).1;
-            prop_assert_eq!(it.classic, it.lost + it.finished + it.due + it.waiting + it.uncommitted);
+            let counts = with_finished(offsets, &finished).1;
+            prop_assert_eq!(counts.classic, counts.lost + counts.finished + counts.due + counts.waiting + counts.uncommitted);
         }
 
         #[test]
         fn the_spans_cover_the_log_even_if_the_offsets_are_out_of_order(offsets in [0..20_i64, 0..20, 0..20, 0..20, 0..20]) {
-            let (spans, it) = numbers(offsets);
-            prop_assert_eq!(spans.next.since(spans.start) + it.due + it.waiting + it.uncommitted, spans.high.since(spans.start));
-            prop_assert_eq!(it.classic, it.lost + it.due + it.waiting + it.uncommitted);
+            let (spans, counts) = numbers(offsets);
+            prop_assert_eq!(spans.next.since(spans.start) + counts.due + counts.waiting + counts.uncommitted, spans.high.since(spans.start));
+            prop_assert_eq!(counts.classic, counts.lost + counts.due + counts.waiting + counts.uncommitted);
         }
 
         #[test]
         fn the_counts_match_the_formulas(s in 0..10_i64, c in 0..20_i64, d in 0..30_i64, l in 20..25_i64, h in 25..30_i64) {
-            let it = numbers([s, c, d, l, h]).1;
+            let counts = numbers([s, c, d, l, h]).1;
             let next = c.max(s);
             let expected = [s - c, d.min(l) - next, l - d.max(next), h - l, h - c].map(|span| span.max(0).unsigned_abs());
-            prop_assert_eq!([it.lost, it.due, it.waiting, it.uncommitted, it.classic], expected);
+            prop_assert_eq!([counts.lost, counts.due, counts.waiting, counts.uncommitted, counts.classic], expected);
         }
     }
 }

@@ -171,13 +171,13 @@ pub(super) fn judge(lag: &mut PipelineLag, inputs: &StateInputs) {
 /// know better than the offsets, because they also read the checkpoints.
 fn needs_failover(lag: &PipelineLag, inputs: &StateInputs) -> bool {
     let mut blocked = lag.blocked.iter();
-    blocked.any(|it| it.why.contains("`redrive failover`"))
+    blocked.any(|task| task.why.contains("`redrive failover`"))
         || (inputs.has_foreign_offsets && (lag.workers.is_empty() || has_unusable_state(lag)))
 }
 
 fn has_unusable_state(lag: &PipelineLag) -> bool {
     let mut blocked = lag.blocked.iter();
-    blocked.any(|it| it.by == BlockedBy::StateUnusable.as_str())
+    blocked.any(|task| task.by == BlockedBy::StateUnusable.as_str())
 }
 
 fn lost(lag: &PipelineLag) -> Option<Finding> {
@@ -195,7 +195,9 @@ fn lost(lag: &PipelineLag) -> Option<Finding> {
             &format!("lag ack {}", lag.pipeline),
         ));
     }
-    let (_, place) = worst(lag, |it| (it.lost > 0).then(|| approximate(it.lost)))?;
+    let (_, place) = worst(lag, |numbers| {
+        (numbers.lost > 0).then(|| approximate(numbers.lost))
+    })?;
     let offsets = lag.lost();
     let reason = if lag.lanes.iter().all(|lane| lane.numbers.lost == 0) {
         format!(
@@ -255,7 +257,7 @@ fn blocked(lag: &PipelineLag, inputs: &StateInputs) -> Option<Finding> {
     // The text gets pasted into a shell, and comes from any client that may write heartbeats.
     let is_shell_safe = |text: &str| {
         text.chars()
-            .all(|it| it.is_ascii_alphanumeric() || " -_./".contains(it))
+            .all(|character| character.is_ascii_alphanumeric() || " -_./".contains(character))
     };
     let next = match first
         .why
@@ -284,8 +286,8 @@ fn blocked(lag: &PipelineLag, inputs: &StateInputs) -> Option<Finding> {
 }
 
 fn pinned(lag: &PipelineLag) -> Option<String> {
-    let (seconds, place) = worst(lag, |it| {
-        Some(it.pinned_seconds).filter(|open| *open >= PINNED)
+    let (seconds, place) = worst(lag, |numbers| {
+        Some(numbers.pinned_seconds).filter(|open| *open >= PINNED)
     })?;
     Some(format!(
         "a transaction has been open for {} in {place}: nothing behind its first record can be read",
@@ -357,8 +359,8 @@ fn paused(lag: &PipelineLag) -> Option<Finding> {
 }
 
 fn stalled(lag: &PipelineLag, inputs: &StateInputs) -> Option<String> {
-    let (seconds, place) = worst_of(lane_partitions(lag), |it| {
-        stood(it, STALLED + inputs.long_call)
+    let (seconds, place) = worst_of(lane_partitions(lag), |place| {
+        stood(place, STALLED + inputs.long_call)
     })?;
     let cause = if lag.restoring.is_empty() {
         "a call hangs, or transactions fail".to_owned()
@@ -372,7 +374,7 @@ fn stalled(lag: &PipelineLag, inputs: &StateInputs) -> Option<String> {
 }
 
 fn copier_stalled(lag: &PipelineLag) -> Option<Finding> {
-    let (seconds, place) = worst_of(source_topics(lag), |it| stood(it, STALLED))?;
+    let (seconds, place) = worst_of(source_topics(lag), |place| stood(place, STALLED))?;
     let reason = format!(
         "nothing was copied from {place} for {}, although the input topic has room; an ACL may be missing, or the copier's transactions fail: see the log of the worker that owns task 0",
         span(seconds)
@@ -397,29 +399,32 @@ fn mark_topics_at_risk(lag: &mut PipelineLag, inputs: &StateInputs) {
 
 /// The seconds since the first record has expired, if it expires too soon. Negative before that.
 fn overdue(place: &Place<'_>, drain: Option<u64>, inputs: &StateInputs) -> Option<f64> {
-    let it = place.numbers;
+    let numbers = place.numbers;
     let needed = match drain {
         Some(drain) => approximate(drain) + SAFETY,
         // The resume time is unknown, so warn while half of the retention is left.
-        None if inputs.is_halted || inputs.is_full || it.deferred > 0 => {
+        None if inputs.is_halted || inputs.is_full || numbers.deferred > 0 => {
             // The due lag may be that of a stored record, which retention cannot delete.
-            let kept = place.retention_seconds.filter(|_| it.deferred > 0);
+            let kept = place.retention_seconds.filter(|_| numbers.deferred > 0);
             let age = kept
-                .zip(it.expires_in_seconds)
+                .zip(numbers.expires_in_seconds)
                 .map(|(kept, left)| kept - left);
-            age.or(it.due_lag_seconds).unwrap_or_default().max(SAFETY)
+            age.or(numbers.due_lag_seconds)
+                .unwrap_or_default()
+                .max(SAFETY)
         }
         None => SAFETY,
     };
-    it.expires_in_seconds
-        .filter(|left| it.due > 0 && *left < needed)
+    numbers
+        .expires_in_seconds
+        .filter(|left| numbers.due > 0 && *left < needed)
         .map(|left| -left)
 }
 
 fn at_risk(lag: &PipelineLag, inputs: &StateInputs) -> Option<String> {
     let drain = lag.forecast.and_then(|forecast| forecast.drain_seconds);
     let places = lane_partitions(lag).chain(source_topics(lag));
-    if let Some((overdue, place)) = worst_of(places, |it| overdue(it, drain, inputs)) {
+    if let Some((overdue, place)) = worst_of(places, |place| overdue(place, drain, inputs)) {
         let when = if overdue < 0.0 {
             format!("in {}", span(-overdue))
         } else {
@@ -442,8 +447,8 @@ fn at_risk(lag: &PipelineLag, inputs: &StateInputs) -> Option<String> {
 }
 
 fn behind(lag: &PipelineLag, threshold: f64) -> Option<String> {
-    let (seconds, place) = worst(lag, |it| {
-        it.due_lag_seconds.filter(|late| *late > threshold)
+    let (seconds, place) = worst(lag, |numbers| {
+        numbers.due_lag_seconds.filter(|late| *late > threshold)
     })?;
     let LagNumbers { due, deferred, .. } = lag.total?;
     let deferred = (deferred > 0).then(|| format!(", {deferred} of them deferred"));
@@ -460,7 +465,9 @@ fn behind(lag: &PipelineLag, threshold: f64) -> Option<String> {
 fn paused_backlog(lag: &PipelineLag) -> Option<String> {
     let paused = || lag.tenants.iter().flat_map(Tenants::paused);
     // Heartbeats are older than the offsets.
-    let records = paused().map(|it| it.deferred).fold(0, u64::saturating_add);
+    let records = paused()
+        .map(|tenant| tenant.deferred)
+        .fold(0, u64::saturating_add);
     let records = records.min(lag.total?.deferred);
     let belong = if records == 1 { "belongs" } else { "belong" };
     let tenants = match paused().count() {
@@ -475,7 +482,9 @@ fn waits_for_paused_tenant(lag: &PipelineLag) -> bool {
     let longest = lag.total.and_then(|total| total.due_lag_seconds);
     let mut partitions = lag.lanes.iter().flat_map(|lane| &lane.partitions);
     paused_backlog(lag).is_some()
-        && partitions.any(|it| it.numbers.deferred > 0 && it.numbers.due_lag_seconds >= longest)
+        && partitions.any(|partition| {
+            partition.numbers.deferred > 0 && partition.numbers.due_lag_seconds >= longest
+        })
 }
 
 fn healthy(lag: &PipelineLag, inputs: &StateInputs) -> Finding {
@@ -494,10 +503,10 @@ fn healthy(lag: &PipelineLag, inputs: &StateInputs) -> Finding {
         (0, _) => {
             // The due time of a record is not known until its worker has fetched it.
             let may_be_earlier = |next: f64| {
-                lag.lanes.iter().any(|it| {
-                    it.numbers.waiting > 0
-                        && it.numbers.next_due_seconds.is_none()
-                        && it.delay_seconds.is_some_and(|delay| delay < next)
+                lag.lanes.iter().any(|lane| {
+                    lane.numbers.waiting > 0
+                        && lane.numbers.next_due_seconds.is_none()
+                        && lane.delay_seconds.is_some_and(|delay| delay < next)
                 })
             };
             let next = next_due_seconds

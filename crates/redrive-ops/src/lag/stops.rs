@@ -109,9 +109,9 @@ impl StoppedKeys {
         // The command gets pasted into a shell, and any client that may write heartbeats can name a case.
         let is_plain = |case: &&str| {
             !case.starts_with('-')
-                && case
-                    .chars()
-                    .all(|it| it.is_ascii_alphanumeric() || "-_./#".contains(it))
+                && case.chars().all(|character| {
+                    character.is_ascii_alphanumeric() || "-_./#".contains(character)
+                })
         };
         let case = self.oldest.first().map(|key| key.case.as_str());
         match case.filter(is_plain) {

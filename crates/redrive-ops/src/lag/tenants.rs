@@ -55,8 +55,13 @@ pub struct TenantSummary {
 impl TenantSummary {
     /// `None` if the pipeline has no tenants, and nothing to report about deferred records.
     pub fn of(stats: &Stats, names: Option<NameVisibility>) -> Option<Self> {
-        let row = |(name, it): &(Tenant, TenantStatus)| {
-            (name.to_string(), it.state, it.deferred, it.failures)
+        let row = |(name, status): &(Tenant, TenantStatus)| {
+            (
+                name.to_string(),
+                status.state,
+                status.deferred,
+                status.failures,
+            )
         };
         (names.is_some() || !stats.tenants.is_empty() || stats.is_deferral_full).then(|| Self {
             names: names.unwrap_or_default(),
@@ -132,7 +137,7 @@ impl Tenants {
             failures: status.failures,
             pause: workers
                 .clone()
-                .find_map(|it| it.pauses.get(name.as_str()).cloned()),
+                .find_map(|summary| summary.pauses.get(name.as_str()).cloned()),
             tenant: name,
         };
         let mut tenants = Self {
@@ -148,9 +153,13 @@ impl Tenants {
     /// Sets the names that an operator sees at this level.
     pub fn show_names(&mut self, redaction: Redaction) {
         self.shown = Some(redaction);
-        let names = Vec::from_iter(self.top.iter().map(|it| self.name_of(it.tenant.as_str())));
-        for (it, name) in self.top.iter_mut().zip(names) {
-            it.name = name;
+        let names = Vec::from_iter(
+            self.top
+                .iter()
+                .map(|tenant| self.name_of(tenant.tenant.as_str())),
+        );
+        for (tenant, name) in self.top.iter_mut().zip(names) {
+            tenant.name = name;
         }
     }
 
@@ -165,15 +174,15 @@ impl Tenants {
         let stopped = self
             .top
             .iter()
-            .filter(|it| it.state != TenantState::Running.as_str());
-        stopped.map(|it| it.deferred).sum()
+            .filter(|tenant| tenant.state != TenantState::Running.as_str());
+        stopped.map(|tenant| tenant.deferred).sum()
     }
 
     /// The listed tenants that are paused and have deferred records, the largest backlog first.
     pub fn paused(&self) -> impl Iterator<Item = &TenantReport> {
         self.top
             .iter()
-            .filter(|it| it.state == TenantState::Paused.as_str() && it.deferred > 0)
+            .filter(|tenant| tenant.state == TenantState::Paused.as_str() && tenant.deferred > 0)
     }
 
     /// Removes the names that must not be served without a login.

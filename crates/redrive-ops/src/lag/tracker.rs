@@ -184,7 +184,7 @@ impl Tracker {
                 && self
                     .lanes
                     .iter()
-                    .all(|(id, it)| id.lane != Lane::Source || !it.has_backlog);
+                    .all(|(id, lane)| id.lane != Lane::Source || !lane.has_backlog);
             let (sources, uncopied) = self.sources.report(sample, has_room, &mut inputs).unzip();
             lag.sources = sources;
             if let Some((jobs, sources)) = lag.jobs.as_mut().zip(lag.sources.as_ref())

@@ -93,7 +93,12 @@ impl Trend {
             .iter()
             .map(|(task, due)| self.pace(now, *task, due, live_workers))
             .collect();
-        let copying = uncopied.map(|it| (it, remember(&mut self.uncopied, (now, it), RATE_WINDOW)));
+        let copying = uncopied.map(|uncopied| {
+            (
+                uncopied,
+                remember(&mut self.uncopied, (now, uncopied), RATE_WINDOW),
+            )
+        });
         let mut in_lanes = 0_u64;
         let mut all = Forecast::default();
         let mut behind = Vec::new();
@@ -135,7 +140,7 @@ impl Trend {
                 }];
             }
         }
-        let all_are_behind = uncopied.is_some_and(|it| it.is_behind);
+        let all_are_behind = uncopied.is_some_and(|uncopied| uncopied.is_behind);
         // Completions from before a pause do not predict when it ends.
         let all_work = tasks
             .iter()

@@ -93,7 +93,7 @@ pub fn hung_calls(
 
 /// The distinct data warnings of all workers. [`assess`] sets their next step.
 pub(super) fn about_data<'a>(workers: impl Iterator<Item = &'a Heartbeat>) -> Vec<Warning> {
-    let texts: BTreeSet<_> = workers.flat_map(|it| &it.data_warnings).collect();
+    let texts: BTreeSet<_> = workers.flat_map(|worker| &worker.data_warnings).collect();
     let warning = |text: &String| Warning {
         kind: WarningKind::DataAtRisk,
         reason: text.clone(),
@@ -117,7 +117,7 @@ pub(super) fn assess(lag: &mut PipelineLag, inputs: &StateInputs) {
     if let Some(first) = lag
         .warnings
         .iter()
-        .find(|it| it.kind != WarningKind::FailuresSkipped)
+        .find(|warning| warning.kind != WarningKind::FailuresSkipped)
         && lag.state > PipelineState::Behind
         && lag.incident.is_none()
     {
@@ -182,7 +182,11 @@ fn key_blocked(lag: &PipelineLag) -> Option<Warning> {
         .iter()
         .filter_map(|held| Some((held.partition, held.blocked_seconds?)))
         .filter(|(_, seconds)| *seconds >= BLOCKED_SECONDS)
-        .filter(|(task, seconds)| !lag.jobs.iter().any(|it| it.explain_hold(*task, *seconds)))
+        .filter(|(task, seconds)| {
+            !lag.jobs
+                .iter()
+                .any(|jobs| jobs.explain_hold(*task, *seconds))
+        })
         .unzip();
     let longest = span(durations.into_iter().reduce(f64::max)?);
     Some(Warning {

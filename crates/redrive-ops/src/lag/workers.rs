@@ -86,7 +86,9 @@ impl<'a> LiveWorkers<'a> {
     }
 
     pub(super) fn memory(&self) -> Option<&'a Memory> {
-        self.workers.values().find_map(|it| it.memory.as_ref())
+        self.workers
+            .values()
+            .find_map(|heartbeat| heartbeat.memory.as_ref())
     }
 
     pub(super) fn lateness(&self, lane: &str) -> Option<f64> {
@@ -97,7 +99,11 @@ impl<'a> LiveWorkers<'a> {
     }
 
     pub(super) fn wait_reasons(&self) -> WaitReasons {
-        wait_reasons::total(self.owning().into_iter().map(|it| &it.wait_reasons))
+        wait_reasons::total(
+            self.owning()
+                .into_iter()
+                .map(|heartbeat| &heartbeat.wait_reasons),
+        )
     }
 
     /// Leaves out a worker whose tasks have all moved, because their new owners count the same records.
@@ -164,8 +170,9 @@ impl<'a> LiveWorkers<'a> {
             rate_per_second: self
                 .workers
                 .values()
-                .map(|it| {
-                    it.calls
+                .map(|heartbeat| {
+                    heartbeat
+                        .calls
                         .shares
                         .values()
                         .fold(0.0, |sum, used| sum + used.per_second)
@@ -173,15 +180,24 @@ impl<'a> LiveWorkers<'a> {
                 .reduce(|one, other| one + other),
             latency_seconds: recent
                 .iter()
-                .filter_map(|it| Some(it.latency?.recent().as_secs_f64()))
+                .filter_map(|heartbeat| Some(heartbeat.latency?.recent().as_secs_f64()))
                 .reduce(f64::max),
             recent_calls: calls::total(&recent),
             failure: calls::most_frequent(&recent),
             stale: stale::total(self.workers.values().map(|worker| worker.stale), pipeline),
             warnings: warning::about_data(self.workers.values().copied()),
-            tenants: Tenants::of(self.workers.values().filter_map(|it| it.tenants.as_ref())),
+            tenants: Tenants::of(
+                self.workers
+                    .values()
+                    .filter_map(|heartbeat| heartbeat.tenants.as_ref()),
+            ),
             held: keeping.map(|task| self.held(task, reading, now)).collect(),
-            stopped_keys: StoppedKeys::of(self.owning().iter().map(|it| &it.stopped_keys), now),
+            stopped_keys: StoppedKeys::of(
+                self.owning()
+                    .iter()
+                    .map(|heartbeat| &heartbeat.stopped_keys),
+                now,
+            ),
             wait_reasons: self.wait_reasons(),
             paused: paused
                 .into_iter()

@@ -32,14 +32,16 @@ impl PendingRecords<'_> {
         }
         for range in &mut ranges {
             let of_task = progress.get(&range.partition);
-            range.from = of_task.map_or(range.from, |it| it.first_uncommitted().max(range.from));
+            range.from = of_task.map_or(range.from, |progress| {
+                progress.first_uncommitted().max(range.from)
+            });
         }
         let mut first = BTreeMap::new();
         let mut found = BTreeMap::<_, usize>::new();
         self.client.logs.read_until(&ranges, |task, record| {
             if progress
                 .get(&task)
-                .is_none_or(|it| !it.is_committed(record.offset))
+                .is_none_or(|progress| !progress.is_committed(record.offset))
             {
                 let letter = DeadLetter::of_source(policy, task, record);
                 if !RecordReader::new(self.client).matches_record(filter, &letter) {

@@ -56,8 +56,11 @@ impl<'a> DeferredSource<'a> {
         let client = self.client;
         let source = &self.client.pipeline.source;
         let in_source = |task: Partition| {
-            let bodies = self.tasks.get(&task).map(|it| it.deferred().bodies());
-            let has_body = move |at: &Offset| bodies.is_some_and(|it| it.contains_key(at));
+            let bodies = self
+                .tasks
+                .get(&task)
+                .map(|progress| progress.deferred().bodies());
+            let has_body = move |at: &Offset| bodies.is_some_and(|bodies| bodies.contains_key(at));
             let is_wanted = &is_wanted;
             self.offsets(task)
                 .filter(move |at| !has_body(at) && is_wanted(task, *at))
@@ -92,7 +95,10 @@ impl<'a> DeferredSource<'a> {
                 let ([event, ..], operation) =
                     versions.ids(&letter, &config.pipeline.policy.default_id);
                 let operation = operation.unwrap_or_else(|| event.clone());
-                letter.record.headers.retain(|it| it.name != name::EVENT_ID);
+                letter
+                    .record
+                    .headers
+                    .retain(|header| header.name != name::EVENT_ID);
                 let ids = [(name::EVENT_ID, event), (name::OPERATION_ID, operation)];
                 letter.record.headers.extend(ids.map(|(name, id)| Header {
                     name,
@@ -141,7 +147,7 @@ impl<'a> DeferredSource<'a> {
             .tasks
             .get(&task)
             .into_iter()
-            .flat_map(|it| it.deferred().iter());
+            .flat_map(|progress| progress.deferred().iter());
         let policy = &self.client.pipeline.policy;
         records
             .filter(move |record| {

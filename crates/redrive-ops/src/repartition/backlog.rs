@@ -53,7 +53,7 @@ impl<'a> SourceScanner<'a> {
         is_finished: impl Fn(Partition, Offset) -> bool,
     ) -> Result<ScannedSource, OpsError> {
         let whole = logs.ranges(topic)?;
-        let ends = BTreeMap::from_iter(whole.iter().map(|it| (it.partition, it.to)));
+        let ends = BTreeMap::from_iter(whole.iter().map(|range| (range.partition, range.to)));
         let is_finished = |on, offset| Some(offset) < first(on) || is_finished(on, offset);
         let mut backlog = Backlog::new(layout, before, ends.clone());
         let mut unexplained = 0;
@@ -145,7 +145,7 @@ pub(super) fn each_waiting(
     let unread = starting(&whole, |on| Some(progress.get(&on)?.first_uncommitted()));
     logs.read(&unread, |on, record| {
         let progress = progress.get(&on);
-        if progress.is_none_or(|it| !it.is_committed(record.offset)) {
+        if progress.is_none_or(|progress| !progress.is_committed(record.offset)) {
             each(on, record);
         }
         ControlFlow::Continue(())
@@ -175,7 +175,7 @@ pub(super) fn list_keys(keys: &[&[u8]], policy: &Policy) -> String {
 
 fn starting(whole: &[OffsetRange], from: impl Fn(Partition) -> Option<Offset>) -> Vec<OffsetRange> {
     let narrowed = |range: &OffsetRange| OffsetRange {
-        from: from(range.partition).map_or(range.from, |it| it.clamp(range.from, range.to)),
+        from: from(range.partition).map_or(range.from, |offset| offset.clamp(range.from, range.to)),
         ..range.clone()
     };
     whole.iter().map(narrowed).collect()

@@ -101,7 +101,7 @@ impl Continuation<'_> {
         let policy = &self.tasks.pipeline().policy;
         let mut grown = Vec::new();
         let names = self.copier.topic_names()?;
-        for name in names.iter().filter(|it| self.sources.matches(it)) {
+        for name in names.iter().filter(|name| self.sources.matches(name)) {
             let name = TopicName::new(name);
             let to = self.copier.partitions(&name)?.unwrap_or(0);
             let offsets = self
@@ -114,8 +114,10 @@ impl Continuation<'_> {
             let Some((from, count)) = from.zip(NonZeroU32::new(to.try_into()?)) else {
                 continue;
             };
-            let mark = offsets.values().find_map(|(_, it)| CopyMark::read(it));
-            let first = mark.map_or(from, |it| it.first_count);
+            let mark = offsets
+                .values()
+                .find_map(|(_, metadata)| CopyMark::read(metadata));
+            let first = mark.map_or(from, |mark| mark.first_count);
             let risk = GrowthRisk::of(policy, first, from.get().try_into()?, to);
             let positions = offsets.into_iter().map(|(on, (next, _))| (on, next));
             grown.extend((risk != GrowthRisk::None).then(|| GrownTopic {
@@ -202,16 +204,16 @@ impl Continuation<'_> {
         let mut waits = Vec::from_iter(tenants::wait(self.tasks.state(), pipeline));
         let lanes = policy
             .topic_lanes()
-            .map(|it| (policy.name_of(it), policy.topic_of(it).clone()));
+            .map(|lane| (policy.name_of(lane), policy.topic_of(lane).clone()));
         let removed = self.lanes.removed_tiers()?.into_iter();
-        for (lane, topic) in lanes.chain(removed.map(|it| (it.label, it.topic.name))) {
+        for (lane, topic) in lanes.chain(removed.map(|tier| (tier.label, tier.topic.name))) {
             let mut counts: BTreeMap<Partition, u64> = BTreeMap::new();
             backlog::each_waiting(&self.lanes, &lane, &topic, |task, record| {
                 if input::topic_in(&record.headers) == Some(source.as_str()) {
                     *counts.entry(task).or_default() += 1;
                 }
             })?;
-            waits.extend(list_counts(&topic, counts).map(|it| format!("records wait: {it}")));
+            waits.extend(list_counts(&topic, counts).map(|list| format!("records wait: {list}")));
         }
         Ok(waits)
     }
@@ -221,8 +223,8 @@ impl Continuation<'_> {
         let placement = Some(self.sources.placement);
         let state = self.tasks.state();
         let all = state.plan_moves_by(&policy.order, self.task_layout(), placement);
-        let of_topic = all.filter_map(|it| {
-            let (of, key) = source_key::split(it.key)?;
+        let of_topic = all.filter_map(|moved| {
+            let (of, key) = source_key::split(moved.key)?;
             (of == topic.as_str()).then_some(key)
         });
         let keys = Vec::from_iter(of_topic);

@@ -59,7 +59,7 @@ impl Survey {
         state: &'a StateSnapshot,
         policy: &Policy,
     ) -> impl Iterator<Item = Move<'a>> + use<'a> {
-        let placement = policy.sources.as_ref().map(|it| it.placement);
+        let placement = policy.sources.as_ref().map(|sources| sources.placement);
         plan_round(
             state,
             &policy.order,
@@ -170,7 +170,9 @@ impl<'a> Surveyor<'a> {
         let progress = retry_request(|| self.logs.progress("source", source, &all))?;
         let first = |task| {
             let noted = || Some(state.positions.get(&(source.clone(), task))?.offset);
-            let committed = progress.get(&task).map(|it| it.first_uncommitted());
+            let committed = progress
+                .get(&task)
+                .map(|progress| progress.first_uncommitted());
             committed.or_else(noted)
         };
         let before = NonZeroU32::new(tasks.started()).unwrap_or(self.layout.source);
@@ -180,7 +182,7 @@ impl<'a> Surveyor<'a> {
             let is_finished = |task, offset| {
                 progress
                     .get(&task)
-                    .is_some_and(|it| it.is_committed(offset))
+                    .is_some_and(|progress| progress.is_committed(offset))
             };
             let counts = (self.layout, before);
             let scanned = self
@@ -222,7 +224,11 @@ impl<'a> Surveyor<'a> {
         backlog: &mut Backlog,
     ) -> Result<(), RepartitionError> {
         let policy = &self.pipeline.policy;
-        for (lane, topic) in self.lanes.iter().filter(|it| it.1 != policy.source) {
+        for (lane, topic) in self
+            .lanes
+            .iter()
+            .filter(|(_, topic)| *topic != policy.source)
+        {
             let mut counts: BTreeMap<Partition, u64> = BTreeMap::new();
             let mut holds_up = false;
             backlog::each_waiting(&self.logs, lane, topic, |task, record| {
@@ -250,7 +256,7 @@ impl<'a> Surveyor<'a> {
     /// Adds the unfinished records of a pipeline with `sources` that would be in the wrong task.
     fn add_copies(&self, survey: &mut Survey, tasks: &Tasks<'_>) -> Result<(), RepartitionError> {
         let policy = &self.pipeline.policy;
-        let placement = policy.sources.as_ref().map(|it| it.placement);
+        let placement = policy.sources.as_ref().map(|sources| sources.placement);
         let stays = |task, record: &Record| {
             let place = |copy: Copied| {
                 let key = record.key.as_deref();

@@ -109,10 +109,11 @@ impl<'a> Tasks<'a> {
         let log = StateLog::open(&self.topology.kafka, self.pipeline)?;
         log.read_from(
             |task| from.get(&task).copied(),
-            |it| {
-                let key = it.key.unwrap_or_default();
-                self.state.take(it.partition, key, it.value, it.headers);
-                self.read_to.insert(it.partition, it.offset.next());
+            |record| {
+                let key = record.key.unwrap_or_default();
+                self.state
+                    .take(record.partition, key, record.value, record.headers);
+                self.read_to.insert(record.partition, record.offset.next());
             },
         )?;
         let source = &self.pipeline.source;
@@ -157,9 +158,11 @@ impl<'a> Tasks<'a> {
                 continue;
             }
             // A task may have started before an earlier run wrote its stage.
-            let unconfirmed = open.iter().filter(|it| self.state.stages.contains_key(it));
+            let unconfirmed = open
+                .iter()
+                .filter(|task| self.state.stages.contains_key(task));
             self.write(unconfirmed.map(|task| reopening_entry(&self.state, *task)))?;
-            let open = Vec::from_iter(open.into_iter().filter(|it| !refused.contains_key(it)));
+            let open = Vec::from_iter(open.into_iter().filter(|task| !refused.contains_key(task)));
             if open.is_empty() {
                 break;
             }
@@ -228,7 +231,7 @@ impl<'a> Tasks<'a> {
         let mut bytes = 0;
         let moves = survey.moves(&self.state, &self.pipeline.policy);
         let returns = return_copies(&self.state, layout.partitions).map(|put| vec![put]);
-        for of_key in moves.map(|it| it.puts).chain(returns) {
+        for of_key in moves.map(|moved| moved.puts).chain(returns) {
             let values = of_key.iter().flat_map(|put| &put.value);
             bytes += values.map(Bytes::len).sum::<usize>();
             puts.extend(of_key);

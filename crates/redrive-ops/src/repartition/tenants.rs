@@ -51,7 +51,7 @@ pub(super) fn wait(snapshot: &StateSnapshot, pipeline: &Pipeline) -> Option<Stri
     let more = tenants
         .len()
         .checked_sub(TOP_TENANTS)
-        .filter(|it| *it > 0)
+        .filter(|count| *count > 0)
         .map(|more| format!("\n  and {more} more"))
         .unwrap_or_default();
     let tenant = format!("--pipeline {name} --tenant NAME");

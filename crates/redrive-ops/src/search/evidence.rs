@@ -143,7 +143,9 @@ impl Evidence {
     ) {
         self.task.get_or_insert(copy.task);
         let at = copy.record.timestamp;
-        let attempt = copy.parsed::<u32>(&name::ATTEMPT).filter(|it| *it > 0);
+        let attempt = copy
+            .parsed::<u32>(&name::ATTEMPT)
+            .filter(|attempt| *attempt > 0);
         let failure = [
             attempt.map(|attempt| format!(" after attempt {attempt}")),
             copy.text(&name::REASON)
@@ -159,8 +161,8 @@ impl Evidence {
                     // The rest of the detail is the handler's text, which needs the masks.
                     let failed = copy
                         .text(&name::DETAIL)
-                        .filter(|it| it.starts_with(POLL_FAILED))
-                        .and_then(|it| Some(format!("; {}", it.split_once(':')?.0)));
+                        .filter(|detail| detail.starts_with(POLL_FAILED))
+                        .and_then(|detail| Some(format!("; {}", detail.split_once(':')?.0)));
                     let what = format!("{IN_PROGRESS}{}", failed.unwrap_or_default());
                     self.polled = self.polled.take().max(Some((at, what.clone())));
                     what
@@ -277,7 +279,7 @@ impl Evidence {
             source_topic: id
                 .origin
                 .as_ref()
-                .map(|it| it.topic.to_string())
+                .map(|origin| origin.topic.to_string())
                 .unwrap_or_default(),
             tenant: self.tenant,
             origin: id.origin.map(|origin| origin.to_string()),
@@ -296,7 +298,11 @@ impl Evidence {
             Some((Verdict::Held, format!("held behind {blocker}")))
         } else if let Some((at, due)) = retries.max() {
             let when = if *due > now { "until" } else { "and due since" };
-            let detail = if let Some((_, what)) = self.polled.as_ref().filter(|it| it.0 == *at) {
+            let detail = if let Some((_, what)) = self
+                .polled
+                .as_ref()
+                .filter(|(polled_at, _)| polled_at == at)
+            {
                 format!("{what}; the next poll is due at {}", due.to_rfc3339())
             } else {
                 format!("waiting {when} {}", due.to_rfc3339())
@@ -342,7 +348,9 @@ impl Evidence {
             };
         };
         let is_by_replay = case.replay().is_some();
-        let is_filtered = note.as_ref().is_some_and(|it| it.contains(FILTERED_NOTE));
+        let is_filtered = note
+            .as_ref()
+            .is_some_and(|note| note.contains(FILTERED_NOTE));
         match case.state {
             _ if self.lacks_history => Some(unknown(&format!(
                 "it became the dead letter {id}, whose history is lost"

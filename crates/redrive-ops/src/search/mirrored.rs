@@ -42,7 +42,8 @@ impl<'a> Mirrored<'a> {
         let Some(own) = self.failover.of_copy(copy) else {
             return Vec::new();
         };
-        let same = written_at(found, own.written).filter(|(_, it)| it.fingerprints.contains(&own));
+        let same = written_at(found, own.written)
+            .filter(|(_, evidence)| evidence.fingerprints.contains(&own));
         same.map(|(id, _)| id.clone()).collect()
     }
 
@@ -54,8 +55,10 @@ impl<'a> Mirrored<'a> {
             return owner;
         }
         if others.is_empty() {
-            let has_key = |it: &Evidence| copy.record.key.is_none() || it.key == copy.record.key;
-            let similar = written_at(found, owner.written).filter(|(_, it)| has_key(it));
+            let has_key =
+                |evidence: &Evidence| copy.record.key.is_none() || evidence.key == copy.record.key;
+            let similar =
+                written_at(found, owner.written).filter(|(_, evidence)| has_key(evidence));
             others.extend(similar.map(|(id, _)| id.clone()));
         }
         for id in others.iter().filter(|id| **id != owner) {
@@ -91,7 +94,7 @@ impl<'a> Mirrored<'a> {
             && id
                 .origin
                 .iter()
-                .any(|it| it.partition == step.id.origin.partition);
+                .any(|origin| origin.partition == step.id.origin.partition);
         false
     }
 
@@ -102,7 +105,9 @@ impl<'a> Mirrored<'a> {
             _ if self.failover.trusts_origin(copy) || sources.contains(&stored) => stored,
             [only] => only.clone(),
             _ => RecordId {
-                is_displaced: found.get(&stored).is_some_and(|it| it.source.is_some()),
+                is_displaced: found
+                    .get(&stored)
+                    .is_some_and(|evidence| evidence.source.is_some()),
                 ..stored
             },
         }

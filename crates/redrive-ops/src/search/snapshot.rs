@@ -32,12 +32,12 @@ pub(super) struct Progress {
 impl Progress {
     pub(super) fn is_committed(&self, at: &Origin) -> bool {
         let of_task = self.committed.get(&at.partition);
-        of_task.is_some_and(|it| it.is_committed(at.offset))
+        of_task.is_some_and(|progress| progress.is_committed(at.offset))
     }
 
     pub(super) fn is_deferred(&self, at: &Origin) -> bool {
         let of_task = self.committed.get(&at.partition);
-        of_task.is_some_and(|it| it.is_deferred(at.offset))
+        of_task.is_some_and(|progress| progress.is_deferred(at.offset))
     }
 
     fn of(client: &PipelineClient, lane: &str, topic: &TopicName) -> Result<Self, DlqError> {
@@ -67,7 +67,7 @@ impl Snapshot {
         let has_run = |task| {
             states
                 .iter()
-                .any(|it| it.partition == task && it.to > Offset(0))
+                .any(|range| range.partition == task && range.to > Offset(0))
         };
         let source = Progress::of(client, &policy.name_of(Lane::Source), &pipeline.source)?;
         let replays = Progress::of(client, &policy.name_of(Lane::Replay), &pipeline.replay.name)?;
@@ -78,7 +78,7 @@ impl Snapshot {
         }
         let unusable = source
             .positions()
-            .filter(|(range, next)| next.map_or(has_run(range.partition), |it| it > range.to));
+            .filter(|(range, next)| next.map_or(has_run(range.partition), |next| next > range.to));
         let deleted = tiers
             .iter()
             .flat_map(|(_, progress)| progress.positions())
@@ -87,7 +87,7 @@ impl Snapshot {
         // Without a mark, another client has overwritten the count.
         let may_have_deferred = marks
             .values()
-            .any(|(_, mark)| mark.is_none_or(|it| it.deferred.is_some()));
+            .any(|(_, mark)| mark.is_none_or(|mark| mark.deferred.is_some()));
         let reported = marks
             .into_iter()
             .filter(|(_, (_, mark))| mark.is_some_and(|mark| mark.lost.is_some()));
@@ -116,7 +116,10 @@ impl Snapshot {
         let pipeline = &client.pipeline;
         let policy = &client.pipeline.policy;
         let is_in = |tasks: &BTreeSet<_>| match (&policy.sources, evidence.task) {
-            (None, _) => id.origin.iter().any(|it| tasks.contains(&it.partition)),
+            (None, _) => id
+                .origin
+                .iter()
+                .any(|origin| tasks.contains(&origin.partition)),
             (Some(_), Some(task)) => tasks.contains(&task),
             (Some(_), None) => !tasks.is_empty(),
         };

@@ -25,14 +25,14 @@ impl Search<'_> {
         let client = self.client;
         let source = &client.pipeline.source;
         let Some(sources) = &client.pipeline.policy.sources else {
-            return self.cover(source, |it| it.read_source(progress));
+            return self.cover(source, |search| search.read_source(progress));
         };
-        if let Some(position) = self.origin.clone().filter(|it| it.topic == *source) {
-            return self.cover(source, |it| it.read_position(&position, progress));
+        if let Some(position) = self.origin.clone().filter(|origin| origin.topic == *source) {
+            return self.cover(source, |search| search.read_position(&position, progress));
         }
         let topics = SourceTopics::open(client, sources)?;
         let named = self.named_origin();
-        let named = named.filter(|it| sources.matches(it.topic.as_str()));
+        let named = named.filter(|origin| sources.matches(origin.topic.as_str()));
         let names = match &named {
             Some(origin) if !self.needs_scan() => vec![origin.topic.clone()],
             None if !self.needs_scan() => Vec::new(),
@@ -41,14 +41,14 @@ impl Search<'_> {
         let copier: Vec<_> = names.iter().map(|name| topics.offsets(name)).collect();
         let mut original = None;
         if let Some(origin) = &named {
-            self.cover(&origin.topic, |it| {
-                let record = it.record_at(origin)?;
-                original = record.map(|it| {
+            self.cover(&origin.topic, |search| {
+                let record = search.record_at(origin)?;
+                original = record.map(|record| {
                     DeadLetter::at_origin(
                         &self.client.pipeline.policy,
                         &origin.topic,
                         origin.partition,
-                        it,
+                        record,
                     )
                 });
                 Ok(())
@@ -58,18 +58,20 @@ impl Search<'_> {
             let mut offsets = names.iter().zip(&copier);
             let of_topic = offsets.find(|(name, _)| **name == letter.place.topic);
             let is_ahead = of_topic
-                .and_then(|(_, it)| it.as_ref().ok())
-                .is_some_and(|it| !it.has_passed(letter.place.partition, letter.place.offset));
+                .and_then(|(_, offsets)| offsets.as_ref().ok())
+                .is_some_and(|offsets| {
+                    !offsets.has_passed(letter.place.partition, letter.place.offset)
+                });
             (letter, is_ahead)
         });
-        self.cover(source, |it| {
+        self.cover(source, |search| {
             match &original {
-                Some((letter, true)) => it.take_original(letter, SourceState::NotCopied),
-                Some((letter, false)) => it.read_copy_of(letter, sources, progress)?,
+                Some((letter, true)) => search.take_original(letter, SourceState::NotCopied),
+                Some((letter, false)) => search.read_copy_of(letter, sources, progress)?,
                 None => {}
             }
-            if it.found.is_empty() && (named.is_some() || it.needs_scan()) {
-                it.scan_source(named.as_ref(), progress)?;
+            if search.found.is_empty() && (named.is_some() || search.needs_scan()) {
+                search.scan_source(named.as_ref(), progress)?;
             }
             Ok(())
         })?;
@@ -78,7 +80,7 @@ impl Search<'_> {
         }
         if self.needs_scan() && (original.is_none() || self.found.is_empty()) {
             for (topic, offsets) in names.iter().zip(copier) {
-                self.cover(topic, |it| it.scan_source_topic(topic, &offsets?))?;
+                self.cover(topic, |search| search.scan_source_topic(topic, &offsets?))?;
             }
         }
         Ok(())
@@ -87,7 +89,7 @@ impl Search<'_> {
     /// Reads only one record if the id names its offset.
     fn read_source(&mut self, progress: &Progress) -> Result<(), DlqError> {
         let named = self.named_origin();
-        if let Some(origin) = named.filter(|it| it.topic == self.client.pipeline.source)
+        if let Some(origin) = named.filter(|origin| origin.topic == self.client.pipeline.source)
             && let Some(record) = self.record_at(&origin)?
         {
             self.take_source(origin.partition, record, progress);
@@ -213,7 +215,7 @@ impl Search<'_> {
     /// A record that the search has found in the input topic keeps the state of its copy.
     fn take_original(&mut self, letter: &DeadLetter, state: SourceState) {
         let known = self.found.get(&RecordId::of(letter));
-        if known.is_none_or(|it| it.source.is_none())
+        if known.is_none_or(|evidence| evidence.source.is_none())
             && let Some(event_ids) = self.ids_if_wanted(letter)
             && !self.has_mirrored_copy(letter)
         {
@@ -228,13 +230,13 @@ impl Search<'_> {
         };
         let [own, ..] = failover.of_source(letter, &mut self.versions);
         let topic = &letter.id.origin.topic;
-        written_at(&self.found, own.written).any(|(id, it)| {
-            let is_copy = it
-                .source
-                .is_some_and(|it| !matches!(it, SourceState::WithoutCopy | SourceState::NotCopied));
+        written_at(&self.found, own.written).any(|(id, evidence)| {
+            let is_copy = evidence.source.is_some_and(|state| {
+                !matches!(state, SourceState::WithoutCopy | SourceState::NotCopied)
+            });
             is_copy
-                && it.fingerprints.contains(&own)
-                && id.origin.iter().any(|it| it.topic == *topic)
+                && evidence.fingerprints.contains(&own)
+                && id.origin.iter().any(|origin| origin.topic == *topic)
         })
     }
 
@@ -288,7 +290,7 @@ impl Search<'_> {
     fn add_source(&mut self, letter: &DeadLetter, state: SourceState, event_ids: [Bytes; 3]) {
         let fingerprints = self
             .failover
-            .map(|it| it.of_source(letter, &mut self.versions));
+            .map(|failover| failover.of_source(letter, &mut self.versions));
         self.add_record(RecordId::of(letter), letter, |evidence| {
             if let Some(fingerprints) = fingerprints {
                 evidence.key = letter.record.key.as_deref().map(Bytes::copy_from_slice);

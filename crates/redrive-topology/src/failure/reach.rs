@@ -35,7 +35,7 @@ impl Rules {
                 .iter()
                 .filter(|_| pipeline.policy.consumer.is_some() && !self.inherited)
                 .filter(|code| code.parse::<ReasonName>().is_err());
-            if let Some((code, reason)) = codes.find_map(|it| Some((it, reason_for(it)?))) {
+            if let Some((code, reason)) = codes.find_map(|code| Some((code, reason_for(code)?))) {
                 let message = format!(
                     "`{code}` never matches: a consumer's reason has only `a-z`, `0-9` and `-`"
                 );

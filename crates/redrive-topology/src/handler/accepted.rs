@@ -160,7 +160,7 @@ fn id_problem(url: &str) -> Option<&'static str> {
         None => Some("has no `{id}`: every job would get the same response"),
         Some((before, after)) => [before, after]
             .iter()
-            .any(|it| it.contains(['{', '}']))
+            .any(|part| part.contains(['{', '}']))
             .then_some("has braces other than one `{id}`"),
     }
 }
@@ -185,7 +185,7 @@ fn own_path(
     let url = address::url(parser, &resolved)?;
     let routes = context.routes.iter().map(|route| origin(&route.url));
     let mut servers = routes.chain([own]);
-    let is_foreign = !is_path && servers.any(|it| !it.eq_ignore_ascii_case(origin(&url)));
+    let is_foreign = !is_path && servers.any(|server| !server.eq_ignore_ascii_case(origin(&url)));
     let foreign = is_foreign
         .then_some("is not on the server that gets the record, and a poll goes nowhere else");
     if let Some(wrong) = foreign.or(placeholder_problem(&url)) {
@@ -207,7 +207,7 @@ fn origins(parser: &Parser<'_>, section: &Section<'_>) -> Vec<String> {
         Ok(origin(&url).to_owned())
     };
     let field = section.field("origins").into_iter();
-    let items = field.flat_map(|it| it.one_or_more(parser));
+    let items = field.flat_map(|field| field.one_or_more(parser));
     items.filter_map(|item| read(item).ok()).collect()
 }
 
@@ -218,10 +218,10 @@ fn pointer(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Pointer> {
 fn rules(parser: &Parser<'_>, section: &Section<'_>, name: &str) -> Vec<JobRule> {
     let rule = |item: Field<'_>| {
         let rule = item.section(parser, POLL_RULE)?;
-        let json = rule.field("json").map(|it| pointer(parser, &it));
+        let json = rule.field("json").map(|field| pointer(parser, &field));
         let exists = rule
             .field("exists")
-            .map(|it| it.switch(parser, false, true));
+            .map(|field| field.switch(parser, false, true));
         let when = rule.field("status").or(rule.field("code"));
         let when = when.map(|_| condition(parser, &rule)).transpose()?;
         let found = JobRule {
@@ -247,7 +247,7 @@ fn rules(parser: &Parser<'_>, section: &Section<'_>, name: &str) -> Vec<JobRule>
     let items = section
         .field(name)
         .into_iter()
-        .flat_map(|it| it.one_or_more(parser));
+        .flat_map(|field| field.one_or_more(parser));
     items.filter_map(|item| rule(item).ok()).collect()
 }
 

@@ -16,7 +16,10 @@ pub(crate) fn read(
     own_group: Option<&str>,
 ) -> Option<(ParseResult<OwnConsumer>, ParseResult<TopicRef>)> {
     let handlers = pipeline.open_section(parser, "handler");
-    handlers.chosen().iter().find(|it| it.name == "consumer")?;
+    handlers
+        .chosen()
+        .iter()
+        .find(|handler| handler.name == "consumer")?;
     let section = handlers.section(parser, "consumer", HANDLER_CONSUMER);
     let group = section.required(parser, "group", "group = \"…\"");
     let consumer = group.and_then(|field| {

@@ -22,7 +22,8 @@ pub struct Route {
 impl Route {
     /// Whether its condition or its URL needs the decoded key.
     pub fn reads_key_field(&self) -> bool {
-        let is_key_field = |it| matches!(it, &Placeholder::Part(RecordPart::KeyField(_)));
+        let is_key_field =
+            |placeholder| matches!(placeholder, &Placeholder::Part(RecordPart::KeyField(_)));
         self.when.iter().any(Filter::reads_key_field) || self.placeholders.iter().any(is_key_field)
     }
 }

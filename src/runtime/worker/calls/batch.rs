@@ -36,7 +36,7 @@ impl Execution {
         let decoded = self
             .encoder
             .as_ref()
-            .and_then(|it| it.redactor(&envelope.foreign));
+            .and_then(|encoder| encoder.redactor(&envelope.foreign));
         decoded.unwrap_or_else(|| Redactor::for_envelope(envelope, mask))
     }
 }

@@ -189,7 +189,7 @@ impl Calls {
             });
         }
         while let Poll::Ready(Some((execution, outcome))) = self.running.poll_next_unpin(context) {
-            outcomes.extend(execution.map(|it| it.end(outcome, &self.recorder)));
+            outcomes.extend(execution.map(|execution| execution.end(outcome, &self.recorder)));
         }
         if !outcomes.is_empty() {
             // If the worker has stopped, the tasks' next owners deliver the records again.
@@ -203,7 +203,7 @@ impl Calls {
     }
 
     fn cancel(&mut self, partition: Partition) {
-        let stays = |it: &Execution| it.delivery.id.partition != partition;
+        let stays = |execution: &Execution| execution.delivery.id.partition != partition;
         self.waiting.retain(stays);
         let all = std::mem::take(&mut self.running).into_iter();
         self.running = all

@@ -156,10 +156,10 @@ impl Shop {
         let (_, lag) = self.port.call("ada", "GET /api/v1/lag", &json!({}));
         let pipelines = lag["pipelines"].as_array().into_iter().flatten();
         pipelines
-            .filter(|it| it["pipeline"] == self.orders.pipeline.name)
-            .flat_map(|it| it["workers"].as_array().unwrap())
-            .filter(|it| it["tasks"][0].is_number())
-            .map(|it| it["name"].as_str().unwrap().to_owned())
+            .filter(|pipeline| pipeline["pipeline"] == self.orders.pipeline.name)
+            .flat_map(|pipeline| pipeline["workers"].as_array().unwrap())
+            .filter(|worker| worker["tasks"][0].is_number())
+            .map(|worker| worker["name"].as_str().unwrap().to_owned())
             .collect()
     }
 

@@ -21,20 +21,20 @@ impl Outcome {
             is_ordered: !["unordered", SINK].contains(&pipeline),
             has_output: pipeline != SINK,
             drops_stale: ["latest", "offset"].contains(&pipeline),
-            calls: calls.filter(|it| it.pipeline == pipeline).collect(),
+            calls: calls.filter(|call| call.pipeline == pipeline).collect(),
             outputs,
         }
     }
 
     /// What is wrong or still missing for the `records` with this key.
     pub(super) fn findings(&self, key: u32, records: &BTreeSet<Order>) -> Vec<String> {
-        let calls = || self.calls.iter().filter(|it| it.order.key == key);
-        let successes = || calls().filter(|it| it.succeeds);
-        let effects = Vec::from_iter(successes().map(|it| it.order.version));
-        let outputs = self.outputs.iter().filter(|it| it.key == key);
-        let outputs = Vec::from_iter(outputs.map(|it| it.version));
-        let versions = records.iter().filter(|it| it.key == key);
-        let versions = Vec::from_iter(versions.map(|it| it.version));
+        let calls = || self.calls.iter().filter(|call| call.order.key == key);
+        let successes = || calls().filter(|call| call.succeeds);
+        let effects = Vec::from_iter(successes().map(|call| call.order.version));
+        let outputs = self.outputs.iter().filter(|output| output.key == key);
+        let outputs = Vec::from_iter(outputs.map(|output| output.version));
+        let versions = records.iter().filter(|record| record.key == key);
+        let versions = Vec::from_iter(versions.map(|record| record.version));
 
         let mut findings = Vec::new();
         let mut check = |holds: bool, what: String| {
@@ -45,14 +45,14 @@ impl Outcome {
             }
         };
         for version in &versions {
-            let own = calls().filter(|it| it.order.version == *version);
-            let keys = BTreeSet::from_iter(own.map(|it| &it.idempotency_key));
+            let own = calls().filter(|call| call.order.version == *version);
+            let keys = BTreeSet::from_iter(own.map(|call| &call.idempotency_key));
             check(keys.len() <= 1, format!("{version} has the keys {keys:?}"));
-            let mut others = self.calls.iter().filter(|it| {
+            let mut others = self.calls.iter().filter(|call| {
                 let version = *version;
-                it.order != Order { key, version }
+                call.order != Order { key, version }
             });
-            let is_shared = others.any(|it| keys.contains(&it.idempotency_key));
+            let is_shared = others.any(|call| keys.contains(&call.idempotency_key));
             check(!is_shared, format!("{version} has another record's key"));
             if !self.drops_stale {
                 check(effects.contains(version), format!("{version} is lost"));
@@ -72,10 +72,10 @@ impl Outcome {
             let row = successes().reduce(|row, call| {
                 let is_ignored = call
                     .guard_version
-                    .is_some_and(|it| Some(it) <= row.guard_version);
+                    .is_some_and(|version| Some(version) <= row.guard_version);
                 if is_ignored { row } else { call }
             });
-            let row = row.map(|it| &it.order.version);
+            let row = row.map(|call| &call.order.version);
             check(row >= newest, ends_early("the highest `Redrive-Version`"));
         }
         findings

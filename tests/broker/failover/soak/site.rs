@@ -109,7 +109,7 @@ impl Call {
             idempotency_key: request.header("idempotency-key").unwrap().to_owned(),
             guard_version: request
                 .header("redrive-version")
-                .map(|it| it.parse().unwrap()),
+                .map(|version| version.parse().unwrap()),
             // One call in five fails, but never the last attempt.
             succeeds: !is_rejected && (attempt > 2 || !hasher.finish().is_multiple_of(5)),
         }
@@ -200,7 +200,7 @@ impl Site {
 
     pub(super) fn pipeline(&self, name: &str) -> &Pipeline {
         let mut all = self.topology.pipelines.iter();
-        all.find(|it| it.name == name).unwrap()
+        all.find(|pipeline| pipeline.name == name).unwrap()
     }
 
     pub(super) fn work(&self) -> (Binary, CapturedLog) {
@@ -224,8 +224,11 @@ impl Site {
     /// The key is still stopped after a failover, and one replay releases it.
     pub(super) fn release_stopped_key(&self) {
         self.await_commits(STOPPED);
-        let mut calls = self.calls().into_iter().filter(|it| it.pipeline == STOPPED);
-        assert!(!calls.any(|it| it.order.key == REJECTED.key && it.order > REJECTED));
+        let mut calls = self
+            .calls()
+            .into_iter()
+            .filter(|call| call.pipeline == STOPPED);
+        assert!(!calls.any(|call| call.order.key == REJECTED.key && call.order > REJECTED));
         let line = "dlq replay --pipeline stopped --reason http-422 --ticket OPS-1 --yes";
         let (code, told) = run_command(&self.text, line, None);
         assert_eq!(code, Some(0), "{told}");
@@ -240,7 +243,7 @@ impl Site {
         let reports = self.failover("--check", 0, "ready");
         reports
             .iter()
-            .map(|it| it["repeats_at_most"].as_u64().unwrap())
+            .map(|report| report["repeats_at_most"].as_u64().unwrap())
             .sum()
     }
 
@@ -288,7 +291,11 @@ impl Site {
     }
 
     fn read(&self, topic: &str, prefix: &str) -> Vec<Order> {
-        let values = self.kafka.read(topic).into_iter().filter_map(|it| it.value);
+        let values = self
+            .kafka
+            .read(topic)
+            .into_iter()
+            .filter_map(|record| record.value);
         let order = |value: Vec<u8>| value.strip_prefix(prefix.as_bytes()).map(Order::read);
         values.filter_map(order).collect()
     }
@@ -303,7 +310,7 @@ impl Site {
             pipeline.source.as_str(),
             PARTITIONS,
         );
-        (0..PARTITIONS).all(|task| state.iter().any(|it| it.partition == task))
+        (0..PARTITIONS).all(|task| state.iter().any(|record| record.partition == task))
             && marks.is_some_and(|marks| i32::try_from(marks.len()) == Ok(PARTITIONS))
     }
 

@@ -74,7 +74,10 @@ impl Replica {
         let pipelines = compiled
             .unwrap_or_else(|problems| panic!("{problems}"))
             .pipelines;
-        for topic in pipelines.iter().flat_map(|it| first_sources(it, &prefix)) {
+        for topic in pipelines
+            .iter()
+            .flat_map(|pipeline| first_sources(pipeline, &prefix))
+        {
             kafka.create(&topic, partitions, &[]);
         }
         let (code, stdout, stderr) = redrive(&topology, &["topics", "apply"]);
@@ -216,9 +219,9 @@ fn first_sources(pipeline: &Pipeline, prefix: &str) -> Vec<String> {
     };
     // PostgreSQL's topics are named after the schema, and MySQL's after the database.
     let topics = ["public", "shop"].into_iter().flat_map(|scope| {
-        ["customers", "orders", "order_lines"].map(|it| format!("{prefix}.{scope}.{it}"))
+        ["customers", "orders", "order_lines"].map(|table| format!("{prefix}.{scope}.{table}"))
     });
-    topics.filter(|it| sources.matches(it)).collect()
+    topics.filter(|topic| sources.matches(topic)).collect()
 }
 
 fn offsets(pipeline: &Pipeline) -> OffsetFetcher {

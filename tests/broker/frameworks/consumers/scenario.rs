@@ -267,7 +267,7 @@ handler.consumer = {{ group = "{group}", return-to = "{RETURNS}" }}
             }
             for returned in returns {
                 let mut names: Vec<_> = returned.headers.iter().map(|(name, _)| name).collect();
-                names.retain(|it| !it.starts_with("redrive-first-"));
+                names.retain(|name| !name.starts_with("redrive-first-"));
                 names.sort();
                 assert_eq!(names, ["redrive-return", TRACE.0], "order {number}");
                 assert_eq!(returned.text(TRACE.0), TRACE.1);

@@ -80,7 +80,7 @@ fn a_filter_sees_a_rewritten_delete_as_a_tombstone() {
         "exact.json.'/id' = 1",
     ];
     assert_eq!(
-        filters.map(|it| is_filtered(&mut connect_with(&format!("filter.{it}")), delete())),
+        filters.map(|filter| is_filtered(&mut connect_with(&format!("filter.{filter}")), delete())),
         [false, true, true]
     );
 }

@@ -42,7 +42,7 @@ fn infinite_dates_and_timestamps_are_named_in_every_precision_mode() {
         ),
     ] {
         let schema = json!({"type": "int64", "name": format!("io.debezium.time.{name}")});
-        let bodies = values.map(|it| seen(&mut connect(), typed(&schema, it))[1].clone());
+        let bodies = values.map(|value| seen(&mut connect(), typed(&schema, value))[1].clone());
         assert_eq!(bodies, [r#""infinity""#, r#""-infinity""#], "{values:?}");
     }
 }

@@ -155,7 +155,7 @@ fn an_update_without_its_document_is_a_dead_letter_that_names_the_capture_mode()
         "filter.exact.header.cdc-table = 'other'",
     ];
     assert_eq!(
-        filters.map(|it| is_filtered(&mut debezium(it), update())),
+        filters.map(|filter| is_filtered(&mut debezium(filter), update())),
         [false, true]
     );
 }
@@ -201,12 +201,13 @@ fn a_mask_covers_the_document_its_updated_fields_and_errors() {
     encoder.handled(&mut outcome);
     let rendered = lab.codec.render(&record);
     let redactor = Redactor::new(&record, (&rendered).into(), mask, Redaction::Masked);
-    let forms = [&rendered.value, &record.value].map(|it| redactor.derived(it.as_ref().unwrap()));
+    let forms =
+        [&rendered.value, &record.value].map(|value| redactor.derived(value.as_ref().unwrap()));
     let shown = format!("{outcome:?} {forms:?}");
     assert!(
         !["1984", "4482432", "Zelda"]
             .iter()
-            .any(|it| shown.contains(it)),
+            .any(|secret| shown.contains(secret)),
         "{shown}"
     );
 }

@@ -55,7 +55,7 @@ fn a_filter_reads_the_fields_of_the_payload() {
     let keys = "decode = 'json'\nunwrap = 'connect'\nfilter.exact.json.'/id' = 7";
     let mut lab = Lab::new(keys, &[], "");
     assert_eq!(
-        [EVENT, "{}"].map(|it| is_filtered(&mut lab, message(json_type(), it))),
+        [EVENT, "{}"].map(|body| is_filtered(&mut lab, message(json_type(), body))),
         [false, true]
     );
 }

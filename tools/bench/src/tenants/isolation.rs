@@ -79,7 +79,7 @@ fn run(stage: &Bench, table: &mut Table, name: &str, behavior: Behavior) -> Resu
         pause(stage, &output)?;
     }
     let numbers = backlog..backlog + (WARM_UP + ROUND * stage.rounds) * RATE;
-    let others = numbers.clone().filter(|it| tenant(*it) > 0).count();
+    let others = numbers.clone().filter(|number| tenant(*number) > 0).count();
     let scheduled = produce((stage, &source), numbers, tenant)?;
     let successes = handler.successes(1, others)?;
     ensure!(process.sample()?.sum(DEAD) < 1.0, "there are dead letters");

@@ -89,7 +89,9 @@ fn run(stage: &Bench, outage: Outage) -> Result<Run> {
         }
         tenant(number)
     })?;
-    let healthy = (0..end).filter(|it| tenant(*it) >= outage.tenants).count();
+    let healthy = (0..end)
+        .filter(|number| tenant(*number) >= outage.tenants)
+        .count();
     let successes = handler.successes(outage.tenants, healthy)?;
     ensure!(process.sample()?.sum(DEAD) < 1.0, "there are dead letters");
     Ok(super::latency(&successes, first..end, scheduled))

@@ -134,7 +134,7 @@ const fn with_healthy(stopped: u32) -> u32 {
 }
 
 fn healthy(count: u32) -> usize {
-    (0..count).filter(|it| tenant(*it) > 0).count()
+    (0..count).filter(|number| tenant(*number) > 0).count()
 }
 
 /// Tenant 0 is the stopped one.

@@ -48,7 +48,7 @@ impl Locator {
             return false;
         };
         let url = template.fill(envelope);
-        url.and_then(|it| JobLocation::new(it.to_string()))
+        url.and_then(|url| JobLocation::new(url.to_string()))
             .is_none()
     }
 
@@ -72,8 +72,10 @@ impl Locator {
         let resolve = |name: String| server.as_ref()?.join(&name).ok();
         let found = match self {
             Self::Operation(template) => filled(template.fill(envelope)),
-            Self::Url(part) => resolve(name_in(part)?).map(|it| request_url(&it)),
-            Self::Path(part) => resolve(name_in(part)?).and_then(|it| on_own_server(path_of(&it))),
+            Self::Url(part) => resolve(name_in(part)?).map(|url| request_url(&url)),
+            Self::Path(part) => {
+                resolve(name_in(part)?).and_then(|url| on_own_server(path_of(&url)))
+            }
             Self::Id(part, template) => {
                 // The name of a Google operation is a path.
                 let id = template.encode(0, name_in(part)?.as_bytes());
@@ -116,12 +118,12 @@ fn name_in(response: &FullResponse, part: &JobName, max_size: usize) -> Result<S
             .ok_or_else(|| format!("{status} without the header `{name}`")),
         JobName::Json(place) => code::read(response, place, max_size)
             .map_err(|why| format!("{status} with a body {why}"))?
-            .filter(|it| !it.is_empty())
+            .filter(|text| !text.is_empty())
             .ok_or_else(|| format!("{status} without a string or a number at `{place}`")),
     }
 }
 
 fn header<'a>(response: &'a FullResponse, name: &str) -> Option<&'a str> {
     let text = response.headers.get(name)?.to_str().ok()?.trim();
-    Some(text).filter(|it| !it.is_empty())
+    Some(text).filter(|text| !text.is_empty())
 }

@@ -72,7 +72,7 @@ impl<'a> JobState<'a> {
             code.len() <= MAX_CODE_BYTES
                 || code
                     .chars()
-                    .all(|it| it.is_ascii_alphabetic() || "_-".contains(it))
+                    .all(|character| character.is_ascii_alphabetic() || "_-".contains(character))
         };
         match self.code() {
             Some(code) if !is_word(code) => {

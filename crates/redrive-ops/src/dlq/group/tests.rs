@@ -81,8 +81,9 @@ fn any_letter() -> impl Strategy<Value = DeadLetter> {
 
 fn selected<'a>(letters: &'a [DeadLetter], terms: &FilterArgs, mask: &Mask) -> Vec<&'a DeadLetter> {
     let filter = terms.read(AWAITING, NOW).unwrap();
-    let takes = |it: &&DeadLetter| {
-        filter.matches_record(it, mask, |_| false) && filter.matches_case(&it.case, it.is_lost)
+    let takes = |letter: &&DeadLetter| {
+        filter.matches_record(letter, mask, |_| false)
+            && filter.matches_case(&letter.case, letter.is_lost)
     };
     letters.iter().filter(takes).collect()
 }
@@ -111,7 +112,7 @@ proptest! {
             for group in groups {
                 let narrowed = FilterArgs { group: vec![group.id.unwrap()], ..terms.clone() };
                 let again = counted(selected(&letters, &narrowed, &mask), &mask);
-                let found: Vec<_> = again.by[kind].iter().map(|it| (&it.name, it.count)).collect();
+                let found: Vec<_> = again.by[kind].iter().map(|group| (&group.name, group.count)).collect();
                 prop_assert_eq!((again.total, found), (group.count, vec![(&group.name, group.count)]));
             }
         }
@@ -160,7 +161,7 @@ fn records_that_ran_out_of_retries_are_found_and_grouped_by_their_last_failure()
     let names = |kind| {
         groups.by[kind]
             .iter()
-            .map(|it| format!("{} {}", it.count, it.name))
+            .map(|group| format!("{} {}", group.count, group.name))
             .collect::<Vec<_>>()
     };
     assert_eq!(names("last-failure"), ["2 http-500", "1 timeout"]);

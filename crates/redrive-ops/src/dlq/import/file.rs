@@ -167,17 +167,19 @@ fn check_control_headers(record: &Record) -> Result<(), String> {
         if !name.as_str().starts_with(PREFIX) {
             continue;
         }
-        let text = value.as_deref().and_then(|it| str::from_utf8(it).ok());
+        let text = value
+            .as_deref()
+            .and_then(|bytes| str::from_utf8(bytes).ok());
         let text = text.unwrap_or_default();
         let is_valid = match name {
-            it if *it == name::CASE => text.parse::<CaseId>().is_ok(),
-            it if *it == name::CLASS => text.parse::<Class>().is_ok(),
-            it if *it == name::REASON => text.parse::<Reason>().is_ok(),
-            it if *it == name::ORIGIN_TOPIC => !text.is_empty(),
-            it if *it == name::ORIGIN_PARTITION => text.parse::<i32>().is_ok(),
-            it if *it == name::ORIGIN_OFFSET => text.parse::<i64>().is_ok(),
-            it if *it == name::ORIGIN_TIMESTAMP => text.parse::<i64>().is_ok(),
-            it if *it == name::REPLAYS => text.parse::<u32>().is_ok(),
+            _ if *name == name::CASE => text.parse::<CaseId>().is_ok(),
+            _ if *name == name::CLASS => text.parse::<Class>().is_ok(),
+            _ if *name == name::REASON => text.parse::<Reason>().is_ok(),
+            _ if *name == name::ORIGIN_TOPIC => !text.is_empty(),
+            _ if *name == name::ORIGIN_PARTITION => text.parse::<i32>().is_ok(),
+            _ if *name == name::ORIGIN_OFFSET => text.parse::<i64>().is_ok(),
+            _ if *name == name::ORIGIN_TIMESTAMP => text.parse::<i64>().is_ok(),
+            _ if *name == name::REPLAYS => text.parse::<u32>().is_ok(),
             _ => true,
         };
         let problem = if !name::ALL.contains(name)
@@ -244,7 +246,9 @@ mod tests {
             text.into_bytes(),
         ] {
             let read = |entry: Result<ImportLine, _>| {
-                entry.map(|it| (it.number, it.letter.record.key)).unwrap()
+                entry
+                    .map(|line| (line.number, line.letter.record.key))
+                    .unwrap()
             };
             let read: Vec<_> = entries(bytes.as_slice()).map(read).collect();
             assert_eq!(read, [(1, Some("ключ".into())), (3, Some("ключ".into()))]);

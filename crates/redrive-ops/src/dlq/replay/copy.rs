@@ -51,7 +51,7 @@ pub(super) fn of(
         own.extend(
             letter
                 .text(&name::VERSION)
-                .map(|it| header(name::VERSION, it)),
+                .map(|version| header(name::VERSION, version)),
         );
     }
     own.extend([
@@ -76,7 +76,7 @@ pub(super) fn of(
     );
     own.extend(rules.wait.map(|wait| header(name::DUE, now.plus(wait))));
     let place = places.get(&(letter.place.partition, letter.place.offset));
-    own.extend(place.map(|it| header(name::SOURCE_PLACE, it)));
+    own.extend(place.map(|place| header(name::SOURCE_PLACE, place)));
     let Record {
         key,
         value,

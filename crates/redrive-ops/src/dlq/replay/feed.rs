@@ -69,9 +69,12 @@ impl PlanReader {
 
     /// The records in [`Self::ranges`] that are sent already.
     pub(super) fn sent_ahead(&mut self, ranges: &[OffsetRange]) -> Vec<(i32, i64)> {
-        let starts: BTreeMap<_, _> = ranges.iter().map(|it| (it.partition, it.from)).collect();
+        let starts: BTreeMap<_, _> = ranges
+            .iter()
+            .map(|range| (range.partition, range.from))
+            .collect();
         self.reordered
-            .retain(|(task, offset)| starts.get(task).is_some_and(|it| it <= offset));
+            .retain(|(task, offset)| starts.get(task).is_some_and(|start| start <= offset));
         if self.reordered.is_empty() {
             return Vec::new();
         }
@@ -222,7 +225,10 @@ impl PlanReader {
         self.unread.retain(|_, offsets| !offsets.is_empty());
         for letters in self.ready.values_mut() {
             key_order::sort(letters, &client.pipeline.policy);
-            if !letters.iter().is_sorted_by_key(|it| it.place.offset) {
+            if !letters
+                .iter()
+                .is_sorted_by_key(|letter| letter.place.offset)
+            {
                 let places = letters.iter().map(|letter| &letter.place);
                 self.reordered
                     .extend(places.map(|at| (at.partition, at.offset)));

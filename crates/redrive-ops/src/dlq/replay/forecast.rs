@@ -111,7 +111,8 @@ impl Replayer<'_> {
                     order,
                     client.now(),
                 );
-                let fate = match limit.and_then(|it| fit::excess(&copy, it, &client.topology.kafka))
+                let fate = match limit
+                    .and_then(|limit| fit::excess(&copy, limit, &client.topology.kafka))
                 {
                     Some(_) => Err(NoCall::TooLarge),
                     None => predictor.predict(&letter, copy),
@@ -127,7 +128,10 @@ impl Replayer<'_> {
         }
         causes.extend((feed.lost > 0).then_some((NoCall::PayloadLost, (feed.lost, Vec::new()))));
         for (cause, (count, first)) in causes {
-            if let Some(result) = cause.result().filter(|it| *it != ReplayResult::Recovered) {
+            if let Some(result) = cause
+                .result()
+                .filter(|result| *result != ReplayResult::Recovered)
+            {
                 *preview.foreseen.entry(result.as_str()).or_default() += count;
             }
             preview.forecast.not_called.push(NotCalled {
@@ -193,7 +197,11 @@ impl<'a> Predictor<'a> {
         {
             return Err(NoCall::Rejected(reason));
         }
-        let is_forced = record.life.replay.as_ref().is_some_and(|it| it.is_forced);
+        let is_forced = record
+            .life
+            .replay
+            .as_ref()
+            .is_some_and(|replay| replay.is_forced);
         let version = match key.map(|key| self.versions.predict(key, record, by_offset)) {
             Some(Err(cause)) if is_forced && cause != NoCall::Gap => None,
             verdict => verdict.transpose()?.flatten(),

@@ -113,7 +113,10 @@ mod tests {
         };
         let mut letters = letters.iter().map(letter).collect();
         sort(&mut letters, &fixture::pipeline("p").policy);
-        letters.iter().map(|it| it.id.origin.to_string()).collect()
+        letters
+            .iter()
+            .map(|letter| letter.id.origin.to_string())
+            .collect()
     }
 
     #[test]

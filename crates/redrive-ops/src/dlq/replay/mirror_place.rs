@@ -74,7 +74,10 @@ impl PlaceSearch {
         client: &PipelineClient,
         versions: &mut Versions<'_>,
     ) -> Result<Places, DlqError> {
-        let times = self.keys.values().flat_map(|it| it.by_timestamp.keys());
+        let times = self
+            .keys
+            .values()
+            .flat_map(|of_key| of_key.by_timestamp.keys());
         let Some(oldest) = times.min().copied() else {
             return Ok(Places::new());
         };
@@ -95,7 +98,8 @@ impl PlaceSearch {
             if let Some(all) = of_key.by_timestamp.get_mut(&record.timestamp) {
                 let found = (record.offset, value_of(self.hasher, record));
                 let fingerprints = failover.of_source(&letter, versions);
-                all.iter_mut().for_each(|it| it.take(&fingerprints, found));
+                all.iter_mut()
+                    .for_each(|sought| sought.take(&fingerprints, found));
             }
             ControlFlow::Continue(())
         })?;
@@ -104,13 +108,15 @@ impl PlaceSearch {
             let grown_at = versions.grown_on_mirror_at(task);
             for (written, all) in of_key.by_timestamp {
                 let has_newer = of_key.newest > Some(written);
-                for it in all {
-                    let place = match it.found {
-                        Some((at, _)) if !it.is_ambiguous && at >= grown_at => SourcePlace::At(at),
+                for sought in all {
+                    let place = match sought.found {
+                        Some((at, _)) if !sought.is_ambiguous && at >= grown_at => {
+                            SourcePlace::At(at)
+                        }
                         Some(_) | None if has_newer => SourcePlace::Superseded,
                         Some(_) | None => SourcePlace::Unknown,
                     };
-                    places.insert((task, it.letter), place);
+                    places.insert((task, sought.letter), place);
                 }
             }
         }

@@ -113,19 +113,19 @@ impl Unranked {
         places: &Places,
     ) -> Result<BTreeMap<usize, Prediction>, DlqError> {
         let mut absent = BTreeMap::new();
-        self.records.retain_mut(|it| {
-            let order = match places.get(&(it.partition, it.letter)) {
+        self.records.retain_mut(|replayed| {
+            let order = match places.get(&(replayed.partition, replayed.letter)) {
                 None => return true,
                 Some(SourcePlace::At(offset)) => {
-                    it.own.offset = *offset;
+                    replayed.own.offset = *offset;
                     return true;
                 }
-                Some(SourcePlace::Superseded) if it.completeness.is_none() => {
+                Some(SourcePlace::Superseded) if replayed.completeness.is_none() => {
                     OffsetOrder::Superseded
                 }
                 Some(SourcePlace::Superseded | SourcePlace::Unknown) => OffsetOrder::Unknown,
             };
-            absent.insert(it.index, Prediction::Ranked(order));
+            absent.insert(replayed.index, Prediction::Ranked(order));
             false
         });
         let policy = &client.pipeline.policy;
@@ -134,39 +134,48 @@ impl Unranked {
         client
             .logs
             .read(&self.ranges(client)?, |partition, record| {
-                let found = scanned(policy, &record).map(|(key, it)| (self.hasher.hash(&key), it));
-                if let Some((key, it)) = found.filter(|(key, _)| keys.contains(key)) {
-                    last.insert((key, partition), it);
+                let found = scanned(policy, &record)
+                    .map(|(key, written)| (self.hasher.hash(&key), written));
+                if let Some((key, written)) = found.filter(|(key, _)| keys.contains(key)) {
+                    last.insert((key, partition), written);
                 }
                 ControlFlow::Continue(())
             })?;
-        let has_moved = |it: &Replayed| {
-            let mut of_key = last.range((it.key, Partition(0))..=(it.key, Partition(i32::MAX)));
+        let has_moved = |replayed: &Replayed| {
+            let mut of_key =
+                last.range((replayed.key, Partition(0))..=(replayed.key, Partition(i32::MAX)));
             policy.order.key == OrderKey::Record
                 && of_key.any(|((_, partition), other)| {
-                    *partition != it.partition && other.timestamp >= it.own.timestamp
+                    *partition != replayed.partition && other.timestamp >= replayed.own.timestamp
                 })
         };
-        let predictions = self.records.iter().filter_map(|it| {
-            let last = last.get(&(it.key, it.partition)).copied();
-            let mut rank = SourceRank::of(it.own, last, self.are_dead_letters);
-            if let Some(own) = it.completeness {
+        let predictions = self.records.iter().filter_map(|replayed| {
+            let last = last.get(&(replayed.key, replayed.partition)).copied();
+            let mut rank = SourceRank::of(replayed.own, last, self.are_dead_letters);
+            if let Some(own) = replayed.completeness {
                 rank = rank.among_partial_rows(own);
             }
             let prediction = match rank {
-                SourceRank::Last if has_moved(it) => Prediction::Unordered(it.origin.clone()),
+                SourceRank::Last if has_moved(replayed) => {
+                    Prediction::Unordered(replayed.origin.clone())
+                }
                 SourceRank::Last => return None,
                 SourceRank::Superseded => Prediction::Ranked(OffsetOrder::Superseded),
                 SourceRank::Unknown => Prediction::Ranked(OffsetOrder::Unknown),
             };
-            Some((it.index, prediction))
+            Some((replayed.index, prediction))
         });
         Ok(predictions.chain(absent).collect())
     }
 
     /// The records, and everything in any partition that can be later than one of them.
     fn ranges(&self, client: &PipelineClient) -> Result<Vec<OffsetRange>, DlqError> {
-        let Some(oldest) = self.records.iter().map(|it| it.own.timestamp).min() else {
+        let Some(oldest) = self
+            .records
+            .iter()
+            .map(|replayed| replayed.own.timestamp)
+            .min()
+        else {
             return Ok(Vec::new());
         };
         let mut starts = BTreeMap::new();

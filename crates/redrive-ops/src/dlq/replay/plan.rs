@@ -409,7 +409,7 @@ fn check(
                     until,
                     key,
                     header,
-                    reason: reason.filter(|it| *it == OTHER_GROUP.to_string()),
+                    reason: reason.filter(|reason| *reason == OTHER_GROUP.to_string()),
                     ..FilterArgs::default()
                 }) =>
         {
@@ -445,7 +445,7 @@ impl<'a> Planner<'a, '_> {
         };
         let failover = self
             .failover
-            .filter(|it| self.committed.is_none() && !it.trusts_origin(&letter));
+            .filter(|failover| self.committed.is_none() && !failover.trusts_origin(&letter));
         let by_offset = key
             .filter(|_| !self.order.options.force_version)
             .and_then(|key| {
@@ -544,7 +544,10 @@ impl<'a> Planner<'a, '_> {
     }
 
     fn note_dead(&mut self, letter: &DeadLetter) {
-        match self.failover.filter(|it| !it.trusts_origin(letter)) {
+        match self
+            .failover
+            .filter(|failover| !failover.trusts_origin(letter))
+        {
             // A resend is the only way to send the record of an unresolved payload reference.
             Some(_) if letter.is_lost => {}
             Some(failover) => self.dead_elsewhere.extend(failover.of_copy(&letter.record)),
@@ -561,10 +564,10 @@ impl<'a> Planner<'a, '_> {
     /// Whether a source record has a dead letter with an unfinished case.
     fn is_dead(&mut self, source: &DeadLetter) -> bool {
         let failover = self.failover.filter(|_| !self.dead_elsewhere.is_empty());
-        let own = failover.map(|it| it.of_source(source, &mut self.versions));
+        let own = failover.map(|failover| failover.of_source(source, &mut self.versions));
         own.iter()
             .flatten()
-            .any(|it| self.dead_elsewhere.contains(it))
+            .any(|fingerprint| self.dead_elsewhere.contains(fingerprint))
             || [None, Some(source.case.born)]
                 .into_iter()
                 .any(|born| self.dead.contains(&(source.id.origin.clone(), born)))
@@ -582,7 +585,7 @@ impl<'a> Planner<'a, '_> {
                     let progress = committed.get(&letter.task);
                     // No task will read a record that has no copy in the input topic.
                     position.topic == self.client.pipeline.source
-                        && progress.is_none_or(|it| !it.is_committed(position.offset))
+                        && progress.is_none_or(|progress| !progress.is_committed(position.offset))
                 }),
             ),
             ("finished", case.state.is_finished()),

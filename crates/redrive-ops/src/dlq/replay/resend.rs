@@ -49,7 +49,10 @@ impl ResendSource {
     ) -> Result<Self, DlqError> {
         let policy = &client.pipeline.policy;
         if let Some(left) = left {
-            let topic = left.first().map_or(&policy.source, |it| &it.topic).clone();
+            let topic = left
+                .first()
+                .map_or(&policy.source, |origin| &origin.topic)
+                .clone();
             let mut source = Self::of(topic, (left, None));
             if policy.sources.is_some() && source.topic != policy.source {
                 let (ranges, _) = narrow(client, retained.clone(), filter.since, None)?;
@@ -89,7 +92,10 @@ impl ResendSource {
         mut not_copied: impl FnMut(&Origin),
     ) -> Result<Self, DlqError> {
         let is_other = |name: &str| !sources.matches(name);
-        if let Some(other) = filter.topics().find(|it| it.name().is_some_and(is_other)) {
+        if let Some(other) = filter
+            .topics()
+            .find(|pattern| pattern.name().is_some_and(is_other))
+        {
             return Err(DlqError::Input(format!(
                 "`{other}` is not one of the pipeline's `sources`\nhint: `redrive topics plan` lists them"
             )));

@@ -281,7 +281,11 @@ impl Page {
 
     /// Takes back a dead letter that was added, whether it is listed or only counted.
     fn remove(&mut self, place: Cursor) {
-        match self.letters.iter().rposition(|it| Cursor::of(it) == place) {
+        match self
+            .letters
+            .iter()
+            .rposition(|letter| Cursor::of(letter) == place)
+        {
             Some(index) => drop(self.letters.swap_remove(index)),
             None => self.more = self.more.saturating_sub(1),
         }

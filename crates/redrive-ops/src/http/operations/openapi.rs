@@ -120,7 +120,8 @@ pub(super) fn document() -> Value {
 /// follow those of its flattened calls.
 fn add_gauges(schemas: &mut Schemas) {
     let report = schemas.get_mut(&*WorkerReport::name());
-    if let Some(Value::Object(fields)) = report.and_then(|it| it.pointer_mut("/allOf/1/properties"))
+    if let Some(Value::Object(fields)) =
+        report.and_then(|schema| schema.pointer_mut("/allOf/1/properties"))
     {
         for (gauge, field) in gauge::reported() {
             let schema = json!({ "description": field.description, "minimum": 0, "type": ["integer", "null"] });

@@ -41,7 +41,7 @@ pub(super) async fn respond(
     let scan = CancelOnDrop(scan);
     if request
         .get(header::ACCEPT)
-        .is_none_or(|it| it != "text/event-stream")
+        .is_none_or(|accept| accept != "text/event-stream")
     {
         return result.await.into_response();
     }

@@ -19,7 +19,7 @@ fn includes(read: &Value, stored: &Value) -> bool {
     match stored.as_object() {
         Some(fields) => fields
             .iter()
-            .all(|(name, field)| read.get(name).is_some_and(|it| includes(it, field))),
+            .all(|(name, field)| read.get(name).is_some_and(|actual| includes(actual, field))),
         None => read == stored,
     }
 }

@@ -36,7 +36,11 @@ pub(super) fn refill(
         return Ok(());
     };
     reader.set_scan(scan.limited_to(TIME_LIMIT));
-    let mut missing: BTreeSet<_> = topology.pipelines.iter().map(|it| &*it.name).collect();
+    let mut missing: BTreeSet<_> = topology
+        .pipelines
+        .iter()
+        .map(|pipeline| &*pipeline.name)
+        .collect();
     let mut size = FIRST_WINDOW;
     while unread.from < unread.to && !missing.is_empty() {
         let window = OffsetRange {

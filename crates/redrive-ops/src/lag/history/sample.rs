@@ -51,13 +51,15 @@ impl Sampler {
         let totals = lag
             .workers
             .iter()
-            .filter_map(|it| Some((it.name.clone(), it.totals.clone()?)));
+            .filter_map(|worker| Some((worker.name.clone(), worker.totals.clone()?)));
         let before = std::mem::replace(&mut self.totals, totals.collect());
         let mut rates = None;
         let mut durations = Durations::default();
         for (worker, (at, now)) in &self.totals {
             let start = (now.since, Totals::default());
-            let known = before.get(worker).filter(|(_, it)| it.since == now.since);
+            let known = before
+                .get(worker)
+                .filter(|(_, earlier)| earlier.since == now.since);
             let (then, was) = known.unwrap_or(&start);
             let Ok(millis @ 1..) = u32::try_from(at.saturating_sub(*then)) else {
                 continue;
@@ -92,11 +94,11 @@ fn gauges(lag: &PipelineLag) -> [Option<f64>; GAUGES] {
     let replay_calls = lag
         .together
         .as_ref()
-        .and_then(|it| it.shares.get(Share::Replay.as_str()));
+        .and_then(|together| together.shares.get(Share::Replay.as_str()));
     let replayed_cases = lag
         .cases
         .as_ref()
-        .and_then(|it| it.states.get(State::Replaying.as_str()));
+        .and_then(|cases| cases.states.get(State::Replaying.as_str()));
     let held = u64::try_from(lag.held_records()).unwrap_or(u64::MAX);
     [
         lag.total.map(|total| approximate(total.due)),
@@ -104,8 +106,14 @@ fn gauges(lag: &PipelineLag) -> [Option<f64>; GAUGES] {
         lag.total.map(|total| approximate(total.waiting)),
         lag.total.map(|_| approximate(held)),
         flag(!lag.paused.is_empty()),
-        flag(lag.workers.iter().any(|it| it.open && !it.tasks.is_empty())),
-        flag(replay_calls.is_some_and(|it| it.per_second > 0.0) || replayed_cases > Some(&0)),
-        flag(lost_workers(lag).any(|it| lag.at.saturating_sub(it.last_seen) <= MAX_DISTANCE)),
+        flag(
+            lag.workers
+                .iter()
+                .any(|worker| worker.open && !worker.tasks.is_empty()),
+        ),
+        flag(replay_calls.is_some_and(|share| share.per_second > 0.0) || replayed_cases > Some(&0)),
+        flag(
+            lost_workers(lag).any(|worker| lag.at.saturating_sub(worker.last_seen) <= MAX_DISTANCE),
+        ),
     ]
 }

@@ -50,33 +50,38 @@ impl BurstHistory {
     /// Takes the calls since the previous sample.
     pub(in crate::lag) fn record(&mut self, counts: &CallCounts, now: Monotonic) {
         let rejections = || counts.failed.iter().filter(|(kind, _)| is_rejection(kind));
-        let Some((usual, failures)) = rejections().max_by_key(|(_, it)| it.count) else {
+        let Some((usual, failures)) = rejections().max_by_key(|(_, failures)| failures.count)
+        else {
             return;
         };
-        let total = sum(rejections().map(|(_, it)| it.count));
-        let retried = sum(counts.failed.values().map(|it| it.count)).saturating_sub(total);
-        self.runs.retain(|_, it| now.since(it.last) < WINDOW);
-        self.runs.values_mut().for_each(|it| it.total += total);
+        let total = sum(rejections().map(|(_, failures)| failures.count));
+        let retried =
+            sum(counts.failed.values().map(|failures| failures.count)).saturating_sub(total);
+        self.runs.retain(|_, run| now.since(run.last) < WINDOW);
+        self.runs.values_mut().for_each(|run| run.total += total);
         for (party, calls) in &counts.parties.calls {
             // A sample has the kind of only the first failure of a party.
-            let own = calls.example.as_ref().filter(|it| is_rejection(&it.kind));
+            let own = calls
+                .example
+                .as_ref()
+                .filter(|failure| is_rejection(&failure.kind));
             let count = own.map_or(calls.failed.saturating_sub(retried), |_| calls.failed);
             let count = count.min(total);
             if count == 0 || matches!(party, Party::Server(_)) {
                 continue;
             }
             let example = match own {
-                Some(it) => (it.kind.clone(), it.detail.clone()),
+                Some(failure) => (failure.kind.clone(), failure.detail.clone()),
                 None if count == total => (usual.clone(), failures.detail.clone()),
                 // The text may be that of another party.
                 None => (usual.clone(), String::new()),
             };
             let earlier = self.runs.get(party);
             let run = Run {
-                first: earlier.map_or(now, |it| it.first),
+                first: earlier.map_or(now, |run| run.first),
                 last: now,
-                count: earlier.map_or(0, |it| it.count) + count,
-                total: earlier.map_or(total, |it| it.total),
+                count: earlier.map_or(0, |run| run.count) + count,
+                total: earlier.map_or(total, |run| run.total),
                 example,
             };
             if run.count >= MIN_FAILURES && run.stands_out() {
@@ -84,20 +89,20 @@ impl BurstHistory {
             }
             self.runs.insert(party.clone(), run);
         }
-        self.runs.retain(|_, it| it.stands_out());
+        self.runs.retain(|_, run| run.stands_out());
         let mut bursts = Vec::from_iter(std::mem::take(&mut self.bursts));
-        bursts.sort_by_key(|(_, it)| Reverse(it.last));
+        bursts.sort_by_key(|(_, run)| Reverse(run.last));
         self.bursts.extend(bursts.into_iter().take(MAX_REPORTED));
     }
 
     /// `url` must be redacted.
     pub(in crate::lag) fn summary(&self, url: Option<&str>, now: Monotonic) -> Vec<Burst> {
-        let burst = |(party, it): (&Party, &Run)| {
-            let (kind, detail) = &it.example;
+        let burst = |(party, run): (&Party, &Run)| {
+            let (kind, detail) = &run.example;
             Burst {
                 subject: party.into(),
-                age: millis(now.since(it.first)),
-                last: summarise(kind, detail, it.count, millis(now.since(it.last)), url),
+                age: millis(now.since(run.first)),
+                last: summarise(kind, detail, run.count, millis(now.since(run.last)), url),
             }
         };
         self.bursts.iter().map(burst).collect()

@@ -84,21 +84,21 @@ pub(in crate::lag) fn failing(lag: &PipelineLag, before: &[FailingParty]) -> Vec
     let Some(all) = lag.recent_calls.filter(|_| !lag.nothing_succeeds) else {
         return Vec::new();
     };
-    let earlier = |it: &PartySummary| before.iter().find(|was| was.subject == it.subject);
+    let earlier = |party: &PartySummary| before.iter().find(|was| was.subject == party.subject);
     let suspects = suspects(&lag.evidence);
-    let fails = |it: &&PartySummary| {
-        let others = others(it, &suspects);
-        let threshold = earlier(it).map_or(BEGINS, |_| LASTS);
-        let stands_out = threshold.is_met(it.tally(), others);
-        !is_paused(lag, &it.subject) && (stands_out || fails_alone(lag, it, all))
+    let fails = |party: &&PartySummary| {
+        let others = others(party, &suspects);
+        let threshold = earlier(party).map_or(BEGINS, |_| LASTS);
+        let stands_out = threshold.is_met(party.tally(), others);
+        !is_paused(lag, &party.subject) && (stands_out || fails_alone(lag, party, all))
     };
     let mut failing = Vec::from_iter(lag.evidence.parties.iter().filter(fails));
-    failing.sort_by_key(|it| Reverse((it.hung, it.failed)));
-    let dated = |it: &PartySummary| {
-        let age = it.failing_for.map_or(0, |age| age.max(it.hung_for));
+    failing.sort_by_key(|party| Reverse((party.hung, party.failed)));
+    let dated = |party: &PartySummary| {
+        let age = party.failing_for.map_or(0, |age| age.max(party.hung_for));
         FailingParty {
-            subject: it.subject.clone(),
-            since: earlier(it).map_or(lag.at.saturating_sub_unsigned(age), |was| was.since),
+            subject: party.subject.clone(),
+            since: earlier(party).map_or(lag.at.saturating_sub_unsigned(age), |was| was.since),
         }
     };
     failing.into_iter().take(MAX_ENTRIES).map(dated).collect()
@@ -110,13 +110,13 @@ pub(in crate::lag) fn rest_fails(
     failing: &[FailingParty],
     before: &Memory,
 ) -> bool {
-    let is_current = |it: &RecentCalls| it.age_seconds < Some(WINDOW.as_secs_f64());
+    let is_current = |calls: &RecentCalls| calls.age_seconds < Some(WINDOW.as_secs_f64());
     let Some(calls) = lag.recent_calls.filter(is_current) else {
         return false;
     };
     let all = Tally::new(calls.succeeded, calls.failed);
     let named = lag.evidence.parties.iter().filter(|party| {
-        failing.iter().any(|it| it.subject == party.subject) || is_paused(lag, &party.subject)
+        failing.iter().any(|known| known.subject == party.subject) || is_paused(lag, &party.subject)
     });
     // The failures of a party include its dead letters without a call.
     let failures = calls.failed.saturating_add(lag.evidence.uncalled);
@@ -138,7 +138,8 @@ fn unexplained_share<'a>(all: Tally, named: impl Iterator<Item = &'a PartySummar
     let mut counted: Vec<&PartySummary> = Vec::new();
     for party in named {
         // A tenant can have a topic or a server of its own.
-        let is_same = |it: &&PartySummary| !it.has_kind_of(party) && it.tally() == party.tally();
+        let is_same =
+            |other: &&PartySummary| !other.has_kind_of(party) && other.tally() == party.tally();
         if !counted.iter().any(is_same) {
             let rest = rests.entry(discriminant(&party.subject)).or_insert(all);
             *rest = rest.without(party.tally());
@@ -171,45 +172,49 @@ fn others(party: &PartySummary, suspects: &[&PartySummary]) -> Tally {
     let rest = Tally::new(succeeded, failed).without(party.tally());
     let further = suspects
         .iter()
-        .filter(|it| it.has_kind_of(party) && it.subject != party.subject);
-    further.fold(rest, |rest, it| rest.without(it.tally()))
+        .filter(|other| other.has_kind_of(party) && other.subject != party.subject);
+    further.fold(rest, |rest, other| rest.without(other.tally()))
 }
 
 /// A paused tenant has no calls, so its last failures say nothing about the present.
 fn is_paused(lag: &PipelineLag, subject: &Subject) -> bool {
     let mut paused = lag.tenants.iter().flat_map(Tenants::paused);
-    paused.any(|it| matches!(subject, Subject::Tenant(name) if name == it.tenant.as_str()))
+    paused.any(|tenant| matches!(subject, Subject::Tenant(name) if name == tenant.tenant.as_str()))
 }
 
 /// For a party with too few calls for a comparison: it is down or hangs, and the others are not.
-fn fails_alone(lag: &PipelineLag, it: &PartySummary, all: RecentCalls) -> bool {
+fn fails_alone(lag: &PipelineLag, party: &PartySummary, all: RecentCalls) -> bool {
     let evidence = &lag.evidence;
     let others_succeed =
-        it.failing_for
+        party
+            .failing_for
             .zip(evidence.success_age)
             .is_some_and(|(failing, success)| {
                 failing >= MIN_FAILING_MILLIS && success.saturating_add(MAX_SKEW_MILLIS) < failing
             });
-    let is_down = it.is_down() && others_succeed;
+    let is_down = party.is_down() && others_succeed;
     // Old failures can be all that the party ever sent.
-    let is_current = it.failed > 0 && it.consecutive_failures >= MIN_FAILURES
-        || deferred(lag, &it.subject) > Some(0);
+    let is_current = party.failed > 0 && party.consecutive_failures >= MIN_FAILURES
+        || deferred(lag, &party.subject) > Some(0);
     // One hung call can be one bad record.
-    is_down && it.hung > 1
-        || (it.mostly_fails() || is_down && is_current) && rest_works(evidence, &it.subject, all)
+    is_down && party.hung > 1
+        || (party.mostly_fails() || is_down && is_current)
+            && rest_works(evidence, &party.subject, all)
 }
 
 /// Whether the parties of this kind that look healthy are healthy together.
 fn rest_works(evidence: &Evidence, subject: &Subject, all: RecentCalls) -> bool {
     let suspects = || {
         let parties = evidence.parties.iter();
-        parties.filter(|it| it.is_suspect() && discriminant(&it.subject) == discriminant(subject))
+        parties.filter(|party| {
+            party.is_suspect() && discriminant(&party.subject) == discriminant(subject)
+        })
     };
     let succeeded = all
         .succeeded
-        .saturating_sub(sum(suspects().map(|it| it.succeeded)));
+        .saturating_sub(sum(suspects().map(|party| party.succeeded)));
     let failed = all
         .failed
-        .saturating_sub(sum(suspects().map(|it| it.failed)));
+        .saturating_sub(sum(suspects().map(|party| party.failed)));
     succeeded > failed.saturating_mul(SUCCESSES_PER_FAILURE)
 }

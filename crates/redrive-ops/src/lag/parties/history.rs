@@ -52,8 +52,8 @@ struct FailedKey {
 impl PartyHistory {
     /// Takes the calls since the previous sample.
     pub fn record(&mut self, counts: PartyCounts, now: Monotonic) {
-        self.troubled.retain(|_, it| {
-            now.since(it.seen_at) < it.failing_since.map_or(WINDOW, |_| REMEMBERED)
+        self.troubled.retain(|_, trouble| {
+            now.since(trouble.seen_at) < trouble.failing_since.map_or(WINDOW, |_| REMEMBERED)
         });
         for (party, calls) in &counts.calls {
             if let Some(example) = &calls.example {
@@ -66,8 +66,12 @@ impl PartyHistory {
                 trouble.consecutive_failures = 0;
             }
         }
-        keep_highest(&mut self.troubled, |it| {
-            (it.consecutive_failures, it.hung.len(), it.seen_at)
+        keep_highest(&mut self.troubled, |trouble| {
+            (
+                trouble.consecutive_failures,
+                trouble.hung.len(),
+                trouble.seen_at,
+            )
         });
         self.samples.retain(|(at, _)| now.since(*at) < WINDOW);
         self.samples.push_back((now, counts.calls));
@@ -91,25 +95,37 @@ impl PartyHistory {
         held_behind: impl Fn(KeyHash) -> usize,
         now: Monotonic,
     ) {
-        self.troubled.values_mut().for_each(|it| it.hung.clear());
+        self.troubled
+            .values_mut()
+            .for_each(|trouble| trouble.hung.clear());
         for (party, age) in slow_calls {
             if age >= long_call(timeout) {
                 self.follow(&party, now).hung.push(age);
             }
         }
-        self.keys.retain(|key, it| {
-            it.held = held_behind(*key);
-            it.held > 0 || now.since(it.at) < REMEMBERED
+        self.keys.retain(|key, failed_key| {
+            failed_key.held = held_behind(*key);
+            failed_key.held > 0 || now.since(failed_key.at) < REMEMBERED
         });
-        keep_highest(&mut self.keys, |it| {
-            (it.held > 0, it.failure.attempt, it.at)
+        keep_highest(&mut self.keys, |failed_key| {
+            (
+                failed_key.held > 0,
+                failed_key.failure.attempt,
+                failed_key.at,
+            )
         });
     }
 
     /// The part of a heartbeat that names parties. `url` must be redacted.
     pub fn summary(&self, url: Option<&str>, now: Monotonic) -> Vec<PartySummary> {
-        let example = |at: Monotonic, it: &ExampleFailure| {
-            summarise(&it.kind, &it.detail, 1, millis(now.since(at)), url)
+        let example = |at: Monotonic, failure: &ExampleFailure| {
+            summarise(
+                &failure.kind,
+                &failure.detail,
+                1,
+                millis(now.since(at)),
+                url,
+            )
         };
         let of_party = |(party, trouble): (&Party, &Trouble)| {
             let calls = || {
@@ -119,19 +135,22 @@ impl PartyHistory {
             };
             // An unrelated failure may be the latest one.
             let mut kinds = BTreeMap::new();
-            for (at, it) in calls().rev() {
-                if let Some(failure) = &it.example {
-                    kinds.entry(&failure.kind).or_insert((0, at, failure)).0 += it.failed;
+            for (at, counts) in calls().rev() {
+                if let Some(failure) = &counts.example {
+                    kinds.entry(&failure.kind).or_insert((0, at, failure)).0 += counts.failed;
                 }
             }
             let usual = kinds
                 .into_values()
                 .max_by_key(|(count, at, _)| (*count, *at));
-            let last = trouble.last_failure.as_ref().map(|(at, it)| (*at, it));
+            let last = trouble
+                .last_failure
+                .as_ref()
+                .map(|(at, failure)| (*at, failure));
             PartySummary {
                 subject: party.into(),
-                succeeded: sum(calls().map(|(_, it)| it.succeeded)),
-                failed: sum(calls().map(|(_, it)| it.failed)),
+                succeeded: sum(calls().map(|(_, counts)| counts.succeeded)),
+                failed: sum(calls().map(|(_, counts)| counts.failed)),
                 consecutive_failures: trouble.consecutive_failures,
                 failing_for: trouble.failing_since.map(|at| millis(now.since(at))),
                 hung: trouble.hung.len(),
@@ -139,25 +158,26 @@ impl PartyHistory {
                 held: 0,
                 calls_of_workers: (0, 0),
                 example: usual
-                    .map(|(_, at, it)| (at, it))
+                    .map(|(_, at, failure)| (at, failure))
                     .or(last)
-                    .map(|(at, it)| example(at, it)),
+                    .map(|(at, failure)| example(at, failure)),
             }
         };
         let mut all = Vec::from_iter(self.troubled.iter().map(of_party));
-        all.sort_by_key(|it| {
-            let calls = sum([it.succeeded, it.failed, PRIOR_CALLS].into_iter());
-            let per_mille = it.failed.saturating_mul(1_000) / calls;
-            Reverse((it.is_down(), per_mille, it.hung))
+        all.sort_by_key(|party| {
+            let calls = sum([party.succeeded, party.failed, PRIOR_CALLS].into_iter());
+            let per_mille = party.failed.saturating_mul(1_000) / calls;
+            Reverse((party.is_down(), per_mille, party.hung))
         });
         all.truncate(MAX_REPORTED);
-        let blocked = self.keys.values().filter(|it| it.held > 0);
-        let worst = blocked.max_by_key(|it| (it.failure.attempt, Reverse(it.at)));
-        all.extend(worst.map(|it| PartySummary {
+        let blocked = self.keys.values().filter(|failed_key| failed_key.held > 0);
+        let worst =
+            blocked.max_by_key(|failed_key| (failed_key.failure.attempt, Reverse(failed_key.at)));
+        all.extend(worst.map(|failed_key| PartySummary {
             subject: Subject::Key,
-            consecutive_failures: it.failure.attempt.into(),
-            held: it.held,
-            example: Some(example(it.at, &it.failure)),
+            consecutive_failures: failed_key.failure.attempt.into(),
+            held: failed_key.held,
+            example: Some(example(failed_key.at, &failed_key.failure)),
             ..PartySummary::default()
         }));
         all
@@ -180,7 +200,7 @@ impl PartyHistory {
 fn keep_highest<K: Ord, V, R: Ord>(map: &mut BTreeMap<K, V>, rank: impl Fn(&V) -> R) {
     if map.len() > MAX_FOLLOWED {
         let mut all = Vec::from_iter(std::mem::take(map));
-        all.sort_by_key(|(_, it)| Reverse(rank(it)));
+        all.sort_by_key(|(_, followed)| Reverse(rank(followed)));
         map.extend(all.into_iter().take(MAX_FOLLOWED));
     }
 }

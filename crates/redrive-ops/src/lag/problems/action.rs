@@ -59,18 +59,18 @@ impl Action {
         if is_change {
             action.label.push_str(" tenant");
         }
-        let tenant = action.tenant.as_deref().map(|it| ("tenant", it));
+        let tenant = action.tenant.as_deref().map(|name| ("tenant", name));
         let topic = action
             .source_topic
             .as_deref()
-            .map(|it| ("source-topic", it));
+            .map(|name| ("source-topic", name));
         let is_list = matches!(kind, ActionKind::Waiting | ActionKind::DeadLetters);
         if let Some((flag, name)) = tenant.or(topic).filter(|_| is_change || is_list) {
             // The name comes from a producer, and the command gets pasted into a shell.
-            let is_plain = name.starts_with(|it: char| it.is_ascii_alphanumeric())
-                && name
-                    .chars()
-                    .all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it));
+            let is_plain = name.starts_with(|character: char| character.is_ascii_alphanumeric())
+                && name.chars().all(|character| {
+                    character.is_ascii_alphanumeric() || "-_.".contains(character)
+                });
             let word = match name {
                 "" => "''",
                 _ if is_plain => name,
@@ -79,7 +79,7 @@ impl Action {
             action.command = action
                 .command
                 .take()
-                .map(|it| format!("{it} --{flag} {word}"));
+                .map(|command| format!("{command} --{flag} {word}"));
         }
         (!is_change || action.tenant.is_some()).then_some(action)
     }

@@ -12,14 +12,21 @@ use redrive_core::worker::waiting::WaitReason;
 
 /// `all` is in the order of rank, so a cause comes before its effects.
 pub(super) fn link(lag: &PipelineLag, all: &mut [Problem]) {
-    let own = Vec::from_iter(all.iter().filter(|it| it.affects(&lag.pipeline)).cloned());
-    for effect in all.iter_mut().filter(|it| it.pipeline == lag.pipeline) {
+    let own = Vec::from_iter(
+        all.iter()
+            .filter(|problem| problem.affects(&lag.pipeline))
+            .cloned(),
+    );
+    for effect in all
+        .iter_mut()
+        .filter(|problem| problem.pipeline == lag.pipeline)
+    {
         // An effect is shown under its cause, which must not make it look harmless.
         let mut causes = own
             .iter()
-            .filter(|it| it.needs_attention || !effect.needs_attention);
-        let cause = causes.find(|it| explains(lag, &own, it, effect));
-        effect.caused_by = cause.map(|it| it.id.clone());
+            .filter(|cause| cause.needs_attention || !effect.needs_attention);
+        let cause = causes.find(|cause| explains(lag, &own, cause, effect));
+        effect.caused_by = cause.map(|cause| cause.id.clone());
         if effect.caused_by.is_none()
             && is_backlog(effect.kind)
             && let Some(explanation) = &mut effect.explanation
@@ -39,7 +46,7 @@ const fn is_backlog(kind: ProblemKind) -> bool {
 fn explains(lag: &PipelineLag, own: &[Problem], cause: &Problem, effect: &Problem) -> bool {
     use ProblemKind as P;
     let is_failure = cause.kind.is_failing_party() || cause.kind == P::Failing;
-    let has_open_breaker = own.iter().any(|it| it.kind == P::BreakerOpen);
+    let has_open_breaker = own.iter().any(|problem| problem.kind == P::BreakerOpen);
     if effect.kind == P::BreakerOpen {
         return is_failure || cause.kind == P::CallsHung;
     }
@@ -66,8 +73,8 @@ fn has_own_backlog(problem: &Problem) -> bool {
 }
 
 fn parties_have_most_of_backlog(lag: &PipelineLag, own: &[Problem]) -> bool {
-    let parties = own.iter().filter(|it| has_own_backlog(it));
-    let records = sum(parties.filter_map(|it| it.records));
+    let parties = own.iter().filter(|problem| has_own_backlog(problem));
+    let records = sum(parties.filter_map(|problem| problem.records));
     lag.total.is_some_and(|total| records > total.due / 2)
 }
 
@@ -101,16 +108,18 @@ fn why_late(lag: &PipelineLag) -> String {
         (WaitReason::Pause, "records wait for `redrive resume`"),
     ];
     let waits = commonest_wait(lag).map(|(reason, _)| reason);
-    let found = known.iter().find(|(it, _)| Some(it.as_str()) == waits);
+    let found = known
+        .iter()
+        .find(|(reason, _)| Some(reason.as_str()) == waits);
     let cause = found.map_or("no known cause fits", |(_, text)| text);
     let latency = lag
         .latency_seconds
-        .and_then(|it| Duration::try_from_secs_f64(it).ok());
+        .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     let numbers = [
         lag.forecast
-            .map(|it| format!("{:.1} records/s arrive", it.arrivals_per_second)),
-        lag.rate_per_second.map(|it| format!("{it:.1} calls/s")),
-        latency.map(|it| format!("{} for a call", latency::text(it))),
+            .map(|forecast| format!("{:.1} records/s arrive", forecast.arrivals_per_second)),
+        lag.rate_per_second.map(|rate| format!("{rate:.1} calls/s")),
+        latency.map(|latency| format!("{} for a call", latency::text(latency))),
     ];
     let numbers = Vec::from_iter(numbers.into_iter().flatten());
     if numbers.is_empty() {

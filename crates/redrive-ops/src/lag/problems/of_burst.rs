@@ -26,10 +26,10 @@ const MIN_RECORDS: u64 = 10;
 pub(super) fn find(lag: &PipelineLag, open: u64, oldest: i64) -> Vec<Problem> {
     let at = |age| lag.at.saturating_sub_unsigned(age);
     let mut parties: BTreeMap<&Subject, Vec<&Burst>> = BTreeMap::new();
-    for it in &lag.evidence.bursts {
+    for burst in &lag.evidence.bursts {
         // The cases of an earlier burst are closed.
-        if at(it.last.age).saturating_add(MAX_SKEW_MILLIS) >= oldest {
-            parties.entry(&it.subject).or_default().push(it);
+        if at(burst.last.age).saturating_add(MAX_SKEW_MILLIS) >= oldest {
+            parties.entry(&burst.subject).or_default().push(burst);
         }
     }
     let problem = |(subject, bursts): (&Subject, Vec<&Burst>)| {
@@ -38,9 +38,12 @@ pub(super) fn find(lag: &PipelineLag, open: u64, oldest: i64) -> Vec<Problem> {
             Subject::Topic(name) => (named(PartyKind::Topic, name), name),
             Subject::Server(_) | Subject::Key | Subject::Unknown => return None,
         };
-        let count = sum(bursts.iter().map(|it| it.last.count));
-        let since = at(bursts.iter().map(|it| it.age).max()?);
-        let last = bursts.iter().map(|it| &it.last).min_by_key(|it| it.age)?;
+        let count = sum(bursts.iter().map(|burst| burst.last.count));
+        let since = at(bursts.iter().map(|burst| burst.age).max()?);
+        let last = bursts
+            .iter()
+            .map(|burst| &burst.last)
+            .min_by_key(|failure| failure.age)?;
         let has_oldest = since <= oldest.saturating_add(MAX_SKEW_MILLIS);
         let may_be_open = has_oldest || count < open && last.age < RECENT_MILLIS;
         if !may_be_open || count < MIN_RECORDS.min(open) {
@@ -62,32 +65,39 @@ pub(super) fn find(lag: &PipelineLag, open: u64, oldest: i64) -> Vec<Problem> {
     };
     let mut all = Vec::from_iter(parties.into_iter().filter_map(problem));
     // A record has a tenant and a topic, so only the kind that explains the most is listed.
-    all.sort_by_key(|(count, it)| Reverse((*count, it.party.kind == PartyKind::Tenant)));
-    let kind = all.first().map(|(_, it)| it.party.kind);
-    let all = all.into_iter().map(|(_, it)| it);
-    all.filter(|it| Some(it.party.kind) == kind).collect()
+    all.sort_by_key(|(count, problem)| Reverse((*count, problem.party.kind == PartyKind::Tenant)));
+    let kind = all.first().map(|(_, problem)| problem.party.kind);
+    let all = all.into_iter().map(|(_, problem)| problem);
+    all.filter(|problem| Some(problem.party.kind) == kind)
+        .collect()
 }
 
 /// Adds a burst to the problem of its party, if that party's calls are still rejected. Returns
 /// whether it did.
 pub(super) fn merge(burst: &Problem, of_parties: &mut [Problem]) -> bool {
-    let cause = of_parties.iter_mut().find(|it| {
-        let is_rejected = it.example.as_ref().is_some_and(|it| !it.is_retried());
-        it.kind.is_failing_party() && is_rejected && it.has_party_of(burst)
+    let cause = of_parties.iter_mut().find(|problem| {
+        let is_rejected = problem
+            .example
+            .as_ref()
+            .is_some_and(|example| !example.is_retried());
+        problem.kind.is_failing_party() && is_rejected && problem.has_party_of(burst)
     });
     let Some(cause) = cause.filter(|_| burst.kind == ProblemKind::DeadLetters) else {
         return false;
     };
     cause.since = cause.since.into_iter().chain(burst.since).min();
-    cause.records = cause.records.filter(|it| *it > 0).or(burst.records);
+    cause.records = cause
+        .records
+        .filter(|records| *records > 0)
+        .or(burst.records);
     cause.explanation = cause
         .explanation
         .take()
-        .map(|it| format!("{it}; {}", burst.title));
+        .map(|explanation| format!("{explanation}; {}", burst.title));
     let runbook = burst
         .actions
         .iter()
-        .find(|it| it.kind == ActionKind::Runbook);
+        .find(|action| action.kind == ActionKind::Runbook);
     cause.actions.extend(runbook.cloned());
     true
 }

@@ -13,13 +13,16 @@ const RECENT_LOSS_MILLIS: i64 = 600_000;
 pub(super) fn find(pipelines: &[PipelineLag]) -> Vec<Problem> {
     let mut instances: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for lag in pipelines {
-        for it in lost_workers(lag) {
+        for worker in lost_workers(lag) {
             // A worker's name starts with its instance.
-            let instance = (it.name.split('/').next(), &it.host);
-            instances.entry(instance).or_default().push((lag, it));
+            let instance = (worker.name.split('/').next(), &worker.host);
+            instances.entry(instance).or_default().push((lag, worker));
         }
     }
-    instances.values().filter_map(|it| problem(it)).collect()
+    instances
+        .values()
+        .filter_map(|lost| problem(lost))
+        .collect()
 }
 
 /// The workers that stopped without a shutdown. None while heartbeats cannot be read.
@@ -28,14 +31,14 @@ pub(in crate::lag) fn lost_workers(lag: &PipelineLag) -> impl Iterator<Item = &D
         && lag
             .findings
             .iter()
-            .all(|it| it.state != PipelineState::Unknown);
+            .all(|finding| finding.state != PipelineState::Unknown);
     lag.departed_workers
         .iter()
-        .filter(move |it| is_known && !it.graceful)
+        .filter(move |worker| is_known && !worker.graceful)
 }
 
 pub(super) fn has_recent_loss(lag: &PipelineLag) -> bool {
-    lost_workers(lag).any(|it| is_recent(lag, it))
+    lost_workers(lag).any(|worker| is_recent(lag, worker))
 }
 
 const fn is_recent(lag: &PipelineLag, worker: &DepartedWorker) -> bool {
@@ -44,8 +47,8 @@ const fn is_recent(lag: &PipelineLag, worker: &DepartedWorker) -> bool {
 
 fn problem(lost: &[(&PipelineLag, &DepartedWorker)]) -> Option<Problem> {
     let &(lag, first) = lost.first()?;
-    let workers = listed("Worker", lost.iter().map(|(_, it)| it.name.clone()));
-    let pipelines = BTreeSet::from_iter(lost.iter().map(|(it, _)| it.pipeline.clone()));
+    let workers = listed("Worker", lost.iter().map(|(_, worker)| worker.name.clone()));
+    let pipelines = BTreeSet::from_iter(lost.iter().map(|(lag, _)| lag.pipeline.clone()));
     let host = first.host.as_ref().map(|host| format!(" on {host}"));
     let title = format!(
         "{workers}{} stopped without a shutdown",
@@ -54,14 +57,14 @@ fn problem(lost: &[(&PipelineLag, &DepartedWorker)]) -> Option<Problem> {
     let explanation = format!(
         "the process was killed, has crashed or hangs, or cannot reach the brokers. Its tasks in {} \
          wait until other workers take them over. Check its log, and restart it",
-        listed("pipeline", pipelines.iter().map(|it| format!("`{it}`")))
+        listed("pipeline", pipelines.iter().map(|name| format!("`{name}`")))
     );
     let problem = Problem {
-        needs_attention: lost.iter().any(|(lag, it)| is_recent(lag, it)),
-        since: lost.iter().map(|(_, it)| it.last_seen).min(),
+        needs_attention: lost.iter().any(|(lag, worker)| is_recent(lag, worker)),
+        since: lost.iter().map(|(_, worker)| worker.last_seen).min(),
         other_pipelines: pipelines
             .into_iter()
-            .filter(|it| *it != lag.pipeline)
+            .filter(|name| *name != lag.pipeline)
             .collect(),
         explanation: Some(explanation),
         actions: vec![Action::new(lag, ActionKind::Workers)],

@@ -20,14 +20,14 @@ const MANY_ATTEMPTS: u64 = 3;
 const LISTED_HOLD_SECONDS: f64 = 15.0;
 
 pub(super) fn find(lag: &PipelineLag) -> Vec<Problem> {
-    let tenants = lag.tenants.iter().flat_map(|it| &it.top);
-    let paused = tenants.filter(|it| it.state == TenantState::Paused.as_str());
+    let tenants = lag.tenants.iter().flat_map(|tenants| &tenants.top);
+    let paused = tenants.filter(|tenant| tenant.state == TenantState::Paused.as_str());
     let parties = lag.evidence.failing();
-    let mut all = Vec::from_iter(parties.filter_map(|(it, since)| failing(lag, it, since)));
-    all.extend(paused.map(|it| paused_tenant(lag, it)));
+    let mut all = Vec::from_iter(parties.filter_map(|(party, since)| failing(lag, party, since)));
+    all.extend(paused.map(|tenant| paused_tenant(lag, tenant)));
     // Heartbeats do not show whether the blocked key is one of the stopped ones.
     all.extend(stopped_keys(lag).or_else(|| blocked_key(lag)));
-    for (topic, trouble) in lag.sources.iter().flat_map(|it| it.in_trouble()) {
+    for (topic, trouble) in lag.sources.iter().flat_map(|sources| sources.in_trouble()) {
         let title = format!("Source topic `{topic}` {}", trouble.text());
         let problem = Problem {
             since: lag
@@ -42,8 +42,8 @@ pub(super) fn find(lag: &PipelineLag) -> Vec<Problem> {
     all
 }
 
-fn failing(lag: &PipelineLag, it: &PartySummary, since: i64) -> Option<Problem> {
-    let (kind, party, identity) = match &it.subject {
+fn failing(lag: &PipelineLag, summary: &PartySummary, since: i64) -> Option<Problem> {
+    let (kind, party, identity) = match &summary.subject {
         Subject::Tenant(name) => (ProblemKind::TenantFailing, tenant(lag, name), name.clone()),
         Subject::Topic(name) => (
             ProblemKind::TopicFailing,
@@ -51,7 +51,10 @@ fn failing(lag: &PipelineLag, it: &PartySummary, since: i64) -> Option<Problem> 
             name.clone(),
         ),
         Subject::Server(index) => {
-            let url = it.example.as_ref().and_then(|it| it.url.clone());
+            let url = summary
+                .example
+                .as_ref()
+                .and_then(|failure| failure.url.clone());
             let name = url.filter(|_| !lag.evidence.is_public);
             (
                 ProblemKind::ServerFailing,
@@ -65,14 +68,17 @@ fn failing(lag: &PipelineLag, it: &PartySummary, since: i64) -> Option<Problem> 
         Subject::Key | Subject::Unknown => return None,
     };
     let who = described(&party);
-    let example = it.example.as_ref().map(|it| Example::of(lag, it));
-    let is_hanging = it.hung > 0 && it.failing_for.is_some() && !it.mostly_fails();
-    let hung = u64::try_from(it.hung).unwrap_or(u64::MAX);
+    let example = summary
+        .example
+        .as_ref()
+        .map(|failure| Example::of(lag, failure));
+    let is_hanging = summary.hung > 0 && summary.failing_for.is_some() && !summary.mostly_fails();
+    let hung = u64::try_from(summary.hung).unwrap_or(u64::MAX);
     let (title, explanation, example) = if is_hanging {
-        let age = span(Duration::from_millis(it.hung_for).as_secs_f64());
+        let age = span(Duration::from_millis(summary.hung_for).as_secs_f64());
         let calls = plural(hung, "call");
         // Until the first timeout, any failure of the party has another cause.
-        let timeout = example.filter(|it| it.reason == Reason::Timeout.to_string());
+        let timeout = example.filter(|example| example.reason == Reason::Timeout.to_string());
         let example = timeout.unwrap_or_else(|| Example {
             class: Class::Unknown.as_str().to_owned(),
             reason: "no-response".to_owned(),
@@ -86,15 +92,15 @@ fn failing(lag: &PipelineLag, it: &PartySummary, since: i64) -> Option<Problem> 
             Some(example),
         )
     } else {
-        let counts = match it
+        let counts = match summary
             .failing_for
-            .filter(|_| it.consecutive_failures > it.failed)
+            .filter(|_| summary.consecutive_failures > summary.failed)
         {
-            Some(_) => format!("its last {} calls failed", it.consecutive_failures),
+            Some(_) => format!("its last {} calls failed", summary.consecutive_failures),
             None => format!(
                 "{} of its {} recent calls failed",
-                it.failed,
-                it.failed.saturating_add(it.succeeded)
+                summary.failed,
+                summary.failed.saturating_add(summary.succeeded)
             ),
         };
         let hint = example
@@ -117,7 +123,7 @@ fn failing(lag: &PipelineLag, it: &PartySummary, since: i64) -> Option<Problem> 
     };
     // Heartbeats do not count a tenant's queued records, so this is a lower bound.
     let in_calls = (party.kind == PartyKind::Tenant && hung > 0).then_some(hung);
-    let backlog = parties::deferred(lag, &it.subject)
+    let backlog = parties::deferred(lag, &summary.subject)
         .into_iter()
         .chain(in_calls);
     let problem = Problem {
@@ -131,10 +137,10 @@ fn failing(lag: &PipelineLag, it: &PartySummary, since: i64) -> Option<Problem> 
     Some(problem.about(party, &identity))
 }
 
-fn paused_tenant(lag: &PipelineLag, it: &TenantReport) -> Problem {
-    let party = tenant(lag, it.tenant.as_str());
+fn paused_tenant(lag: &PipelineLag, report: &TenantReport) -> Problem {
+    let party = tenant(lag, report.tenant.as_str());
     // A ticket can name the customer.
-    let request = it
+    let request = report
         .pause
         .as_ref()
         .filter(|_| party.name.is_some() || !lag.evidence.is_public);
@@ -144,8 +150,8 @@ fn paused_tenant(lag: &PipelineLag, it: &TenantReport) -> Problem {
     };
     let problem = Problem {
         needs_attention: false,
-        since: it.pause.as_ref().and_then(|pause| pause.at),
-        records: Some(it.deferred),
+        since: report.pause.as_ref().and_then(|pause| pause.at),
+        records: Some(report.deferred),
         explanation: Some(explanation),
         actions: actions(lag, &[ActionKind::Resume, ActionKind::Waiting], &party),
         ..Problem::new(
@@ -154,12 +160,12 @@ fn paused_tenant(lag: &PipelineLag, it: &TenantReport) -> Problem {
             format!("An operator has paused {}", described(&party)),
         )
     };
-    problem.about(party, it.tenant.as_str())
+    problem.about(party, report.tenant.as_str())
 }
 
 pub(super) fn paused_by(by: Option<&str>, ticket: Option<&str>) -> String {
     let ticket = ticket
-        .map(|it| format!(", ticket {it}"))
+        .map(|ticket| format!(", ticket {ticket}"))
         .unwrap_or_default();
     format!("paused by {}{ticket}", by.unwrap_or("an operator"))
 }
@@ -190,34 +196,34 @@ fn blocked_key(lag: &PipelineLag) -> Option<Problem> {
     let warning = lag
         .warnings
         .iter()
-        .find(|it| it.kind == WarningKind::KeyBlocked);
+        .find(|warning| warning.kind == WarningKind::KeyBlocked);
     let key = lag.evidence.key.as_ref();
     let seconds = lag
         .held
         .iter()
-        .filter_map(|it| it.blocked_seconds)
+        .filter_map(|held| held.blocked_seconds)
         .reduce(f64::max);
     let needs_attention =
-        warning.is_some() || key.is_some_and(|it| it.consecutive_failures >= MANY_ATTEMPTS);
+        warning.is_some() || key.is_some_and(|key| key.consecutive_failures >= MANY_ATTEMPTS);
     if !needs_attention && (key.is_none() || seconds < Some(LISTED_HOLD_SECONDS)) {
         return None;
     }
-    let attempts = key.map(|it| {
+    let attempts = key.map(|key| {
         format!(
             "the record before them has failed {}",
-            plural(it.consecutive_failures, "time")
+            plural(key.consecutive_failures, "time")
         )
     });
     Some(Problem {
         needs_attention,
-        since: seconds.map(|it| before(lag, it)),
+        since: seconds.map(|seconds| before(lag, seconds)),
         party: Party {
             kind: PartyKind::Key,
             name: None,
         },
-        records: u64::try_from(key.map_or_else(|| lag.held_records(), |it| it.held)).ok(),
+        records: u64::try_from(key.map_or_else(|| lag.held_records(), |key| key.held)).ok(),
         explanation: attempts.or_else(|| Some(warning?.reason.clone())),
-        example: key.and_then(|it| Some(Example::of(lag, it.example.as_ref()?))),
+        example: key.and_then(|key| Some(Example::of(lag, key.example.as_ref()?))),
         actions: vec![Action::new(lag, ActionKind::HeldKeys)],
         ..Problem::new(
             lag,
@@ -240,10 +246,13 @@ pub(super) fn named(kind: PartyKind, name: &str) -> Party {
 }
 
 pub(super) fn tenant(lag: &PipelineLag, name: &str) -> Party {
-    let shown = lag.tenants.as_ref().and_then(|it| it.name_of(name));
+    let shown = lag
+        .tenants
+        .as_ref()
+        .and_then(|tenants| tenants.name_of(name));
     Party {
         kind: PartyKind::Tenant,
-        name: shown.map(|it| it.as_str().to_owned()),
+        name: shown.map(|tenant| tenant.as_str().to_owned()),
     }
 }
 

@@ -22,9 +22,18 @@ const RESTART_MILLIS: i64 = 45_000;
 const CASE_DELAY_MILLIS: i64 = 60_000;
 
 pub(super) fn find(lag: &PipelineLag, of_parties: &[Problem]) -> Vec<Problem> {
-    let is_explained = of_parties.iter().any(|it| it.kind.is_failing_party()) && parties_hang(lag);
-    let states = lag.findings.iter().filter_map(|it| of_state(lag, it));
-    let warnings = lag.warnings.iter().filter_map(|it| of_warning(lag, it));
+    let is_explained = of_parties
+        .iter()
+        .any(|problem| problem.kind.is_failing_party())
+        && parties_hang(lag);
+    let states = lag
+        .findings
+        .iter()
+        .filter_map(|finding| of_state(lag, finding));
+    let warnings = lag
+        .warnings
+        .iter()
+        .filter_map(|warning| of_warning(lag, warning));
     let hung = calls_hung(lag).filter(|_| !is_explained);
     let of_calls = [failing(lag), hung, handler_slow(lag)];
     states
@@ -61,7 +70,7 @@ fn of_state(lag: &PipelineLag, finding: &Finding) -> Option<Problem> {
     };
     let mut problem = Problem {
         needs_attention: finding.needs_person,
-        records: lag.total.map(|it| it.due).filter(|due| *due > 0),
+        records: lag.total.map(|total| total.due).filter(|due| *due > 0),
         ..problem(lag, kind, what, finding.label, &finding.reason, action)
     };
     // The state knows the command that unblocks a task or fails over.
@@ -71,28 +80,36 @@ fn of_state(lag: &PipelineLag, finding: &Finding) -> Option<Problem> {
     {
         action.command = Some(finding.next.clone());
     }
-    let has_no_worker =
-        kind == P::Stopped || kind == P::Blocked && lag.blocked.iter().all(|it| it.by == NO_WORKER);
+    let has_no_worker = kind == P::Stopped
+        || kind == P::Blocked && lag.blocked.iter().all(|task| task.by == NO_WORKER);
     // The problem of the lost worker explains its tasks.
     let is_unowned = kind == P::Blocked && has_no_worker && !lag.blocked.is_empty();
     if is_unowned && of_instance::has_recent_loss(lag) {
         return None;
     }
-    if has_no_worker && lag.departed_workers.iter().all(|it| it.graceful) {
+    if has_no_worker && lag.departed_workers.iter().all(|worker| worker.graceful) {
         let lasted = problem.since.map(|since| lag.at.saturating_sub(since));
-        problem.needs_attention = lasted.is_none_or(|it| it >= RESTART_MILLIS);
+        problem.needs_attention = lasted.is_none_or(|millis| millis >= RESTART_MILLIS);
     }
     if kind == P::RecordsLost {
         problem.records = Some(lag.lost());
-        problem.since = lag.losses.iter().map(|it| it.at).min().or(problem.since);
+        problem.since = lag
+            .losses
+            .iter()
+            .map(|loss| loss.at)
+            .min()
+            .or(problem.since);
     } else if kind == P::LsoStuck {
-        problem.records = lag.total.map(|it| it.uncommitted);
+        problem.records = lag.total.map(|total| total.uncommitted);
         if let Some(action) = problem.actions.first_mut() {
             action.source_topic = pinned_topic(lag);
         }
     } else if kind == P::BreakerOpen {
-        let open = lag.workers.iter().filter(|it| it.open);
-        problem.since = open.filter_map(|it| it.since).min().or(problem.since);
+        let open = lag.workers.iter().filter(|worker| worker.open);
+        problem.since = open
+            .filter_map(|worker| worker.since)
+            .min()
+            .or(problem.since);
         problem.example = most_frequent(lag);
     } else if let Some(pause) = lag.paused.last().filter(|_| kind == P::Paused) {
         problem.since = pause.at.or(problem.since);
@@ -107,7 +124,7 @@ fn of_state(lag: &PipelineLag, finding: &Finding) -> Option<Problem> {
 fn pinned_topic(lag: &PipelineLag) -> Option<String> {
     let oldest = lag.total?.pinned_seconds;
     let mut topics = lag.sources.as_ref()?.topics.iter();
-    let topic = topics.find(|it| it.uncopied.pinned_seconds >= oldest)?;
+    let topic = topics.find(|topic| topic.uncopied.pinned_seconds >= oldest)?;
     Some(topic.topic.clone())
 }
 
@@ -190,7 +207,7 @@ fn failing(lag: &PipelineLag) -> Option<Problem> {
         .failure
         .as_ref()
         .filter(|_| action == ActionKind::Waiting);
-    let url = retried.and_then(|it| it.url.as_ref());
+    let url = retried.and_then(|failure| failure.url.as_ref());
     reason.extend(url.map(|url| format!("; the handler is at {url}")));
     let title = format!("Pipeline `{}` has failing calls", lag.pipeline);
     Some(Problem {
@@ -198,7 +215,7 @@ fn failing(lag: &PipelineLag) -> Option<Problem> {
         explanation: Some(reason),
         example,
         actions: [action, ActionKind::Pause]
-            .map(|it| Action::new(lag, it))
+            .map(|kind| Action::new(lag, kind))
             .into(),
         ..Problem::new(lag, ProblemKind::Failing, title)
     })
@@ -211,16 +228,15 @@ fn handler_slow(lag: &PipelineLag) -> Option<Problem> {
     let usual = latency::text(Duration::from_micros(slow.usual_micros?));
     let title = format!("The handler of pipeline `{}` has become slow", lag.pipeline);
     Some(Problem {
-        needs_attention: lag
-            .findings
-            .iter()
-            .any(|it| [PipelineState::Behind, PipelineState::RetentionRisk].contains(&it.state)),
+        needs_attention: lag.findings.iter().any(|finding| {
+            [PipelineState::Behind, PipelineState::RetentionRisk].contains(&finding.state)
+        }),
         since: Some(lag.at.saturating_sub_unsigned(slow.slow_for?)),
         explanation: Some(format!(
             "a call takes {now}, and usually {usual}; check the handler and its dependencies"
         )),
         actions: [ActionKind::Workers, ActionKind::Due]
-            .map(|it| Action::new(lag, it))
+            .map(|kind| Action::new(lag, kind))
             .into(),
         ..Problem::new(lag, ProblemKind::HandlerSlow, title)
     })
@@ -230,27 +246,27 @@ fn handler_slow(lag: &PipelineLag) -> Option<Problem> {
 fn parties_hang(lag: &PipelineLag) -> bool {
     let failing = &lag.evidence.memory.failing_parties;
     let parties = lag.evidence.parties.iter();
-    let named = parties.filter(|party| failing.iter().any(|it| it.subject == party.subject));
-    let theirs = named.map(|it| it.hung).fold(0, usize::saturating_add);
-    let all = lag.workers.iter().filter_map(|it| it.hung);
-    theirs.saturating_mul(2) >= all.map(|it| it.calls).fold(0, usize::saturating_add)
+    let named = parties.filter(|party| failing.iter().any(|known| known.subject == party.subject));
+    let theirs = named.map(|party| party.hung).fold(0, usize::saturating_add);
+    let all = lag.workers.iter().filter_map(|worker| worker.hung);
+    theirs.saturating_mul(2) >= all.map(|hung| hung.calls).fold(0, usize::saturating_add)
 }
 
 /// Hung calls are a problem if they take all slots of a worker, or if no other call succeeds.
 fn calls_hung(lag: &PipelineLag) -> Option<Problem> {
-    let hung = || lag.workers.iter().filter_map(|it| it.hung);
-    let oldest = hung().map(|it| it.oldest_seconds).reduce(f64::max)?;
+    let hung = || lag.workers.iter().filter_map(|worker| worker.hung);
+    let oldest = hung().map(|hung| hung.oldest_seconds).reduce(f64::max)?;
     let warning = lag
         .warnings
         .iter()
-        .find(|it| it.kind == WarningKind::CallsHung);
+        .find(|warning| warning.kind == WarningKind::CallsHung);
     let is_silent = lag
         .evidence
         .success_age
         .is_some_and(|age| u128::from(age) >= HUNG_AFTER.as_millis());
     let reason = match warning {
         Some(warning) => warning.reason.as_str(),
-        None if is_silent && hung().map(|it| it.calls).fold(0, usize::saturating_add) > 1 => {
+        None if is_silent && hung().map(|hung| hung.calls).fold(0, usize::saturating_add) > 1 => {
             "the handler does not respond, and no call succeeds"
         }
         None => return None,
@@ -283,10 +299,10 @@ fn dead_letters(lag: &PipelineLag) -> Option<Vec<Problem>> {
         lag.pipeline,
         plural(open, "open dead letter")
     );
-    let since = oldest.map(|it| before(lag, it));
+    let since = oldest.map(|seconds| before(lag, seconds));
     let show = Action::new(lag, ActionKind::DeadLetters);
     let mut all = since.map_or_else(Vec::new, |since| of_burst::find(lag, open, since));
-    let explained = sum(all.iter().filter_map(|it| it.records));
+    let explained = sum(all.iter().filter_map(|problem| problem.records));
     // The problem of the stopped keys explains their cases.
     let stopped = lag.stopped_keys.as_ref().map_or(0, |keys| keys.count);
     all.extend((explained.max(stopped) < open).then(|| Problem {
@@ -324,11 +340,11 @@ fn problem(
 }
 
 fn most_frequent(lag: &PipelineLag) -> Option<Example> {
-    lag.failure.as_ref().map(|it| Example {
-        class: it.class.clone(),
-        reason: it.reason.clone(),
-        status: it.status,
-        detail: it.detail.clone(),
-        at: before(lag, it.age_seconds),
+    lag.failure.as_ref().map(|failure| Example {
+        class: failure.class.clone(),
+        reason: failure.reason.clone(),
+        status: failure.status,
+        detail: failure.detail.clone(),
+        at: before(lag, failure.age_seconds),
     })
 }

@@ -37,26 +37,27 @@ struct FirstRecord {
 impl CopiedPartition {
     /// `pin_age` is that of an open transaction, as far as a worker knows it.
     pub(super) fn follow(before: Option<&Self>, spans: Spans, pin_age: Duration, now: Now) -> Self {
-        let is_behind = before.is_some_and(|it| spans.next < it.spans.stable.min(spans.stable));
+        let is_behind =
+            before.is_some_and(|earlier| spans.next < earlier.spans.stable.min(spans.stable));
         let kept = before.filter(|_| is_behind);
         // Only some records are fetched in a refresh. Until its turn, a partition that has advanced
         // keeps its age.
-        let first = kept.and_then(|it| it.first).and_then(|first| {
+        let first = kept.and_then(|earlier| earlier.first).and_then(|first| {
             let has_stayed = first.from == spans.next;
             let as_of = if has_stayed { now.wall } else { first.as_of };
             (first.stamp.is_some() || first.until == spans.stable)
                 .then_some(FirstRecord { as_of, ..first })
         });
         let seen = kept
-            .and_then(|it| it.seen)
+            .and_then(|earlier| earlier.seen)
             .filter(|(end, _)| spans.next < *end);
-        let same_end = before.filter(|it| it.spans.stable == spans.stable);
-        let seen_for = same_end.and_then(|it| it.pinned_for(now));
+        let same_end = before.filter(|earlier| earlier.spans.stable == spans.stable);
+        let seen_for = same_end.and_then(|earlier| earlier.pinned_for(now));
         let pinned = (now.mono, seen_for.unwrap_or_default().max(pin_age));
         let mut this = Self {
             spans,
             is_behind,
-            asked: kept.and_then(|it| it.asked),
+            asked: kept.and_then(|earlier| earlier.asked),
             first,
             seen: None,
             pinned: (spans.stable < spans.high).then_some(pinned),
@@ -74,7 +75,9 @@ impl CopiedPartition {
 
     /// The uncopied offsets, unless their first record is known.
     pub(super) fn wanted(&self) -> Option<Range<Offset>> {
-        let is_known = self.first.is_some_and(|it| it.from == self.spans.next);
+        let is_known = self
+            .first
+            .is_some_and(|first| first.from == self.spans.next);
         (self.has_backlog() && !is_known).then_some(self.spans.next..self.spans.stable)
     }
 
@@ -116,6 +119,6 @@ impl CopiedPartition {
     }
 
     fn has_records(&self) -> bool {
-        self.spans.next < self.spans.stable && self.first.is_none_or(|it| it.stamp.is_some())
+        self.spans.next < self.spans.stable && self.first.is_none_or(|first| first.stamp.is_some())
     }
 }

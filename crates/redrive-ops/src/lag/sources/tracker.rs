@@ -77,7 +77,7 @@ impl SourceTracker {
             return;
         };
         let known = sample.live_workers.memory();
-        let known = known.map_or(&[][..], |it| &it.open_transactions);
+        let known = known.map_or(&[][..], |memory| &memory.open_transactions);
         self.advance(snapshot, &sample.pipeline.start, known, sample.now);
         let wanted = self.wanted(sample.now.mono);
         self.learn(&wanted, &fetch(&wanted), sample.now);
@@ -97,7 +97,7 @@ impl SourceTracker {
         let is_busy = self
             .topics
             .values()
-            .any(|it| it.has_advanced && it.has_backlog());
+            .any(|topic| topic.has_advanced && topic.has_backlog());
         let owners = sample
             .reading
             .tasks()
@@ -126,10 +126,10 @@ impl SourceTracker {
         add_absent(&mut topics, sources, snapshot);
         let mut topics: Vec<_> = topics.into_values().collect();
         topics.sort_by(SourceTopicLag::worst_first);
-        let total = sum(topics.iter().map(|it| it.uncopied));
+        let total = sum(topics.iter().map(|topic| topic.uncopied));
         let notable = topics
             .iter()
-            .rposition(|it| it.trouble.is_some() || it.uncopied.classic > 0);
+            .rposition(|topic| topic.trouble.is_some() || topic.uncopied.classic > 0);
         topics.truncate(notable.map_or(0, |last| last + 1).max(MIN_LISTED));
         let lag = SourcesLag {
             group: sources.group.clone(),
@@ -151,17 +151,17 @@ impl SourceTracker {
     pub(in crate::lag) fn open_transactions(&self, now: Now) -> Vec<OpenTransaction> {
         let mut all = Vec::new();
         for (name, topic) in &self.topics {
-            all.extend(topic.partitions.iter().filter_map(|(number, it)| {
-                let age = it.pinned_for(now).filter(|age| !age.is_zero())?;
+            all.extend(topic.partitions.iter().filter_map(|(number, partition)| {
+                let age = partition.pinned_for(now).filter(|age| !age.is_zero())?;
                 Some(OpenTransaction {
                     topic: name.to_string(),
                     partition: number.0,
-                    offset: it.spans.stable.0,
+                    offset: partition.spans.stable.0,
                     since: now.wall.minus(age).as_millis(),
                 })
             }));
         }
-        all.sort_by_key(|it| it.since);
+        all.sort_by_key(|transaction| transaction.since);
         all.truncate(MAX_ENTRIES);
         all
     }
@@ -174,8 +174,11 @@ impl SourceTracker {
         now: Now,
     ) {
         // The copier resolves any other `start`, and reads a later topic from its beginning.
-        let skips =
-            *start == Start::Latest && snapshot.offsets.values().all(|it| it.committed.is_none());
+        let skips = *start == Start::Latest
+            && snapshot
+                .offsets
+                .values()
+                .all(|offsets| offsets.committed.is_none());
         for name in snapshot.partitions.keys() {
             self.topics.entry(name.clone()).or_default().listed = now.mono;
         }
@@ -190,7 +193,7 @@ impl SourceTracker {
                 let unread = if skips { offsets.stable } else { offsets.start };
                 let spans = Spans::of(offsets, &FinishedField::default(), unread);
                 let before = earlier.get(number);
-                if let Some(was) = before.map(|it| it.spans) {
+                if let Some(was) = before.map(|partition| partition.spans) {
                     // Retention also moves the first uncopied offset.
                     let copied = spans.next.since(was.next.max(spans.start));
                     self.appended = self.appended.saturating_add(spans.stable.since(was.stable));
@@ -202,11 +205,15 @@ impl SourceTracker {
                     topic.lost = Some(now.mono);
                 }
                 let place = (name.as_str(), number.0, spans.stable.0);
-                let pin = known
-                    .iter()
-                    .find(|it| (it.topic.as_str(), it.partition, it.offset) == place);
-                let pin_age = pin.map_or(Duration::ZERO, |it| {
-                    now.wall.since(Timestamp::from_millis(it.since))
+                let pin = known.iter().find(|transaction| {
+                    (
+                        transaction.topic.as_str(),
+                        transaction.partition,
+                        transaction.offset,
+                    ) == place
+                });
+                let pin_age = pin.map_or(Duration::ZERO, |transaction| {
+                    now.wall.since(Timestamp::from_millis(transaction.since))
                 });
                 let followed = CopiedPartition::follow(before, spans, pin_age, now);
                 topic.partitions.insert(*number, followed);
@@ -222,15 +229,18 @@ impl SourceTracker {
         let is_due = |last: Option<Monotonic>, every| last.is_none_or(|at| now.since(at) >= every);
         let mut records = Vec::new();
         let mut configs = Vec::new();
-        for (name, topic) in self.topics.iter().filter(|(_, it)| it.has_backlog()) {
+        for (name, topic) in self.topics.iter().filter(|(_, topic)| topic.has_backlog()) {
             if is_due(topic.described, RETENTION_REFRESH) {
-                let due = topic.partitions.values().map(|it| it.spans.numbers().due);
+                let due = topic
+                    .partitions
+                    .values()
+                    .map(|partition| partition.spans.numbers().due);
                 configs.push((topic.described, Reverse(due.max()), name));
             }
             if is_due(topic.forbidden, FORBIDDEN_RETRY) {
-                records.extend(topic.partitions.iter().filter_map(|(number, it)| {
-                    let turn = (it.asked, Reverse(it.spans.numbers().due));
-                    Some((turn, ((name.clone(), *number), it.wanted()?)))
+                records.extend(topic.partitions.iter().filter_map(|(number, partition)| {
+                    let turn = (partition.asked, Reverse(partition.spans.numbers().due));
+                    Some((turn, ((name.clone(), *number), partition.wanted()?)))
                 }));
             }
         }
@@ -276,7 +286,7 @@ impl TrackedTopic {
         let mut uncopied = sum(self
             .partitions
             .values()
-            .map(|it| it.numbers(now, retention)));
+            .map(|partition| partition.numbers(now, retention)));
         if let Some(since) = self.stands {
             // The idle time lets a single run of a command see a stall.
             let stood = now.mono.since(since).saturating_add(self.idle_before);

@@ -25,8 +25,8 @@ fn problems(world: &World) -> Vec<Problem> {
 fn cards(world: &World) -> BTreeSet<String> {
     let causes = problems(world)
         .into_iter()
-        .filter(|it| it.caused_by.is_none());
-    causes.map(|it| it.id).collect()
+        .filter(|problem| problem.caused_by.is_none());
+    causes.map(|problem| problem.id).collect()
 }
 
 /// The step that starts a cause, and the id of its card. Each affects at least 10% of the calls.
@@ -72,8 +72,10 @@ fn each_cause_has_one_steady_card_from_soon_after_its_start_until_soon_after_its
     for seed in 1..=SEEDS {
         let mut random = Random(seed);
         let kinds = BTreeSet::from_iter((0..=random.below(3)).map(|_| random.below(5)));
-        let (steps, ids): (Vec<_>, BTreeSet<_>) =
-            kinds.into_iter().map(|it| cause(it, &mut random)).unzip();
+        let (steps, ids): (Vec<_>, BTreeSet<_>) = kinds
+            .into_iter()
+            .map(|kind| cause(kind, &mut random))
+            .unzip();
         let steps = steps.join(", ");
         let mut world = busy(seed);
         world.play(&format!("{steps}, wait 30"));
@@ -185,8 +187,13 @@ fn a_reader_that_has_just_started_shows_the_same_problems_with_the_same_times() 
     ] {
         let mut world = busy(2);
         world.play(steps);
-        let seen =
-            |world: &World| Vec::from_iter(problems(world).into_iter().map(|it| (it.id, it.since)));
+        let seen = |world: &World| {
+            Vec::from_iter(
+                problems(world)
+                    .into_iter()
+                    .map(|problem| (problem.id, problem.since)),
+            )
+        };
         let watched = seen(&world);
         assert!(!watched.is_empty(), "{steps}");
         world.play("new-reader, wait 2");
@@ -223,7 +230,7 @@ fn of_workers(workers: &[(Calls, &[(&str, Calls)])]) -> Vec<String> {
     Vec::from_iter(
         problems(&world)
             .iter()
-            .map(|it| it.kind.as_str().to_owned()),
+            .map(|problem| problem.kind.as_str().to_owned()),
     )
 }
 

@@ -64,19 +64,22 @@ fn the_first_problem_of_each_incident_names_its_cause_its_party_and_its_own_fail
     let first = |steps| {
         problems(&noisy(steps))
             .first()
-            .map_or_else(String::new, |it| {
-                let name = it.party.name.as_deref().unwrap_or("-");
-                let example = it.example.as_ref().map_or("-", |it| it.reason.as_str());
-                assert!(!it.actions.is_empty(), "{steps}");
+            .map_or_else(String::new, |problem| {
+                let name = problem.party.name.as_deref().unwrap_or("-");
+                let example = problem
+                    .example
+                    .as_ref()
+                    .map_or("-", |example| example.reason.as_str());
+                assert!(!problem.actions.is_empty(), "{steps}");
                 assert_eq!(
-                    it.needs_attention,
-                    !it.kind.as_str().ends_with("paused"),
+                    problem.needs_attention,
+                    !problem.kind.as_str().ends_with("paused"),
                     "{steps}"
                 );
                 format!(
                     "{} {} {name} {example}",
-                    it.kind.as_str(),
-                    it.party.kind.as_str()
+                    problem.kind.as_str(),
+                    problem.party.kind.as_str()
                 )
             })
     };
@@ -97,7 +100,7 @@ fn no_problem_of_a_healthy_run_ever_needs_attention() {
                 world.play("wait 2");
                 let all = problems(&world);
                 assert!(
-                    all.iter().all(|it| !it.needs_attention),
+                    all.iter().all(|problem| !problem.needs_attention),
                     "{steps}: {all:#?}"
                 );
             }
@@ -147,9 +150,12 @@ fn without_a_login_a_problem_has_no_error_text_and_only_an_exposed_name() {
         let lag = Lag::new("shop".to_owned(), 2.0, vec![world.lag]);
         let public = lag.clone().redacted();
         let texts = [json!(lag).to_string(), json!(public).to_string()];
-        assert_eq!(texts.each_ref().map(|it| it.contains("tenant-2")), is_shown);
         assert_eq!(
-            texts.each_ref().map(|it| it.contains("secret")),
+            texts.each_ref().map(|text| text.contains("tenant-2")),
+            is_shown
+        );
+        assert_eq!(
+            texts.each_ref().map(|text| text.contains("secret")),
             [true, false]
         );
         let party = if is_shown[1] { "tenant-2" } else { "(hidden)" };
@@ -204,7 +210,11 @@ fn a_burst_of_dead_letters_leads_to_those_of_its_party_until_they_are_closed() {
 #[test]
 fn a_recent_burst_is_listed_before_older_dead_letters() {
     let world = noisy("cases 500, wait 60, fail tenant-3 100 422, wait 20, heal, wait 90");
-    let names = Vec::from_iter(problems(&world).into_iter().filter_map(|it| it.party.name));
+    let names = Vec::from_iter(
+        problems(&world)
+            .into_iter()
+            .filter_map(|problem| problem.party.name),
+    );
     assert_eq!(names, ["tenant-3", "pay"]);
 }
 
@@ -231,7 +241,7 @@ fn a_tenant_with_some_errors_does_not_explain_the_hung_calls_of_others() {
     let hung = noisy("stall all, wait 20").lag;
     lag.workers = hung.workers;
     lag.evidence.success_age = hung.evidence.success_age;
-    let kinds = Vec::from_iter(rank(&[lag]).iter().map(|it| it.kind.as_str()));
+    let kinds = Vec::from_iter(rank(&[lag]).iter().map(|problem| problem.kind.as_str()));
     assert!(kinds.contains(&"tenant-failing"), "{kinds:?}");
     assert!(kinds.contains(&"calls-hung"), "{kinds:?}");
 }
@@ -253,7 +263,7 @@ fn a_killed_process_is_one_problem_for_all_its_pipelines() {
     let mut ship = pay.clone();
     "ship".clone_into(&mut ship.pipeline);
     let mut all = rank(&[pay, ship]);
-    all.retain(|it| ["worker-lost", "blocked"].contains(&it.kind.as_str()));
+    all.retain(|problem| ["worker-lost", "blocked"].contains(&problem.kind.as_str()));
     assert_eq!(all.len(), 1, "{all:#?}");
     assert!(all[0].affects("pay") && all[0].affects("ship"));
 }
@@ -261,7 +271,7 @@ fn a_killed_process_is_one_problem_for_all_its_pipelines() {
 #[test]
 fn a_burst_is_part_of_the_problem_of_its_failing_tenant() {
     let mut all = problems(&noisy("fail tenant-3 100 422, cases 30, wait 20"));
-    all.retain(|it| it.party.name.as_deref() == Some("tenant-3"));
+    all.retain(|problem| problem.party.name.as_deref() == Some("tenant-3"));
     assert_eq!(all.len(), 1, "{all:#?}");
     assert!(all[0].since.is_some());
 }

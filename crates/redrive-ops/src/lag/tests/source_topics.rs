@@ -26,7 +26,10 @@ pub(super) struct SourceTopics {
 
 impl SourceTopics {
     pub(super) fn configure(&mut self, patterns: &[&str]) -> Sources {
-        self.list.include = patterns.iter().map(|it| TopicPattern::new(it)).collect();
+        self.list.include = patterns
+            .iter()
+            .map(|pattern| TopicPattern::new(pattern))
+            .collect();
         Sources {
             partitions: NonZeroU32::new(2).unwrap(),
             ..Sources::new(self.list.clone(), "shop.pay.sources")
@@ -53,7 +56,11 @@ impl SourceTopics {
             snapshot.partitions.insert(name.clone(), 1);
             snapshot.offsets.insert((name, Partition(0)), log.offsets());
         }
-        for name in self.list.names().filter(|it| !self.logs.contains_key(*it)) {
+        for name in self
+            .list
+            .names()
+            .filter(|name| !self.logs.contains_key(*name))
+        {
             snapshot
                 .absent
                 .insert(TopicName::new(name), Absence::Missing);
@@ -68,7 +75,7 @@ impl SourceTopics {
             retention: wanted
                 .retention
                 .iter()
-                .map(|it| (it.clone(), kept))
+                .map(|name| (name.clone(), kept))
                 .collect(),
             ..SourceDetails::default()
         };
@@ -79,7 +86,9 @@ impl SourceTopics {
                 details.forbidden.insert(id.0.clone());
             } else {
                 let first = log.first(range.start.0.try_into().unwrap());
-                details.stamps.insert(id.clone(), first.map(|it| it.1));
+                details
+                    .stamps
+                    .insert(id.clone(), first.map(|(_, stamp)| stamp));
             }
         }
         details

@@ -67,7 +67,11 @@ fn trouble_is_reported_by_name_and_listed_first() {
     world.play("forbid db.c, write db.c 5 0, drop db.b, wait 4");
     let topics = &world.lag.sources.as_ref().unwrap().topics;
     assert_eq!(
-        Vec::from_iter(topics.iter().map(|it| (it.topic.as_str(), it.trouble))),
+        Vec::from_iter(
+            topics
+                .iter()
+                .map(|topic| (topic.topic.as_str(), topic.trouble))
+        ),
         [
             ("db.c", Some(SourceTrouble::Forbidden)),
             ("old", Some(SourceTrouble::Missing)),

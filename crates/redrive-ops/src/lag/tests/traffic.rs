@@ -79,7 +79,7 @@ impl Traffic {
         };
         let slow = running().filter(|(age, _)| *age >= HUNG_AFTER);
         let slow = slow
-            .flat_map(|(age, parties)| parties.clone().map(|it| (it, age)))
+            .flat_map(|(age, parties)| parties.clone().map(|party| (party, age)))
             .collect();
         worker.hung = hung_calls(running().map(|(age, _)| age), Some(1_000), timeout);
         self.parties.observe(slow, timeout, |_| 4, now);

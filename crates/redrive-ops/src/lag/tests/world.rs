@@ -340,7 +340,8 @@ impl World {
                     self.board.note("pay", learnt);
                 }
                 ["load", calls, noise, seed] => {
-                    let [calls, noise, seed] = [calls, noise, seed].map(|it| it.parse().unwrap());
+                    let [calls, noise, seed] =
+                        [calls, noise, seed].map(|word| word.parse().unwrap());
                     self.traffic().set_load(calls, noise, seed);
                 }
                 ["latency", millis] => {
@@ -473,7 +474,11 @@ impl World {
     fn reading(&self, now: Timestamp) -> OffsetSnapshot {
         let mut reading = OffsetSnapshot {
             marks: [(Partition(0), self.mark)].into(),
-            deferred: self.deferred.iter().map(|it| (Partition(0), *it)).collect(),
+            deferred: self
+                .deferred
+                .iter()
+                .map(|deferred| (Partition(0), *deferred))
+                .collect(),
             backlogged: self.backlogged.clone(),
             sources: self
                 .pipeline
@@ -532,7 +537,7 @@ impl World {
 
     /// The open jobs are the first records of the tiers.
     fn tier_counts(&self, reading: &OffsetSnapshot) -> TierCounts {
-        let mut jobs = self.mark.jobs.map_or(0, |it| it.open);
+        let mut jobs = self.mark.jobs.map_or(0, |jobs| jobs.open);
         let tiers = self
             .logs
             .iter()
@@ -555,7 +560,7 @@ impl World {
             let position = TierPosition::new(
                 self.pipeline.policy.name_of(lane).as_bytes(),
                 log.offsets().committed.unwrap(),
-                finished.map_or(0, |it| it.count),
+                finished.map_or(0, |finished| finished.count),
             );
             (position, count)
         });

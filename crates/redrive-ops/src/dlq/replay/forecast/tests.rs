@@ -28,7 +28,8 @@ fn client(keys: &str) -> PipelineClient {
          [pipeline.orders]\nsource = 'orders'\nstart = 'earliest'\nhandler.passthrough = {{}}\n\
          retry.tiers = ['10m']\ndecode = 'json'\n{expiry}\n{keys}"
     );
-    let topology = Topology::compile(&text, "f", &Process).unwrap_or_else(|it| panic!("{it}"));
+    let topology =
+        Topology::compile(&text, "f", &Process).unwrap_or_else(|errors| panic!("{errors}"));
     let now = Now {
         wall: Timestamp::from_millis(NOW),
         mono: Monotonic::default(),

@@ -17,8 +17,8 @@ fn entries() -> Vec<(String, String)> {
         .map(|line| serde_json::from_str::<Value>(line).unwrap());
     let text = |value: &Value| value.as_str().unwrap().to_owned();
     records
-        .filter(|it| it["topic"] == "shop.jobs")
-        .map(|it| (text(&it["key"]), text(&it["value"])))
+        .filter(|record| record["topic"] == "shop.jobs")
+        .map(|record| (text(&record["key"]), text(&record["value"])))
         .collect()
 }
 
@@ -26,7 +26,7 @@ fn includes(read: &Value, stored: &Value) -> bool {
     match stored.as_object() {
         Some(fields) => fields
             .iter()
-            .all(|(name, field)| read.get(name).is_some_and(|it| includes(it, field))),
+            .all(|(name, field)| read.get(name).is_some_and(|actual| includes(actual, field))),
         None => read == stored,
     }
 }

@@ -175,22 +175,22 @@ impl ChangeRequest {
                 .requests
                 .iter()
                 .take(MAX_LISTED)
-                .map(|it| PreviewedCase {
-                    subject: it.subject.clone(),
-                    obstacle: it.obstacle.clone(),
+                .map(|request| PreviewedCase {
+                    subject: request.subject.clone(),
+                    obstacle: request.obstacle.clone(),
                 });
             return Ok(ChangeReply::Preview(ChangePreview {
                 matched: requests.len(),
                 refused: preview.refused,
                 cases: cases.collect(),
-                releases: ReleasedKeys::of(requests.iter().filter_map(|it| it.releases)),
+                releases: ReleasedKeys::of(requests.iter().filter_map(|request| request.releases)),
                 digest: digest(&requests),
             }));
         }
         AuditLog::new(client).check_digest(action, self.digest.as_ref(), &digest(&requests))?;
         // The preview listed these as refused, and a claim can expire before the worker reads the
         // request.
-        requests.retain(|it| self.digest.is_none() || it.obstacle.is_none());
+        requests.retain(|request| self.digest.is_none() || request.obstacle.is_none());
         let responses = RequestSender::new(client).ask(action, &requests, |_| ())?;
         Ok(ChangeReply::Sent(Outcomes::of(responses)))
     }

@@ -138,17 +138,17 @@ pub(in crate::http::operations) fn list(
         let mut keys = Vec::new();
         for report in reports {
             let blocker = blockers.of(&report).cloned();
-            let of_held = Some(&report.tenant).filter(|it| **it != Tenant::default());
-            let tenant = of_held.or(blocker.as_ref().and_then(|it| it.tenant.as_ref()));
+            let of_held = Some(&report.tenant).filter(|tenant| **tenant != Tenant::default());
+            let tenant = of_held.or(blocker.as_ref().and_then(|blocker| blocker.tenant.as_ref()));
             if wanted
                 .iter()
-                .all(|it| *it == tenant.cloned().unwrap_or_default())
+                .all(|name| *name == tenant.cloned().unwrap_or_default())
             {
                 // The state has no value in which to find the masked fields, but the blocker has.
                 let example = blocker.as_ref().filter(|_| reader.redactor().hides_names());
-                let tenant = match example.filter(|it| it.tenant.as_ref() == tenant) {
+                let tenant = match example.filter(|blocker| blocker.tenant.as_ref() == tenant) {
                     Some(blocker) => blocker.shown_tenant.clone(),
-                    None => tenant.map(|it| reader.redactor().name(it.as_str())),
+                    None => tenant.map(|tenant| reader.redactor().name(tenant.as_str())),
                 };
                 let shown_key = example
                     .and_then(|blocker| blocker.shown_key.clone())
@@ -161,7 +161,7 @@ pub(in crate::http::operations) fn list(
             more += keys.drain(rows(request.rows)?.min(keys.len())..).count();
         }
         let count = keys.len();
-        let blockers_error = blockers_error.map(|it| it.to_string());
+        let blockers_error = blockers_error.map(|error| error.to_string());
         Ok((
             Keys {
                 keys,
@@ -197,7 +197,7 @@ fn read_keys(
         }
         None => {
             let list = reader.held(request.tenant.as_ref().map_or(rows, |_| MAX_ROWS))?;
-            let keys = list.keys.into_iter().map(|it| it.key_bytes);
+            let keys = list.keys.into_iter().map(|key| key.key_bytes);
             (keys.collect(), list.left_off)
         }
     };
@@ -206,11 +206,12 @@ fn read_keys(
     } else {
         reader.show(&wanted, MAX_RECORDS)?.keys
     };
-    reports.sort_by_key(|it| {
-        it.held
+    reports.sort_by_key(|report| {
+        report
+            .held
             .iter()
             .map(|held| held.since)
-            .chain(it.stop.as_ref().map(|stop| stop.since))
+            .chain(report.stop.as_ref().map(|stop| stop.since))
             .min()
             .unwrap_or(i64::MAX)
     });
@@ -233,7 +234,10 @@ pub(in crate::http::operations) fn skip(
     let control = ControlClient::open(client.topology(), client.pipeline())?;
     let partition = request.partition.map(Partition);
     if let Some(task) = partition
-        && !control.tasks()?.reachable().any(|it| it == task)
+        && !control
+            .tasks()?
+            .reachable()
+            .any(|reachable| reachable == task)
     {
         return Err(ApiError::input(format!("there is no task {task}")));
     }
@@ -271,7 +275,9 @@ fn open<'a>(
 fn typed(key: &str) -> Result<(&str, KeyEncoding), ApiError> {
     parse_key(key)?;
     let coded = key.strip_prefix("base64:");
-    Ok(coded.map_or((key, KeyEncoding::Text), |it| (it, KeyEncoding::Base64)))
+    Ok(coded.map_or((key, KeyEncoding::Text), |encoded| {
+        (encoded, KeyEncoding::Base64)
+    }))
 }
 
 impl KeyState {
@@ -282,13 +288,13 @@ impl KeyState {
         context: &Context<'_>,
     ) -> Self {
         let source = &context.client.pipeline().source;
-        let text = |version: Option<i64>| version.map(|it| it.to_string());
-        let held = report.held.into_iter().map(|it| HeldRecord {
-            origin: it.origin,
-            version: text(it.version),
-            since: it.since,
-            why: it.why,
-            gap_left_ms: it.gap_left_ms,
+        let text = |version: Option<i64>| version.map(|number| number.to_string());
+        let held = report.held.into_iter().map(|held| HeldRecord {
+            origin: held.origin,
+            version: text(held.version),
+            since: held.since,
+            why: held.why,
+            gap_left_ms: held.gap_left_ms,
         });
         let waiting = report.waiting.into_iter().take(MAX_RECORDS);
         Self {
@@ -300,8 +306,10 @@ impl KeyState {
             partition: report.partition,
             applied_version: text(report.applied.and_then(|applied| applied.version)),
             skip_to: text(report.skip_to),
-            waiting: waiting.map(|it| it.origin.address().to_owned()).collect(),
-            dead: report.dead.map(|it| it.origin.address().to_owned()),
+            waiting: waiting
+                .map(|retry| retry.origin.address().to_owned())
+                .collect(),
+            dead: report.dead.map(|letter| letter.origin.address().to_owned()),
             stop: report.stop,
             held_count: report.held_count,
             held: held.collect(),

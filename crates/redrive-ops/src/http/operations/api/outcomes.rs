@@ -38,7 +38,13 @@ impl Outcomes {
             | ControlResult::Queued
             | ControlResult::NotSkipped => None,
         };
-        responses.sort_by_key(|it| (!it.is_unsent(), code(it).is_none(), it.is_applied()));
+        responses.sort_by_key(|response| {
+            (
+                !response.is_unsent(),
+                code(response).is_none(),
+                response.is_applied(),
+            )
+        });
         responses.truncate(MAX_LISTED);
         let failed = responses.first().filter(|first| code(first).is_some());
         Self {
@@ -70,9 +76,9 @@ impl Outcomes {
 pub(super) fn by_task(
     results: impl IntoIterator<Item = RequestResult>,
 ) -> impl Iterator<Item = RequestOutcome> {
-    results.into_iter().map(|it| {
-        let subject = it.partition.map(|task| format!("task {task}"));
-        RequestOutcome::of(subject.unwrap_or_default(), it)
+    results.into_iter().map(|response| {
+        let subject = response.partition.map(|task| format!("task {task}"));
+        RequestOutcome::of(subject.unwrap_or_default(), response)
     })
 }
 

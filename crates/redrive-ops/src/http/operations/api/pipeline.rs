@@ -72,7 +72,7 @@ pub(in crate::http::operations) fn acknowledge(
     }
     let losses = lag.losses;
     let digest = Digest::of(&Vec::from_iter(
-        losses.iter().map(|it| (it.partition, it.at)),
+        losses.iter().map(|loss| (loss.partition, loss.at)),
     ));
     if !request.yes {
         return Ok(AcknowledgeReply::Preview(LossPreview { losses, digest }));
@@ -131,7 +131,10 @@ fn latest_report(context: &Context<'_>) -> Result<PipelineLag, ApiError> {
         .latest()
         .ok_or_else(ApiError::not_ready)?;
     let name = &context.client.pipeline().name;
-    let own = lag.pipelines.iter().find(|it| it.pipeline == *name);
+    let own = lag
+        .pipelines
+        .iter()
+        .find(|candidate| candidate.pipeline == *name);
     own.cloned().ok_or_else(ApiError::not_ready)
 }
 
