@@ -360,7 +360,9 @@ fn format_error(error: &anyhow::Error) -> String {
             hints.push_str(more);
         }
     }
-    if let Some(hint) = acl_hint(&line).filter(|_| !hints.contains("redrive acls")) {
+    if let Some(hint) = acl_hint(&line)
+        && !hints.contains("redrive acls")
+    {
         hints.push_str(&format!("\nhint: {hint}"));
     }
     line + &hints

@@ -133,10 +133,11 @@ fn lines(lag: &PipelineLag) -> Vec<String> {
             line("", text);
         }
     }
-    lag.together
-        .iter()
-        .filter(|_| lag.workers.len() > 1)
-        .for_each(|calls| line("total", used(calls)));
+    if let Some(calls) = &lag.together
+        && lag.workers.len() > 1
+    {
+        line("total", used(calls));
+    }
     lines
 }
 

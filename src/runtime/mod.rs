@@ -130,12 +130,14 @@ pub(crate) fn run_with(
         return Ok(());
     };
     // Advice on production settings does not apply to the temporary broker of `redrive dev`.
-    for warning in verified.warnings.iter().filter(|_| observations.is_none()) {
-        TopicWarning {
-            topic: &warning.topic,
-            detail: &warning.text,
+    if observations.is_none() {
+        for warning in &verified.warnings {
+            TopicWarning {
+                topic: &warning.topic,
+                detail: &warning.text,
+            }
+            .tell();
         }
-        .tell();
     }
     verified
         .pipelines

@@ -567,7 +567,9 @@ impl WorkerLoop {
         let has_changed = self.source_partitions.replace(partitions) != Some(partitions);
         let count = u32::try_from(partitions).ok().and_then(NonZeroU32::new);
         // An input would keep an idle worker awake.
-        if let Some(count) = count.filter(|_| has_changed || asked_by.is_some()) {
+        if let Some(count) = count
+            && (has_changed || asked_by.is_some())
+        {
             self.inputs
                 .push_back(Input::SourcePartitions { count, asked_by });
         }

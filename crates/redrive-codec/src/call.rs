@@ -90,10 +90,11 @@ impl Codec {
             .unwrap
             .map(|_| Unwrapped::read(&mut self.resolver, parts, awaited))
             .transpose()?;
-        let filter = self
-            .filter
-            .as_deref()
-            .filter(|_| delivery.id.lane == Lane::Held);
+        let filter = if delivery.id.lane == Lane::Held {
+            self.filter.as_deref()
+        } else {
+            None
+        };
         let is_excluded = match (&unwrapped, filter) {
             (Some(unwrapped), _) => unwrapped.is_excluded(filter, topic),
             (None, Some(filter)) => {
@@ -106,10 +107,11 @@ impl Codec {
         }
         let route_key = self.route_key(parts, awaited)?;
         // The engine masks a value whose bytes are its JSON.
-        let mask = self
-            .mask
-            .as_ref()
-            .filter(|_| self.resolver.renders(Side::Value));
+        let mask = if self.resolver.renders(Side::Value) {
+            self.mask.as_ref()
+        } else {
+            None
+        };
         let reads = self.body == Body::Json || mask.is_some() || unwrapped.is_some();
         let name_check = self.name_check.clone();
         if !reads && route_key.is_none() && self.encoding.is_none() && name_check.is_none() {
@@ -125,14 +127,19 @@ impl Codec {
         } else {
             None
         };
-        if let Some(value) = value.as_ref().filter(|_| self.body == Body::Json) {
+        if let Some(value) = &value
+            && self.body == Body::Json
+        {
             let key = self.resolver.key_json(parts, awaited)?;
             delivery.json = Some(Arc::new(AsJson {
                 key,
                 value: value.to_json().map_err(failed)?,
             }));
         }
-        let mut documents = Vec::from_iter(value.filter(|_| mask.is_some()));
+        let mut documents = Vec::new();
+        if mask.is_some() {
+            documents.extend(value);
+        }
         let mut keys = None;
         if let Some(unwrapped) = unwrapped {
             unwrapped.warn_of_nulls(&self.resolver.warnings);
@@ -147,23 +154,24 @@ impl Codec {
                 value: route_key,
             });
         }
-        let headers = delivery
-            .envelope
-            .foreign
-            .iter()
-            .filter(|_| self.body == Body::Json);
-        let stale = headers
-            .filter(|header| names_schema(header))
-            .cloned()
-            .collect();
+        let stale = if self.body == Body::Json {
+            let headers = delivery.envelope.foreign.iter();
+            headers
+                .filter(|header| names_schema(header))
+                .cloned()
+                .collect()
+        } else {
+            Vec::new()
+        };
         Ok(Some(Box::new(OutputEncoder {
             stale,
             writer,
             root_bytes: self.resolver.root_bytes,
-            masked: mask
-                .filter(|_| !documents.is_empty())
-                .cloned()
-                .map(|mask| (mask, documents)),
+            masked: if documents.is_empty() {
+                None
+            } else {
+                mask.cloned().map(|mask| (mask, documents))
+            },
             keys,
             name_check: name_check.map(|check| (check, Arc::clone(&delivery.envelope))),
         })))
@@ -200,10 +208,11 @@ impl OutputEncoder {
         {
             output.key = Some(original.clone());
         }
-        let writer = self
-            .writer
-            .as_ref()
-            .filter(|_| output.to == OutputName::Main);
+        let writer = if output.to == OutputName::Main {
+            self.writer.as_ref()
+        } else {
+            None
+        };
         output.headers.retain(|header| header.name != DECODED_KEY);
         // Consumers would prefer a stale schema ID header to the ID in the value.
         output.headers.retain(|header| {

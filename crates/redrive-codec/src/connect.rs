@@ -201,7 +201,9 @@ impl Writer<'_> {
         let items: Vec<&RawValue> = serde_json::from_str(json).map_err(|_| "an array")?;
         self.out.push('[');
         for (at, item) in items.iter().enumerate() {
-            self.out.extend((at > 0).then_some(','));
+            if at > 0 {
+                self.out.push(',');
+            }
             write(self, at, item.get())?;
         }
         self.out.push(']');

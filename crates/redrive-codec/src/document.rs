@@ -112,7 +112,11 @@ impl SchemaResolver {
             );
             before.push(text.as_str());
         }
-        let registry = registry.filter(|_| pipeline.uses_schemas()).cloned();
+        let registry = if pipeline.uses_schemas() {
+            registry.cloned()
+        } else {
+            None
+        };
         Ok(Self {
             keys: pipeline.payload.decode_key,
             values: pipeline.decode,
@@ -213,7 +217,10 @@ impl SchemaResolver {
         awaited: &mut Awaited,
     ) -> Result<Option<Document>, DecodeError> {
         let format = self.format(side);
-        let Some(bytes) = parts.bytes(side).filter(|_| self.reads(side)) else {
+        if !self.reads(side) {
+            return Ok(None);
+        }
+        let Some(bytes) = parts.bytes(side) else {
             return Ok(None);
         };
         if format == Format::Json {

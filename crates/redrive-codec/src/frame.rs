@@ -186,10 +186,10 @@ impl<'a> RecordParts<'a> {
             });
         }
         let fingerprint = || {
-            let (print, rest) = bytes
-                .strip_prefix(&SINGLE_OBJECT)
-                .filter(|_| format == Format::Avro)?
-                .split_first_chunk()?;
+            if format != Format::Avro {
+                return None;
+            }
+            let (print, rest) = bytes.strip_prefix(&SINGLE_OBJECT)?.split_first_chunk()?;
             Some((SchemaName::Fingerprint(u64::from_le_bytes(*print)), rest))
         };
         let (schema, body) = id(bytes).or_else(fingerprint).ok_or_else(|| {

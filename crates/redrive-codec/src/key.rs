@@ -64,11 +64,12 @@ impl Codec {
 
     /// [`Self::render`] without the value.
     pub fn render_key(&mut self, record: &Record) -> Rendered {
-        let decoded = record
-            .key
-            .as_ref()
-            .filter(|_| self.renders_keys())
-            .and_then(|key| self.decode_key(key, &record.headers).ok()?);
+        let decoded = match &record.key {
+            Some(key) if self.renders_keys() => {
+                self.decode_key(key, &record.headers).ok().flatten()
+            }
+            Some(_) | None => None,
+        };
         Rendered {
             key: decoded.map(|decoded| decoded.0),
             ..Rendered::default()

@@ -172,7 +172,11 @@ impl Codec {
 
     fn with_decoding(mut self, settings: DecodeSettings<'_>) -> Self {
         // A program may have turned decoding off after compiling the topology.
-        self.resolver.unwrap = settings.unwrap.filter(|_| self.source.is_some());
+        self.resolver.unwrap = if self.source.is_some() {
+            settings.unwrap
+        } else {
+            None
+        };
         self.resolver.deleted_flag = DeletedFlag::of(settings.routes, settings.filter);
         let has_rows = settings.unwrap == Some(Unwrap::Debezium);
         self.has_undecoded_rows = has_rows && self.source.is_none();
@@ -283,7 +287,9 @@ impl Codec {
         awaited: &mut Awaited,
     ) -> usize {
         self.mark_undecoded_rows(lane, records);
-        if let Some(name) = self.due.as_ref().filter(|_| lane == Lane::Source) {
+        if let Some(name) = &self.due
+            && lane == Lane::Source
+        {
             for record in &*records {
                 due::warn_if_small(&record.headers, name, &self.resolver.warnings);
             }
@@ -340,7 +346,9 @@ impl Codec {
                 let unwrapped = Unwrapped::read(resolver, record.into(), awaited)?;
                 let decoded = unwrapped.decoded(values);
                 let is_excluded = unwrapped.is_excluded(filter.as_deref(), topic);
-                if let Some(filter) = filter.as_deref().filter(|_| is_excluded) {
+                if let Some(filter) = filter.as_deref()
+                    && is_excluded
+                {
                     unwrapped.warn_of_exclusion(filter, topic, &resolver.warnings);
                 }
                 return Ok((decoded, is_excluded, Some(unwrapped.completeness())));
@@ -406,12 +414,15 @@ impl Codec {
                 Some(Err(DecodeError::NotYet)) => return true,
             };
             // A record that the filter excludes must not wait for a schema here either.
-            if let Some(key) = tenant.as_ref().filter(|_| !is_skipped)
+            if let Some(key) = &tenant
+                && !is_skipped
                 && !tenant::add_header(record, (key, field), resolver, awaited)
             {
                 return true;
             }
-            if let Some(check) = name_check.as_ref().filter(|_| !is_skipped) {
+            if let Some(check) = &name_check
+                && !is_skipped
+            {
                 check.fetched_record(record, resolver);
             }
             if unwraps {
@@ -424,7 +435,9 @@ impl Codec {
                 matches!(lane, Lane::Tier(_))
                     && record.headers.iter().any(|header| header.name == JOB)
             };
-            filtered.extend((is_excluded && !is_open_job()).then_some(record.offset));
+            if is_excluded && !is_open_job() {
+                filtered.push(record.offset);
+            }
             false
         });
         let Some(first) = waits else {

@@ -63,7 +63,11 @@ impl ProtobufSchema {
                 return true;
             };
             let is_single = !field.is_list() && !field.is_map();
-            kind = field.kind().as_message().filter(|_| is_single).cloned();
+            kind = if is_single {
+                field.kind().as_message().cloned()
+            } else {
+                None
+            };
         }
         false
     }
@@ -182,9 +186,10 @@ fn well_known(message: &DynamicMessage) -> Option<TypedField> {
             })
         }
         name => {
-            let field = kind
-                .get_field_by_name("value")
-                .filter(|_| name.ends_with("Value"))?;
+            if !name.ends_with("Value") {
+                return None;
+            }
+            let field = kind.get_field_by_name("value")?;
             Some(typed(&message.get_field(&field), &field))
         }
     }

@@ -117,8 +117,10 @@ impl Codec {
 
     /// Returns false if the entry must wait for a schema.
     fn decode_unreadable(&mut self, entry: &mut Record, awaited: &mut Awaited) -> bool {
-        let held = Held::in_entry(entry).filter(|_| HeldFate::is_unreadable(&entry.headers));
-        let Some(held) = held else {
+        if !HeldFate::is_unreadable(&entry.headers) {
+            return true;
+        }
+        let Some(held) = Held::in_entry(entry) else {
             return true;
         };
         let mut record = held.record(entry.offset, entry.timestamp, entry.headers.clone());
@@ -304,7 +306,10 @@ impl Unwrapped {
         if let Some((plan, old_row)) = plan.as_mut().zip(self.event.old_row.as_ref()) {
             plan.find_tenant(old_row);
         }
-        let in_key = plan.as_mut().filter(|_| row.is_none()).and_then(|plan| {
+        let in_key = plan.as_mut().and_then(|plan| {
+            if row.is_some() {
+                return None;
+            }
             let key = self.key_json.as_ref()?;
             let found = plan.in_json(key).ok()?.order_key;
             if found.is_some() || !self.may_be_mongodb {

@@ -299,11 +299,11 @@ fn advise(request: &FailoverRequest, report: &mut FailoverReport) {
                 .to_owned(),
         );
     }
-    report.warnings.extend(request.keep_origin_ids.then(|| {
-        "change `identity.default-id` from \"origin\" after the catch-up and before you switch the producers, \
+    if request.keep_origin_ids {
+        report.warnings.push("change `identity.default-id` from \"origin\" after the catch-up and before you switch the producers, \
          or the handler can drop new records as duplicates"
-            .to_owned()
-    }));
+            .to_owned());
+    }
     if let Some(count) = report.counts.cases.get(State::Replaying.as_str()) {
         report.warnings.push(format!(
             "the replays of {} do not continue: reopen and replay them",

@@ -146,9 +146,10 @@ pub fn run(
     let mut topology = topology.clone();
     topology.pipelines = vec![pipeline.clone()];
     let plan = admin::plan(&topology)?.released();
-    let source = partition_count(&plan, &pipeline.source)
-        .filter(|_| plan.verdict() != PlanVerdict::Refused)
-        .ok_or(RepartitionError::TopicsDiffer)?;
+    if plan.verdict() == PlanVerdict::Refused {
+        return Err(RepartitionError::TopicsDiffer);
+    }
+    let source = partition_count(&plan, &pipeline.source).ok_or(RepartitionError::TopicsDiffer)?;
     let tasks = Tasks::open(&topology, pipeline, request)?;
     let unfinished = tasks.state().unfinished();
     let partitions = unfinished.map(|(_, to)| to).or(request.partitions);

@@ -308,10 +308,8 @@ impl Search<'_> {
                     evidence.add_copy(place, &letter, is_finished, detail)
                 });
             }
-            if let Some(mirrored) = self
-                .mirrored
-                .as_mut()
-                .filter(|_| place == Place::DeadLetter)
+            if let Some(mirrored) = &mut self.mirrored
+                && place == Place::DeadLetter
             {
                 mirrored.note_case(&self.found, &letter);
             }

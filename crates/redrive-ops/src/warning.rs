@@ -210,7 +210,9 @@ pub fn attach(warnings: &[Warning], result: &mut Value) {
             hint: warning.hint(),
         })
     };
-    if let Some(fields) = result.as_object_mut().filter(|_| !warnings.is_empty()) {
+    if let Some(fields) = result.as_object_mut()
+        && !warnings.is_empty()
+    {
         fields.insert(
             "warnings".to_owned(),
             warnings.iter().map(described).collect(),

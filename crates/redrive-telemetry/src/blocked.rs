@@ -199,8 +199,9 @@ impl BlockedClock {
             .last_warned
             .get(&(task, what))
             .is_none_or(|at| now.since(*at) >= Duration::from_secs(60));
-        self.last_warned
-            .extend(is_due.then_some(((task, what), now)));
+        if is_due {
+            self.last_warned.insert((task, what), now);
+        }
         is_due
     }
 

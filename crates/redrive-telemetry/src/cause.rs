@@ -59,7 +59,10 @@ pub fn called_url<'a>(
     reason: &Reason,
     detail: &'a str,
 ) -> Option<&'a str> {
-    let handler_url = handler_url.filter(|_| is_from_handler(reason))?;
+    let handler_url = handler_url?;
+    if !is_from_handler(reason) {
+        return None;
+    }
     let routed = detail
         .strip_prefix(ROUTE_TO)
         .and_then(|rest| rest.split_once(": "));

@@ -118,7 +118,9 @@ impl Tracer {
 
     /// Makes the sampling decision, which is the same for every call of a record in every process.
     fn samples(&self, parent: Option<&TraceContext>, trace_id: u128) -> bool {
-        if let Some(parent) = parent.filter(|_| self.parent_based) {
+        if let Some(parent) = parent
+            && self.parent_based
+        {
             return parent.flags & TraceContext::SAMPLED != 0;
         }
         let sampled =

@@ -52,10 +52,11 @@ impl PipelineConfig {
     /// The configuration of one of the topology's pipelines.
     pub fn of(topology: &Topology, pipeline: &Pipeline) -> Self {
         let settings = topology.settings.get(&pipeline.name).cloned();
-        let registry = topology
-            .schema_registry
-            .clone()
-            .filter(|_| pipeline.uses_schemas());
+        let registry = if pipeline.uses_schemas() {
+            topology.schema_registry.clone()
+        } else {
+            None
+        };
         Self {
             app: topology.app.clone(),
             pipeline: pipeline.clone(),

@@ -173,8 +173,9 @@ fn each<'a, T>(
 fn status(parser: &Parser<'_>, item: &Field<'_>) -> ParseResult<RangeInclusive<u16>> {
     let classes = [("2xx", 200), ("3xx", 300), ("4xx", 400), ("5xx", 500)];
     let Some((_, first)) = classes.into_iter().find(|(word, _)| item.is_word(word)) else {
-        let Some(word) = item.value.as_str().filter(|_| !item.may_be_number()) else {
-            return STATUS.parse(parser, item).map(|status| status..=status);
+        let word = match item.value.as_str() {
+            Some(word) if !item.may_be_number() => word,
+            Some(_) | None => return STATUS.parse(parser, item).map(|status| status..=status),
         };
         let message = format!("`{}` does not accept `{word}`", item.path);
         let hint = "a number, or one of `2xx`, `3xx`, `4xx`, `5xx`";

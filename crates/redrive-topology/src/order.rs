@@ -123,7 +123,11 @@ impl OrderSection {
             Err(_) => Guard::None,
         };
         // Without a guard no record is stale, but `defaults` may still name a topic.
-        let stale_output = stale_output.filter(|_| guard != Guard::None);
+        let stale_output = if guard == Guard::None {
+            None
+        } else {
+            stale_output
+        };
         let (retrying, held) = match mode {
             Ok(Mode::Strict) => (
                 WhileRetrying::Park(OnExhausted::Continue),
@@ -134,7 +138,8 @@ impl OrderSection {
             }
             Err(_) => (WhileRetrying::default(), HeldBounds::default()),
         };
-        let forget = ForgetAfter::read(parser, &section).filter(|_| guard != Guard::None);
+        let forget = ForgetAfter::read(parser, &section);
+        let forget = if guard == Guard::None { None } else { forget };
         let forget_after = forget.as_ref().map(|forget| forget.time);
         Self {
             has_default_expiry: uses_offsets
@@ -252,16 +257,17 @@ fn report_missing_version(parser: &Parser<'_>, section: &Section<'_>) {
 
 /// Reports keys that do not work with `version = "offset"`.
 fn check_offset_keys(parser: &Parser<'_>, section: &Section<'_>, mode: Mode) {
-    if let Some(field) = section
-        .field("version")
-        .filter(|_| mode == Mode::Contiguous)
+    if let Some(field) = section.field("version")
+        && mode == Mode::Contiguous
     {
         let message = format!("`{}`: the offsets of a key are not consecutive", field.path);
         let hint = "to handle every record in order, set `guard = \"strict\"` and remove `version`";
         parser.report_with_hint(Code::GuardWithoutVersion, &field.at, message, hint);
     }
     for name in [EQUAL.name(), TOMBSTONE.name()] {
-        if let Some(field) = section.own_field(name).filter(|_| mode == Mode::Latest) {
+        if let Some(field) = section.own_field(name)
+            && mode == Mode::Latest
+        {
             let message = format!("`{}` has no effect with `version = \"offset\"`", field.path);
             let hint = "every record has its own offset: remove this key";
             parser.report_with_hint(Code::NoEffect, &field.key_at, message, hint);
@@ -277,7 +283,9 @@ fn check_contiguous_keys(parser: &Parser<'_>, section: &Section<'_>, tombstone: 
         parser.report_with_hint(Code::EqualNeedsLatest, &field.key_at, message, hint);
     }
     let next = section.field(TOMBSTONE.name());
-    if let Some(field) = next.filter(|_| tombstone == TombstoneVersion::Next) {
+    if let Some(field) = next
+        && tombstone == TombstoneVersion::Next
+    {
         report_next_needs_latest(parser, &field);
     }
 }
@@ -300,7 +308,10 @@ fn check_unguarded_keys(parser: &Parser<'_>, section: &Section<'_>, tombstone: T
         }
     };
     // Without a guard, `next` gets its own diagnostic.
-    let next_field = lookup(TOMBSTONE.name()).filter(|_| tombstone == TombstoneVersion::Next);
+    let next_field = match lookup(TOMBSTONE.name()) {
+        Some(field) if tombstone == TombstoneVersion::Next => Some(field),
+        Some(_) | None => None,
+    };
     let ineffective = GUARD_KEYS
         .into_iter()
         .filter(|name| next_field.is_none() || *name != TOMBSTONE.name());

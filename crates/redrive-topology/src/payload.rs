@@ -158,7 +158,12 @@ fn encode(
     let [which, subject, strategy] =
         ["encode-schema", "subject", SUBJECT_STRATEGY.name()].map(|key| pipeline.field(key));
     let encodes = ENCODE.try_read(parser, pipeline)?;
-    let Some(field) = ENCODE.field(pipeline).filter(|_| encodes) else {
+    let encode = if encodes {
+        ENCODE.field(pipeline)
+    } else {
+        None
+    };
+    let Some(field) = encode else {
         for field in [which, subject, strategy].iter().flatten() {
             without_effect(parser, field, "`encode = \"avro\"`");
         }

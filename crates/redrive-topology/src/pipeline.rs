@@ -151,9 +151,11 @@ pub(crate) fn read(
         retry.verify_unknown(parser);
     }
     let rules = Rules::read(parser, &section, &retry);
-    let transient = retry
-        .transient_rule()
-        .filter(|_| !matches!(handler, Ok(HandlerSpec::Passthrough(_))));
+    let transient = if matches!(handler, Ok(HandlerSpec::Passthrough(_))) {
+        None
+    } else {
+        retry.transient_rule()
+    };
     let own_rules = rules
         .list
         .iter()
@@ -458,7 +460,11 @@ fn start_groups(
     let section = start.section(parser, START)?;
     let field = section.required(parser, "group", "start = { group = \"…\" }")?;
     let has_sources = source.list().is_some();
-    let copier_group = own_group.filter(|_| has_sources).map(sources::group_of);
+    let copier_group = if has_sources {
+        own_group.map(sources::group_of)
+    } else {
+        None
+    };
     let group = |item: &Field<'_>| {
         let resolved = item.resolved(parser)?;
         // The copier waits until a start group has no members, and its own worker is one.
@@ -472,9 +478,11 @@ fn start_groups(
     };
     let groups: Vec<_> = field.one_or_more(parser).iter().map(group).collect();
     let groups: Vec<String> = groups.into_iter().collect::<ParseResult<_>>()?;
-    match groups.first().filter(|_| has_sources || groups.len() == 1) {
-        Some(first) => Ok((Start::Group(first.clone()), groups)),
-        None => {
+    match groups.first() {
+        Some(first) if has_sources || groups.len() == 1 => {
+            Ok((Start::Group(first.clone()), groups))
+        }
+        Some(_) | None => {
             let message = format!("`{}` has {} groups", field.path, groups.len());
             let hint = "name one group, or with `sources` one or more";
             Err(parser.report_with_hint(Code::OutOfRange, &field.at, message, hint))

@@ -32,8 +32,8 @@ pub(crate) fn check_keys(parser: &Parser<'_>, order: &Section<'_>, key: &OrderKe
         let hint = format!("{why}: remove this key");
         parser.report_with_hint(Code::NoEffect, &field.key_at, message, hint);
     }
-    if let Some(field) =
-        lookup(WHILE_RETRYING.name()).filter(|_| !WHILE_RETRYING.read(parser, order))
+    if let Some(field) = lookup(WHILE_RETRYING.name())
+        && !WHILE_RETRYING.read(parser, order)
     {
         report(
             parser,
@@ -46,9 +46,8 @@ pub(crate) fn check_keys(parser: &Parser<'_>, order: &Section<'_>, key: &OrderKe
             "later records wait until the dead letter is replayed or closed: remove this key";
         report(parser, &field, hint);
     }
-    if let Some(field) = order
-        .field("key")
-        .filter(|_| matches!(key, OrderKey::Value(_)))
+    if let Some(field) = order.field("key")
+        && matches!(key, OrderKey::Value(_))
     {
         let hint = "a value that cannot be decoded has no key to stop: order by `\"record-key\"` or `\"partition\"`";
         report(parser, &field, hint);

@@ -185,7 +185,9 @@ pub(crate) fn read(
         BULLETINS,
         JOBS,
     ]);
-    roles.extend(has_input.then_some(("input", Cleanup::Delete(retention))));
+    if has_input {
+        roles.push(("input", Cleanup::Delete(retention)));
+    }
     Ok(PipelineTopics {
         input,
         retired,

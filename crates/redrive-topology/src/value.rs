@@ -260,7 +260,9 @@ impl<'a> Field<'a> {
             StringOrigin::Default(at) => Some(at),
             StringOrigin::Variable(_) | StringOrigin::File(_) => None,
         };
-        if let Some(at) = plaintext.filter(|_| !resolved.text.is_empty()) {
+        if let Some(at) = plaintext
+            && !resolved.text.is_empty()
+        {
             parser.hide(&at);
             parser.report_with_hint(
                 Code::SecretInClear,

@@ -53,7 +53,9 @@ pub(super) fn print(
             continue;
         }
         let mut value = explanation.to_json(pipeline);
-        if let Some(fields) = value.as_object_mut().filter(|_| !notes.is_empty()) {
+        if let Some(fields) = value.as_object_mut()
+            && !notes.is_empty()
+        {
             let notes = notes.into_iter().map(|(_, note)| note);
             fields.insert("notes".to_owned(), notes.collect());
         }
@@ -395,8 +397,10 @@ fn job_meaning(config: &PipelineConfig, response: &Failure) -> Option<PollMeanin
         .as_ref()
         .or(accepted.pointers().first().copied());
     Some(accepted.meaning(*status, |at| {
-        let code = code.clone().filter(|_| Some(at) == place);
-        code.map_or(BodyField::Absent, BodyField::Code)
+        if Some(at) != place {
+            return BodyField::Absent;
+        }
+        code.clone().map_or(BodyField::Absent, BodyField::Code)
     }))
 }
 

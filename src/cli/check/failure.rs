@@ -341,10 +341,13 @@ fn warnings(config: &PipelineConfig) -> Vec<String> {
             let ruled = classify(&policy.failure.rules, &failure);
             let repeats = built_in.class == Class::Unknown
                 && matches!(ruled.verdict.class, Class::Transient | Class::Throttled);
-            ruled
-                .rule
-                .filter(|_| repeats)
-                .map(|place| format!("{} (rule {})", built_in.reason, place + 1))
+            if repeats {
+                ruled
+                    .rule
+                    .map(|place| format!("{} (rule {})", built_in.reason, place + 1))
+            } else {
+                None
+            }
         });
         let repeated = repeated.collect::<Vec<_>>().join(", ");
         if !repeated.is_empty() {

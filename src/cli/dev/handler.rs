@@ -40,7 +40,9 @@ impl Handler {
         let Some((program, arguments)) = command.split_first() else {
             return Ok(handler);
         };
-        if let Some(port) = handler.port().filter(|_| handler.is_listening()) {
+        if let Some(port) = handler.port()
+            && handler.is_listening()
+        {
             return Err(InvalidInput(format!(
                 "the handler's port {port} is already in use\nhint: stop the other process or change the \
                  handler's URL; if your handler is already running, omit the command"
@@ -86,9 +88,12 @@ impl Handler {
     /// Waits until the handler's port accepts connections. Without a command, it only warns.
     pub(super) fn wait_until_listening(&mut self, interrupt: &Interrupt) -> Result<()> {
         self.check()?;
-        let Some(port) = self.port().filter(|_| !self.is_listening()) else {
+        let Some(port) = self.port() else {
             return Ok(());
         };
+        if self.is_listening() {
+            return Ok(());
+        }
         if self.process.is_none() {
             print_stderr(format_args!(
                 "warning: nothing listens on the handler's port {port}\nhint: start the handler, or pass its \

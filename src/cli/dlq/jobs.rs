@@ -217,15 +217,11 @@ pub(super) fn report(job: &Job, context: &DlqContext, out: &mut dyn Write) -> io
             .map(|difference| ("difference", Some(difference.clone()))),
     );
     let is_as_expected = *state == JobState::Done && job.differences.is_empty();
-    all.push((
-        "expected",
-        job.order
-            .options
-            .expect
-            .as_ref()
-            .filter(|_| is_as_expected)
-            .map(|expect| format!("{expect}: met")),
-    ));
+    let expected = match &job.order.options.expect {
+        Some(expect) if is_as_expected => Some(format!("{expect}: met")),
+        Some(_) | None => None,
+    };
+    all.push(("expected", expected));
     print_fields(out, all)?;
     let next = match state {
         JobState::Interrupted => format!("dlq replay --replay-id {id} --yes"),

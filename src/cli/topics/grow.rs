@@ -88,8 +88,11 @@ pub(super) fn run(
             print_stderr(format_args!("waiting: {wait}"));
         }
     };
-    let sources = pipeline.policy.sources.as_deref();
-    let sources = sources.filter(|_| args.partitioner.is_some());
+    let sources = if args.partitioner.is_some() {
+        pipeline.policy.sources.as_deref()
+    } else {
+        None
+    };
     let (outcome, report) = match sources {
         Some(sources) => source_topics::run(topology, pipeline, sources, &request, on_wait)?,
         None => repartition::run(topology, pipeline, &request, on_wait)?,

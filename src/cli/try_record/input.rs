@@ -192,7 +192,11 @@ fn as_fetched(
         headers: copied
             .headers(&record.headers, &mut Packer::default())
             .to_vec(),
-        value: record.value.filter(|_| copied.not_copied.is_none()),
+        value: if copied.not_copied.is_none() {
+            record.value
+        } else {
+            None
+        },
         unnamed_headers: 0,
         ..record
     }

@@ -145,7 +145,11 @@ impl Report {
     ) -> Self {
         let next = Next::of(pipeline, fate, redactor);
         let is_reported = pipeline.policy.consumer.is_some() && matches!(next, Next::Retry { .. });
-        let reported = fate.state.last_failure.as_ref().filter(|_| is_reported);
+        let reported = if is_reported {
+            fate.state.last_failure.as_ref()
+        } else {
+            None
+        };
         Self {
             pipeline: pipeline.name.clone(),
             record: match &input.provenance {

@@ -106,10 +106,11 @@ impl SkipPreview<'_> {
         } = self;
         let Partition(partition) = skip.partition;
         let to = skip.to;
-        let applied = skip
-            .applied
-            .filter(|_| !self.is_version_masked)
-            .map(|applied| applied.0);
+        let applied = if self.is_version_masked {
+            None
+        } else {
+            skip.applied.map(|applied| applied.0)
+        };
         let dropped = skip.held_and_skipped;
         let behind = skip.held_behind;
         match output {

@@ -209,7 +209,11 @@ fn to_json(
                 },
                 applied,
             )| {
-                let applied = applied.filter(|_| !hides_versions(pipeline, redactor));
+                let applied = if hides_versions(pipeline, redactor) {
+                    None
+                } else {
+                    *applied
+                };
                 json!({ "partition": partition, "offset": offset, "applied": applied })
             },
         )

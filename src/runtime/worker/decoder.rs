@@ -153,7 +153,7 @@ impl Decoder {
         let mut blocked = BTreeMap::<_, SchemaErrors>::new();
         let mut add = |partition: Partition, topic: Option<&str>, awaited: &Awaited| {
             if let Some(error) = awaited.hindrance() {
-                let topic = topic.filter(|_| self.has_sources);
+                let topic = if self.has_sources { topic } else { None };
                 let message = match topic {
                     Some(topic) => format!("source topic `{}`: {error}", topic.escape_debug()),
                     None => error,

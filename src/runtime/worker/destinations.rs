@@ -21,7 +21,9 @@ pub(super) fn routing(config: &PipelineConfig, mut codec: Codec) -> Option<(usiz
         let known = servers.iter().position(|other| *other == server);
         let is_last = when.is_none();
         rules.push((when, known.unwrap_or(servers.len())));
-        servers.extend(known.is_none().then_some(server));
+        if known.is_none() {
+            servers.push(server);
+        }
         if is_last {
             break;
         }

@@ -461,7 +461,9 @@ impl Reporter {
     pub(crate) fn copier_waits(&mut self, reason: Option<String>) {
         let task = copier::TASK;
         self.blocked.unblock(BlockedScope::Copier, &[task]);
-        if let Some(reason) = reason.filter(|_| self.tasks.contains_key(&task)) {
+        if let Some(reason) = reason
+            && self.tasks.contains_key(&task)
+        {
             self.blocked
                 .block(BlockedScope::Copier, BlockedBy::Source, &[task]);
             set_required_action(&self.health, task, reason);
@@ -745,6 +747,8 @@ fn size(record: &Record) -> usize {
 fn summarise(errors: &SchemaErrors) -> String {
     let mut parts = Vec::from_iter(errors.values().take(MAX_SCHEMA_ERRORS).cloned());
     let more = errors.len() - parts.len();
-    parts.extend((more > 0).then(|| format!("and {more} more")));
+    if more > 0 {
+        parts.push(format!("and {more} more"));
+    }
     parts.join("; ")
 }

@@ -39,9 +39,11 @@ pub(super) fn bytes(
 ) -> Option<Vec<u8>> {
     let number: BigInt = unscaled(text, (precision, scale))?.parse().ok()?;
     let least = number.to_signed_bytes_be();
-    let padding = size.map_or(Some(0), |size| {
-        size.checked_sub(least.len()).filter(|_| size <= MOST_BYTES)
-    })?;
+    let padding = match size {
+        None => 0,
+        Some(size) if size > MOST_BYTES => return None,
+        Some(size) => size.checked_sub(least.len())?,
+    };
     Some(
         [
             vec![

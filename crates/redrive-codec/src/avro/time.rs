@@ -42,9 +42,10 @@ impl Temporal {
                 (local, unit)
             }
         };
-        i64::try_from(nanos / unit)
-            .ok()
-            .filter(|_| nanos % unit == 0)
+        if nanos % unit != 0 {
+            return None;
+        }
+        i64::try_from(nanos / unit).ok()
     }
 
     pub(super) const fn describe(self) -> &'static str {
@@ -60,7 +61,10 @@ impl Temporal {
 /// Nanoseconds since 1970.
 fn date(text: &str) -> Option<i128> {
     let is_date = matches!(text.as_bytes(), [_, _, _, _, b'-', _, _, b'-', _, _]);
-    let date: Date = text.parse().ok().filter(|_| is_date)?;
+    if !is_date {
+        return None;
+    }
+    let date: Date = text.parse().ok()?;
     Some(date.duration_since(EPOCH).as_nanos())
 }
 
@@ -68,7 +72,10 @@ fn date(text: &str) -> Option<i128> {
 fn time(text: &str) -> Option<i128> {
     // jiff would read a leap second as the second before it.
     let is_time = text.chars().all(is_of_time) && text.contains(':') && !text.contains(":60");
-    let time: Time = text.parse().ok().filter(|_| is_time)?;
+    if !is_time {
+        return None;
+    }
+    let time: Time = text.parse().ok()?;
     Some(time.duration_since(Time::midnight()).as_nanos())
 }
 

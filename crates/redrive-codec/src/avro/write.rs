@@ -61,13 +61,12 @@ impl DatumWriter<'_> {
         encoding: BytesEncoding,
         depth: usize,
     ) -> Result<(), Unfit> {
-        let left = self
-            .values_left
-            .checked_sub(1)
-            .filter(|_| depth <= MAX_DEPTH && self.avro.len() <= LARGEST_JSON);
-        self.values_left = left.ok_or_else(|| {
-            unfit("simpler: encoding it exceeds the limit on steps, nesting depth or size")
-        })?;
+        if self.values_left == 0 || depth > MAX_DEPTH || self.avro.len() > LARGEST_JSON {
+            return Err(unfit(
+                "simpler: encoding it exceeds the limit on steps, nesting depth or size",
+            ));
+        }
+        self.values_left -= 1;
         let of = self.schema.type_of(of);
         match (of, json) {
             (Type::Null, Json::Null) => Ok(()),
@@ -378,13 +377,11 @@ fn bytes(
             let digits = json.as_text()?.replace('-', "");
             let is_whole =
                 digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-            Some(
-                u128::from_str_radix(&digits, 16)
-                    .ok()
-                    .filter(|_| is_whole)?
-                    .to_be_bytes()
-                    .to_vec(),
-            )
+            if !is_whole {
+                return None;
+            }
+            let number = u128::from_str_radix(&digits, 16).ok()?;
+            Some(number.to_be_bytes().to_vec())
         }
         LogicalType::None => STANDARD.decode(json.as_text()?).ok(),
     }

@@ -38,7 +38,11 @@ fn quote_non_finite(json: &str) -> String {
         let word = NON_FINITE
             .into_iter()
             .find(|word| !is_in_string && rest.starts_with(word));
-        let escaped = rest.chars().nth(1).filter(|_| first == '\\');
+        let escaped = if first == '\\' {
+            rest.chars().nth(1)
+        } else {
+            None
+        };
         let length = word.map_or(
             first.len_utf8() + escaped.map_or(0, char::len_utf8),
             str::len,
@@ -73,7 +77,9 @@ fn write(json: &str, depth: usize, out: &mut String) -> Result<(), String> {
         let items: Vec<&RawValue> = serde_json::from_str(json).map_err(|_| "invalid JSON")?;
         out.push('[');
         for (at, item) in items.iter().enumerate() {
-            out.extend((at > 0).then_some(','));
+            if at > 0 {
+                out.push(',');
+            }
             write(item.get(), depth + 1, out)?;
         }
         out.push(']');

@@ -41,13 +41,11 @@ pub(crate) fn unescaped(written: &str) -> Option<Cow<'_, str>> {
 /// character outside the BMP takes two escapes, a surrogate pair.
 fn character(digits: &str) -> Option<(char, &str)> {
     let (first, rest) = unit(digits)?;
-    let Some(second) = rest
-        .strip_prefix("\\u")
-        .filter(|_| (0xd800..0xdc00).contains(&first))
-    else {
+    let is_high_surrogate = (0xd800..0xdc00).contains(&first);
+    if !is_high_surrogate {
         return Some((char::from_u32(first)?, rest));
-    };
-    let (second, rest) = unit(second)?;
+    }
+    let (second, rest) = unit(rest.strip_prefix("\\u")?)?;
     let low = second.checked_sub(0xdc00).filter(|low| *low < 0x400)?;
     let high = first.checked_sub(0xd800)?;
     Some((char::from_u32(0x1_0000 + (high << 10) + low)?, rest))

@@ -130,8 +130,10 @@ fn is_malformed_map_entry(message: &MessageDescriptor) -> bool {
 /// For a schema that is only one `import public`, Confluent's message indexes refer to the imported file.
 fn indexed_file(own: FileDescriptor) -> FileDescriptor {
     let is_wrapper = own.messages().len() == 0 && own.dependencies().len() == 1;
-    let imported = own.public_dependencies().next().filter(|_| is_wrapper);
-    imported.unwrap_or(own)
+    if is_wrapper && let Some(imported) = own.public_dependencies().next() {
+        return imported;
+    }
+    own
 }
 
 /// Removes services and custom options. They do not affect the encoding, and Confluent accepts options that no import defines.

@@ -52,13 +52,13 @@ fn expand(payload: &Payload, object: &Object<'_>, names: &[&str]) -> Result<Payl
     for (at, member) in object.members.iter().enumerate() {
         json.extend([if at == 0 { "" } else { "," }, member.label, ":"]);
         let name = &*member.name;
-        match Some(member.json)
-            .filter(|_| names.contains(&name))
-            .and_then(text)
+        if names.contains(&name)
+            && let Some(extended) = text(member.json)
         {
-            Some(extended) => extended_json::write_plain(&extended, &mut json)
-                .map_err(|why| format!("`{name}` has {why}"))?,
-            None => json.push_str(member.json),
+            extended_json::write_plain(&extended, &mut json)
+                .map_err(|why| format!("`{name}` has {why}"))?;
+        } else {
+            json.push_str(member.json);
         }
     }
     json.push('}');

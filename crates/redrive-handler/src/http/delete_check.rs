@@ -150,8 +150,10 @@ impl DeleteCheck {
         // Without Debezium's envelope, a header of this name is record data.
         let is_debezium = self.unwrap == Some(Unwrap::Debezium);
         let table = RecordPart::Header(cdc::TABLE).read(&record.view);
-        let table = table.as_deref().filter(|_| is_debezium);
-        let table = table.and_then(|name| str::from_utf8(name).ok());
+        let table = match table.as_deref() {
+            Some(name) if is_debezium => str::from_utf8(name).ok(),
+            Some(_) | None => None,
+        };
         let describe = || {
             let method = self.routes.get(index).map_or("", |route| route.method);
             let message = format!(
@@ -204,8 +206,8 @@ fn field_names(part: &RecordPart) -> Vec<String> {
 fn key_fields(key: &[u8]) -> Option<Members<'_>> {
     let fields: Members<'_> = serde_json::from_slice(key).ok()?;
     let is_envelope = fields.len() == 2 && fields.contains_key("schema");
-    match fields.get("payload").copied().filter(|_| is_envelope) {
-        Some(payload) => serde_json::from_str(payload.get()).ok(),
-        None => Some(fields),
+    if is_envelope && let Some(payload) = fields.get("payload").copied() {
+        return serde_json::from_str(payload.get()).ok();
     }
+    Some(fields)
 }

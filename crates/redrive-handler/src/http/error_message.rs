@@ -32,7 +32,9 @@ pub(super) fn of(response: &FullResponse) -> Option<String> {
             .get(name)
             .and_then(|value| value.to_str().ok())
     };
-    if let Some(location) = header(LOCATION).filter(|_| response.status.is_redirection()) {
+    if let Some(location) = header(LOCATION)
+        && response.status.is_redirection()
+    {
         // Credentials and the query may hold secrets.
         let target = location.split(['?', '#']).next()?.rsplit('@').next()?;
         return one_line(&format!(

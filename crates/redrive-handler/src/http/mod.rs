@@ -208,10 +208,11 @@ impl EndpointHandler {
             Some((route, Ok(url))) => (&route.client, route.method.clone(), url),
             Some((_, Err(unroutable))) => return Err(unroutable),
         };
-        let part = self
-            .body_part
-            .as_ref()
-            .filter(|_| request::has_body(&method));
+        let part = if request::has_body(&method) {
+            self.body_part.as_ref()
+        } else {
+            None
+        };
         body_part::select(part, delivery)?;
         let request = || self.template.request(method.clone(), url.clone(), delivery);
         let subject = (&url, &delivery.envelope.origin);

@@ -121,9 +121,8 @@ fn remove(headers: &mut Vec<Header>, names: &[&str], prefixes: &[&str]) {
 /// Adds the content type and coding of a response, unless the record has them.
 pub(super) fn add_content_type(headers: &mut Vec<Header>, response: &HeaderMap) {
     for name in [CONTENT_TYPE, CONTENT_ENCODING] {
-        if let Some(text) = response
-            .get(&name)
-            .filter(|_| last(headers, name.as_str()).is_none())
+        if let Some(text) = response.get(&name)
+            && last(headers, name.as_str()).is_none()
         {
             headers.push(header(name.as_str(), text.as_bytes().to_vec()));
         }

@@ -42,7 +42,11 @@ impl ProxyHop {
             Ok::<_, BoxError>(value)
         });
         let address = server.host_str().zip(server.port_or_known_default());
-        let tunnel = address.filter(|_| needs_tunnel(server, protocol));
+        let tunnel = if needs_tunnel(server, protocol) {
+            address
+        } else {
+            None
+        };
         let tunnel = tunnel.map(|(host, port)| format!("http://{host}:{port}").parse());
         Ok(Self {
             proxy: proxy.url.parse()?,

@@ -162,7 +162,9 @@ impl RequestTemplate {
         ]);
         add_defaults(&mut headers);
         headers.entry(CONTENT_TYPE).or_insert(payload_headers::JSON);
-        if let Some(host) = value::host(&self.uri).filter(|_| protocol == HttpProtocol::Http1) {
+        if let Some(host) = value::host(&self.uri)
+            && protocol == HttpProtocol::Http1
+        {
             headers.entry(HOST).or_insert(host);
         }
         headers.insert(CONTENT_LENGTH, PLACEHOLDER);

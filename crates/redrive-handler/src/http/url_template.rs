@@ -73,17 +73,23 @@ impl OperationUrl {
         let mut is_topic = Vec::new();
         for between_ids in url.split(Verify::PLACEHOLDER) {
             for (index, literal) in between_ids.split("{topic}").enumerate() {
-                is_topic.extend((!literals.is_empty()).then_some(index > 0));
+                if !literals.is_empty() {
+                    is_topic.push(index > 0);
+                }
                 literals.push(literal);
             }
         }
-        let template = UrlTemplate::new(&literals)?.filter(|_| is_topic.contains(&false));
-        let template = template.ok_or_else(|| BuildHandlerError::Url {
+        let has_operation_id = is_topic.contains(&false);
+        if let Some(template) = UrlTemplate::new(&literals)?
+            && has_operation_id
+        {
+            return Ok(Self { template, is_topic });
+        }
+        Err(BuildHandlerError::Url {
             url: url.split('?').next().unwrap_or_default().to_owned(),
             why: "it is the same for every operation".to_owned(),
             hint: "`{operation-id}` in its path or query, with no `..` after it",
-        })?;
-        Ok(Self { template, is_topic })
+        })
     }
 
     /// For the scheme and the host.

@@ -103,9 +103,10 @@ impl StoredEntry {
 
     /// What the records of all tasks have in common, so that one pause is one entry.
     fn shared_request(&self) -> Option<(i64, Option<String>, Option<String>, String)> {
-        let at = self
-            .asked_at
-            .filter(|_| TO_EVERY_TASK.contains(&self.action().0))?;
+        let at = self.asked_at?;
+        if !TO_EVERY_TASK.contains(&self.action().0) {
+            return None;
+        }
         Some((at, self.by.clone(), self.what.clone(), self.result.clone()))
     }
 

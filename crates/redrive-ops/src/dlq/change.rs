@@ -185,9 +185,11 @@ fn prepare(
         let obstacle = change.of(case, &actor.by, policy.deadline, now).err();
         PreparedRequest {
             subject: id.to_string(),
-            releases: heads
-                .held_behind_case(task, id)
-                .filter(|_| obstacle.is_none()),
+            releases: if obstacle.is_none() {
+                heads.held_behind_case(task, id)
+            } else {
+                None
+            },
             obstacle,
             task,
             command: Command::Case {

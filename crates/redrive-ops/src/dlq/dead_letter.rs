@@ -129,7 +129,9 @@ impl DeadLetter {
                 .attempts
                 .map(|attempts| header(name::ATTEMPT, attempts)),
         );
-        all.extend((!metadata.has_payload).then(|| header(name::PAYLOAD_REF, &id.origin)));
+        if !metadata.has_payload {
+            all.push(header(name::PAYLOAD_REF, &id.origin));
+        }
         all.push(header(name::CASE, id));
         Self::new(
             topic,

@@ -140,10 +140,12 @@ impl CaseReader<'_> {
             .map(|letter| RecordReader::new(self.client).view(letter, redaction));
         // The key's versions are hidden if the version of the record is masked.
         let is_shown = line.as_ref().is_some_and(|line| line.version.is_some());
-        let keyed = letter
-            .as_ref()
-            .filter(|_| is_shown)
-            .and_then(|letter| Some((versions.key_of(letter)?.0, letter.place.partition)));
+        let keyed = match &letter {
+            Some(letter) if is_shown => versions
+                .key_of(letter)
+                .map(|(key, _)| (key, letter.place.partition)),
+            Some(_) | None => None,
+        };
         let (applied, attempted) = keyed.map_or((None, None), |(key, task)| {
             (versions.applied(&key, task), versions.attempted(&key, task))
         });

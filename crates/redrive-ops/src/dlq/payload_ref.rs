@@ -89,13 +89,13 @@ impl RecordReader<'_> {
         let found = self.record_at(&letter.id.origin)?;
         let policy = &self.client.pipeline.policy;
         if letter.is_lost_retry() {
-            // With `sources`, the origin is a position in the input topic.
-            let found = found.filter(|_| policy.sources.is_none());
             let is_old =
                 LastFailover::of(self.client)?.is_some_and(|failover| failover.follows(&letter.id));
-            return Ok(found
-                .filter(|_| !is_old)
-                .and_then(|record| of_lost_retry(letter, record)));
+            // With `sources`, the origin is a position in the input topic.
+            if is_old || policy.sources.is_some() {
+                return Ok(None);
+            }
+            return Ok(found.and_then(|record| of_lost_retry(letter, record)));
         }
         let Some(found) = found.filter(|found| may_be_source_of(found, &letter)) else {
             return Ok(None);

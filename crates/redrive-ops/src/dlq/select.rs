@@ -352,7 +352,9 @@ impl<'a> CaseReader<'a> {
         let mut found: Vec<(Partition, Step)> = Vec::new();
         for ranges in [likely, others] {
             self.steps(&ranges, |task, step| {
-                found.extend(origins.contains(&step.id.origin).then_some((task, step)))
+                if origins.contains(&step.id.origin) {
+                    found.push((task, step));
+                }
             })?;
             let seen: BTreeSet<&CaseId> = found.iter().map(|(_, step)| &step.id).collect();
             if cases.is_subset(&seen) {

@@ -152,7 +152,8 @@ impl Versions<'_> {
         let policy = &self.pipeline.policy;
         let mut records = [letter.record.clone()];
         let mut awaited = Awaited::one_try();
-        if let Some(lane) = read_as.filter(|_| self.registry_error.is_none())
+        if let Some(lane) = read_as
+            && self.registry_error.is_none()
             && self.codec.decode_lane(lane, &mut records, &mut awaited) == 0
         {
             self.registry_error = Some(
@@ -245,12 +246,12 @@ impl Versions<'_> {
     ) -> Option<(Partition, T)> {
         let hash = self.hasher.hash(key);
         let known = |(task, keys): (&Partition, &'k Keys)| Some((*task, read(keys, hash)?));
+        let found = self.tasks.get_key_value(&likely).and_then(known);
         // With `key = "partition"` all tasks share the empty key but count separately.
-        let anywhere = !key.is_empty();
-        self.tasks
-            .get_key_value(&likely)
-            .and_then(known)
-            .or_else(|| self.tasks.iter().filter(|_| anywhere).find_map(known))
+        if key.is_empty() {
+            return found;
+        }
+        found.or_else(|| self.tasks.iter().find_map(known))
     }
 
     /// Predicts the guard's verdict on a replay that is not forced. `by_offset` is its order with

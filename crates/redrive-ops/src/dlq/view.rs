@@ -176,16 +176,19 @@ impl DeadLetterView {
                 .key
                 .as_deref()
                 .and_then(|key| redactor.decoded_key(key)),
-            decoded_value: rendered
-                .value
-                .as_deref()
-                .filter(|_| redaction != Redaction::Hidden)
-                .map(|json| redactor.document(json)),
-            not_decoded: rendered
-                .why_not
-                .as_deref()
-                .filter(|_| redaction != Redaction::Hidden)
-                .map(|why| redactor.detail(why)),
+            decoded_value: if redaction == Redaction::Hidden {
+                None
+            } else {
+                rendered
+                    .value
+                    .as_deref()
+                    .map(|json| redactor.document(json))
+            },
+            not_decoded: if redaction == Redaction::Hidden {
+                None
+            } else {
+                rendered.why_not.as_deref().map(|why| redactor.detail(why))
+            },
             value: record.value.as_deref().map(|value| redactor.value(value)),
             headers: record.headers.iter().map(header).collect(),
         }

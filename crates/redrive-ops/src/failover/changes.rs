@@ -67,8 +67,8 @@ impl Changes {
         let mut waiting = Waiting::new();
         let mut oldest_waiting = BTreeMap::new();
         let mut note_waiting = |task, copy: &Record| {
-            if let Some(written) =
-                copies::origin_timestamp(copy).filter(|_| !copies::is_replay(copy))
+            if let Some(written) = copies::origin_timestamp(copy)
+                && !copies::is_replay(copy)
             {
                 let content = copies::content(policy, copy, written);
                 waiting.insert(content, copies::origin_offset(copy));
@@ -181,12 +181,16 @@ impl Changes {
         let mut orphans = BTreeMap::new();
         copies::each(mirror, |task, copy| {
             let content = copies::content_of(policy, &copy);
-            let id = if copies::is_replay(&copy) {
-                replay_of(&copy).filter(|_| copies::is_lost_replay(&copy, &results))
-            } else {
+            let id = if !copies::is_replay(&copy) {
                 content.filter(|content| !in_source.contains(content))
+            } else if copies::is_lost_replay(&copy, &results) {
+                replay_of(&copy)
+            } else {
+                None
             };
-            if let Some(id) = id.filter(|_| !results.has_ended(policy, &copy)) {
+            if let Some(id) = id
+                && !results.has_ended(policy, &copy)
+            {
                 let origin = (
                     copies::origin_timestamp(&copy),
                     copies::origin_offset(&copy),
@@ -262,7 +266,8 @@ impl Changes {
                 of_topic.insert(*task, (offset, metadata));
             }
         }
-        if let Some(count) = NonZeroU32::new(count).filter(|_| pipeline.policy.order.uses_offsets())
+        if let Some(count) = NonZeroU32::new(count)
+            && pipeline.policy.order.uses_offsets()
         {
             for put in bases_above_lost_state(&bases_of(mirror), count, now) {
                 let end = end_of(mirror, &pipeline.source, put.partition);

@@ -125,8 +125,10 @@ impl<'a> Copier<'a> {
                 // not read a topic with a prefix.
                 let copies_all =
                     pipeline.policy.verifies() || has_old_origins || mirror.has_prefix();
-                let next = first.filter(|_| !copies_all);
-                let next = next.copied().unwrap_or(log.to);
+                let next = match first {
+                    Some(first) if !copies_all => *first,
+                    Some(_) | None => log.to,
+                };
                 let until = if waiting.contains(&log.partition) {
                     next
                 } else {
@@ -171,9 +173,9 @@ impl<'a> Copier<'a> {
                             ),
                         };
                         let copy = copier.add(mirror, &mut versions, task, copy);
-                        copier
-                            .copies
-                            .extend((offset < *next).then_some((task, copy)));
+                        if offset < *next {
+                            copier.copies.push((task, copy));
+                        }
                     }
                     ControlFlow::Continue(())
                 })?;
@@ -199,18 +201,16 @@ impl<'a> Copier<'a> {
             "`{partition}` has old records without a copy in the input topic: their copies may have expired \
              or not been mirrored, or `start` may have skipped them\n{SINCE_HINT}"
         )));
-        report
-            .refusals
-            .extend((request.offsets_preserved && moved > 0).then(|| {
-                format!(
-                    "{} than on the old cluster\nhint: remove --offsets-preserved",
-                    agreeing(
-                        moved,
-                        "source record has another offset",
-                        "source records have other offsets"
-                    )
+        if request.offsets_preserved && moved > 0 {
+            report.refusals.push(format!(
+                "{} than on the old cluster\nhint: remove --offsets-preserved",
+                agreeing(
+                    moved,
+                    "source record has another offset",
+                    "source records have other offsets"
                 )
-            }));
+            ));
+        }
         Ok(Some(copier))
     }
 
@@ -414,7 +414,9 @@ impl Input {
         let newest = copied.map(|record| record.timestamp).max();
         for record in seen.iter().rev() {
             if let Some(copied) = record.copied {
-                passed.extend((record.task != UNKNOWN_TASK).then_some(record.task));
+                if record.task != UNKNOWN_TASK {
+                    passed.insert(record.task);
+                }
                 copied_by = Some(copied.plus(CLOCK_SKEW));
             }
             let reached = self.reached.get(&record.task).copied();
@@ -491,13 +493,18 @@ fn origin_of(topic: &TopicName, partition: Partition, record: &Record) -> Origin
 
 /// Hashes what a source record and its copy have in common on any cluster.
 fn identity(origin: &Origin, written: Timestamp, record: &Record, has_value: bool) -> u128 {
+    let value = if has_value {
+        record.value.as_deref()
+    } else {
+        None
+    };
     hash(&[
         Some(origin.topic.as_str().as_bytes()),
         Some(&origin.partition.0.to_be_bytes()),
         Some(&written.as_millis().to_be_bytes()),
         record.key.as_deref(),
         Some(&[u8::from(has_value)]),
-        record.value.as_deref().filter(|_| has_value),
+        value,
     ])
 }
 
@@ -519,7 +526,11 @@ fn copy_of(origin: Origin, record: Record) -> Record {
     };
     let headers = copied.headers(&record.headers, &mut Packer::default());
     Record {
-        value: record.value.filter(|_| copied.not_copied.is_none()),
+        value: if copied.not_copied.is_none() {
+            record.value
+        } else {
+            None
+        },
         headers: headers.to_vec(),
         unnamed_headers: 0,
         ..record

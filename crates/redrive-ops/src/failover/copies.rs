@@ -36,9 +36,11 @@ pub(super) fn each(
             |task: &Partition| lane.name != "replay" && mirror.write_log_of(lane, *task).is_some();
         let with_cut = BTreeSet::from_iter(lane.offsets.keys().copied().filter(has_cut));
         mirror.each(&lane.topic, None, |task, record| {
-            let cut = mirror
-                .cut(task)
-                .filter(|_| mirror.since.is_some() || with_cut.contains(&task));
+            let cut = if mirror.since.is_some() || with_cut.contains(&task) {
+                mirror.cut(task)
+            } else {
+                None
+            };
             let due = parsed(&record, &name::DUE).map_or(record.timestamp, Timestamp::from_millis);
             let is_unread = lane
                 .offsets

@@ -56,7 +56,9 @@ impl Id {
     pub(super) fn of(id: &[u8]) -> Self {
         let unique = str::from_utf8(id).ok().and_then(|text| {
             let (origin, hash) = text.rsplit_once('-')?;
-            Origin::read(origin).filter(|_| unique_id::is_named_by(text, origin))?;
+            if Origin::read(origin).is_none() || !unique_id::is_named_by(text, origin) {
+                return None;
+            }
             Some([origin.rsplit_once('/')?.0, hash].map(|part| Some(part.as_bytes())))
         });
         Self {
@@ -110,14 +112,14 @@ impl StoredIds {
                 check.moved += usize::from(!ids().any(|id| self.all.contains(&id)));
             }
             let [content, _] = source_record.contents;
-            if let Some(stored) = self
-                .by_content
-                .get(&content)
-                .filter(|_| source_record.has_portable_key)
+            if let Some(stored) = self.by_content.get(&content)
+                && source_record.has_portable_key
             {
                 *matches.entry(content).or_default() |= source_record.id.is_in(stored);
             }
-            added.extend(source_record.has_msk_header.then_some(MSK_HEADER));
+            if source_record.has_msk_header {
+                added.insert(MSK_HEADER);
+            }
         }
         check.difference = changed_settings(mirror, group, topics).map(str::to_owned);
         if check.difference.is_some() || policy.identity.operation_id.is_some() {
@@ -147,7 +149,10 @@ impl StoredIds {
 
     /// Returns `None` for a replay, whose record may be edited or imported.
     fn add(&mut self, record: &Record) -> Option<Id> {
-        let text = text(record, &name::EVENT_ID).filter(|_| !copies::is_replay(record))?;
+        let text = text(record, &name::EVENT_ID)?;
+        if copies::is_replay(record) {
+            return None;
+        }
         let has_offset = unique_id::origin_in(text).is_some();
         self.newest = self.newest.max(Some((record.timestamp, has_offset)));
         let id = Id::of(text.as_bytes());

@@ -163,7 +163,9 @@ impl<'a> Mirror<'a> {
 
     /// The warning that more is repeated than `--since` says.
     pub(super) fn widening(&self) -> Option<String> {
-        self.since.filter(|_| self.lacks_waiting_records())?;
+        if self.since.is_none() || !self.lacks_waiting_records() {
+            return None;
+        }
         let from = match longest_wait(&self.client.pipeline.policy) {
             Some(wait) => format!(
                 "`retry.deadline` ({}) before --since, which must precede any pause or outage",

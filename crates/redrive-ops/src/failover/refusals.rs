@@ -44,10 +44,12 @@ pub(super) fn before_plan(mirror: &Mirror<'_>, request: &FailoverRequest) -> Vec
             "the mirror has continued after an earlier failover, such as a drill, so its state proves nothing\n{SINCE_HINT}"
         ));
     }
-    refusals.extend(mirror.has_unreadable_state().then(|| format!(
+    if mirror.has_unreadable_state() {
+        refusals.push(format!(
         "`{}` has entries that cannot be read\nhint: a newer redrive may have written them: run that version",
         pipeline.state.name
-    )));
+    ));
+    }
     refusals
 }
 
@@ -99,17 +101,17 @@ fn other_names(mirror: &Mirror<'_>) -> Option<String> {
         };
         name == pipeline.state.name.as_str() || is_source && has_no_records
     };
-    let prefixed = mirror
-        .topic_names
-        .iter()
-        .filter(|_| !mirror.has_state())
-        .find_map(|name| {
+    let prefixed = || {
+        mirror.topic_names.iter().find_map(|name| {
             let mut splits = name.match_indices('.').map(|(at, _)| name.split_at(at + 1));
             splits
                 .find(|(_, rest)| is_wanted(rest))
                 .map(|(prefix, _)| (name, prefix))
-        });
-    if let Some((name, prefix)) = prefixed {
+        })
+    };
+    if !mirror.has_state()
+        && let Some((name, prefix)) = prefixed()
+    {
         let source = (!has_sources).then(|| {
             let source = pipeline.source.as_str();
             format!(

@@ -92,9 +92,11 @@ pub(super) fn read(
     for ((whole, recent), waiting) in mirror.source().iter().zip(recent).zip(waiting) {
         let deferred = DeferredReferences::read(mirror, whole.partition);
         // A search by time does not find a record without a timestamp.
-        let cut = mirror
-            .cut(whole.partition)
-            .filter(|_| due(whole.partition).as_millis() > 0);
+        let cut = if due(whole.partition).as_millis() > 0 {
+            mirror.cut(whole.partition)
+        } else {
+            None
+        };
         let committed = mirror.committed(whole.partition).map(|(offset, _)| *offset);
         let finished_before = match (cut, committed) {
             (None, _) => whole.from,
@@ -149,8 +151,11 @@ fn moved_producers(mirror: &Mirror<'_>) -> Result<BTreeMap<Partition, Timestamp>
         };
         Some((read, unread))
     };
-    let logs = mirror.source().iter().filter(|_| is_shared);
-    let (read, unread): (Vec<_>, Vec<_>) = logs.filter_map(split).unzip();
+    let (read, unread) = if is_shared {
+        mirror.source().iter().filter_map(split).unzip()
+    } else {
+        (Vec::new(), Vec::new())
+    };
     let last = mirror.last_records(read)?.into_iter();
     let after = |record: Record| record.timestamp.plus(Duration::from_millis(1));
     let mut times = BTreeMap::from_iter(last.map(|(task, record)| (task, after(record))));

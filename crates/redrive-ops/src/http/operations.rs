@@ -231,15 +231,15 @@ async fn require_auth(
     let kind = response.headers().get(header::CONTENT_TYPE);
     let is_stream = kind.is_some_and(|kind| kind == "text/event-stream");
     // A stream must not outlast its token. The web UI reconnects, and the proxy adds a new token.
-    Ok(match caller.oidc_valid_for.filter(|_| is_stream) {
-        Some(time) => response.map(|events| {
+    Ok(match caller.oidc_valid_for {
+        Some(time) if is_stream => response.map(|events| {
             Body::from_stream(
                 events
                     .into_data_stream()
                     .take_until(tokio::time::sleep(time)),
             )
         }),
-        None => response,
+        Some(_) | None => response,
     })
 }
 

@@ -129,7 +129,9 @@ impl KeyBlocker {
 }
 
 fn address(key: &KeyReport) -> Option<Address> {
-    if let Some(stop) = key.stop.as_ref().filter(|_| key.waiting.is_empty()) {
+    if let Some(stop) = &key.stop
+        && key.waiting.is_empty()
+    {
         return Some((key.partition, stop.case.clone()));
     }
     let first = key.waiting.first().or(key.dead.as_ref())?;

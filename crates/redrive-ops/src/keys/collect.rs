@@ -116,7 +116,11 @@ impl CollectedKey {
 
     /// When the key stopped, or the oldest of its records began to be held or to wait.
     pub(super) fn since(&self) -> Option<Timestamp> {
-        let waiting = self.blocked_since.filter(|_| self.blockers.in_tiers());
+        let waiting = if self.blockers.in_tiers() {
+            self.blocked_since
+        } else {
+            None
+        };
         self.held
             .values()
             .map(|held| held.since)
@@ -236,8 +240,11 @@ impl StateCollector {
                     of_key.unreadable.insert(entry_key.to_vec(), problem);
                     None
                 });
-                let stored = logged.value.filter(|_| self.uses_offsets);
-                let stored = stored.and_then(StoredAttempts::read);
+                let stored = if self.uses_offsets {
+                    logged.value.and_then(StoredAttempts::read)
+                } else {
+                    None
+                };
                 of_key.unresolved = stored
                     .iter()
                     .flat_map(|entry| entry.attempts.outstanding())

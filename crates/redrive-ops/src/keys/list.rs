@@ -59,12 +59,11 @@ impl HeldKeyList {
             &CollectedKey,
         )| {
             let clock = clock_of(&gathered.clocks, *partition);
-            let due = of_key
-                .held
-                .values()
-                .map(|held| held.due)
-                .min()
-                .filter(|_| counts);
+            let due = if counts {
+                of_key.held.values().map(|held| held.due).min()
+            } else {
+                None
+            };
             HeldKeyRow {
                 source_topic: gathered.topic(key),
                 key: gathered.shown(key, redactor),

@@ -76,7 +76,15 @@ pub(super) fn check_one_topic(gathered: &StateCollector, key: &Redacted) -> Resu
 /// The only stored key that decodes to `typed`.
 pub(super) fn only_key(gathered: &StateCollector, typed: &Redacted) -> Result<Vec<u8>, DlqError> {
     let keys: BTreeSet<&Vec<u8>> = gathered.keys.keys().map(|(key, _)| key).collect();
-    keys.first().filter(|_| keys.len() == 1).map(|&key| key.clone()).ok_or_else(|| invalid(&format!("{} stored keys decode to `{typed}`", keys.len()), "check the spelling, or pass the key's bytes with --base64; `redrive versions KEY --output json` prints them"))
+    if keys.len() == 1
+        && let Some(&key) = keys.first()
+    {
+        return Ok(key.clone());
+    }
+    Err(invalid(
+        &format!("{} stored keys decode to `{typed}`", keys.len()),
+        "check the spelling, or pass the key's bytes with --base64; `redrive versions KEY --output json` prints them",
+    ))
 }
 
 /// Finds the task that owns a key.

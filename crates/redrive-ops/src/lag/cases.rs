@@ -58,13 +58,11 @@ pub(super) fn of(
                 .map(|(count, _)| *count)
                 .fold(0, u64::saturating_add),
         );
-        let oldest = reported()
-            .map(|(_, opened)| *opened)
-            .min()
-            .filter(|_| !state.is_finished());
-        cases
-            .oldest_seconds
-            .extend(oldest.map(|opened| (state.as_str(), age(opened))));
+        if !state.is_finished()
+            && let Some(oldest) = reported().map(|(_, opened)| *opened).min()
+        {
+            cases.oldest_seconds.insert(state.as_str(), age(oldest));
+        }
     }
     let awaiting = State::ALL
         .into_iter()
@@ -100,7 +98,9 @@ fn without_source(news: &CaseSummary, is_gone: impl Fn(i64) -> bool) -> Cow<'_, 
         let Some((count, opened)) = states.remove(&state) else {
             continue;
         };
-        states.extend((count > cases).then(|| (state, (count - cases, opened))));
+        if count > cases {
+            states.insert(state, (count - cases, opened));
+        }
         let (sum, oldest) = states
             .entry(State::EvidenceLost.as_str().to_owned())
             .or_insert((0, opened));

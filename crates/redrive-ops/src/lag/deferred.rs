@@ -53,10 +53,10 @@ impl DeferredAges {
         retention: Option<f64>,
         now: Timestamp,
     ) {
-        let deferred = reading
-            .deferred
-            .get(&id.partition)
-            .filter(|_| id.lane == Lane::Source);
+        if id.lane != Lane::Source {
+            return;
+        }
+        let deferred = reading.deferred.get(&id.partition);
         let Some((deferred, log)) = deferred.zip(reading.offsets.get(&id)) else {
             return;
         };

@@ -333,12 +333,12 @@ impl fmt::Display for Exposition<'_> {
                         with(&[("lane", &lane.lane), ("partition", number)]),
                         &one.numbers,
                     ));
-                    compat.extend(self.compat.then(|| {
-                        (
+                    if self.compat {
+                        compat.push((
                             labels(&[("group", group), ("topic", topic), ("partition", number)]),
                             Cow::Borrowed(&one.numbers),
-                        )
-                    }));
+                        ));
+                    }
                 }
             }
             if let Some(all) = &pipeline.sources {
@@ -359,7 +359,9 @@ impl fmt::Display for Exposition<'_> {
                     troubles.extend(all.in_trouble().take(MAX_TOPICS).map(|(topic, trouble)| {
                         (with(&[("topic", topic), ("trouble", trouble.as_str())]), ())
                     }));
-                    compat.extend(compat_series(all).filter(|_| self.compat));
+                    if self.compat {
+                        compat.extend(compat_series(all));
+                    }
                 }
             }
             let held = pipeline.held.iter().filter(|held| is_shown(held.partition));

@@ -84,7 +84,9 @@ impl JobTracker {
             let open = mark.jobs.map_or(0, |jobs| jobs.open);
             let mut open = u64::try_from(open).unwrap_or(u64::MAX);
             jobs.in_progress = jobs.in_progress.saturating_add(open);
-            jobs.tasks.extend((open > 0).then_some(task.0));
+            if open > 0 {
+                jobs.tasks.push(task.0);
+            }
             let mut own: Vec<_> = lanes
                 .iter_mut()
                 .filter(|(lane, _)| *lane != Lane::Control)

@@ -54,9 +54,11 @@ impl LatencyHistory {
         let older_than = |age| self.recent.partition_point(|(at, _)| now.since(*at) >= age);
         let spare = self.recent.len().saturating_sub(MIN_RECENT_SAMPLES);
         let old = older_than(RECENT).min(spare).max(older_than(MAX_AGE));
-        let means = self.recent.drain(..old).map(|(_, mean)| mean);
-        self.usual
-            .extend(means.filter(|_| self.slow_since.is_none()));
+        if self.slow_since.is_none() {
+            let means = self.recent.iter().take(old).map(|(_, mean)| *mean);
+            self.usual.extend(means);
+        }
+        self.recent.drain(..old);
         if self.slow_since.is_some_and(|at| now.since(at) >= MAX_SLOW) {
             self.usual.clear();
         }
@@ -85,13 +87,18 @@ impl LatencyHistory {
     }
 
     fn recent(&self) -> Option<Duration> {
+        if self.recent.len() < MIN_RECENT_SAMPLES {
+            return None;
+        }
         let means = self.recent.iter().map(|(_, mean)| *mean);
-        median(means.collect()).filter(|_| self.recent.len() >= MIN_RECENT_SAMPLES)
+        median(means.collect())
     }
 
     fn usual(&self) -> Option<Duration> {
-        let means = self.usual.iter().copied();
-        median(means.collect()).filter(|_| self.usual.len() >= MIN_USUAL_SAMPLES)
+        if self.usual.len() < MIN_USUAL_SAMPLES {
+            return None;
+        }
+        median(self.usual.iter().copied().collect())
     }
 }
 

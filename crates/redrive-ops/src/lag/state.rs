@@ -405,7 +405,11 @@ fn overdue(place: &Place<'_>, drain: Option<u64>, inputs: &StateInputs) -> Optio
         // The resume time is unknown, so warn while half of the retention is left.
         None if inputs.is_halted || inputs.is_full || numbers.deferred > 0 => {
             // The due lag may be that of a stored record, which retention cannot delete.
-            let kept = place.retention_seconds.filter(|_| numbers.deferred > 0);
+            let kept = if numbers.deferred > 0 {
+                place.retention_seconds
+            } else {
+                None
+            };
             let age = kept
                 .zip(numbers.expires_in_seconds)
                 .map(|(kept, left)| kept - left);
@@ -529,15 +533,16 @@ fn healthy(lag: &PipelineLag, inputs: &StateInputs) -> Finding {
         ),
     };
     let jobs = lag.jobs_in_progress();
-    reason.extend((jobs > 0).then(|| format!("; {jobs} in progress")));
+    if jobs > 0 {
+        reason.push_str(&format!("; {jobs} in progress"));
+    }
     reason.extend(paused_backlog(lag));
-    reason.extend(
-        (lag.held_records() > 0)
-            .then(|| format!("; {} held behind their keys", lag.held_records())),
-    );
-    reason.extend(
-        (!lag.restoring.is_empty()).then(|| format!("; restoring {}", named(&lag.restoring))),
-    );
+    if lag.held_records() > 0 {
+        reason.push_str(&format!("; {} held behind their keys", lag.held_records()));
+    }
+    if !lag.restoring.is_empty() {
+        reason.push_str(&format!("; restoring {}", named(&lag.restoring)));
+    }
     let next = if waits_for_paused_tenant(lag) {
         resume_arguments(&lag.pipeline)
     } else {

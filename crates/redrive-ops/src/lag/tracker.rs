@@ -217,7 +217,9 @@ impl Tracker {
                 lag.together.as_ref().and_then(|all| all.rate),
             );
             // Jobs end in bursts, so the rates of ten seconds predict nothing.
-            if let Some(forecast) = lag.forecast.as_mut().filter(|_| inputs.is_full) {
+            if let Some(forecast) = &mut lag.forecast
+                && inputs.is_full
+            {
                 forecast.drain_seconds = None;
             }
             let pace = lag
@@ -240,10 +242,11 @@ impl Tracker {
 
     /// Sets the states, with what earlier reports have shown.
     fn judge(&mut self, sample: &PipelineSample<'_>, inputs: &StateInputs, lag: &mut PipelineLag) {
-        let of_workers = sample
-            .live_workers
-            .memory()
-            .filter(|_| !self.has_heard_memory);
+        let of_workers = if self.has_heard_memory {
+            None
+        } else {
+            sample.live_workers.memory()
+        };
         self.has_heard_memory |= of_workers.is_some();
         let before = of_workers.or(self.learnt.memory.as_ref());
         if let Some(before) = before {
@@ -308,9 +311,11 @@ impl Tracker {
                 seen_due: before
                     .and_then(|before| before.seen_due)
                     .filter(|(end, _)| spans.next < *end),
-                stands: stayed
-                    .and_then(|before| before.stands)
-                    .filter(|_| !has_progressed),
+                stands: if has_progressed {
+                    None
+                } else {
+                    stayed.and_then(|before| before.stands)
+                },
                 first_due: None,
                 waiting: 0,
                 pin: (spans.stable < spans.high)

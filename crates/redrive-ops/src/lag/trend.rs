@@ -117,7 +117,9 @@ impl Trend {
             all.dead_letters_per_second += dead_letters;
             // A task that keeps up completes exactly what arrives, so its in-flight records would
             // never seem to drain.
-            behind.extend(due.is_behind.then_some(backlog));
+            if due.is_behind {
+                behind.push(backlog);
+            }
         }
         if let Some((uncopied, (then, was))) = copying {
             let rate =
@@ -147,12 +149,16 @@ impl Trend {
             .all(|(task, due)| !(due.is_behind || all_are_behind) || live_workers.works_on(*task));
         // A filtered record completes without a call, so it uses none of the rate.
         let calls: f64 = calls.values().sum();
-        let most_completions = rate
-            .filter(|_| calls > 0.0)
-            .map(|rate| rate * (all.completions_per_second / calls).max(1.0));
-        let drain_seconds = forecast::forecast(&behind, most_completions)
-            .filter(|_| all_work)
-            .map(|time| time.as_secs());
+        let most_completions = if calls > 0.0 {
+            rate.map(|rate| rate * (all.completions_per_second / calls).max(1.0))
+        } else {
+            None
+        };
+        let drain_seconds = if all_work {
+            forecast::forecast(&behind, most_completions).map(|time| time.as_secs())
+        } else {
+            None
+        };
         Some(Forecast {
             keeps_up: behind.is_empty(),
             drain_seconds,

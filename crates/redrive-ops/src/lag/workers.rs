@@ -156,9 +156,10 @@ impl<'a> LiveWorkers<'a> {
         let worker = |(name, heartbeat): (&&'a str, &&Heartbeat)| {
             WorkerReport::new(name, tasks.remove(name).unwrap_or_default(), heartbeat)
         };
-        let keeping = reading
-            .tasks()
-            .filter(|_| pipeline.policy.order.keeps_state());
+        let mut keeping = Vec::new();
+        if pipeline.policy.order.keeps_state() {
+            keeping.extend(reading.tasks());
+        }
         let recent: Vec<_> = self
             .workers
             .values()
@@ -191,7 +192,10 @@ impl<'a> LiveWorkers<'a> {
                     .values()
                     .filter_map(|heartbeat| heartbeat.tenants.as_ref()),
             ),
-            held: keeping.map(|task| self.held(task, reading, now)).collect(),
+            held: keeping
+                .into_iter()
+                .map(|task| self.held(task, reading, now))
+                .collect(),
             stopped_keys: StoppedKeys::of(
                 self.owning()
                     .iter()
@@ -341,10 +345,11 @@ impl<'a> LiveWorkers<'a> {
                 BlockedBy::Broker,
                 format!("their partitions of `{topic}` have no leader"),
             )),
-            (Some(_), Some(log)) => Some((
-                by.filter(|_| log.committed > Some(log.high))?,
+            (Some(_), Some(log)) if log.committed > Some(log.high) => Some((
+                by?,
                 format!("the group's committed offset is beyond the end of `{topic}`"),
             )),
+            (Some(_), Some(_)) => None,
         }
     }
 }

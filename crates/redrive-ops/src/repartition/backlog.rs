@@ -77,7 +77,9 @@ impl<'a> SourceScanner<'a> {
         self.ends = ends;
         if let Some(oldest) = backlog.oldest_of_moving_keys() {
             logs.read(&logs.since(whole, |_| oldest)?, |on, record| {
-                if let Some(key) = record.key.filter(|_| is_finished(on, record.offset)) {
+                if let Some(key) = record.key
+                    && is_finished(on, record.offset)
+                {
                     backlog.add_finished(on, &key, record.timestamp);
                 }
                 ControlFlow::Continue(())

@@ -120,13 +120,15 @@ impl Continuation<'_> {
             let first = mark.map_or(from, |mark| mark.first_count);
             let risk = GrowthRisk::of(policy, first, from.get().try_into()?, to);
             let positions = offsets.into_iter().map(|(on, (next, _))| (on, next));
-            grown.extend((risk != GrowthRisk::None).then(|| GrownTopic {
-                name,
-                positions: positions.collect(),
-                from,
-                to: count,
-                risk,
-            }));
+            if risk != GrowthRisk::None {
+                grown.push(GrownTopic {
+                    name,
+                    positions: positions.collect(),
+                    from,
+                    to: count,
+                    risk,
+                });
+            }
         }
         Ok(grown)
     }

@@ -302,36 +302,40 @@ impl<'a> Surveyor<'a> {
             report.merged += usize::from(of_key.is_merged);
             report.copied += usize::from(of_key.is_copied);
             unexplained += usize::from(of_key.is_unexplained);
-            conflicts.extend(of_key.is_in_conflict.then_some(of_key.key));
+            if of_key.is_in_conflict {
+                conflicts.push(of_key.key);
+            }
         }
-        report.refusals.extend((!conflicts.is_empty()).then(|| {
+        if !conflicts.is_empty() {
             let count = counted(conflicts.len(), "key");
             let keys = list_keys(&conflicts, policy);
-            if policy.order.is_strict {
-                return format!(
+            report.refusals.push(if policy.order.is_strict {
+                format!(
                     "cannot move {count} with a stop, or with held records in two tasks: {keys}\n\
                      hint: run the workers, and replay or close the case of each stopped key first: `redrive versions ls --held`"
-                );
-            }
-            format!(
-                "cannot merge the held records of {count} with state in two tasks: {keys}\n\
-                 hint: run the workers until those are released or their gaps time out: `redrive versions ls --held`"
-            )
-        }));
-        report.refusals.extend((unexplained > 0 && !self.request.accept_misplaced).then(|| {
-            if policy.sources.is_some() {
-                return format!(
+                )
+            } else {
+                format!(
+                    "cannot merge the held records of {count} with state in two tasks: {keys}\n\
+                     hint: run the workers until those are released or their gaps time out: `redrive versions ls --held`"
+                )
+            });
+        }
+        if unexplained > 0 && !self.request.accept_misplaced {
+            report.refusals.push(if policy.sources.is_some() {
+                format!(
                     "{} by source partition, which the state does not record\n\
                      hint: restore `topics.partitions`, or drain the pipeline and recreate its state topic",
                     agreeing(unexplained, "key is placed", "keys are placed")
-                );
-            }
-            format!(
-                "{} that this partitioner would not have chosen\n\
-                 hint: pass the partitioner that the producers use; if this is correct, pass `--accept-misplaced`",
-                agreeing(unexplained, "key is on a partition", "keys are on partitions")
-            )
-        }));
+                )
+            } else {
+                format!(
+                    "{} that this partitioner would not have chosen\n\
+                     hint: pass the partitioner that the producers use; if this is correct, pass `--accept-misplaced`",
+                    agreeing(unexplained, "key is on a partition", "keys are on partitions")
+                )
+            });
+        }
     }
 
     fn add_refusals(&self, survey: &mut Survey, tasks: &Tasks<'_>) {
@@ -340,9 +344,11 @@ impl<'a> Surveyor<'a> {
         } = self.layout;
         let refusals = &mut survey.report.refusals;
         let least = tasks.started().clamp(1, source.get());
-        refusals.extend((partitions > source || partitions.get() < least).then(|| format!(
+        if partitions > source || partitions.get() < least {
+            refusals.push(format!(
             "cannot repartition to {partitions} partitions\nhint: `--partitions` must be from {least} to {source}"
-        )));
+        ));
+        }
         if !tasks.has_workers() {
             let refusal = |wait: String| {
                 if wait.contains("\nhint: ") {

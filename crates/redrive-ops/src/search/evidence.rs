@@ -156,7 +156,9 @@ impl Evidence {
             Place::Tier(delay) => {
                 let due = copy.parsed(&name::DUE).map(Timestamp::from_millis);
                 let due = due.unwrap_or(at).max(at.plus(delay));
-                self.retries.extend((!is_finished).then_some((at, due)));
+                if !is_finished {
+                    self.retries.push((at, due));
+                }
                 if copy.text(&job::JOB).is_some() {
                     // The rest of the detail is the handler's text, which needs the masks.
                     let failed = copy
@@ -248,14 +250,20 @@ impl Evidence {
             Wording::Succeeded => ((Verdict::Succeeded, "succeeded"), "succeeded"),
             Wording::Returned => ((Verdict::Returned, "returned"), "was returned"),
         };
-        let unfinished = self.unfinished(now).filter(|_| alternatives.is_some());
-        let known = match unread.filter(|_| self.source != Some(SourceState::Unfinished)) {
+        let unfinished = if alternatives.is_some() {
+            self.unfinished(now)
+        } else {
+            None
+        };
+        let known = match unread {
             _ if self.source == Some(SourceState::NotCopied) && !self.has_copies() => {
                 let detail = "not copied yet to the input topic";
                 Some((Verdict::NotYetHandled, detail.to_owned()))
             }
-            Some(topic) => Some(unknown(&format!("`{topic}` was not read to its end"))),
-            None => unfinished.or_else(|| self.outcome(success, now)),
+            Some(topic) if self.source != Some(SourceState::Unfinished) => {
+                Some(unknown(&format!("`{topic}` was not read to its end")))
+            }
+            Some(_) | None => unfinished.or_else(|| self.outcome(success, now)),
         };
         let (verdict, detail) = known.unwrap_or_else(|| match alternatives {
             Some([]) => (success.0, success.1.to_owned()),

@@ -33,9 +33,11 @@ impl Rules {
                 .when
                 .code
                 .iter()
-                .filter(|_| pipeline.policy.consumer.is_some() && !self.inherited)
                 .filter(|code| code.parse::<ReasonName>().is_err());
-            if let Some((code, reason)) = codes.find_map(|code| Some((code, reason_for(code)?))) {
+            if pipeline.policy.consumer.is_some()
+                && !self.inherited
+                && let Some((code, reason)) = codes.find_map(|code| Some((code, reason_for(code)?)))
+            {
                 let message = format!(
                     "`{code}` never matches: a consumer's reason has only `a-z`, `0-9` and `-`"
                 );

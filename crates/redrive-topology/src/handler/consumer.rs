@@ -55,11 +55,14 @@ pub(crate) fn check(parser: &Parser<'_>, pipeline: &Section<'_>, order: &OrderPo
     } else {
         "redrive sees only the failures of a key, so it can neither guard nor park its other records: write `guard = \"none\"` and `while-retrying = \"overtake\"`"
     };
+    let order_field = pipeline.field("order");
+    let guarded = if order.keeps_state() {
+        order_field
+    } else {
+        None
+    };
     let refused = [
-        (
-            pipeline.field("order").filter(|_| order.keeps_state()),
-            unordered,
-        ),
+        (guarded, unordered),
         (pipeline.field("output"), results),
         (pipeline.field("outputs"), results),
         (

@@ -143,7 +143,7 @@ impl Accepted {
 
     fn pointer_of<'a>(&'a self, rule: &'a JobRule) -> Option<&'a Pointer> {
         let pointer = rule.json.as_ref().or(self.code.as_ref());
-        pointer.filter(|_| rule.reads_body())
+        if rule.reads_body() { pointer } else { None }
     }
 }
 

@@ -54,8 +54,10 @@ impl Locator {
 
     /// The path of `url` on the server of `job`, if only the paths of the service's URLs are used.
     pub(super) fn on_server_of(&self, job: &Url, url: &Url) -> Option<Url> {
-        let renamed = Url::parse(&on_server(job, path_of(url))).ok();
-        renamed.filter(|_| matches!(self, Self::Path(_)))
+        if !matches!(self, Self::Path(_)) {
+            return None;
+        }
+        Url::parse(&on_server(job, path_of(url))).ok()
     }
 
     /// The location of the job that the request for `url` has opened.

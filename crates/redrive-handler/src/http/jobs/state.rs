@@ -57,9 +57,9 @@ impl<'a> JobState<'a> {
         let state = match (&self.fields, self.quoted()) {
             (Err(why), _) => format!(" with a body {why}"),
             (Ok(_), Some(state)) => state,
-            (Ok(fields), None) => match fields.first().filter(|_| status.is_success()) {
-                Some((place, _)) => format!(" without a state at `{place}`"),
-                None => String::new(),
+            (Ok(fields), None) => match fields.first() {
+                Some((place, _)) if status.is_success() => format!(" without a state at `{place}`"),
+                Some(_) | None => String::new(),
             },
         };
         format!("{status}{state}")

@@ -116,9 +116,12 @@ impl RequestTemplate {
         let declared = payload_headers::declared_type(delivery);
         let declared = declared.as_ref().and_then(|value| value.to_str().ok());
         let body = delivery.body();
-        let data = body
-            .filter(|_| declared.is_none_or(payload_headers::is_json))
-            .and_then(|body| serde_json::from_slice(without_bom(body)).ok());
+        let data = match body {
+            Some(body) if declared.is_none_or(payload_headers::is_json) => {
+                serde_json::from_slice(without_bom(body)).ok()
+            }
+            Some(_) | None => None,
+        };
         let datacontenttype = match (body, data, declared) {
             (None, _, _) => None,
             (_, Some(_), declared) => declared.or(Some("application/json")),

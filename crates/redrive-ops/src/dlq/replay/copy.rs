@@ -59,21 +59,21 @@ pub(super) fn of(
         header(name::REPLAYS, letter.replays().saturating_add(1)),
     ]);
     own.push(header(name::OPERATOR, by));
-    own.extend((order.kind != ReplayMode::Resend).then(|| header(name::CASE, &letter.id)));
-    own.extend((order.kind == ReplayMode::Edit).then(|| header(name::ERRAND, ReplayKind::Edit)));
-    own.extend((in_doubt && !order.options.verified).then(|| header(name::IN_DOUBT, true)));
-    own.extend(
-        order
-            .options
-            .force_version
-            .then(|| header(name::FORCED, true)),
-    );
-    own.extend(
-        order
-            .options
-            .ignore_expiry
-            .then(|| header(IGNORE_EXPIRY, true)),
-    );
+    if order.kind != ReplayMode::Resend {
+        own.push(header(name::CASE, &letter.id));
+    }
+    if order.kind == ReplayMode::Edit {
+        own.push(header(name::ERRAND, ReplayKind::Edit));
+    }
+    if in_doubt && !order.options.verified {
+        own.push(header(name::IN_DOUBT, true));
+    }
+    if order.options.force_version {
+        own.push(header(name::FORCED, true));
+    }
+    if order.options.ignore_expiry {
+        own.push(header(IGNORE_EXPIRY, true));
+    }
     own.extend(rules.wait.map(|wait| header(name::DUE, now.plus(wait))));
     let place = places.get(&(letter.place.partition, letter.place.offset));
     own.extend(place.map(|place| header(name::SOURCE_PLACE, place)));
@@ -129,7 +129,9 @@ impl Replayer<'_> {
         let mut all = headers::foreign(letter.record.headers.clone());
         all.extend(kept_headers(&letter, ReplayMode::Replay));
         all.extend([header(name::REPLAY_ID, "try"), header(name::REPLAYS, 1)]);
-        all.extend((is_in_doubt(&letter) && !verified).then(|| header(name::IN_DOUBT, true)));
+        if is_in_doubt(&letter) && !verified {
+            all.push(header(name::IN_DOUBT, true));
+        }
         let Record { key, value, .. } = letter.record;
         Ok((letter.id, record(self.client.now(), key, value, all)))
     }

@@ -217,10 +217,12 @@ impl PlanReader {
                 ControlFlow::Break(())
             }
         })?;
-        for range in ranges.iter().filter(|_| bytes < BATCH_BYTES * 4) {
-            self.unread.entry(range.partition).and_modify(|offsets| {
-                drop(offsets.drain(..offsets.partition_point(|offset| *offset < range.to)))
-            });
+        if bytes < BATCH_BYTES * 4 {
+            for range in &ranges {
+                self.unread.entry(range.partition).and_modify(|offsets| {
+                    drop(offsets.drain(..offsets.partition_point(|offset| *offset < range.to)))
+                });
+            }
         }
         self.unread.retain(|_, offsets| !offsets.is_empty());
         for letters in self.ready.values_mut() {

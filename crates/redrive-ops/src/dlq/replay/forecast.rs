@@ -123,10 +123,14 @@ impl Replayer<'_> {
                 };
                 let (count, first) = causes.entry(cause).or_default();
                 *count += 1;
-                first.extend((first.len() < MAX_NAMED).then(|| job.order.kind.name_of(&letter)));
+                if first.len() < MAX_NAMED {
+                    first.push(job.order.kind.name_of(&letter));
+                }
             }
         }
-        causes.extend((feed.lost > 0).then_some((NoCall::PayloadLost, (feed.lost, Vec::new()))));
+        if feed.lost > 0 {
+            causes.insert(NoCall::PayloadLost, (feed.lost, Vec::new()));
+        }
         for (cause, (count, first)) in causes {
             if let Some(result) = cause
                 .result()
@@ -168,7 +172,9 @@ impl<'a> Predictor<'a> {
         if key.is_some_and(|key| self.versions.is_blocker(key, record)) {
             return Err(NoCall::Retrying);
         }
-        if let Some(key) = key.filter(|_| policy.order.is_strict) {
+        if let Some(key) = key
+            && policy.order.is_strict
+        {
             if self.versions.is_head(key, record) {
                 let fails = reading.defect.is_some() && !reading.is_filtered;
                 let stop = fails.then(|| Stop {
@@ -206,10 +212,11 @@ impl<'a> Predictor<'a> {
             Some(Err(cause)) if is_forced && cause != NoCall::Gap => None,
             verdict => verdict.transpose()?.flatten(),
         };
-        let limit = policy
-            .failure
-            .expires_after
-            .filter(|_| !reading.is_filtered);
+        let limit = if reading.is_filtered {
+            None
+        } else {
+            policy.failure.expires_after
+        };
         if limit.is_some_and(|limit| has_expired(record, limit, reading.due)) {
             return Err(NoCall::Expired);
         }

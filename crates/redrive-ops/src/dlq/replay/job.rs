@@ -211,11 +211,11 @@ impl Job {
                 )
             })
         };
-        self.differences = expected
-            .iter()
-            .filter(|_| self.state.has_ended())
-            .filter_map(differs)
-            .collect();
+        self.differences = if self.state.has_ended() {
+            expected.iter().filter_map(differs).collect()
+        } else {
+            Vec::new()
+        };
     }
 }
 

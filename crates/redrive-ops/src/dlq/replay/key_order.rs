@@ -72,8 +72,11 @@ fn by_version(letters: &VecDeque<DeadLetter>, policy: &Policy) -> Groups {
 }
 
 fn record_key<'a>(letter: &'a DeadLetter, policy: &Policy) -> Option<&'a [u8]> {
-    let key = letter.record.key.as_deref();
-    key.filter(|_| policy.order.key == OrderKey::Record)
+    if policy.order.key == OrderKey::Record {
+        letter.record.key.as_deref()
+    } else {
+        None
+    }
 }
 
 fn reorder(letters: &mut VecDeque<DeadLetter>, groups: Groups) {

@@ -446,12 +446,13 @@ impl<'a> Planner<'a, '_> {
         let failover = self
             .failover
             .filter(|failover| self.committed.is_none() && !failover.trusts_origin(&letter));
-        let by_offset = key
-            .filter(|_| !self.order.options.force_version)
-            .and_then(|key| {
+        let by_offset = match key {
+            Some(key) if !self.order.options.force_version => {
                 self.versions
                     .order_by_offset(key, &letter, &kind, failover.is_some(), self.now)
-            });
+            }
+            Some(_) | None => None,
+        };
         let is_unordered = by_offset == Some(OffsetOrder::Unknown) && self.committed.is_some();
         let is_lost = match (self.order.kind != ReplayMode::Edit)
             .then(|| self.payload_refs.is_gone(&letter))
@@ -476,7 +477,9 @@ impl<'a> Planner<'a, '_> {
         }
         // A copy in the input topic has its origin on the old cluster.
         let is_source_record = self.committed.is_some() && letter.place == letter.id.origin;
-        if let Some(failover) = self.failover.filter(|_| is_source_record) {
+        if let Some(failover) = self.failover
+            && is_source_record
+        {
             let is_new = failover.may_change_key(&letter, &mut self.versions);
             self.preview.new_keys_at_most += u64::from(is_new);
         }
@@ -493,7 +496,9 @@ impl<'a> Planner<'a, '_> {
             key.is_some() && known_to.is_none()
         };
 
-        if let Some(key) = key.filter(|_| by_offset == Some(OffsetOrder::Scanned)) {
+        if let Some(key) = key
+            && by_offset == Some(OffsetOrder::Scanned)
+        {
             let index = self.candidates.len();
             self.unranked.add(index, key, &letter, &mut self.versions);
             if let Some(failover) = failover {
@@ -563,8 +568,12 @@ impl<'a> Planner<'a, '_> {
 
     /// Whether a source record has a dead letter with an unfinished case.
     fn is_dead(&mut self, source: &DeadLetter) -> bool {
-        let failover = self.failover.filter(|_| !self.dead_elsewhere.is_empty());
-        let own = failover.map(|failover| failover.of_source(source, &mut self.versions));
+        let own = match self.failover {
+            Some(failover) if !self.dead_elsewhere.is_empty() => {
+                Some(failover.of_source(source, &mut self.versions))
+            }
+            Some(_) | None => None,
+        };
         own.iter()
             .flatten()
             .any(|fingerprint| self.dead_elsewhere.contains(fingerprint))
@@ -703,12 +712,15 @@ impl<'a> Planner<'a, '_> {
         preview.destination = format!("{}{}", policy.replay, tier.unwrap_or_default());
         preview.rate = rules.rate;
         preview.seconds = rules.rate.map(|rate| approximate(preview.to_send) / rate);
-        preview.overwrite_warning = overwrite::warning(
-            &policy.order,
-            order.options.force_version,
-            self.has_unknown_keys,
-        )
-        .filter(|_| preview.to_send > 0);
+        preview.overwrite_warning = if preview.to_send > 0 {
+            overwrite::warning(
+                &policy.order,
+                order.options.force_version,
+                self.has_unknown_keys,
+            )
+        } else {
+            None
+        };
         let reopen = if self.has_closed {
             "\nhint: run `redrive dlq reopen` on a cancelled or closed case first"
         } else {

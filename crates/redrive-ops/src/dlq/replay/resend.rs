@@ -112,7 +112,8 @@ impl ResendSource {
         let (ranges, cut) = narrow(client, retained, filter.since, None)?;
         let is_input_cut = cut.is_some() || has_deleted && filter.since.is_none();
         let positions = Positions::read(client, filter, &ranges)?;
-        let mut of_input = Self::of(input.clone(), (ranges, cut.filter(|_| selected.is_empty())));
+        let cut = if selected.is_empty() { cut } else { None };
+        let mut of_input = Self::of(input.clone(), (ranges, cut));
         for (copier, topic) in &selected {
             let retained = client.logs.ranges(topic)?;
             let (mut ranges, cut) = narrow(client, retained, filter.since, filter.origin.as_ref())?;
@@ -144,10 +145,10 @@ impl ResendSource {
             let lacking = lacks_copies.then(|| format!(
                 "the input topic has no copies of some selected records of `{topic}`\nhint: resend one topic at a time, like --source-topic {topic}"
             ));
-            of_input.refusal = of_input
-                .refusal
-                .or(lacking)
-                .or(cut.filter(|_| is_input_cut));
+            of_input.refusal = of_input.refusal.or(lacking);
+            if is_input_cut {
+                of_input.refusal = of_input.refusal.or(cut);
+            }
         }
         Ok(of_input)
     }

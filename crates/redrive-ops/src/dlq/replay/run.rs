@@ -318,20 +318,21 @@ impl<'a> Runner<'a> {
             .is_some_and(|most| failed >= most)
         {
             Some(format!("`{failed}` have failed"))
+        } else if results.has_tripped
+            && let Some(rate) = &options.stop_at_failure_rate
+        {
+            Some(format!("{rate} of the last 100 have failed"))
         } else {
-            options
-                .stop_at_failure_rate
-                .as_ref()
-                .filter(|_| results.has_tripped)
-                .map(|rate| format!("{rate} of the last 100 have failed"))
+            None
         };
         let is_all_sent = self.feed.is_empty() || job.sent >= job.planned;
         if is_all_sent && results.ended() >= job.sent {
             job.state = JobState::Done;
             job.why = None;
             let passed_over = job.planned.saturating_sub(job.sent + job.lost);
-            job.left_out
-                .extend((passed_over > 0).then(|| (CHANGED.to_owned(), passed_over)));
+            if passed_over > 0 {
+                job.left_out.insert(CHANGED.to_owned(), passed_over);
+            }
         } else if !is_all_sent && why.is_some() {
             job.state = JobState::Stopped;
             job.why = why;

@@ -109,9 +109,11 @@ impl Search<'_> {
         let Page {
             letters, unread, ..
         } = &self.page;
-        let last = letters
-            .last()
-            .filter(|_| letters.len() >= self.rows && *unread > LOOK_BACK);
+        let last = if letters.len() >= self.rows && *unread > LOOK_BACK {
+            letters.last()
+        } else {
+            None
+        };
         length(range) > 0
             && last
                 .zip(self.reached.get(&range.partition))
@@ -273,10 +275,11 @@ impl Windows {
 impl Page {
     /// Where the next page starts, if there may be one.
     pub(crate) fn next(&self) -> Option<Cursor> {
-        self.letters
-            .last()
-            .filter(|_| self.more > 0 || self.unread > 0)
-            .map(Cursor::of)
+        if self.more > 0 || self.unread > 0 {
+            self.letters.last().map(Cursor::of)
+        } else {
+            None
+        }
     }
 
     /// Takes back a dead letter that was added, whether it is listed or only counted.

@@ -171,7 +171,10 @@ impl Authenticator {
         } else {
             ""
         };
-        let value = token.filter(|_| self.has_tokens()).unwrap_or("; Max-Age=0");
+        let value = match token {
+            Some(token) if self.has_tokens() => token,
+            Some(_) | None => "; Max-Age=0",
+        };
         // Without `Path` the cookie applies to the directory of the page, wherever a proxy mounts
         // it.
         let cookie = HeaderValue::try_from(format!(

@@ -147,10 +147,9 @@ fn of_route(route: &Route, path: &str, schemas: &mut Schemas) -> Value {
     let content = json!(content);
     let mut replies = BTreeMap::from([("200", &content)]);
     // The job has started, or a request is queued.
-    replies.extend(
-        (route.method == Method::POST && route.permission.role > Role::Viewer)
-            .then_some(("202", &content)),
-    );
+    if route.method == Method::POST && route.permission.role > Role::Viewer {
+        replies.insert("202", &content);
+    }
     let mut operation = operation(path, route.summary, route.permission.role.as_str(), replies);
     if route.method == Method::POST {
         let request = (route.request)(schemas);

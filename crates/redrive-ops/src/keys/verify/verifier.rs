@@ -367,41 +367,43 @@ impl StateVerifier {
                 .iter()
                 .map(|place| (*place, StateProblem::Foreign { place: *place })),
         );
-        for ((key, partition, version), offset) in self.held.iter().filter(|_| self.counts) {
-            let key = *key;
-            let version = Version(*version);
-            let place = EntryPosition {
-                partition: *partition,
-                offset: *offset,
-            };
-            let first = self
-                .keys
-                .get(&key)
-                .filter(|known| known.partition == *partition);
-            let known = first.or_else(|| self.apart.get(&(key, *partition)));
-            match known.and_then(PartitionKeyState::applied) {
-                Some(applied) if version <= applied => {
-                    problems.push((
-                        place,
-                        StateProblem::Passed {
-                            key,
+        if self.counts {
+            for ((key, partition, version), offset) in &self.held {
+                let key = *key;
+                let version = Version(*version);
+                let place = EntryPosition {
+                    partition: *partition,
+                    offset: *offset,
+                };
+                let first = self
+                    .keys
+                    .get(&key)
+                    .filter(|known| known.partition == *partition);
+                let known = first.or_else(|| self.apart.get(&(key, *partition)));
+                match known.and_then(PartitionKeyState::applied) {
+                    Some(applied) if version <= applied => {
+                        problems.push((
                             place,
-                            version,
-                            applied,
-                        },
-                    ));
-                }
-                None if self.begins_anywhere => {
-                    problems.push((
-                        place,
-                        StateProblem::Uncounted {
-                            key,
+                            StateProblem::Passed {
+                                key,
+                                place,
+                                version,
+                                applied,
+                            },
+                        ));
+                    }
+                    None if self.begins_anywhere => {
+                        problems.push((
                             place,
-                            version,
-                        },
-                    ));
+                            StateProblem::Uncounted {
+                                key,
+                                place,
+                                version,
+                            },
+                        ));
+                    }
+                    Some(_) | None => {}
                 }
-                Some(_) | None => {}
             }
         }
         problems.sort_by_key(|(place, _)| *place);
@@ -420,7 +422,10 @@ impl StateVerifier {
         let live = all.filter(|known| known.is_live());
         let mut places: Vec<_> = live.map(|known| (known.place(), known.applied())).collect();
         places.sort_unstable();
-        let (first, _) = *places.first().filter(|_| places.len() > 1)?;
+        if places.len() < 2 {
+            return None;
+        }
+        let (first, _) = *places.first()?;
         Some((first, StateProblem::Apart { key, places }))
     }
 }

@@ -117,7 +117,9 @@ impl Series {
             let (sum, count) = known.fold((0.0, 0.0), |(sum, count), rate| {
                 (sum + f64::from(*rate), count + 1.0)
             });
-            if let Some(cell) = own.last_mut().filter(|_| count > 0.0) {
+            if let Some(cell) = own.last_mut()
+                && count > 0.0
+            {
                 *cell = rounded(sum / count);
             }
         }

@@ -81,7 +81,10 @@ impl PartySummary {
 
 /// The parties that fail while others succeed. The one that explains the most calls comes first.
 pub(in crate::lag) fn failing(lag: &PipelineLag, before: &[FailingParty]) -> Vec<FailingParty> {
-    let Some(all) = lag.recent_calls.filter(|_| !lag.nothing_succeeds) else {
+    if lag.nothing_succeeds {
+        return Vec::new();
+    }
+    let Some(all) = lag.recent_calls else {
         return Vec::new();
     };
     let earlier = |party: &PartySummary| before.iter().find(|was| was.subject == party.subject);

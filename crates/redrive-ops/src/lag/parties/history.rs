@@ -61,7 +61,9 @@ impl PartyHistory {
                 trouble.consecutive_failures += calls.failed;
                 trouble.last_failure = Some((now, example.clone()));
             }
-            if let Some(trouble) = self.troubled.get_mut(party).filter(|_| calls.succeeded > 0) {
+            if let Some(trouble) = self.troubled.get_mut(party)
+                && calls.succeeded > 0
+            {
                 trouble.failing_since = None;
                 trouble.consecutive_failures = 0;
             }

@@ -52,9 +52,11 @@ impl Action {
     /// `None` if it would change the whole pipeline instead of the party.
     pub(super) fn for_party(lag: &PipelineLag, kind: ActionKind, party: &Party) -> Option<Self> {
         let mut action = Self::new(lag, kind);
-        let name_of = |kind| party.name.clone().filter(|_| party.kind == kind);
-        action.tenant = name_of(PartyKind::Tenant);
-        action.source_topic = name_of(PartyKind::Topic);
+        if party.kind == PartyKind::Tenant {
+            action.tenant = party.name.clone();
+        } else if party.kind == PartyKind::Topic {
+            action.source_topic = party.name.clone();
+        }
         let is_change = matches!(kind, ActionKind::Pause | ActionKind::Resume);
         if is_change {
             action.label.push_str(" tenant");
@@ -65,7 +67,9 @@ impl Action {
             .as_deref()
             .map(|name| ("source-topic", name));
         let is_list = matches!(kind, ActionKind::Waiting | ActionKind::DeadLetters);
-        if let Some((flag, name)) = tenant.or(topic).filter(|_| is_change || is_list) {
+        if let Some((flag, name)) = tenant.or(topic)
+            && (is_change || is_list)
+        {
             // The name comes from a producer, and the command gets pasted into a shell.
             let is_plain = name.starts_with(|character: char| character.is_ascii_alphanumeric())
                 && name.chars().all(|character| {

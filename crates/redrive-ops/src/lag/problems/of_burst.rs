@@ -75,6 +75,9 @@ pub(super) fn find(lag: &PipelineLag, open: u64, oldest: i64) -> Vec<Problem> {
 /// Adds a burst to the problem of its party, if that party's calls are still rejected. Returns
 /// whether it did.
 pub(super) fn merge(burst: &Problem, of_parties: &mut [Problem]) -> bool {
+    if burst.kind != ProblemKind::DeadLetters {
+        return false;
+    }
     let cause = of_parties.iter_mut().find(|problem| {
         let is_rejected = problem
             .example
@@ -82,7 +85,7 @@ pub(super) fn merge(burst: &Problem, of_parties: &mut [Problem]) -> bool {
             .is_some_and(|example| !example.is_retried());
         problem.kind.is_failing_party() && is_rejected && problem.has_party_of(burst)
     });
-    let Some(cause) = cause.filter(|_| burst.kind == ProblemKind::DeadLetters) else {
+    let Some(cause) = cause else {
         return false;
     };
     cause.since = cause.since.into_iter().chain(burst.since).min();

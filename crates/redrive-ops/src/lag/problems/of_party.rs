@@ -55,7 +55,7 @@ fn failing(lag: &PipelineLag, summary: &PartySummary, since: i64) -> Option<Prob
                 .example
                 .as_ref()
                 .and_then(|failure| failure.url.clone());
-            let name = url.filter(|_| !lag.evidence.is_public);
+            let name = if lag.evidence.is_public { None } else { url };
             (
                 ProblemKind::ServerFailing,
                 Party {
@@ -92,17 +92,16 @@ fn failing(lag: &PipelineLag, summary: &PartySummary, since: i64) -> Option<Prob
             Some(example),
         )
     } else {
-        let counts = match summary
-            .failing_for
-            .filter(|_| summary.consecutive_failures > summary.failed)
-        {
-            Some(_) => format!("its last {} calls failed", summary.consecutive_failures),
-            None => format!(
-                "{} of its {} recent calls failed",
-                summary.failed,
-                summary.failed.saturating_add(summary.succeeded)
-            ),
-        };
+        let counts =
+            if summary.failing_for.is_some() && summary.consecutive_failures > summary.failed {
+                format!("its last {} calls failed", summary.consecutive_failures)
+            } else {
+                format!(
+                    "{} of its {} recent calls failed",
+                    summary.failed,
+                    summary.failed.saturating_add(summary.succeeded)
+                )
+            };
         let hint = example
             .as_ref()
             .and_then(Example::hint)
@@ -140,10 +139,11 @@ fn failing(lag: &PipelineLag, summary: &PartySummary, since: i64) -> Option<Prob
 fn paused_tenant(lag: &PipelineLag, report: &TenantReport) -> Problem {
     let party = tenant(lag, report.tenant.as_str());
     // A ticket can name the customer.
-    let request = report
-        .pause
-        .as_ref()
-        .filter(|_| party.name.is_some() || !lag.evidence.is_public);
+    let request = if party.name.is_some() || !lag.evidence.is_public {
+        report.pause.as_ref()
+    } else {
+        None
+    };
     let explanation = match request {
         Some(pause) => paused_by(pause.by.as_deref(), pause.ticket.as_deref()),
         None => "the audit log says who paused it".to_owned(),

@@ -34,7 +34,7 @@ pub(super) fn find(lag: &PipelineLag, of_parties: &[Problem]) -> Vec<Problem> {
         .warnings
         .iter()
         .filter_map(|warning| of_warning(lag, warning));
-    let hung = calls_hung(lag).filter(|_| !is_explained);
+    let hung = if is_explained { None } else { calls_hung(lag) };
     let of_calls = [failing(lag), hung, handler_slow(lag)];
     states
         .chain(warnings)
@@ -111,7 +111,9 @@ fn of_state(lag: &PipelineLag, finding: &Finding) -> Option<Problem> {
             .min()
             .or(problem.since);
         problem.example = most_frequent(lag);
-    } else if let Some(pause) = lag.paused.last().filter(|_| kind == P::Paused) {
+    } else if let Some(pause) = lag.paused.last()
+        && kind == P::Paused
+    {
         problem.since = pause.at.or(problem.since);
         if !finding.needs_person {
             problem.explanation = Some(paused_by(pause.by.as_deref(), pause.ticket.as_deref()));
@@ -187,7 +189,11 @@ fn failing(lag: &PipelineLag) -> Option<Problem> {
     } else {
         ActionKind::DeadLetters
     };
-    let incident = lag.incident.as_ref().filter(|_| lag.is_failing());
+    let incident = if lag.is_failing() {
+        lag.incident.as_ref()
+    } else {
+        None
+    };
     let mut reason = match incident {
         Some(incident) => incident.reason.clone(),
         None => {
@@ -203,12 +209,12 @@ fn failing(lag: &PipelineLag) -> Option<Problem> {
             .and_then(Example::hint)
             .map(|hint| format!("; {hint}")),
     );
-    let retried = lag
-        .failure
-        .as_ref()
-        .filter(|_| action == ActionKind::Waiting);
-    let url = retried.and_then(|failure| failure.url.as_ref());
-    reason.extend(url.map(|url| format!("; the handler is at {url}")));
+    if action == ActionKind::Waiting
+        && let Some(failure) = &lag.failure
+        && let Some(url) = &failure.url
+    {
+        reason.push_str(&format!("; the handler is at {url}"));
+    }
     let title = format!("Pipeline `{}` has failing calls", lag.pipeline);
     Some(Problem {
         since: Some(since),
@@ -305,14 +311,16 @@ fn dead_letters(lag: &PipelineLag) -> Option<Vec<Problem>> {
     let explained = sum(all.iter().filter_map(|problem| problem.records));
     // The problem of the stopped keys explains their cases.
     let stopped = lag.stopped_keys.as_ref().map_or(0, |keys| keys.count);
-    all.extend((explained.max(stopped) < open).then(|| Problem {
-        since,
-        records: Some(open),
-        explanation: dead_letters::describe(&lag.evidence.dead_letters),
-        example: rejection_since(lag, since),
-        actions: [show].into_iter().chain(Action::runbook(lag)).collect(),
-        ..Problem::new(lag, ProblemKind::DeadLetters, title)
-    }));
+    if explained.max(stopped) < open {
+        all.push(Problem {
+            since,
+            records: Some(open),
+            explanation: dead_letters::describe(&lag.evidence.dead_letters),
+            example: rejection_since(lag, since),
+            actions: [show].into_iter().chain(Action::runbook(lag)).collect(),
+            ..Problem::new(lag, ProblemKind::DeadLetters, title)
+        });
+    }
     Some(all)
 }
 

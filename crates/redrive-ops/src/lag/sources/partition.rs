@@ -39,7 +39,7 @@ impl CopiedPartition {
     pub(super) fn follow(before: Option<&Self>, spans: Spans, pin_age: Duration, now: Now) -> Self {
         let is_behind =
             before.is_some_and(|earlier| spans.next < earlier.spans.stable.min(spans.stable));
-        let kept = before.filter(|_| is_behind);
+        let kept = if is_behind { before } else { None };
         // Only some records are fetched in a refresh. Until its turn, a partition that has advanced
         // keeps its age.
         let first = kept.and_then(|earlier| earlier.first).and_then(|first| {

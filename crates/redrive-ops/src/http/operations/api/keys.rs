@@ -145,7 +145,11 @@ pub(in crate::http::operations) fn list(
                 .all(|name| *name == tenant.cloned().unwrap_or_default())
             {
                 // The state has no value in which to find the masked fields, but the blocker has.
-                let example = blocker.as_ref().filter(|_| reader.redactor().hides_names());
+                let example = if reader.redactor().hides_names() {
+                    blocker.as_ref()
+                } else {
+                    None
+                };
                 let tenant = match example.filter(|blocker| blocker.tenant.as_ref() == tenant) {
                     Some(blocker) => blocker.shown_tenant.clone(),
                     None => tenant.map(|tenant| reader.redactor().name(tenant.as_str())),
