@@ -301,89 +301,85 @@ impl<'a> PendingRecords<'a> {
         };
         let names: Vec<Origin> = names.iter().map(named).collect::<Result<_, _>>()?;
         let tiers = self.tiers()?;
-        let mut asked = lane
-            .into_iter()
-            .chain(names.iter().map(|name| name.topic.as_str()));
-        let is_known = |word| {
-            [DEFERRED_LANE, SOURCE_LANE].contains(&word)
-                || tiers.iter().any(|tier| tier.label == word)
-        };
-        if let Some(unknown) = asked.find(|word| !is_known(*word)) {
-            let known = tiers
-                .iter()
-                .map(|tier| tier.label.as_str())
-                .chain([DEFERRED_LANE, SOURCE_LANE])
-                .collect::<Vec<_>>()
-                .join("`, `");
-            return Err(DlqError::Input(format!(
-                "there is no tier `{unknown}`\nhint: available lanes: `{known}`"
-            )));
-        }
+        let asked = names.iter().map(|name| name.topic.as_str());
+        check_lanes(lane.into_iter().chain(asked), &tiers)?;
         let withdrawn = self.withdrawn()?;
         for tier in tiers
             .iter()
             .filter(|tier| lane.is_none_or(|lane| lane == tier.label))
         {
-            let topic = &tier.topic.name;
-            let label = TopicName::new(&tier.label);
-            let named = |task| {
-                names
-                    .iter()
-                    .filter(move |name| name.topic.as_str() == tier.label && name.partition == task)
-                    .map(|name| name.offset)
-            };
-            let mut ranges = self.client.logs.ranges(topic)?;
-            let partitions: Vec<_> = ranges.iter().map(|range| range.partition).collect();
-            let committed = self.client.logs.progress(&tier.label, topic, &partitions)?;
-            for range in &mut ranges {
-                range.from = committed
-                    .get(&range.partition)
-                    .map_or(range.from, |progress| range.from.max(progress.next));
-                if !names.is_empty() {
-                    range.from = range
-                        .from
-                        .max(named(range.partition).min().unwrap_or(range.to));
-                    range.to = range
-                        .to
-                        .min(named(range.partition).max().map_or(range.to, Offset::next));
-                }
-            }
-            self.client.logs.read(&ranges, |task, record| {
-                let offset = record.offset;
-                let lane_due = record.timestamp.plus(tier.delay);
-                if committed
-                    .get(&task)
-                    .is_some_and(|progress| progress.is_committed(offset))
-                {
-                    return ControlFlow::Continue(());
-                }
-                let letter = DeadLetter::new(topic, task, record);
-                let is_gone = withdrawn.get(&task).is_some_and(|notes| {
-                    notes.0.get(&(tier.label.clone(), offset)) == Some(&letter.id.origin)
-                });
-                if !is_gone
-                    && (names.is_empty() || named(task).any(|named| named == offset))
-                    && RecordReader::new(self.client).matches_record(filter, &letter)
-                {
-                    let due = letter
-                        .parsed(&name::DUE)
-                        .map_or(lane_due, Timestamp::from_millis)
-                        .max(lane_due);
-                    each(PendingRetry {
-                        name: Origin {
-                            topic: label.clone(),
-                            partition: task,
-                            offset,
-                        },
-                        kind: PendingKind::InTier,
-                        due,
-                        letter,
-                    });
-                }
-                ControlFlow::Continue(())
-            })?;
+            self.scan_tier(tier, (&names, filter), &withdrawn, &mut each)?;
         }
         self.scan_deferred(selection, action, (&names, filter), each)
+    }
+
+    /// Passes the selected records that wait in one tier to `each`.
+    fn scan_tier(
+        &self,
+        tier: &Tier,
+        (names, filter): (&[Origin], &Filter),
+        withdrawn: &BTreeMap<Partition, Withdrawn>,
+        mut each: impl FnMut(PendingRetry),
+    ) -> Result<(), DlqError> {
+        let topic = &tier.topic.name;
+        let label = TopicName::new(&tier.label);
+        let named = |task| {
+            names
+                .iter()
+                .filter(move |name| name.topic.as_str() == tier.label && name.partition == task)
+                .map(|name| name.offset)
+        };
+        let mut ranges = self.client.logs.ranges(topic)?;
+        let partitions: Vec<_> = ranges.iter().map(|range| range.partition).collect();
+        let committed = self.client.logs.progress(&tier.label, topic, &partitions)?;
+        for range in &mut ranges {
+            range.from = committed
+                .get(&range.partition)
+                .map_or(range.from, |progress| range.from.max(progress.next));
+            if !names.is_empty() {
+                range.from = range
+                    .from
+                    .max(named(range.partition).min().unwrap_or(range.to));
+                range.to = range
+                    .to
+                    .min(named(range.partition).max().map_or(range.to, Offset::next));
+            }
+        }
+        self.client.logs.read(&ranges, |task, record| {
+            let offset = record.offset;
+            let lane_due = record.timestamp.plus(tier.delay);
+            if committed
+                .get(&task)
+                .is_some_and(|progress| progress.is_committed(offset))
+            {
+                return ControlFlow::Continue(());
+            }
+            let letter = DeadLetter::new(topic, task, record);
+            let is_gone = withdrawn.get(&task).is_some_and(|notes| {
+                notes.0.get(&(tier.label.clone(), offset)) == Some(&letter.id.origin)
+            });
+            if !is_gone
+                && (names.is_empty() || named(task).any(|named| named == offset))
+                && RecordReader::new(self.client).matches_record(filter, &letter)
+            {
+                let due = letter
+                    .parsed(&name::DUE)
+                    .map_or(lane_due, Timestamp::from_millis)
+                    .max(lane_due);
+                each(PendingRetry {
+                    name: Origin {
+                        topic: label.clone(),
+                        partition: task,
+                        offset,
+                    },
+                    kind: PendingKind::InTier,
+                    due,
+                    letter,
+                });
+            }
+            ControlFlow::Continue(())
+        })?;
+        Ok(())
     }
 
     /// `names` and `filter` are the parsed terms of the selection.
@@ -486,4 +482,26 @@ fn state_ranges(
         mark.is_none_or(&is_wanted)
     });
     Ok(ranges)
+}
+
+/// Fails if a lane is neither a tier nor one of those that have deferred records.
+fn check_lanes<'a>(
+    mut asked: impl Iterator<Item = &'a str>,
+    tiers: &[Tier],
+) -> Result<(), DlqError> {
+    let is_known = |word| {
+        [DEFERRED_LANE, SOURCE_LANE].contains(&word) || tiers.iter().any(|tier| tier.label == word)
+    };
+    if let Some(unknown) = asked.find(|word| !is_known(*word)) {
+        let known = tiers
+            .iter()
+            .map(|tier| tier.label.as_str())
+            .chain([DEFERRED_LANE, SOURCE_LANE])
+            .collect::<Vec<_>>()
+            .join("`, `");
+        return Err(DlqError::Input(format!(
+            "there is no tier `{unknown}`\nhint: available lanes: `{known}`"
+        )));
+    }
+    Ok(())
 }

@@ -339,37 +339,16 @@ impl Search<'_> {
                 }) => {
                     let slot = ((partition, key.to_vec()), place);
                     held.remove(&slot);
-                    let Some(entry) = entry else { return };
-                    let key = entry.record_key.map(Bytes::copy_from_slice);
-                    let letter = DeadLetter::new(topic, partition, Record { key, ..record });
-                    // The entry is not the record's value, so only its header has the tenant.
-                    let tenant = Tenant::in_headers(&letter.record.headers);
-                    let has_tenant = self.request.tenant.iter().all(|wanted| *wanted == tenant);
-                    if has_tenant && self.is_wanted(&letter.record) {
-                        let id = self.record_of(&letter);
-                        self.add(id.clone(), |evidence| {
-                            evidence.add_copy(Place::Held, &letter, true, None)
-                        });
-                        held.insert(slot, id);
+                    if let Some(entry) = entry {
+                        let key = entry.record_key.map(Bytes::copy_from_slice);
+                        if let Some(id) = self.add_held(partition, Record { key, ..record }) {
+                            held.insert(slot, id);
+                        }
                     }
                 }
                 Ok(StateEntry::Deferred(DeferredEntry::Body(position))) => {
                     stored.remove(&(partition, position));
-                    let offset = record.offset;
-                    if let Some(record) = read_body(record).filter(|body| self.is_wanted(body)) {
-                        let letter = DeadLetter::new(topic, partition, Record { offset, ..record });
-                        if !self.has_tenant(&letter) {
-                            return;
-                        }
-                        let id = self.record_of(&letter);
-                        self.add_record(id.clone(), &letter, |evidence| {
-                            evidence.add_copy(
-                                Place::Stored,
-                                &letter,
-                                true,
-                                error_text(client, Place::Stored, &letter),
-                            )
-                        });
+                    if let Some(id) = self.add_stored(partition, record) {
                         stored.insert((partition, position), id);
                     }
                 }
@@ -434,6 +413,43 @@ impl Search<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Adds a held record, if it is wanted.
+    fn add_held(&mut self, partition: Partition, record: Record) -> Option<RecordId> {
+        let letter = DeadLetter::new(&self.client.pipeline.state.name, partition, record);
+        // The entry is not the record's value, so only its header has the tenant.
+        let tenant = Tenant::in_headers(&letter.record.headers);
+        let has_tenant = self.request.tenant.iter().all(|wanted| *wanted == tenant);
+        if !has_tenant || !self.is_wanted(&letter.record) {
+            return None;
+        }
+        let id = self.record_of(&letter);
+        self.add(id.clone(), |evidence| {
+            evidence.add_copy(Place::Held, &letter, true, None)
+        });
+        Some(id)
+    }
+
+    /// Adds the deferred record that a state entry stores, if it is wanted.
+    fn add_stored(&mut self, partition: Partition, entry: Record) -> Option<RecordId> {
+        let client = self.client;
+        let offset = entry.offset;
+        let record = read_body(entry).filter(|body| self.is_wanted(body))?;
+        let letter = DeadLetter::new(
+            &client.pipeline.state.name,
+            partition,
+            Record { offset, ..record },
+        );
+        if !self.has_tenant(&letter) {
+            return None;
+        }
+        let id = self.record_of(&letter);
+        self.add_record(id.clone(), &letter, |evidence| {
+            let detail = error_text(client, Place::Stored, &letter);
+            evidence.add_copy(Place::Stored, &letter, true, detail)
+        });
+        Some(id)
     }
 
     /// A case outlives its dead letter, so this also looks for the records that have none.

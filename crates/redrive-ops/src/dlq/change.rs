@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::audit::Actor;
 use crate::client::PipelineClient;
 use crate::dlq::DlqError;
+use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
 use crate::dlq::select::{CaseReader, DlqSource, NamedCases, stopping};
@@ -168,15 +169,9 @@ fn prepare(
     }: &CaseSelection<'_>,
     actor: &Actor,
 ) -> Result<Vec<PreparedRequest>, DlqError> {
-    let default_states: &[State] = match change {
-        Change::Claim(_) => &[State::Open],
-        Change::Release => &[State::Claimed],
-        Change::Close(..) => &[State::Open, State::Claimed, State::EvidenceLost],
-        Change::Reopen => &[State::Compensated, State::WontFix, State::Cancelled],
-    };
     let now = client.now();
     let policy = &client.pipeline.policy;
-    let filter = terms.read(default_states, now)?;
+    let filter = terms.read(default_states(change), now)?;
     let heads = match change {
         Change::Close(..) => KeyHeads::read(client)?,
         Change::Claim(_) | Change::Release | Change::Reopen => KeyHeads::default(),
@@ -217,18 +212,11 @@ fn prepare(
     CaseReader::new(client).scan(&DlqSource::Own, &filter, |letter| {
         let task = letter.place.partition;
         named.add(&filter, task, &letter.id);
-        let missing =
-            counts
-                .then(|| versions.key_of(&letter))
-                .flatten()
-                .and_then(|(key, version)| {
-                    let to = version.filter(|version| {
-                        versions
-                            .applied(&key, task)
-                            .is_none_or(|(_, applied)| applied.version < *version)
-                    })?;
-                    Some(Command::SkipVersions { key, to })
-                });
+        let missing = if counts {
+            skip_unapplied(&mut versions, &letter)
+        } else {
+            None
+        };
         requests.push(PreparedRequest {
             then: missing,
             ..prepared(task, &letter.id, &letter.case)
@@ -259,6 +247,36 @@ fn prepare(
         }
     }
     named.check()?;
+    apply_choice(*later_versions, requests, &versions, first)
+}
+
+/// The states that a change selects if the filter names none.
+fn default_states(change: &Change) -> &'static [State] {
+    match change {
+        Change::Claim(_) => &[State::Open],
+        Change::Release => &[State::Claimed],
+        Change::Close(..) => &[State::Open, State::Claimed, State::EvidenceLost],
+        Change::Reopen => &[State::Compensated, State::WontFix, State::Cancelled],
+    }
+}
+
+/// The command that counts the version of a dead letter as applied, unless it already is.
+fn skip_unapplied(versions: &mut Versions<'_>, letter: &DeadLetter) -> Option<Command> {
+    let (key, version) = versions.key_of(letter)?;
+    let to = version?;
+    let is_unapplied = versions
+        .applied(&key, letter.place.partition)
+        .is_none_or(|(_, applied)| applied.version < to);
+    is_unapplied.then_some(Command::SkipVersions { key, to })
+}
+
+/// Keeps or drops the skips that follow the requests, as the operator has chosen.
+fn apply_choice(
+    later_versions: LaterVersions,
+    requests: Vec<PreparedRequest>,
+    versions: &Versions<'_>,
+    first: Option<First>,
+) -> Result<Vec<PreparedRequest>, DlqError> {
     let blocking = requests
         .iter()
         .filter(|prepared| prepared.then.is_some())
@@ -266,7 +284,7 @@ fn prepare(
     match later_versions {
         LaterVersions::Unspecified if blocking > 0 => Err(DlqError::LaterVersions(format!(
             "later versions of the same key wait for {blocking} of these cases\n\
-                 hint: pass --skip-version to unblock them, or --keep-blocked to leave them waiting"
+             hint: pass --skip-version to unblock them, or --keep-blocked to leave them waiting"
         ))),
         LaterVersions::Unspecified | LaterVersions::Blocked => Ok(requests
             .into_iter()
@@ -275,7 +293,7 @@ fn prepare(
                 ..prepared
             })
             .collect()),
-        LaterVersions::Released => check_no_gaps(&requests, &versions, first).map(|()| requests),
+        LaterVersions::Released => check_no_gaps(&requests, versions, first).map(|()| requests),
     }
 }
 

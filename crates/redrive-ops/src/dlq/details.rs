@@ -18,6 +18,7 @@ use redrive_core::operator::case::{Case, CaseChangeInfo, CaseId, State, Step};
 use redrive_core::record::class::Reason;
 use redrive_core::record::headers::name;
 use redrive_core::record::history::{Entry, History};
+use redrive_core::record::position::Partition;
 use redrive_core::redact::{Redacted, Redaction};
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -111,24 +112,18 @@ impl CaseReader<'_> {
         };
         let is_lost =
             letter.as_ref().is_none_or(|letter| letter.is_lost) && case.state.awaits_person();
-        let first = if letter.is_some() || last.is_some() {
+        let what = if letter.is_some() || last.is_some() {
             "written to the source"
         } else {
             "stopped its key"
         };
-        let mut timeline = vec![TimelineEntry {
+        let first = TimelineEntry {
             at: case.born.as_millis(),
             place: id.origin.to_string(),
-            what: first.to_owned(),
+            what: what.to_owned(),
             detail: None,
-        }];
-        timeline.extend(letter.iter().flat_map(failures));
-        timeline.extend(self.timeline(steps.iter().map(|(_, step)| step))?);
-        // The source timestamp is arbitrary, so that entry stays first.
-        timeline
-            .get_mut(1..)
-            .into_iter()
-            .for_each(|later| later.sort_by_key(|entry| entry.at));
+        };
+        let timeline = self.case_timeline(first, letter.as_ref(), &steps)?;
         let is_guarded = self.client.pipeline.policy.order.is_guarded();
         let mut versions = if letter.is_some() && is_guarded {
             Versions::read(self.client)?
@@ -167,6 +162,21 @@ impl CaseReader<'_> {
             allows_edit: policy.allow_edit,
             timeline,
         })
+    }
+
+    /// `first`, and then the failures of the dead letter and the steps, by time.
+    fn case_timeline(
+        &self,
+        first: TimelineEntry,
+        letter: Option<&DeadLetter>,
+        steps: &[(Partition, Step)],
+    ) -> Result<Vec<TimelineEntry>, DlqError> {
+        let mut timeline = Vec::from_iter(letter.into_iter().flat_map(failures));
+        timeline.extend(self.timeline(steps.iter().map(|(_, step)| step))?);
+        timeline.sort_by_key(|entry| entry.at);
+        // The source timestamp is arbitrary, so that entry is not sorted.
+        timeline.insert(0, first);
+        Ok(timeline)
     }
 
     /// The matching cases whose dead letters are deleted, newest first. Empty unless the filter

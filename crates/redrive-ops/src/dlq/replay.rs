@@ -164,9 +164,38 @@ impl ReplayOptions {
     }
 
     fn read(&self, pipeline: &Pipeline) -> Result<ParsedOptions, DlqError> {
-        let bad = |flag: &str, text: &str, wanted: &str| {
-            DlqError::Input(format!("`--{flag}`: `{text}` is not {wanted}"))
-        };
+        self.check_counts()?;
+        self.check_consumer(pipeline)?;
+        Ok(ParsedOptions {
+            expect: self
+                .expect
+                .as_deref()
+                .map(expected_results)
+                .transpose()?
+                .unwrap_or_default(),
+            rate: self
+                .rate
+                .as_deref()
+                .map(per_second)
+                .transpose()?
+                .or_else(|| replay_share(pipeline)),
+            failures_in_100: self
+                .stop_at_failure_rate
+                .as_deref()
+                .map(failures_in_100)
+                .transpose()?,
+            batch: self
+                .batch
+                .unwrap_or(if self.has_threshold() { 100 } else { 2_000 }),
+            wait: self
+                .to
+                .as_deref()
+                .map(|label| tier_delay(pipeline, label))
+                .transpose()?,
+        })
+    }
+
+    fn check_counts(&self) -> Result<(), DlqError> {
         let counts = [
             ("canary", self.canary),
             ("stop-after-failures", self.stop_after_failures),
@@ -174,8 +203,13 @@ impl ReplayOptions {
             ("batch", self.batch),
         ];
         if let Some((flag, _)) = counts.into_iter().find(|(_, count)| *count == Some(0)) {
-            return Err(bad(flag, "0", "a positive integer"));
+            return Err(bad_option(flag, "0", "a positive integer"));
         }
+        Ok(())
+    }
+
+    /// Refuses the options that wait for a failure, which a returned record cannot have.
+    fn check_consumer(&self, pipeline: &Pipeline) -> Result<(), DlqError> {
         let stops = [
             self.canary.map(|_| "canary"),
             self.stop_after_failures.map(|_| "stop-after-failures"),
@@ -191,82 +225,7 @@ impl ReplayOptions {
                  hint: send a few with --limit 5 and watch `redrive dlq ls`, then send the rest with --rate"
             )));
         }
-        let expected = |part: &str| {
-            let (word, count) = part.split_once('=')?;
-            let result = ReplayResult::ALL.into_iter().find(|result| {
-                result.as_str().eq_ignore_ascii_case(Wording::stored(word))
-                    && *result < ReplayResult::Imported
-            })?;
-            Some((result, count.parse().ok()?))
-        };
-        let expect = |text: &String| {
-            let all: Option<_> = text.split(',').map(expected).collect();
-            all.ok_or_else(|| {
-                bad(
-                    "expect",
-                    text,
-                    "RESULT=N\nhint: like recovered=1200,stale=3; also failed, duplicate, dropped, returned",
-                )
-            })
-        };
-        let percent = |text: &String| {
-            let percent = text
-                .strip_suffix('%')
-                .and_then(|number| number.parse::<f64>().ok())
-                .filter(|percent| *percent > 0.0);
-            let least = percent
-                .and_then(|percent| (1_u8..=100).find(|failures| f64::from(*failures) >= percent));
-            least.map(usize::from).ok_or_else(|| {
-                bad(
-                    "stop-at-failure-rate",
-                    text,
-                    "a percentage above 0% and up to 100%",
-                )
-            })
-        };
-        let tier = |text: &String| {
-            let known = pipeline
-                .tiers
-                .iter()
-                .map(|tier| tier.label.as_str())
-                .collect::<Vec<_>>()
-                .join("`, `");
-            let found = pipeline
-                .tiers
-                .iter()
-                .find(|tier| tier.label == *text)
-                .map(|tier| tier.delay);
-            found.ok_or_else(|| {
-                bad(
-                    "to",
-                    text,
-                    &format!("a tier\nhint: available tiers: `{known}`"),
-                )
-            })
-        };
-        Ok(ParsedOptions {
-            expect: self
-                .expect
-                .as_ref()
-                .map(expect)
-                .transpose()?
-                .unwrap_or_default(),
-            rate: self
-                .rate
-                .as_deref()
-                .map(per_second)
-                .transpose()?
-                .or_else(|| replay_share(pipeline)),
-            failures_in_100: self
-                .stop_at_failure_rate
-                .as_ref()
-                .map(percent)
-                .transpose()?,
-            batch: self
-                .batch
-                .unwrap_or(if self.has_threshold() { 100 } else { 2_000 }),
-            wait: self.to.as_ref().map(tier).transpose()?,
-        })
+        Ok(())
     }
 }
 
@@ -301,6 +260,51 @@ pub(super) fn weight(record: &Record) -> usize {
     parts
         .map(|part| part.as_ref().map_or(0, Bytes::len) + 64)
         .sum()
+}
+
+fn bad_option(flag: &str, text: &str, wanted: &str) -> DlqError {
+    DlqError::Input(format!("`--{flag}`: `{text}` is not {wanted}"))
+}
+
+/// Parses `--expect`.
+fn expected_results(text: &str) -> Result<BTreeMap<ReplayResult, u64>, DlqError> {
+    let expected = |part: &str| {
+        let (word, count) = part.split_once('=')?;
+        let result = ReplayResult::ALL.into_iter().find(|result| {
+            result.as_str().eq_ignore_ascii_case(Wording::stored(word))
+                && *result < ReplayResult::Imported
+        })?;
+        Some((result, count.parse().ok()?))
+    };
+    let all: Option<_> = text.split(',').map(expected).collect();
+    let wanted =
+        "RESULT=N\nhint: like recovered=1200,stale=3; also failed, duplicate, dropped, returned";
+    all.ok_or_else(|| bad_option("expect", text, wanted))
+}
+
+/// Parses `--stop-at-failure-rate`, and rounds it up.
+fn failures_in_100(text: &str) -> Result<usize, DlqError> {
+    let percent = text
+        .strip_suffix('%')
+        .and_then(|number| number.parse::<f64>().ok())
+        .filter(|percent| *percent > 0.0);
+    let least =
+        percent.and_then(|percent| (1_u8..=100).find(|failures| f64::from(*failures) >= percent));
+    let wanted = "a percentage above 0% and up to 100%";
+    least
+        .map(usize::from)
+        .ok_or_else(|| bad_option("stop-at-failure-rate", text, wanted))
+}
+
+/// The delay of the tier that `--to` names.
+fn tier_delay(pipeline: &Pipeline, label: &str) -> Result<Duration, DlqError> {
+    if let Some(tier) = pipeline.tiers.iter().find(|tier| tier.label == label) {
+        return Ok(tier.delay);
+    }
+    let labels = pipeline.tiers.iter().map(|tier| tier.label.as_str());
+    let known = Vec::from_iter(labels).join("`, `");
+    let wanted = format!("a tier\nhint: available tiers: `{known}`");
+    Err(bad_option("to", label, &wanted))
 }
 
 fn per_second(text: &str) -> Result<f64, DlqError> {

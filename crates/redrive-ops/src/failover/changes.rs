@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 
 use bytes::Bytes;
 
-use super::ids::StoredIds;
+use super::ids::{IdCheck, StoredIds};
 use super::mirror::Mirror;
 use super::results::{Results, replay_of};
 use super::source::{self, SourcePartition, SourceRecord, Waiting};
@@ -13,6 +13,7 @@ use super::strict::{self, Repeats, StoppingLetters, Stops};
 use super::{FailoverCounts, FailoverReport, FailoverRequest, TaskReport, copies, cuts};
 use crate::dlq::DlqError;
 use crate::dlq::dead_letter::{parsed, record};
+use redrive_core::config::policy::Policy;
 use redrive_core::operator::case::{CaseFloor, CaseId};
 use redrive_core::record::Record;
 use redrive_core::record::headers::name;
@@ -51,18 +52,17 @@ pub(super) struct Changes {
     now: Timestamp,
 }
 
-impl Changes {
-    /// `missing` has the records that will be added to each partition of an input topic.
-    pub(super) fn plan(
-        mirror: &Mirror<'_>,
-        group: &FailoverClient<'_>,
-        topics: &TopicPlan,
-        request: &FailoverRequest,
-        mut missing: BTreeMap<Partition, Vec<SourceRecord>>,
-        report: &mut FailoverReport,
-    ) -> Result<Self, DlqError> {
-        let since = mirror.since;
-        let now = mirror.client.now();
+/// What the tiers and the dead letters of stopped keys show.
+struct Stored {
+    waiting: Waiting,
+    /// The source timestamp of the oldest waiting record of each task.
+    oldest_waiting: BTreeMap<Partition, Timestamp>,
+    ids: StoredIds,
+    stopping: StoppingLetters,
+}
+
+impl Stored {
+    fn read(mirror: &Mirror<'_>) -> Result<Self, DlqError> {
         let policy = &mirror.client.pipeline.policy;
         let mut waiting = Waiting::new();
         let mut oldest_waiting = BTreeMap::new();
@@ -81,10 +81,61 @@ impl Changes {
             ids.add_copy(policy, &copy);
             note_waiting(task, &copy);
         })?;
-        let mut stopping = StoppingLetters::read(mirror)?;
+        let stopping = StoppingLetters::read(mirror)?;
         for (task, letter) in stopping.letters() {
             note_waiting(task, letter);
         }
+        Ok(Self {
+            waiting,
+            oldest_waiting,
+            ids,
+            stopping,
+        })
+    }
+}
+
+/// Which repeats keep their idempotency keys.
+struct RepeatKeys {
+    /// Those whose key does not depend on the offset.
+    keeps_portable: bool,
+    /// The others too.
+    keeps_origins: bool,
+}
+
+impl RepeatKeys {
+    fn of(mirror: &Mirror<'_>, request: &FailoverRequest, ids: &IdCheck) -> Self {
+        let has_sources = mirror.client.pipeline.policy.sources.is_some();
+        Self {
+            keeps_portable: ids.difference.is_none(),
+            // An id with an offset also has the name of the topic.
+            keeps_origins: request.offsets_preserved && (has_sources || !mirror.has_prefix()),
+        }
+    }
+
+    const fn keeps(&self, is_portable: bool) -> bool {
+        self.keeps_portable && (is_portable || self.keeps_origins)
+    }
+}
+
+impl Changes {
+    /// `missing` has the records that will be added to each partition of an input topic.
+    pub(super) fn plan(
+        mirror: &Mirror<'_>,
+        group: &FailoverClient<'_>,
+        topics: &TopicPlan,
+        request: &FailoverRequest,
+        mut missing: BTreeMap<Partition, Vec<SourceRecord>>,
+        report: &mut FailoverReport,
+    ) -> Result<Self, DlqError> {
+        let since = mirror.since;
+        let now = mirror.client.now();
+        let policy = &mirror.client.pipeline.policy;
+        let Stored {
+            waiting,
+            oldest_waiting,
+            mut ids,
+            mut stopping,
+        } = Stored::read(mirror)?;
         let mut tasks = source::read(mirror, &oldest_waiting)?;
         let times = tasks
             .values()
@@ -104,29 +155,12 @@ impl Changes {
         }
         let records = || tasks.values().flat_map(|task| &task.records);
         let ids = ids.check(mirror, (group, topics), records());
-        if request.offsets_preserved && ids.moved > 0 {
-            report.refusals.push(format!(
-                "{} than on the old cluster\nhint: remove --offsets-preserved",
-                agreeing(
-                    ids.moved,
-                    "record has another offset",
-                    "records have other offsets"
-                )
-            ));
-        }
-        let why = ids.difference.iter();
-        report
-            .warnings
-            .extend(why.map(|why| format!("all repeats count as new keys: {why}")));
-        // An id with an offset also has the name of the topic.
-        let keeps_origins =
-            request.offsets_preserved && (policy.sources.is_some() || !mirror.has_prefix());
-        let keeps_key = |is_portable| ids.difference.is_none() && (is_portable || keeps_origins);
+        let keys = RepeatKeys::of(mirror, request, &ids);
+        report_ids(request, &ids, report);
         let identity = &policy.identity;
         let has_own_ids = identity.event_id.is_some() || identity.operation_id.is_some();
-        report.counts.keeps_keys = keeps_key(has_own_ids || policy.default_id.is_content())
-            && records().all(|source_record| keeps_key(source_record.has_portable_key));
-        report.counts.ids_confirmed = ids.confirmed;
+        report.counts.keeps_keys = keys.keeps(has_own_ids || policy.default_id.is_content())
+            && records().all(|source_record| keys.keeps(source_record.has_portable_key));
 
         let floor = CaseFloor::at(now);
         let mut changes = Self {
@@ -151,7 +185,7 @@ impl Changes {
                 }
                 let counts = &mut report.counts;
                 counts.new_keys_at_most +=
-                    usize::from(is_repeat && !keeps_key(source_record.has_portable_key));
+                    usize::from(is_repeat && !keys.keeps(source_record.has_portable_key));
                 counts.assumed_finished_at_least += usize::from(
                     since.is_some() && !is_repeat && source_record.record.proof == Proof::Finished,
                 );
@@ -169,54 +203,40 @@ impl Changes {
 
         changes.stops = stopping.into_stops(mirror, (&repeats, &in_source), &mut results, now);
 
-        let released = changes.stops.released.iter();
-        report.warnings.extend(released.map(|case| {
-            format!(
-                "case `{case}` no longer stops its key, because the source lacks its record and earlier ones repeat\n\
-                 hint: replay it after the catch-up, and before the producers write that key again"
-            )
-        }));
-
-        // A record has a copy in every tier that it has passed.
-        let mut orphans = BTreeMap::new();
-        copies::each(mirror, |task, copy| {
-            let content = copies::content_of(policy, &copy);
-            let id = if !copies::is_replay(&copy) {
-                content.filter(|content| !in_source.contains(content))
-            } else if copies::is_lost_replay(&copy, &results) {
-                replay_of(&copy)
-            } else {
-                None
-            };
-            if let Some(id) = id
-                && !results.has_ended(policy, &copy)
-            {
-                let origin = (
-                    copies::origin_timestamp(&copy),
-                    copies::origin_offset(&copy),
-                );
-                orphans.insert((task, origin, id), copy);
-            }
-        })?;
-        // A replay that has left no copy either is recovered from its dead letter.
-        for case in orphans
-            .values()
-            .filter_map(|copy| parsed::<CaseId>(copy, &name::CASE))
-        {
-            results.lost_letters.remove(&case);
-        }
-        changes.orphans.extend(results.lost_letters.into_values());
-        for ((task, ..), copy) in orphans {
-            if strict::can_hold(task, &copy, &repeats, policy) {
-                report.counts.waiting_restarted += 1;
-                changes.held.entry(task).or_default().push(copy);
-            } else {
-                changes.orphans.push((task, copy));
-            }
-        }
+        report
+            .warnings
+            .extend(changes.stops.released.iter().map(released_warning));
+        let orphans = find_orphans(mirror, &in_source, &results)?;
+        changes.add_orphans(policy, orphans, results, &repeats, &mut report.counts);
         report.counts.waiting_dead_lettered = changes.orphans.len();
         count_requests(mirror, &mut report.counts);
         Ok(changes)
+    }
+
+    /// Holds each orphan if its key allows that, and otherwise makes it a dead letter.
+    fn add_orphans(
+        &mut self,
+        policy: &Policy,
+        orphans: Vec<(Partition, Record)>,
+        mut results: Results,
+        repeats: &Repeats,
+        counts: &mut FailoverCounts,
+    ) {
+        // A replay that has left no copy either is recovered from its dead letter.
+        for (_, copy) in &orphans {
+            if let Some(case) = parsed::<CaseId>(copy, &name::CASE) {
+                results.lost_letters.remove(&case);
+            }
+        }
+        self.orphans.extend(results.lost_letters.into_values());
+        for (task, copy) in orphans {
+            if strict::can_hold(task, &copy, repeats, policy) {
+                counts.waiting_restarted += 1;
+                self.held.entry(task).or_default().push(copy);
+            } else {
+                self.orphans.push((task, copy));
+            }
+        }
     }
 
     /// All topics must exist by now.
@@ -317,6 +337,64 @@ impl Changes {
         }
         Ok((records, offsets))
     }
+}
+
+/// Reports how the ids of the source records compare with the stored ones.
+fn report_ids(request: &FailoverRequest, ids: &IdCheck, report: &mut FailoverReport) {
+    if request.offsets_preserved && ids.moved > 0 {
+        report.refusals.push(format!(
+            "{} than on the old cluster\nhint: remove --offsets-preserved",
+            agreeing(
+                ids.moved,
+                "record has another offset",
+                "records have other offsets"
+            )
+        ));
+    }
+    let why = ids.difference.iter();
+    report
+        .warnings
+        .extend(why.map(|why| format!("all repeats count as new keys: {why}")));
+    report.counts.ids_confirmed = ids.confirmed;
+}
+
+fn released_warning(case: &CaseId) -> String {
+    format!(
+        "case `{case}` no longer stops its key, because the source lacks its record and earlier ones repeat\n\
+         hint: replay it after the catch-up, and before the producers write that key again"
+    )
+}
+
+/// The waiting copies that no source record will replace, by task and in the order of their origins.
+fn find_orphans(
+    mirror: &Mirror<'_>,
+    in_source: &BTreeSet<u128>,
+    results: &Results,
+) -> Result<Vec<(Partition, Record)>, DlqError> {
+    let policy = &mirror.client.pipeline.policy;
+    // A record has a copy in every tier that it has passed.
+    let mut orphans = BTreeMap::new();
+    copies::each(mirror, |task, copy| {
+        let content = copies::content_of(policy, &copy);
+        let id = if !copies::is_replay(&copy) {
+            content.filter(|content| !in_source.contains(content))
+        } else if copies::is_lost_replay(&copy, results) {
+            replay_of(&copy)
+        } else {
+            None
+        };
+        if let Some(id) = id
+            && !results.has_ended(policy, &copy)
+        {
+            let origin = (
+                copies::origin_timestamp(&copy),
+                copies::origin_offset(&copy),
+            );
+            orphans.insert((task, origin, id), copy);
+        }
+    })?;
+    let orphans = orphans.into_iter();
+    Ok(orphans.map(|((task, ..), copy)| (task, copy)).collect())
 }
 
 fn plan_task(mirror: &Mirror<'_>, task: &SourcePartition, report: &mut FailoverReport) -> TaskPlan {

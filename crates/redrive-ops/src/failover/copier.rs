@@ -98,91 +98,10 @@ impl<'a> Copier<'a> {
         };
         let mut versions = Versions::empty(client);
         let mut unclear = None;
-        // The copier would read the records that failures name at offsets of the old cluster.
-        let has_old_origins = pipeline.policy.consumer.is_some() && !request.offsets_preserved;
         for (topic, logs) in mirror.copied_logs() {
-            let mirrored = offsets_of(&copier.group, logs)?;
-            let old_name = mirror.old_name(topic);
-            let first_count = input.first_count(&old_name, logs.len(), &mirrored);
-            let logs = unassumed(mirror, logs, &mirrored)?;
-            let mut seen = input.match_with(mirror, &logs, first_count)?;
-            let waiting = new_partitions(&logs, &mirrored);
-            let id = copier.group.topic_id(topic)?;
-            let mut gaps = BTreeMap::new();
-            for log in &logs {
-                let seen = seen.remove(&log.partition).unwrap_or_default();
-                let missing = input.missing(&seen);
-                let committed = mirrored.get(&log.partition).map(|(offset, _)| *offset);
-                if request.since.is_none() && input.may_be_skipped(&seen, &missing, committed) {
-                    unclear.get_or_insert_with(|| format!("{topic}/{}", log.partition));
-                }
-                let last = seen
-                    .iter()
-                    .rfind(|record| record.copied.is_some())
-                    .map(|record| record.offset);
-                let first = missing.iter().find(|offset| Some(**offset) > last);
-                // A task verifies only the records that its source has when it starts. The copier does
-                // not read a topic with a prefix.
-                let copies_all =
-                    pipeline.policy.verifies() || has_old_origins || mirror.has_prefix();
-                let next = match first {
-                    Some(first) if !copies_all => *first,
-                    Some(_) | None => log.to,
-                };
-                let until = if waiting.contains(&log.partition) {
-                    next
-                } else {
-                    log.to
-                };
-                let mark = CopyMark {
-                    topic: id,
-                    first_count,
-                    until: (!waiting.is_empty()).then_some(until),
-                };
-                let offsets = copier.offsets.entry(topic.clone()).or_default();
-                offsets.insert(log.partition, (next, mark.to_string()));
-                gaps.insert(log.partition, (missing, next));
-            }
-            let from_gap = |log: &OffsetRange| {
-                let from = *gaps.get(&log.partition)?.0.first()?;
-                Some(OffsetRange {
-                    from,
-                    ..log.clone()
-                })
-            };
-            let (new, old): (Vec<_>, Vec<_>) = logs
-                .iter()
-                .filter_map(from_gap)
-                .partition(|range| waiting.contains(&range.partition));
-            for logs in [old, new] {
-                client.logs.read(&logs, |partition, record| {
-                    let offset = record.offset;
-                    let gap = gaps.get(&partition);
-                    if let Some((_, next)) = gap.filter(|(missing, _)| missing.contains(&offset)) {
-                        let origin = origin_of(&old_name, partition, &record);
-                        let (task, copy) = match FailureCopy::of(&record, &pipeline.policy) {
-                            Some(mut failure) => {
-                                if has_old_origins {
-                                    failure.distrust_origin();
-                                }
-                                (failure.task(partitions), failure.into_record(origin))
-                            }
-                            None => (
-                                input.place(&origin, record.key.as_deref(), first_count),
-                                copy_of(origin, record),
-                            ),
-                        };
-                        let copy = copier.add(mirror, &mut versions, task, copy);
-                        if offset < *next {
-                            copier.copies.push((task, copy));
-                        }
-                    }
-                    ControlFlow::Continue(())
-                })?;
-            }
-            copier
-                .mirrored
-                .insert(topic.clone(), (logs.len(), mirrored));
+            let found =
+                copier.plan_topic(mirror, request, (topic, logs), &mut input, &mut versions)?;
+            unclear = unclear.or(found);
         }
         if mirror.has_prefix() {
             copier.start_local_topics(mirror, sources, &input)?;
@@ -212,6 +131,103 @@ impl<'a> Copier<'a> {
             ));
         }
         Ok(Some(copier))
+    }
+
+    /// Finds the missing records of one source topic, and where the copier continues in it.
+    ///
+    /// Returns the first partition with old records that `start` may have skipped.
+    fn plan_topic(
+        &mut self,
+        mirror: &Mirror<'_>,
+        request: &FailoverRequest,
+        (topic, logs): (&TopicName, &[OffsetRange]),
+        input: &mut Input,
+        versions: &mut Versions<'_>,
+    ) -> Result<Option<String>, DlqError> {
+        let pipeline = &mirror.client.pipeline;
+        // The copier would read the records that failures name at offsets of the old cluster.
+        let has_old_origins = pipeline.policy.consumer.is_some() && !request.offsets_preserved;
+        let mut unclear = None;
+        let mirrored = offsets_of(&self.group, logs)?;
+        let old_name = mirror.old_name(topic);
+        let first_count = input.first_count(&old_name, logs.len(), &mirrored);
+        let logs = unassumed(mirror, logs, &mirrored)?;
+        let mut seen = input.match_with(mirror, &logs, first_count)?;
+        let waiting = new_partitions(&logs, &mirrored);
+        let id = self.group.topic_id(topic)?;
+        let mut gaps = BTreeMap::new();
+        for log in &logs {
+            let seen = seen.remove(&log.partition).unwrap_or_default();
+            let missing = input.missing(&seen);
+            let committed = mirrored.get(&log.partition).map(|(offset, _)| *offset);
+            if request.since.is_none() && input.may_be_skipped(&seen, &missing, committed) {
+                unclear.get_or_insert_with(|| format!("{topic}/{}", log.partition));
+            }
+            let last = seen
+                .iter()
+                .rfind(|record| record.copied.is_some())
+                .map(|record| record.offset);
+            let first = missing.iter().find(|offset| Some(**offset) > last);
+            // A task verifies only the records that its source has when it starts. The copier does
+            // not read a topic with a prefix.
+            let copies_all = pipeline.policy.verifies() || has_old_origins || mirror.has_prefix();
+            let next = match first {
+                Some(first) if !copies_all => *first,
+                Some(_) | None => log.to,
+            };
+            let until = if waiting.contains(&log.partition) {
+                next
+            } else {
+                log.to
+            };
+            let mark = CopyMark {
+                topic: id,
+                first_count,
+                until: (!waiting.is_empty()).then_some(until),
+            };
+            let offsets = self.offsets.entry(topic.clone()).or_default();
+            offsets.insert(log.partition, (next, mark.to_string()));
+            gaps.insert(log.partition, (missing, next));
+        }
+        let from_gap = |log: &OffsetRange| {
+            let from = *gaps.get(&log.partition)?.0.first()?;
+            Some(OffsetRange {
+                from,
+                ..log.clone()
+            })
+        };
+        let (new, old): (Vec<_>, Vec<_>) = logs
+            .iter()
+            .filter_map(from_gap)
+            .partition(|range| waiting.contains(&range.partition));
+        for logs in [old, new] {
+            mirror.client.logs.read(&logs, |partition, record| {
+                let offset = record.offset;
+                let gap = gaps.get(&partition);
+                if let Some((_, next)) = gap.filter(|(missing, _)| missing.contains(&offset)) {
+                    let origin = origin_of(&old_name, partition, &record);
+                    let (task, copy) = match FailureCopy::of(&record, &pipeline.policy) {
+                        Some(mut failure) => {
+                            if has_old_origins {
+                                failure.distrust_origin();
+                            }
+                            (failure.task(input.partitions), failure.into_record(origin))
+                        }
+                        None => (
+                            input.place(&origin, record.key.as_deref(), first_count),
+                            copy_of(origin, record),
+                        ),
+                    };
+                    let copy = self.add(mirror, versions, task, copy);
+                    if offset < *next {
+                        self.copies.push((task, copy));
+                    }
+                }
+                ControlFlow::Continue(())
+            })?;
+        }
+        self.mirrored.insert(topic.clone(), (logs.len(), mirrored));
+        Ok(unclear)
     }
 
     /// Starts the source topics of this cluster at their beginnings, behind their mirrored records.

@@ -4,7 +4,7 @@
 //! would keep label sets for tens of thousands of series.
 
 use std::borrow::{Borrow, Cow};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use prometheus::TextEncoder;
@@ -12,7 +12,8 @@ use prometheus::proto::{Gauge, LabelPair, Metric, MetricFamily, MetricType};
 
 use crate::lag::cache::HeartbeatCache;
 use crate::lag::incident::IncidentKind;
-use crate::lag::report::{Cases, KeyStateReport, Lag, LagNumbers, PipelineLag};
+use crate::lag::problems::Problem;
+use crate::lag::report::{KeyStateReport, Lag, LagNumbers, PipelineLag};
 use crate::lag::sources::SourcesLag;
 use crate::lag::state::PipelineState;
 use crate::lag::stops::StoppedKeys;
@@ -306,138 +307,187 @@ pub(super) struct Exposition<'a> {
 
 impl fmt::Display for Exposition<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut pipelines = Vec::new();
-        let mut partitions = Vec::new();
-        let mut compat = Vec::new();
-        let mut tasks = Vec::new();
-        let mut states = Vec::new();
-        let mut cases = Vec::new();
-        let mut incidents = Vec::new();
-        let mut stops = Vec::new();
-        let mut tenants = Vec::new();
-        let mut sources = Vec::new();
-        let mut topics = Vec::new();
-        let mut troubles = Vec::new();
-        let mut problems = BTreeMap::new();
+        let mut series = Series::default();
         for pipeline in &self.lag.pipelines {
-            let of = labels(&[("app", &self.lag.app), ("pipeline", &pipeline.pipeline)]);
-            let with = |further: &[(&'static str, &str)]| [of.clone(), labels(further)].concat();
-            let own = self.own.map(|board| board.own_tasks(&pipeline.pipeline));
-            let is_shown = |task| own.as_ref().is_none_or(|own| own.contains(&task));
-            for lane in &pipeline.lanes {
-                for one in lane.partitions.iter().filter(|one| is_shown(one.partition)) {
-                    let group = &pipeline.group;
-                    let topic = &lane.topic;
-                    let number = &one.partition.to_string();
-                    partitions.push((
-                        with(&[("lane", &lane.lane), ("partition", number)]),
-                        &one.numbers,
-                    ));
-                    if self.compat {
-                        compat.push((
-                            labels(&[("group", group), ("topic", topic), ("partition", number)]),
-                            Cow::Borrowed(&one.numbers),
-                        ));
-                    }
-                }
-            }
-            if let Some(all) = &pipeline.sources {
-                sources.push((of.clone(), all));
-                // One process exports these, so that a sum over all processes is right. The owner
-                // of task 0 runs the copier.
-                if is_shown(0) {
-                    partitions.push((
-                        with(&[("lane", "uncopied"), ("partition", "all")]),
-                        &all.uncopied,
-                    ));
-                    topics.extend(
-                        all.topics
-                            .iter()
-                            .take(MAX_TOPICS)
-                            .map(|one| (with(&[("topic", &one.topic)]), &one.uncopied)),
-                    );
-                    troubles.extend(all.in_trouble().take(MAX_TOPICS).map(|(topic, trouble)| {
-                        (with(&[("topic", topic), ("trouble", trouble.as_str())]), ())
-                    }));
-                    if self.compat {
-                        compat.extend(compat_series(all));
-                    }
-                }
-            }
-            let held = pipeline.held.iter().filter(|held| is_shown(held.partition));
-            tasks.extend(
-                held.map(|held| (with(&[("partition", &held.partition.to_string())]), held)),
-            );
-            let place = |state| {
-                pipeline
-                    .findings
-                    .iter()
-                    .position(|finding| finding.state == state)
+            let scope = Scope {
+                labels: labels(&[("app", &self.lag.app), ("pipeline", &pipeline.pipeline)]),
+                own_tasks: self.own.map(|board| board.own_tasks(&pipeline.pipeline)),
+                compat: self.compat,
             };
-            states.extend(
-                PipelineState::ALL.map(|state| (with(&[("state", state.as_str())]), place(state))),
-            );
-            let incident = pipeline.incident.as_ref().map(|incident| incident.kind);
-            incidents.extend(
-                IncidentKind::ALL
-                    .map(|kind| (with(&[("kind", kind.as_str())]), incident == Some(kind))),
-            );
-            if let Some(Cases {
-                states,
-                oldest_seconds,
-                ..
-            }) = &pipeline.cases
-            {
-                let of_state = |(state, count): (&&str, &u64)| {
-                    (
-                        with(&[("state", state)]),
-                        (*count, oldest_seconds.get(state).copied()),
-                    )
-                };
-                cases.extend(states.iter().map(of_state));
+            series.add_partitions(&scope, pipeline);
+            if let Some(sources) = &pipeline.sources {
+                series.add_sources(&scope, sources);
             }
-            for (rank, tenant) in (1..).zip(pipeline.tenants.iter().flat_map(|all| &all.top)) {
-                let name = tenant
-                    .name
-                    .as_ref()
-                    .map_or_else(|| format!("#{rank}"), |name| name.as_str().to_owned());
-                tenants.push((with(&[("tenant", &name)]), tenant));
+            series.add_states(&scope, pipeline);
+            series.add_pipeline(&scope, pipeline);
+            let problems = self.lag.problems.iter();
+            let problems = problems.filter(|problem| problem.affects(&pipeline.pipeline));
+            for problem in problems.take(MAX_PROBLEMS) {
+                series.add_problem(&scope, problem);
             }
-            let found = self
-                .lag
-                .problems
-                .iter()
-                .filter(|one| one.affects(&pipeline.pipeline));
-            for one in found.take(MAX_PROBLEMS) {
-                let kind = one.kind.as_str();
-                let party_kind = one.party.kind.as_str();
-                let party = one.party.name.as_deref().unwrap_or("(hidden)");
-                let labels = with(&[("kind", kind), ("party_kind", party_kind), ("party", party)]);
-                // Parties with hidden names share a series.
-                *problems.entry(labels).or_insert(false) |= one.needs_attention;
-            }
-            // Only workers know the stopped keys.
-            if !pipeline.workers.is_empty() {
-                stops.push((
-                    of.clone(),
-                    pipeline.stopped_keys.clone().unwrap_or_default(),
-                ));
-            }
-            pipelines.push((of, pipeline));
         }
-        write(f, &OF_PARTITION, &partitions)?;
-        write(f, &COMPAT, &compat)?;
-        write(f, &OF_TASK, &tasks)?;
-        write(f, &OF_PIPELINE, &pipelines)?;
-        write(f, &OF_STOPS, &stops)?;
-        write(f, &OF_TENANT, &tenants)?;
-        write(f, &OF_SOURCES, &sources)?;
-        write(f, &OF_SOURCE_TOPIC, &topics)?;
-        write(f, &OF_SOURCE_TROUBLE, &troubles)?;
-        write(f, &OF_CASES, &cases)?;
-        write(f, &OF_INCIDENT, &incidents)?;
-        write(f, &OF_PROBLEM, &Vec::from_iter(problems))?;
-        write(f, &OF_STATE, &states)
+        series.write(f)
+    }
+}
+
+/// What all series of one pipeline share.
+struct Scope {
+    labels: Labels,
+    /// If set, only these tasks get series.
+    own_tasks: Option<BTreeSet<i32>>,
+    compat: bool,
+}
+
+impl Scope {
+    fn with(&self, further: &[(&'static str, &str)]) -> Labels {
+        [self.labels.clone(), labels(further)].concat()
+    }
+
+    fn shows(&self, task: i32) -> bool {
+        self.own_tasks
+            .as_ref()
+            .is_none_or(|own| own.contains(&task))
+    }
+}
+
+/// The series of all pipelines, by their group of families.
+#[derive(Default)]
+struct Series<'a> {
+    pipelines: Vec<(Labels, &'a PipelineLag)>,
+    partitions: Vec<(Labels, &'a LagNumbers)>,
+    compat: Vec<(Labels, Cow<'a, LagNumbers>)>,
+    tasks: Vec<(Labels, &'a KeyStateReport)>,
+    states: Vec<(Labels, Option<usize>)>,
+    cases: Vec<(Labels, (u64, Option<f64>))>,
+    incidents: Vec<(Labels, bool)>,
+    stops: Vec<(Labels, StoppedKeys)>,
+    tenants: Vec<(Labels, &'a TenantReport)>,
+    sources: Vec<(Labels, &'a SourcesLag)>,
+    topics: Vec<(Labels, &'a LagNumbers)>,
+    troubles: Vec<(Labels, ())>,
+    problems: BTreeMap<Labels, bool>,
+}
+
+impl<'a> Series<'a> {
+    fn add_partitions(&mut self, scope: &Scope, pipeline: &'a PipelineLag) {
+        for lane in &pipeline.lanes {
+            for one in lane
+                .partitions
+                .iter()
+                .filter(|one| scope.shows(one.partition))
+            {
+                let group = &pipeline.group;
+                let topic = &lane.topic;
+                let number = &one.partition.to_string();
+                self.partitions.push((
+                    scope.with(&[("lane", &lane.lane), ("partition", number)]),
+                    &one.numbers,
+                ));
+                if scope.compat {
+                    self.compat.push((
+                        labels(&[("group", group), ("topic", topic), ("partition", number)]),
+                        Cow::Borrowed(&one.numbers),
+                    ));
+                }
+            }
+        }
+        for held in pipeline
+            .held
+            .iter()
+            .filter(|held| scope.shows(held.partition))
+        {
+            let labels = scope.with(&[("partition", &held.partition.to_string())]);
+            self.tasks.push((labels, held));
+        }
+    }
+
+    fn add_sources(&mut self, scope: &Scope, sources: &'a SourcesLag) {
+        self.sources.push((scope.labels.clone(), sources));
+        // One process exports the rest, so that a sum over all processes is right. The owner of
+        // task 0 runs the copier.
+        if !scope.shows(0) {
+            return;
+        }
+        let labels = scope.with(&[("lane", "uncopied"), ("partition", "all")]);
+        self.partitions.push((labels, &sources.uncopied));
+        for topic in sources.topics.iter().take(MAX_TOPICS) {
+            let labels = scope.with(&[("topic", &topic.topic)]);
+            self.topics.push((labels, &topic.uncopied));
+        }
+        for (topic, trouble) in sources.in_trouble().take(MAX_TOPICS) {
+            let labels = scope.with(&[("topic", topic), ("trouble", trouble.as_str())]);
+            self.troubles.push((labels, ()));
+        }
+        if scope.compat {
+            self.compat.extend(compat_series(sources));
+        }
+    }
+
+    /// Every state and every kind of incident has a series, whether or not it applies.
+    fn add_states(&mut self, scope: &Scope, pipeline: &PipelineLag) {
+        for state in PipelineState::ALL {
+            let place = pipeline
+                .findings
+                .iter()
+                .position(|finding| finding.state == state);
+            self.states
+                .push((scope.with(&[("state", state.as_str())]), place));
+        }
+        let incident = pipeline.incident.as_ref().map(|incident| incident.kind);
+        for kind in IncidentKind::ALL {
+            let labels = scope.with(&[("kind", kind.as_str())]);
+            self.incidents.push((labels, incident == Some(kind)));
+        }
+    }
+
+    /// Adds the pipeline itself, and its cases, tenants and stopped keys.
+    fn add_pipeline(&mut self, scope: &Scope, pipeline: &'a PipelineLag) {
+        self.pipelines.push((scope.labels.clone(), pipeline));
+        if let Some(cases) = &pipeline.cases {
+            for (state, count) in &cases.states {
+                let oldest = cases.oldest_seconds.get(state).copied();
+                self.cases
+                    .push((scope.with(&[("state", state)]), (*count, oldest)));
+            }
+        }
+        for (rank, tenant) in (1..).zip(pipeline.tenants.iter().flat_map(|all| &all.top)) {
+            let name = tenant
+                .name
+                .as_ref()
+                .map_or_else(|| format!("#{rank}"), |name| name.as_str().to_owned());
+            self.tenants
+                .push((scope.with(&[("tenant", &name)]), tenant));
+        }
+        // Only workers know the stopped keys.
+        if !pipeline.workers.is_empty() {
+            let stopped = pipeline.stopped_keys.clone().unwrap_or_default();
+            self.stops.push((scope.labels.clone(), stopped));
+        }
+    }
+
+    fn add_problem(&mut self, scope: &Scope, problem: &Problem) {
+        let kind = problem.kind.as_str();
+        let party_kind = problem.party.kind.as_str();
+        let party = problem.party.name.as_deref().unwrap_or("(hidden)");
+        let labels = scope.with(&[("kind", kind), ("party_kind", party_kind), ("party", party)]);
+        // Parties with hidden names share a series.
+        *self.problems.entry(labels).or_insert(false) |= problem.needs_attention;
+    }
+
+    fn write(self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write(f, &OF_PARTITION, &self.partitions)?;
+        write(f, &COMPAT, &self.compat)?;
+        write(f, &OF_TASK, &self.tasks)?;
+        write(f, &OF_PIPELINE, &self.pipelines)?;
+        write(f, &OF_STOPS, &self.stops)?;
+        write(f, &OF_TENANT, &self.tenants)?;
+        write(f, &OF_SOURCES, &self.sources)?;
+        write(f, &OF_SOURCE_TOPIC, &self.topics)?;
+        write(f, &OF_SOURCE_TROUBLE, &self.troubles)?;
+        write(f, &OF_CASES, &self.cases)?;
+        write(f, &OF_INCIDENT, &self.incidents)?;
+        write(f, &OF_PROBLEM, &Vec::from_iter(self.problems))?;
+        write(f, &OF_STATE, &self.states)
     }
 }
 

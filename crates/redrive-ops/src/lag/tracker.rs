@@ -157,26 +157,7 @@ impl Tracker {
             let mut found = peek(wanted);
             self.deferred.learn(reading, &mut found);
             self.learn(found, *now);
-            let mut backlogs = BTreeMap::new();
-            let mut lanes: Vec<Lane> = reading.partitions.keys().copied().collect();
-            lanes.sort_by_key(|lane| {
-                (
-                    *lane == Lane::Control,
-                    *lane == Lane::Replay,
-                    pipeline.policy.delay_of(*lane),
-                )
-            });
-            let mut reports = Vec::new();
-            for lane in lanes {
-                let found = self.lane(sample, lane, &mut backlogs);
-                inputs.can_expire |= found.numbers.due > 0
-                    && reading.retention.get(&lane) != Some(&Retention::Never);
-                inputs.lacks_retention |=
-                    found.numbers.due > 0 && !reading.retention.contains_key(&lane);
-                reports.push((lane, found));
-            }
-            lag.jobs = self.jobs.report(sample, &mut reports);
-            lag.lanes = reports.into_iter().map(|(_, found)| found).collect();
+            let backlogs = self.report_lanes(sample, &mut inputs, &mut lag);
             inputs.is_full = lag.waits_for_max_open();
             inputs.is_halted = !reading.tasks().all(|task| live_workers.works_on(task));
             // One full partition of the input topic can hold up every source topic.
@@ -198,17 +179,7 @@ impl Tracker {
                 .map(|lane| lane.numbers)
                 .chain(lag.sources.as_ref().map(|sources| sources.uncopied))
                 .reduce(LagNumbers::and);
-            let lost = reading
-                .marks
-                .iter()
-                .filter_map(|(task, mark)| Some((task.0, mark.lost?)));
-            self.losses = lost
-                .map(|(partition, lost)| LossReport {
-                    partition,
-                    records: lost.records,
-                    at: lost.at.as_millis(),
-                })
-                .collect();
+            self.losses = losses_in(reading);
             lag.forecast = self.trend.forecast(
                 now.mono,
                 backlogs,
@@ -216,21 +187,7 @@ impl Tracker {
                 live_workers,
                 lag.together.as_ref().and_then(|all| all.rate),
             );
-            // Jobs end in bursts, so the rates of ten seconds predict nothing.
-            if let Some(forecast) = &mut lag.forecast
-                && inputs.is_full
-            {
-                forecast.drain_seconds = None;
-            }
-            let pace = lag
-                .forecast
-                .filter(|pace| !pace.keeps_up && !inputs.is_halted && !inputs.is_full);
-            // One tenant's backlog can grow on purpose. Its age decides whether it is at risk.
-            let LagNumbers { due, deferred, .. } = lag.total.unwrap_or_default();
-            self.learnt.saw_growth = self.trend.has_grown(now.mono, due - deferred, pace);
-            inputs.has_grown =
-                self.learnt.saw_growth || pace.is_some() && live_workers.saw_growth();
-
+            self.judge_pace(sample, &mut inputs, &mut lag);
             inputs.unknown = inputs.unknown.or(self.unheard(sample));
         } else if inputs.unknown.is_none() {
             inputs.unknown = Some(format!("there is no topic `{}`", pipeline.source));
@@ -238,6 +195,62 @@ impl Tracker {
         lag.losses.clone_from(&self.losses);
         self.judge(sample, &inputs, &mut lag);
         lag
+    }
+
+    /// Sets the lanes and the jobs of the report. Returns the backlog of each task.
+    fn report_lanes(
+        &mut self,
+        sample: &PipelineSample<'_>,
+        inputs: &mut StateInputs,
+        lag: &mut PipelineLag,
+    ) -> BTreeMap<Partition, TaskBacklog> {
+        let PipelineSample {
+            pipeline, reading, ..
+        } = sample;
+        let mut backlogs = BTreeMap::new();
+        let mut lanes: Vec<Lane> = reading.partitions.keys().copied().collect();
+        lanes.sort_by_key(|lane| {
+            (
+                *lane == Lane::Control,
+                *lane == Lane::Replay,
+                pipeline.policy.delay_of(*lane),
+            )
+        });
+        let mut reports = Vec::new();
+        for lane in lanes {
+            let found = self.lane(sample, lane, &mut backlogs);
+            inputs.can_expire |=
+                found.numbers.due > 0 && reading.retention.get(&lane) != Some(&Retention::Never);
+            inputs.lacks_retention |=
+                found.numbers.due > 0 && !reading.retention.contains_key(&lane);
+            reports.push((lane, found));
+        }
+        lag.jobs = self.jobs.report(sample, &mut reports);
+        lag.lanes = reports.into_iter().map(|(_, found)| found).collect();
+        backlogs
+    }
+
+    /// Decides whether the forecast has a drain time, and whether the backlog has grown.
+    fn judge_pace(
+        &mut self,
+        sample: &PipelineSample<'_>,
+        inputs: &mut StateInputs,
+        lag: &mut PipelineLag,
+    ) {
+        // Jobs end in bursts, so the rates of ten seconds predict nothing.
+        if let Some(forecast) = &mut lag.forecast
+            && inputs.is_full
+        {
+            forecast.drain_seconds = None;
+        }
+        let pace = lag
+            .forecast
+            .filter(|pace| !pace.keeps_up && !inputs.is_halted && !inputs.is_full);
+        // One tenant's backlog can grow on purpose. Its age decides whether it is at risk.
+        let LagNumbers { due, deferred, .. } = lag.total.unwrap_or_default();
+        self.learnt.saw_growth = self.trend.has_grown(sample.now.mono, due - deferred, pace);
+        inputs.has_grown =
+            self.learnt.saw_growth || pace.is_some() && sample.live_workers.saw_growth();
     }
 
     /// Sets the states, with what earlier reports have shown.
@@ -655,4 +668,18 @@ impl PipelineSample<'_> {
 /// A producer may omit the timestamp.
 pub(super) const fn is_set(stamp: Timestamp) -> bool {
     stamp.as_millis() > 0
+}
+
+/// The losses that the commit marks record.
+fn losses_in(reading: &OffsetSnapshot) -> Vec<LossReport> {
+    let lost = reading
+        .marks
+        .iter()
+        .filter_map(|(task, mark)| Some((task.0, mark.lost?)));
+    lost.map(|(partition, lost)| LossReport {
+        partition,
+        records: lost.records,
+        at: lost.at.as_millis(),
+    })
+    .collect()
 }

@@ -132,26 +132,6 @@ impl<'a> LiveWorkers<'a> {
                 .map(|(task, _)| task)
                 .collect()
         };
-        // An owner knows of a pause only once it has loaded the task's state.
-        let has_state = |news: &TaskHeartbeat| {
-            !news.restoring
-                && !news
-                    .blocked
-                    .iter()
-                    .any(|by| by == BlockedBy::StateUnusable.as_str())
-        };
-        let pause = |task| match self
-            .owner(task)
-            .filter(|(_, news)| news.pause.is_some() || has_state(news))
-        {
-            Some((_, news)) => news.pause.clone(),
-            None => reading.marks.get(&task)?.paused.then(PauseSummary::default),
-        };
-        let paused = grouped(
-            reading
-                .tasks()
-                .filter_map(|task| Some((task.0, pause(task)?))),
-        );
         let mut tasks = grouped(self.owners.clone());
         let worker = |(name, heartbeat): (&&'a str, &&Heartbeat)| {
             WorkerReport::new(name, tasks.remove(name).unwrap_or_default(), heartbeat)
@@ -168,17 +148,7 @@ impl<'a> LiveWorkers<'a> {
         PipelineLag {
             evidence: Evidence::of(self.workers.values().copied(), &pipeline.policy),
             departed_workers: self.departed.clone(),
-            rate_per_second: self
-                .workers
-                .values()
-                .map(|heartbeat| {
-                    heartbeat
-                        .calls
-                        .shares
-                        .values()
-                        .fold(0.0, |sum, used| sum + used.per_second)
-                })
-                .reduce(|one, other| one + other),
+            rate_per_second: self.rate_per_second(),
             latency_seconds: recent
                 .iter()
                 .filter_map(|heartbeat| Some(heartbeat.latency?.recent().as_secs_f64()))
@@ -203,15 +173,7 @@ impl<'a> LiveWorkers<'a> {
                 now,
             ),
             wait_reasons: self.wait_reasons(),
-            paused: paused
-                .into_iter()
-                .map(|(PauseSummary { at, by, ticket }, tasks)| Paused {
-                    tasks,
-                    by,
-                    at,
-                    ticket,
-                })
-                .collect(),
+            paused: self.paused(reading),
             blocked: self.blocked(pipeline, reading),
             cases: cases::of(self, pipeline, reading, now),
             restoring: those(|news| news.restoring),
@@ -224,6 +186,52 @@ impl<'a> LiveWorkers<'a> {
                 .reduce(together),
             ..PipelineLag::default()
         }
+    }
+
+    fn paused(&self, reading: &OffsetSnapshot) -> Vec<Paused> {
+        // An owner knows of a pause only once it has loaded the task's state.
+        let has_state = |news: &TaskHeartbeat| {
+            !news.restoring
+                && !news
+                    .blocked
+                    .iter()
+                    .any(|by| by == BlockedBy::StateUnusable.as_str())
+        };
+        let pause = |task| match self
+            .owner(task)
+            .filter(|(_, news)| news.pause.is_some() || has_state(news))
+        {
+            Some((_, news)) => news.pause.clone(),
+            None => reading.marks.get(&task)?.paused.then(PauseSummary::default),
+        };
+        let paused = grouped(
+            reading
+                .tasks()
+                .filter_map(|task| Some((task.0, pause(task)?))),
+        );
+        paused
+            .into_iter()
+            .map(|(PauseSummary { at, by, ticket }, tasks)| Paused {
+                tasks,
+                by,
+                at,
+                ticket,
+            })
+            .collect()
+    }
+
+    /// The calls of all workers, or `None` without a worker.
+    fn rate_per_second(&self) -> Option<f64> {
+        self.workers
+            .values()
+            .map(|heartbeat| {
+                heartbeat
+                    .calls
+                    .shares
+                    .values()
+                    .fold(0.0, |sum, used| sum + used.per_second)
+            })
+            .reduce(|one, other| one + other)
     }
 
     fn held(&self, task: Partition, reading: &OffsetSnapshot, now: Timestamp) -> KeyStateReport {

@@ -649,35 +649,8 @@ impl<'a> Planner<'a, '_> {
             ..
         } = self;
         let predictions = self.unranked.predict(client, &places)?;
-        let mut index = 0..;
-        candidates.retain_mut(|candidate| {
-            match index.next().and_then(|index| predictions.get(&index)) {
-                Some(Prediction::Unordered(origin)) => {
-                    preview.leave_out(UNORDERED, || origin.to_string());
-                    return false;
-                }
-                Some(Prediction::Ranked(order)) => candidate.by_offset = Some(*order),
-                None => {}
-            }
-            true
-        });
-        let limit = order.options.limit.map_or(usize::MAX, |limit| {
-            usize::try_from(limit).unwrap_or(usize::MAX)
-        });
-        if let Some(beyond) = candidates
-            .len()
-            .checked_sub(limit)
-            .filter(|beyond| *beyond > 0)
-        {
-            candidates.sort_unstable_by_key(|candidate| {
-                (candidate.at, candidate.offset, candidate.partition)
-            });
-            candidates.truncate(limit);
-            candidates.sort_unstable_by_key(|candidate| candidate.offset);
-            preview
-                .left_out
-                .insert("limit", u64::try_from(beyond).unwrap_or(u64::MAX));
-        }
+        apply_predictions(&mut candidates, &predictions, &mut preview);
+        keep_oldest(&mut candidates, order.options.limit, &mut preview);
         let mut chosen = BTreeMap::<_, VecDeque<_>>::new();
         let mut counts = BTreeMap::<u32, u64>::new();
         let mut orders = BTreeMap::new();
@@ -757,5 +730,47 @@ impl<'a> Planner<'a, '_> {
             value: self.value,
             edit_refusal: self.edit_refusal,
         })
+    }
+}
+
+/// Leaves out the candidates whose order is unknown, and ranks the others. The predictions are by
+/// the index of the candidate.
+fn apply_predictions(
+    candidates: &mut Vec<Candidate>,
+    predictions: &BTreeMap<usize, Prediction>,
+    preview: &mut Preview,
+) {
+    let mut index = 0..;
+    candidates.retain_mut(|candidate| {
+        match index.next().and_then(|index| predictions.get(&index)) {
+            Some(Prediction::Unordered(origin)) => {
+                preview.leave_out(UNORDERED, || origin.to_string());
+                return false;
+            }
+            Some(Prediction::Ranked(order)) => candidate.by_offset = Some(*order),
+            None => {}
+        }
+        true
+    });
+}
+
+/// Leaves out the candidates beyond `--limit`.
+fn keep_oldest(candidates: &mut Vec<Candidate>, limit: Option<u64>, preview: &mut Preview) {
+    let limit = limit.map_or(usize::MAX, |limit| {
+        usize::try_from(limit).unwrap_or(usize::MAX)
+    });
+    if let Some(beyond) = candidates
+        .len()
+        .checked_sub(limit)
+        .filter(|beyond| *beyond > 0)
+    {
+        candidates.sort_unstable_by_key(|candidate| {
+            (candidate.at, candidate.offset, candidate.partition)
+        });
+        candidates.truncate(limit);
+        candidates.sort_unstable_by_key(|candidate| candidate.offset);
+        preview
+            .left_out
+            .insert("limit", u64::try_from(beyond).unwrap_or(u64::MAX));
     }
 }

@@ -9,7 +9,7 @@ use crate::keys::collect::{attempted_version, key_of};
 use redrive_core::config::policy::{Contiguous, First, Guard, OrderKey, OrderPolicy};
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::state::guard::{KeyHash, KeyHasher, Version};
-use redrive_core::state::{BadStateEntry, StateEntry, quoted_key};
+use redrive_core::state::{BadStateEntry, Held, StateEntry, quoted_key};
 use redrive_kafka::operator::state_log::StateRecord;
 
 /// The position of a record in the state topic.
@@ -211,11 +211,6 @@ impl StateVerifier {
             self.unusable.remove(&of_entry);
         }
         let here = EntryPosition { partition, offset };
-        let unreadable = |bad: BadStateEntry| StateProblem::Unreadable {
-            place: here,
-            problem: bad.to_string(),
-            quoted: quoted_key(&bad).to_vec(),
-        };
         let mut found = None;
         match StateEntry::read(key, value) {
             Ok(StateEntry::Applied { key, applied }) => {
@@ -228,35 +223,9 @@ impl StateVerifier {
             }
             Ok(StateEntry::Held {
                 key,
-                position: place,
+                position,
                 held,
-            }) => {
-                let hash = self.hasher.hash(key);
-                let at = (hash, partition, place);
-                let (before, now) = match held {
-                    Some(_) => (self.held.insert(at, offset), 1),
-                    None => (self.held.remove(&at), 0),
-                };
-                let known = self.known(key, logged, held.is_some());
-                known.held = known
-                    .held
-                    .saturating_add(now)
-                    .saturating_sub(u32::from(before.is_some()));
-                found = held.and_then(|held| match held.envelope((logged.headers)()) {
-                    Ok(envelope) if held.is_releasable(&self.order, (key, place), &envelope) => {
-                        None
-                    }
-                    Ok(_) => Some(StateProblem::Misfit {
-                        key: hash,
-                        place: here,
-                    }),
-                    Err(problem) => Some(unreadable(BadStateEntry::Held {
-                        key: key.to_vec(),
-                        place,
-                        problem: problem.to_string(),
-                    })),
-                });
-            }
+            }) => found = self.take_held(logged, key, position, held),
             Ok(StateEntry::Attempts(key)) if matches!(self.order.guard, Guard::Latest(_)) => {
                 match attempted_version(key, value) {
                     Ok(version) => {
@@ -301,10 +270,51 @@ impl StateVerifier {
             // A tombstone with an unknown key is harmless.
             Err(BadStateEntry::Key) if value.is_none() => {}
             Err(BadStateEntry::Key) => self.foreign.push(here),
-            Err(bad) => found = Some(unreadable(bad)),
+            Err(bad) => found = Some(unreadable(here, &bad)),
         }
         self.unusable
             .extend(found.map(|problem| (of_entry, (here, problem))));
+    }
+
+    /// Applies the entry of a held record, or its tombstone. Returns the problem that it has.
+    fn take_held(
+        &mut self,
+        logged: &StateRecord<'_>,
+        key: &[u8],
+        place: i64,
+        held: Option<Held<'_>>,
+    ) -> Option<StateProblem> {
+        let StateRecord {
+            partition, offset, ..
+        } = *logged;
+        let hash = self.hasher.hash(key);
+        let at = (hash, partition, place);
+        let (before, now) = match held {
+            Some(_) => (self.held.insert(at, offset), 1),
+            None => (self.held.remove(&at), 0),
+        };
+        let known = self.known(key, logged, held.is_some());
+        known.held = known
+            .held
+            .saturating_add(now)
+            .saturating_sub(u32::from(before.is_some()));
+        let held = held?;
+        let here = EntryPosition { partition, offset };
+        match held.envelope((logged.headers)()) {
+            Ok(envelope) if held.is_releasable(&self.order, (key, place), &envelope) => None,
+            Ok(_) => Some(StateProblem::Misfit {
+                key: hash,
+                place: here,
+            }),
+            Err(problem) => {
+                let bad = BadStateEntry::Held {
+                    key: key.to_vec(),
+                    place,
+                    problem: problem.to_string(),
+                };
+                Some(unreadable(here, &bad))
+            }
+        }
     }
 
     fn known(
@@ -368,46 +378,44 @@ impl StateVerifier {
                 .map(|place| (*place, StateProblem::Foreign { place: *place })),
         );
         if self.counts {
-            for ((key, partition, version), offset) in &self.held {
-                let key = *key;
-                let version = Version(*version);
-                let place = EntryPosition {
-                    partition: *partition,
-                    offset: *offset,
-                };
-                let first = self
-                    .keys
-                    .get(&key)
-                    .filter(|known| known.partition == *partition);
-                let known = first.or_else(|| self.apart.get(&(key, *partition)));
-                match known.and_then(PartitionKeyState::applied) {
-                    Some(applied) if version <= applied => {
-                        problems.push((
-                            place,
-                            StateProblem::Passed {
-                                key,
-                                place,
-                                version,
-                                applied,
-                            },
-                        ));
-                    }
-                    None if self.begins_anywhere => {
-                        problems.push((
-                            place,
-                            StateProblem::Uncounted {
-                                key,
-                                place,
-                                version,
-                            },
-                        ));
-                    }
-                    Some(_) | None => {}
-                }
-            }
+            problems.extend(
+                self.held
+                    .iter()
+                    .filter_map(|(held, offset)| self.held_problem(*held, *offset)),
+            );
         }
         problems.sort_by_key(|(place, _)| *place);
         problems.into_iter().map(|(_, problem)| problem).collect()
+    }
+
+    /// Compares a held version with the applied version of its key.
+    fn held_problem(
+        &self,
+        (key, partition, version): (KeyHash, Partition, i64),
+        offset: Offset,
+    ) -> Option<(EntryPosition, StateProblem)> {
+        let version = Version(version);
+        let place = EntryPosition { partition, offset };
+        let first = self
+            .keys
+            .get(&key)
+            .filter(|known| known.partition == partition);
+        let known = first.or_else(|| self.apart.get(&(key, partition)));
+        let problem = match known.and_then(PartitionKeyState::applied) {
+            Some(applied) if version <= applied => StateProblem::Passed {
+                key,
+                place,
+                version,
+                applied,
+            },
+            None if self.begins_anywhere => StateProblem::Uncounted {
+                key,
+                place,
+                version,
+            },
+            Some(_) | None => return None,
+        };
+        Some((place, problem))
     }
 
     fn apart(&self, key: KeyHash) -> Option<(EntryPosition, StateProblem)> {
@@ -427,6 +435,14 @@ impl StateVerifier {
         }
         let (first, _) = *places.first()?;
         Some((first, StateProblem::Apart { key, places }))
+    }
+}
+
+fn unreadable(place: EntryPosition, bad: &BadStateEntry) -> StateProblem {
+    StateProblem::Unreadable {
+        place,
+        problem: bad.to_string(),
+        quoted: quoted_key(bad).to_vec(),
     }
 }
 
