@@ -204,8 +204,8 @@ impl Deferral {
             self.postponed.remove(*offset);
             self.stored.set_body(*offset, None);
             let record = self.stored.get(*offset);
-            reduced.extend(record.map(|it| it.tenant.clone()));
-            if let Some(key) = record.and_then(|it| it.key) {
+            reduced.extend(record.map(|record| record.tenant.clone()));
+            if let Some(key) = record.and_then(|record| record.key) {
                 self.keys.remove(key, *offset);
                 gaps.push((key, *offset));
             }
@@ -221,7 +221,7 @@ impl Deferral {
             if self
                 .picked
                 .get(offset)
-                .is_none_or(|it| *it == Stage::DeferredAgain)
+                .is_none_or(|stage| *stage == Stage::DeferredAgain)
             {
                 self.unpick(*offset);
             }
