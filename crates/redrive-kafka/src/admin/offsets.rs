@@ -390,9 +390,9 @@ impl OffsetFetcher {
                 && let Ok(mark) = metadata.parse::<CommitMark>()
             {
                 reading.marks.insert(partition, mark);
-                reading
-                    .format_2
-                    .extend(mark.has_entries.then_some(partition));
+                if mark.has_entries {
+                    reading.format_2.insert(partition);
+                }
                 reading
                     .deferred
                     .extend(mark.deferred.map(|summary| (partition, summary)));
