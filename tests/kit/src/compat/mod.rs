@@ -9,3 +9,6 @@
 pub mod customers;
 pub mod release;
 pub mod scenario;
+mod upgrade_step;
+
+pub use upgrade_step::upgraded;
