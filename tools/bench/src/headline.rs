@@ -13,7 +13,7 @@ use crate::report::Wanted::{AtLeast, AtMost};
 use crate::report::{Figure, Run, Table, Wanted};
 use crate::stage::{Bench, PARTITIONS, Shape, Topic};
 use crate::tail;
-use crate::throughput::{DEFAULTS, EDITION_GOAL, LOOP_GOAL, UNCOMPRESSED};
+use crate::throughput::{DEFAULTS, LOOP_GOAL, UNCOMPRESSED};
 use crate::timed_endpoint::{CONCURRENCY, TimedEndpoint};
 use crate::value::Values;
 use crate::work::Program::{Loop, Peer, Redrive};
@@ -29,26 +29,19 @@ const HTTP_GOALS: [(Figure, Wanted); 2] = [
 ];
 
 pub(crate) fn none_fails(stage: &Bench) -> Result<Table> {
-    const FIRST_EDITION: &str = "edition 1 uncompressed";
     let mut table = Table::new(format!(
         "Peers: none fails, {}",
         stage.describe(stage.records)
     ));
     let shape = Shape::uncompressed();
-    let first_edition = Shape {
-        edition: 1,
-        ..Shape::uncompressed()
-    };
     let rows = [
         (UNCOMPRESSED, Redrive, &shape),
-        (FIRST_EDITION, Redrive, &first_edition),
         (TWO, Loop(2), &shape),
         (STREAMS, Peer(Streams), &shape),
         (SPRING, Peer(Spring), &shape),
     ];
     Work::load(stage, stage.records, Guard::Without)?.compare(&mut table, &rows)?;
     add_uncompressed_ratios(&mut table);
-    table.ratio(UNCOMPRESSED, FIRST_EDITION, &[EDITION_GOAL]);
     Ok(table)
 }
 

@@ -67,7 +67,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[derive(Parser, Debug)]
 #[command(args_override_self = true)]
 struct Options {
-    /// What is measured. The default is all but w1, w2, w4 and editions, whose main rows others have too.
+    /// What is measured. The default is all but w1, w2 and w4, whose main rows others have too.
     parts: Vec<Part>,
     /// Records of W1. Other loads are parts of it, and timed runs are shorter with fewer.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1_000..=20_000_000))]
@@ -81,7 +81,7 @@ struct Options {
     /// Where programs take turns on one source, runs only the rows whose names contain one of these.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// redrive's `workers.commit-order`, instead of the edition's default.
+    /// redrive's `workers.commit-order`, instead of the default.
     #[arg(long)]
     commit_order: Option<CommitOrder>,
     /// How often each is run; figures are medians.
@@ -116,7 +116,7 @@ enum Part {
     Headline,
     /// A backlog to nginx, beside wrk and with tenants, the offset guard or batches. Also latency at 100 records per second.
     HttpLimit,
-    /// W1 uncompressed, beside Kafka Streams, Spring Kafka, a bare loop and edition 1.
+    /// W1 uncompressed, beside Kafka Streams, Spring Kafka and a bare loop.
     PeersW1,
     /// W2 uncompressed, beside Kafka Streams, Spring Kafka and a bare loop.
     PeersW2,
@@ -138,8 +138,6 @@ enum Part {
     W4,
     /// Latency at 1,000 records per second.
     W5,
-    /// W1 in edition 2 and in edition 1.
-    Editions,
     /// Batches of 100 beside single calls: throughput.
     Batches,
     /// The same: latency at 1,000 records per second.
@@ -224,10 +222,10 @@ impl Part {
         Self::PeersTail,
     ];
 
-    /// Whether it runs if no part is named. `peers-w1` and `peers-w2` have the main rows of W1, W2
-    /// and the editions, and `batches` has that of W4.
+    /// Whether it runs if no part is named. `peers-w1` and `peers-w2` have the main rows of W1
+    /// and W2, and `batches` has that of W4.
     const fn is_default(self) -> bool {
-        !matches!(self, Self::W1 | Self::W2 | Self::W4 | Self::Editions)
+        !matches!(self, Self::W1 | Self::W2 | Self::W4)
     }
 
     /// Whether the results depend on the speed of the shared broker.
@@ -345,7 +343,6 @@ fn run(options: &Options) -> Result<()> {
             Part::Batches => tell(batches::throughput(&stage)?),
             Part::BatchLatency => tell(batches::at_rest(&stage)?),
             Part::BatchSqlite => tell(batches::with_sqlite(&stage)?),
-            Part::Editions => tell(throughput::by_edition(&stage)?),
             Part::Park => tell(throughput::parked(&stage)?),
             Part::Transactions => tell(throughput::by_transaction_size(&stage)?),
             Part::Tail => {

@@ -108,7 +108,6 @@ pub(crate) struct Shape {
     pub(crate) timeout: Option<&'static str>,
     /// Whether HTTP calls carry batches, with the default limits.
     pub(crate) batch: bool,
-    pub(crate) edition: u32,
     /// Keys with this prefix fail their first attempt.
     pub(crate) failing: Option<&'static str>,
     pub(crate) tiers: Vec<String>,
@@ -136,7 +135,6 @@ impl Default for Shape {
             url: None,
             timeout: None,
             batch: false,
-            edition: 2,
             failing: None,
             tiers: vec!["1s".to_owned()],
             guard: Guard::Without,
@@ -323,7 +321,6 @@ impl Bench {
             url,
             timeout,
             batch,
-            edition,
             failing,
             tiers,
             guard,
@@ -414,7 +411,7 @@ impl Bench {
         };
         let bootstrap: Vec<_> = bootstrap.split(',').collect();
         let mut text = format!(
-            r#"edition = {edition}
+            r#"edition = 2
 app = "{app}"
 {budget}
 kafka.bootstrap = {bootstrap:?}

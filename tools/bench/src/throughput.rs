@@ -17,9 +17,6 @@ pub(crate) const REDRIVE: &str = "redrive";
 pub(crate) const DEFAULTS: &str = "redrive defaults";
 pub(crate) const UNCOMPRESSED: &str = "redrive uncompressed";
 
-/// The goal for edition 2 against edition 1.
-pub(crate) const EDITION_GOAL: (Figure, Wanted) = (CpuSecondsPerMillion, AtMost(1.1));
-
 /// The goal for redrive without compression against loop (b).
 pub(crate) const LOOP_GOAL: (Figure, Wanted) = (RecordsPerSecond, AtLeast(0.95));
 
@@ -86,24 +83,6 @@ pub(crate) fn retried(stage: &Bench, title: &str, failing: &'static str) -> Resu
     };
     table.ratio(UNCOMPRESSED, TWO, &[goal]);
     table.ratio(DEFAULTS, UNCOMPRESSED, &[]);
-    Ok(table)
-}
-
-/// Compression is off, because its cost would hide the difference.
-pub(crate) fn by_edition(stage: &Bench) -> Result<Table> {
-    const FIRST: &str = "edition 1";
-    const SECOND: &str = "edition 2";
-    let mut table = Table::new(format!(
-        "Editions: W1 uncompressed, {}",
-        stage.describe(stage.records)
-    ));
-    let [first, second] = [1, 2].map(|edition| Shape {
-        edition,
-        ..Shape::uncompressed()
-    });
-    let rows = [(SECOND, Redrive, &second), (FIRST, Redrive, &first)];
-    Work::load(stage, stage.records, Guard::Without)?.compare(&mut table, &rows)?;
-    table.ratio(SECOND, FIRST, &[EDITION_GOAL]);
     Ok(table)
 }
 

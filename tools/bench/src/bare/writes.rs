@@ -1,5 +1,5 @@
-//! Builds the records that redrive would write, for the baseline loops. Their ids have the form of
-//! edition 2, with a hash of the value.
+//! Builds the records that redrive would write, for the baseline loops. Their ids have the default
+//! form, with a hash of the value.
 
 use std::io::Write;
 
