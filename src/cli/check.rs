@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::cli::check::edition::Upgrade;
 use crate::cli::check::footprint::TopicSummary;
 use crate::cli::per_pipeline::PerPipeline;
 use crate::cli::pipeline_of;
@@ -25,7 +24,6 @@ use redrive_topology::model::{Cleanup, HandlerSpec, OwnTopic, Pipeline, Start, T
 use redrive_topology::size::format_size;
 
 mod consumer;
-mod edition;
 mod explain;
 mod failure;
 mod footprint;
@@ -137,19 +135,11 @@ fn check(
         (Ok(topology), OutputFormat::Text) => {
             let topics = TopicSummary::of(&topology, partitions)?.to_text();
             write!(stdout, "{}{topics}", describe_topology(&topology))?;
-            if let Some(upgrade) = Upgrade::of(&topology, file, environment) {
-                write!(stdout, "{}", upgrade.to_text())?;
-            }
             Ok(CheckResult::Valid)
         }
         (Ok(topology), OutputFormat::Json) => {
-            let upgrade = Upgrade::of(&topology, file, environment);
             let topics = TopicSummary::of(&topology, partitions)?;
-            writeln!(
-                stdout,
-                "{:#}",
-                to_json(file, &topology, upgrade.as_ref(), &topics)
-            )?;
+            writeln!(stdout, "{:#}", to_json(file, &topology, &topics))?;
             Ok(CheckResult::Valid)
         }
         (Err(diagnostics), output) => {
@@ -421,12 +411,7 @@ fn format_all_units(time: Duration) -> String {
     }
 }
 
-fn to_json(
-    file: &Path,
-    topology: &Topology,
-    upgrade: Option<&Upgrade>,
-    topics: &TopicSummary,
-) -> Value {
+fn to_json(file: &Path, topology: &Topology, topics: &TopicSummary) -> Value {
     let properties = topology
         .kafka
         .properties
@@ -435,8 +420,7 @@ fn to_json(
     json!({
         "file": file.display().to_string(),
         "valid": true,
-        "edition": topology.edition.number(),
-        "edition_2": upgrade,
+        "edition": 2,
         "app": topology.app,
         "bootstrap": topology.kafka.bootstrap,
         "properties": Value::Object(properties.collect()),

@@ -101,8 +101,11 @@ impl Canary {
             Protocol::Classic => "classic",
             Protocol::Consumer => "consumer",
         };
+        // Other ids than those of an earlier, interrupted run would block the task. A static member
+        // would stay in the group after the run.
         let text = format!(
-            r#"app = "{app}"
+            r#"edition = 2
+app = "{app}"
 kafka = {{ bootstrap = {bootstrap:?}, protocol = "{protocol}" }}
 http = {{ listen = "127.0.0.1:0", admin-listen = "off" }}
 
@@ -113,7 +116,8 @@ output = "{app}.{NAME}.output"
 handler.passthrough.fail = [{{ attempts = 1, reason = "canary" }}]
 retry = {{ tiers = ["1s"], crash-limit = "off" }}
 limits = {{ breaker = "off", flood = "off" }}
-workers.transaction-timeout = "5s"
+identity.default-id = "origin"
+workers = {{ transaction-timeout = "5s", static-membership = false }}
 "#
         );
         let mut topology = Topology::compile(&text, "the canary's topology", &Process)

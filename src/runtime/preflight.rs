@@ -38,7 +38,7 @@ mod tests {
 
     fn checked(keys: &str, pipeline: &str) -> Result<(), RunError> {
         let text = format!(
-            "app = 'shop'\nkafka.bootstrap = 'localhost:9092'\n{keys}\n\
+            "edition = 2\napp = 'shop'\nkafka.bootstrap = 'localhost:9092'\n{keys}\n\
              [pipeline.orders]\nsource = 'orders'\nstart = 'latest'\nretry.tiers = ['5s']\n{pipeline}"
         );
         check(&Topology::compile(&text, "f", &Process).unwrap())

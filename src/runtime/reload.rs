@@ -76,9 +76,6 @@ impl Reload {
 }
 
 fn apply(running: &Topology, newer: &Topology, distributor: &LimitDistributor) {
-    // The default limits of another edition assume its other defaults, which need a restart.
-    let pipelines = newer.pipelines.iter();
-    let pipelines = pipelines.filter(|_| newer.edition == running.edition);
     // A tenant's whole limit in each task assumes a placement that the running copier lacks.
     let placement = |pipeline: &Pipeline| {
         pipeline
@@ -87,7 +84,7 @@ fn apply(running: &Topology, newer: &Topology, distributor: &LimitDistributor) {
             .as_ref()
             .map(|sources| sources.placement)
     };
-    let pipelines = pipelines.filter(|new| {
+    let pipelines = newer.pipelines.iter().filter(|new| {
         let mut old = running.pipelines.iter().filter(|old| old.name == new.name);
         old.all(|old| placement(old) == placement(new))
     });

@@ -386,7 +386,7 @@ mod further {
         let state = scene.test.pipeline.state.name.as_str();
         scene.test.kafka.alter(state, "cleanup.policy", "delete");
         scene.assert_refused("--accept-new-keys --yes", "`cleanup.policy` is `delete`");
-        scene.test.change(TopologyBuilder::edition_1);
+        scene.test.change(TopologyBuilder::origin_ids);
         scene.assert_refused("--accept-new-keys --yes", "the default ids are offsets");
     }
 

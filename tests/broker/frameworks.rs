@@ -19,7 +19,7 @@ mod tokens;
 use std::time::Duration;
 
 use self::app::{App, Framework};
-use self::quickstart::{Edition, Quickstart, RETRY_SCHEDULE, let_pass};
+use self::quickstart::{Quickstart, RETRY_SCHEDULE, let_pass};
 use crate::process::eventually;
 use crate::size;
 use crate::stopwatch::Stopwatch;
@@ -48,7 +48,7 @@ fn flask_gets_every_record_with_the_defaults() {
 fn a_handler_that_starts_listening_after_the_retry_schedule_gets_every_record() {
     let (tiers, late) = size::either((r#"["300ms", "700ms"]"#, 3), (r#"["5s", "15s"]"#, 40));
     let mut app = App::new(Framework::HttpServer, Duration::ZERO);
-    let pipeline = Quickstart::new(Edition::Two, &app.url())
+    let pipeline = Quickstart::new(&app.url())
         .set("retry", "tiers", tiers)
         .create();
     pipeline.send(200);
@@ -69,7 +69,7 @@ fn run(framework: Framework, always: Scenario, others: [Scenario; 2]) {
 /// Ten seconds of work are waiting when redrive starts.
 fn backlog(framework: Framework) {
     let mut app = App::new(framework, SLOW);
-    let pipeline = Quickstart::new(Edition::Two, &app.url()).create();
+    let pipeline = Quickstart::new(&app.url()).create();
     let records = framework.parallel_calls() * 100;
     pipeline.send(records);
     app.start();
@@ -84,7 +84,7 @@ fn backlog(framework: Framework) {
 /// Five graceful restarts and one SIGKILL under load.
 fn restarts(framework: Framework) {
     let mut app = App::new(framework, framework.time_per_call_under_load());
-    let pipeline = Quickstart::new(Edition::Two, &app.url()).create();
+    let pipeline = Quickstart::new(&app.url()).create();
     app.start();
     let worker = pipeline.run(0);
     let rate = framework.load();
@@ -112,7 +112,7 @@ fn restarts(framework: Framework) {
 /// The handler is down for longer than the retry schedule while records keep arriving.
 fn outage(framework: Framework) {
     let mut app = App::new(framework, framework.time_per_call_under_load());
-    let pipeline = Quickstart::new(Edition::Two, &app.url()).create();
+    let pipeline = Quickstart::new(&app.url()).create();
     app.start();
     let worker = pipeline.run(0);
     let rate = framework.load();
@@ -138,21 +138,19 @@ mod soak {
 
     #[test]
     fn a_backlog_causes_no_timeouts_in_a_handler_with_one_worker() {
-        for edition in [Edition::One, Edition::Two] {
-            // Three times what the handler can do within the timeout, or more.
-            no_call_fails(Framework::Flask, edition, 200);
-        }
+        // Three times what the handler can do within the timeout, or more.
+        no_call_fails(Framework::Flask, 200);
     }
 
     #[test]
     fn a_backlog_does_not_overflow_the_listen_queue_of_http_server() {
-        no_call_fails(Framework::HttpServer, Edition::Two, 3_000);
+        no_call_fails(Framework::HttpServer, 3_000);
     }
 
     /// A backlog with `timeout = "2s"`.
-    fn no_call_fails(framework: Framework, edition: Edition, records: usize) {
+    fn no_call_fails(framework: Framework, records: usize) {
         let mut app = App::new(framework, SLOW);
-        let pipeline = Quickstart::new(edition, &app.url())
+        let pipeline = Quickstart::new(&app.url())
             .set("handler.http", "timeout", "'2s'")
             .create();
         pipeline.send(records);
@@ -168,7 +166,7 @@ mod soak {
         assert_eq!(
             calls,
             [records, 0, 0],
-            "successful, timed-out and failed calls in {edition:?}"
+            "successful, timed-out and failed calls"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Each default of edition 1 that differs from edition 2. All other tests run edition 2.
+//! What each setting of the upgrade step in `docs/operations/editions.md` does.
 //!
 //! `identity.default-id` is tested in `frameworks::ids`.
 
@@ -22,13 +22,16 @@ use crate::topology::TopologyBuilder;
 const ECHO: Responder = |_, value| text_response(StatusCode::OK, value);
 
 fn draft(url: &str) -> TopologyBuilder {
-    let draft = TopologyBuilder::new(Kafka::shared(), 1).edition_1();
+    let draft = TopologyBuilder::new(Kafka::shared(), 1);
     draft.http(url).tiers(&["100ms"])
 }
 
-fn served(respond: Responder) -> TestPipeline {
+fn served(
+    respond: Responder,
+    change: impl FnOnce(TopologyBuilder) -> TopologyBuilder,
+) -> TestPipeline {
     let handler = serve(respond);
-    TestPipeline::of(&draft(&handler.url)).served_by(handler)
+    TestPipeline::of(&change(draft(&handler.url))).served_by(handler)
 }
 
 /// Runs until every record has its fate. Returns the class, reason and attempt of each dead letter.
@@ -44,19 +47,25 @@ fn dead_letters(test: &TestPipeline) -> Vec<String> {
 }
 
 #[test]
-fn a_call_times_out_after_five_seconds_and_is_not_repeated() {
-    let mut test = served(ECHO);
-    test.text = test.text.replace("\nhttp.timeout = \"2m\"", "");
+fn a_call_that_times_out_can_become_a_dead_letter_at_once() {
+    let handler = serve(ECHO);
+    let draft = draft(&handler.url)
+        .http_with(&handler.url, "1s", &[])
+        .retry("unknown", "'dead-letter'");
+    let test = TestPipeline::of(&draft).served_by(handler);
     test.handler().hold();
     test.produce([("key", "value")]);
     assert_eq!(dead_letters(&test), ["unknown timeout 1"]);
     let detail = test.dead_letters()[0].text("redrive-detail");
-    assert!(detail.contains("5s"), "{detail}");
+    assert!(detail.contains("1s"), "{detail}");
 }
 
 #[test]
-fn the_statuses_of_a_wrong_deployment_are_permanent() {
-    let test = served(|_, value| text_response(StatusCode::from_bytes(&value).unwrap(), ""));
+fn without_transient_statuses_those_of_a_wrong_deployment_are_permanent() {
+    let test = served(
+        |_, value| text_response(StatusCode::from_bytes(&value).unwrap(), ""),
+        |draft| draft.retry("transient-statuses", "[]"),
+    );
     let statuses = ["401", "403", "404", "405", "409", "415"];
     test.produce(statuses.map(|status| ("key", status)));
     assert_eq!(
@@ -67,18 +76,18 @@ fn the_statuses_of_a_wrong_deployment_are_permanent() {
 
 #[test]
 fn without_a_circuit_breaker_refused_connections_use_attempts() {
-    let test = TestPipeline::of(&draft(&format!(
-        "http://{}/",
-        Probes::on_free_port().address()
-    )));
+    let url = format!("http://{}/", Probes::on_free_port().address());
+    let test = TestPipeline::of(&draft(&url).key("limits.breaker", "'off'"));
     test.send_words(50, |_| "order");
     assert_eq!(dead_letters(&test), ["transient exhausted 2"; 50]);
 }
 
 #[test]
-fn a_circuit_breaker_counts_every_transient_failure() {
-    let mut test = served(|_, _| text_response(StatusCode::INTERNAL_SERVER_ERROR, ""));
-    test.change(|draft| draft.key("limits.breaker", "{}"));
+fn a_circuit_breaker_can_count_every_transient_failure() {
+    let test = served(
+        |_, _| text_response(StatusCode::INTERNAL_SERVER_ERROR, ""),
+        |draft| draft.key("limits.breaker.counts", "'failures'"),
+    );
     test.send_words(200, |_| "order");
     let (_process, log) = test.run_captured(0);
     eventually("the circuit breaker opens", || {
@@ -87,8 +96,8 @@ fn a_circuit_breaker_counts_every_transient_failure() {
 }
 
 #[test]
-fn a_slow_call_delays_the_commits_of_its_whole_partition() {
-    let test = served(ECHO);
+fn in_partition_order_a_slow_call_delays_the_commits_of_its_whole_partition() {
+    let test = served(ECHO, |draft| draft.workers("commit-order", "'partition'"));
     test.handler().hold_only("slow");
     test.produce(["first", "slow", "last"].map(|text| (text, text)));
     let process = test.run(0);
@@ -105,21 +114,20 @@ fn a_slow_call_delays_the_commits_of_its_whole_partition() {
 }
 
 #[test]
-fn a_shutdown_waits_twenty_seconds_for_a_running_call() {
-    let test = served(ECHO);
-    assert_eq!(test.pipeline.policy.flow.drain, Duration::from_secs(20));
+fn a_shutdown_waits_the_drain_time_for_a_running_call() {
+    let test = served(ECHO, |draft| draft.drain("3s"));
     test.handler().hold();
     test.produce([("key", "value")]);
     let process = test.run(0);
     eventually("the call runs", || test.handler().unanswered() == 1);
     let clock = Stopwatch::start();
     assert_eq!(process.end().code(), Some(0));
-    assert!(clock.seconds() >= 20.0, "{} s", clock.seconds());
+    assert!(clock.seconds() >= 3.0, "{} s", clock.seconds());
 }
 
 #[test]
-fn a_restarted_process_joins_the_group_as_a_new_member() {
-    let test = served(ECHO);
+fn without_static_membership_a_restarted_process_joins_the_group_as_a_new_member() {
+    let test = served(ECHO, TopologyBuilder::dynamic);
     let count = || members(test.kafka, &test.pipeline.group).len();
     let process = test.run(0);
     test.produce([("key", "value")]);
@@ -132,10 +140,14 @@ fn a_restarted_process_joins_the_group_as_a_new_member() {
 }
 
 #[test]
-fn a_cloud_event_is_wrapped_and_its_output_copies_its_headers() {
+fn a_cloud_event_can_be_wrapped_and_its_output_can_copy_its_headers() {
     let respond = |_| ready(answer(200, &["content-type: text/csv"], b"done"));
     let server = runtime().block_on(Server::start(respond));
-    let test = TestPipeline::of(&draft(&server.url));
+    let draft = draft(&server.url)
+        .origin_ids()
+        .handler_key("cloudevents = 'wrap'")
+        .handler_key("output-headers = 'copy'");
+    let test = TestPipeline::of(&draft);
     let headers = [
         ("ce_specversion", "1.0"),
         ("ce_id", "own"),

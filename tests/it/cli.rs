@@ -7,6 +7,7 @@ use std::process::{Command, Output, Stdio};
 use tempfile::TempDir;
 
 const TOPOLOGY: &str = r#"
+edition = 2
 app = "shop"
 [kafka]
 bootstrap = ["127.0.0.1:1"]

@@ -58,7 +58,7 @@ impl Lab {
         };
         let registry = format!("[schema-registry]\nurls = {urls:?}\n{timeout}\n{of_registry}");
         let text = format!(
-            "app = \"shop\"\nkafka.bootstrap = [\"k:1\"]\n{}\n[pipeline.p]\nsource = \"s\"\nstart = \"latest\"\n\
+            "edition = 2\napp = \"shop\"\nkafka.bootstrap = [\"k:1\"]\n{}\n[pipeline.p]\nsource = \"s\"\nstart = \"latest\"\n\
              {handler}\nretry.tiers = [\"5s\"]\n{keys}",
             if urls.is_empty() { "" } else { &registry },
         );
@@ -82,7 +82,7 @@ impl Lab {
     /// Builds the codec as a worker does, with the settings that only the topology file has.
     fn of_worker(keys: &str, registry: &registry::Stub) -> Self {
         let text = format!(
-            "app = 'a'\nkafka.bootstrap = 'k:1'\nschema-registry = {{ urls = '{}', timeout = '1m' }}\n\
+            "edition = 2\napp = 'a'\nkafka.bootstrap = 'k:1'\nschema-registry = {{ urls = '{}', timeout = '1m' }}\n\
              [pipeline.p]\nsource = 's'\nstart = 'latest'\nhandler.passthrough.body = 'json'\n\
              retry.tiers = []\n{keys}",
             registry.url

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::cli::{ended, file, redrive};
 
 const SHOP: &str = r#"
+edition = 2
 app = "shop"
 kafka.bootstrap = "127.0.0.1:1"
 [pipeline.orders]

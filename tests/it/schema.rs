@@ -8,6 +8,7 @@ use std::process::Command;
 use std::sync::LazyLock;
 
 use jsonschema::Validator;
+use redrive_testkit::compat::upgraded;
 use redrive_topology::code::Code;
 use redrive_topology::diagnostic::Diagnostic;
 use redrive_topology::environment::{Environment, Unreadable};
@@ -143,6 +144,7 @@ fn topology_with(path: &[String], value: &Value) -> Value {
         "latest"
     };
     let mut topology = json!({
+        "edition": 2,
         "app": "shop",
         "kafka": { "bootstrap": "localhost:9092" },
         "tracing": { "endpoint": "http://localhost" },
@@ -191,6 +193,11 @@ fn every_shipped_topology_validates() {
     ] {
         for file in files(&project.join(folder)) {
             let text = fs::read_to_string(project.join(folder).join(&file)).unwrap();
+            let text = if folder == "topology" {
+                text
+            } else {
+                upgraded(&text)
+            };
             assert_eq!(
                 violations(&text.parse().unwrap()),
                 [""; 0],
@@ -302,7 +309,7 @@ fn the_schema_and_the_compiler_agree_on_the_type_of_every_key() {
 fn underscores_and_any_letter_case_validate_and_are_still_checked() {
     let topology = |retry: &str| {
         let text = format!(
-            "app = 'shop'\nkafka.bootstrap = 'a:1'\nschema_registry.urls = 'http://a'\n\
+            "edition = 2\napp = 'shop'\nkafka.bootstrap = 'a:1'\nschema_registry.urls = 'http://a'\n\
              [pipeline.a]\nsource = 'a'\nstart = 2024-05-01T00:00:00Z\nretry = {{ {retry} }}"
         );
         violations(&text.parse().unwrap())

@@ -54,7 +54,7 @@ order = { guard = "latest", version = { json = "/version" }, key = { json = "/cu
     let value = whole.slice(3..);
     for (keys, each) in [(keys, 1), ("", 0)] {
         let text = format!(
-            "app = \"a\"\nkafka.bootstrap = [\"k:1\"]\n[pipeline.p]\nsource = \"s\"\nstart = \"latest\"\n\
+            "edition = 2\napp = \"a\"\nkafka.bootstrap = [\"k:1\"]\n[pipeline.p]\nsource = \"s\"\nstart = \"latest\"\n\
              handler.passthrough = {{}}\nretry.tiers = []\n{keys}"
         );
         let topology = Topology::compile(&text, "t.toml", &Process).unwrap();

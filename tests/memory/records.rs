@@ -16,8 +16,10 @@ use redrive_topology::model::Topology;
 
 use redrive_testkit::allocator::count;
 
-const TOPOLOGY: &str = "app = 'shop'\nkafka.bootstrap = ['a:1']\n[pipeline.work]\nsource = 'in'\noutput = 'out'\n\
-                        start = 'latest'\nretry.tiers = ['5s']\nhandler.passthrough = {}";
+/// A unique id would be one more allocation.
+const TOPOLOGY: &str = "edition = 2\napp = 'shop'\nkafka.bootstrap = ['a:1']\n[pipeline.work]\nsource = 'in'\noutput = 'out'\n\
+                        start = 'latest'\nretry.tiers = ['5s']\nhandler.passthrough = {}\n\
+                        identity.default-id = 'origin'";
 
 fn record(offset: i64) -> Record {
     let bytes = Bytes::from(offset.to_string());

@@ -12,7 +12,7 @@ const TIER: Lane = Lane::Tier(TierIndex(0));
 /// The codec of a pipeline with these keys.
 fn codec(keys: &str) -> Codec {
     let text = format!(
-        "app = \"shop\"\nkafka.bootstrap = [\"k:1\"]\n[pipeline.p]\nsource = \"s\"\nstart = \"latest\"\n\
+        "edition = 2\napp = \"shop\"\nkafka.bootstrap = [\"k:1\"]\n[pipeline.p]\nsource = \"s\"\nstart = \"latest\"\n\
          handler.passthrough = {{}}\nretry.tiers = [\"5s\"]\n{keys}"
     );
     let topology =

@@ -17,6 +17,7 @@ use redrive_topology::model::{
 /// Only the compiler can build a [`Topology`], so [`topology`] compiles this text and replaces the
 /// fields.
 const TEMPLATE: &str = r#"
+edition = 2
 app = "t"
 kafka.bootstrap = ["127.0.0.1:1"]
 

@@ -15,7 +15,7 @@ use crate::environment::Environment;
 use crate::http;
 use crate::kafka;
 use crate::keys;
-use crate::model::{Edition, Kafka, Protocol, Topology};
+use crate::model::{Kafka, Protocol, Topology};
 use crate::name::check_part;
 use crate::parser::{ParseResult, Parser};
 use crate::payload::HasRegistry;
@@ -51,20 +51,19 @@ impl Topology {
         file: &str,
         environment: &dyn Environment,
     ) -> Result<Self, Diagnostics> {
-        Self::compile_as(text, file, environment, None, kafka::read)
+        Self::compile_with(text, file, environment, kafka::read)
     }
 
-    pub(crate) fn compile_as(
+    pub(crate) fn compile_with(
         text: &str,
         file: &str,
         environment: &dyn Environment,
-        edition: Option<Edition>,
         read_kafka: ReadKafka,
     ) -> Result<Self, Diagnostics> {
         text_file::check_size(text.len(), MAX_FILE_SIZE)
             .map_err(|error| unreadable(file, &error))?;
         toml_size::check(text).map_err(|error| unreadable(file, &error))?;
-        let mut parser = Parser::new(text, file, environment);
+        let parser = Parser::new(text, file, environment);
         let topology = match DeTable::parse(text) {
             // Skip validation after a syntax error: it would report spurious problems.
             Err(first) => {
@@ -81,7 +80,7 @@ impl Topology {
             }
             Ok(table) => {
                 let top = Section::root(table.get_ref(), environment);
-                parser.edition = edition.unwrap_or_else(|| edition::read(&parser, &top));
+                edition::check(&parser, &top);
                 topology(&parser, text, &top, read_kafka)
             }
         };
@@ -95,18 +94,9 @@ impl Topology {
     /// Fails like [`Topology::compile`], and also if the file cannot be read or is neither UTF-8
     /// nor UTF-16.
     pub fn load(file: &Path, environment: &dyn Environment) -> Result<Self, Diagnostics> {
-        Self::load_as(file, environment, None)
-    }
-
-    /// Like [`Topology::load`], but `edition` overrides the file's edition.
-    pub fn load_as(
-        file: &Path,
-        environment: &dyn Environment,
-        edition: Option<Edition>,
-    ) -> Result<Self, Diagnostics> {
         let name = file.display().to_string();
         let text = read_file(file, environment)?;
-        Self::compile_as(&text, &name, environment, edition, kafka::read)
+        Self::compile(&text, &name, environment)
     }
 }
 
@@ -179,7 +169,6 @@ fn topology(
         .unzip();
     let (oidc, token_headers) = oidc?.unzip();
     Ok(Topology {
-        edition: parser.edition,
         memory_budget,
         settings,
         app,

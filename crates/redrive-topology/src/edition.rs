@@ -1,14 +1,20 @@
-//! Parses `edition`, which selects the defaults of each [`Setting`](crate::setting::Setting).
+//! Checks `edition`, the version of the file's format.
 
 use crate::code::Code;
-use crate::model::Edition;
 use crate::parser::Parser;
 use crate::section::Section;
 
-/// Reads the top-level key `edition`.
-pub(crate) fn read(parser: &Parser<'_>, top: &Section<'_>) -> Edition {
+/// Up to version 0.5.0, a file without the key had edition 1. Accepting it would silently change
+/// its idempotency keys.
+const UPGRADE_HINT: &str = "in a new file, write `edition = 2` as the first line; a running deployment must first \
+    follow the upgrade step in docs/operations/editions.md, whose settings keep its idempotency keys and behaviour";
+
+/// Reports a file whose top-level key `edition` is not 2.
+pub(crate) fn check(parser: &Parser<'_>, top: &Section<'_>) {
     let Some(field) = top.field("edition") else {
-        return Edition::One;
+        let message = "missing key `edition`";
+        parser.report_with_hint(Code::MissingKey, &top.key_at, message, UPGRADE_HINT);
+        return;
     };
     // Cargo spells its editions as strings, and users copy that.
     let number = field
@@ -16,18 +22,13 @@ pub(crate) fn read(parser: &Parser<'_>, top: &Section<'_>) -> Edition {
         .as_integer()
         .map(|number| number.as_str())
         .or(field.value.as_str());
-    match number {
-        Some("1") => Edition::One,
-        Some("2") => Edition::Two,
-        Some(_) | None => {
-            let message = "this version of redrive has editions 1 and 2";
-            parser.report_with_hint(
-                Code::OutOfRange,
-                &field.at,
-                message,
-                "write `edition = 2`, or upgrade redrive",
-            );
-            Edition::One
-        }
-    }
+    let (message, hint) = match number {
+        Some("2") => return,
+        Some("1") => ("edition 1 is no longer supported", UPGRADE_HINT),
+        Some(_) | None => (
+            "this version of redrive reads only edition 2",
+            "write `edition = 2`, or upgrade redrive",
+        ),
+    };
+    parser.report_with_hint(Code::OutOfRange, &field.at, message, hint);
 }

@@ -35,10 +35,10 @@ pub(crate) const MEMORY_BUDGET: Setting<Sizes> = size(
 pub(crate) const TOP: TableKeys = TableKeys {
     id: "topology",
     keys: &[
-        key(
+        required(
             "edition",
             Edition,
-            "Selects a set of defaults. Use 2 for new topologies. Default: `1`.",
+            "The version of the file's format. A deployment that has run without it needs an [upgrade step](../operations/editions.md).",
         ),
         required(
             "app",

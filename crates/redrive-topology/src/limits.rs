@@ -80,11 +80,9 @@ pub(crate) fn read(
             |field| WEIGHTS.parse(parser, &field),
         )
     }));
-    let table = match section.field(HAS_BREAKER.name()) {
-        None => HAS_BREAKER
-            .default_in(parser.edition)
-            .then(|| section.open_section(parser, HAS_BREAKER.name())),
-        Some(_) => section.section_unless_off(parser, HAS_BREAKER.name(), BREAKER),
+    let table = match section.field("breaker") {
+        None => Some(section.open_section(parser, "breaker")),
+        Some(_) => section.section_unless_off(parser, "breaker", BREAKER),
     };
     let breaker = table.as_ref().and_then(|table| breaker(parser, table));
     let is_set = |name| {
@@ -95,9 +93,7 @@ pub(crate) fn read(
     let has_thresholds = [FAILING.name(), OVER.name(), MIN.name()]
         .into_iter()
         .any(is_set);
-    policy.breaker_counts = table.map_or(COUNTS.default_in(parser.edition), |table| {
-        COUNTS.read(parser, &table)
-    });
+    policy.breaker_counts = table.map_or(COUNTS.default(), |table| COUNTS.read(parser, &table));
     policy.breaker_rule = if has_thresholds
         || breaker.is_none()
         || policy.breaker_counts == BreakerCounts::Failures
@@ -157,7 +153,7 @@ pub(crate) fn check_groups(parser: &Parser<'_>, members: &[&RateGroupMember]) {
 }
 
 fn breaker(parser: &Parser<'_>, section: &Section<'_>) -> Option<BreakerPolicy> {
-    let failing = Fraction::new(FAILING.default_in(parser.edition))?;
+    let failing = Fraction::new(FAILING.default())?;
     Some(BreakerPolicy {
         failing: or(section.field(FAILING.name()), failing, |field| {
             fraction(parser, &field)
@@ -235,15 +231,6 @@ const WEIGHTS: Setting<Numbers> = number(
 )
 .with_shape(Shape::Table(&SHARES));
 
-const HAS_BREAKER: CustomKey<bool> = custom(
-    "breaker",
-    Shape::AnyOf(&[Shape::Table(&BREAKER), OFF]),
-    |is_on| if is_on { "{}" } else { "\"off\"" }.to_owned(),
-    "The circuit breaker. `{}` turns it on with its defaults. Default: {default}.",
-)
-.with_default(false)
-.in_edition_2(true);
-
 pub(crate) const LIMITS: TableKeys = TableKeys {
     id: "limits",
     keys: &[
@@ -263,7 +250,11 @@ pub(crate) const LIMITS: TableKeys = TableKeys {
             "This deployment's fraction of `rate`, if several deployments call the same service. Default: `1`.",
         ),
         WEIGHTS.key(),
-        HAS_BREAKER.key(),
+        key(
+            "breaker",
+            Shape::AnyOf(&[Shape::Table(&BREAKER), OFF]),
+            "The circuit breaker. `{}` turns it on with its defaults. Default: `{}`.",
+        ),
         key(
             "flood",
             Shape::AnyOf(&[Shape::Rate, OFF]),
@@ -318,8 +309,7 @@ const COUNTS: WordKey<BreakerCounts> = word(
     ],
     "Which calls count as failed: all transient, throttled and unknown ones, or only [signs of an outage](backpressure.md#which-failures-count). A change needs a restart. Default: {default}.",
 )
-.with_default(BreakerCounts::Failures)
-.in_edition_2(BreakerCounts::Outages);
+.with_default(BreakerCounts::Outages);
 
 const BREAKER: TableKeys = TableKeys {
     id: "breaker",

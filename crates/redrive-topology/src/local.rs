@@ -34,13 +34,8 @@ impl LocalTopology {
     pub fn load(file: &Path, environment: &dyn Environment) -> Result<Self, Diagnostics> {
         let name = file.display().to_string();
         let text = read_file(file, environment)?;
-        let topology = Topology::compile_as(
-            &text,
-            &name,
-            environment,
-            None,
-            kafka::read_without_connection,
-        )?;
+        let topology =
+            Topology::compile_with(&text, &name, environment, kafka::read_without_connection)?;
         let table = text
             .parse()
             .map_err(|error: toml::de::Error| unreadable(&name, &error.message()))?;
@@ -131,7 +126,8 @@ mod tests {
     use crate::environment::Process;
     use crate::model::{AdminListen, Protocol, Start};
 
-    const PRODUCTION: &str = "\u{feff}app = 'shop'
+    const PRODUCTION: &str = "\u{feff}edition = 2
+        app = 'shop'
         log.level = 'debug'
         http = { listen = '0.0.0.0:9400', admin-listen = '0.0.0.0:9401', tokens-file = '/run/tokens' }
         defaults.topics.replication = 3
@@ -187,7 +183,8 @@ mod tests {
 
     #[test]
     fn a_local_topology_registers_no_schema_and_has_unique_ids_in_either_spelling() {
-        let with_hyphens = "app = 'shop'
+        let with_hyphens = "edition = 2
+            app = 'shop'
             kafka.bootstrap = 'kafka:9092'
             http = { admin-listen = '0.0.0.0:9401', tokens-file = '/run/tokens' }
             schema-registry = { urls = ['http://registry'], auto-register = true }

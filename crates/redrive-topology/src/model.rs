@@ -20,7 +20,7 @@ pub use login::{ClientAuth, ClientCertificate, ClientLogin, OAuth2, Proxy, Regis
 pub use oidc::{Oidc, OidcRoles, TokenHeaders};
 pub use payload::{Auth, Body, Format, OutputSchema, Payload, RootBytes, SchemaRegistry, Unwrap};
 pub use route::{Placeholder, Route};
-pub use settings::{CloudEvents, Edition, HttpOptions, OutputHeaders};
+pub use settings::{CloudEvents, HttpOptions, OutputHeaders};
 pub use telemetry::{LogLevel, Tracing};
 pub use topic_config::{Override, TopicConfig, TopicOverrides};
 pub use verify::{Verify, VerifyMethod, VerifyStatus};
@@ -67,8 +67,6 @@ pub struct Topology {
     pub registry_options: RegistryOptions,
     /// The hexadecimal SHA-256 of the file's text. Referenced variables and files are not included.
     pub sha256: String,
-    /// The edition, which selects the defaults.
-    pub edition: Edition,
     /// The memory budget of one process, in bytes. If `None`, it follows the cgroup's limit.
     pub memory_budget: Option<u64>,
     /// The settings of the pipelines, by name. Read them with [`PipelineConfig::of`].

@@ -208,10 +208,9 @@ fn ordering_key(
     let co_partitioned = section
         .field(CO_PARTITIONED.name())
         .map(|field| (CO_PARTITIONED.parse(parser, &field), field));
-    let is_confirmed = co_partitioned.as_ref().map_or(
-        Ok(CO_PARTITIONED.default_in(parser.edition)),
-        |(flag, _)| *flag,
-    );
+    let is_confirmed = co_partitioned
+        .as_ref()
+        .map_or(Ok(CO_PARTITIONED.default()), |(flag, _)| *flag);
     let key = field.as_ref().map_or(Ok(OrderKey::Record), |field| {
         if field.value.is_table() && !field.is_reference() {
             let place = one_of(parser, field, ORDER_KEY)?;

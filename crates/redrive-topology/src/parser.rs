@@ -12,7 +12,6 @@ use crate::diagnostic::{
     Diagnostic, Diagnostics, MAX_SHOWN, RawDiagnostic, pasted_character, shortened,
 };
 use crate::environment::Environment;
-use crate::model::Edition;
 use crate::secret::holds_secret;
 
 /// Parsing stops after this many reports. It is far above [`MAX_SHOWN`], because problems in
@@ -35,8 +34,6 @@ pub(crate) struct Parser<'a> {
     text: &'a str,
     /// Resolves `{ env = … }` and `{ file = … }` references.
     pub(crate) environment: &'a dyn Environment,
-    /// Selects the defaults.
-    pub(crate) edition: Edition,
     found: RefCell<Vec<RawDiagnostic>>,
     hidden: RefCell<Vec<ByteRange>>,
 }
@@ -47,7 +44,6 @@ impl<'a> Parser<'a> {
             file,
             text,
             environment,
-            edition: Edition::One,
             found: RefCell::default(),
             hidden: RefCell::default(),
         }

@@ -132,7 +132,7 @@ fn body(parser: &Parser<'_>, pipeline: &Section<'_>, values: ParseResult<Format>
     let is_http = kind.as_ref().is_some_and(|kind| kind.name == "http");
     or(
         kind.and_then(|kind| handler.open_section(parser, kind.name).field(BODY.name())),
-        BODY.default_in(parser.edition),
+        BODY.default(),
         |field| {
             let body = if is_http && is_body_part(&field) {
                 Body::Json

@@ -219,7 +219,7 @@ pub(crate) fn read(
     let dead_letters = dead_letter::read(parser, &section);
     let others = (readable, &order.policy, &dead_letters.mask);
     let (tenants, tenant_limits) =
-        crate::tenants::read(parser, &section, others, &mut policy.commit_order).unzip();
+        crate::tenants::read(parser, &section, others, policy.commit_order).unzip();
     let accepted = if let Ok(HandlerSpec::Http(handler)) = &handler {
         let context = JobContext {
             handler,
@@ -597,8 +597,7 @@ const DEFAULT_ID: WordKey<IdKind> = word(
     &[("origin", IdKind::Origin), ("unique", IdKind::Unique), ("content", IdKind::Content)],
     r#"`"origin"` is `topic/partition/offset`. `"unique"` adds a [hash of the record](http-handler.md#idempotency-keys). `"content"` is only a hash, and [survives a mirror](ids.md). Default: {default}."#,
 )
-.with_default(IdKind::Origin)
-.in_edition_2(IdKind::Unique);
+.with_default(IdKind::Unique);
 
 pub(crate) const IDENTITY: TableKeys = TableKeys {
     id: "identity",

@@ -9,8 +9,8 @@ use crate::config::PipelineConfig;
 use crate::diagnostic::Diagnostics;
 use crate::environment::Environment;
 use crate::model::{
-    self, Edition, Format, HandlerSpec, Http, HttpOptions, Kafka, LogLevel, Membership, Oidc,
-    OwnTopic, Payload, RegistryOptions, SchemaRegistry, Start, Tier, TokenHeaders, TopicConfig,
+    self, Format, HandlerSpec, Http, HttpOptions, Kafka, LogLevel, Membership, Oidc, OwnTopic,
+    Payload, RegistryOptions, SchemaRegistry, Start, Tier, TokenHeaders, TopicConfig,
     TopicSettings, Tracing, Unwrap, Workers,
 };
 use crate::restart_only::RestartOnlyValues;
@@ -67,8 +67,6 @@ pub struct Topology {
     pub registry_options: RegistryOptions,
     /// The hexadecimal SHA-256 of the file's text. Referenced variables and files are not included.
     pub sha256: String,
-    /// The edition, which selects the defaults.
-    pub edition: Edition,
     /// The memory budget of one process, in bytes. If `None`, it follows the cgroup's limit.
     pub memory_budget: Option<u64>,
     /// The pipelines as they were compiled, by name. [`config_of`] finds them again.
@@ -164,7 +162,6 @@ impl From<model::Topology> for Topology {
             schema_registry,
             registry_options,
             sha256,
-            edition,
             memory_budget,
             settings,
             fixed,
@@ -185,7 +182,6 @@ impl From<model::Topology> for Topology {
             schema_registry,
             registry_options,
             sha256,
-            edition,
             memory_budget,
             settings,
             fixed,
@@ -274,15 +270,6 @@ impl Topology {
     /// nor UTF-16.
     pub fn load(file: &Path, environment: &dyn Environment) -> Result<Self, Diagnostics> {
         model::Topology::load(file, environment).map(Self::from)
-    }
-
-    /// Like [`Topology::load`], but `edition` overrides the file's edition.
-    pub fn load_as(
-        file: &Path,
-        environment: &dyn Environment,
-        edition: Option<Edition>,
-    ) -> Result<Self, Diagnostics> {
-        model::Topology::load_as(file, environment, edition).map(Self::from)
     }
 
     /// Returns the keys that differ in `newer` and need a restart, such as

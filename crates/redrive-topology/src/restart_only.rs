@@ -142,7 +142,8 @@ mod tests {
     use super::*;
     use crate::environment::Unreadable;
 
-    const FILE: &str = r#"app = "shop"
+    const FILE: &str = r#"edition = 2
+app = "shop"
 kafka = { bootstrap = ["k:1"], properties = { "sasl.password" = { file = "password" } } }
 [pipeline.limits]
 source = "in"
@@ -193,7 +194,7 @@ retry = { tiers = ["5s"], deadline = "1h" }
 
     #[test]
     fn what_the_breaker_counts_needs_a_restart() {
-        let text = format!("{FILE}limits.breaker = {{ counts = 'outages', min = 5 }}");
+        let text = format!("{FILE}limits.breaker = {{ counts = 'failures', min = 5 }}");
         assert_eq!(
             named(&text, "sesame"),
             ["pipeline.limits.limits.breaker.counts"]

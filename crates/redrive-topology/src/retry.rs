@@ -271,8 +271,7 @@ const UNKNOWN: WordKey<UnknownOutcome> = word(
     ],
     r#"What to do when a request was sent and its outcome is unknown. `"retry"` requires an idempotent handler. Not allowed with `verify`, which also overrides a value from `defaults`. Default: {default}."#,
 )
-.with_default(UnknownOutcome::DeadLetter)
-.in_edition_2(UnknownOutcome::Retry);
+.with_default(UnknownOutcome::Retry);
 
 const TRANSIENT_STATUSES: NumberKey<&[u16]> = number(
     "transient-statuses",
@@ -280,8 +279,7 @@ const TRANSIENT_STATUSES: NumberKey<&[u16]> = number(
     "Statuses from {min} to {max} that are retried like 500, unless a failure rule matches. Default: {default}.",
 )
 .with_shape(Shape::OneOrMore(&Shape::Integer))
-.with_default([].as_slice())
-.in_edition_2(&[401, 403, 404, 405, 409, 415]);
+.with_default(&[401, 403, 404, 405, 409, 415]);
 
 const CRASH_LIMIT: NumberKey<u32> = number(
     "crash-limit",

@@ -128,7 +128,7 @@ impl Definitions {
                 reference,
             ],
             Shape::Literal(json_type) => vec![json!({ "type": json_type })],
-            Shape::Edition => vec![json!({ "enum": [1, 2] }), string("^[12]$")],
+            Shape::Edition => vec![json!({ "enum": [2] }), string("^2$")],
             Shape::Table(table) => {
                 let schema = self.table(table);
                 vec![self.add(table, schema)]

@@ -2,13 +2,12 @@
 //!
 //! To add a key, define a [`Setting`] next to the parser of its table, list [`Setting::key`] in the
 //! table's keys, and call [`Setting::read`]. In its description, `{min}` and `{max}` stand for the
-//! range, and `{default}` for the defaults of all editions.
+//! range, and `{default}` for the default.
 
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::model::Edition;
 use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
 use crate::shape::{Key, Placeholders, Shape, key};
@@ -16,27 +15,24 @@ use crate::size::format_size;
 use crate::value::or;
 use redrive_core::time::format_duration;
 
-/// A key that takes the values `V`. `D` is [`Defaults`], or `()` if it has no fixed default.
+/// A key that takes the values `V`. `D` is [`DefaultValue`], or `()` if it has no fixed default.
 #[derive(Clone, Copy)]
 pub(crate) struct Setting<V, D = ()> {
     key: Key,
     values: V,
-    defaults: D,
+    default: D,
 }
 
-/// The default of a key in each edition.
+/// The fixed default of a key.
 #[derive(Clone, Copy)]
-pub(crate) struct Defaults<T> {
-    one: T,
-    two: T,
-}
+pub(crate) struct DefaultValue<T>(T);
 
-pub(crate) type NumberKey<T> = Setting<Numbers, Defaults<T>>;
-pub(crate) type DurationKey = Setting<Durations, Defaults<Duration>>;
-pub(crate) type SizeKey = Setting<Sizes, Defaults<u64>>;
-pub(crate) type SwitchKey = Setting<Booleans, Defaults<bool>>;
-pub(crate) type WordKey<T> = Setting<Keywords<T>, Defaults<T>>;
-pub(crate) type CustomKey<T> = Setting<Custom<T>, Defaults<T>>;
+pub(crate) type NumberKey<T> = Setting<Numbers, DefaultValue<T>>;
+pub(crate) type DurationKey = Setting<Durations, DefaultValue<Duration>>;
+pub(crate) type SizeKey = Setting<Sizes, DefaultValue<u64>>;
+pub(crate) type SwitchKey = Setting<Booleans, DefaultValue<bool>>;
+pub(crate) type WordKey<T> = Setting<Keywords<T>, DefaultValue<T>>;
+pub(crate) type CustomKey<T> = Setting<Custom<T>, DefaultValue<T>>;
 
 /// Defines a key that takes a whole number.
 pub(crate) const fn number(
@@ -102,22 +98,18 @@ impl<V> Setting<V> {
         Self {
             key,
             values,
-            defaults: (),
+            default: (),
         }
     }
 
-    /// Sets the default of all editions.
-    pub(crate) const fn with_default<T: Copy>(self, value: T) -> Setting<V, Defaults<T>>
+    pub(crate) const fn with_default<T: Copy>(self, value: T) -> Setting<V, DefaultValue<T>>
     where
         V: Copy,
     {
         Setting {
             key: self.key,
             values: self.values,
-            defaults: Defaults {
-                one: value,
-                two: value,
-            },
+            default: DefaultValue(value),
         }
     }
 }
@@ -168,26 +160,17 @@ impl<V, D> Setting<V, D> {
     }
 }
 
-impl<V, T: Copy> Setting<V, Defaults<T>> {
-    /// Sets another default for edition 2.
-    pub(crate) const fn in_edition_2(mut self, value: T) -> Self {
-        self.defaults.two = value;
-        self
+impl<V, T: Copy> Setting<V, DefaultValue<T>> {
+    pub(crate) const fn default(&self) -> T {
+        self.default.0
     }
 
-    pub(crate) const fn default_in(&self, edition: Edition) -> T {
-        match edition {
-            Edition::One => self.defaults.one,
-            Edition::Two => self.defaults.two,
-        }
-    }
-
-    /// Reads the key. Returns the default of the file's edition if it is missing or invalid.
+    /// Reads the key. Returns the default if it is missing or invalid.
     pub(crate) fn read(&self, parser: &Parser<'_>, section: &Section<'_>) -> T
     where
         V: Parse<T>,
     {
-        self.read_or(parser, section, self.default_in(parser.edition))
+        self.read_or(parser, section, self.default())
     }
 
     /// Like [`Setting::read`], but fails if the value is invalid.
@@ -196,9 +179,7 @@ impl<V, T: Copy> Setting<V, Defaults<T>> {
         V: Parse<T>,
     {
         self.field(section)
-            .map_or(Ok(self.default_in(parser.edition)), |field| {
-                self.parse(parser, &field)
-            })
+            .map_or(Ok(self.default()), |field| self.parse(parser, &field))
     }
 
     /// Like [`Setting::read`], but parses the value with `parse`.
@@ -208,11 +189,7 @@ impl<V, T: Copy> Setting<V, Defaults<T>> {
         section: &Section<'a>,
         parse: impl FnOnce(Field<'a>) -> ParseResult<U>,
     ) -> U {
-        or(
-            self.field(section),
-            self.default_in(parser.edition).into(),
-            parse,
-        )
+        or(self.field(section), self.default().into(), parse)
     }
 }
 
@@ -222,15 +199,9 @@ impl<V: Values> Placeholders for Setting<V> {
     }
 }
 
-impl<V: Values + Show<T>, T: Copy> Placeholders for Setting<V, Defaults<T>> {
+impl<V: Values + Show<T>, T: Copy> Placeholders for Setting<V, DefaultValue<T>> {
     fn fill(&self, text: &str) -> String {
-        let [one, two] =
-            [self.defaults.one, self.defaults.two].map(|default| self.values.show(default));
-        let default = if one == two {
-            format!("`{one}`")
-        } else {
-            format!("`{one}`; edition 2: `{two}`")
-        };
+        let default = format!("`{}`", self.values.show(self.default()));
         self.values.fill_range(text).replace("{default}", &default)
     }
 }

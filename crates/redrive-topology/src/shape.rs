@@ -112,7 +112,7 @@ pub(crate) enum Shape {
     Words(&'static dyn WordList),
     /// A value of this JSON type that is written in the file itself.
     Literal(&'static str),
-    /// An edition number, also as a string.
+    /// The edition number, also as a string.
     Edition,
     Table(&'static TableKeys),
     /// The enclosing table with this id.

@@ -13,7 +13,6 @@ use crate::section::{Field, Section};
 use crate::setting::{NumberKey, Numbers, Setting, SwitchKey, number, switch};
 use crate::shape::{OFF, Shape, TableKeys, key, required};
 use crate::value::or;
-use crate::workers::COMMIT_ORDER;
 use redrive_core::config::options::CommitOrder;
 use redrive_core::config::policy::{OrderKey, OrderPolicy};
 use redrive_core::config::tenant::{Tenant, TenantLimit, TenantLimits};
@@ -29,12 +28,12 @@ pub struct TenantSettings {
     pub exposes_names: bool,
 }
 
-/// Also returns the limits, and sets `commit_order`.
+/// Also returns the limits.
 pub(crate) fn read(
     parser: &Parser<'_>,
     pipeline: &Section<'_>,
     (readable, order, mask): (Readable, &OrderPolicy, &Mask),
-    commit_order: &mut CommitOrder,
+    commit_order: CommitOrder,
 ) -> Option<(TenantSettings, Arc<TenantLimits>)> {
     let section = pipeline.field("tenants")?.section(parser, TENANTS).ok()?;
 
@@ -44,7 +43,7 @@ pub(crate) fn read(
         TenantLimit {
             rate: None,
             concurrency: None,
-            weight: WEIGHT.default_in(parser.edition),
+            weight: WEIGHT.default(),
         },
     );
     let mut overrides = BTreeMap::new();
@@ -55,16 +54,13 @@ pub(crate) fn read(
     }
     let is_partitioned = PARTITIONED.read(parser, &section);
 
-    let written = pipeline
-        .open_section(parser, "workers")
-        .field(COMMIT_ORDER.name());
     let conflict = if order.key == OrderKey::Partition {
         Some((
             "`order.key = \"partition\"`",
             "order by the record key, or by a field",
         ))
     } else {
-        (written.is_some() && *commit_order == CommitOrder::Partition).then_some((
+        (commit_order == CommitOrder::Partition).then_some((
             "`workers.commit-order = \"partition\"`",
             "set it to `\"key\"`, or remove it",
         ))
@@ -76,7 +72,6 @@ pub(crate) fn read(
         );
         parser.report_with_hint(Code::TenantsNeedKeys, &section.key_at, message, hint);
     }
-    *commit_order = CommitOrder::Key;
 
     let exposes_names = EXPOSE_NAMES.read(parser, &section);
     let key = section.required(parser, "key", "key = { json = \"/customer\" }");

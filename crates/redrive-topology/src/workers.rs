@@ -79,9 +79,7 @@ pub(crate) fn read(
         }
         (Some(Protocol::Classic) | None, _) => SESSION_TIMEOUT.read(parser, &section),
     };
-    let default = TRANSACTION_TIMEOUT
-        .default_in(parser.edition)
-        .min(session_timeout * 2 / 3);
+    let default = TRANSACTION_TIMEOUT.default().min(session_timeout * 2 / 3);
     let transaction_timeout = TRANSACTION_TIMEOUT.read_or(parser, &section, default);
     // With the consumer protocol, the session timeout is not known at compile time.
     if protocol != Some(Protocol::Consumer)
@@ -117,9 +115,7 @@ pub(crate) fn read(
     let for_batches = batch.map_or(0, |batch| batch.max_records * 4);
     // The calls of a tenant that hangs then leave room to read past its records.
     let for_tenants = pipeline.field("tenants").and(concurrency).unwrap_or(0) * 2;
-    let window = for_batches
-        .max(for_tenants)
-        .max(WINDOW.default_in(parser.edition));
+    let window = for_batches.max(for_tenants).max(WINDOW.default());
     policy.flow = Flow {
         window: WINDOW.read_or(parser, &section, window),
         batch: BATCH.read(parser, &section),
@@ -161,7 +157,7 @@ const BATCH: NumberKey<usize> = number(
 )
 .with_default(5_000);
 
-pub(crate) const COMMIT_ORDER: WordKey<CommitOrder> = word(
+const COMMIT_ORDER: WordKey<CommitOrder> = word(
     "commit-order",
     &[
         ("partition", CommitOrder::Partition),
@@ -169,8 +165,7 @@ pub(crate) const COMMIT_ORDER: WordKey<CommitOrder> = word(
     ],
     r#"Whether a result is committed after all earlier records of its partition, or only after those of its key. With `"key"`, other keys pass [a slow call or a hot key](ordering.md#slow-calls-and-hot-keys). Default: {default}."#,
 )
-.with_default(CommitOrder::Partition)
-.in_edition_2(CommitOrder::Key);
+.with_default(CommitOrder::Key);
 
 const COMMIT_INTERVAL: DurationKey = duration(
     "commit-interval",
@@ -184,8 +179,7 @@ const DRAIN: DurationKey = duration(
     Duration::ZERO..=Duration::from_hours(1),
     "How long a graceful shutdown or a rebalance waits for running calls: {min} to {max}. A rebalance allows at least a third of `session-timeout`. Keep it above the handler's `timeout`. Default: {default}.",
 )
-.with_default(Duration::from_secs(20))
-.in_edition_2(Duration::from_secs(35));
+.with_default(Duration::from_secs(35));
 
 /// The broker rejects values above `group.max.session.timeout.ms`, 30 minutes by default.
 const SESSION_TIMEOUT: DurationKey = duration(
@@ -209,8 +203,7 @@ const STATIC_MEMBERSHIP: CustomKey<StaticMembership> = custom(
     StaticMembership::to_toml,
     r#"Static group membership (KIP-345). `"if-named"` means `true` under the classic protocol if `--instance`, `REDRIVE_INSTANCE` or a Rust program sets the instance. Default: {default}."#,
 )
-.with_default(StaticMembership::Never)
-.in_edition_2(StaticMembership::IfNamed);
+.with_default(StaticMembership::IfNamed);
 
 pub(crate) const WORKERS: TableKeys = TableKeys {
     id: "workers",

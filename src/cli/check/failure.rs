@@ -146,20 +146,6 @@ pub(super) fn rule_place(line: usize) -> String {
     }
 }
 
-/// The value of `retry.transient-statuses`.
-pub(super) fn transient_statuses(pipeline: &Pipeline) -> Vec<u16> {
-    let rules = pipeline
-        .policy
-        .failure
-        .rules
-        .iter()
-        .zip(&pipeline.rule_lines)
-        .filter(|(_, line)| **line == 0);
-    rules
-        .flat_map(|(rule, _)| rule.when.status.iter().cloned().flatten())
-        .collect()
-}
-
 /// `status 429 or 503 → throttled, tiers 1m 10m`
 pub(super) fn describe_rule(policy: &Policy, rule: &Rule) -> String {
     let when = &rule.when;
@@ -392,7 +378,7 @@ fn code(pipeline: &Pipeline) -> Option<&str> {
     Some(http.code.as_ref()?.as_str())
 }
 
-pub(super) const fn unknown(policy: &Policy) -> &'static str {
+const fn unknown(policy: &Policy) -> &'static str {
     match policy.unknown {
         UnknownOutcome::DeadLetter => "dead-letter",
         UnknownOutcome::Retry => "retry",

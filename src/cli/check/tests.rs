@@ -21,6 +21,7 @@ impl Environment for FakeEnvironment {
 }
 
 const SHOP: &str = r#"
+edition = 2
 app = "shop"
 kafka.bootstrap = ["a:9092", "b:9092"]
 kafka.properties."sasl.password" = { env = "KAFKA_PASSWORD" }
@@ -68,7 +69,7 @@ fn checked(text: &'static str, output: OutputFormat) -> (CheckResult, String, St
 
 #[test]
 fn the_limits_of_tenants_are_summarized() {
-    let text = "app = 'shop'\nkafka.bootstrap = 'a:9092'\n[pipeline.sync]\nsource = 'changes'\n\
+    let text = "edition = 2\napp = 'shop'\nkafka.bootstrap = 'a:9092'\n[pipeline.sync]\nsource = 'changes'\n\
                 start = 'latest'\nhandler.passthrough = {}\nretry.tiers = []\n\
                 tenants = { key = 'record-key', concurrency = 3, overrides.acme.concurrency = 9 }";
     let (_, stdout, stderr) = checked(text, OutputFormat::Text);
@@ -102,8 +103,10 @@ pipeline payments
   retries      5s → 1m → 10m ×3, then dead letter (exhausted)
   at most      6 attempts, 18 executions; 31m 5s of waiting, deadline 2h
   note         retries end after 31m 5s; `last-tier-repeats = \"until-deadline\"` continues them for 2h
-  unknown      dead-letter
+  rule 1       status 401 or 403 or 404 or 405 or 409 or 415 → transient (retry.transient-statuses)
+  unknown      retry
   crash-limit  5 starts without progress, then one record at a time
+  breaker      opens when at least 20 calls in a row show an outage, and closes at any success; probes at least every 5s
 
 pipeline audit
   group        shop.audit, starts at the offsets of group old
@@ -118,27 +121,11 @@ pipeline audit
   ids          change in a failover that changes offsets; set `identity.operation-id`, or else `default-id = \"content\"`
   retries      1h ×24, then dead letter (deadline)
   at most      25 attempts, 25 executions; 1d of waiting, deadline 1d
-  unknown      dead-letter
+  unknown      retry
   crash-limit  5 starts without progress, then one record at a time
+  breaker      opens when at least 20 calls in a row show an outage, and closes at any success; probes at least every 5s
 
 17 internal topics with 14P + 3 partitions, 4P + 1 of them compacted, for P partitions per source
-
-edition 2 would change (upgrade steps: docs/operations/editions.md)
-  pipeline.payments.handler.http.cloudevents: \"wrap\" → \"forward\"
-  pipeline.payments.handler.http.output-headers: \"copy\" → \"describe-response\"
-  pipeline.payments.identity.default-id: \"origin\" → \"unique\"
-  pipeline.payments.retry.unknown: \"dead-letter\" → \"retry\"
-  pipeline.payments.retry.transient-statuses: [] → [401, 403, 404, 405, 409, 415]
-  pipeline.payments.limits.breaker: \"off\" → { counts = \"outages\" }
-  pipeline.payments.workers.commit-order: \"partition\" → \"key\"
-  pipeline.payments.workers.drain: \"20s\" → \"35s\"
-  pipeline.payments.workers.static-membership: false → \"if-named\"
-  pipeline.audit.identity.default-id: \"origin\" → \"unique\"
-  pipeline.audit.retry.unknown: \"dead-letter\" → \"retry\"
-  pipeline.audit.limits.breaker: \"off\" → { counts = \"outages\" }
-  pipeline.audit.workers.commit-order: \"partition\" → \"key\"
-  pipeline.audit.workers.drain: \"20s\" → \"35s\"
-  pipeline.audit.workers.static-membership: false → \"if-named\"
 "
     );
 }
@@ -150,9 +137,8 @@ fn a_timeout_that_is_longer_than_the_drain_time_gets_a_warning() {
             .1
             .contains("is longer than `workers.drain`")
     };
-    let slow = SHOP.replace("\"2s\"", "\"30s\"");
-    assert!(warns(slow.clone()));
-    assert!(!warns(format!("edition = 2\n{slow}")));
+    assert!(warns(SHOP.replace("\"2s\"", "\"36s\"")));
+    assert!(!warns(SHOP.replace("\"2s\"", "\"35s\"")));
 }
 
 #[test]
@@ -168,26 +154,6 @@ fn a_placeholder_in_the_url_of_the_handler_gets_a_warning() {
         let text = checked(topology.leak(), OutputFormat::Text).1;
         assert_eq!(text.contains("only in `routes`"), warns, "{text}");
     }
-}
-
-#[test]
-fn check_says_if_a_file_would_not_compile_as_edition_2() {
-    let text = SHOP
-        .replace(", timeout = \"2s\"", "")
-        .replace("\"2h\"", "\"20s\"")
-        .leak();
-    let (verdict, stdout, _) = checked(text, OutputFormat::Text);
-    assert_eq!(verdict, CheckResult::Valid);
-    assert!(
-        stdout.contains("it would not compile, line 16: deadline `20s` is shorter"),
-        "{stdout}"
-    );
-    let upgraded = checked(format!("edition = 2\n{SHOP}").leak(), OutputFormat::Json).1;
-    let upgraded: Value = serde_json::from_str(&upgraded).unwrap();
-    assert_eq!(
-        (&upgraded["edition"], &upgraded["edition_2"]),
-        (&json!(2), &Value::Null)
-    );
 }
 
 #[test]
@@ -233,12 +199,12 @@ fn a_valid_topology_is_printed_as_json_without_secrets() {
 
 #[test]
 fn problems_go_to_stderr_and_in_json_to_stdout_too() {
-    let (verdict, stdout, stderr) = checked("app = 5", OutputFormat::Text);
+    let (verdict, stdout, stderr) = checked("edition = 2\napp = 5", OutputFormat::Text);
     assert_eq!((verdict, stdout.as_str()), (CheckResult::Invalid, ""));
     assert!(stderr.starts_with("error[missing-key]"), "{stderr}");
     assert!(stderr.ends_with("`shop.toml` has 3 problems\n"), "{stderr}");
 
-    let (verdict, stdout, stderr) = checked("app = 5", OutputFormat::Json);
+    let (verdict, stdout, stderr) = checked("edition = 2\napp = 5", OutputFormat::Json);
     let printed: Value = serde_json::from_str(&stdout).unwrap();
     assert_eq!(
         (verdict, &printed["valid"]),
@@ -282,6 +248,7 @@ fn durations_are_formatted_with_all_units() {
 #[test]
 fn forget_after_with_the_contiguous_guard_gets_a_warning() {
     const FORGETS: &str = r#"
+edition = 2
 app = "shop"
 kafka.bootstrap = ["a:9092"]
 [pipeline.orders]
@@ -313,7 +280,8 @@ order = { guard = "contiguous", version = { header = "rev" }, gap-timeout = "1m"
     }
 }
 
-pub(super) const RULED: &str = r#"app = "shop"
+pub(super) const RULED: &str = r#"edition = 2
+app = "shop"
 [pipeline.payments]
 failure = [
   { status = [429, 503], class = "throttled", tiers = ["1m", "10m"] },
@@ -325,10 +293,10 @@ start = "latest"
 decode = "json"
 due.header = "deliver-at"
 expires-after = "3d"
-handler.http = { url = "http://a/", code = "/code", verify.url = "http://a/{operation-id}?key=hunter3" }
+handler.http = { url = "http://a/", timeout = "5s", code = "/code", verify.url = "http://a/{operation-id}?key=hunter3" }
 order = { guard = "contiguous", version.header = "rev", gap-timeout = "1m" }
 retry = { tiers = ["5s", "1m", "10m"], deadline = "2h", in-place.executions = 3, crash-limit = "off" }
-limits = { rate = "900/s", group = "bank", site-share = 0.07, breaker = {}, flood = "100/m" }
+limits = { rate = "900/s", group = "bank", site-share = 0.07, breaker.counts = "failures", flood = "100/m" }
 [kafka]
 bootstrap = ["a:9092"]
 "#;
@@ -337,9 +305,10 @@ bootstrap = ["a:9092"]
 fn the_failure_policy_is_printed_as_text_with_warnings() {
     let (_, stdout, stderr) = checked(RULED, OutputFormat::Text);
     let policy = "
-  rule 1       status 429 or 503 → throttled, tiers 1m 10m (line 4)
-  rule 2       code no funds or 51, header x-final: yes → permanent, reason declined (line 5)
-  rule 3       stage response, sent true, status 5xx → transient (line 6)
+  rule 1       status 429 or 503 → throttled, tiers 1m 10m (line 5)
+  rule 2       code no funds or 51, header x-final: yes → permanent, reason declined (line 6)
+  rule 3       stage response, sent true, status 5xx → transient (line 7)
+  rule 4       status 401 or 403 or 404 or 405 or 409 or 415 → transient (retry.transient-statuses)
   code         `/code` of the response
   unknown      verify
   verify       GET http://a/{operation-id}?***, timeout 5s; applied [200, 204], not-applied [404], pending [202]
@@ -452,7 +421,7 @@ fn the_summary_shows_whether_ids_survive_a_failover() {
 
 fn checked_with(keys: &str, output: OutputFormat) -> String {
     let text = format!(
-        "app = 'shop'\nkafka.bootstrap = 'a:9092'\n[pipeline.p]\nsource = 'in'\nstart = 'latest'\n\
+        "edition = 2\napp = 'shop'\nkafka.bootstrap = 'a:9092'\n[pipeline.p]\nsource = 'in'\nstart = 'latest'\n\
          handler.http.url = 'http://localhost'\nretry.tiers = ['5s']\n{keys}"
     );
     let (verdict, stdout, stderr) = checked(text.leak(), output);

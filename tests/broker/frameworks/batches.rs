@@ -6,14 +6,14 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::app::{App, FOLDER, Framework};
-use super::quickstart::{Edition, Quickstart};
+use super::quickstart::Quickstart;
 use crate::support::Kafka;
 
 #[test]
 fn only_the_bad_records_of_signed_batches_become_dead_letters() {
     let mut app = App::new(Framework::FastApiBatches, Duration::ZERO);
     let secrets = format!("{{ file = '{FOLDER}/signing-secrets.txt' }}");
-    let pipeline = Quickstart::new(Edition::Two, &app.url())
+    let pipeline = Quickstart::new(&app.url())
         .partitions(1)
         .set("handler.http", "batch", "{}")
         .set("handler.http", "signing-secrets", &secrets)

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::quickstart::{Edition, Quickstart, let_pass};
+use super::quickstart::{Quickstart, let_pass};
 use super::stub::{Stub, accept, idempotency_key, order_id, status};
 use crate::group::{is_balanced, members};
 use crate::process::eventually;
@@ -40,7 +40,7 @@ fn gateway_fails_for_two_seconds(code: u16) {
             accept(&request)
         })
     });
-    let pipeline = Quickstart::new(Edition::Two, gateway.url()).create();
+    let pipeline = Quickstart::new(gateway.url()).create();
     let worker = pipeline.run(0);
     pipeline.under_load(size::either(50, 500), || {
         eventually("the gateway recovers", || {
@@ -75,7 +75,7 @@ fn a_409_after_a_timeout_is_retried() {
             _ => accept(&request),
         })
     });
-    let pipeline = Quickstart::new(Edition::Two, handler.url())
+    let pipeline = Quickstart::new(handler.url())
         .set("handler.http", "timeout", "'2s'")
         .create();
     let records = size::records(20);
@@ -118,9 +118,7 @@ fn bad_records_do_not_block_good_ones(code: u16) {
             status(code)
         })
     });
-    let pipeline = Quickstart::new(Edition::Two, handler.url())
-        .partitions(1)
-        .create();
+    let pipeline = Quickstart::new(handler.url()).partitions(1).create();
     pipeline.send(BAD + GOOD);
     let worker = pipeline.run(0);
     eventually("the good records are committed", || {
@@ -145,15 +143,9 @@ fn bad_records_do_not_block_good_ones(code: u16) {
     );
 }
 
+/// Both partitions have a call running, so one of the calls is on the partition that moves.
 #[test]
 fn a_rebalance_waits_for_running_calls() {
-    for edition in size::either(&[Edition::Two][..], &[Edition::One, Edition::Two]) {
-        second_worker_joins_during_calls(*edition);
-    }
-}
-
-/// Both partitions have a call running, so one of the calls is on the partition that moves.
-fn second_worker_joins_during_calls(edition: Edition) {
     // The calls outlast a third of the session timeout plus the heartbeats of both rounds of the
     // rebalance.
     let call_seconds = size::either(8, 12);
@@ -165,11 +157,10 @@ fn second_worker_joins_during_calls(edition: Edition) {
             accept(&request)
         }
     });
-    let topology = Quickstart::new(edition, handler.url()).partitions(2).set(
-        "handler.http",
-        "timeout",
-        "'2m'",
-    );
+    let topology =
+        Quickstart::new(handler.url())
+            .partitions(2)
+            .set("handler.http", "timeout", "'2m'");
     let kafka = Kafka::shared();
     let pipeline = topology.create();
     for (partition, key) in [(0, "anna"), (1, "ben"), (0, "anna"), (1, "ben")] {
@@ -193,7 +184,7 @@ fn second_worker_joins_during_calls(edition: Edition) {
     assert_eq!(
         called().len(),
         2,
-        "a key is in the handler twice in {edition:?}: {:?}",
+        "a key is in the handler twice: {:?}",
         called()
     );
 
@@ -202,12 +193,7 @@ fn second_worker_joins_during_calls(edition: Edition) {
         is_balanced(kafka, &pipeline.group, 2)
     });
     pipeline.assert_one_result_each([first, second]);
-    assert_eq!(
-        called().len(),
-        4,
-        "a call was repeated in {edition:?}: {:?}",
-        called()
-    );
+    assert_eq!(called().len(), 4, "a call was repeated: {:?}", called());
 }
 
 #[test]
@@ -215,21 +201,18 @@ fn a_response_may_be_as_large_as_fits_the_output_topic_compressed() {
     let response = "0123456789".repeat(200_000).into_bytes();
     let body = response.clone();
     let handler = Stub::start(move |_| ready(answer(200, &["content-type: text/plain"], &body)));
-    for edition in size::either(&[Edition::Two][..], &[Edition::One, Edition::Two]) {
-        let topology =
-            Quickstart::new(*edition, handler.url()).output_config("max.message.bytes", "200000");
-        let pipeline = topology.create();
-        let records = size::records(2);
-        pipeline.send(records);
-        let worker = pipeline.run(0);
-        pipeline.await_fates();
-        worker.stop();
-        pipeline.assert_no_dead_letters();
-        let intact: Vec<_> = pipeline
-            .results()
-            .iter()
-            .map(|result| result.value.as_ref() == Some(&response))
-            .collect();
-        assert_eq!(intact, vec![true; records]);
-    }
+    let topology = Quickstart::new(handler.url()).output_config("max.message.bytes", "200000");
+    let pipeline = topology.create();
+    let records = size::records(2);
+    pipeline.send(records);
+    let worker = pipeline.run(0);
+    pipeline.await_fates();
+    worker.stop();
+    pipeline.assert_no_dead_letters();
+    let intact: Vec<_> = pipeline
+        .results()
+        .iter()
+        .map(|result| result.value.as_ref() == Some(&response))
+        .collect();
+    assert_eq!(intact, vec![true; records]);
 }

@@ -4,7 +4,7 @@
 use std::future::ready;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::quickstart::{Edition, Pipeline, Quickstart};
+use super::quickstart::{Pipeline, Quickstart};
 use super::stub::{Stub, accept, idempotency_key, status};
 use crate::process::eventually;
 use crate::server::Reply;
@@ -13,9 +13,7 @@ use crate::support::Kafka;
 #[test]
 fn records_at_the_same_offset_of_a_recreated_source_have_different_keys() {
     let handler = Stub::start(|request| ready(accept(&request)));
-    let pipeline = Quickstart::new(Edition::Two, handler.url())
-        .partitions(1)
-        .create();
+    let pipeline = Quickstart::new(handler.url()).partitions(1).create();
     pipeline.send(1);
     pipeline.assert_one_result_each([pipeline.run(0)]);
     recreate_source(&pipeline);
@@ -27,9 +25,10 @@ fn records_at_the_same_offset_of_a_recreated_source_have_different_keys() {
 }
 
 #[test]
-fn edition_1_keeps_its_keys_and_warns_when_the_source_is_recreated() {
+fn origin_ids_repeat_with_a_warning_when_the_source_is_recreated() {
     let handler = Stub::start(|request| ready(accept(&request)));
-    let pipeline = Quickstart::new(Edition::One, handler.url())
+    let pipeline = Quickstart::new(handler.url())
+        .set("identity", "default-id", "'origin'")
         .partitions(1)
         .create();
     let warns = || {
@@ -52,7 +51,7 @@ fn edition_1_keeps_its_keys_and_warns_when_the_source_is_recreated() {
 #[test]
 fn two_pipelines_on_one_source_have_different_keys() {
     let handler = Stub::start(|request| ready(accept(&request)));
-    let topology = Quickstart::new(Edition::Two, handler.url()).partitions(1);
+    let topology = Quickstart::new(handler.url()).partitions(1);
     let orders = topology.create();
     let receipts = topology.sibling("receipts").create();
     orders.send(1);
@@ -75,9 +74,7 @@ fn the_key_stays_the_same_after_a_crash_and_in_a_retry() {
             _ => accept(&request),
         })
     });
-    let pipeline = Quickstart::new(Edition::Two, handler.url())
-        .partitions(1)
-        .create();
+    let pipeline = Quickstart::new(handler.url()).partitions(1).create();
     pipeline.send(1);
     let worker = pipeline.run(0);
     eventually("the first call runs", || handler.server.seen().len() == 1);

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::app::{App, Framework};
 use super::journal::Event;
-use super::quickstart::{Edition, Pipeline, Quickstart, Worker, key_of, let_pass};
+use super::quickstart::{Pipeline, Quickstart, Worker, key_of, let_pass};
 use crate::process::eventually;
 use crate::size;
 use crate::stopwatch::{Stopwatch, assert_within};
@@ -93,7 +93,7 @@ fn a_service_that_is_down_does_not_delay_the_route_to_another() {
 #[test]
 fn only_the_record_that_crashes_the_handler_becomes_a_dead_letter() {
     let mut app = started(SLOW);
-    let pipeline = Quickstart::new(Edition::Two, &app.url()).create();
+    let pipeline = Quickstart::new(&app.url()).create();
     let crash = Crash::provoke(&app, &pipeline);
     supervise(&mut app, "every order has a fate", || {
         pipeline.fates() > crash.good

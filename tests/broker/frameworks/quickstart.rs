@@ -22,12 +22,6 @@ use crate::support::{BROKER_TIMEOUT, FetchedRecord, Kafka};
 /// The sum of the tiers.
 pub(super) const RETRY_SCHEDULE: Duration = Duration::from_secs(3);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Edition {
-    One,
-    Two,
-}
-
 /// The README's topology, with names of its own, before its topics exist.
 #[derive(Clone, Debug)]
 pub(super) struct Quickstart {
@@ -39,17 +33,13 @@ pub(super) struct Quickstart {
 impl Quickstart {
     /// With tiers of 1 s and 2 s. The last tier does not repeat, so only the defaults can carry a
     /// record through an outage.
-    pub(super) fn new(edition: Edition, url: &str) -> Self {
-        let topology = Self::readme(url)
+    pub(super) fn new(url: &str) -> Self {
+        Self::readme(url)
             .without("last-tier-repeats")
-            .replace("tiers", r#"["1s", "2s"]"#);
-        match edition {
-            Edition::One => topology.without("edition"),
-            Edition::Two => topology,
-        }
+            .replace("tiers", r#"["1s", "2s"]"#)
     }
 
-    /// With the README's edition and retry schedule.
+    /// With the README's retry schedule.
     pub(super) fn readme(url: &str) -> Self {
         let kafka = Kafka::shared();
         let lines = readme::blocks("toml")[0]

@@ -11,7 +11,7 @@ mod soak {
 
     use crate::binary::Binary;
     use crate::control::redrive;
-    use crate::frameworks::quickstart::{Edition, Quickstart};
+    use crate::frameworks::quickstart::Quickstart;
     use crate::process::eventually;
     use crate::stopwatch::Stopwatch;
 
@@ -50,7 +50,7 @@ mod soak {
         let secret = tempfile::NamedTempFile::new().unwrap();
         let file = secret.path();
         std::fs::write(file, "s3cret").unwrap();
-        for edition in [Edition::One, Edition::Two] {
+        for transient_statuses in ["[401]", "[]"] {
             let runtime = Runtime::new().unwrap();
             let revoked = Arc::default();
             let tokens = runtime.block_on(token_server());
@@ -59,8 +59,9 @@ mod soak {
                 "{{ token-url = '{}', client-id = 'shop', client-secret.file = {file:?} }}",
                 tokens.url
             );
-            let pipeline = Quickstart::new(edition, &handler.url)
+            let pipeline = Quickstart::new(&handler.url)
                 .set("handler.http", "oauth2", &login)
+                .set("retry", "transient-statuses", transient_statuses)
                 .create();
             for _ in 0..30 {
                 pipeline.send_with(1, &json!({ "unauthorized": true }));
@@ -73,7 +74,7 @@ mod soak {
                     pipeline.results().len() >= count
                 });
                 println!(
-                    "{edition:?}: {count} results, {} tokens, {:.1} s",
+                    "{transient_statuses}: {count} results, {} tokens, {:.1} s",
                     tokens.seen().len(),
                     clock.seconds()
                 );
@@ -85,8 +86,8 @@ mod soak {
             pipeline.send(99);
             await_results(670);
             assert!(tokens.seen().len() < 10);
-            // Edition 2 still retries the unauthorized records.
-            if edition == Edition::Two {
+            // The unauthorized records are still being retried.
+            if transient_statuses != "[]" {
                 continue;
             }
             eventually("the rest are dead letters", || pipeline.fates() == 700);

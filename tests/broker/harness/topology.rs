@@ -23,7 +23,7 @@ enum Timeouts {
     Default,
 }
 
-/// Builds a pipeline of edition 2 with every default, except for longer timeouts.
+/// Builds a pipeline with every default, except for longer timeouts.
 #[derive(Clone, Debug)]
 pub(crate) struct TopologyBuilder {
     /// Unique, because a transaction that one test leaves open on the audit or jobs topic of an app
@@ -55,8 +55,6 @@ pub(crate) struct TopologyBuilder {
     listen: String,
     /// Further keys of `http`.
     http: String,
-    /// The line that sets the edition, if any.
-    edition: &'static str,
     pub(crate) partitions: i32,
 }
 
@@ -86,7 +84,6 @@ impl TopologyBuilder {
             workers: Vec::new(),
             listen: "127.0.0.1:0".to_owned(),
             http: String::new(),
-            edition: "edition = 2\n",
             partitions,
         }
     }
@@ -230,9 +227,9 @@ impl TopologyBuilder {
         self
     }
 
-    pub(crate) const fn edition_1(mut self) -> Self {
-        self.edition = "";
-        self
+    /// Makes `topic/partition/offset` the default id.
+    pub(crate) fn origin_ids(self) -> Self {
+        self.key("identity.default-id", "'origin'")
     }
 
     /// Sets the start position, as TOML.
@@ -289,7 +286,6 @@ impl TopologyBuilder {
             order,
             listen,
             http,
-            edition,
             protocol,
             registry,
             ..
@@ -327,7 +323,8 @@ impl TopologyBuilder {
             .then(|| format!("output = \"{name}.out\"\n"));
         let keys = output.unwrap_or_default() + &self.keys.concat();
         format!(
-            r#"{edition}app = "{app}"
+            r#"edition = 2
+app = "{app}"
 
 [kafka]
 bootstrap = ["{bootstrap}"]

@@ -233,10 +233,10 @@ fn a_new_group_gets_the_state_of_the_old_one_only_with_its_offsets() {
 #[test]
 fn idempotency_keys_change_only_after_a_graceful_shutdown() {
     let test = deployment(|draft| draft);
-    let edition_1 = test.changed(TopologyBuilder::edition_1);
+    let origin_ids = test.changed(TopologyBuilder::origin_ids);
     test.handler().hold();
     test.produce([("k", "first")]);
-    let worker = Worker::start(&edition_1, 0);
+    let worker = Worker::start(&origin_ids, 0);
     eventually("the call runs", || test.handler().unanswered() == 1);
     worker.process.kill();
     expel_members(test.kafka, &test.pipeline.group);
@@ -244,7 +244,7 @@ fn idempotency_keys_change_only_after_a_graceful_shutdown() {
 
     assert_refused(&test, &test.text, "has changed the idempotency keys");
 
-    run_until(&test, &edition_1, 1);
+    run_until(&test, &origin_ids, 1);
     test.produce([("k", "second")]);
     run_until(&test, &test.text, 2);
 }

@@ -151,6 +151,7 @@ tier = ["5s"]
 ```
 1. In a list:
    ```toml
+   edition = 2
    app = "shop"
    kafka.bootstrap = { env = "BROKERS" }
    ```

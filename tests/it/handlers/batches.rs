@@ -11,7 +11,7 @@ use redrive_core::state::guard::Version;
 use redrive_handler::{AnyHandler, Handler};
 use serde_json::{Value, json};
 
-use super::place::{cause, declared, delivery, envelope, header, in_edition};
+use super::place::{cause, declared, delivery, envelope, header};
 use super::server::{Server, bytes};
 
 /// Deliveries with the event ids `a`, `b` and `c`.
@@ -48,7 +48,7 @@ pub(super) fn describe(outcome: &Outcome) -> String {
 async fn events(keys: &str, envelopes: Vec<Envelope>) -> Value {
     let server = Server::with_response(bytes(204, &[], b"")).await;
     let deliveries = envelopes.into_iter().map(delivery).collect();
-    in_edition(2, &server.url, keys)
+    declared(&server.url, keys)
         .handle_batch(deliveries)
         .await
         .unwrap();
@@ -155,9 +155,7 @@ async fn an_invalid_attribute_is_omitted_from_a_batch_and_from_a_single_call() {
         let batch = events("", vec![record.clone()]).await;
         assert_eq!(batch[0][name].as_str(), sent, "{name}");
         let server = Server::with_response(bytes(204, &[], b"")).await;
-        let _outcome = in_edition(2, &server.url, "")
-            .handle(delivery(record))
-            .await;
+        let _outcome = declared(&server.url, "").handle(delivery(record)).await;
         assert_eq!(server.only().header(&format!("ce-{name}")), sent);
     }
 }

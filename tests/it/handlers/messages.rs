@@ -6,7 +6,7 @@ use flate2::Compression;
 use flate2::write::{GzEncoder, ZlibEncoder};
 use redrive_core::failure::outcome::{Outcome, Output};
 
-use super::place::{declared, deliver, delivery, envelope, failure, header, in_edition};
+use super::place::{declared, deliver, delivery, envelope, failure, header};
 use super::server::{RecordedRequest, Server, bytes};
 
 type Headers<'a> = &'a [(&'a str, &'a str)];
@@ -20,7 +20,6 @@ const EVENT: Headers<'_> = &[
 
 /// Delivers one record to a server that sends `response`.
 async fn exchange(
-    edition: u8,
     keys: &str,
     value: &[u8],
     headers: Headers<'_>,
@@ -32,15 +31,13 @@ async fn exchange(
         .iter()
         .map(|(name, value)| header(name, Some(value.as_bytes())))
         .collect();
-    let handler = in_edition(edition, &server.url, &format!("output = 'out'\n{keys}"));
+    let handler = declared(&server.url, &format!("output = 'out'\n{keys}"));
     let outcome = handler.handle(delivery(envelope)).await;
     (server.only(), outcome)
 }
 
-async fn request(edition: u8, keys: &str, value: &[u8], headers: Headers<'_>) -> RecordedRequest {
-    exchange(edition, keys, value, headers, bytes(204, &[], b""))
-        .await
-        .0
+async fn request(keys: &str, value: &[u8], headers: Headers<'_>) -> RecordedRequest {
+    exchange(keys, value, headers, bytes(204, &[], b"")).await.0
 }
 
 fn only(outcome: Outcome) -> Output {
@@ -94,9 +91,7 @@ async fn the_content_type_comes_from_the_topology_then_the_record_then_the_value
     ];
     for (keys, value, headers, expected) in cases {
         assert_eq!(
-            request(1, keys, value, headers)
-                .await
-                .header("content-type"),
+            request(keys, value, headers).await.header("content-type"),
             Some(expected),
             "{value:?}"
         );
@@ -105,13 +100,13 @@ async fn the_content_type_comes_from_the_topology_then_the_record_then_the_value
 
 #[tokio::test]
 async fn a_request_names_redrive_and_asks_for_no_content_coding() {
-    let seen = request(1, "", b"{}", &[]).await;
+    let seen = request("", b"{}", &[]).await;
     assert_eq!(
         seen.header("user-agent"),
         Some(concat!("redrive/", env!("CARGO_PKG_VERSION")))
     );
     assert_eq!(seen.header("accept-encoding"), Some("identity"));
-    let seen = request(1, "handler.http.headers.User-Agent = 'shop'", b"{}", &[]).await;
+    let seen = request("handler.http.headers.User-Agent = 'shop'", b"{}", &[]).await;
     assert_eq!(seen.header("user-agent"), Some("shop"));
 }
 
@@ -124,7 +119,6 @@ async fn headers_are_forwarded_in_any_case_and_by_pattern() {
         ("'x-*', 'x-tenant', '*'", [Some("1"), Some("2"), Some("3")]),
     ] {
         let seen = request(
-            1,
             &format!("handler.http.forward-headers = [{list}]"),
             b"{}",
             &headers,
@@ -151,7 +145,7 @@ async fn a_pattern_forwards_nothing_that_frames_the_request_or_is_set_by_redrive
         "a b",
     ];
     let keys = "handler.http.forward-headers = ['*']\nhandler.http.headers.x-api = 'ours'";
-    let seen = request(1, keys, b"{}", &names.map(|name| (name, "77"))).await;
+    let seen = request(keys, b"{}", &names.map(|name| (name, "77"))).await;
     assert!(
         seen.headers.iter().all(|(_, value)| value != b"77"),
         "{seen:?}"
@@ -167,12 +161,12 @@ async fn a_record_with_very_many_headers_does_not_crash_the_process() {
         .copied()
         .chain(names.iter().map(|name| (name.as_str(), "1")))
         .collect();
-    let seen = request(2, "handler.http.forward-headers = ['*']", b"{}", &headers).await;
+    let seen = request("handler.http.forward-headers = ['*']", b"{}", &headers).await;
     assert_eq!(seen.header("ce-id"), Some("e-1"));
 }
 
 #[tokio::test]
-async fn edition_2_sends_a_record_that_is_a_cloud_event_as_that_event() {
+async fn a_record_that_is_a_cloud_event_is_sent_as_that_event() {
     let names = [
         "ce-specversion",
         "ce-id",
@@ -182,7 +176,7 @@ async fn edition_2_sends_a_record_that_is_a_cloud_event_as_that_event() {
         "ce-time",
         "idempotency-key",
     ];
-    let seen = request(2, "", b"{}", EVENT).await;
+    let seen = request("", b"{}", EVENT).await;
     let expected = [
         "1.0",
         "e-1",
@@ -198,7 +192,6 @@ async fn edition_2_sends_a_record_that_is_a_cloud_event_as_that_event() {
     );
 
     let structured = request(
-        2,
         "",
         b"{}",
         &[("content-type", "application/cloudevents+json")],
@@ -211,20 +204,19 @@ async fn edition_2_sends_a_record_that_is_a_cloud_event_as_that_event() {
         ),
         (None, Some("application/cloudevents+json"))
     );
-    for (edition, keys, headers) in [
-        (1, "", EVENT),
-        (2, "handler.http.cloudevents = 'wrap'", EVENT),
-        (2, "", &EVENT[1..]),
+    for (keys, headers) in [
+        ("handler.http.cloudevents = 'wrap'", EVENT),
+        ("", &EVENT[1..]),
     ] {
         assert_eq!(
-            request(edition, keys, b"{}", headers).await.header("ce-id"),
+            request(keys, b"{}", headers).await.header("ce-id"),
             Some("payments.in/3/42")
         );
     }
 }
 
 #[tokio::test]
-async fn edition_2_gives_an_output_the_headers_that_describe_the_response() {
+async fn an_output_gets_the_headers_that_describe_the_response() {
     let source = [
         ("ce_type", "a"),
         ("__TypeId__", "Order"),
@@ -232,18 +224,19 @@ async fn edition_2_gives_an_output_the_headers_that_describe_the_response() {
         ("__key_schema_id", "8"),
         ("tenant", "t"),
     ];
-    let output = async |edition, headers: &[&str], body: &[u8]| {
+    let output = async |keys, headers: &[&str], body: &[u8]| {
         headers_of(
-            exchange(edition, "", b"in", &source, bytes(200, headers, body))
+            exchange(keys, b"in", &source, bytes(200, headers, body))
                 .await
                 .1,
         )
     };
     let json = "content-type: application/json";
     let copied = source.map(|(name, value)| format!("{name}={value}"));
-    assert_eq!(output(1, &[json], b"out").await, copied);
+    let copy = "handler.http.output-headers = 'copy'";
+    assert_eq!(output(copy, &[json], b"out").await, copied);
     assert_eq!(
-        output(2, &[json], b"out").await,
+        output("", &[json], b"out").await,
         [
             "__key_schema_id=8",
             "tenant=t",
@@ -251,11 +244,11 @@ async fn edition_2_gives_an_output_the_headers_that_describe_the_response() {
         ]
     );
     assert_eq!(
-        output(2, &["ce-type: Zo%C3%AB"], b"out").await,
+        output("", &["ce-type: Zo%C3%AB"], b"out").await,
         ["__key_schema_id=8", "tenant=t", "ce_type=Zoë"]
     );
     assert_eq!(
-        output(2, &[], b"in").await,
+        output("", &[], b"in").await,
         copied,
         "an unchanged value keeps its schema id"
     );
@@ -347,7 +340,7 @@ async fn a_content_coding_is_removed_unless_the_topology_asks_for_it() {
     for (keys, coding, body, expected) in cases {
         let response = bytes(200, &[&format!("content-encoding: {coding}")], &body);
         assert_eq!(
-            only(exchange(1, keys, b"", &[], response).await.1)
+            only(exchange(keys, b"", &[], response).await.1)
                 .value
                 .unwrap(),
             expected,

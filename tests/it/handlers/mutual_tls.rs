@@ -111,7 +111,7 @@ async fn a_call_without_a_certificate_counts_as_not_sent() {
 #[test]
 fn the_key_of_another_certificate_is_refused_at_startup() {
     let text = format!(
-        "app = 'shop'\nkafka.bootstrap = 'a:1'\n[pipeline.p]\nsource = 'in'\nstart = 'latest'\n\
+        "edition = 2\napp = 'shop'\nkafka.bootstrap = 'a:1'\n[pipeline.p]\nsource = 'in'\nstart = 'latest'\n\
          retry.tiers = ['5s']\nhandler.http.url = 'https://localhost'\n{}",
         keys(
             "handler.http.",

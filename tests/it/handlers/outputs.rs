@@ -3,7 +3,7 @@
 use redrive_core::failure::outcome::{Outcome, Output, OutputName};
 
 use super::batches::describe;
-use super::place::{delivery, envelope, header, in_edition};
+use super::place::{declared, delivery, envelope, header};
 use super::server::{Server, bytes};
 
 const LIST: &str = "content-type: application/vnd.redrive.outputs+json; charset=utf-8";
@@ -14,9 +14,7 @@ async fn outcome(keys: &str, response_header: &str, body: &str) -> Outcome {
     record
         .foreign
         .push(header("content-type", Some(b"text/xml")));
-    in_edition(2, &server.url, keys)
-        .handle(delivery(record))
-        .await
+    declared(&server.url, keys).handle(delivery(record)).await
 }
 
 fn output(value: Option<&'static str>) -> Output {
@@ -84,7 +82,7 @@ async fn a_new_key_does_not_inherit_the_schema_of_the_source_key() {
             ..output(None)
         },
     ]);
-    let handler = in_edition(2, &server.url, "output = 'out'");
+    let handler = declared(&server.url, "output = 'out'");
     assert_eq!(handler.handle(delivery(record)).await, expected);
 }
 

@@ -141,12 +141,8 @@ pub(crate) fn silent(spec: HttpHandler) -> AnyHandler {
 
 /// The HTTP handler of a pipeline that has these keys in its topology.
 pub(crate) fn declared(url: &str, keys: &str) -> AnyHandler {
-    in_edition(1, url, keys)
-}
-
-pub(crate) fn in_edition(edition: u8, url: &str, keys: &str) -> AnyHandler {
     let text = format!(
-        "edition = {edition}\napp = 'shop'\nkafka.bootstrap = ['a:1']\n[pipeline.payments]\nsource = 'in'\nstart = 'latest'\n\
+        "edition = 2\napp = 'shop'\nkafka.bootstrap = ['a:1']\n[pipeline.payments]\nsource = 'in'\nstart = 'latest'\n\
          retry.tiers = ['5s']\nhandler.http.url = '{url}'\nhandler.http.timeout = '20s'\n{keys}"
     );
     let topology =

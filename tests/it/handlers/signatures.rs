@@ -7,7 +7,7 @@ use redrive_core::failure::outcome::Outcome;
 use redrive_handler::AnyHandler;
 use tempfile::NamedTempFile;
 
-use super::place::{declared, deliver, delivery, envelope, in_edition, until};
+use super::place::{declared, deliver, delivery, envelope, until};
 use super::server::{Server, bytes};
 
 fn secret(byte: u8) -> String {
@@ -71,7 +71,7 @@ async fn each_verify_call_has_its_own_message_id() {
             file.path(),
             server.url
         );
-        let handler = in_edition(2, &server.url, &keys);
+        let handler = declared(&server.url, &keys);
         for operation in ["a", "a", "b"] {
             let mut record = envelope(None);
             record.identity.operation_id = Some(operation.into());

@@ -20,7 +20,7 @@ use super::{Lab, record, text};
 
 fn lab_with_sources(keys: &str, registry: &Stub) -> Lab {
     let text = format!(
-        "app = 'a'\nkafka.bootstrap = 'k:1'\nschema-registry = {{ urls = '{}', timeout = '1m' }}\n\
+        "edition = 2\napp = 'a'\nkafka.bootstrap = 'k:1'\nschema-registry = {{ urls = '{}', timeout = '1m' }}\n\
          [pipeline.p]\nsource = 'input'\nstart = 'latest'\nhandler.passthrough = {{}}\n\
          retry.tiers = []\n{keys}",
         registry.url

@@ -20,7 +20,7 @@ fn tenant(keys: &str, mut record: Record) -> String {
         r#"{"type":"record","name":"O","fields":[{"name":"shop","type":["null","string"]}]}"#,
     );
     let text = format!(
-        "app = 'a'\nkafka.bootstrap = 'k:1'\nschema-registry.urls = ['{}']\n[pipeline.p]\nsource = 's'\n\
+        "edition = 2\napp = 'a'\nkafka.bootstrap = 'k:1'\nschema-registry.urls = ['{}']\n[pipeline.p]\nsource = 's'\n\
          start = 'latest'\nhandler.passthrough = {{}}\nretry.tiers = []\n{keys}",
         registry.url
     );
@@ -43,7 +43,7 @@ fn tenant(keys: &str, mut record: Record) -> String {
 /// `acme` with these cards.
 fn with_mask(key: &str, cards: &[&str]) -> (bool, Vec<&'static str>) {
     let text = format!(
-        "app = 'a'\nkafka.bootstrap = 'k:1'\n[pipeline.p]\nsource = 's'\nstart = 'latest'\n\
+        "edition = 2\napp = 'a'\nkafka.bootstrap = 'k:1'\n[pipeline.p]\nsource = 's'\nstart = 'latest'\n\
          handler.passthrough = {{}}\nretry.tiers = []\ndead-letter.mask = ['card']\n{key}"
     );
     let topology = Topology::compile(&text, "f", &Process).unwrap_or_else(|told| panic!("{told}"));

@@ -38,7 +38,7 @@ fn connect() -> Lab {
 
 fn compile(tables: &str) -> Result<Topology, String> {
     let text = format!(
-        "app = 'a'\nkafka.bootstrap = 'k:1'\n[defaults]\nstart = 'earliest'\nretry.tiers = []\n\
+        "edition = 2\napp = 'a'\nkafka.bootstrap = 'k:1'\n[defaults]\nstart = 'earliest'\nretry.tiers = []\n\
          handler.passthrough = {{}}\n{DEBEZIUM}{tables}"
     );
     Topology::compile(&text, "f", &Process).map_err(|errors| errors.to_string())

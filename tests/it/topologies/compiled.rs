@@ -20,7 +20,8 @@ use super::Given;
 const HOUR: Duration = Duration::from_secs(3_600);
 
 fn compiled(text: &str) -> Topology {
-    let text = format!("app = \"shop\"\nkafka.bootstrap = [\"localhost:9092\"]\n{text}");
+    let text =
+        format!("edition = 2\napp = \"shop\"\nkafka.bootstrap = [\"localhost:9092\"]\n{text}");
     Topology::compile(&text, "t.toml", &Given).unwrap_or_else(|diagnostics| panic!("{diagnostics}"))
 }
 
@@ -60,20 +61,20 @@ fn omitted_keys_have_the_documented_defaults() {
     );
     assert_eq!(
         (policy.deadline, policy.unknown),
-        (HOUR * 24, UnknownOutcome::DeadLetter)
+        (HOUR * 24, UnknownOutcome::Retry)
     );
-    assert_eq!(policy.handler_timeout, Duration::from_secs(5));
+    assert_eq!(policy.handler_timeout, Duration::from_secs(30));
     assert_eq!(
         policy.flow,
         Flow {
             window: 256,
             batch: 5_000,
             commit_interval: Duration::from_millis(50),
-            drain: Duration::from_secs(20),
+            drain: Duration::from_secs(35),
             revoke: Duration::from_secs(5),
             transaction_timeout: Duration::from_secs(10),
             recommit: HOUR,
-            twins: DuplicateInstances::Fences,
+            twins: DuplicateInstances::GroupWithin(Duration::from_secs(15)),
         }
     );
     let Workers {
@@ -83,7 +84,7 @@ fn omitted_keys_have_the_documented_defaults() {
     } = pipeline.workers;
     assert_eq!(
         (threads, session_timeout, membership),
-        (1, Duration::from_secs(15), Membership::Dynamic)
+        (1, Duration::from_secs(15), Membership::Static)
     );
     assert_eq!(
         (pipeline.topics.replication, pipeline.topics.min_isr),
@@ -238,7 +239,7 @@ fn defaults_apply_key_by_key() {
 #[test]
 fn strings_come_from_the_environment_its_default_or_a_file() {
     let topology = Topology::compile(
-        "app = { env = \"A\" }\nkafka.bootstrap = [{ env = \"UNSET\", default = \"k1:9092, k2:9092\" }]\n\
+        "edition = 2\napp = { env = \"A\" }\nkafka.bootstrap = [{ env = \"UNSET\", default = \"k1:9092, k2:9092\" }]\n\
          [pipeline.orders]\nsource = { file = \"/run/secrets/token\" }\nstart = { env = \"UNSET\", default = \"earliest\" }\n\
          handler.rust.name = \"orders\"\nretry.tiers = [{ env = \"UNSET\", default = \"5s\" }]\n\
          outputs = { refunds = \"orders.refunds\" }\n",

@@ -7,7 +7,7 @@ use super::Given;
 
 fn text(keys: &str) -> String {
     format!(
-        "app = 'shop'\nkafka.bootstrap = 'localhost:9092'\n[pipeline.p]\nstart = 'latest'\nretry.tiers = ['5s']\n\
+        "edition = 2\napp = 'shop'\nkafka.bootstrap = 'localhost:9092'\n[pipeline.p]\nstart = 'latest'\nretry.tiers = ['5s']\n\
          handler.consumer = {{ group = 'billing', return-to = 'back' }}\n{keys}"
     )
 }

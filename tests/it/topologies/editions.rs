@@ -1,12 +1,18 @@
-//! Editions only select defaults.
+//! The key `edition`, the upgrade step from edition 1, and defaults that the step turns off.
 
+use std::time::Duration;
+
+use redrive_core::config::options::{BreakerCounts, BreakerRule, CommitOrder, DefaultId};
+use redrive_core::config::policy::UnknownOutcome;
 use redrive_core::failure::classify::classify;
 use redrive_core::failure::outcome::{Cause, Failure};
 use redrive_core::record::class::Class;
 use redrive_core::retry::{Step, after_attempt};
 use redrive_core::time::Timestamp;
+use redrive_testkit::compat::upgraded;
+use redrive_topology::config::PipelineConfig;
 use redrive_topology::environment::Process;
-use redrive_topology::model::{Membership, Topology};
+use redrive_topology::model::{CloudEvents, Membership, OutputHeaders, Topology};
 
 const PIPELINE: &str = "app = 'shop'\nkafka.bootstrap = ['a:1']\n[pipeline.orders]\nsource = 'in'\nstart = 'latest'\n\
                         retry.tiers = ['5s', '1m']\nhandler.http.url = 'http://localhost/'\n";
@@ -16,12 +22,16 @@ fn compiled(top: &str, keys: &str) -> Topology {
         .unwrap_or_else(|told| panic!("{told}"))
 }
 
-fn effective(topology: &Topology) -> String {
-    format!(
-        "{:#?} {:#?}",
-        topology.pipelines[0],
-        redrive_topology::config::PipelineConfig::of(topology, &topology.pipelines[0])
-    )
+fn refusal(top: &str) -> String {
+    let refused = Topology::compile(&format!("{top}\n{PIPELINE}"), "t.toml", &Process);
+    refused.unwrap_err().to_string()
+}
+
+/// The pipelines of an edition 1 file after the documented upgrade step.
+fn after_upgrade(top: &str, keys: &str) -> Vec<PipelineConfig> {
+    let text = upgraded(&format!("{top}\n{PIPELINE}{keys}"));
+    let topology = Topology::compile(&text, "t.toml", &Process);
+    PipelineConfig::all(&topology.unwrap_or_else(|problems| panic!("{problems}")))
 }
 
 fn failure(status: u16) -> Failure {
@@ -33,46 +43,110 @@ fn failure(status: u16) -> Failure {
 }
 
 #[test]
-fn each_edition_equals_the_other_with_its_defaults_spelled_out() {
-    let keys = [
-        ("handler.http.timeout", "'5s'", "'30s'"),
-        ("handler.http.cloudevents", "'wrap'", "'forward'"),
-        (
-            "handler.http.output-headers",
-            "'copy'",
-            "'describe-response'",
-        ),
-        ("identity.default-id", "'origin'", "'unique'"),
-        ("retry.unknown", "'dead-letter'", "'retry'"),
-        (
-            "retry.transient-statuses",
-            "[]",
-            "[401, 403, 404, 405, 409, 415]",
-        ),
-        ("limits.breaker", "'off'", "{ counts = 'outages' }"),
-        ("workers.commit-order", "'partition'", "'key'"),
-        ("workers.drain", "'20s'", "'35s'"),
-        ("workers.static-membership", "false", "'if-named'"),
-    ];
-    let [one, two] = [
-        keys.map(|(key, one, _)| (key, one)),
-        keys.map(|(key, _, two)| (key, two)),
-    ]
-    .map(|keys| {
-        keys.map(|(key, value)| format!("{key} = {value}\n"))
-            .concat()
-    });
-    assert_eq!(
-        effective(&compiled("", &two)),
-        effective(&compiled("edition = 2", ""))
-    );
-    // The circuit breaker's settings are kept while it is off, since SIGHUP can turn it on.
-    let turned_back = effective(&compiled("edition = 2", &one)).replace("Outages", "Failures");
-    assert_eq!(turned_back, effective(&compiled("", "")));
+fn a_file_of_edition_1_is_refused_with_the_line_for_a_new_file_and_the_upgrade_step() {
+    for (top, problem) in [
+        ("", "missing key `edition`"),
+        ("edition = 1", "edition 1 is no longer supported"),
+        ("edition = '1'", "edition 1 is no longer supported"),
+    ] {
+        let refusal = refusal(top);
+        for part in [
+            problem,
+            "in a new file, write `edition = 2`",
+            "a running deployment must first follow the upgrade step in docs/operations/editions.md",
+            "has 1 problem",
+        ] {
+            assert!(refusal.contains(part), "{refusal}");
+        }
+    }
 }
 
 #[test]
-fn edition_2_retries_the_statuses_of_a_wrong_deployment_unless_a_rule_says_otherwise() {
+fn an_edition_that_does_not_exist_is_refused() {
+    for edition in ["3", "0", "'two'", "2.0"] {
+        let refusal = refusal(&format!("edition = {edition}"));
+        assert!(refusal.contains("reads only edition 2"), "{refusal}");
+    }
+}
+
+#[test]
+fn the_documented_block_gives_the_values_of_edition_1() {
+    for top in ["", "edition = 1"] {
+        let PipelineConfig { pipeline, http, .. } = after_upgrade(top, "").remove(0);
+        let policy = pipeline.policy;
+        assert_eq!(policy.handler_timeout, Duration::from_secs(5));
+        assert_eq!(http.cloudevents, CloudEvents::Wrap);
+        assert_eq!(http.output_headers, OutputHeaders::Copy);
+        assert_eq!(policy.default_id, DefaultId::Origin);
+        assert_eq!(policy.unknown, UnknownOutcome::DeadLetter);
+        assert_eq!(policy.failure.rules, []);
+        assert_eq!(policy.limits.breaker, None);
+        assert_eq!(policy.commit_order, CommitOrder::Partition);
+        assert_eq!(policy.flow.drain, Duration::from_secs(20));
+        assert_eq!(pipeline.workers.membership, Membership::Dynamic);
+    }
+}
+
+#[test]
+fn the_upgrade_keeps_the_keys_that_a_file_sets() {
+    let configs = after_upgrade("defaults.workers.drain = '1m'", "retry.unknown = 'retry'");
+    let policy = &configs[0].pipeline.policy;
+    assert_eq!(policy.flow.drain, Duration::from_secs(60));
+    assert_eq!(policy.unknown, UnknownOutcome::Retry);
+}
+
+#[test]
+fn after_the_upgrade_a_circuit_breaker_still_counts_all_failures() {
+    for (top, keys) in [
+        ("", "limits.breaker = {}"),
+        ("defaults.limits.breaker = {}", ""),
+        ("defaults.limits.breaker = 'off'", "limits.breaker.min = 5"),
+    ] {
+        let policy = after_upgrade(top, keys).remove(0).pipeline.policy;
+        assert!(policy.limits.breaker.is_some(), "{top}{keys}");
+        assert_eq!(policy.breaker_counts, BreakerCounts::Failures);
+        assert_eq!(policy.breaker_rule, BreakerRule::Thresholds);
+    }
+}
+
+#[test]
+fn after_the_upgrade_tenants_and_jobs_still_commit_in_key_order() {
+    for keys in ["tenants.key = 'record-key'", "handler.http.accepted = {}"] {
+        let policy = after_upgrade("", keys).remove(0).pipeline.policy;
+        assert_eq!(policy.commit_order, CommitOrder::Key, "{keys}");
+    }
+}
+
+#[test]
+fn the_upgrade_suits_every_handler() {
+    let others = "handler.http.verify.url = 'http://localhost/?id={operation-id}'
+        [pipeline.own]
+        source = 'failures'
+        handler.consumer = { group = 'billing', return-to = 'back' }
+        [pipeline.library]
+        source = 'in'
+        handler.rust.name = 'library'
+        [pipeline.copy]
+        source = 'in'";
+    let shared = "defaults.start = 'latest'\ndefaults.retry.tiers = ['5s']";
+    for (top, copy) in [
+        (shared.to_owned(), "handler.passthrough = {}"),
+        (format!("{shared}\ndefaults.handler.passthrough = {{}}"), ""),
+    ] {
+        let configs = after_upgrade(&top, &format!("{others}\n{copy}"));
+        let policies = Vec::from_iter(configs.iter().map(|config| &config.pipeline.policy));
+        let names = Vec::from_iter(policies.iter().map(|policy| &policy.name));
+        assert_eq!(names, ["orders", "own", "library", "copy"]);
+        assert_eq!(policies[0].handler_timeout, Duration::from_secs(5));
+        assert_eq!(policies[0].unknown, UnknownOutcome::Verify);
+        for policy in policies {
+            assert_eq!(policy.default_id, DefaultId::Origin, "{}", policy.name);
+        }
+    }
+}
+
+#[test]
+fn the_statuses_of_a_wrong_deployment_are_retried_unless_a_rule_says_otherwise() {
     let topology = compiled(
         "edition = '2'",
         "failure = [{ status = 403, class = 'permanent' }]",
@@ -101,7 +175,7 @@ fn the_consumer_protocol_gets_no_static_membership_by_default() {
 
 #[test]
 fn until_deadline_repeats_the_last_tier_for_the_whole_deadline() {
-    let topology = compiled("", "retry.last-tier-repeats = 'until-deadline'");
+    let topology = compiled("edition = 2", "retry.last-tier-repeats = 'until-deadline'");
     let policy = &topology.pipelines[0].policy;
     let mut now = Timestamp::from_millis(0);
     let mut attempt = 1;
@@ -122,17 +196,4 @@ fn until_deadline_repeats_the_last_tier_for_the_whole_deadline() {
         (reason.to_string().as_str(), attempt),
         ("deadline", 24 * 60 + 1)
     );
-}
-
-#[test]
-fn an_edition_that_does_not_exist_is_refused() {
-    for edition in ["3", "0", "'two'", "2.0"] {
-        let told = Topology::compile(
-            &format!("edition = {edition}\n{PIPELINE}"),
-            "t.toml",
-            &Process,
-        )
-        .unwrap_err();
-        assert!(told.to_string().contains("has editions 1 and 2"), "{told}");
-    }
 }

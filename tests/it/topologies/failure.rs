@@ -12,7 +12,7 @@ use super::compiled::pipeline;
 const DEFAULTS: &str = r#"
 [defaults]
 handler.http = { url = "http://a/", timeout = "3s", concurrency = 7, verify.url = "http://a/{operation-id}" }
-retry = { tiers = ["5s", "1m"], unknown = "retry", crash-limit = 2 }
+retry = { tiers = ["5s", "1m"], unknown = "dead-letter", crash-limit = 2 }
 failure = [{ status = [429, "5xx"], class = "throttled", tiers = ["60s"] }]
 limits = { rate = "10/m", group = "bank", shares.new = 5, breaker.min = 3, flood = "100/5m" }
 due.header = "at"
@@ -24,7 +24,7 @@ fn with_defaults(own: &str) -> Policy {
 }
 
 #[test]
-fn only_the_crash_limit_is_enabled_by_default() {
+fn only_the_crash_limit_and_the_circuit_breaker_are_enabled_by_default() {
     let policy = pipeline("handler.passthrough = {}\nretry.tiers = []").policy;
     assert_eq!(
         policy.failure,
@@ -33,8 +33,10 @@ fn only_the_crash_limit_is_enabled_by_default() {
             ..FailurePolicy::default()
         }
     );
+    let mut limits = policy.limits;
+    assert!(limits.breaker.take().is_some());
     assert_eq!(
-        (policy.limits, policy.due, policy.concurrency),
+        (limits, policy.due, policy.concurrency),
         (Limits::default(), None, None)
     );
 }
@@ -100,10 +102,14 @@ fn limits_are_taken_key_by_key() {
 fn a_pipeline_can_disable_settings_that_defaults_enable() {
     let policy = with_defaults(
         "failure = []\ndue = 'off'\nexpires-after = 'off'\nretry.crash-limit = 'off'\nhandler.http.verify = 'off'\n\
+         retry.transient-statuses = []\n\
          limits = { rate = 'off', group = 'off', shares.new = 70, breaker = 'off', flood = 'off' }",
     );
     assert_eq!((policy.failure, policy.limits), Default::default());
-    assert_eq!((policy.due, policy.unknown), (None, UnknownOutcome::Retry));
+    assert_eq!(
+        (policy.due, policy.unknown),
+        (None, UnknownOutcome::DeadLetter)
+    );
 }
 
 #[test]

@@ -24,7 +24,8 @@ impl Environment for Echo {
     }
 }
 
-const BASE: [&str; 6] = [
+const BASE: [&str; 7] = [
+    "edition = 2",
     "app = 'shop'",
     "kafka.bootstrap = ['a:1', 'b:2']",
     "pipeline.p.source = 'in'",

@@ -7,7 +7,7 @@ use redrive_topology::model::Topology;
 
 fn order(keys: &str) -> Result<OrderPolicy, String> {
     let text = format!(
-        "app = 'a'\nkafka.bootstrap = ['localhost:9092']\n[pipeline.p]\nsource = 'in'\nstart = 'earliest'\n\
+        "edition = 2\napp = 'a'\nkafka.bootstrap = ['localhost:9092']\n[pipeline.p]\nsource = 'in'\nstart = 'earliest'\n\
          handler.passthrough = {{}}\nretry.tiers = ['5s']\norder = {{ {keys} }}"
     );
     let mut topology =

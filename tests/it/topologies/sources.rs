@@ -10,7 +10,7 @@ const TENANTS: &str = "sources = 'a*'\ntenants = { key.header = 't', partitioned
 
 fn text(keys: &str) -> String {
     format!(
-        "app = 'shop'\nkafka.bootstrap = 'localhost:9092'\n\
+        "edition = 2\napp = 'shop'\nkafka.bootstrap = 'localhost:9092'\n\
          defaults = {{ start = 'latest', handler.passthrough = {{}}, retry.tiers = ['5s'] }}\n\
          [pipeline.p]\n{keys}"
     )

@@ -8,7 +8,7 @@ use super::Given;
 
 fn order(defaults: &str, keys: &str) -> Result<OrderPolicy, Vec<Code>> {
     let text = format!(
-        "app = 'a'\nkafka.bootstrap = ['localhost:9092']\n[defaults]\n{defaults}\n[pipeline.p]\nsource = 'in'\n\
+        "edition = 2\napp = 'a'\nkafka.bootstrap = ['localhost:9092']\n[defaults]\n{defaults}\n[pipeline.p]\nsource = 'in'\n\
          start = 'earliest'\nhandler.passthrough = {{}}\nretry.tiers = ['5s']\n{keys}"
     );
     match Topology::compile(&text, "t.toml", &Given) {

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-const TOPOLOGY: &str = "app = 'shop'\nkafka.bootstrap = '127.0.0.1:1'\n[pipeline.p]\nsource = 'dlt'\nstart = 'latest'\n\
+const TOPOLOGY: &str = "edition = 2\napp = 'shop'\nkafka.bootstrap = '127.0.0.1:1'\n[pipeline.p]\nsource = 'dlt'\nstart = 'latest'\n\
     retry.tiers = ['5s', '1m']\nhandler.consumer = { group = 'billing', return-to = 'back' }";
 
 fn report(flags: &str) -> Value {

@@ -17,7 +17,7 @@ pub(crate) const SAMPLE: &str = r#"{"results":[
 const IDS: [&str; 3] = ["a", "b", "c"];
 
 static TOPOLOGY: LazyLock<Topology> = LazyLock::new(|| {
-    let text = "app = 'a'\nkafka.bootstrap = 'k:1'\n[pipeline.p]\nsource = 's'\nstart = 'latest'\nretry.tiers = []\n\
+    let text = "edition = 2\napp = 'a'\nkafka.bootstrap = 'k:1'\n[pipeline.p]\nsource = 's'\nstart = 'latest'\nretry.tiers = []\n\
                 handler.http = { url = 'http://h', code = '/code' }\nfailure = [{ code = 'declined', class = 'permanent' }]";
     Topology::compile(text, "f", &Process).unwrap()
 });

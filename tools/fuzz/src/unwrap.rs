@@ -42,7 +42,7 @@ pub(crate) const SAMPLES: [&str; 11] = [
 const MONGODB_DELETE: &[u8] = br#"{"op":"d","source":{"db":"d","collection":"c"}}"#;
 
 static TOPOLOGY: LazyLock<Topology> = LazyLock::new(|| {
-    let text = "app = 'a'\nkafka.bootstrap = 'k:1'\n\
+    let text = "edition = 2\napp = 'a'\nkafka.bootstrap = 'k:1'\n\
                 pipeline.c = { source = 'c', unwrap = 'connect' }\npipeline.d = { source = 'd', unwrap = 'debezium' }\n\
                 [defaults]\nstart = 'latest'\ndecode = 'json'\nretry.tiers = []\nhandler.http.url = 'http://localhost'\n\
                 handler.http.routes = [{ when.tombstone = true, method = 'DELETE', url = '/rows' }]\n\

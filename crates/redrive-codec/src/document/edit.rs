@@ -125,7 +125,7 @@ mod tests {
     /// A codec that knows this schema by the ID 7.
     fn codec([format, kind, schema]: [&str; 3]) -> Codec {
         let text = format!(
-            "app = 'a'\nkafka.bootstrap = 'k:1'\nschema-registry.urls = 'http://localhost:1'\n\
+            "edition = 2\napp = 'a'\nkafka.bootstrap = 'k:1'\nschema-registry.urls = 'http://localhost:1'\n\
              [pipeline.p]\nsource = 's'\nstart = 'latest'\nhandler.passthrough = {{}}\n\
              retry.tiers = []\ndecode = '{format}'"
         );

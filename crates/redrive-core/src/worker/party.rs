@@ -9,7 +9,7 @@ use crate::record::position::TopicName;
 use crate::state::guard::KeyHash;
 use crate::worker::calls::FailureKind;
 
-/// A call counts as hung after a third of edition 2's default timeout, so that it is reported for
+/// A call counts as hung after a third of the default timeout, so that it is reported for
 /// most of its duration.
 pub const HUNG_AFTER: Duration = Duration::from_secs(10);
 

@@ -303,7 +303,7 @@ impl Comparison<'_> {
             && (state.deferrals.has_records() || self.unread(partition, position)? > 0)
         {
             return refuse(
-                "`identity` or `edition` has changed the idempotency keys, and the task's last owner may \
+                "`identity` has changed the idempotency keys, and the task's last owner may \
                  have left uncommitted calls, which the handler could not deduplicate; run the old \
                  topology until it has caught up, and shut it down gracefully",
             );

@@ -201,7 +201,7 @@ impl Findings {
         }
         if hashes.is_some_and(|hashes| hashes.ids != now.ids) {
             self.warn(
-                "`identity` or `edition` changes the idempotency keys, so the handler cannot \
+                "`identity` changes the idempotency keys, so the handler cannot \
                  deduplicate a call that repeats; stop the producers and let the lag reach 0 first",
             );
         }

@@ -136,7 +136,7 @@ impl TelemetryEvent for IdsRepeat {
             worker = t.worker,
             partition = %self.partition,
             "the source topic was recreated, so new records get the idempotency keys of old ones and a deduplicating handler \
-             may drop them; set `identity.default-id = \"unique\"` or `edition = 2`"
+             may drop them; set `identity.default-id = \"unique\"`"
         );
     }
 }

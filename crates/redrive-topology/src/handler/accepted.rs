@@ -15,7 +15,6 @@ use crate::setting::{NumberKey, number};
 use crate::shape::{Key, OFF, Shape, TableKeys, key};
 use crate::suggest::nearest;
 use crate::value::or;
-use crate::workers::COMMIT_ORDER;
 use redrive_core::config::jobs::JobLimits;
 use redrive_core::config::options::CommitOrder;
 use redrive_core::config::policy::{Guard, OrderPolicy, Policy};
@@ -29,7 +28,7 @@ pub(crate) struct JobContext<'a> {
     pub(crate) retry: &'a Retry,
 }
 
-/// Returns `None` if a 202 is a success. Otherwise also sets the limit and the commit order.
+/// Returns `None` if a 202 is a success. Otherwise also sets the limit.
 pub(crate) fn read(
     parser: &Parser<'_>,
     pipeline: &Section<'_>,
@@ -51,9 +50,7 @@ pub(crate) fn read(
         .retry
         .need_tier(parser, Code::NeedsTiers, "accepted", waits);
 
-    let workers = pipeline.open_section(parser, "workers");
-    let is_in_partition_order = workers.field(COMMIT_ORDER.name()).is_some()
-        && policy.commit_order == CommitOrder::Partition;
+    let is_in_partition_order = policy.commit_order == CommitOrder::Partition;
     let batches = http.unless_off("batch").map(|_| {
         let hint = "a 202 opens the job of one record: write `batch = \"off\"`";
         ("`batch`", hint)
@@ -69,7 +66,6 @@ pub(crate) fn read(
         let message = format!("`{}` cannot be combined with {setting}", section.path);
         parser.report_with_hint(Code::AcceptedConflict, &section.key_at, message, hint);
     }
-    policy.commit_order = CommitOrder::Key;
     policy.jobs = Some(JobLimits {
         max_open: MAX_OPEN.read(parser, &section),
     });

@@ -17,8 +17,8 @@ use crate::handler::{routes, verify};
 use crate::login;
 use crate::login::{CA_FILE_KEY, CERT_FILE_KEY, KEY_FILE_KEY, OAUTH2_KEY, PROXY_KEY};
 use crate::model::{
-    Body, CloudEvents, Edition, FRAMING_HEADERS, HttpHandler, HttpOptions, HttpProtocol,
-    IDENTITY_HEADERS, OutputHeaders, Text, Token,
+    Body, CloudEvents, FRAMING_HEADERS, HttpHandler, HttpOptions, HttpProtocol, IDENTITY_HEADERS,
+    OutputHeaders, Text, Token,
 };
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::payload::{BODIES, BODY};
@@ -288,8 +288,7 @@ const TIMEOUT: DurationKey = duration(
     TIMEOUTS,
     "The timeout of one call: {min} to {max}. Default: {default}.",
 )
-.with_default(Duration::from_secs(5))
-.in_edition_2(Duration::from_secs(30));
+.with_default(Duration::from_secs(30));
 
 const CONCURRENCY: NumberKey<usize> = number(
     "concurrency",
@@ -324,8 +323,7 @@ const CLOUDEVENTS: WordKey<CloudEvents> = word(
     &[("wrap", CloudEvents::Wrap), ("forward", CloudEvents::Forward)],
     "Whether a record that is already a [CloudEvent](http-handler.md#cloudevents) is sent with redrive's attributes or its own. Default: {default}.",
 )
-.with_default(CloudEvents::Wrap)
-.in_edition_2(CloudEvents::Forward);
+.with_default(CloudEvents::Forward);
 
 const OUTPUT_HEADERS: WordKey<OutputHeaders> = word(
     "output-headers",
@@ -335,8 +333,7 @@ const OUTPUT_HEADERS: WordKey<OutputHeaders> = word(
     ],
     "The [headers of the output record](http-handler.md#output-records). Default: {default}.",
 )
-.with_default(OutputHeaders::Copy)
-.in_edition_2(OutputHeaders::DescribeResponse);
+.with_default(OutputHeaders::DescribeResponse);
 
 const PROTOCOL: WordKey<HttpProtocol> = word(
     "protocol",
@@ -357,8 +354,7 @@ const HTTP_BODY: WordKey<Body> = word(
     "Whether the handler receives the value's bytes, the [decoded value as JSON](payloads.md#json-for-the-handler), or [a part of it](routing.md#sending-a-part-of-the-value). Default: {default}.",
 )
 .with_shape(Shape::AnyOf(&[Shape::Words(&BODIES), Shape::Choice(&BODY_PART)]))
-.with_default(BODY.default_in(Edition::One))
-.in_edition_2(BODY.default_in(Edition::Two));
+.with_default(BODY.default());
 
 pub(crate) const HANDLER_HTTP: TableKeys = TableKeys {
     id: "handler-http",

@@ -79,7 +79,7 @@ fn statuses(
     setting: &NumberKey<&[u16]>,
 ) -> Vec<ListedStatus> {
     let list = setting.name();
-    let default = setting.default_in(parser.edition);
+    let default = setting.default();
     let Some(field) = section.field(list) else {
         return default
             .iter()

@@ -181,7 +181,7 @@ mod tests {
 
     fn compile_keys(keys: &str) -> Result<Topology, String> {
         let text = format!(
-            "app = 'shop'\nkafka.bootstrap = ['k:1']\nhttp.admin-listen = ':9401'\n\
+            "edition = 2\napp = 'shop'\nkafka.bootstrap = ['k:1']\nhttp.admin-listen = ':9401'\n\
              http.oidc = {{ audience = 'redrive', {keys} }}\n\
              [pipeline.p]\nsource = 'in'\nstart = 'earliest'\nhandler.http.url = 'https://h/'\n\
              retry.tiers = ['5s']"

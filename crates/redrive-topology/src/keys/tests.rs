@@ -67,7 +67,7 @@ fn type_of(shape: &Shape, anchors: &Anchors<'_>) -> String {
             format!("{shape:?}").to_lowercase()
         }
         Literal(name) => (*name).to_owned(),
-        Edition => "`1` or `2`".to_owned(),
+        Edition => "`2`".to_owned(),
         ClientProperties => "table".to_owned(),
         Words(words) => join(words.words().iter().map(|word| format!("`{word:?}`")), ", "),
         Table(table) => {
@@ -189,20 +189,19 @@ fn every_placeholder_of_a_description_is_filled() {
 }
 
 #[test]
-fn the_defaults_of_the_core_types_are_those_of_edition_1() {
+fn the_defaults_of_the_core_types_are_those_of_the_keys() {
     use redrive_core::config::policy::{DeadLetterPolicy, HeldBounds};
 
     use crate::dead_letter::{ALLOW_EDIT, MAX_REPLAYS, RETENTION};
     use crate::holding::{HELD_BYTES, HELD_PER_KEY};
 
-    let one = crate::model::Edition::One;
     let policy = DeadLetterPolicy::default();
     let held = HeldBounds::default();
-    assert_eq!(RETENTION.default_in(one), policy.retention);
-    assert_eq!(ALLOW_EDIT.default_in(one), policy.allow_edit);
-    assert_eq!(MAX_REPLAYS.default_in(one), policy.max_replays);
-    assert_eq!(HELD_PER_KEY.default_in(one), held.per_key);
-    assert_eq!(Ok(HELD_BYTES.default_in(one)), u64::try_from(held.bytes));
+    assert_eq!(RETENTION.default(), policy.retention);
+    assert_eq!(ALLOW_EDIT.default(), policy.allow_edit);
+    assert_eq!(MAX_REPLAYS.default(), policy.max_replays);
+    assert_eq!(HELD_PER_KEY.default(), held.per_key);
+    assert_eq!(Ok(HELD_BYTES.default()), u64::try_from(held.bytes));
     let weight = redrive_core::config::tenant::TenantLimit::default().weight;
-    assert_eq!(crate::tenants::WEIGHT.default_in(one), weight);
+    assert_eq!(crate::tenants::WEIGHT.default(), weight);
 }

@@ -1,4 +1,4 @@
-//! The edition, and the options of an HTTP handler.
+//! The options of an HTTP handler.
 
 use std::time::Duration;
 
@@ -7,27 +7,6 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::model::{ClientLogin, Route, Token};
 use redrive_core::record::pointer::Pointer;
-
-/// The set of defaults that a topology file chooses with `edition`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Edition {
-    /// The defaults of the first release.
-    #[default]
-    One,
-    /// Defaults for an ordinary, idempotent web handler.
-    Two,
-}
-
-impl Edition {
-    /// The value of the `edition` key.
-    pub const fn number(self) -> u8 {
-        match self {
-            Self::One => 1,
-            Self::Two => 2,
-        }
-    }
-}
 
 /// Additional settings of an HTTP handler.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,8 +65,8 @@ impl HttpOptions {
 impl Default for HttpOptions {
     fn default() -> Self {
         Self {
-            cloudevents: CloudEvents::Wrap,
-            output_headers: OutputHeaders::Copy,
+            cloudevents: CloudEvents::Forward,
+            output_headers: OutputHeaders::DescribeResponse,
             max_connection_age: Some(Self::MAX_CONNECTION_AGE),
             max_response_size: None,
             routes: Vec::new(),

@@ -71,7 +71,6 @@ pub fn reconcile(topology: &Topology) -> Result<model::Topology, LostSetting> {
         schema_registry,
         registry_options,
         sha256,
-        edition,
         memory_budget,
         settings: _,
         fixed,
@@ -91,7 +90,6 @@ pub fn reconcile(topology: &Topology) -> Result<model::Topology, LostSetting> {
         schema_registry,
         registry_options,
         sha256,
-        edition,
         memory_budget,
         settings,
         fixed,
@@ -287,7 +285,7 @@ mod tests {
 
     #[test]
     fn token_headers_survive_the_released_topology() {
-        let text = "app = 'shop'\nkafka.bootstrap = ['k:1']\nhttp.admin-listen = ':9401'\n\
+        let text = "edition = 2\napp = 'shop'\nkafka.bootstrap = ['k:1']\nhttp.admin-listen = ':9401'\n\
             http.oidc = { audience = 'redrive', issuer = 'https://id.example', roles.admin = 'a', token-headers = 'X-Token' }\n\
             [pipeline.p]\nsource = 'in'\nstart = 'earliest'\nhandler.http.url = 'https://h/'\nretry.tiers = ['5s']";
         let compiled = model::Topology::compile(text, "shop.toml", &Process).unwrap();

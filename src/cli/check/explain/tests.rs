@@ -24,7 +24,7 @@ fn text_output_shows_class_rule_and_timed_steps() {
         "\
 pipeline payments
   class        throttled, reason http-429
-  rule         1 (line 4): status 429 or 503 → throttled, tiers 1m 10m
+  rule         1 (line 5): status 429 or 503 → throttled, tiers 1m 10m
   in place     not repeated
   attempt 1    at 0ms → retry.10m, waits 10m
   attempt 2    at 10m → retry.10m, waits 10m
@@ -40,7 +40,7 @@ fn json_output_shows_class_rule_and_timed_steps() {
         .unwrap();
     let expected = json!({
         "name": "payments", "outcome": "failure", "class": "transient", "reason": "http-500",
-        "rule": { "number": 3, "line": 6 }, "verifies": false, "in_place": ["200ms", "400ms"], "repeats": false,
+        "rule": { "number": 3, "line": 7 }, "verifies": false, "in_place": ["200ms", "400ms"], "repeats": false,
         "steps": [
             { "attempt": 3, "at": "65s", "to": "retry.10m", "wait": "10m" },
             { "attempt": 4, "at": "665s", "to": "dlq", "reason": "exhausted" },
@@ -110,13 +110,14 @@ fn every_part_of_the_argument_affects_the_explanation() {
 
 #[test]
 fn a_handler_that_names_its_failures_is_explained_by_their_reason() {
-    let topology = r#"app = "shop"
+    let topology = r#"edition = 2
+app = "shop"
 kafka.bootstrap = ["a:9092"]
 [pipeline.stock]
 source = "stock"
 start = "latest"
 handler.rust.name = "stock"
-retry = { tiers = ["1s"], last-tier-repeats = 99 }
+retry = { tiers = ["1s"], last-tier-repeats = 99, unknown = "dead-letter" }
 failure = [{ code = "locked", class = "transient" }]"#;
     for (question, expected) in [
         (
@@ -169,7 +170,7 @@ fn a_record_that_is_too_old_for_its_next_attempt_expires() {
 }
 
 #[test]
-fn in_edition_2_a_failed_connection_is_retried_until_the_deadline() {
+fn with_a_circuit_breaker_a_failed_connection_is_retried_until_the_deadline() {
     let topology = include_str!("../../../../topology/minimal.toml");
     let text = explained(
         &format!("{topology}deadline = '1h'"),
@@ -181,8 +182,8 @@ fn in_edition_2_a_failed_connection_is_retried_until_the_deadline() {
   no attempt   at 59m 30s → dead letter (deadline)
 ";
     assert!(text.ends_with(expected), "{text}");
-    let first_edition = topology.replace("edition = 2", "");
-    let text = explained(&first_edition, "sent=false", OutputFormat::Text);
+    let without_breaker = format!("{topology}[defaults.limits]\nbreaker = 'off'");
+    let text = explained(&without_breaker, "sent=false", OutputFormat::Text);
     assert!(text.ends_with("dead letter (exhausted)\n"), "{text}");
 }
 

@@ -1,7 +1,7 @@
 //! Swarm testing: each seed draws its own subset of all settings, faults and operator actions.
 //!
 //! A feature that is always on hides the bugs that need it off, and the other way round. Most
-//! settings keep the default of edition 2. Thresholds are lowered, and pauses outlast deadlines
+//! settings keep their defaults. Thresholds are lowered, and pauses outlast deadlines
 //! and expiry, so that short runs reach every limit.
 
 pub mod actions;

@@ -375,7 +375,7 @@ fn a_source_with_append_times_is_a_warning_only_with_content_ids() {
 
 fn sources_plan(keys: &str, found: &BTreeMap<TopicName, TopicDescription>) -> TopicPlan {
     let text = format!(
-        "app = 't'\nkafka.bootstrap = 'k:1'\n[pipeline.p]\nsources = ['db.*', 'gone']\n\
+        "edition = 2\napp = 't'\nkafka.bootstrap = 'k:1'\n[pipeline.p]\nsources = ['db.*', 'gone']\n\
          start = 'latest'\nhandler.passthrough = {{}}\nretry.tiers = ['5s']\n{keys}"
     );
     let topology = Topology::compile(&text, "t", &redrive_topology::environment::Process);

@@ -15,7 +15,7 @@ use redrive_kafka::admin::offsets::{OffsetSnapshot, Retention};
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 
-const TOPOLOGY: &str = "app = 'shop'\nkafka.bootstrap = ['kafka:9092']\n[pipeline.pay]\nsource = 'in'\nstart = 'earliest'\n\
+const TOPOLOGY: &str = "edition = 2\napp = 'shop'\nkafka.bootstrap = ['kafka:9092']\n[pipeline.pay]\nsource = 'in'\nstart = 'earliest'\n\
                         handler.passthrough = {}\nretry.tiers = []\ndead-letter = { retention = '1h', owner = 'billing', runbook = 'wiki/pay' }";
 
 const NOW: i64 = 1_700_000_000_000;

@@ -29,7 +29,7 @@ use redrive_kafka::consumer::reader::LaneId;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{Pipeline, Topology};
 
-const TOPOLOGY: &str = "app = 'shop'\nkafka.bootstrap = ['kafka:9092']\n[pipeline.pay]\nsource = 'in'\nstart = 'earliest'\n\
+const TOPOLOGY: &str = "edition = 2\napp = 'shop'\nkafka.bootstrap = ['kafka:9092']\n[pipeline.pay]\nsource = 'in'\nstart = 'earliest'\n\
                         handler.passthrough = {}\nretry = { tiers = ['1m', '2d'], deadline = '7d' }\norder.while-retrying = 'park'";
 
 #[derive(Default)]

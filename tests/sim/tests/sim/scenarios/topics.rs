@@ -72,9 +72,9 @@ struct Pipeline {
 }
 
 impl Pipeline {
-    fn start(edition: u8, settings: &str) -> Self {
+    fn start(settings: &str) -> Self {
         let mut policy = compile(&format!(
-            "edition = {edition}\napp = 'shop'\nkafka.bootstrap = ['localhost:9092']\n\
+            "edition = 2\napp = 'shop'\nkafka.bootstrap = ['localhost:9092']\n\
              [pipeline.orders]\nsources = ['db.*']\nstart = 'earliest'\nretry.tiers = ['10m']\n\
              handler.http.url = 'http://localhost:8080'\n{settings}"
         ));
@@ -152,8 +152,12 @@ impl Pipeline {
 
 #[test]
 fn other_keys_pass_a_hot_key_of_their_topic() {
-    for (edition, updates, limit) in [(2, 2_500, 2), (2, 22_000, 2), (1, 2_500, 10)] {
-        let mut pipeline = Pipeline::start(edition, "");
+    for (order, updates, limit) in [
+        ("key", 2_500, 2),
+        ("key", 22_000, 2),
+        ("partition", 2_500, 10),
+    ] {
+        let mut pipeline = Pipeline::start(&format!("workers.commit-order = '{order}'"));
         (0..updates).for_each(|_| pipeline.write(BUSY, "hot", SUCCEEDS));
         pipeline.assert_prompt(BUSY, 20, limit * SECOND);
         pipeline.assert_waiting(&WaitPlace::ALL, WaitReason::Key, updates - 400);
@@ -162,8 +166,9 @@ fn other_keys_pass_a_hot_key_of_their_topic() {
 
 #[test]
 fn a_topic_passes_an_import_under_a_rate_limit() {
-    for edition in [2, 1] {
-        let mut pipeline = Pipeline::start(edition, "limits.rate = '20/s'");
+    for order in ["key", "partition"] {
+        let settings = format!("workers.commit-order = '{order}'\nlimits.rate = '20/s'");
+        let mut pipeline = Pipeline::start(&settings);
         (0..6_000).for_each(|key| pipeline.write(BUSY, key, SUCCEEDS));
         pipeline.wait(SECOND);
         pipeline.assert_prompt(QUIET, 5, 3 * SECOND);
@@ -173,7 +178,7 @@ fn a_topic_passes_an_import_under_a_rate_limit() {
 
 #[test]
 fn a_topic_passes_many_that_exceed_a_rate_limit_together() {
-    let mut pipeline = Pipeline::start(2, "limits.rate = '20/s'");
+    let mut pipeline = Pipeline::start("limits.rate = '20/s'");
     for key in 0..300 {
         (2..10).for_each(|topic| pipeline.write(topic, key, SUCCEEDS));
         pipeline.wait(50 * MS);
@@ -183,7 +188,7 @@ fn a_topic_passes_many_that_exceed_a_rate_limit_together() {
 
 #[test]
 fn a_topic_whose_calls_hang_leaves_slots_to_another() {
-    let mut pipeline = Pipeline::start(2, "");
+    let mut pipeline = Pipeline::start("");
     (0..2_000).for_each(|key| pipeline.write(BUSY, key, HANGS));
     pipeline.wait(SECOND);
     pipeline.assert_prompt(QUIET, 150, 3 * SECOND);
@@ -192,7 +197,7 @@ fn a_topic_whose_calls_hang_leaves_slots_to_another() {
 
 #[test]
 fn a_backlog_with_free_keys_waits_for_capacity_although_each_key_has_several_records() {
-    let mut pipeline = Pipeline::start(2, "");
+    let mut pipeline = Pipeline::start("");
     (0..900).for_each(|index| pipeline.write(BUSY, index % 300, HANGS));
     pipeline.wait(10 * SECOND);
     pipeline.assert_waiting(&[WaitPlace::Deferred], WaitReason::Capacity, 600);
@@ -200,9 +205,9 @@ fn a_backlog_with_free_keys_waits_for_capacity_although_each_key_has_several_rec
 
 #[test]
 fn other_keys_and_topics_pass_a_parked_key_beyond_its_limit() {
-    for edition in [2, 1] {
-        let order = "order = { while-retrying = 'park', held-per-key = 50 }";
-        let mut pipeline = Pipeline::start(edition, order);
+    for order in ["key", "partition"] {
+        let parking = "order = { while-retrying = 'park', held-per-key = 50 }";
+        let mut pipeline = Pipeline::start(&format!("workers.commit-order = '{order}'\n{parking}"));
         pipeline.write(BUSY, "parked", FAILS);
         (0..600).for_each(|_| pipeline.write(BUSY, "parked", SUCCEEDS));
         pipeline.wait(5 * SECOND);
@@ -215,7 +220,7 @@ fn other_keys_and_topics_pass_a_parked_key_beyond_its_limit() {
 
 #[test]
 fn the_failures_of_some_records_do_not_stop_their_topic() {
-    let mut pipeline = Pipeline::start(2, "limits.breaker = 'off'");
+    let mut pipeline = Pipeline::start("limits.breaker = 'off'");
     (0..10).for_each(|key| pipeline.write(BUSY, key, IS_THROTTLED));
     pipeline.wait(5 * SECOND);
     pipeline.assert_prompt(BUSY, 5, SECOND);
@@ -226,7 +231,7 @@ mod full {
 
     #[test]
     fn an_import_stays_in_its_source_topic_across_restarts() {
-        let mut pipeline = Pipeline::start(2, "limits.rate = '20/s'");
+        let mut pipeline = Pipeline::start("limits.rate = '20/s'");
         (0..120_000).for_each(|key| pipeline.write(BUSY, key, SUCCEEDS));
         pipeline.wait(10 * SECOND);
         let copied = pipeline.input_offsets();

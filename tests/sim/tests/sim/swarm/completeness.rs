@@ -118,13 +118,10 @@ generated! { |plan, options|
 
 /// Each reason with its keys.
 const NOT_GENERATED: &[(&str, &str)] = &[
-    (
-        "it only supplies the values of other keys",
-        "edition defaults",
-    ),
+    ("it only supplies the values of other keys", "defaults"),
     (
         "the engine never sees it",
-        "app kafka http log tracing schema-registry start topics tenants.expose-names order.co-partitioned",
+        "edition app kafka http log tracing schema-registry start topics tenants.expose-names order.co-partitioned",
     ),
     (
         "it only names topics",

@@ -92,7 +92,7 @@ fn rows() -> Vec<Scenario> {
                 how: How::RetryAfter,
                 ..row
             },
-            Scenario { edition: 1, ..row },
+            row.in_partition_order(),
             Scenario {
                 workers: 3,
                 // One worker may take nearly all slots, and must not run out of records.

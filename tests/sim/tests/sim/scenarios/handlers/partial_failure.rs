@@ -102,7 +102,7 @@ fn a_random_third_of_the_calls_is_rejected() {
         latency: 200 * MS,
         ..Scenario::new(Who::Calls(33), How::Status(429), PerSecond(60))
     };
-    check([row, Scenario { edition: 1, ..row }], |row| {
+    check([row, row.in_partition_order()], |row| {
         let run = run_for(row, 90);
         let delay = run.delay_until(&run.first_called_at, 99);
         (
@@ -266,20 +266,19 @@ fn no_record_is_exhausted_by_another_in_its_batch() {
             calls: Calls::AllOrNothing,
             ..Scenario::new(Who::Burst(1), how, Backlog)
         };
-        let repeating = "retry.last-tier-repeats = 'until-deadline'";
         rows.extend([
             row,
             Scenario { tiers: "[]", ..row },
             Scenario {
-                edition: 1,
-                settings: repeating,
+                settings: "retry.last-tier-repeats = 'until-deadline'\n\
+                           retry.transient-statuses = []\nretry.unknown = 'dead-letter'",
                 tiers: SHORT_TIERS,
-                ..row
+                ..row.in_partition_order()
             },
         ]);
     }
-    // Edition 1 never repeats a call whose outcome is unknown.
-    rows.retain(|row| (row.edition, row.how) != (1, How::Status(502)));
+    // Those settings never repeat a call whose outcome is unknown.
+    rows.retain(|row| row.settings.is_empty() || row.how != How::Status(502));
     check(rows, |row| {
         all_succeed_within(if row.how == How::RetryAfter {
             150.0
@@ -401,10 +400,7 @@ mod soak {
                     });
                 }
                 let row = Scenario::new(who, How::Status(503), traffic);
-                rows.extend([
-                    Scenario { keys: 100, ..row },
-                    Scenario { edition: 1, ..row },
-                ]);
+                rows.extend([Scenario { keys: 100, ..row }, row.in_partition_order()]);
             }
         }
         // A run of 60 is a burst.

@@ -85,7 +85,7 @@ fn check_quotas(part: Part) {
                 failure_latency: 80 * MS,
                 ..row
             },
-            Scenario { edition: 1, ..row },
+            row.in_partition_order(),
             Scenario { workers: 3, ..row },
         ]);
     }

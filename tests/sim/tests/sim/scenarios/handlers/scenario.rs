@@ -82,7 +82,8 @@ pub(crate) struct Scenario {
     /// The mean time of a successful call. Each takes 0.75 to 1.25 times that.
     pub(crate) latency: u64,
     pub(crate) failure_latency: u64,
-    pub(crate) edition: u8,
+    /// The keys of `[defaults]`.
+    pub(crate) defaults: &'static str,
     pub(crate) tiers: &'static str,
     /// Further keys of the pipeline.
     pub(crate) settings: &'static str,
@@ -108,7 +109,7 @@ impl Scenario {
             partitions: 3,
             latency: 50 * MS,
             failure_latency: 2 * MS,
-            edition: 2,
+            defaults: "",
             tiers: TIERS,
             settings: "",
             seed: 0,
@@ -124,8 +125,16 @@ impl Scenario {
         }
     }
 
+    /// The same with commits in partition order, a short timeout and no circuit breaker.
+    pub(crate) const fn in_partition_order(self) -> Self {
+        Self {
+            defaults: "workers.commit-order = 'partition'\nhandler.http.timeout = '5s'\nlimits.breaker = 'off'",
+            ..self
+        }
+    }
+
     pub(crate) fn topology(&self) -> String {
-        let edition = self.edition;
+        let defaults = self.defaults;
         let tiers = self.tiers;
         let settings = self.settings;
         let batch = match self.calls {
@@ -133,7 +142,7 @@ impl Scenario {
             Calls::Batched | Calls::AllOrNothing => "handler.http.batch = { max-records = 100 }",
         };
         format!(
-            "edition = {edition}\napp = 'shop'\nkafka.bootstrap = ['localhost:9092']\n\
+            "edition = 2\napp = 'shop'\nkafka.bootstrap = ['localhost:9092']\n[defaults]\n{defaults}\n\
              [pipeline.orders]\nsource = 'orders'\nstart = 'earliest'\nretry.deadline = '24h'\n\
              handler.http.url = 'http://localhost:8080'\nretry.tiers = {tiers}\n{batch}\n{settings}"
         )
@@ -194,9 +203,10 @@ impl fmt::Display for Scenario {
             String::new()
         };
         let tiers = if self.tiers == TIERS { "" } else { self.tiers };
+        let defaults = self.defaults.replace('\n', ", ");
         f.pad(&format!(
-            "{:?} {:?} {:?} {:?} {latency}/{failure}ms x{} ed{} {keys}{tiers}",
-            self.who, self.how, self.traffic, self.calls, self.workers, self.edition
+            "{:?} {:?} {:?} {:?} {latency}/{failure}ms x{} {keys}{tiers} {defaults}",
+            self.who, self.how, self.traffic, self.calls, self.workers
         ))
     }
 }

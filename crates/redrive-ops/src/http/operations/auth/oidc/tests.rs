@@ -38,7 +38,7 @@ impl Port {
         // No test reaches Kafka or the handler, so both get the mock's address.
         let mock = issuer.listener.address();
         let text = format!(
-            "app = 'shop'\nkafka.bootstrap = ['{mock}']\n\
+            "edition = 2\napp = 'shop'\nkafka.bootstrap = ['{mock}']\n\
              [http]\nadmin-listen = '127.0.0.1:0'\n{http}\n\
              [http.oidc]\nissuer = 'http://{mock}'\naudience = 'redrive'\n{oidc}\n\
              roles = {{ viewer = 'staff', admin = ['sre'] }}\n\
