@@ -12,13 +12,13 @@ replicas: 2
 firstInstance: 0
 
 # Add `static-membership = true` to `[defaults.workers]` in the topology. A crashed container then gets its
-# tasks back as soon as it restarts, without waiting for the session timeout. With `edition = 2` and the classic
-# group protocol, pods are static members even without this value.
+# tasks back as soon as it restarts, without waiting for the session timeout. With the classic group protocol,
+# pods are static members even without this value.
 staticMembership: false
 
 # Time allowed for a graceful shutdown. With 0, the chart uses the topology's largest sum of `drain` and
-# `transaction-timeout`, and adds 20 s for broker requests. By default that is 65 s with `edition = 2`. A value
-# below `drain` plus `transaction-timeout` is rejected.
+# `transaction-timeout`, and adds 20 s for broker requests. By default that is 65 s. A value below `drain` plus
+# `transaction-timeout` is rejected.
 terminationGracePeriodSeconds: 0
 
 # How long a pod must be ready before a rolling upgrade continues with the next pod. Kubernetes before 1.34
@@ -192,9 +192,6 @@ keda:
   dueRecordsPerReplica: 10000
   # The pipelines to scale on. If empty, all pipelines are used.
   pipelines: []
-  # Ignored. KEDA uses it only to scale from zero pods. Above zero, the sync period of the cluster's autoscaler
-  # applies, which is 15 s by default.
-  pollingInterval: 15
   # The autoscaler's `behavior` field. See `hpa.behavior`.
   behavior:
     scaleDown:

@@ -9,6 +9,12 @@
 {{- with $given.Error -}}
 {{- fail (printf "topology: Helm cannot parse it as TOML: %s; hint: run `redrive check -f FILE` for details" .) -}}
 {{- end -}}
+{{- $edition := toString ($given.edition | default 1) -}}
+{{- if eq $edition "1" -}}
+{{- fail "topology: `edition = 2` is required; hint: in a new file, write `edition = 2` as the first line; a running deployment must first follow the upgrade step in docs/operations/editions.md, whose settings keep its idempotency keys and behaviour" -}}
+{{- else if ne $edition "2" -}}
+{{- fail "topology: this version of the chart reads only edition 2; hint: write `edition = 2`, or upgrade the chart" -}}
+{{- end -}}
 {{- $workers := dig "defaults" "workers" dict $given -}}
 {{- if and .Values.staticMembership (not (or (hasKey $workers "static-membership") (hasKey $workers "static_membership"))) -}}
 {{- $head := `(?m)^([ \t]*\[defaults\.workers\][^\n]*)$` -}}
@@ -49,15 +55,14 @@
 {{- end -}}
 {{- end -}}
 
-{{/* The grace period. The defaults match redrive's for the topology's edition. Requests to unreachable brokers can take 20 s more. */}}
+{{/* The grace period. The defaults match redrive's. Requests to unreachable brokers can take 20 s more. */}}
 {{- define "redrive.gracePeriod" -}}
 {{- $topology := include "redrive.topology" . | fromToml -}}
 {{- $given := int64 .Values.terminationGracePeriodSeconds -}}
 {{- $needed := 0 -}}
-{{- $drain := ternary "35s" "20s" (ge (int $topology.edition) 2) -}}
 {{- range $name, $pipeline := $topology.pipeline -}}
 {{- $sum := 0 -}}
-{{- range $key, $default := dict "drain" $drain "transaction-timeout" "10s" -}}
+{{- range $key, $default := dict "drain" "35s" "transaction-timeout" "10s" -}}
 {{- $value := $default -}}
 {{- range $workers := list (dig "defaults" "workers" dict $topology) (dig "workers" dict $pipeline) -}}
 {{- $value = dig $key (dig (replace "-" "_" $key) $value $workers) $workers -}}

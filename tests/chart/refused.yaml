@@ -12,16 +12,19 @@
 "at '/keda/minReplicas'": {values: {keda: {minReplicas: 0}}}
 "at '/log/format'": {values: {log: {format: yaml}}}
 "topology: a value is required": {values: {topology: ""}}
-"topology: Helm cannot parse it as TOML: toml: line": {values: {topology: "app = 'shop'\n[pipeline.orders\nsource = 1\n"}}
-"topology: no `[pipeline.NAME]` table": {values: {topology: "app = 'shop'"}}
-"ports.http: port 9400 is not reachable": {values: {topology: "http.listen = '127.0.0.1:9400'\n[pipeline.a]\nsource = 'a'"}}
-"`http.listen` in the topology is `localhost:9400`": {values: {topology: "http.listen = 'localhost:9400'\n[pipeline.a]\nsource = 'a'"}}
-"`pipeline.b.workers.drain` in the topology is not a duration": {values: {topology: "[pipeline.b]\nworkers.drain = '1mo 5s'"}}
+"topology: Helm cannot parse it as TOML: toml: line": {values: {topology: "edition = 2\napp = 'shop'\n[pipeline.orders\nsource = 1\n"}}
+"topology: `edition = 2` is required; hint: in a new file, write `edition = 2`": {values: {topology: "[pipeline.a]\nsource = 'a'"}}
+"a running deployment must first follow the upgrade step": {values: {topology: "edition = 1\n[pipeline.a]\nsource = 'a'"}}
+"topology: this version of the chart reads only edition 2": {values: {topology: "edition = 3\n[pipeline.a]\nsource = 'a'"}}
+"topology: no `[pipeline.NAME]` table": {values: {topology: "edition = 2\napp = 'shop'"}}
+"ports.http: port 9400 is not reachable": {values: {topology: "edition = 2\nhttp.listen = '127.0.0.1:9400'\n[pipeline.a]\nsource = 'a'"}}
+"`http.listen` in the topology is `localhost:9400`": {values: {topology: "edition = 2\nhttp.listen = 'localhost:9400'\n[pipeline.a]\nsource = 'a'"}}
+"`pipeline.b.workers.drain` in the topology is not a duration": {values: {topology: "edition = 2\n[pipeline.b]\nworkers.drain = '1mo 5s'"}}
 "ports.admin: port 9401 is not reachable": {values: {ports: {admin: 9401}}}
-"staticMembership: `defaults.workers`": {values: {staticMembership: true, topology: "defaults.workers.drain = '1s'\n[pipeline.a]\nsource = 'a'"}}
+"staticMembership: `defaults.workers`": {values: {staticMembership: true, topology: "edition = 2\ndefaults.workers.drain = '1s'\n[pipeline.a]\nsource = 'a'"}}
 "terminationGracePeriodSeconds: 44 is less": {values: {terminationGracePeriodSeconds: 44}}
-"terminationGracePeriodSeconds: 29 is less than `drain` plus `transaction-timeout` in the topology (30 s)": {values: {terminationGracePeriodSeconds: 29, topology: "[pipeline.a]\nsource = 'a'"}}
-"terminationGracePeriodSeconds: `pipeline.a.workers.drain`": {values: {topology: "[pipeline.a]\nworkers.drain.env = 'DRAIN'"}}
+"terminationGracePeriodSeconds: 29 is less than `drain` plus `transaction-timeout` in the topology (30 s)": {values: {terminationGracePeriodSeconds: 29, topology: "edition = '2'\n[pipeline.a]\nworkers.drain = '20s'"}}
+"terminationGracePeriodSeconds: `pipeline.a.workers.drain`": {values: {topology: "edition = 2\n[pipeline.a]\nworkers.drain.env = 'DRAIN'"}}
 "hpa.enabled: cannot be combined": {values: {hpa: {enabled: true}, keda: {enabled: true}}}
 "hpa.minReplicas: 7 is greater": {values: {hpa: {enabled: true, minReplicas: 7}}}
 "keda.pipelines: the topology has no pipeline `order`": {values: {keda: {enabled: true, pipelines: [order]}}}

@@ -7,6 +7,7 @@ static-beside-defaults:
   values:
     staticMembership: true
     topology: |
+      edition = 2
       app = "shop"
       kafka.bootstrap = ["kafka:9092"]
       [defaults.workers] # of all
@@ -20,6 +21,7 @@ two-pipelines:
   values:
     keda: {enabled: true}
     topology: &two |
+      edition = 2
       app = "shop"
       kafka.bootstrap = ["kafka:9092"]
       defaults.handler.passthrough = {}
@@ -34,25 +36,6 @@ two-pipelines:
       workers = { drain = "1m", transaction-timeout = "12s" }
 one-of-two-scales: {values: {topology: *two, keda: {enabled: true, pipelines: [payments], behavior: {scaleUp: {stabilizationWindowSeconds: 60}}}}}
 grace-period: {values: {terminationGracePeriodSeconds: 45}}
-edition-1:
-  values:
-    topology: |
-      # The smallest topology: records of `orders` are posted to a handler; what fails waits and is tried again.
-
-      app = "shop"
-
-      [kafka]
-      bootstrap = ["localhost:9092"]
-
-      [pipeline.orders]
-      source = "orders"
-      start  = "latest"
-
-      [pipeline.orders.handler.http]
-      url = "http://localhost:8080/orders"
-
-      [pipeline.orders.retry]
-      tiers = ["5s", "1m", "10m"]
 other-ports:
   values:
     ports: {http: 8000, admin: 8001}
@@ -62,6 +45,7 @@ other-ports:
       egress: {kafka: &kafka [{to: [{ipBlock: {cidr: 10.1.0.0/16}}], ports: [{port: 9093}]}]}
       ingress: {admin: [{podSelector: {matchLabels: {role: on-call}}}]}
     topology: |
+      edition = 2
       app = "shop"
       kafka.bootstrap = ["kafka:9092"]
       http = { listen = "[::]:8000", admin-listen = "0.0.0.0:8001", tokens-file = "/etc/redrive/secrets/tokens/tokens.toml" }
@@ -150,6 +134,7 @@ big-integers:
     keda: {enabled: true, dueRecordsPerReplica: 5000000}
     extraEnv: [{name: BIG, value: 12345678901234}]
     topology: |
+      edition = 2
       app = "shop"
       kafka = { bootstrap = ["kafka:9092"], properties = { "fetch.max.bytes" = 104857600 } }
       [pipeline.orders]

@@ -182,17 +182,15 @@ class Objects(unittest.TestCase):
                     selected = [key for key, labels in among.items() if selector.get("matchLabels", selector).items() <= labels.items()]
                     self.assertEqual(selected, [wanted], it["kind"])
 
-    def test_the_grace_period_follows_the_default_drain_of_the_edition(self):
-        def grace(name):
-            return render.pod(one(release(name), "StatefulSet"))["spec"]["terminationGracePeriodSeconds"]
-
-        self.assertEqual((grace("edition-1"), grace("default")), (20 + 10 + 20, 35 + 10 + 20))
+    def test_the_grace_period_follows_the_default_drain(self):
+        pod = render.pod(one(release("default"), "StatefulSet"))
+        self.assertEqual(pod["spec"]["terminationGracePeriodSeconds"], 35 + 10 + 20)
 
     def test_every_spelling_of_a_duration_gives_the_same_grace_period(self):
         drains = {"1m30s": 90, "1.5 min": 90, "PT1M30S": 90, "1 minute, 29.1 SECONDS": 90, "0.01d": 864, "89001ms": 90}
 
         def grace(drain):
-            topology = f"[defaults.workers]\ntransaction_timeout = '5 s'\n[pipeline.a]\nworkers.drain = '{drain}'"
+            topology = f"edition = 2\n[defaults.workers]\ntransaction_timeout = '5 s'\n[pipeline.a]\nworkers.drain = '{drain}'"
             workload = one(render.objects(render.text({"topology": topology})), "StatefulSet")
             return render.pod(workload)["spec"]["terminationGracePeriodSeconds"]
 
@@ -200,7 +198,8 @@ class Objects(unittest.TestCase):
             self.assertEqual(list(pool.map(grace, drains)), [seconds + 5 + 20 for seconds in drains.values()])
 
     def test_keys_in_snake_case_and_addresses_without_a_host_are_read(self):
-        topology = "http = { listen = ':9400', admin_listen = ':9401' }\n[defaults.workers]\nstatic_membership = false\n[pipeline.a]\nsource = 'a'"
+        topology = "edition = 2\nhttp = { listen = ':9400', admin_listen = ':9401' }\n"
+        topology += "[defaults.workers]\nstatic_membership = false\n[pipeline.a]\nsource = 'a'"
         rendered = render.text({"topology": topology, "staticMembership": True, "ports": {"admin": 9401}})
         self.assertNotIn("static-membership", rendered)
 
@@ -220,7 +219,7 @@ class Objects(unittest.TestCase):
 
 class Upgrades(unittest.TestCase):
     def test_no_immutable_field_is_other_than_in_the_last_release_whatever_the_values(self):
-        released = yaml.safe_load((HERE / "released.yaml").read_text())
+        released = yaml.safe_load((HERE / "immutable.yaml").read_text())
         for name, given in SETS.items():
             if "release" not in given and not any(key.lower().endswith("nameoverride") for key in given.get("values", {})):
                 current = immutable(release(name))

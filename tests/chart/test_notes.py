@@ -8,7 +8,7 @@ import render
 
 class Notes(unittest.TestCase):
     def test_dead_letters_are_listed_for_each_pipeline_by_name(self) -> None:
-        notes = render.notes(values={"topology": "[pipeline.a]\nsource = 'a'\n[pipeline.b]\nsource = 'b'"})
+        notes = render.notes(values={"topology": "edition = 2\n[pipeline.a]\nsource = 'a'\n[pipeline.b]\nsource = 'b'"})
         self.assertEqual(re.findall("redrive dlq groups(.*)", notes), [" --pipeline a", " --pipeline b"])
 
     def test_commands_run_in_the_monitor_or_else_in_the_first_worker(self) -> None:

@@ -33,7 +33,3 @@ class Versions(unittest.TestCase):
         affected = ["v1.35.0-gke.1", "1.35.0", "v1.35.3+k3s1"]
         for version in ["1.34.9", *affected, "v1.35.4-eks-1a2b", "1.35.4", "1.36.0"]:
             self.assertEqual("helm rollback" in render.notes(kubernetes=version), version in affected, version)
-
-    def test_a_polling_interval_is_accepted_and_not_passed_to_keda(self) -> None:
-        keda = {"enabled": True, "pollingInterval": 5}
-        self.assertNotIn("pollingInterval", spec("ScaledObject", values={"keda": keda}))
