@@ -19,6 +19,7 @@ use redrive::core::state::{StateEntry, Withdrawn};
 use redrive::core::time::Timestamp;
 use redrive::topology::environment::{Environment, Unreadable};
 use redrive::topology::model::Topology;
+use redrive_testkit::compat::upgraded;
 
 use super::records::{self, OFFSETS, Stored};
 
@@ -54,7 +55,7 @@ impl Environment for Minimal {
 
 pub(crate) fn compile(file: &Path) -> Topology {
     let text = std::fs::read_to_string(file).unwrap();
-    Topology::compile(&text, "released.toml", &Minimal)
+    Topology::compile(&upgraded(&text), "released.toml", &Minimal)
         .unwrap_or_else(|problems| panic!("{file:?}: {problems}"))
 }
 

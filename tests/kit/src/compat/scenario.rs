@@ -16,6 +16,7 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 use super::release::Release;
+use super::upgraded;
 use crate::handler::{HandlerResponse, HttpHandler, text_response};
 use crate::kafka::Kafka;
 use crate::probe::Probes;
@@ -27,6 +28,11 @@ pub const PARTITIONS: i32 = 2;
 pub const DEAD_LETTERS: usize = 12;
 /// The token of an admin of the HTTP API.
 pub const TOKEN: &str = "compatibility-test-token";
+
+/// The topology as a release reads it.
+const RELEASED_FILE: &str = "released.toml";
+/// The same after the upgrade step, for the current version.
+const CURRENT_FILE: &str = "topology.toml";
 
 /// Whether the handler accepts the records that it used to reject. A process runs one scenario at a time.
 static HANDLER_FIXED: AtomicBool = AtomicBool::new(false);
@@ -92,14 +98,12 @@ impl Scenario {
         let text = edit(&text)
             .replace("shop", app)
             .replace("\"1h\"", &format!("{tier:?}"));
-        fs::write(directory.path().join("topology.toml"), &text).unwrap();
         fs::write(
             directory.path().join("tokens.toml"),
             format!("[ada]\nrole = \"admin\"\ntoken = {TOKEN:?}"),
         )
         .unwrap();
-        let topology = Topology::compile(&text, "topology.toml", &environment::Process)
-            .unwrap_or_else(|error| panic!("{error}"));
+        let topology = write_topology(directory.path(), &text);
         for pipeline in &topology.pipelines {
             // With `sources`, `source` is the input topic, which `topics apply` creates.
             if pipeline.policy.sources.is_none() {
@@ -126,9 +130,7 @@ impl Scenario {
 
     /// Replaces the topology of commands and new workers.
     pub fn change_topology(&mut self, text: &str) {
-        fs::write(self.directory.path().join("topology.toml"), text).unwrap();
-        self.topology = Topology::compile(text, "topology.toml", &environment::Process)
-            .unwrap_or_else(|error| panic!("{error}"));
+        self.topology = write_topology(self.directory.path(), text);
     }
 
     pub fn pipeline(&self, name: &str) -> &Pipeline {
@@ -156,7 +158,7 @@ impl Scenario {
             .current_dir(&self.directory)
             .stdin(Stdio::null());
         command
-            .env("REDRIVE_TOPOLOGY", "topology.toml")
+            .env("REDRIVE_TOPOLOGY", topology_file(&self.binary))
             .env("USER", "ada");
         command
             .env("COMPAT_BOOTSTRAP", self.kafka.bootstrap())
@@ -314,6 +316,25 @@ impl Scenario {
         eventually("records wait in the tiers", || {
             (waiting("orders"), waiting("accounts")) == (4, 1)
         });
+    }
+}
+
+/// Writes the file of each version, and compiles that of the current one.
+fn write_topology(directory: &Path, released: &str) -> Topology {
+    let current = upgraded(released);
+    fs::write(directory.join(RELEASED_FILE), released).unwrap();
+    fs::write(directory.join(CURRENT_FILE), &current).unwrap();
+    Topology::compile(&current, CURRENT_FILE, &environment::Process)
+        .unwrap_or_else(|problems| panic!("{problems}"))
+}
+
+fn topology_file(binary: &Path) -> &'static str {
+    let version = Command::new(binary).arg("version").output().unwrap();
+    let current = concat!("redrive ", env!("CARGO_PKG_VERSION"));
+    if version.stdout.starts_with(current.as_bytes()) {
+        CURRENT_FILE
+    } else {
+        RELEASED_FILE
     }
 }
 
