@@ -21,7 +21,7 @@ pub(crate) fn read(
     top: &Section<'_>,
 ) -> (Http, ParseResult<Option<(Oidc, TokenHeaders)>>) {
     let http = top.section(parser, "http", HTTP);
-    let listen: SocketAddr = LISTEN.read_with(parser, &http, |field| {
+    let listen: SocketAddr = LISTEN.read_with(&http, |field| {
         field
             .resolved(parser)
             .and_then(|resolved| address::listener(parser, &resolved))

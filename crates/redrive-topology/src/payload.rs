@@ -82,7 +82,7 @@ pub(super) fn skips_validation(
     values: ParseResult<Format>,
     payload: &ParseResult<Payload>,
 ) -> bool {
-    !SCHEMA_VALIDATION.read_with::<bool>(parser, pipeline, |field| {
+    !SCHEMA_VALIDATION.read_with::<bool>(pipeline, |field| {
         if let (Ok(values), Ok(payload)) = (values, payload)
             && ![values, payload.decode_key].contains(&Format::JsonSchema)
         {
@@ -99,7 +99,7 @@ pub(super) fn root_bytes(
     values: ParseResult<Format>,
     payload: &ParseResult<Payload>,
 ) -> RootBytes {
-    AVRO_ROOT_BYTES.read_with(parser, pipeline, |field| {
+    AVRO_ROOT_BYTES.read_with(pipeline, |field| {
         if let (Ok(values), Ok(payload @ Payload { encode: None, .. })) = (values, payload)
             && ![values, payload.decode_key].contains(&Format::Avro)
         {
@@ -115,7 +115,7 @@ pub(super) fn union_names(
     pipeline: &Section<'_>,
     values: ParseResult<Format>,
 ) -> bool {
-    AVRO_UNION_NAMES.read_with::<bool>(parser, pipeline, |field| {
+    AVRO_UNION_NAMES.read_with::<bool>(pipeline, |field| {
         if values.is_ok_and(|values| values != Format::Avro) {
             without_effect(parser, &field, "`decode = \"avro\"`");
         }

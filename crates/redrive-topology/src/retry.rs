@@ -49,7 +49,7 @@ impl Retry {
             deadline_at: DEADLINE.field(&section).map(|field| field.at),
             deadline: DEADLINE.try_read(parser, &section),
             unknown: UNKNOWN.read(parser, &section),
-            last_tier_repeats: LAST_TIER_REPEATS.read_with(parser, &section, |field| {
+            last_tier_repeats: LAST_TIER_REPEATS.read_with(&section, |field| {
                 if field.is_word("until-deadline") {
                     Ok(UNTIL_DEADLINE)
                 } else if field.may_be_number() {
@@ -58,14 +58,14 @@ impl Retry {
                     Err(field.wrong_type(parser, "a whole number or `\"until-deadline\"`"))
                 }
             }),
-            transient_statuses: TRANSIENT_STATUSES.read_with(parser, &section, |field| {
+            transient_statuses: TRANSIENT_STATUSES.read_with(&section, |field| {
                 let statuses = field.one_or_more(parser);
                 Ok(statuses
                     .iter()
                     .filter_map(|status| TRANSIENT_STATUSES.parse(parser, status).ok())
                     .collect())
             }),
-            crash_limit: CRASH_LIMIT.read_with(parser, &section, |field| {
+            crash_limit: CRASH_LIMIT.read_with(&section, |field| {
                 if field.is_off() {
                     Ok(None)
                 } else if field.may_be_number() {

@@ -185,7 +185,6 @@ impl<V, T: Copy> Setting<V, DefaultValue<T>> {
     /// Like [`Setting::read`], but parses the value with `parse`.
     pub(crate) fn read_with<'a, U: From<T>>(
         &self,
-        parser: &Parser<'_>,
         section: &Section<'a>,
         parse: impl FnOnce(Field<'a>) -> ParseResult<U>,
     ) -> U {

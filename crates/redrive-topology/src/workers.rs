@@ -93,7 +93,7 @@ pub(crate) fn read(
         let hint = "an evicted member must not keep a transaction open on its partitions";
         parser.report_with_hint(Code::TransactionTimeout, &field.at, message, hint);
     }
-    let static_membership = STATIC_MEMBERSHIP.read_with(parser, &section, |field| {
+    let static_membership = STATIC_MEMBERSHIP.read_with(&section, |field| {
         if field.is_word("if-named") {
             Ok(StaticMembership::IfNamed)
         } else if field.may_be_switch() {

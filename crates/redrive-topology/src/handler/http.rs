@@ -102,7 +102,7 @@ pub(crate) fn options(
     let options = HttpOptions {
         cloudevents: CLOUDEVENTS.read(parser, &section),
         output_headers: OUTPUT_HEADERS.read(parser, &section),
-        max_connection_age: MAX_CONNECTION_AGE.read_with(parser, &section, |field| {
+        max_connection_age: MAX_CONNECTION_AGE.read_with(&section, |field| {
             (!field.is_off())
                 .then(|| MAX_CONNECTION_AGE.parse(parser, &field))
                 .transpose()

@@ -89,9 +89,7 @@ const _: () = { fn traits(v: redrive::topology::model::Token) -> impl std::clone
 
 use redrive::Topology as _;
 const _: () = { fn field(v: redrive::topology::model::Topology) { let _: *const _ = &v.registry_options; } };
-const _: () = { fn field(v: redrive::topology::model::Topology) { let _: *const _ = &v.edition; } };
 const _: () = { fn field(v: redrive::topology::model::Topology) { let _: *const std::option::Option<u64> = &v.memory_budget; } };
 const _: () = { fn name_only() { let _ = <redrive::topology::model::Topology>::settings; } };
 const _: () = { fn name_only() { let _ = <redrive::topology::model::Topology>::replace_topic_config; } };
-const _: () = { fn name_only() { let _ = <redrive::topology::model::Topology>::load_as; } };
 const _: () = { fn call(a0: redrive::topology::model::Topology) -> redrive::topology::model::Topology { <redrive::topology::model::Topology>::for_unnamed_instance(a0) } };
