@@ -1,25 +1,25 @@
-//! What the library makes of stored records and of topologies, as text.
+//! What the readers make of stored records, as text.
 //!
-//! This file uses only the API of 0.1.0. Compiled with a release, it writes the baseline. Compiled with the current
-//! library, it produces what the gate compares with that baseline.
+//! Compiled with a release, this file writes that release's `decoded.txt`. The gate compares today's text with it.
 //!
 //! `baselines` are the directories of a release and of those before it, oldest first.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use redrive::core::case::{Receipt, Step};
-use redrive::core::control::{self, Answer};
-use redrive::core::growth::{Census, Gate};
-use redrive::core::headers::{self, name};
-use redrive::core::position::{CommitMark, LaneMark, Offset, Partition, TopicName};
-use redrive::core::record::{Header, HeaderName, Record};
-use redrive::core::state::{StateEntry, Withdrawn};
-use redrive::core::time::Timestamp;
-use redrive::topology::environment::{Environment, Unreadable};
-use redrive::topology::model::Topology;
+use redrive_core::ingest::read_replay_record;
+use redrive_core::operator::case::{CaseId, Receipt, Step};
+use redrive_core::operator::control::{self, Answer};
+use redrive_core::record::headers::{self, name};
+use redrive_core::record::position::{Offset, Partition, TopicName};
+use redrive_core::record::{Header, HeaderName, Record};
+use redrive_core::state::commit_mark::{CommitMark, LaneMark};
+use redrive_core::state::repartition::{Barrier, StateSnapshot};
+use redrive_core::state::{StateEntry, Withdrawn};
+use redrive_core::time::Timestamp;
 use redrive_testkit::compat::upgraded;
+use redrive_topology::environment::{Environment, Unreadable};
+use redrive_topology::model::Topology;
 
 use super::records::{self, OFFSETS, Stored};
 
@@ -27,11 +27,6 @@ use super::records::{self, OFFSETS, Stored};
 const RECORDS: [&str; 2] = ["records.jsonl", "rare-records.jsonl"];
 /// The replay jobs of the recorded scenarios.
 const REPLAYS: [&str; 3] = ["finished", "unfinished", "refused"];
-/// In `settings.json`, marks a line that only the previous release's topology of the same name has.
-pub(crate) const REMOVED: &str = "removed: ";
-
-/// The lines `path = value` of each topology file.
-pub(crate) type Settings = BTreeMap<String, BTreeSet<String>>;
 
 /// An environment with one secret and no files, so that defaults apply.
 struct Minimal;
@@ -59,91 +54,7 @@ pub(crate) fn compile(file: &Path) -> Topology {
         .unwrap_or_else(|problems| panic!("{file:?}: {problems}"))
 }
 
-/// The settings that the release compiled. Each baseline has the differences from the previous one.
-pub(crate) fn recorded_settings(baselines: &[PathBuf]) -> Settings {
-    let mut all = Settings::new();
-    for baseline in baselines {
-        let file = std::fs::read(baseline.join("settings.json")).unwrap();
-        for (name, changes) in serde_json::from_slice::<Settings>(&file).unwrap() {
-            let lines = all.entry(name).or_default();
-            for change in changes {
-                match change.strip_prefix(REMOVED) {
-                    Some(line) => lines.remove(line),
-                    None => lines.insert(change),
-                };
-            }
-        }
-    }
-    all
-}
-
-/// Every setting of each frozen topology. A later baseline's file replaces one of the same name.
-pub(crate) fn settings(baselines: &[PathBuf]) -> Settings {
-    let files = baselines
-        .iter()
-        .flat_map(|baseline| std::fs::read_dir(baseline.join("topology")).unwrap())
-        .map(|entry| entry.unwrap());
-    let settings = files.map(|file| {
-        let mut lines = flatten(&format!("{:#?}", compile(&file.path())));
-        // No public method returns this field.
-        lines.retain(|line| !line.starts_with(".fixed"));
-        (file.file_name().into_string().unwrap(), lines)
-    });
-    settings.collect()
-}
-
-/// Turns pretty `Debug` output into one line per value, so that a new struct field changes no other line.
-fn flatten(debug: &str) -> BTreeSet<String> {
-    struct Open<'a> {
-        path: String,
-        head: &'a str,
-        children: usize,
-    }
-    let mut lines = BTreeSet::new();
-    let mut stack = Vec::<Open<'_>>::new();
-    for line in debug.lines().map(|line| line.trim().trim_end_matches(',')) {
-        if matches!(line, "}" | "]" | ")") {
-            let Open {
-                path,
-                head,
-                children,
-            } = stack.pop().unwrap();
-            // Unlike a struct, a list or a map must not grow.
-            let length = if matches!(head, "[" | "{") {
-                format!(" {children} entries")
-            } else {
-                String::new()
-            };
-            lines.insert(format!(
-                "{path} = {}{length}",
-                head.trim_end_matches([' ', '{', '[', '('])
-            ));
-            continue;
-        }
-        let (path, value) = match stack.last_mut() {
-            None => (String::new(), line),
-            Some(parent) => {
-                parent.children += 1;
-                match line.split_once(": ").filter(|_| parent.head.ends_with('{')) {
-                    Some((field, value)) => (format!("{}.{field}", parent.path), value),
-                    None => (format!("{}[{}]", parent.path, parent.children - 1), line),
-                }
-            }
-        };
-        if value.ends_with(['{', '[', '(']) {
-            stack.push(Open {
-                path,
-                head: value,
-                children: 0,
-            });
-        } else {
-            lines.insert(format!("{path} = {value}"));
-        }
-    }
-    lines
-}
-
-/// One line for each record that has a public reader.
+/// One line for each committed offset, and for each record in a topic of a pipeline's tasks.
 pub(crate) fn decoded(baselines: &[PathBuf]) -> Vec<String> {
     let baseline = baselines.last().unwrap();
     let own = Some(baseline.join("topology/recorded.toml")).filter(|file| file.exists());
@@ -196,7 +107,7 @@ fn decode(stored: &Stored, topology: &Topology) -> Option<String> {
             let longest = tier.delay.max(Duration::from_secs(24 * 60 * 60));
             Some(format!(
                 "{:?}",
-                headers::read_waiting(&record, &pipeline.source, longest).unwrap()
+                headers::read_tier_record(&record, &pipeline.source, longest).unwrap()
             ))
         } else if topic == pipeline.dead_letter.name {
             let case = record
@@ -205,7 +116,7 @@ fn decode(stored: &Stored, topology: &Topology) -> Option<String> {
                 .find(|header| header.name == name::CASE)
                 .unwrap();
             let case = str::from_utf8(case.value.as_ref().unwrap()).unwrap();
-            let case = case.parse::<redrive::core::case::CaseId>().unwrap();
+            let case = case.parse::<CaseId>().unwrap();
             // This reader needs the header of an attempt, which a record that was never called lacks.
             let was_called = record
                 .headers
@@ -219,15 +130,11 @@ fn decode(stored: &Stored, topology: &Topology) -> Option<String> {
         } else if topic == pipeline.replay.name {
             Some(format!(
                 "{:?}",
-                headers::read_copy(&record, &pipeline.policy).unwrap()
+                read_replay_record(&record, &pipeline.policy).unwrap()
             ))
         } else if topic == pipeline.control.name {
             let (head, command) = control::read(&record);
-            // The released reader refuses the commands for tenants.
-            Some(command.map_or_else(
-                |_| format!("{head:?}"),
-                |command| format!("{head:?} {command:?}"),
-            ))
+            Some(format!("{head:?} {:?}", command.unwrap()))
         } else if topic == pipeline.cases.name {
             Some(case_entry(&record))
         } else {
@@ -267,15 +174,27 @@ fn state_entry(record: &Record) -> String {
             held.envelope(record.headers.clone()).unwrap()
         );
     }
-    if entry != StateEntry::Unknown {
+    if matches!(
+        entry,
+        StateEntry::Position { .. }
+            | StateEntry::Applied { .. }
+            | StateEntry::Held { .. }
+            | StateEntry::Blockers { .. }
+            | StateEntry::Clock(_)
+            | StateEntry::Pause(_)
+    ) {
         return format!("{entry:?}");
     }
-    // The remaining kinds have readers of their own.
+    // The remaining kinds have readers of their own. `stored` checks those that are not shown here.
     let mut withdrawn = Withdrawn::default();
-    let mut gate = Gate::default();
-    let mut census = Census::default();
-    withdrawn.take(key, value);
-    gate.take(key, value);
-    census.take(Partition(0), key.unwrap(), value, Vec::new);
-    format!("{withdrawn:?} {gate:?} {:?}", census.unfinished())
+    if let StateEntry::Withdrawn(lane, offset) = entry {
+        withdrawn.set(lane, offset, value);
+    }
+    let barrier = Barrier {
+        is_closed: entry == StateEntry::Stage && value.is_some(),
+        is_placed: entry == StateEntry::Placed && value.is_some(),
+    };
+    let mut snapshot = StateSnapshot::default();
+    snapshot.take(Partition(0), key.unwrap(), value, Vec::new);
+    format!("{withdrawn:?} {barrier:?} {:?}", snapshot.unfinished())
 }

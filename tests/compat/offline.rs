@@ -6,15 +6,14 @@
     reason = "a test may panic"
 )]
 
-mod api;
 mod decode;
 #[allow(dead_code, reason = "shared with the other compatibility tests")]
 mod records;
+mod same_values;
 mod stored;
 
 use std::fs::read_to_string;
 use std::path::PathBuf;
-use std::sync::LazyLock;
 
 use redrive_core::record::position::Offset;
 use redrive_core::state::commit_mark::CommitMark;
@@ -29,40 +28,16 @@ fn baselines_up_to(release: Release) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Replaces the names of renamed types in `Debug` output with their released names.
-fn with_released_names(release: Release, text: &str) -> String {
-    /// The types that were renamed after 0.3.0. All others were renamed after 0.1.0.
-    const RENAMED_LATER: [&str; 3] = ["PositionAccuracy", "ReplayRecord", "TierRecord"];
-    static ALIASES: LazyLock<Vec<(&str, &str)>> = LazyLock::new(|| {
-        let words: Vec<_> = include_str!("../../src/compat.rs")
-            .split(|c: char| !c.is_alphanumeric())
-            .collect();
-        let aliases = words.windows(3).filter(|alias| alias[1] == "as");
-        aliases.map(|alias| (alias[0], alias[2])).collect()
-    });
-    let released = |name: &str| Some(ALIASES.iter().find(|alias| alias.0 == name)?.1);
-    let parts = text.split_inclusive(|c: char| !c.is_alphanumeric());
-    parts
-        .map(|part| {
-            let name = part.trim_end_matches(|c: char| !c.is_alphanumeric());
-            let had_alias = release == Release::V0_1
-                || (release <= Release::V0_3 && RENAMED_LATER.contains(&name));
-            let alias =
-                released(name).filter(|_| had_alias && name.starts_with(char::is_uppercase));
-            part.replacen(name, alias.unwrap_or(name), 1)
-        })
-        .collect()
-}
-
 #[test]
 fn released_records_are_read_with_the_same_values() {
     for release in Release::ALL {
         let released = read_to_string(release.baseline().join("decoded.txt")).unwrap();
         let current = decode::decoded(&baselines_up_to(release));
         for (released, current) in released.lines().zip(&current) {
-            // The frozen copy has its exported name, where 0.2.0 and 0.3.0 printed the internal one.
-            let released = released.replace("RecoveryInfo {", "Custody {");
-            assert_eq!(with_released_names(release, current), released);
+            assert!(
+                same_values::has_same_values(released, current),
+                "{release:?} decoded\n{released}\nbut today it is\n{current}"
+            );
         }
         assert_eq!(current.len(), released.lines().count());
     }

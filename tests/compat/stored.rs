@@ -35,7 +35,7 @@ impl Baseline {
             .pipelines
             .iter()
             .find(|candidate| candidate.name == pipeline);
-        redrive_topology::released::config_of(&topology, pipeline.unwrap())
+        PipelineConfig::of(&topology, pipeline.unwrap())
     }
 
     fn deferrals(self, partition: i32) -> StoredDeferrals {
@@ -63,7 +63,7 @@ impl Baseline {
                     let key = entry.key.as_deref();
                     let value = entry.value.as_deref();
                     let headers = || decode::record(&entry).headers;
-                    keys.take(Offset(entry.offset), key, value, headers)
+                    keys.take_record(Offset(entry.offset), key, value, headers)
                         .unwrap();
                 }
             }
