@@ -447,4 +447,4 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 #[cfg(test)]
-mod released;
+mod stored_format_tests;

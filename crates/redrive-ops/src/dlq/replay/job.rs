@@ -455,4 +455,4 @@ impl JobTable {
 }
 
 #[cfg(test)]
-mod released;
+mod stored_format_tests;
