@@ -81,39 +81,29 @@ pub use redrive_core::{
     record::replay::ReplayId,
     record::trace::TraceContext,
     record::{Header, HeaderName},
-    released::event::{Delivery, DeliveryBuilder},
     state::guard::Version,
     time::Timestamp,
+    worker::event::{Delivery, DeliveryBuilder},
 };
-#[cfg(feature = "runtime")]
 #[doc(inline)]
 pub use redrive_handler::{Handler, Handlers};
 #[doc(inline)]
 pub use redrive_topology::{
     diagnostic::{Diagnostic, Diagnostics},
     environment::{Environment, Process, Unreadable},
-    released::Topology,
+    model::LogLevel,
 };
-#[cfg(feature = "runtime")]
-#[doc(inline)]
+
+pub use cli::run_cli;
 pub use runtime::{Ended, Reload, RunError, Shutdown, run, run_async, run_reloading};
+pub use topology::Topology;
 
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub mod cli;
-mod compat;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub mod runtime;
-
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub use compat::{admin, codec, fail_point, handler, lag, telemetry};
-#[doc(hidden)]
-pub use compat::{core, topology};
+mod cli;
+mod runtime;
+mod topology;
 
 /// Runs the examples of the Rust handler guide as doctests.
-#[cfg(all(doctest, feature = "runtime"))]
+#[cfg(doctest)]
 #[doc = include_str!("../docs/reference/rust-handler.md")]
 pub struct RustHandlerGuide;
 

@@ -9,7 +9,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     #[cfg(feature = "mimalloc")]
     release_free_memory();
-    redrive::cli::main()
+    redrive::run_cli()
 }
 
 /// mimalloc returns free pages to the system only after many allocations of one thread. An idle

@@ -39,9 +39,6 @@ mod escaped;
 mod fail_points;
 mod failover;
 mod file_flag;
-#[cfg(feature = "broker-tests")]
-#[doc(hidden)]
-pub mod fuzz;
 mod help;
 mod init;
 mod lag;
@@ -165,8 +162,11 @@ enum BadInput {
     LogLevel { filter: String, why: String },
 }
 
-/// Runs the command given on the process's command line and returns its exit code.
-pub fn main() -> ExitCode {
+/// Runs the `redrive` command with the arguments of this process, and returns its exit code.
+///
+/// The `redrive` binary calls this. It knows no Rust handlers: to run those, call
+/// [`run`](crate::run()).
+pub fn run_cli() -> ExitCode {
     let matches = ignoring_case(Cli::command()).get_matches();
     let Cli { file, command } =
         Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());

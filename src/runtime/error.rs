@@ -15,6 +15,7 @@ use redrive_ops::http::operations::OpenError;
 
 /// Why the process stopped. Determines its exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
 pub enum Ended {
     /// Graceful shutdown with all settled records committed. Exit code 0.
     Drained,

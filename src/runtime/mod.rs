@@ -41,8 +41,9 @@ pub(crate) mod open_files;
 mod otlp;
 mod panic;
 pub(crate) mod preflight;
-mod released;
 mod reload;
+mod run;
+mod run_async;
 mod shutdown;
 mod startup;
 mod worker;
@@ -59,14 +60,15 @@ use worker::{WorkerError, WorkerLoop, WorkerSetup};
 
 pub use error::{Ended, RunError};
 use error::{thread_error, worst};
-pub use released::{run, run_async, run_reloading};
 pub use reload::Reload;
+pub use run::{run, run_reloading};
+pub use run_async::run_async;
 pub use shutdown::Shutdown;
 
 /// The batch size limit if the topics' limit is unknown: about the broker's default.
 const BATCH_BYTES: usize = 1_000_000;
 
-/// Like [`run`], for `redrive dev`. Sends each worker's activity to `observations`, with the index
+/// Like [`run()`], for `redrive dev`. Sends each worker's activity to `observations`, with the index
 /// of its pipeline.
 pub(crate) fn run_observed(
     topology: &Topology,
@@ -77,7 +79,7 @@ pub(crate) fn run_observed(
     run_with(topology, &handlers, "0", shutdown, None, Some(observations))
 }
 
-/// Like [`run`], for a topology whose pipelines have their final settings.
+/// Runs all pipelines until `shutdown` is triggered or a worker fails.
 pub(crate) fn run_with(
     topology: &Topology,
     handlers: &Handlers,

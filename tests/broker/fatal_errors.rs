@@ -1,6 +1,6 @@
 //! How a process stops when it cannot continue, and how it recovers.
 
-use redrive::runtime::Ended;
+use redrive::Ended;
 
 use crate::process::{Process, eventually};
 use crate::support::Kafka;

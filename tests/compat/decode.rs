@@ -187,9 +187,7 @@ fn state_entry(record: &Record) -> String {
     }
     // The remaining kinds have readers of their own. `stored` checks those that are not shown here.
     let mut withdrawn = Withdrawn::default();
-    if let StateEntry::Withdrawn(lane, offset) = entry {
-        withdrawn.set(lane, offset, value);
-    }
+    withdrawn.take(key, value);
     let barrier = Barrier {
         is_closed: entry == StateEntry::Stage && value.is_some(),
         is_placed: entry == StateEntry::Placed && value.is_some(),

@@ -6,17 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use redrive::core::event::{
-    AbortCause, Fate, FateKind, Generation, Part, Report, Slot, Target, TransactionResult,
-};
-use redrive::core::position::Lane;
-use redrive::telemetry::event::{
-    ExecutionEnded, ExecutionStarted, RecordsFetched, RecordsLost, Reported, TransactionEnded,
-};
 use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::class::{Class, Reason, Verdict};
-use redrive_core::record::position::{Offset, Partition, TierIndex};
+use redrive_core::record::position::{Lane, Offset, Partition, TierIndex};
 use redrive_core::time::{Monotonic, Now, Timestamp};
+use redrive_core::worker::event::{
+    AbortCause, Generation, Part, Report, Slot, Target, TransactionResult,
+};
+use redrive_core::worker::fate::{Fate, FateCounts};
 use redrive_core::worker::invariant::{Breach, InvariantId};
 use redrive_ops::http::health::Health;
 use redrive_ops::http::operations::Operations;
@@ -24,8 +21,9 @@ use redrive_ops::http::{Listener, Sources, listen};
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::blocked::BlockedBy;
 use redrive_telemetry::event::{
-    BrokerReachable, BrokersUnreachable, ProducerRecreated, Rebalance, RebalanceSeen,
-    RecreateCause, TaskLeft, TaskRestored, TaskState, TasksCounted, TimePassed,
+    BrokerReachable, BrokersUnreachable, EngineReported, ExecutionEnded, ExecutionStarted,
+    FatesCommitted, ProducerRecreated, Rebalance, RebalanceSeen, RecordsFetched, RecordsLost,
+    RecreateCause, TaskLeft, TaskRestored, TaskState, TasksCounted, TimePassed, TransactionEnded,
 };
 use redrive_telemetry::metrics::Metrics;
 use redrive_topology::environment::Process;
@@ -209,30 +207,25 @@ fn verdict(class: Class, reason: &str) -> Verdict {
 fn fates_are_counted_by_lane_class_and_reason() {
     let metrics = Metrics::new("shop");
     let telemetry = telemetry(&metrics);
-    let fate = |lane, kind, count| Fate {
-        partition: Partition(3),
-        lane,
-        kind,
-        count,
-    };
+    let fate = |lane, fate, count| ((Partition(3), lane, fate), count);
     let tier = Lane::Tier(TierIndex(0));
-    telemetry.emit(Reported {
-        report: &Report::Settled(vec![
-            fate(Lane::Source, FateKind::Emit, 7),
+    telemetry.emit(FatesCommitted {
+        counts: &FateCounts::from([
+            fate(Lane::Source, Fate::Emit, 7),
             fate(
                 Lane::Source,
-                FateKind::Retry(verdict(Class::Throttled, "http-429")),
+                Fate::Retry(verdict(Class::Throttled, "http-429")),
                 2,
             ),
-            fate(tier, FateKind::Hop, 3),
+            fate(tier, Fate::Hop, 3),
             fate(
                 tier,
-                FateKind::DeadLetter(verdict(Class::Permanent, "no-stock")),
+                Fate::DeadLetter(verdict(Class::Permanent, "no-stock")),
                 4,
             ),
             fate(
                 tier,
-                FateKind::DeadLetter(verdict(Class::Poison, "bad-control-header")),
+                Fate::DeadLetter(verdict(Class::Poison, "bad-control-header")),
                 5,
             ),
         ]),
@@ -308,7 +301,7 @@ fn calls_and_transactions_are_counted_and_timed() {
         outcome: &Outcome::done(),
         took,
     });
-    let cause = AbortCause::Passing {
+    let cause = AbortCause::Transient {
         detail: "coordinator moved".into(),
     };
     for result in [
@@ -394,6 +387,7 @@ fn partition_metrics_are_removed_with_the_partition() {
         lane: Lane::Tier(TierIndex(0)),
         from: Offset(10),
         to: Offset(25),
+        count: 15,
     };
     let series = |partition: i32| {
         let labels = format!("lane=\"retry.5s\",partition=\"{partition}\",pipeline=\"payments\"");
@@ -460,7 +454,7 @@ fn task_lifecycle_events_and_blocks_are_counted() {
         target,
         detail,
     };
-    telemetry.emit(Reported {
+    telemetry.emit(EngineReported {
         report: &report,
         now: at(10),
     });
@@ -475,7 +469,7 @@ fn task_lifecycle_events_and_blocks_are_counted() {
         partitions,
         target,
     };
-    telemetry.emit(Reported {
+    telemetry.emit(EngineReported {
         report: &report,
         now: at(20),
     });
@@ -484,8 +478,8 @@ fn task_lifecycle_events_and_blocks_are_counted() {
         id: InvariantId::R3,
         detail: "1 ms early".into(),
     };
-    telemetry.emit(Reported {
-        report: &Report::Broken(breach),
+    telemetry.emit(EngineReported {
+        report: &Report::InvariantViolated(breach),
         now: at(99),
     });
     let text = metrics.text();

@@ -3,9 +3,9 @@
 use crate::engine_layers::{modules, used_layers};
 
 /// A module may use only those after it.
-const LAYERS: [&str; 13] = [
-    "lib", "released", "worker", "operator", "state", "redact", "retry", "ingest", "config",
-    "failure", "record", "time", "text",
+const LAYERS: [&str; 12] = [
+    "lib", "worker", "operator", "state", "redact", "retry", "ingest", "config", "failure",
+    "record", "time", "text",
 ];
 
 /// Drops the comments, which may link to any module, and the tests at the end of each file.

@@ -1,12 +1,10 @@
-//! The components of the engine call each other in one direction, and only adapters use the
-//! released types.
+//! The components of the engine call each other in one direction.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// A module may use only those after it, and the modules that are not listed.
-const LAYERS: [&str; 9] = [
-    "released",
+const LAYERS: [&str; 8] = [
     "engine",
     "assignment",
     "restore",
@@ -105,72 +103,5 @@ fn only_its_component_accesses_the_fields_of_a_task_state() {
                 "`{module}` accesses a field of `task.{state}`: add a method instead"
             );
         }
-    }
-}
-
-/// The files that may name a released type, besides the `released` module of each crate.
-const BOUNDARIES: [&str; 4] = [
-    "src/lib.rs",
-    "src/compat.rs",
-    // It exports the functions that take a released `Topology`.
-    "src/runtime/mod.rs",
-    // It exports the `Delivery` that a handler gets.
-    "crates/redrive-handler/src/lib.rs",
-];
-
-/// The Rust files at `path`, except those of `released` modules.
-fn internal_files(path: PathBuf) -> Vec<PathBuf> {
-    if path.file_stem().unwrap() == "released" {
-        return Vec::new();
-    }
-    match fs::read_dir(&path) {
-        Ok(entries) => entries
-            .flat_map(|entry| internal_files(entry.unwrap().path()))
-            .collect(),
-        Err(_) => Vec::from_iter(
-            path.extension()
-                .is_some_and(|extension| extension == "rs")
-                .then_some(path),
-        ),
-    }
-}
-
-/// Whether `code`, apart from its comments, has a path into a `released` module or into `compat`.
-fn names_a_released_type(code: &str) -> bool {
-    let mut lines = code
-        .lines()
-        .filter(|line| !line.trim_start().starts_with("//"));
-    let paths = [
-        "released::",
-        "::released;",
-        "compat::",
-        "crate::core::",
-        // The root of the `redrive` crate exports the released `Topology`, which contains `Policy`.
-        "crate::Topology",
-        "crate::topology::",
-    ];
-    lines.any(|line| paths.iter().any(|path| line.contains(path)))
-}
-
-#[test]
-fn only_adapters_name_the_released_types() {
-    assert!(names_a_released_type(
-        "use redrive_core::{a, released::position::Lane};"
-    ));
-    assert!(!names_a_released_type(
-        "mod released;\n/// See [`crate::released::event`]."
-    ));
-
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    for file in ["src", "crates"]
-        .into_iter()
-        .flat_map(|directory| internal_files(root.join(directory)))
-    {
-        let name = file.strip_prefix(root).unwrap().to_str().unwrap();
-        assert!(
-            BOUNDARIES.contains(&name)
-                || !names_a_released_type(&fs::read_to_string(&file).unwrap()),
-            "`{name}` names a released type: use its internal twin, and convert in `released`"
-        );
     }
 }

@@ -20,7 +20,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_codec::{Awaited, Codec, Registry, build_all};
+use redrive_codec::{Awaited, Codec, build_all};
 use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::Record;
 use redrive_core::record::decoded::{Decoded, Found, Undecodable};
@@ -64,13 +64,9 @@ impl Lab {
         );
         let topology =
             Topology::compile(&text, "test.toml", &Process).unwrap_or_else(|told| panic!("{told}"));
-        let registry = topology
-            .schema_registry
-            .as_ref()
-            .map(|settings| Registry::open_with(settings, &topology.registry_options).unwrap());
-        let codec = Codec::for_pipeline(&topology.pipelines[0], registry.as_ref()).unwrap();
-        let released = redrive::Topology::from(topology.clone());
-        let codec = codec.with_settings(&released.settings(&released.pipelines[0]));
+        let codec = build_all(&PipelineConfig::all(&topology))
+            .unwrap()
+            .remove(0);
         Self {
             codec,
             warnings: DataWarnings::default(),

@@ -3,13 +3,13 @@
 
 mod compiled;
 mod consumer;
-mod edited;
 mod editions;
 mod failure;
 mod forms;
 mod offsets;
 mod sources;
 mod strict;
+mod tenants;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -22,7 +22,7 @@ use redrive_core::record::filter::DECODED_KEY;
 use redrive_core::record::mask::{Mask, Secrets};
 use redrive_core::record::position::Lane;
 use redrive_core::redact::Redactor;
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 use redrive_topology::model::{Body, RootBytes};
 
 /// Post-processes the result of a call: encodes outputs and masks error details.
@@ -80,7 +80,7 @@ impl Codec {
     /// the record can no longer be decoded.
     pub fn prepare_call(
         &mut self,
-        delivery: &mut HandlerCall,
+        delivery: &mut Delivery,
         awaited: &mut Awaited,
     ) -> Result<Option<Box<OutputEncoder>>, NoCall> {
         let parts = (&*delivery.envelope).into();

@@ -23,7 +23,6 @@ use redrive_core::record::headers::job::JOB;
 use redrive_core::record::mask::Mask;
 use redrive_core::record::position::{Lane, Offset, TopicName};
 use redrive_core::record::{HeaderName, Record};
-use redrive_core::state::guard::Precision;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::Unwrap;
 use redrive_topology::model::{Body, Format, OutputSchema, Pipeline, Route, Topology};
@@ -45,7 +44,6 @@ mod output;
 mod plan;
 mod protobuf;
 mod registry;
-mod released;
 mod schema;
 mod tenant;
 mod unwrap;
@@ -86,8 +84,6 @@ pub struct Codec {
     routes_read_key: bool,
     /// Whether the guard needs the version of a record that the filter excludes.
     counts_versions: bool,
-    /// Whether the values are Debezium's events, but are not decoded.
-    has_undecoded_rows: bool,
     /// See [`Self::take_filtered`].
     filtered: Vec<Offset>,
 }
@@ -123,19 +119,9 @@ pub fn build_all(configs: &[PipelineConfig]) -> Result<Vec<Codec>, CodecError> {
     configs.iter().map(build).collect()
 }
 
-/// The settings outside the [`Pipeline`] that decide how its records are decoded.
-#[derive(Clone, Copy)]
-struct DecodeSettings<'a> {
-    unwrap: Option<Unwrap>,
-    skips_schema_validation: bool,
-    filter: Option<&'a Filter>,
-    routes: &'a [Route],
-    version_precision: Precision,
-}
-
 fn open_registry(config: &PipelineConfig) -> Option<Result<Registry, CodecError>> {
     let (settings, options) = config.registry.as_ref()?;
-    Some(Registry::open_with(settings, options))
+    Some(Registry::open(settings, options))
 }
 
 /// The topic that a filter sees. It is empty if the engine will reject the record's headers.
@@ -170,34 +156,9 @@ impl Codec {
         })
     }
 
-    fn with_decoding(mut self, settings: DecodeSettings<'_>) -> Self {
-        // A program may have turned decoding off after compiling the topology.
-        self.resolver.unwrap = if self.source.is_some() {
-            settings.unwrap
-        } else {
-            None
-        };
-        self.resolver.deleted_flag = DeletedFlag::of(settings.routes, settings.filter);
-        let has_rows = settings.unwrap == Some(Unwrap::Debezium);
-        self.has_undecoded_rows = has_rows && self.source.is_none();
-        self.resolver.validates_json = !settings.skips_schema_validation;
-        self.filter = settings.filter.cloned().map(Arc::new);
-        self.routes_read_key = settings.routes.iter().any(Route::reads_key_field);
-        for plan in self.source.iter_mut().chain(&mut self.tiers) {
-            plan.precision = settings.version_precision;
-        }
-        if (has_rows || self.filter.is_some()) && self.source.is_some() {
-            self.tiers.get_or_insert_with(FieldPlan::nothing);
-        }
-        self
-    }
-
     /// A codec for commands that call no handler. It has its own registry client, and registers nothing.
     pub fn for_commands(topology: &Topology, pipeline: &Pipeline) -> Result<Self, CodecError> {
-        Self::for_reading(PipelineConfig::of(topology, pipeline))
-    }
-
-    fn for_reading(config: PipelineConfig) -> Result<Self, CodecError> {
+        let config = PipelineConfig::of(topology, pipeline);
         let codec = Self::reading(
             &config.pipeline,
             open_registry(&config).transpose()?.as_ref(),
@@ -205,7 +166,7 @@ impl Codec {
         Ok(codec.with_config(config))
     }
 
-    fn with_config(mut self, mut config: PipelineConfig) -> Self {
+    fn with_config(mut self, config: PipelineConfig) -> Self {
         self.name_check = NameCheck::of(&config).map(Arc::new);
         self.resolver.warnings = config.data_warnings;
         self.resolver.null_columns = NullColumns::new(config.null_means_unchanged);
@@ -213,14 +174,20 @@ impl Codec {
         if config.avro_union_names {
             self.resolver.union_names = avro::UnionNames::Written;
         }
-        let key = config.tenants.take().map(|tenants| tenants.key);
-        self.with_tenants(key).with_decoding(DecodeSettings {
-            unwrap: config.unwrap,
-            skips_schema_validation: config.skips_schema_validation,
-            filter: config.filter.as_ref(),
-            routes: &config.http.routes,
-            version_precision: config.pipeline.policy.version_precision,
-        })
+        self.resolver.unwrap = config.unwrap;
+        self.resolver.deleted_flag = DeletedFlag::of(&config.http.routes, config.filter.as_ref());
+        self.resolver.validates_json = !config.skips_schema_validation;
+        self.filter = config.filter.map(Arc::new);
+        self.routes_read_key = config.http.routes.iter().any(Route::reads_key_field);
+        self = self.with_tenants(config.tenants.map(|tenants| tenants.key));
+        for plan in self.source.iter_mut().chain(&mut self.tiers) {
+            plan.precision = config.pipeline.policy.version_precision;
+        }
+        let has_rows = config.unwrap == Some(Unwrap::Debezium);
+        if (has_rows || self.filter.is_some()) && self.source.is_some() {
+            self.tiers.get_or_insert_with(FieldPlan::nothing);
+        }
+        self
     }
 
     /// Makes [`Self::decode_lane`] add the tenant to each record's headers.
@@ -273,7 +240,6 @@ impl Codec {
             name_check: None,
             routes_read_key: false,
             counts_versions: matches!(policy.order.guard, Guard::Contiguous(_)),
-            has_undecoded_rows: false,
             filtered: Vec::new(),
         })
     }
@@ -286,7 +252,6 @@ impl Codec {
         records: &mut [Record],
         awaited: &mut Awaited,
     ) -> usize {
-        self.mark_undecoded_rows(lane, records);
         if let Some(name) = &self.due
             && lane == Lane::Source
         {

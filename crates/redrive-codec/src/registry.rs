@@ -115,19 +115,7 @@ impl Registry {
     /// # Errors
     ///
     /// Fails if TLS cannot be configured or the thread cannot be started.
-    pub fn open(settings: &SchemaRegistry) -> Result<Self, CodecError> {
-        Self::open_with(settings, &RegistryOptions::default())
-    }
-
-    /// As [`Self::open`], with the topology's `registry_options`.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::open`].
-    pub fn open_with(
-        settings: &SchemaRegistry,
-        options: &RegistryOptions,
-    ) -> Result<Self, CodecError> {
+    pub fn open(settings: &SchemaRegistry, options: &RegistryOptions) -> Result<Self, CodecError> {
         let failed = |why: String| CodecError::Registry { why };
         let shared = Arc::new(RegistryInner {
             client: RegistryClient::new(settings, options).map_err(failed)?,

@@ -25,7 +25,7 @@ use redrive_core::record::position::Lane;
 use redrive_core::record::{Header, Record};
 use redrive_core::state::Held;
 use redrive_core::worker::data_warning::DataWarnings;
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 use redrive_topology::model::Unwrap;
 
 pub(super) mod debezium;
@@ -137,7 +137,6 @@ impl Codec {
 
     fn mark_held_rows(&mut self, entries: &mut [Record], awaited: &mut Awaited) -> usize {
         if self.resolver.unwrap != Some(Unwrap::Debezium) {
-            self.mark_undecoded_rows(Lane::Held, entries);
             return entries.len();
         }
         let waits = entries.iter_mut().position(|entry| {
@@ -163,12 +162,11 @@ impl Codec {
         self.resolver.unwrap?;
         let record =
             Unwrapped::read(&mut self.resolver, envelope.into(), &mut Awaited::default()).ok()?;
-        Some(Envelope {
-            value: record.row().ok()?.cloned(),
-            key: record.key,
-            foreign: record.event.headers,
-            ..envelope.clone()
-        })
+        let mut unwrapped = envelope.clone();
+        unwrapped.value = record.row().ok()?.cloned();
+        unwrapped.key = record.key;
+        unwrapped.foreign = record.event.headers;
+        Some(unwrapped)
     }
 }
 
@@ -360,7 +358,7 @@ impl Unwrapped {
     }
 
     /// Puts this form into a delivery. Returns the documents in which to find masked fields.
-    pub(super) fn deliver(self, delivery: &mut HandlerCall) -> Result<Vec<Document>, Undecodable> {
+    pub(super) fn deliver(self, delivery: &mut Delivery) -> Result<Vec<Document>, Undecodable> {
         let row = self.row()?.cloned();
         let key = self.key_json;
         let envelope = Arc::make_mut(&mut delivery.envelope);

@@ -8,7 +8,6 @@ pub mod ingest;
 pub mod operator;
 pub mod record;
 pub mod redact;
-pub mod released;
 pub mod retry;
 pub mod state;
 pub mod text;

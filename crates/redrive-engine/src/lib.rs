@@ -1,8 +1,7 @@
 //! The state machine that decides the fate of every record. It has no clock, IO or threads.
 //!
 //! [`Engine`] receives each [`Input`] with the current time, and emits [`Output`]s. So a whole
-//! cluster of workers can run in a seeded simulation. The `redrive` crate exports only the adapter
-//! in [`released`], so everything else may change.
+//! cluster of workers can run in a seeded simulation.
 //!
 //! # The path of a record
 //!
@@ -44,7 +43,6 @@ mod ordering;
 mod outbox;
 mod output;
 mod prefix;
-pub mod released;
 mod restore;
 mod returns;
 mod state;

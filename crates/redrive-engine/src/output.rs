@@ -11,7 +11,7 @@ use redrive_core::state::deferred::DeferredLoad;
 use redrive_core::state::expiry::ExpiryScan;
 use redrive_core::state::source_scan::SourceScan;
 use redrive_core::worker::batch::Batch;
-use redrive_core::worker::event::{HandlerCall, Report, StopReason, Transaction, TransactionId};
+use redrive_core::worker::event::{Delivery, Report, StopReason, Transaction, TransactionId};
 use redrive_core::worker::fate::FateCounts;
 use redrive_core::worker::read::{CaseLoad, EndLookup, HeldLoad, TaskRestore};
 
@@ -76,16 +76,16 @@ pub enum Output {
     /// Read a range of the source in the background. At most one scan is pending per task.
     ScanSource(Box<SourceScan>),
     /// Call the handler once.
-    Handle(HandlerCall),
+    Handle(Delivery),
     /// Call the handler once for several records. The runtime may cancel the call only when all of
     /// its tasks are closed.
     Batch(Batch),
     /// Ask the handler whether an earlier call took effect.
-    Verify(HandlerCall),
+    Verify(Delivery),
     /// Poll the record's open job. Without a location, call the handler, which may open one. In a
     /// pipeline with jobs, this replaces [`Output::Handle`].
     Job {
-        call: HandlerCall,
+        call: Delivery,
         poll: Option<JobLocation>,
     },
     /// Execute a transaction. At most one is open per worker.

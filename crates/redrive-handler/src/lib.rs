@@ -13,15 +13,15 @@ use futures_util::future::{BoxFuture, join_all};
 
 use redrive_core::failure::outcome::{Cause, Failure, NO_RESULT, Outcome, VerifyResult};
 use redrive_core::record::class::Class;
+use redrive_core::record::headers::input;
 
 mod build;
 pub mod http;
 mod passthrough;
 mod registry;
-pub mod released;
 
 pub use build::{BuildHandlerError, build_with};
-pub use redrive_core::released::event::Delivery;
+pub use redrive_core::worker::event::Delivery;
 pub use registry::Handlers;
 
 /// The work that a pipeline does for each record.
@@ -115,11 +115,12 @@ impl AnyHandler {
 
     /// See [`Handler::handle`].
     pub fn handle(&self, delivery: Delivery) -> BoxFuture<'static, Outcome> {
-        Arc::clone(&self.0).handle(delivery)
+        Arc::clone(&self.0).handle(for_handler(delivery))
     }
 
     /// See [`Handler::handle_batch`]. If the number of outcomes is wrong, all are unknown.
     pub fn handle_batch(&self, deliveries: Vec<Delivery>) -> BatchCall {
+        let deliveries = deliveries.into_iter().map(for_handler).collect();
         Arc::clone(&self.0).handle_batch(deliveries)
     }
 
@@ -130,8 +131,14 @@ impl AnyHandler {
 
     /// See [`Handler::verify`].
     pub fn verify(&self, delivery: Delivery) -> BoxFuture<'static, VerifyResult> {
-        Arc::clone(&self.0).verify(delivery)
+        Arc::clone(&self.0).verify(for_handler(delivery))
     }
+}
+
+/// Removes the headers that only the engine reads.
+fn for_handler(mut delivery: Delivery) -> Delivery {
+    delivery.envelope = input::without_position(&delivery.envelope);
+    delivery
 }
 
 type BatchCall = BoxFuture<'static, Result<Vec<Outcome>, Failure>>;
@@ -149,7 +156,7 @@ pub enum StartedCall {
 
 impl Caller {
     pub fn begin(&mut self, delivery: Delivery) -> StartedCall {
-        (self.0)(delivery)
+        (self.0)(for_handler(delivery))
     }
 }
 

@@ -28,7 +28,6 @@ pub mod event;
 pub mod failure_log;
 mod guard;
 pub mod metrics;
-pub mod released;
 mod series;
 pub mod span;
 pub mod stale_log;

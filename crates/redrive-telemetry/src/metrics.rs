@@ -103,17 +103,13 @@ pub(super) struct Families {
 impl Metrics {
     /// Creates the metrics for a process started with `topology`.
     pub fn for_topology(topology: &Topology) -> Self {
-        Self::with_topology_info(&topology.app, &topology.sha256)
-    }
-
-    pub(crate) fn with_topology_info(app: &str, sha256: &str) -> Self {
-        let metrics = Self::new(app);
+        let metrics = Self::new(&topology.app);
         let options = Opts::new(
             "topology_info",
             "Always 1; the SHA-256 of the topology file at the start.",
         );
         let info = register(&metrics.0.registry, IntGaugeVec::new(options, &["sha256"]));
-        info.with_label_values(&[sha256]).set(1);
+        info.with_label_values(&[&topology.sha256]).set(1);
         metrics
     }
 

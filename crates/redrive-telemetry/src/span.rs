@@ -23,7 +23,7 @@ use redrive_core::record::headers::input;
 use redrive_core::record::trace::TraceContext;
 use redrive_core::state::guard::fingerprint;
 use redrive_core::time::Timestamp;
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 use redrive_topology::model::{Pipeline, Tracing};
 
 mod export;
@@ -73,11 +73,7 @@ impl Tracer {
     ///
     /// `delivery` then gets a copy of its envelope with the span as its trace context. The engine's
     /// envelope is unchanged, because retries and dead letters are written from it (G7).
-    pub fn begin(
-        self: &Arc<Self>,
-        call: CallKind,
-        delivery: &mut HandlerCall,
-    ) -> Option<Box<Span>> {
+    pub fn begin(self: &Arc<Self>, call: CallKind, delivery: &mut Delivery) -> Option<Box<Span>> {
         let envelope = &*delivery.envelope;
         let parent = TraceContext::of(&envelope.foreign);
         let trace_id = parent
@@ -163,7 +159,7 @@ impl Tracer {
 pub struct Span {
     tracer: Arc<Tracer>,
     call: CallKind,
-    delivery: HandlerCall,
+    delivery: Delivery,
     parent: Option<TraceContext>,
     context: TraceContext,
     began: SystemTime,

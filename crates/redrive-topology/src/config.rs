@@ -1,5 +1,4 @@
-//! The complete configuration of one pipeline. The `redrive` crate does not export it, so a new
-//! setting belongs here.
+//! The complete configuration of one pipeline.
 
 use crate::model::{
     Accepted, HttpOptions, Pipeline, RegistryOptions, RootBytes, SchemaRegistry, TopicConfig,
@@ -10,7 +9,7 @@ use redrive_core::record::filter::Filter;
 use redrive_core::worker::data_warning::DataWarnings;
 
 /// Everything that the engine, the codec and the handler of a pipeline are built from.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct PipelineConfig {
     pub app: String,
     pub pipeline: Pipeline,

@@ -36,7 +36,6 @@ mod pipeline;
 mod precision;
 pub mod rate;
 mod registry;
-pub mod released;
 mod restart_only;
 mod retry;
 pub mod schema;

@@ -45,7 +45,7 @@ pub struct Topology {
     pub kafka: Kafka,
     /// The HTTP listeners.
     pub http: Http,
-    /// `http.oidc`. It is not in [`Http`], whose fields are frozen.
+    /// `http.oidc`.
     pub oidc: Option<Oidc>,
     /// Read them with [`TokenHeaders::of`].
     pub(crate) token_headers: TokenHeaders,

@@ -9,7 +9,7 @@ use redrive_core::record::Record;
 use redrive_core::record::headers::{self, input::Copied};
 use redrive_core::record::position::{Lane, Offset, Origin, Partition};
 use redrive_core::text::count::counted;
-use redrive_core::worker::event::{HandlerCall, Report, Transaction};
+use redrive_core::worker::event::{Delivery, Report, Transaction};
 use redrive_engine::{Committed, Output};
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_topology::model::Pipeline;
@@ -197,7 +197,7 @@ impl<'a> Tracker<'a> {
         self.unfinished.entry(origin).or_insert(Stage::InProgress);
     }
 
-    fn on_call(&mut self, HandlerCall { id, envelope, .. }: &HandlerCall) {
+    fn on_call(&mut self, Delivery { id, envelope, .. }: &Delivery) {
         if id.lane == Lane::Held {
             let task = self.tasks.entry(id.partition).or_default();
             task.released.insert(envelope.origin.clone());

@@ -20,7 +20,7 @@ use redrive_core::record::headers::name;
 use redrive_core::record::position::{Lane, Offset, TopicName};
 use redrive_core::record::{Header, Record};
 use redrive_core::retry::job::JobStatus;
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 use redrive_handler::http::call_job;
 use redrive_handler::http::recording::{Exchange, Recording};
 use redrive_handler::{AnyHandler, Handlers, build_with};
@@ -146,10 +146,7 @@ impl Caller {
         Ok(self.codec.take_filtered())
     }
 
-    fn prepare(
-        &mut self,
-        delivery: &mut HandlerCall,
-    ) -> Result<Option<Box<OutputEncoder>>, NoCall> {
+    fn prepare(&mut self, delivery: &mut Delivery) -> Result<Option<Box<OutputEncoder>>, NoCall> {
         if let Some(topic) = &self.real_topic {
             let envelope = Arc::make_mut(&mut delivery.envelope);
             envelope.identity.event_id = Some(envelope.event_id());
@@ -161,14 +158,14 @@ impl Caller {
     /// Makes one request or poll. Of several polls, only the last is kept.
     fn call_job(
         &mut self,
-        delivery: &HandlerCall,
+        delivery: &Delivery,
         poll: Option<JobLocation>,
         encoder: Option<&OutputEncoder>,
     ) -> (JobStatus, Duration) {
         let clock = Clock::start();
         let is_poll = poll.is_some();
         let began = clock.mono();
-        let call = call_job(self.handler.clone(), delivery.clone().into(), poll);
+        let call = call_job(self.handler.clone(), delivery.clone(), poll);
         let mut status = self.runtime.block_on(call);
         jobs::finish(&mut status, encoder, &delivery.envelope);
         let took = clock.mono().since(began);
@@ -189,7 +186,7 @@ impl Caller {
     /// Polls the job of the last call until it is no longer running, or for [`JOB_WAIT`].
     fn follow_job(
         &mut self,
-        delivery: &HandlerCall,
+        delivery: &Delivery,
         encoder: Option<&OutputEncoder>,
     ) -> Option<(JobStatus, Duration)> {
         let CallResult::Accepted(accepted) = &self.calls.last()?.result else {
@@ -228,7 +225,7 @@ impl Caller {
 }
 
 impl Responder for Caller {
-    fn handle(&mut self, mut delivery: HandlerCall) -> Option<(Outcome, Duration)> {
+    fn handle(&mut self, mut delivery: Delivery) -> Option<(Outcome, Duration)> {
         for call in &self.calls {
             if let CallResult::Handled(outcome) = &call.result {
                 return Some((outcome.clone(), call.took));
@@ -247,11 +244,10 @@ impl Responder for Caller {
         let mut outcome = if self.takes_batches {
             let result = self
                 .runtime
-                .block_on(self.handler.handle_batch(vec![delivery.clone().into()]));
+                .block_on(self.handler.handle_batch(vec![delivery.clone()]));
             result.map_or_else(Outcome::Failed, |mut outcomes| outcomes.swap_remove(0))
         } else {
-            self.runtime
-                .block_on(self.handler.handle(delivery.clone().into()))
+            self.runtime.block_on(self.handler.handle(delivery.clone()))
         };
         if let Some(encoder) = encoder {
             encoder.handled(&mut outcome);
@@ -264,7 +260,7 @@ impl Responder for Caller {
 
     fn job(
         &mut self,
-        mut delivery: HandlerCall,
+        mut delivery: Delivery,
         poll: Option<JobLocation>,
     ) -> Option<(JobStatus, Duration)> {
         if self
@@ -292,7 +288,7 @@ impl Responder for Caller {
     }
 
     /// A result from before the handler call is not reused after it.
-    fn verify(&mut self, mut delivery: HandlerCall) -> Option<(VerifyResult, Duration)> {
+    fn verify(&mut self, mut delivery: Delivery) -> Option<(VerifyResult, Duration)> {
         if let Some(Call {
             result: CallResult::Verified(result),
             took,
@@ -313,9 +309,7 @@ impl Responder for Caller {
         ));
         let clock = Clock::start();
         let began = clock.mono();
-        let mut result = self
-            .runtime
-            .block_on(self.handler.verify(delivery.clone().into()));
+        let mut result = self.runtime.block_on(self.handler.verify(delivery.clone()));
         if let Some(encoder) = encoder {
             encoder.verified(&mut result);
         }

@@ -21,7 +21,7 @@ use redrive_core::state::Keys;
 use redrive_core::state::guard::KeyHasher;
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_core::worker::event::{
-    HandlerCall, LaneStart, Report, Restored, Target, TransactionResult, Write,
+    Delivery, LaneStart, Report, Restored, Target, TransactionResult, Write,
 };
 use redrive_core::worker::read::{CaseLoad, LoadedCases, RestoredTask, TaskRestore};
 use redrive_engine::{Disposition, Engine, EngineConfig, Input, Output};
@@ -37,13 +37,13 @@ const MAX_STEPS: u32 = 10_000;
 
 /// Supplies the result and the duration of each call, or `None` if the filter excludes its record.
 pub(in crate::cli) trait Responder {
-    fn handle(&mut self, delivery: HandlerCall) -> Option<(Outcome, Duration)>;
-    fn verify(&mut self, delivery: HandlerCall) -> Option<(VerifyResult, Duration)>;
+    fn handle(&mut self, delivery: Delivery) -> Option<(Outcome, Duration)>;
+    fn verify(&mut self, delivery: Delivery) -> Option<(VerifyResult, Duration)>;
 
     /// By default, no call opens a job.
     fn job(
         &mut self,
-        delivery: HandlerCall,
+        delivery: Delivery,
         _poll: Option<JobLocation>,
     ) -> Option<(JobStatus, Duration)> {
         let (outcome, took) = self.handle(delivery)?;
@@ -55,11 +55,11 @@ pub(in crate::cli) trait Responder {
 pub(in crate::cli) struct FixedResults(pub Outcome, pub VerifyResult);
 
 impl Responder for FixedResults {
-    fn handle(&mut self, _: HandlerCall) -> Option<(Outcome, Duration)> {
+    fn handle(&mut self, _: Delivery) -> Option<(Outcome, Duration)> {
         Some((self.0.clone(), Duration::ZERO))
     }
 
-    fn verify(&mut self, _: HandlerCall) -> Option<(VerifyResult, Duration)> {
+    fn verify(&mut self, _: Delivery) -> Option<(VerifyResult, Duration)> {
         Some((self.1.clone(), Duration::ZERO))
     }
 }

@@ -21,7 +21,7 @@ use redrive_core::record::mask::Mask;
 use redrive_core::record::position::Partition;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::batch::BatchId;
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 use redrive_handler::{AnyHandler, Caller, StartedCall};
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::event::ExecutionStarted;
@@ -123,7 +123,7 @@ impl HandlerCalls {
     /// at once.
     pub(crate) fn begin(
         &mut self,
-        delivery: HandlerCall,
+        delivery: Delivery,
         encoder: Option<Box<OutputEncoder>>,
         began: Monotonic,
     ) -> Option<(DeliveryId, Outcome)> {
@@ -135,7 +135,7 @@ impl HandlerCalls {
                 None
             }
             Executor::Tasks { caller, outcomes } => {
-                let call = match caller.begin(execution.delivery.clone().into()) {
+                let call = match caller.begin(execution.delivery.clone()) {
                     StartedCall::Runs(call) => call,
                     StartedCall::Ended(outcome) => {
                         return Some(execution.end(outcome, &self.recorder));
@@ -165,7 +165,7 @@ impl HandlerCalls {
     /// Records the start of an execution.
     fn execution(
         &self,
-        mut delivery: HandlerCall,
+        mut delivery: Delivery,
         encoder: Option<Box<OutputEncoder>>,
         began: Monotonic,
     ) -> Execution {
@@ -182,15 +182,11 @@ impl HandlerCalls {
     }
 
     /// Starts a verification.
-    pub(crate) fn verify(
-        &mut self,
-        mut delivery: HandlerCall,
-        encoder: Option<Box<OutputEncoder>>,
-    ) {
+    pub(crate) fn verify(&mut self, mut delivery: Delivery, encoder: Option<Box<OutputEncoder>>) {
         let id = delivery.id;
         let messages = self.messages.clone();
         let span = self.span(CallKind::Verification, &mut delivery);
-        let call = self.handler.verify(delivery.clone().into());
+        let call = self.handler.verify(delivery.clone());
         let task = self.runtime.spawn(async move {
             let _abort = AbortOnPanic;
             let mut result = call.await;
@@ -240,7 +236,7 @@ impl HandlerCalls {
             .retain(|_, batch| !batch.partitions.contains(&partition));
     }
 
-    fn span(&self, call: CallKind, delivery: &mut HandlerCall) -> Option<Box<Span>> {
+    fn span(&self, call: CallKind, delivery: &mut Delivery) -> Option<Box<Span>> {
         self.tracer.as_ref()?.begin(call, delivery)
     }
 }

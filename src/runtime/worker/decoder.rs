@@ -16,7 +16,7 @@ use redrive_core::record::decoded::awaiting_schema;
 use redrive_core::record::headers::input;
 use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::state::deferred::{DeferredLoad, LoadFrom};
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 use redrive_core::worker::read::LoadedHeld;
 use redrive_kafka::consumer::reader::LaneId;
 
@@ -133,7 +133,7 @@ impl Decoder {
     /// See [`Codec::prepare_call`].
     pub(crate) fn prepare(
         &mut self,
-        delivery: &mut HandlerCall,
+        delivery: &mut Delivery,
     ) -> Result<Option<Box<OutputEncoder>>, NoCall> {
         let mut awaited = Awaited::default();
         let prepared = self.codec.prepare_call(delivery, &mut awaited);

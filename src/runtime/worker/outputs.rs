@@ -8,7 +8,7 @@ use redrive_core::record::headers::job::JobLocation;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::retry::job::JobStatus;
 use redrive_core::worker::batch::Batch;
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 use redrive_engine::{Input, Output, SourceWait};
 use redrive_kafka::admin::plan::HOLD_HINT;
 use redrive_kafka::consumer::reader::LaneId;
@@ -160,7 +160,7 @@ impl WorkerLoop {
         self.epochs.is_current(id.partition, id.epoch)
     }
 
-    fn handle(&mut self, mut delivery: HandlerCall) {
+    fn handle(&mut self, mut delivery: Delivery) {
         match self.fetcher.decoder().prepare(&mut delivery) {
             Ok(encoder) => {
                 let now = self.clock.mono();
@@ -192,7 +192,7 @@ impl WorkerLoop {
         self.calls.begin_batch(id, records);
     }
 
-    fn verify(&mut self, mut delivery: HandlerCall) {
+    fn verify(&mut self, mut delivery: Delivery) {
         match self.fetcher.decoder().prepare(&mut delivery) {
             Ok(encoder) => {
                 let now = self.clock.mono();
@@ -212,7 +212,7 @@ impl WorkerLoop {
         }
     }
 
-    fn call_job(&mut self, mut call: HandlerCall, poll: Option<JobLocation>) {
+    fn call_job(&mut self, mut call: Delivery, poll: Option<JobLocation>) {
         let delivery = call.id;
         let input = match self.fetcher.decoder().prepare(&mut call) {
             Ok(encoder) => {

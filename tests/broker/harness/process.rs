@@ -2,7 +2,7 @@
 
 use std::thread::{self, JoinHandle};
 
-use redrive::runtime::{RunError, Shutdown, run};
+use redrive::{RunError, Shutdown, run};
 use redrive_handler::Handlers;
 use redrive_topology::model::Topology;
 

@@ -3,7 +3,7 @@
 use std::process::{Command, Stdio};
 use std::{env, thread};
 
-use redrive::runtime::{Shutdown, run};
+use redrive::{Shutdown, run};
 use redrive_handler::{Handler, Handlers};
 use redrive_topology::environment::Process as Environment;
 use redrive_topology::model::Topology;

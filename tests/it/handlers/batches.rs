@@ -83,9 +83,10 @@ async fn a_record_is_a_cloudevent_with_extension_attributes() {
 
 #[tokio::test]
 async fn only_a_json_value_is_embedded_as_json() {
-    let typed = |value: &[u8], content_type: &str| Envelope {
-        foreign: vec![header("content-type", Some(content_type.as_bytes()))],
-        ..envelope(Some(value))
+    let typed = |value: &[u8], content_type: &str| {
+        let mut record = envelope(Some(value));
+        record.foreign = vec![header("content-type", Some(content_type.as_bytes()))];
+        record
     };
     let records = vec![
         envelope(Some(b"{}],[{")),

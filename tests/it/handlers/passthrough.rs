@@ -5,13 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use redrive::Delivery;
-use redrive::handler::build;
-use redrive_core::failure::outcome::{Cause, Outcome, Output, OutputName};
+use redrive_core::failure::outcome::{Cause, Outcome, Output, OutputName, VerifyResult};
 use redrive_core::record::class::Class;
-use redrive_handler::{Handler, Handlers};
+use redrive_core::record::headers::input;
+use redrive_handler::{AnyHandler, Handler, Handlers, StartedCall};
 use redrive_topology::model::{FailRule, HandlerSpec, Passthrough, Pipeline};
 
-use super::place::{built, delivery, envelope, pipeline};
+use super::place::{build, built, delivery, envelope, pipeline};
 
 fn rule(key_prefix: &str, attempts: Option<u32>, reason: &str) -> FailRule {
     let class = Class::Transient;
@@ -33,10 +33,9 @@ fn failing(rules: &[FailRule]) -> Pipeline {
 
 /// The reason of the failure; `None`: done. Every answer must be there at the first poll.
 fn reason(pipeline: &Pipeline, key: Option<&'static [u8]>, attempt: u32) -> Option<String> {
-    let mut delivery = delivery(redrive_core::record::envelope::Envelope {
-        key: key.map(Bytes::from_static),
-        ..envelope(None)
-    });
+    let mut record = envelope(None);
+    record.key = key.map(Bytes::from_static);
+    let mut delivery = delivery(record);
     delivery.attempt = attempt;
     match built(pipeline)
         .handle(delivery)
@@ -130,7 +129,7 @@ fn a_handler_written_in_rust_is_found_by_its_name() {
     let rust = |name: &str| pipeline(HandlerSpec::Rust { name: name.into() });
     let handlers = Handlers::new().with("reverse", Reverse);
 
-    let handler = build("shop", &rust("reverse").into(), &handlers).unwrap();
+    let handler = build(&rust("reverse"), &handlers).unwrap();
     let outcome = handler
         .handle(delivery(envelope(Some(b"abc"))))
         .now_or_never()
@@ -140,18 +139,46 @@ fn a_handler_written_in_rust_is_found_by_its_name() {
     };
     assert_eq!(outputs[0].value.as_deref(), Some(&b"cba"[..]));
 
-    let text = build("shop", &rust("revers").into(), &handlers)
-        .unwrap_err()
-        .to_string();
+    let text = build(&rust("revers"), &handlers).unwrap_err().to_string();
     assert_eq!(
         text,
         "no handler is registered as `revers`\nhint: registered: `reverse`"
     );
-    let text = build("shop", &rust("revers").into(), &Handlers::new())
+    let text = build(&rust("revers"), &Handlers::new())
         .unwrap_err()
         .to_string();
     assert!(
         text.contains("hint: handlers written in Rust run in a program of your own"),
         "{text}"
     );
+}
+
+/// Outputs the headers that it gets.
+struct EchoHeaders;
+
+impl Handler for EchoHeaders {
+    async fn handle(&self, delivery: Delivery) -> Outcome {
+        Outcome::output(&delivery.envelope, None)
+    }
+
+    async fn verify(&self, delivery: Delivery) -> VerifyResult {
+        VerifyResult::Applied(self.handle(delivery).await)
+    }
+}
+
+#[tokio::test]
+async fn no_kind_of_call_shows_a_handler_the_position_of_a_copy() {
+    let expected = Outcome::output(&envelope(None), None);
+    let mut copy = envelope(None);
+    input::set_key(&mut copy, Some("joined".into()));
+    let copy = delivery(copy);
+    let handler = AnyHandler::new(EchoHeaders);
+
+    assert_eq!(handler.handle(copy.clone()).await, expected);
+    let batch = handler.handle_batch(vec![copy.clone()]).await;
+    assert_eq!(batch, Ok(vec![expected.clone()]));
+    let verified = handler.verify(copy.clone()).await;
+    assert_eq!(verified, VerifyResult::Applied(expected.clone()));
+    let started = handler.caller().begin(copy);
+    assert!(matches!(started, StartedCall::Ended(outcome) if outcome == expected));
 }

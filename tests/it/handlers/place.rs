@@ -6,20 +6,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use redrive::Delivery;
-use redrive::core::envelope::DeliveryId;
-use redrive::core::position::Lane;
-use redrive::handler::build;
 use redrive_core::config::policy::{
     DuplicateInstances, Flow, IdentityPolicy, InPlace, OrderPolicy, Outputs, Policy, RetrySchedule,
     UnknownOutcome,
 };
 use redrive_core::failure::outcome::{Cause, Failure, Outcome};
 use redrive_core::record::class::Class;
-use redrive_core::record::envelope::{Envelope, Identity, RetryState};
-use redrive_core::record::position::{Epoch, Offset, Origin, Partition, TopicName};
+use redrive_core::record::envelope::{DeliveryId, Envelope};
+use redrive_core::record::position::{Epoch, Lane, TopicName};
 use redrive_core::record::{Header, HeaderName};
 use redrive_core::time::Timestamp;
-use redrive_handler::{AnyHandler, Handlers, build_with};
+use redrive_core::worker::event::first_call;
+use redrive_handler::{AnyHandler, BuildHandlerError, Handlers, build_with};
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{
@@ -156,15 +154,25 @@ pub(crate) fn declared(url: &str, keys: &str) -> AnyHandler {
     .unwrap()
 }
 
+pub(crate) fn build(
+    pipeline: &Pipeline,
+    handlers: &Handlers,
+) -> Result<AnyHandler, BuildHandlerError> {
+    build_with(
+        &PipelineConfig::with_defaults("shop", pipeline),
+        handlers,
+        None,
+    )
+}
+
 pub(crate) fn built(pipeline: &Pipeline) -> AnyHandler {
-    build("shop", &pipeline.clone().into(), &Handlers::new()).unwrap()
+    build(pipeline, &Handlers::new()).unwrap()
 }
 
 /// The error from building the handler.
 pub(crate) fn refused(spec: HttpHandler) -> String {
     build(
-        "shop",
-        &pipeline(HandlerSpec::Http(Box::new(spec))).into(),
+        &pipeline(HandlerSpec::Http(Box::new(spec))),
         &Handlers::new(),
     )
     .unwrap_err()
@@ -172,26 +180,15 @@ pub(crate) fn refused(spec: HttpHandler) -> String {
 }
 
 pub(crate) fn envelope(value: Option<&[u8]>) -> Envelope {
-    let topic = TopicName::new("payments.in");
-    let partition = Partition(3);
-    let offset = Offset(42);
-    Envelope {
-        key: Some(Bytes::from_static(b"customer-7")),
-        value: value.map(Bytes::copy_from_slice),
-        foreign: vec![header("trace", Some(b"abc"))],
-        identity: Identity::default(),
-        origin: Origin {
-            topic,
-            partition,
-            offset,
-        },
-        origin_timestamp: Timestamp::from_millis(1_700_000_000_123),
-        version: None,
-        gap_due: None,
-        schema_id: None,
-        order_key: None,
-        life: RetryState::default(),
-    }
+    let delivery = Delivery::builder()
+        .key("customer-7")
+        .header("trace", "abc")
+        .origin("payments.in", 3, 42)
+        .timestamp(Timestamp::from_millis(1_700_000_000_123))
+        .build();
+    let mut envelope = Arc::unwrap_or_clone(delivery.envelope);
+    envelope.value = value.map(Bytes::copy_from_slice);
+    envelope
 }
 
 pub(crate) fn header(name: &str, value: Option<&[u8]>) -> Header {
@@ -202,22 +199,16 @@ pub(crate) fn header(name: &str, value: Option<&[u8]>) -> Header {
 }
 
 pub(crate) fn delivery(envelope: Envelope) -> Delivery {
-    let partition = envelope.origin.partition;
-    let epoch = Epoch(1);
-    Delivery {
-        id: DeliveryId {
-            partition,
-            epoch,
-            lane: Lane::Source,
-            offset: envelope.origin.offset,
-        },
-        envelope: Arc::new(envelope),
-        attempt: 2,
-        execution: 3,
-        due: None,
-        lateness: None,
-        json: None,
-    }
+    let id = DeliveryId {
+        partition: envelope.origin.partition,
+        epoch: Epoch(1),
+        lane: Lane::Source,
+        offset: envelope.origin.offset,
+    };
+    let mut delivery = first_call(id, Arc::new(envelope));
+    delivery.attempt = 2;
+    delivery.execution = 3;
+    delivery
 }
 
 /// Delivers a record with this value.

@@ -33,10 +33,15 @@ async fn call(record: Envelope, status: u16) -> (Option<(String, Vec<u8>)>, Outc
 }
 
 fn with_key(key: &'static [u8]) -> Envelope {
-    Envelope {
-        key: Some(key.into()),
-        ..envelope(None)
-    }
+    let mut record = envelope(None);
+    record.key = Some(key.into());
+    record
+}
+
+fn without_key() -> Envelope {
+    let mut record = envelope(None);
+    record.key = None;
+    record
 }
 
 #[tokio::test]
@@ -71,13 +76,7 @@ async fn a_record_that_cannot_fill_its_url_is_refused_without_a_request() {
     let keys: [&[u8]; 5] = [b"", b".", b"..", b"a/../admin", b"..\\admin"];
     let unfit = keys.map(|key| (with_key(key), "the key is empty, or has `.` or `..`"));
     let others = [
-        (
-            Envelope {
-                key: None,
-                ..envelope(None)
-            },
-            "the key is missing",
-        ),
+        (without_key(), "the key is missing"),
         (
             envelope(Some(br#"{"active": true, "order": {"id": null}}"#)),
             "field `/order/id` is missing",

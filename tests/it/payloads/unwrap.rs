@@ -8,7 +8,7 @@ mod tombstones;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use redrive::Delivery;
-use redrive_codec::{Awaited, OutputEncoder};
+use redrive_codec::{Awaited, NoCall, OutputEncoder};
 use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::class::{Class, ReasonName};
 use redrive_core::record::completeness::Completeness;
@@ -16,7 +16,6 @@ use redrive_core::record::decoded::Found;
 use redrive_core::record::position::{Lane, TierIndex};
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::redact::{Redaction, Redactor};
-use redrive_core::released::filter::FILTERED_OUT;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{Format, Start, Topology, Unwrap};
 use serde_json::{Value, json};
@@ -100,7 +99,9 @@ fn delivery_of(record: Record) -> Delivery {
 pub(super) fn deliver(lab: &mut Lab, record: Record) -> (Delivery, Box<OutputEncoder>) {
     lab.read(record.clone()).unwrap();
     let mut delivery = delivery_of(record);
-    let encoder = lab.codec.prepare(&mut delivery, &mut Awaited::default());
+    let encoder = lab
+        .codec
+        .prepare_call(&mut delivery, &mut Awaited::default());
     (delivery, encoder.unwrap().unwrap())
 }
 
@@ -308,32 +309,6 @@ fn every_form_of_an_unavailable_column_is_left_out_of_a_partial_row() {
         seen(&mut lab, event("u", Value::Null, similar.clone()))[1],
         similar.to_string()
     );
-}
-
-#[test]
-fn the_released_decode_adds_no_header() {
-    let mut records = [event("u", Value::Null, json!({"a": "x"}))];
-    let headers = records[0].headers.clone();
-    let mut lab = debezium("");
-    lab.codec
-        .decode(Lane::Source.into(), &mut records, &mut Awaited::default());
-    assert_eq!(records[0].headers, headers);
-}
-
-#[test]
-fn a_program_that_turns_decoding_off_still_has_complete_rows() {
-    let text = format!(
-        "edition = 2\napp = 'shop'\nkafka.bootstrap = ['localhost:9092']\n[pipeline.rows]\n\
-         source = 'rows'\nstart = 'earliest'\nretry.tiers = ['5s']\nhandler.passthrough = {{}}\n{DEBEZIUM}"
-    );
-    let mut topology = Topology::compile(&text, "topology.toml", &Process).unwrap();
-    topology.pipelines[0].decode = Format::Bytes;
-    let mut lab = debezium("");
-    lab.codec = redrive_codec::Codec::for_commands(&topology, &topology.pipelines[0]).unwrap();
-    let row = |value: &str| event("u", Value::Null, json!({ "a": value }));
-    let forged = with_header(row(PLACEHOLDER), "redrive-complete-row", "");
-    let found = [row("x"), forged].map(|record| completeness(&mut lab, Lane::Source, record));
-    assert_eq!(found, [Completeness::Complete, Completeness::Partial]);
 }
 
 #[test]
@@ -580,12 +555,14 @@ fn a_filter_sees_the_unwrapped_record_also_when_it_was_held() {
         );
         assert_eq!(is_filtered(&mut lab, record.clone()), expected, "{filter}");
         let mut held = delivery_of(record);
-        held.id.lane = Lane::Held.into();
-        let prepared = lab.codec.prepare(&mut held, &mut Awaited::default());
-        assert_eq!(
-            prepared.err().map(|failure| failure.cause),
-            expected.then_some(FILTERED_OUT)
-        );
+        held.id.lane = Lane::Held;
+        let prepared = lab.codec.prepare_call(&mut held, &mut Awaited::default());
+        let is_excluded = match prepared {
+            Ok(_) => false,
+            Err(NoCall::Excluded) => true,
+            Err(NoCall::Failed(failure)) => panic!("{failure:?}"),
+        };
+        assert_eq!(is_excluded, expected, "{filter}");
     }
 }
 

@@ -1,7 +1,6 @@
 //! Pipelines with `handler.consumer`.
 
 use redrive_topology::model::Topology;
-use redrive_topology::released::{self, reconcile};
 
 use super::Given;
 
@@ -15,16 +14,14 @@ fn text(keys: &str) -> String {
 #[test]
 fn a_source_is_copied_and_no_glob_matches_the_return_topic() {
     for keys in ["source = 'dlt'", "sources = '*'"] {
-        let mut topology = released::Topology::compile(&text(keys), "t.toml", &Given).unwrap();
-        let policy = reconcile(&topology).unwrap().pipelines.remove(0).policy;
+        let mut topology = Topology::compile(&text(keys), "t.toml", &Given).unwrap();
+        let policy = topology.pipelines.remove(0).policy;
         assert_eq!(policy.return_to().unwrap().as_str(), "back");
         assert!(
             policy
                 .sources
                 .is_some_and(|sources| sources.matches("dlt") && !sources.matches("back"))
         );
-        topology.pipelines[0].output = None;
-        assert!(reconcile(&topology).is_err());
     }
 }
 

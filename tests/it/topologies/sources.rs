@@ -2,7 +2,6 @@
 
 use redrive_core::config::sources::{Placement, Sources};
 use redrive_topology::model::{Start, Topology};
-use redrive_topology::released::{self, reconcile};
 
 use super::Given;
 
@@ -102,18 +101,4 @@ fn another_placement_needs_a_restart() {
     let new = compiled(&TENANTS.replace("true", "false"));
     let keys = Vec::from_iter(old.needs_restart_for(&new));
     assert_eq!(keys, ["pipeline.p.tenants.partitioned"]);
-}
-
-#[test]
-fn a_library_user_keeps_sources_until_the_source_is_edited() {
-    let mut topology = released::Topology::from(compiled("sources = 'a*'"));
-    topology.pipelines[0].output = Some(redrive::TopicName::new("a.out"));
-    let running = reconcile(&topology).unwrap();
-    assert!(sources(&running).matches("a.in") && !sources(&running).matches("a.out"));
-
-    topology.pipelines[0].source = redrive::TopicName::new("b");
-    assert_eq!(
-        reconcile(&topology).unwrap().pipelines[0].policy.sources,
-        None
-    );
 }

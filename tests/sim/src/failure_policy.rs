@@ -12,7 +12,6 @@ use redrive_core::operator::control::Command;
 use redrive_core::record::HeaderName;
 use redrive_core::record::class::Class;
 use redrive_core::record::position::TierIndex;
-use redrive_core::released::policy::Options;
 
 use super::control_requests::asked;
 use super::plan::Plan;
@@ -46,22 +45,20 @@ pub fn add(mut plan: Plan) -> Plan {
     }
 }
 
-/// The engine options for a policy. They are derived from the policy's random values, so the
-/// workers and the checker agree on them.
-pub fn options(policy: &Policy) -> Options {
-    let mut options = Options::default();
-    options.adaptive_concurrency = !policy.handler_timeout.as_millis().is_multiple_of(3);
+/// Sets the adaptive concurrency and the breaker's rules. They are derived from the policy's random
+/// values, so the workers and the checker agree on them.
+pub fn derive_settings(policy: &mut Policy) {
+    policy.adaptive_concurrency = !policy.handler_timeout.as_millis().is_multiple_of(3);
     if policy
         .limits
         .breaker
         .is_some_and(|breaker| breaker.probe_every.as_millis().is_multiple_of(2))
     {
-        options.breaker_counts = BreakerCounts::Outages;
+        policy.breaker_counts = BreakerCounts::Outages;
         if policy.failure.crash_limit != Some(1) {
-            options.breaker_rule = BreakerRule::Automatic;
+            policy.breaker_rule = BreakerRule::Automatic;
         }
     }
-    options
 }
 
 fn policy(plain: &Policy, random: &mut Random) -> Policy {

@@ -7,7 +7,6 @@ use super::random::{Random, mix};
 use redrive_core::config::options::{CommitOrder, OutOfOrderLimits};
 use redrive_core::config::policy::Policy;
 use redrive_core::record::position::WriterId;
-use redrive_core::released::policy::{Options, split};
 use redrive_core::worker::event::Target;
 use std::time::Duration;
 
@@ -139,33 +138,33 @@ impl Plan {
             .is_some_and(|plan| plan.undisturbed)
     }
 
-    /// The engine options of a process that starts now.
-    pub fn options_at(&self, now: Duration, writer: WriterId) -> Options {
-        let mut options = match self.swarm {
-            Some(_) => split(Policy::clone(&self.policy)).1,
-            None => failure_policy::options(&self.policy).with_batch(
-                self.features
-                    .batches
-                    .then(|| super::batches::limits(self.seed)),
-            ),
-        };
+    /// [`Self::policy_at`] with the settings in which processes may differ.
+    pub fn process_policy(&self, now: Duration, writer: WriterId) -> Policy {
+        let mut policy = Policy::clone(&self.policy_at(now));
+        if self.swarm.is_none() {
+            failure_policy::derive_settings(&mut policy);
+            policy.batch = self
+                .features
+                .batches
+                .then(|| super::batches::limits(self.seed));
+        }
         if self
             .tenants()
             .is_some_and(|tenants| tenants.removed_at.is_some_and(|at| at <= now))
         {
-            options.tenants = None;
+            policy.tenants = None;
         }
         if let Some(plan) = &self.out_of_order {
-            options.commit_order = match plan.orders {
+            policy.commit_order = match plan.orders {
                 CommitOrders::All(order) => order,
                 CommitOrders::Mixed if mix(writer.0).is_multiple_of(3) => CommitOrder::Partition,
                 CommitOrders::Mixed => CommitOrder::Key,
                 CommitOrders::Switched(before, at, _) if now < at => before,
                 CommitOrders::Switched(_, _, after) => after,
             };
-            options.out_of_order = plan.limits;
-            options.memory_bytes = plan.memory_bytes;
+            policy.out_of_order = plan.limits;
+            policy.memory_bytes = plan.memory_bytes;
         }
-        options
+        policy
     }
 }

@@ -324,11 +324,6 @@ impl Plan {
         super::swarm::add(super::runtime_inputs::add(super::out_of_order::add(plan)))
     }
 
-    /// Whether its workers run through the released `Processor`, unless they have routes.
-    pub fn may_use_processor(&self) -> bool {
-        self.seed % 7 == 3 && self.swarm.is_none()
-    }
-
     /// Whether it has a failure policy.
     pub fn has_failure_policy(&self) -> bool {
         self.policy.failure.crash_limit.is_some()

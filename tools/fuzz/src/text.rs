@@ -5,7 +5,8 @@ use std::panic::catch_unwind;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use redrive::cli::fuzz;
+use redrive_ops::dlq::import::file;
+use redrive_ops::http::operations::tokens::Tokens;
 use redrive_topology::environment::{Environment, Unreadable};
 use redrive_topology::model::Topology;
 
@@ -155,8 +156,10 @@ impl Parser {
             Self::Topology => Topology::compile(&text, "f", &Echo)
                 .map(drop)
                 .map_err(|told| told.to_string()),
-            Self::Tokens => fuzz::tokens(&text),
-            Self::Import => fuzz::import(input).map(drop),
+            Self::Tokens => Tokens::read(&text).map(drop),
+            Self::Import => file::entries(input)
+                .try_for_each(|entry| entry.map(drop))
+                .map_err(|error| error.to_string()),
             Self::BatchResponse => batch_response::parse(input),
             Self::Unwrap => unwrap::parse(input),
         }

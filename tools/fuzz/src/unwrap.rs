@@ -2,7 +2,6 @@
 
 use std::sync::LazyLock;
 
-use redrive::Delivery;
 use redrive_codec::json::Finder;
 use redrive_codec::{Awaited, Codec};
 use redrive_core::record::Record;
@@ -10,6 +9,7 @@ use redrive_core::record::cdc;
 use redrive_core::record::completeness::Completeness;
 use redrive_core::record::position::{Lane, Offset};
 use redrive_core::time::Timestamp;
+use redrive_core::worker::event::Delivery;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 
@@ -89,7 +89,7 @@ fn deliver(codec: &mut Codec, mut delivery: Delivery) -> Result<(), String> {
         return Err(undecodable.detail.clone());
     }
     let is_prepared = codec
-        .prepare(&mut delivery, &mut Awaited::default())
+        .prepare_call(&mut delivery, &mut Awaited::default())
         .is_ok();
     assert_eq!(is_prepared, codec.take_filtered().is_empty());
     let rendered = codec.render(&record);

@@ -50,8 +50,6 @@ impl Default for OutOfOrderLimits {
 /// The thresholds of deferral. The simulation lowers them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeferralLimits {
-    /// Whether the runtime can read deferred records again.
-    pub is_supported: bool,
     /// The most tenants of a task whose backlogs are checked and loaded at a time.
     pub tenants: usize,
     /// The most records of one tenant that are loaded at a time.
@@ -71,7 +69,6 @@ pub struct DeferralLimits {
 impl Default for DeferralLimits {
     fn default() -> Self {
         Self {
-            is_supported: true,
             tenants: 1_000,
             load_size: 512,
             load_span: 20_000,

@@ -190,7 +190,7 @@ impl Policy {
     pub fn defers_overflow(&self) -> bool {
         let has_other_keys = self.order.key != OrderKey::Partition || self.sources.is_some();
         // A consumer's failure is matched with its return when it is first read.
-        self.deferral.is_supported && has_other_keys && self.consumer.is_none()
+        has_other_keys && self.consumer.is_none()
     }
 
     /// The topic through which records return to a team's own consumer, if that is the handler.

@@ -18,7 +18,7 @@ use crate::record::trace::{TRACEPARENT, TraceContext};
 /// directly to write several records or to set [`Failure::retry_after`].
 ///
 /// ```
-/// # mod redrive { pub use redrive_core::{failure::outcome::*, record::class::*, released::event::Delivery}; }
+/// # mod redrive { pub use redrive_core::{failure::outcome::*, record::class::*, worker::event::Delivery}; }
 /// use redrive::{Class, Delivery, Outcome, ReasonName};
 ///
 /// const NO_VALUE: ReasonName = ReasonName::from_static("no-value");
@@ -140,7 +140,6 @@ pub struct Failure {
 impl Failure {
     /// Returns whether the call can be repeated without knowing more. Ignores the configured rules:
     /// one may classify a timeout as permanent only so that it is never repeated.
-    #[doc(hidden)]
     pub fn had_no_effect(&self) -> bool {
         classify(&[], self).verdict.class != Class::Unknown
             && !matches!(

@@ -10,7 +10,6 @@ mod reply;
 mod request;
 
 pub use answer::{Answer, Applied, BadAnswer, Decision, RequestStatus};
-pub(crate) use command::name;
 pub use command::{Command, CopyLimit};
 pub use reply::{Reply, Trace, Withdrawal};
 pub use request::{BadRequestId, Head, LONGEST_NAME, Refusal, Request, RequestId, is_name, read};

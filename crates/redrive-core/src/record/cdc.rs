@@ -27,7 +27,7 @@ pub const ORIGINAL_TOPIC: &str = "__dbz__physicalTableIdentifier";
 pub(crate) const PLACEHOLDER: &str = "__debezium_unavailable_value";
 
 /// The placeholder as text, in base64, in hex, and as the name-based UUID that stands in a `uuid[]`.
-pub(crate) const PLACEHOLDER_ENCODINGS: [&str; 4] = [
+const PLACEHOLDER_ENCODINGS: [&str; 4] = [
     PLACEHOLDER,
     "X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==",
     "5f5f646562657a69756d5f756e617661696c61626c655f76616c7565",

@@ -1,8 +1,7 @@
 //! Passes the codec's reading of a change event to the code that orders records: whether the row has
 //! all its columns.
 //!
-//! It travels in a header, because released types cannot gain a field. The header is never stored, and
-//! no handler sees it.
+//! It travels in a header, which is never stored, and which no handler sees.
 
 use std::sync::Arc;
 

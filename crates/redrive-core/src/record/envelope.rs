@@ -19,7 +19,7 @@ use crate::time::Timestamp;
 /// The key, value and user headers are those of the source record on every attempt.
 ///
 /// ```
-/// # mod redrive { pub use redrive_core::released::event::*; }
+/// # mod redrive { pub use redrive_core::worker::event::Delivery; }
 /// use redrive::Delivery;
 ///
 /// let envelope = Delivery::builder().origin("orders", 3, 17).build().envelope;
@@ -27,6 +27,7 @@ use crate::time::Timestamp;
 /// assert_eq!(idempotency_key, "orders/3/17");
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Envelope {
     /// The record key. `None` is a null key.
     pub key: Option<Bytes>,
@@ -106,6 +107,7 @@ impl Envelope {
 
 /// A record's attempts and failures since it was read from the source or last replayed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct RetryState {
     /// The number of completed attempts.
     pub attempt: u32,

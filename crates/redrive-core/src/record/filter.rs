@@ -21,8 +21,8 @@ pub const FILTERED_NOTE: &str = "the filter excludes it; the handler was not cal
 /// because a tombstone has no `Delivery::json`. It is never written to Kafka.
 pub const DECODED_KEY: HeaderName = HeaderName::from_static("redrive-decoded-key");
 
-/// The source topic of a record, which only a [`TopicRecord`] has. [`RecordPart`] is released and
-/// cannot gain a variant, so this is a header name that no topology can write.
+/// The source topic of a record, which only a [`TopicRecord`] has. It is a header name that no
+/// topology can write.
 pub const TOPIC: RecordPart = RecordPart::Header(TOPIC_NAME);
 const TOPIC_NAME: HeaderName = HeaderName::from_static("redrive-topic");
 

@@ -51,7 +51,6 @@ impl Mask {
     }
 
     /// Whether this part of every record is masked.
-    #[doc(hidden)]
     pub fn hides_part(&self, part: &RecordPart) -> bool {
         let pointer = match part {
             RecordPart::Key => return false,

@@ -25,7 +25,7 @@ const KNOWN_FLAGS: u128 = 0b11;
 /// A W3C trace context. `Display` formats it as a `traceparent` value.
 ///
 /// ```
-/// # mod redrive { pub use redrive_core::{released::event::Delivery, record::trace::*}; }
+/// # mod redrive { pub use redrive_core::{worker::event::Delivery, record::trace::*}; }
 /// use redrive::{Delivery, TraceContext};
 ///
 /// let parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";

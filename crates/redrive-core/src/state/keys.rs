@@ -24,7 +24,6 @@ pub struct Keys {
     /// The blockers of each key.
     pub blockers: BTreeMap<Vec<u8>, Blockers>,
     /// The keys that dead letters have stopped.
-    #[doc(hidden)]
     pub stops: BTreeMap<Vec<u8>, Stop>,
     /// The task clock.
     pub clock: Duration,
@@ -32,10 +31,8 @@ pub struct Keys {
     /// new tier.
     pub has_unread_tier: bool,
     /// Present under `guard = "latest"`.
-    #[doc(hidden)]
     pub latest: Option<LatestState>,
     /// Present with `version = "offset"`.
-    #[doc(hidden)]
     pub offsets: Option<OffsetState>,
     /// Whether repartitioning has moved keys since a task last recorded a position.
     has_grown: bool,
@@ -269,7 +266,6 @@ impl Keys {
     }
 
     /// Returns how many stopped keys the current ordering settings would let continue.
-    #[doc(hidden)]
     pub fn ignored_stops(&self) -> usize {
         if self.order.is_strict {
             0

@@ -63,7 +63,6 @@ impl Layout {
     }
 
     /// Returns whether no partition count puts the key on partition `on`.
-    #[doc(hidden)]
     pub fn is_unexplained(self, key: &[u8], on: Partition) -> bool {
         !self.explains(key, on, 1)
     }
@@ -424,7 +423,6 @@ impl StateSnapshot {
     }
 
     /// A task that has deferred records or paused tenants. Neither can move to another task.
-    #[doc(hidden)]
     pub fn task_with_deferrals(&self) -> Option<Partition> {
         let mut tasks = self.deferrals.iter();
         tasks.find_map(|(task, stored)| (!stored.is_empty()).then_some(*task))
@@ -489,7 +487,6 @@ impl StateSnapshot {
 
     /// Like [`Self::plan_moves`]. With a `placement`, the keys are those of a pipeline with `sources`,
     /// and a key is unexplained if its state does not show where the copier puts it.
-    #[doc(hidden)]
     pub fn plan_moves_by<'a>(
         &'a self,
         order: &OrderPolicy,

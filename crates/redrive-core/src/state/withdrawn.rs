@@ -31,6 +31,13 @@ pub fn withdrawn_value(origin: &Origin) -> Bytes {
 pub struct Withdrawn(pub BTreeMap<(String, Offset), Origin>);
 
 impl Withdrawn {
+    /// Applies one record of the state topic, ignoring other kinds.
+    pub fn take(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) {
+        if let Ok(StateEntry::Withdrawn(lane, offset)) = StateEntry::read(key, None) {
+            self.set(lane, offset, value);
+        }
+    }
+
     /// Applies the value of a [`StateEntry::Withdrawn`].
     pub fn set(&mut self, lane: &str, offset: Offset, value: Option<&[u8]>) {
         let lane_offset = (lane.to_owned(), offset);

@@ -8,7 +8,7 @@ use crate::failure::rule::Rule;
 use crate::record::class::Class;
 use crate::record::envelope::{DeliveryId, Envelope};
 use crate::worker::breaker::is_outage_status;
-use crate::worker::event::HandlerCall;
+use crate::worker::event::Delivery;
 
 /// Identifies a batch within one worker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,7 +18,7 @@ pub struct BatchId(pub u64);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
     pub id: BatchId,
-    pub deliveries: Vec<HandlerCall>,
+    pub deliveries: Vec<Delivery>,
 }
 
 /// How a batch has ended.

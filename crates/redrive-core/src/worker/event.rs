@@ -1,12 +1,7 @@
 //! The deliveries, transactions and reports that the engine exchanges with the runtime.
 
-use std::sync::Arc;
-use std::time::Duration;
-
 use bytes::Bytes;
 
-use crate::record::decoded::AsJson;
-use crate::record::envelope::{DeliveryId, Envelope};
 use crate::record::headers::Packed;
 use crate::record::position::{Epoch, Lane, Offset, Partition, TopicId};
 use crate::state::commit_mark::{CommitMark, LaneMark};
@@ -17,35 +12,17 @@ use crate::state::write_log::CommitSummary;
 use crate::time::Timestamp;
 
 pub use crate::record::position::TransactionId;
+pub use builder::DeliveryBuilder;
+pub use delivery::{Delivery, first_call};
 pub use report::{Dropped, Report, StopReason};
 pub use result::{AbortCause, Generation, RecordDefect, Slot, Suspects, Target, TransactionResult};
 
 pub use crate::state::restored::{LaneStart, Restored};
 
+mod builder;
+mod delivery;
 mod report;
 mod result;
-
-/// One call of the handler: a record and its retry counters. The runtime converts it to the
-/// handler's [`Delivery`](crate::released::event::Delivery).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HandlerCall {
-    /// The lane and offset that the record was read from. Matches the outcome to this call.
-    pub id: DeliveryId,
-    /// The record, with its identity, origin and earlier failures.
-    pub envelope: Arc<Envelope>,
-    /// The attempt number, from 1. It grows with each retry through a tier and restarts after a
-    /// replay.
-    pub attempt: u32,
-    /// The number of this call within the attempt, from 1. It grows with each in-place retry.
-    pub execution: u32,
-    /// When the retry was due. `None` on the source lane.
-    pub due: Option<Timestamp>,
-    /// How long after `due` the call starts. `None` on the source lane and for in-place retries.
-    pub lateness: Option<Duration>,
-    /// The key and value as JSON, if the handler has `body = "json"`. `None` for a tombstone. The
-    /// envelope keeps the original bytes.
-    pub json: Option<Arc<AsJson>>,
-}
 
 /// The writes and offset commits of one Kafka transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,8 +15,7 @@ use crate::worker::calls::CallCounts;
 use crate::worker::gauge::Gauges;
 use crate::worker::waiting::WaitCounts;
 
-/// One snapshot of an engine's statistics, for metrics, probes and heartbeats. New values go
-/// here, into [`Gauges`] or into [`TaskStatus`], because the other types below are released.
+/// One snapshot of an engine's statistics, for metrics, probes and heartbeats.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Stats {
     pub worker: WorkerStatus,

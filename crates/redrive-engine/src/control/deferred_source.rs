@@ -79,10 +79,8 @@ pub(super) fn cancel(
     task.deferral.withdraw(offset);
     write_ahead::on_cancelled(&mut task.order, &task.lanes, &envelope, cx);
     // Decoding may have found a defect, but the record has had no attempt.
-    let life = RetryState {
-        in_doubt: task.dispatch.is_held_in_doubt(offset),
-        ..RetryState::default()
-    };
+    let mut life = RetryState::default();
+    life.in_doubt = task.dispatch.is_held_in_doubt(offset);
     let is_by_reference = envelope.life.is_by_reference;
     let defect = std::mem::replace(&mut envelope.life, life).last_failure;
     let mut all = headers::with_replay_kind(Packer::default().of_held(&envelope).to_vec(), kind);

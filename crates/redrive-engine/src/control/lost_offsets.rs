@@ -11,7 +11,7 @@ use crate::task::Task;
 
 /// Why repeats were not accepted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotAccepted {
+pub(crate) enum NotAccepted {
     /// This worker does not have the task, or the task is not waiting for an acceptance.
     #[error("task `{partition}` waits for nothing: there are no repeats to accept")]
     NothingStale {

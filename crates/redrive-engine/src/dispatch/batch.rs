@@ -22,7 +22,7 @@ use redrive_core::retry::{self, Step};
 use redrive_core::time::Monotonic;
 use redrive_core::worker::batch::{self, Batch, BatchId};
 use redrive_core::worker::breaker::BreakerState;
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 
 use super::attempt::FailingKeys;
 use super::complete::load_of;
@@ -214,7 +214,7 @@ impl Batches {
     /// records, including these.
     pub(super) fn send(
         &mut self,
-        deliveries: Vec<HandlerCall>,
+        deliveries: Vec<Delivery>,
         in_flight: usize,
         failing_keys: &FailingKeys,
         limiter: Option<&mut ConcurrencyLimiter>,

@@ -8,7 +8,7 @@ use redrive_core::record::headers::expiry;
 use redrive_core::record::headers::job::{self, JobLocation};
 use redrive_core::time::Monotonic;
 use redrive_core::worker::breaker::BreakerState;
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::{Delivery, first_call};
 
 use super::batch::{Contents, DESTINATION, Readiness, largest_batch};
 use super::concurrency::NextCall;
@@ -201,7 +201,7 @@ impl Dispatcher {
         task: &mut Task,
         id: DeliveryId,
         cx: &mut Context<'_>,
-    ) -> Option<(CallKind, HandlerCall)> {
+    ) -> Option<(CallKind, Delivery)> {
         let policy = cx.policy;
         let now = cx.now;
         let stage = task.stage_mut(id)?;
@@ -240,19 +240,12 @@ impl Dispatcher {
         let mut envelope = completeness::without_header(&pending.envelope);
         job::close(&mut envelope);
         expiry::remove_exemption(&mut envelope);
-        let delivery = HandlerCall {
-            id,
-            envelope,
-            attempt: pending.envelope.life.attempt.saturating_add(1),
-            execution: pending.executions.max(1),
-            due: pending.due,
-            lateness: if is_first {
-                pending.due.map(|due| now.wall.since(due))
-            } else {
-                None
-            },
-            json: None,
-        };
+        let mut delivery = first_call(id, envelope);
+        delivery.execution = pending.executions.max(1);
+        delivery.due = pending.due;
+        if is_first {
+            delivery.lateness = pending.due.map(|due| now.wall.since(due));
+        }
         let release = if is_first { pending.release } else { None };
         *stage = DeliveryStage::Running(pending);
 
@@ -334,7 +327,7 @@ impl Dispatcher {
         None
     }
 
-    fn send_batch(&mut self, deliveries: Vec<HandlerCall>, now: Monotonic) {
+    fn send_batch(&mut self, deliveries: Vec<Delivery>, now: Monotonic) {
         if let Some(batches) = &mut self.batches {
             let limiter = self.destinations.get_mut(DESTINATION).limiter.as_mut();
             batches.send(deliveries, self.in_flight, &self.failing_keys, limiter, now);

@@ -36,7 +36,7 @@ use redrive_core::time::Monotonic;
 use redrive_core::time::Timestamp;
 use redrive_core::worker::calls::CallCounts;
 use redrive_core::worker::event::{
-    AbortCause, Generation, HandlerCall, Part, RecordDefect, Slot, Suspects, Target, Transaction,
+    AbortCause, Delivery, Generation, Part, RecordDefect, Slot, Suspects, Target, Transaction,
     TransactionResult, Write,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -105,7 +105,7 @@ struct Worker {
     filtered: u64,
     millis: u64,
     skew: i64,
-    deliveries: Vec<HandlerCall>,
+    deliveries: Vec<Delivery>,
     transactions: Vec<Transaction>,
     /// The checkpoints that transactions have written. They are removed from `transactions`.
     checkpoints: Vec<(String, Offset, PositionAccuracy)>,
@@ -264,7 +264,7 @@ impl Worker {
     }
 
     /// Completes the oldest delivery in flight.
-    fn answer(&mut self, outcome: Outcome) -> HandlerCall {
+    fn answer(&mut self, outcome: Outcome) -> Delivery {
         let delivery = self.deliveries.remove(0);
         self.handle(Input::Handled(vec![(delivery.id, outcome)]));
         delivery

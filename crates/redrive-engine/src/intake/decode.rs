@@ -257,10 +257,10 @@ fn check(
         && let Admission::Deliver { mut envelope, .. } | Admission::Settle { mut envelope, .. } =
             admission
     {
-        Arc::make_mut(&mut envelope).life = RetryState {
-            replay: envelope.life.replay.clone(),
-            ..RetryState::default()
-        };
+        let life = &mut Arc::make_mut(&mut envelope).life;
+        let replay = life.replay.take();
+        *life = RetryState::default();
+        life.replay = replay;
         let detail = format!(
             "`{bad_names}` header names are not UTF-8; the whole record stands at its origin"
         );
@@ -412,7 +412,7 @@ fn decode_retry(
     let delay = policy.delay_of(lane).unwrap_or_default();
     // The deadline may have been shortened below a delay since the record was written.
     let longest = policy.deadline.max(delay);
-    let TierRecord { envelope, due } =
+    let TierRecord { mut envelope, due } =
         match headers::read_tier_record(&record, &policy.source, longest) {
             Ok(waiting) => waiting,
             Err(bad) => return bad_control_header(lane, record, here, &bad, cx),
@@ -428,12 +428,9 @@ fn decode_retry(
             } else {
                 due
             };
-            let envelope = Arc::new(Envelope {
-                order_key: order_key_in(&record.decoded),
-                ..envelope
-            });
+            envelope.order_key = order_key_in(&record.decoded);
             Admission::Settle {
-                envelope,
+                envelope: Arc::new(envelope),
                 fate: Disposition::Hop { tier, due },
             }
         }
@@ -499,10 +496,8 @@ pub(super) fn bad_control_header(
     cx: &Context<'_>,
 ) -> Admission {
     let order_key = order_key_in(&record.decoded);
-    let mut envelope = Envelope {
-        order_key,
-        ..headers::salvage_envelope(record, here)
-    };
+    let mut envelope = headers::salvage_envelope(record, here);
+    envelope.order_key = order_key;
     // Its case was not checked, so the case stays as it is. The replay still gets a receipt.
     if lane == Lane::Replay
         && let Some(replay) = &mut envelope.life.replay

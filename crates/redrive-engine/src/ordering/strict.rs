@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use redrive_core::config::policy::{OrderKey, Policy};
 use redrive_core::record::class::{Class, RETRY_LOST, Reason, Verdict};
-use redrive_core::record::envelope::{DeliveryId, Envelope, RetryState};
+use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::headers::held_fate::HeldFate;
 use redrive_core::record::headers::{self, Payload, input};
 use redrive_core::record::position::Lane;
@@ -181,18 +181,14 @@ pub(super) fn take_back(
         fate.set(envelope);
     }
     let life = &mut Arc::make_mut(envelope).life;
-    if life.replay.is_none() {
-        life.first_attempt_at = None;
-        life.first_failure = None;
+    let before = std::mem::take(life);
+    if before.replay.is_some() {
+        life.first_attempt_at = before.first_attempt_at;
+        life.first_failure = before.first_failure;
     }
-    *life = RetryState {
-        first_attempt_at: life.first_attempt_at,
-        first_failure: life.first_failure.take(),
-        history: life.history.clone(),
-        in_doubt: life.in_doubt,
-        replay: life.replay.clone(),
-        ..RetryState::default()
-    };
+    life.history = before.history;
+    life.in_doubt = before.in_doubt;
+    life.replay = before.replay;
     let fate = hold(store, key);
     super::settle(task, Completion { id, pending, fate }, dispatcher, cx);
 }

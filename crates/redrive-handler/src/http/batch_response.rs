@@ -65,7 +65,6 @@ impl<'a> Named<'a> {
 }
 
 /// The outcomes that a 200 with this body gives records with these ids. For the fuzz target.
-#[doc(hidden)]
 pub fn read_batch_response(pipeline: &Pipeline, body: &[u8], ids: &[&str]) -> Vec<Outcome> {
     let code = match &pipeline.handler {
         HandlerSpec::Http(spec) => spec.code.clone(),

@@ -327,7 +327,7 @@ impl RequestTemplate {
     /// The content type of a body for which the topology sets none.
     fn content_type(&self, delivery: &Delivery, body: &[u8]) -> HeaderValue {
         payload_headers::declared_type(delivery).unwrap_or_else(|| {
-            if self.decodes_json && Lane::from(delivery.id.lane) == Lane::Source {
+            if self.decodes_json && delivery.id.lane == Lane::Source {
                 payload_headers::JSON
             } else {
                 payload_headers::detected_type(body)

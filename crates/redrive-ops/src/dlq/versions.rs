@@ -69,7 +69,7 @@ impl<'a> Versions<'a> {
                 &client.logs.ranges(&client.pipeline.state.name)?,
                 |task, record| {
                     // An unreadable record holds no version.
-                    let _ = versions.of_task(task).take(
+                    let _ = versions.of_task(task).take_record(
                         record.offset,
                         record.key.as_deref(),
                         record.value.as_deref(),

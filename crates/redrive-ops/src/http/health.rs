@@ -207,16 +207,6 @@ impl WorkerHealth {
         });
     }
 
-    /// The released name of `set_required_action`.
-    pub fn asks(&self, task: Partition, command: String) {
-        set_required_action(self, task, command);
-    }
-
-    /// The released name of `clear_required_action`.
-    pub fn asks_nothing(&self, task: Partition) {
-        clear_required_action(self, task);
-    }
-
     /// Records the restore progress of a task: the next offset and the end offset.
     pub fn restores(&self, task: Partition, progress: (Offset, Offset)) {
         self.note(|state| {

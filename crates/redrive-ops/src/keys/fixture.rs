@@ -135,10 +135,8 @@ impl Log {
     }
 
     pub fn held_with(self, partition: i32, key: &str, place: i64, fate: &HeldFate) -> Self {
-        let mut envelope = Arc::new(Envelope {
-            version: None,
-            ..envelope(key, place)
-        });
+        let mut envelope = Arc::new(envelope(key, place));
+        Arc::make_mut(&mut envelope).version = None;
         fate.set(&mut envelope);
         self.held_as(partition, (key, place), &envelope, Duration::ZERO)
     }
@@ -238,10 +236,9 @@ fn envelope(key: &str, version: i64) -> Envelope {
         unnamed_headers: 0,
         decoded: None,
     };
-    Envelope {
-        version: Some(Version(version)),
-        ..headers::salvage_envelope(record, origin(version))
-    }
+    let mut envelope = headers::salvage_envelope(record, origin(version));
+    envelope.version = Some(Version(version));
+    envelope
 }
 
 pub fn without_mask() -> Redactor {

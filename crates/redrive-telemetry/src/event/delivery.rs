@@ -9,13 +9,13 @@ use crate::event::TelemetryEvent;
 use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::trace::TraceContext;
 use redrive_core::redact::Redactor;
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 
 /// A handler call started.
 #[derive(Clone, Copy, Debug)]
 pub struct ExecutionStarted<'a> {
     /// The delivery passed to the handler.
-    pub delivery: &'a HandlerCall,
+    pub delivery: &'a Delivery,
 }
 
 impl TelemetryEvent for ExecutionStarted<'_> {
@@ -30,7 +30,7 @@ impl TelemetryEvent for ExecutionStarted<'_> {
 #[derive(Clone, Copy, Debug)]
 pub struct ExecutionEnded<'a> {
     /// The delivery passed to the handler.
-    pub delivery: &'a HandlerCall,
+    pub delivery: &'a Delivery,
     /// The result of the call.
     pub outcome: &'a Outcome,
     /// The duration of the call.

@@ -7,8 +7,6 @@ use opentelemetry_sdk::trace::SpanExporter;
 
 use super::*;
 use crate::metrics::Metrics;
-use redrive_core::record::envelope::{DeliveryId, Identity, RetryState};
-use redrive_core::record::position::{Epoch, Lane, Offset, Origin, Partition, TopicName};
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 
@@ -53,10 +51,8 @@ fn rig(keys: &str, (sender, spans): (Sender<SpanData>, Receiver<SpanData>)) -> R
 }
 
 /// Builds a delivery whose trace context has `flags`, or that has no trace context.
-fn delivery(offset: i64, flags: Option<u8>) -> HandlerCall {
-    let partition = Partition(0);
-    let offset = Offset(offset);
-    let mut foreign = Vec::new();
+fn delivery(offset: i64, flags: Option<u8>) -> Delivery {
+    let mut delivery = Delivery::builder().origin("in", 0, offset).build();
     if let Some(flags) = flags {
         TraceContext {
             trace_id: 7,
@@ -64,40 +60,9 @@ fn delivery(offset: i64, flags: Option<u8>) -> HandlerCall {
             flags,
             state: None,
         }
-        .put(&mut foreign);
+        .put(&mut Arc::make_mut(&mut delivery.envelope).foreign);
     }
-    let envelope = Arc::new(Envelope {
-        origin: Origin {
-            topic: TopicName::new("in"),
-            partition,
-            offset,
-        },
-        origin_timestamp: Timestamp::from_millis(0),
-        identity: Identity::default(),
-        life: RetryState::default(),
-        foreign,
-        key: None,
-        value: None,
-        version: None,
-        gap_due: None,
-        schema_id: None,
-        order_key: None,
-    });
-    let id = DeliveryId {
-        partition,
-        epoch: Epoch(1),
-        lane: Lane::Source,
-        offset,
-    };
-    HandlerCall {
-        id,
-        envelope,
-        attempt: 1,
-        execution: 1,
-        due: None,
-        lateness: None,
-        json: None,
-    }
+    delivery
 }
 
 #[test]

@@ -34,8 +34,7 @@ pub struct OidcRoles {
     pub admin: Vec<String>,
 }
 
-/// The further request headers that may carry a token. They are not in [`Oidc`], whose fields are
-/// frozen.
+/// The further request headers that may carry a token.
 #[derive(Clone, Debug, Default)]
 pub struct TokenHeaders(pub(crate) Vec<String>);
 

@@ -39,7 +39,6 @@ impl TopicConfig {
 
 impl super::Topology {
     /// Gives every pipeline these overrides, for a topology that is derived from another one.
-    #[doc(hidden)]
     pub fn replace_topic_config(&mut self, config: &TopicConfig) {
         for settings in self.settings.values_mut() {
             settings.topic_config = config.clone();

@@ -14,7 +14,7 @@ use redrive_core::failure::outcome::{Outcome, VerifyResult};
 use redrive_core::record::Record;
 use redrive_core::record::class::{Class, Reason};
 use redrive_core::record::decoded::Undecodable;
-use redrive_core::record::envelope::{FirstFailure, LastFailure, RetryState};
+use redrive_core::record::envelope::{FirstFailure, LastFailure};
 use redrive_core::record::headers::Packer;
 use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::retry::{self, Step};
@@ -229,25 +229,23 @@ impl Scenario<'_> {
         let class = Class::Transient;
         let reason = Reason::Connect;
         let mut envelope = Arc::unwrap_or_clone(Delivery::builder().build().envelope);
-        envelope.life = RetryState {
-            attempt: attempt - 1,
-            executions: attempt,
-            first_attempt_at: Some(START),
-            deadline_at: Some(START.plus(self.policy.deadline)),
-            first_failure: Some(FirstFailure {
-                at: START,
-                class,
-                reason: reason.clone(),
-                lane: "source".into(),
-            }),
-            last_failure: Some(LastFailure {
-                class,
-                reason,
-                detail: String::new(),
-            }),
-            in_doubt: matches!(self.call, ExplainedCall::Verification(_)),
-            ..RetryState::default()
-        };
+        let life = &mut envelope.life;
+        life.attempt = attempt - 1;
+        life.executions = attempt;
+        life.first_attempt_at = Some(START);
+        life.deadline_at = Some(START.plus(self.policy.deadline));
+        life.first_failure = Some(FirstFailure {
+            at: START,
+            class,
+            reason: reason.clone(),
+            lane: "source".into(),
+        });
+        life.last_failure = Some(LastFailure {
+            class,
+            reason,
+            detail: String::new(),
+        });
+        life.in_doubt = matches!(self.call, ExplainedCall::Verification(_));
         let error = Undecodable {
             detail: String::new(),
             reason: Reason::DecodeFailed,

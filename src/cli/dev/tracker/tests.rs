@@ -24,11 +24,10 @@ fn pipeline() -> Pipeline {
         .remove(0)
 }
 
-fn delivery(offset: i64) -> HandlerCall {
+fn delivery(offset: i64) -> Delivery {
     crate::Delivery::builder()
         .origin("orders", 0, offset)
         .build()
-        .into()
 }
 
 fn dead_letter(offset: i64, case: u32) -> Write {
@@ -104,7 +103,7 @@ impl Tracker<'_> {
     fn commit(&mut self, fates: &[(Lane, i64, Disposition)]) -> Vec<String> {
         let mut committed = Committed::default();
         for (lane, offset, fate) in fates {
-            let HandlerCall {
+            let Delivery {
                 mut id, envelope, ..
             } = delivery(*offset);
             id.lane = *lane;

@@ -16,11 +16,11 @@ use redrive_core::record::position::Partition;
 use redrive_core::redact::{BatchRedactor, Redactor};
 use redrive_core::time::Monotonic;
 use redrive_core::worker::batch::{BatchId, BatchResult, OutcomeScope};
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 use redrive_telemetry::event::BatchSent;
 
 /// A record of a batch, and the result of [`redrive_codec::Codec::prepare_call`] for it.
-pub(crate) type Prepared = (HandlerCall, Result<Option<Box<OutputEncoder>>, NoCall>);
+pub(crate) type Prepared = (Delivery, Result<Option<Box<OutputEncoder>>, NoCall>);
 
 /// A batch in flight. Dropping this cancels the call.
 #[derive(Debug)]
@@ -70,7 +70,7 @@ impl HandlerCalls {
             let _abort = AbortOnPanic;
             let deliveries: Vec<_> = members
                 .iter()
-                .map(|member| member.delivery.clone().into())
+                .map(|member| member.delivery.clone())
                 .collect();
             let result = if deliveries.is_empty() {
                 Some(Ok(Vec::new()))

@@ -7,7 +7,7 @@ use redrive_codec::OutputEncoder;
 use redrive_core::failure::outcome::{self, Outcome};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::time::Monotonic;
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::event::ExecutionEnded;
 use redrive_telemetry::span::Span;
@@ -15,7 +15,7 @@ use redrive_telemetry::span::Span;
 /// A record that is sent to the handler.
 #[derive(Debug)]
 pub(super) struct Execution {
-    pub(super) delivery: HandlerCall,
+    pub(super) delivery: Delivery,
     pub(super) encoder: Option<Box<OutputEncoder>>,
     pub(super) span: Option<Box<Span>>,
     pub(super) began: Monotonic,

@@ -184,7 +184,7 @@ impl Calls {
                 continue;
             }
             self.running.push(Call {
-                response: self.handler.handle(execution.delivery.clone().into()),
+                response: self.handler.handle(execution.delivery.clone()),
                 execution: Some(execution),
             });
         }

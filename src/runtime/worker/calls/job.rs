@@ -10,7 +10,7 @@ use redrive_codec::OutputEncoder;
 use redrive_core::failure::outcome::{Outcome, VerifyResult};
 use redrive_core::record::headers::job::JobLocation;
 use redrive_core::retry::job::JobStatus;
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 use redrive_handler::http::call_job;
 use redrive_telemetry::event::{ExecutionEnded, ExecutionStarted};
 use redrive_telemetry::span::CallKind;
@@ -19,7 +19,7 @@ impl HandlerCalls {
     /// In metrics and spans, a request is an execution and a poll is a verification.
     pub(crate) fn begin_job(
         &mut self,
-        mut delivery: HandlerCall,
+        mut delivery: Delivery,
         poll: Option<JobLocation>,
         encoder: Option<Box<OutputEncoder>>,
     ) {
@@ -37,7 +37,7 @@ impl HandlerCalls {
             self.span(CallKind::Execution, &mut delivery)
         };
         let began = clock.mono();
-        let call = call_job(self.handler.clone(), delivery.clone().into(), poll);
+        let call = call_job(self.handler.clone(), delivery.clone(), poll);
         let task = self.runtime.spawn(async move {
             let _abort = AbortOnPanic;
             let mut status = call.await;

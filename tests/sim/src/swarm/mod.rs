@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use redrive_core::config::options::{BreakerCounts, CommitOrder, DefaultId, DeferralLimits};
 use redrive_core::config::policy::{Policy, TombstoneVersion, UnknownOutcome};
-use redrive_core::released::policy::{join, split};
 use redrive_core::state::repartition::Partitioner;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
@@ -136,8 +135,8 @@ pub fn add(mut plan: Plan) -> Plan {
 
 /// Gives most of the plan's settings their defaults back.
 fn draw_policy(plan: &Plan, random: &mut Random) -> Policy {
-    let (drawn, _) = split(Policy::clone(&plan.policy));
-    let mut policy = join(drawn, failure_policy::options(&plan.policy));
+    let mut policy = Policy::clone(&plan.policy);
+    failure_policy::derive_settings(&mut policy);
     macro_rules! mostly_default {
         ($($($field:ident).+),*) => {$(
             if random.chance(60) {
@@ -270,7 +269,6 @@ fn lowered_thresholds(random: &mut Random) -> DeferralLimits {
         long_queue: *random.pick(&[usual.long_queue, 2]),
         parked: *random.pick(&[usual.parked, 2, 8]),
         topic_backlog: 6,
-        ..usual
     }
 }
 

@@ -328,7 +328,7 @@ impl World {
         let situations = [
             (true, "restored"),
             (
-                machine.options.commit_order == CommitOrder::Partition,
+                machine.process_policy.commit_order == CommitOrder::Partition,
                 "restored in partition order",
             ),
             (

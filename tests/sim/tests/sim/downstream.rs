@@ -8,7 +8,7 @@ use redrive_core::failure::outcome::{Cause, Failure, Outcome, VerifyResult};
 use redrive_core::operator::control::{self, Command};
 use redrive_core::record::position::{Epoch, Lane};
 use redrive_core::state::recovery::CrashEvidence;
-use redrive_core::worker::event::{HandlerCall, Restored};
+use redrive_core::worker::event::{Delivery, Restored};
 use redrive_core::worker::invariant::{Breach, Invariant};
 use redrive_engine::Input;
 
@@ -51,7 +51,7 @@ impl Downstream {
     }
 }
 
-fn root_of(delivery: &HandlerCall) -> RecordOrigin {
+fn root_of(delivery: &Delivery) -> RecordOrigin {
     RecordOrigin::of(&delivery.envelope)
 }
 
@@ -108,12 +108,7 @@ impl World {
     }
 
     /// Begins an execution that will have this outcome. Returns false if it crashes the process.
-    pub(crate) fn survives(
-        &mut self,
-        slot: usize,
-        delivery: &HandlerCall,
-        outcome: &Outcome,
-    ) -> bool {
+    pub(crate) fn survives(&mut self, slot: usize, delivery: &Delivery, outcome: &Outcome) -> bool {
         let root = root_of(delivery);
         self.called(slot, delivery);
         let id = delivery.id;
@@ -158,7 +153,7 @@ impl World {
         true
     }
 
-    pub(crate) fn verify(&mut self, slot: usize, delivery: &HandlerCall) {
+    pub(crate) fn verify(&mut self, slot: usize, delivery: &Delivery) {
         let root = root_of(delivery);
         self.called(slot, delivery);
         self.checker.unverified.remove(&root);
@@ -191,7 +186,7 @@ impl World {
         self.worker_after(slot, takes, WorkerStep::Deliver(Box::new(event)));
     }
 
-    pub(crate) fn called(&mut self, slot: usize, delivery: &HandlerCall) {
+    pub(crate) fn called(&mut self, slot: usize, delivery: &Delivery) {
         let partition = delivery.id.partition.0;
         let holding = (self.slots[slot].process(), partition, delivery.id.epoch);
         match self
@@ -266,7 +261,7 @@ impl World {
         Ok(())
     }
 
-    fn alone(&self, slot: usize, delivery: &HandlerCall) -> Result<(), Breach> {
+    fn alone(&self, slot: usize, delivery: &Delivery) -> Result<(), Breach> {
         if !self.checker.has_named_suspects() {
             return Ok(());
         }

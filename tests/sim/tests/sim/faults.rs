@@ -38,15 +38,14 @@ impl World {
             ^ u64::from(life)));
         let mut machine = SimEngine::new(
             &self.plan,
-            self.plan.policy_at(self.now),
-            self.plan.options_at(self.now, writer),
+            self.now,
             writer,
             self.script
                 .as_ref()
                 .and_then(|script| script.borrow().routing()),
             self.bug,
         );
-        if self.plan.policy.tenants.is_some() && machine.options.tenants.is_none() {
+        if self.plan.policy.tenants.is_some() && machine.process_policy.tenants.is_none() {
             self.reached.insert(Situation::Swarm("table removed"));
             self.checker.table_removed();
         }

@@ -6,7 +6,7 @@ use redrive_core::failure::outcome::{Cause, Outcome};
 use redrive_core::record::Record;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::Lane;
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 use redrive_engine::Input;
 
 use super::cluster::transactions::TxnEnd;
@@ -22,7 +22,7 @@ use super::world::{Step, WorkerStep, World};
 const LONG_RUN_STEPS: u64 = 300_000;
 
 impl World {
-    pub(crate) fn handle(&mut self, slot: usize, delivery: HandlerCall) {
+    pub(crate) fn handle(&mut self, slot: usize, delivery: Delivery) {
         let process = self.slots[slot].process();
         let id = delivery.id;
         if self.bug == Some(Bug::CallNotPassedOn) && id.lane == Lane::Source && id.offset.0 % 7 == 0
@@ -60,7 +60,7 @@ impl World {
     }
 
     /// The outcome of an execution, and its latency.
-    pub(crate) fn handler_response(&mut self, delivery: &HandlerCall) -> (Outcome, Duration) {
+    pub(crate) fn handler_response(&mut self, delivery: &Delivery) -> (Outcome, Duration) {
         if self.plan.policy.consumer.is_some() {
             let checked = self.begin_return(delivery);
             self.judge(checked);
@@ -96,7 +96,7 @@ impl World {
     pub(crate) fn begin_execution(
         &mut self,
         slot: usize,
-        delivery: &HandlerCall,
+        delivery: &Delivery,
         outcome: &Outcome,
     ) -> bool {
         self.counts.handled += 1;

@@ -99,25 +99,24 @@ fn life() -> impl Strategy<Value = RetryState> {
         }
         let (first, at, tier) = failures[0].clone();
         let (last, ..) = failures[failures.len() - 1].clone();
-        RetryState {
-            attempt,
-            executions: attempt + more,
-            first_attempt_at: Some(Timestamp::from_millis(at)),
-            deadline_at: Some(Timestamp::from_millis(at).plus(DAY)),
-            first_failure: Some(FirstFailure {
-                at: Timestamp::from_millis(at),
-                class: first.class,
-                reason: first.reason,
-                lane: Bytes::from(lane(tier)),
-            }),
-            last_failure: Some(LastFailure {
-                class: last.class,
-                reason: last.reason,
-                detail: cut_detail(detail),
-            }),
-            history,
-            ..RetryState::default()
-        }
+        let mut life = RetryState::default();
+        life.attempt = attempt;
+        life.executions = attempt + more;
+        life.first_attempt_at = Some(Timestamp::from_millis(at));
+        life.deadline_at = Some(Timestamp::from_millis(at).plus(DAY));
+        life.first_failure = Some(FirstFailure {
+            at: Timestamp::from_millis(at),
+            class: first.class,
+            reason: first.reason,
+            lane: Bytes::from(lane(tier)),
+        });
+        life.last_failure = Some(LastFailure {
+            class: last.class,
+            reason: last.reason,
+            detail: cut_detail(detail),
+        });
+        life.history = history;
+        life
     })
 }
 
@@ -131,9 +130,10 @@ fn origin() -> Origin {
 
 fn envelope() -> impl Strategy<Value = Envelope> {
     (record(), life()).prop_map(|(record, life)| {
-        let (envelope, found) = from_source(record, None, origin(), &IdentityPolicy::default());
+        let (mut envelope, found) = from_source(record, None, origin(), &IdentityPolicy::default());
         found.unwrap();
-        Envelope { life, ..envelope }
+        envelope.life = life;
+        envelope
     })
 }
 
@@ -304,7 +304,9 @@ proptest! {
         prop_assert_eq!(read.due, due);
         prop_assert_eq!(read.envelope.event_id(), envelope.event_id());
         prop_assert_eq!(read.envelope.operation_id(), envelope.operation_id());
-        prop_assert_eq!(Envelope { identity: envelope.identity.clone(), ..read.envelope }, envelope);
+        let mut read = read.envelope;
+        read.identity = envelope.identity.clone();
+        prop_assert_eq!(read, envelope);
     }
 
     #[test]

@@ -63,7 +63,7 @@ impl World {
                 if let Some(rate) = &mut limits.rate {
                     rate.per *= self.random.between(1, 2) as u32;
                 }
-                Input::Limits(Box::new(limits), machine.options.breaker_rule)
+                Input::Limits(Box::new(limits), machine.process_policy.breaker_rule)
             }
         };
         self.deliver(slot, Duration::ZERO, input);

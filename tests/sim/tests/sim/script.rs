@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use redrive_core::failure::outcome::Outcome;
 use redrive_core::worker::batch::{BatchId, BatchResult, OutcomeScope};
-use redrive_core::worker::event::{HandlerCall, Write};
+use redrive_core::worker::event::{Delivery, Write};
 use redrive_engine::{Output, Router};
 
 use super::lineage::RecordOrigin;
@@ -19,10 +19,10 @@ const LONGEST_DELAY: u64 = 3;
 
 pub(crate) trait Script {
     /// A call starts, with one record or a batch.
-    fn respond(&mut self, records: &[HandlerCall], now: Duration) -> Response;
+    fn respond(&mut self, records: &[Delivery], now: Duration) -> Response;
 
     /// A call that began at `started` ends. The response may still change.
-    fn finish(&mut self, _records: &[HandlerCall], _response: &mut Response, _started: Duration) {}
+    fn finish(&mut self, _records: &[Delivery], _response: &mut Response, _started: Duration) {}
 
     /// Sees every output of every engine.
     fn observe(&mut self, output: &Output);
@@ -51,7 +51,7 @@ pub(crate) struct Response {
 #[derive(Debug)]
 pub(crate) struct ScriptedCall {
     batch: Option<BatchId>,
-    records: Vec<HandlerCall>,
+    records: Vec<Delivery>,
     response: Response,
 }
 

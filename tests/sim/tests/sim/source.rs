@@ -10,7 +10,7 @@ use redrive_core::record::position::Offset;
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::state::guard::fingerprint;
 use redrive_core::time::Timestamp;
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 use redrive_sim::swarm::burst::Burst;
 
 use super::lineage::{self, RecordOrigin};
@@ -176,7 +176,7 @@ fn have_slow_calls_ended(plan: &Plan, now: Duration) -> bool {
 pub(crate) fn answer(
     plan: &Plan,
     mood: HandlerHealth,
-    delivery: &HandlerCall,
+    delivery: &Delivery,
     now: Duration,
     random: &mut Random,
 ) -> (Outcome, Duration) {
@@ -326,7 +326,7 @@ pub(crate) fn failed(cause: Cause, retry_after: Option<Duration>) -> Outcome {
     })
 }
 
-pub(crate) fn done(plan: &Plan, source: RecordOrigin, delivery: &HandlerCall) -> Outcome {
+pub(crate) fn done(plan: &Plan, source: RecordOrigin, delivery: &Delivery) -> Outcome {
     let outputs = (0..outputs_of(plan, source))
         .map(|index| Output {
             to: OutputName::Main,

@@ -185,7 +185,7 @@ impl World {
             usize::MAX,
             isolation,
         ) {
-            let taken = keys.take(
+            let taken = keys.take_record(
                 record.offset,
                 record.key.as_deref(),
                 record.value.as_deref(),

@@ -15,7 +15,7 @@ use redrive_core::state::Keys;
 use redrive_core::state::guard::KeyHasher;
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_core::worker::event::{
-    HandlerCall, LaneStart, Restored, Target, Transaction, TransactionResult,
+    Delivery, LaneStart, Restored, Target, Transaction, TransactionResult,
 };
 use redrive_core::worker::read::{LoadedCases, RestoredTask};
 use redrive_engine::{Engine, EngineConfig, Input, Output};
@@ -244,7 +244,7 @@ impl Worker {
         restored
     }
 
-    fn outcome(&self, call: &HandlerCall) -> Outcome {
+    fn outcome(&self, call: &Delivery) -> Outcome {
         let envelope = &call.envelope;
         let key = envelope.key.as_deref().unwrap_or_default();
         let may_fail = self.case == Case::TenthFails && call.attempt == 1;

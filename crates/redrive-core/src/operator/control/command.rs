@@ -33,7 +33,7 @@ pub struct CopyLimit {
 }
 
 /// The stored names of the commands. [`Change::word`] has those for cases.
-pub(crate) mod name {
+mod name {
     pub(crate) const PAUSE: &str = "pause";
     pub(crate) const RESUME: &str = "resume";
     pub(crate) const PAUSE_TENANT: &str = "pause-tenant";

@@ -1,6 +1,6 @@
 //! The rule of `expires-after`, and the header that exempts a replay from it.
 //!
-//! [`Envelope`] is released and cannot gain a field, so the exemption is among its headers. Retries and
+//! The exemption is among the headers of the [`Envelope`]. Retries and
 //! held records keep it. No handler, output or dead letter gets it.
 
 use std::sync::Arc;

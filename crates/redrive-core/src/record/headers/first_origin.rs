@@ -1,7 +1,7 @@
 //! The headers that say where a team's own consumer has first read a record. The record's origin is
 //! the place of its failure.
 //!
-//! [`Envelope`] is released and cannot gain a field, so they are among its headers. Retries, dead letters,
+//! They are among the headers of the [`Envelope`]. Retries, dead letters,
 //! replays and returns keep them.
 
 use super::read::{ControlHeaders, time};

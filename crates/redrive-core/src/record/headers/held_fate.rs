@@ -1,8 +1,8 @@
 //! The header of a record whose fate is known before its turn, under `guard = "strict"`.
 //!
 //! Only the first unfinished record of a key may wait in a tier or become a dead letter. A later one
-//! is held with this header, and gets the fate when it is released. [`Envelope`] is released and
-//! cannot gain a field. Only the state topic stores the header, and no handler sees it.
+//! is held with this header, and gets the fate when it is released. Only the state topic stores the
+//! header, and no handler sees it.
 
 use std::fmt;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! A record has two addresses there. Its *origin* is in the real source, and is what users see. Its
 //! *position* is in the input topic, and orders it within its task. Without `sources` both are equal.
 //!
-//! [`Envelope`] is released and cannot gain a field, so the position is its last header. The
+//! The position is the last header of the [`Envelope`]. The
 //! [joined](crate::record::source_key::join) order key comes before it, and is never stored.
 
 use std::sync::Arc;

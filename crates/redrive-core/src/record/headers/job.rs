@@ -1,6 +1,6 @@
 //! The header that makes a waiting record an open job.
 //!
-//! [`Envelope`] is released and cannot gain a field, so this is its first header. No handler and no
+//! It is the first header of the [`Envelope`]. No handler and no
 //! output gets it, and a replay drops it.
 
 use std::sync::Arc;

@@ -93,7 +93,7 @@ fn a_released_record_that_fails_goes_to_a_tier_and_its_successors_stay_held() {
     let mut fixture = from_ten();
     arrive(&mut fixture, [12, 13]);
     fixture.arrives(11, Some("eleven"));
-    let fails_once = |delivery: &HandlerCall| match delivery.envelope.version {
+    let fails_once = |delivery: &Delivery| match delivery.envelope.version {
         Some(Version(12)) if delivery.attempt == 1 => fails(Class::Transient),
         _ => echo(delivery),
     };

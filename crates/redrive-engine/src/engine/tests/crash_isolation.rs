@@ -6,7 +6,7 @@ use redrive_core::config::options::CommitOrder;
 use redrive_core::operator::control::Command;
 use redrive_core::worker::isolation::{IsolationGrant, IsolationLock, IsolationRequest};
 
-fn crashing(tasks: i32, kills: fn(&HandlerCall) -> bool) -> Deployment {
+fn crashing(tasks: i32, kills: fn(&Delivery) -> bool) -> Deployment {
     let mut policy = once(policy(&[5]));
     policy.failure.crash_limit = Some(3);
     let mut deployment = Deployment::new(policy, tasks);

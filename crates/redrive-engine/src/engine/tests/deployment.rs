@@ -18,14 +18,14 @@ use redrive_core::worker::status::TaskStatus;
 pub(super) struct Call {
     pub(super) at: u64,
     pub(super) asks: bool,
-    pub(super) delivery: HandlerCall,
+    pub(super) delivery: Delivery,
 }
 
 /// The outcome of a call; `None` crashes the process.
-type Handler = Box<dyn FnMut(&HandlerCall) -> Option<Outcome>>;
+type Handler = Box<dyn FnMut(&Delivery) -> Option<Outcome>>;
 
 /// The result of a request, or of a poll if it has a location.
-type Jobs = Box<dyn FnMut(&HandlerCall, Option<&str>) -> JobStatus>;
+type Jobs = Box<dyn FnMut(&Delivery, Option<&str>) -> JobStatus>;
 
 pub(super) struct Deployment {
     pub(super) policy: Policy,

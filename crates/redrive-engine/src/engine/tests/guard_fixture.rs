@@ -327,15 +327,12 @@ impl GuardFixture {
     }
 
     /// Completes and commits deliveries until nothing is left to do.
-    pub(super) fn run(&mut self, mut answer: impl FnMut(&HandlerCall) -> Outcome) {
+    pub(super) fn run(&mut self, mut answer: impl FnMut(&Delivery) -> Outcome) {
         self.run_filtering(|delivery| Some(answer(delivery)));
     }
 
     /// Like [`Self::run`]. The filter excludes a record for which `answer` returns `None`.
-    pub(super) fn run_filtering(
-        &mut self,
-        mut answer: impl FnMut(&HandlerCall) -> Option<Outcome>,
-    ) {
+    pub(super) fn run_filtering(&mut self, mut answer: impl FnMut(&Delivery) -> Option<Outcome>) {
         loop {
             self.answer_ends();
             self.answer_reloads();
@@ -523,7 +520,7 @@ pub(super) fn job_slots_in<'a>(writes: impl IntoIterator<Item = &'a Write>) -> S
 }
 
 /// A handler that outputs the version of its record.
-pub(super) fn echo(delivery: &HandlerCall) -> Outcome {
+pub(super) fn echo(delivery: &Delivery) -> Outcome {
     let value = header(&delivery.envelope.foreign.clone().into(), "rev").map(Bytes::from);
     Outcome::Done(vec![OutputRecord {
         to: OutputName::Main,

@@ -514,7 +514,7 @@ fn a_poll_passes_a_retry_that_fills_the_window_and_the_memory() {
 }
 
 /// Commits, and takes the requests that have started.
-fn posted(fixture: &mut GuardFixture) -> Vec<HandlerCall> {
+fn posted(fixture: &mut GuardFixture) -> Vec<Delivery> {
     fixture.commit_all();
     let is_job = |output: &mut Output| matches!(output, Output::Job { .. });
     let jobs = fixture.worker.others.extract_if(.., is_job);

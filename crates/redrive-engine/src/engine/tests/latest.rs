@@ -153,7 +153,7 @@ fn another_value_of_a_version_whose_output_is_refused_is_applied_after_all() {
 
 /// Version 12 from the tier is settled and depends on 11 from the source, which is behind one
 /// record in flight and one queued record.
-fn crossing() -> (GuardFixture, HandlerCall) {
+fn crossing() -> (GuardFixture, Delivery) {
     let mut fixture = GuardFixture::new(guarded(latest()));
     fixture.fetch(Lane::Source, versioned(0, 12, Some("twelve")));
     fixture.worker.answer(fails(Class::Transient));

@@ -310,7 +310,7 @@ fn without_deferral_records_behind_a_hot_key_take_no_slots_up_to_a_limit() {
     for (queued, called) in [(100, vec![0, 100]), (50, vec![0])] {
         let mut policy = by_key();
         policy.out_of_order.queued = queued;
-        policy.deferral.is_supported = false;
+        policy.deferral.long_queue = usize::MAX;
         let mut worker = Worker::resuming(policy, offsets(&[]));
         worker.fetch(Lane::Source, records(&format!("{}b", "a".repeat(100))));
         assert_eq!(worker.called(), called);

@@ -8,7 +8,7 @@ use redrive_core::config::policy::{OnExhausted, OrderKey, WhileRetrying};
 use redrive_core::worker::read::RestoredTask;
 
 /// A handler that outputs the source offset of its record.
-pub(super) fn echo_offset(delivery: &HandlerCall) -> Outcome {
+pub(super) fn echo_offset(delivery: &Delivery) -> Outcome {
     let value = Some(Bytes::from(delivery.envelope.origin.offset.to_string()));
     Outcome::Done(vec![OutputRecord {
         to: OutputName::Main,
@@ -21,7 +21,7 @@ pub(super) fn echo_offset(delivery: &HandlerCall) -> Outcome {
 pub(super) fn arrive(
     fixture: &mut GuardFixture,
     count: usize,
-    mut answer: impl FnMut(&HandlerCall) -> Outcome,
+    mut answer: impl FnMut(&Delivery) -> Outcome,
 ) {
     for _ in 0..count {
         let offset = fixture.offsets[&Lane::Source].0;
@@ -84,7 +84,7 @@ fn other_keys_continue() {
 fn a_released_record_that_fails_keeps_the_others_parked() {
     let mut fixture = parked(OnExhausted::Continue);
     fixture.retry_arrives(0);
-    let second_fails = |delivery: &HandlerCall| match delivery.envelope.origin.offset.0 {
+    let second_fails = |delivery: &Delivery| match delivery.envelope.origin.offset.0 {
         1 if delivery.attempt == 1 => fails(Class::Transient),
         _ => echo_offset(delivery),
     };
@@ -100,7 +100,7 @@ fn a_released_record_that_fails_keeps_the_others_parked() {
 fn parked_records_continue_after_a_dead_letter() {
     let mut fixture = parked(OnExhausted::Continue);
     fixture.retry_arrives(0);
-    let first_dies = |delivery: &HandlerCall| match delivery.envelope.origin.offset.0 {
+    let first_dies = |delivery: &Delivery| match delivery.envelope.origin.offset.0 {
         0 => fails(Class::Permanent),
         _ => echo_offset(delivery),
     };
@@ -219,11 +219,17 @@ fn the_source_pauses_at_a_held_limit_if_no_more_records_can_be_deferred() {
     );
 }
 
+/// With one key for the partition, no other record could pass, so nothing is deferred.
+fn without_deferral() -> Policy {
+    let mut policy = parking(OnExhausted::Continue);
+    policy.order.key = OrderKey::Partition;
+    policy
+}
+
 #[test]
 fn without_deferral_the_source_pauses_while_a_key_is_at_its_held_limit() {
-    let mut policy = parking(OnExhausted::Continue);
+    let mut policy = without_deferral();
     policy.order.held.per_key = 2;
-    policy.deferral.is_supported = false;
     let mut fixture = GuardFixture::new(policy);
     fixture.worker.fetch(
         Lane::Source,
@@ -261,9 +267,8 @@ fn without_deferral_the_source_pauses_while_a_key_is_at_its_held_limit() {
 
 #[test]
 fn without_deferral_the_source_pauses_while_the_worker_is_at_its_held_limit() {
-    let mut policy = parking(OnExhausted::Continue);
+    let mut policy = without_deferral();
     policy.order.held.per_worker = 2;
-    policy.deferral.is_supported = false;
     let mut fixture = GuardFixture::new(policy);
     arrive(&mut fixture, 3, |_| fails(Class::Transient));
     assert_eq!(fixture.held(), [0, 1]);
@@ -423,9 +428,9 @@ fn parked_records_are_incompatible_with_an_order_that_would_not_release_them_in_
 #[test]
 fn a_task_has_room_again_when_the_one_that_filled_the_worker_leaves() {
     for leaves in [Input::Revoked, Input::Lost] {
-        let mut fixture = parked(OnExhausted::Continue);
+        let mut fixture = GuardFixture::new(without_deferral());
+        arrive(&mut fixture, 4, |_| fails(Class::Transient));
         fixture.policy.order.held.per_worker = 3;
-        fixture.policy.deferral.is_supported = false;
         fixture.reassign();
         let partition = Partition(1);
         let found = GuardFixture::new(fixture.policy.clone()).restored();

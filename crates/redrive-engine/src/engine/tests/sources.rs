@@ -43,13 +43,13 @@ pub(super) fn copy(origin: &str, record: Record, not_copied: Option<Reason>) -> 
 }
 
 /// Fetches the next record of the input topic, and returns the calls that follow.
-fn send(task: &mut GuardFixture, origin: &str, version: i64, outcome: Outcome) -> Vec<HandlerCall> {
+fn send(task: &mut GuardFixture, origin: &str, version: i64, outcome: Outcome) -> Vec<Delivery> {
     let record = versioned(task.offsets[&Lane::Source].0, version, Some("v"));
     task.fetch(Lane::Source, copy(origin, record, None));
     calls(task, outcome)
 }
 
-fn calls(task: &mut GuardFixture, outcome: Outcome) -> Vec<HandlerCall> {
+fn calls(task: &mut GuardFixture, outcome: Outcome) -> Vec<Delivery> {
     let mut calls = Vec::new();
     task.run(|call| {
         calls.push(call.clone());
@@ -58,7 +58,7 @@ fn calls(task: &mut GuardFixture, outcome: Outcome) -> Vec<HandlerCall> {
     calls
 }
 
-fn origins(calls: &[HandlerCall]) -> Vec<String> {
+fn origins(calls: &[Delivery]) -> Vec<String> {
     Vec::from_iter(calls.iter().map(|call| call.envelope.origin.to_string()))
 }
 

@@ -31,7 +31,7 @@ fn stops(fixture: &GuardFixture) -> Vec<String> {
     stops.map(|stop| stop.case.to_string()).collect()
 }
 
-fn replay_last(fixture: &mut GuardFixture, answer: impl FnMut(&HandlerCall) -> Outcome) {
+fn replay_last(fixture: &mut GuardFixture, answer: impl FnMut(&Delivery) -> Outcome) {
     let offset = fixture.offsets[&Lane::Replay];
     let copy = copy_of(fixture.letters.last().unwrap(), &format!("r{offset}"), &[]);
     fixture.fetch(Lane::Replay, Record { offset, ..copy });

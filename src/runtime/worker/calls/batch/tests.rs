@@ -71,7 +71,7 @@ impl Fixture {
                 "bob@mail.test"
             };
             let value = format!(r#"{{"email": "{email}"}}"#);
-            let mut delivery = HandlerCall::from(Delivery::builder().value(value).build());
+            let mut delivery = Delivery::builder().value(value).build();
             delivery.id.partition = Partition(partition);
             (delivery, Ok(None))
         });
@@ -139,7 +139,7 @@ fn a_quoted_header_is_masked_whole_even_if_it_resembles_that_of_another_record()
         headers: vec![HeaderName::new("email")],
     };
     let members = ["bob@warehouse.example", "ann.lee@warehouse.example"].map(|email| Execution {
-        delivery: Delivery::builder().header("email", email).build().into(),
+        delivery: Delivery::builder().header("email", email).build(),
         encoder: None,
         span: None,
         began: Monotonic::default(),

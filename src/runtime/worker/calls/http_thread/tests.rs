@@ -5,7 +5,6 @@ use tokio::sync::Semaphore;
 
 use super::*;
 use crate::runtime::clock::Clock;
-use redrive_core::worker::event::HandlerCall;
 use redrive_handler::{Delivery, Handler};
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::metrics::Metrics;
@@ -54,7 +53,7 @@ impl Fixture {
 
     fn queue(&mut self, partitions: &[i32]) {
         for partition in partitions {
-            let mut delivery = HandlerCall::from(Delivery::builder().build());
+            let mut delivery = Delivery::builder().build();
             delivery.id.partition = Partition(*partition);
             self.thread.queue(Execution {
                 delivery,

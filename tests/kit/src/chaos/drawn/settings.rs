@@ -77,8 +77,8 @@ impl Drawn {
             let count = u32::try_from(all.count).unwrap_or(u32::MAX);
             tenants(reloaded.unwrap_or(limits), count, &mut keys);
         }
-        let options = self.plan.options_at(Duration::ZERO, WriterId(0));
-        let commit_order = match options.commit_order {
+        let process = self.plan.process_policy(Duration::ZERO, WriterId(0));
+        let commit_order = match process.commit_order {
             CommitOrder::Partition => "partition",
             CommitOrder::Key => "key",
         };

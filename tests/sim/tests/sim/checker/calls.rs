@@ -10,7 +10,7 @@ use redrive_core::failure::outcome::{Cause, Outcome, VerifyResult};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::headers::input;
 use redrive_core::record::position::{Epoch, Lane};
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::group::Process;
@@ -74,7 +74,7 @@ fn key_of(process: Process, id: DeliveryId) -> CallKey {
 
 /// Whether a failed connection uses no attempt, and the worker's schedule has no tier left for the
 /// record to wait in. That happens in a tier that is being drained.
-fn reconnects_in_place(slot: &Slot, delivery: &HandlerCall) -> bool {
+fn reconnects_in_place(slot: &Slot, delivery: &Delivery) -> bool {
     slot.machine.as_ref().is_some_and(|machine| {
         let policy = machine.policy();
         policy.breaker_counts == BreakerCounts::Outages
@@ -87,7 +87,7 @@ impl Checker {
         &mut self,
         cluster: &Cluster,
         slot: &Slot,
-        delivery: &HandlerCall,
+        delivery: &Delivery,
         now: Duration,
     ) -> Result<(), Breach> {
         let id = delivery.id;
@@ -218,7 +218,7 @@ impl Checker {
         &mut self,
         holding: Ownership,
         slot: &Slot,
-        delivery: &HandlerCall,
+        delivery: &Delivery,
         is_reevaluated: impl Fn(&Self) -> bool,
     ) -> Result<(), Breach> {
         let id = delivery.id;
@@ -292,7 +292,7 @@ impl Checker {
     fn one_per_key(
         &mut self,
         holding: Ownership,
-        delivery: &HandlerCall,
+        delivery: &Delivery,
         is_reevaluated: impl Fn(&Self) -> bool,
     ) -> Result<(), Breach> {
         let policy = Arc::clone(&self.policy);
@@ -375,7 +375,7 @@ impl Checker {
     pub(crate) fn verified(
         &mut self,
         process: Process,
-        delivery: &HandlerCall,
+        delivery: &Delivery,
         root: RecordOrigin,
         finding: &VerifyResult,
     ) {

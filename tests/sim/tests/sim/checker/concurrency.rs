@@ -9,7 +9,7 @@ use std::sync::Arc;
 use redrive_core::config::tenant::{Tenant, TenantLimits};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::Partition;
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 use redrive_core::worker::invariant::{Breach, Invariant};
 use redrive_engine::{Input, Output};
 
@@ -63,11 +63,11 @@ impl TenantCalls {
         }
     }
 
-    pub(super) fn start(&mut self, slot: &Slot, call: &HandlerCall) -> Result<(), Breach> {
+    pub(super) fn start(&mut self, slot: &Slot, call: &Delivery) -> Result<(), Breach> {
         let machine = slot
             .machine
             .as_ref()
-            .filter(|machine| machine.options.tenants.is_some());
+            .filter(|machine| machine.process_policy.tenants.is_some());
         let Some(first) = machine.and_then(|machine| machine.policy().tenants.as_ref()) else {
             return Ok(());
         };

@@ -7,7 +7,7 @@ use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::control::Command;
 use redrive_core::record::position::{Lane, Offset};
 use redrive_core::state::deferred::{Section, SourceId, StoredDeferrals, is_deferral_key};
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::transactions::TxnNumber;
@@ -73,7 +73,7 @@ impl Checker {
     pub(super) fn check_tenant_not_paused(
         &self,
         holding: Ownership,
-        delivery: &HandlerCall,
+        delivery: &Delivery,
     ) -> Result<(), Breach> {
         let tenant = tenant_in(&delivery.envelope.foreign);
         let control = TopicPartition::lane(Lane::Control, holding.1);

@@ -105,9 +105,7 @@ impl Checker {
         if self.skips_scans {
             return Ok(());
         }
-        if self.has_tier_counts {
-            self.check_tier_counts(cluster, serial, by)?;
-        }
+        self.check_tier_counts(cluster, serial, by)?;
         self.check_conservation(cluster)
     }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use redrive_core::config::policy::OrderKey;
 use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::position::Lane;
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::{Cluster, Topic};
@@ -112,7 +112,7 @@ impl Checker {
         &mut self,
         cluster: &Cluster,
         caller: Ownership,
-        delivery: &HandlerCall,
+        delivery: &Delivery,
         outcome: &Outcome,
     ) -> Result<(), Breach> {
         let order = &self.policy.order;

@@ -6,7 +6,7 @@ use redrive_core::failure::outcome::VerifyResult;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::Lane;
 use redrive_core::state::StateEntry;
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 use redrive_core::worker::invariant::Breach;
 
 use super::super::cluster::log::Stored;
@@ -27,7 +27,7 @@ impl Checker {
         &mut self,
         cluster: &Cluster,
         slot: &Slot,
-        call: &HandlerCall,
+        call: &Delivery,
         now: Duration,
     ) -> Result<(), Breach> {
         let id = call.id;

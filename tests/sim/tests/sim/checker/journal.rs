@@ -8,7 +8,7 @@ use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::headers::input;
 use redrive_core::record::position::Lane;
 use redrive_core::time::Timestamp;
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 
 use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::lineage::RecordOrigin;
@@ -31,7 +31,7 @@ impl Checker {
     pub(crate) fn note_call(
         &mut self,
         caller: Ownership,
-        delivery: &HandlerCall,
+        delivery: &Delivery,
         outcome: &Outcome,
         at: Duration,
     ) {

@@ -227,8 +227,6 @@ pub(crate) struct Checker {
     pub(crate) reached: Reached,
     /// Skips the checks that read all open records after every commit.
     pub(crate) skips_scans: bool,
-    /// The released `Processor` is given no tier counts, so it commits none.
-    has_tier_counts: bool,
     /// The backlogged topics in the last transaction of each owner.
     backlogged: BTreeMap<Ownership, BackloggedTopics>,
 }
@@ -256,7 +254,9 @@ impl Checker {
             allows_repeats: plan.swarm.is_some(),
             forgets: plan.forgets(),
             acted_at: Duration::ZERO,
-            breaker_counts: plan.options_at(Duration::ZERO, WriterId(0)).breaker_counts,
+            breaker_counts: plan
+                .process_policy(Duration::ZERO, WriterId(0))
+                .breaker_counts,
             noted: BTreeMap::new(),
             tail: plan
                 .out_of_order
@@ -276,7 +276,6 @@ impl Checker {
             reached: Reached::new(),
             skips_scans: false,
             backlogged: BTreeMap::new(),
-            has_tier_counts: !plan.may_use_processor(),
             recommitted: BTreeMap::new(),
             restored: BTreeMap::new(),
             opened: BTreeMap::new(),

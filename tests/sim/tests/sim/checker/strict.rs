@@ -7,7 +7,7 @@ use redrive_core::failure::outcome::Outcome;
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::position::Lane;
 use redrive_core::state::StateEntry;
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::transactions::TxnNumber;
@@ -38,7 +38,7 @@ impl Checker {
         &mut self,
         cluster: &Cluster,
         caller: Ownership,
-        delivery: &HandlerCall,
+        delivery: &Delivery,
         outcome: &Outcome,
     ) -> Result<(), Breach> {
         let order = &self.policy.order;

@@ -3,7 +3,6 @@
 
 mod blocked_control;
 pub(crate) mod describe;
-mod interface;
 mod rejection_bugs;
 mod reordering;
 
@@ -17,22 +16,20 @@ use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition, Sequence, WriterId};
 use redrive_core::record::{Record, source_key};
-use redrive_core::released::policy::Options;
 use redrive_core::state::deferred::is_deferral_key;
 use redrive_core::state::{PositionAccuracy, StateEntry, applied_key};
 use redrive_core::time::{Now, Timestamp};
 use redrive_core::worker::batch::BatchResult;
 use redrive_core::worker::event::{
-    HandlerCall, Target, TaskCommit, Transaction, TransactionId, TransactionResult, Write,
+    Delivery, Target, TaskCommit, Transaction, TransactionId, TransactionResult, Write,
 };
 use redrive_core::worker::isolation::IsolationGrant;
 use redrive_core::worker::read::TaskRestore;
 use redrive_core::worker::status::{MemoryUse, TaskStatus};
 use redrive_core::worker::waiting::WaitCounts;
-use redrive_engine::{Input, Output, Router};
+use redrive_engine::{Engine, EngineConfig, Input, Output, Router};
 
 use self::blocked_control::WithheldControl;
-use self::interface::Interface;
 use self::reordering::Reordering;
 use super::lineage::{self, RecordOrigin};
 use super::plan::Plan;
@@ -48,8 +45,9 @@ const BATCH_DELAY: Duration = Duration::from_millis(3);
 
 /// One worker's engine.
 pub(crate) struct SimEngine {
-    engine: Interface,
-    pub(crate) options: Options,
+    engine: Engine,
+    /// What the engine runs with, unless a bug is planted.
+    pub(crate) process_policy: Policy,
     /// The variants of the inputs so far.
     pub(crate) inputs: BTreeSet<&'static str>,
     bug: Option<Bug>,
@@ -57,7 +55,7 @@ pub(crate) struct SimEngine {
     /// The actions that a planted bug adds.
     added: VecDeque<Output>,
     /// The deliveries since the last commit.
-    deliveries: Vec<HandlerCall>,
+    deliveries: Vec<Delivery>,
     /// The newest attempt of each record that was handled here.
     attempts: BTreeMap<RecordOrigin, u32>,
     epochs: BTreeMap<Partition, Epoch>,
@@ -87,39 +85,43 @@ impl std::fmt::Debug for SimEngine {
 impl SimEngine {
     pub(crate) fn new(
         plan: &Plan,
-        policy: Arc<Policy>,
-        options: Options,
+        now: Duration,
         writer: WriterId,
         routing: Option<(usize, Router)>,
         bug: Option<Bug>,
     ) -> Self {
         let seed = plan.seed;
-        let mut given = Arc::clone(&policy);
+        let process_policy = plan.process_policy(now, writer);
+        let mut given = process_policy.clone();
         if bug == Some(Bug::OverriddenConcurrencyIgnored)
-            && let Some(limits) = &mut Arc::make_mut(&mut given).tenants
+            && let Some(limits) = &mut given.tenants
         {
             let overrides = Arc::make_mut(limits).overrides.values_mut();
             overrides.for_each(|limit| limit.concurrency = None);
         }
         if bug == Some(Bug::MaxOpenNotDivided)
-            && let Some(limits) = &mut Arc::make_mut(&mut given).jobs
+            && let Some(limits) = &mut given.jobs
         {
             limits.max_open *= plan.partitions as u32;
         }
-        let mut given_options = options.clone();
         if plan
             .burst()
             .is_some_and(|burst| bug == Some(Bug::TopicsMerged(burst)))
         {
             // No record names a tenant.
-            Arc::make_mut(&mut given).tenants = Some(Arc::default());
-            given_options.tenants = Some(Arc::default());
+            given.tenants = Some(Arc::default());
         }
+        let routing = routing.or(plan.features.routes.then(two_servers));
         Self {
-            engine: Interface::new(plan, given, given_options, writer, routing),
-            options,
+            engine: Engine::new(
+                EngineConfig::new(Arc::new(given)),
+                routing,
+                writer,
+                writer.0,
+            ),
+            process_policy,
             bug,
-            policy,
+            policy: plan.policy_at(now),
             added: VecDeque::new(),
             inputs: BTreeSet::new(),
             deliveries: Vec::new(),
@@ -145,9 +147,9 @@ impl SimEngine {
         self.engine.memory_use()
     }
 
-    /// `None` through the released interface.
     pub(crate) fn task_status(&mut self, partition: Partition, now: Now) -> Option<TaskStatus> {
-        let mut status = self.engine.task_status(partition, now)?;
+        let mut tasks = self.engine.stats(now).tasks.into_iter();
+        let (_, mut status) = tasks.find(|(task, _)| *task == partition)?;
         match (self.bug, &mut status.keys) {
             (Some(Bug::HeldMiscounted), Some(keys)) => keys.held += 1,
             (Some(Bug::HeadSkipped), _) => status
@@ -159,16 +161,16 @@ impl SimEngine {
         Some(status)
     }
 
-    pub(crate) fn waiting(&mut self, now: Now) -> Option<WaitCounts> {
-        self.engine.waiting(now)
+    pub(crate) fn waiting(&mut self, now: Now) -> WaitCounts {
+        self.engine.stats(now).waiting
     }
 
     pub(crate) fn has_tasks(&self) -> bool {
-        self.engine.has_tasks()
+        self.engine.tasks().next().is_some()
     }
 
     pub(crate) fn handle(&mut self, mut event: Input, now: Now) {
-        if self.options.tenants.is_some() {
+        if self.process_policy.tenants.is_some() {
             tenants::add_headers(&mut event, self.bug);
         }
         while let Some(result) = self.ended_batches.pop_front() {
@@ -307,8 +309,8 @@ impl SimEngine {
         }
     }
 
-    fn delivered_in(&self, open: &Transaction) -> Option<HandlerCall> {
-        let is_in = |task: &TaskCommit, delivery: &HandlerCall| {
+    fn delivered_in(&self, open: &Transaction) -> Option<Delivery> {
+        let is_in = |task: &TaskCommit, delivery: &Delivery| {
             task.partition == delivery.id.partition
                 && task.epoch == delivery.id.epoch
                 && task
@@ -467,6 +469,14 @@ impl SimEngine {
         }
         write.headers = headers.into();
     }
+}
+
+/// Routes records to two servers, which also splits the records of a key.
+fn two_servers() -> (usize, Router) {
+    (
+        2,
+        Box::new(|record| usize::from(record.origin.offset.0 % 4 > 0)),
+    )
 }
 
 /// Corrupts a lane position. Returns false if the write is dropped.

@@ -10,7 +10,7 @@ use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::state::StateEntry;
 use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::worker::event::{
-    AbortCause, HandlerCall, Suspects, Target, TaskCommit, Transaction, TransactionResult, Write,
+    AbortCause, Delivery, Suspects, Target, TaskCommit, Transaction, TransactionResult, Write,
 };
 use redrive_engine::Input;
 
@@ -77,8 +77,8 @@ impl Reordering {
     }
 
     /// Notes that a record is passed to a handler.
-    pub(super) fn handed(&mut self, delivery: &HandlerCall) {
-        let HandlerCall { id, envelope, .. } = delivery;
+    pub(super) fn handed(&mut self, delivery: &Delivery) {
+        let Delivery { id, envelope, .. } = delivery;
         let origin = &envelope.origin;
         let root = RecordOrigin::new(
             origin.topic.as_str(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use redrive_core::failure::outcome::{Cause, Outcome};
 use redrive_core::record::position::TopicName;
 use redrive_core::worker::batch::OutcomeScope;
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 use redrive_core::worker::waiting::{WaitPlace, WaitReason};
 use redrive_engine::Output;
 
@@ -40,7 +40,7 @@ struct Handler {
 }
 
 impl Script for Handler {
-    fn respond(&mut self, records: &[HandlerCall], now: Duration) -> Response {
+    fn respond(&mut self, records: &[Delivery], now: Duration) -> Response {
         self.calls += 1;
         let usual = Duration::from_millis(50);
         let hour = Some(Duration::from_hours(1));
@@ -130,7 +130,7 @@ impl Pipeline {
     fn assert_waiting(&mut self, places: &[WaitPlace], reason: WaitReason, records: u64) {
         let worker = &mut self.world.slots[0];
         let now = worker.clocks(self.world.now);
-        let counts = worker.machine.as_mut().unwrap().waiting(now).unwrap();
+        let counts = worker.machine.as_mut().unwrap().waiting(now);
         let found: u64 = places.iter().map(|place| counts.of(*place, reason)).sum();
         assert!(found >= records, "{counts:?}");
     }

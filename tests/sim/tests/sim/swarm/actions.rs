@@ -39,7 +39,7 @@ impl World {
             Action::ReloadTenants(limits) => {
                 for slot in 0..self.slots.len() {
                     let machine = self.slots[slot].machine.as_ref();
-                    if machine.is_some_and(|machine| machine.options.tenants.is_some()) {
+                    if machine.is_some_and(|machine| machine.process_policy.tenants.is_some()) {
                         let input = Box::new(Input::TenantLimits(Arc::clone(&limits)));
                         self.worker_after(slot, Duration::ZERO, WorkerStep::Deliver(input));
                     }

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use redrive_core::config::policy::Guard;
+use redrive_core::config::policy::Policy;
 use redrive_core::operator::control::Command;
 use redrive_core::record::position::WriterId;
-use redrive_core::released::policy::Options;
 use serde_json::Value;
 
 use super::FIRST_SEED;
@@ -41,19 +41,19 @@ pub(super) fn expected() -> impl Iterator<Item = Situation> {
 }
 
 /// Reads the value of a key from a plan. `None` if the plan has no use for the key.
-type Setting = fn(&Plan, &Options) -> Option<String>;
+type Setting = fn(&Plan, &Policy) -> Option<String>;
 
 macro_rules! generated {
-    (|$plan:ident, $options:ident| $($key:literal => $value:expr,)*) => {
+    (|$plan:ident, $process:ident| $($key:literal => $value:expr,)*) => {
         #[allow(unused_variables, reason = "each key needs only one of the two")]
         const GENERATED: &[(&str, Setting)] =
-            &[$(($key, |$plan, $options| Some(format!("{:?}", $value)))),*];
+            &[$(($key, |$plan, $process| Some(format!("{:?}", $value)))),*];
     };
 }
 
 // The keys of a pipeline are relative to its table.
-generated! { |plan, options|
-    "memory-budget" => options.memory_bytes,
+generated! { |plan, process|
+    "memory-budget" => process.memory_bytes,
     "filter" => plan.features.runtime_inputs,
     "due" => plan.policy.due,
     "expires-after" => plan.policy.failure.expires_after,
@@ -62,10 +62,10 @@ generated! { |plan, options|
     "handler.http.accepted.max-open" => plan.with_jobs()?.policy.jobs,
     "handler.http.timeout" => plan.policy.handler_timeout,
     "handler.http.concurrency" => plan.policy.concurrency,
-    "handler.http.adaptive-concurrency" => options.adaptive_concurrency,
-    "handler.http.batch.max-records" => options.batch?.max_records,
-    "handler.http.batch.max-bytes" => options.batch?.max_bytes,
-    "handler.http.batch.max-wait" => options.batch?.max_wait,
+    "handler.http.adaptive-concurrency" => process.adaptive_concurrency,
+    "handler.http.batch.max-records" => process.batch?.max_records,
+    "handler.http.batch.max-bytes" => process.batch?.max_bytes,
+    "handler.http.batch.max-wait" => process.batch?.max_wait,
     "handler.http.routes" => plan.features.routes,
     "handler.http.verify" => plan.policy.verifies(),
     "identity.event-id" => plan.policy.identity.event_id,
@@ -100,7 +100,7 @@ generated! { |plan, options|
     "limits.breaker.over" => plan.policy.limits.breaker?.over,
     "limits.breaker.min" => plan.policy.limits.breaker?.min,
     "limits.breaker.probe-every" => plan.policy.limits.breaker?.probe_every,
-    "limits.breaker.counts" => options.breaker_counts,
+    "limits.breaker.counts" => process.breaker_counts,
     "tenants.key" => plan.tenants()?.count,
     "tenants.rate" => plan.policy.tenants.as_ref()?.default.rate,
     "tenants.concurrency" => plan.policy.tenants.as_ref()?.default.concurrency,
@@ -110,7 +110,7 @@ generated! { |plan, options|
     "tenants.overrides.*.weight" => plan.policy.tenants.as_ref()?.overrides.values().next()?.weight,
     "workers.window" => plan.policy.flow.window,
     "workers.batch" => plan.policy.flow.batch,
-    "workers.commit-order" => options.commit_order,
+    "workers.commit-order" => process.commit_order,
     "workers.commit-interval" => plan.policy.flow.commit_interval,
     "workers.drain" => plan.policy.flow.drain,
     "workers.threads" => plan.workers,
@@ -162,7 +162,12 @@ const NOT_GENERATED: &[(&str, &str)] = &[
 fn every_generated_key_has_several_values() {
     let plans: Vec<_> = (FIRST_SEED..FIRST_SEED + 300).map(Plan::new).collect();
     for (key, read) in GENERATED {
-        let value = |plan| read(plan, &Plan::options_at(plan, Duration::ZERO, WriterId(0)));
+        let value = |plan| {
+            read(
+                plan,
+                &Plan::process_policy(plan, Duration::ZERO, WriterId(0)),
+            )
+        };
         let values: BTreeSet<_> = plans.iter().filter_map(value).collect();
         assert!(values.len() > 1, "`{key}` is always {values:?}");
     }

@@ -12,7 +12,7 @@ use redrive_core::record::class::ReasonName;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::headers::job::JobLocation;
 use redrive_core::retry::job::{JOB_LOCATION, JOB_STATE, JOB_VANISHED, JobStatus, unknown_state};
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 use redrive_engine::Input;
 use redrive_topology::model::{Accepted, BodyField, JobRule, PollMeaning};
 
@@ -57,7 +57,7 @@ struct Job {
 /// A request or a poll in flight.
 #[derive(Debug)]
 pub(crate) struct JobCall {
-    call: HandlerCall,
+    call: Delivery,
     status: JobStatus,
 }
 
@@ -111,7 +111,7 @@ fn job_rules() -> Accepted {
 }
 
 impl World {
-    pub(crate) fn post(&mut self, slot: usize, call: HandlerCall) {
+    pub(crate) fn post(&mut self, slot: usize, call: Delivery) {
         let (mut outcome, takes) = self.handler_response(&call);
         let mut status = JobStatus::Ended(outcome.clone());
         if self.is_by_owner(slot, &call) {
@@ -130,7 +130,7 @@ impl World {
         self.worker_after(slot, takes, step);
     }
 
-    pub(crate) fn poll_job(&mut self, slot: usize, call: HandlerCall, location: &JobLocation) {
+    pub(crate) fn poll_job(&mut self, slot: usize, call: Delivery, location: &JobLocation) {
         self.called(slot, &call);
         let started = self
             .checker
@@ -165,7 +165,7 @@ impl World {
     }
 
     /// The service answers with a status and a state, and the topology's rules give them their meaning.
-    fn answer_poll(&mut self, index: usize, call: &HandlerCall) -> JobStatus {
+    fn answer_poll(&mut self, index: usize, call: &Delivery) -> JobStatus {
         let job = &mut self.service.jobs[index];
         let is_disturbed = !self.plan.is_calm() && self.random.chance(10);
         let is_new = self.now < job.posted_at + Duration::from_secs(5);
@@ -289,7 +289,7 @@ impl World {
         Ok(())
     }
 
-    fn is_by_owner(&self, slot: usize, call: &HandlerCall) -> bool {
+    fn is_by_owner(&self, slot: usize, call: &Delivery) -> bool {
         let process = self.slots[slot].process();
         self.checker
             .is_owner((process, call.id.partition.0, call.id.epoch))
@@ -297,7 +297,7 @@ impl World {
 
     /// Opens a job that ends with `outcome`, or finds the open one and takes its outcome. With `None`,
     /// `outcome` is the response to the request.
-    fn accept(&mut self, call: &HandlerCall, outcome: &mut Outcome) -> Option<JobStatus> {
+    fn accept(&mut self, call: &Delivery, outcome: &mut Outcome) -> Option<JobStatus> {
         let root = RecordOrigin::of(&call.envelope);
         if self.plan.is_calm() {
             // Its job must be the same in all compared runs.
@@ -340,7 +340,7 @@ impl World {
         })
     }
 
-    fn open_job(&mut self, call: &HandlerCall, outcome: Outcome) -> usize {
+    fn open_job(&mut self, call: &Delivery, outcome: Outcome) -> usize {
         let root = RecordOrigin::of(&call.envelope);
         let random = &mut self.random;
         let policy = &self.plan.policy;
@@ -368,7 +368,7 @@ impl World {
     }
 
     /// The key of a record under `park`. A replay and a scheduled record join their key late.
-    fn parked_key(&self, call: &HandlerCall) -> Option<Vec<u8>> {
+    fn parked_key(&self, call: &Delivery) -> Option<Vec<u8>> {
         let policy = &self.plan.policy;
         let envelope = &call.envelope;
         let is_scheduled = envelope
@@ -381,7 +381,7 @@ impl World {
             .then(|| key.to_vec())
     }
 
-    fn check_post(&self, call: &HandlerCall) -> Result<(), Finding> {
+    fn check_post(&self, call: &Delivery) -> Result<(), Finding> {
         let root = RecordOrigin::of(&call.envelope);
         let key = self.parked_key(call);
         if let Some(job) = self
@@ -403,7 +403,7 @@ impl World {
         }
     }
 
-    fn check_poll(&self, call: &HandlerCall, index: usize) -> Result<(), Finding> {
+    fn check_poll(&self, call: &Delivery, index: usize) -> Result<(), Finding> {
         let root = RecordOrigin::of(&call.envelope);
         let job = &self.service.jobs[index];
         if job.root != root {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use redrive_core::failure::outcome::Outcome;
-use redrive_core::worker::event::{HandlerCall, Report, Target};
+use redrive_core::worker::event::{Delivery, Report, Target};
 use redrive_engine::{Output, Router};
 
 use super::handler::Handler;
@@ -83,7 +83,7 @@ struct Measured {
 }
 
 impl Script for Measured {
-    fn respond(&mut self, records: &[HandlerCall], now: Duration) -> Response {
+    fn respond(&mut self, records: &[Delivery], now: Duration) -> Response {
         let numbers = records.iter().map(|call| number_in(&call.envelope.value));
         let numbers: Vec<usize> = numbers.collect();
         for number in &numbers {
@@ -94,7 +94,7 @@ impl Script for Measured {
         self.handler.call(&numbers, micros(now))
     }
 
-    fn finish(&mut self, records: &[HandlerCall], response: &mut Response, started: Duration) {
+    fn finish(&mut self, records: &[Delivery], response: &mut Response, started: Duration) {
         self.handler.finish(response, micros(started));
         self.in_flight -= 1;
         let mut has_success = false;

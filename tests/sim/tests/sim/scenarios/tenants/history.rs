@@ -6,7 +6,7 @@ use std::time::Duration;
 use redrive_core::record::class::Class;
 use redrive_core::state::deferred::body_position;
 use redrive_core::worker::batch::OutcomeScope;
-use redrive_core::worker::event::{HandlerCall, Report, Write};
+use redrive_core::worker::event::{Delivery, Report, Write};
 use redrive_engine::Output;
 
 use super::{Plan, Response};
@@ -85,10 +85,10 @@ impl Handler {
 
 impl Script for Handler {
     /// A batch takes as long as its slowest record, and times out whole.
-    fn respond(&mut self, records: &[HandlerCall], now: Duration) -> script::Response {
+    fn respond(&mut self, records: &[Delivery], now: Duration) -> script::Response {
         let now = micros(now);
         let timeout = self.timeout;
-        let number = |call: &HandlerCall| lineage::number(&call.envelope.foreign, NUMBER).unwrap();
+        let number = |call: &Delivery| lineage::number(&call.envelope.foreign, NUMBER).unwrap();
         let numbers: Vec<_> = records.iter().map(|call| number(call) as usize).collect();
         let respond = |n: &usize| (self.plan.handler)(&self.plan.records[*n], now);
         let mut responses: Vec<_> = numbers.iter().map(respond).collect();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use redrive_core::record::{Header, Record};
-use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::event::Delivery;
 use redrive_sim::swarm::MIRROR_HEADER;
 use redrive_sim::swarm::interruption::Event;
 
@@ -21,7 +21,7 @@ use crate::world::World;
 
 impl World {
     /// The built-in handler is called.
-    pub(crate) fn begin_return(&mut self, call: &HandlerCall) -> Result<(), Finding> {
+    pub(crate) fn begin_return(&mut self, call: &Delivery) -> Result<(), Finding> {
         let envelope = &call.envelope;
         let root = RecordOrigin::of(&call.envelope);
         let life = &envelope.life;

@@ -18,7 +18,7 @@ impl World {
         let can_defer = policy.sources.is_some()
             && policy.consumer.is_none()
             && !matches!(policy.order.key, OrderKey::Value(_))
-            && machine.is_some_and(|machine| machine.options.tenants.is_none());
+            && machine.is_some_and(|machine| machine.process_policy.tenants.is_none());
         let is_missing = self.faults == Faults::Strike
             && !self.plan.is_calm()
             && mix(self.plan.seed ^ (self.now.as_secs() / 10)).is_multiple_of(3);

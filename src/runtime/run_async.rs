@@ -3,14 +3,14 @@
 use std::thread;
 
 use redrive_handler::Handlers;
-use redrive_topology::released::Topology;
 use tokio::sync::oneshot;
 
 use super::run;
+use crate::Topology;
 use crate::runtime::error::thread_error;
 use crate::runtime::{RunError, Shutdown};
 
-/// Like [`run`], for a service that already has a tokio runtime.
+/// Like [`run()`], for a service that already has a tokio runtime.
 ///
 /// The workers and handlers run on redrive's own threads, so they never block the caller's runtime.
 ///
@@ -34,7 +34,7 @@ use crate::runtime::{RunError, Shutdown};
 ///
 /// # Errors
 ///
-/// The same as [`run`].
+/// The same as [`run()`].
 pub async fn run_async(
     topology: Topology,
     handlers: Handlers,

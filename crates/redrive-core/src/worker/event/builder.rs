@@ -4,13 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::Delivery;
+use super::{Delivery, first_call};
 use crate::record::decoded::AsJson;
-use crate::record::envelope::{Envelope, Identity, RetryState};
-use crate::record::position::{Epoch, Offset, Origin, Partition, TopicName};
+use crate::record::envelope::{DeliveryId, Envelope, Identity, RetryState};
+use crate::record::position::{Epoch, Lane, Offset, Origin, Partition, TopicName};
 use crate::record::{Header, HeaderName};
-use crate::released::envelope::DeliveryId;
-use crate::released::position::Lane;
 use crate::state::guard::Version;
 use crate::time::Timestamp;
 
@@ -118,19 +116,15 @@ impl DeliveryBuilder {
         let Origin {
             partition, offset, ..
         } = self.envelope.origin;
+        let id = DeliveryId {
+            partition,
+            epoch: Epoch(1),
+            lane: Lane::Source,
+            offset,
+        };
         Delivery {
-            id: DeliveryId {
-                partition,
-                epoch: Epoch(1),
-                lane: Lane::Source,
-                offset,
-            },
-            attempt: self.envelope.life.attempt.saturating_add(1),
-            execution: 1,
-            due: None,
-            lateness: None,
             json: self.json.map(Arc::new),
-            envelope: Arc::new(self.envelope),
+            ..first_call(id, Arc::new(self.envelope))
         }
     }
 }

@@ -1,13 +1,9 @@
-//! The entry points that take a released topology.
+//! The library's blocking entry points.
 
 use redrive_handler::Handlers;
-use redrive_topology::released::{LostSetting, Topology, reconcile};
 
-use super::{Ended, Reload, RunError, Shutdown, run_with};
-
-pub use run_async::run_async;
-
-mod run_async;
+use super::{Reload, RunError, Shutdown, run_with};
+use crate::Topology;
 
 /// Runs all pipelines of a topology and serves health probes. Blocks until `shutdown` is triggered
 /// or a worker fails, in which case the other workers shut down gracefully.
@@ -35,14 +31,7 @@ pub fn run(
     instance: &str,
     shutdown: &Shutdown,
 ) -> Result<(), RunError> {
-    run_with(
-        &reconcile(topology)?,
-        handlers,
-        instance,
-        shutdown,
-        None,
-        None,
-    )
+    run_with(&topology.0, handlers, instance, shutdown, None, None)
 }
 
 /// Like [`run`], but reloads `limits` from the topology file on SIGHUP. Other changes are logged as
@@ -69,7 +58,7 @@ pub fn run_reloading(
     reload: Reload,
 ) -> Result<(), RunError> {
     run_with(
-        &reconcile(topology)?,
+        &topology.0,
         handlers,
         instance,
         shutdown,
@@ -78,17 +67,11 @@ pub fn run_reloading(
     )
 }
 
-impl From<LostSetting> for RunError {
-    fn from(error: LostSetting) -> Self {
-        Self::new(Ended::BadConfiguration, error)
-    }
-}
-
 impl Reload {
     /// Passes each reloaded topology to `also` first. The application owns logging, and can use
-    /// this to update the log level.
+    /// this to apply [`Topology::log_level`].
     #[must_use]
     pub fn inspect(self, also: impl Fn(&Topology) + Send + 'static) -> Self {
-        self.on_load(move |topology| also(&topology.clone().into()))
+        self.on_load(move |topology| also(&Topology(topology.clone())))
     }
 }
