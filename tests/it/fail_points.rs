@@ -87,7 +87,7 @@ fn only_the_test_feature_enables_fail_points() {
     ] {
         let mut found = BTreeSet::new();
         closure(features, feature, &mut found);
-        assert!(found.contains("runtime"), "`{feature}` was read");
+        assert!(found.contains("tls"), "`{feature}` was read");
         assert_eq!(
             found.contains("fail-points"),
             expected,

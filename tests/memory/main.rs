@@ -8,10 +8,8 @@
     reason = "a test may panic"
 )]
 
-#[cfg(feature = "runtime")]
 mod avro;
 mod counted;
-#[cfg(feature = "runtime")]
 mod json;
 mod records;
 mod versions;
