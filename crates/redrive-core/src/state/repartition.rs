@@ -288,7 +288,7 @@ impl Destinations {
     }
 }
 
-/// Like [`StateSnapshot::plan_moves_by`], but the keys with [`Backlog::homes`] go there.
+/// Like [`StateSnapshot::plan_moves`], but the keys with [`Backlog::homes`] go there.
 pub fn plan_round<'a>(
     snapshot: &'a StateSnapshot,
     order: &OrderPolicy,
@@ -476,18 +476,9 @@ impl StateSnapshot {
         layout.all().filter(is_new).flat_map(puts).collect()
     }
 
-    /// Plans the move of each key.
-    pub fn plan_moves<'a>(
-        &'a self,
-        order: &OrderPolicy,
-        layout: Layout,
-    ) -> impl Iterator<Item = Move<'a>> + use<'a> {
-        self.plan_moves_by(order, layout, None)
-    }
-
-    /// Like [`Self::plan_moves`]. With a `placement`, the keys are those of a pipeline with `sources`,
+    /// Plans the move of each key. With a `placement`, the keys are those of a pipeline with `sources`,
     /// and a key is unexplained if its state does not show where the copier puts it.
-    pub fn plan_moves_by<'a>(
+    pub fn plan_moves<'a>(
         &'a self,
         order: &OrderPolicy,
         layout: Layout,

@@ -131,7 +131,7 @@ fn grown_state(old: &World, new: &World) -> Result<State, Finding> {
         source: partitions,
     };
     let mut puts = Vec::new();
-    for of_key in snapshot.plan_moves(&policy.order, layout) {
+    for of_key in snapshot.plan_moves(&policy.order, layout, None) {
         assert!(!of_key.is_unexplained && !of_key.is_in_conflict);
         if new.bug != Some(Bug::KeysNotMoved) {
             puts.extend(of_key.puts);
