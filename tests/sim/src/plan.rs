@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use redrive_core::config::options::{BreakerCounts, BreakerRule, CommitOrder, DefaultId};
 use redrive_core::config::policy::{
     DuplicateInstances, Flow, IdentityPolicy, InPlace, OrderPolicy, Outputs, Policy, RetrySchedule,
     Source, UnknownOutcome,
@@ -469,6 +470,11 @@ fn policy(random: &mut Random, tiers: usize) -> Policy {
             recommit: *random.pick(&[Duration::from_secs(3600), Duration::from_secs(45)]),
             twins: DuplicateInstances::Fences,
         },
+        // The other values come with a failure policy, an out-of-order plan or a swarm.
+        breaker_counts: BreakerCounts::Failures,
+        breaker_rule: BreakerRule::Thresholds,
+        default_id: DefaultId::Origin,
+        commit_order: CommitOrder::Partition,
         ..Policy::default()
     }
 }
