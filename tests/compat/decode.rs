@@ -17,7 +17,6 @@ use redrive_core::state::commit_mark::{CommitMark, LaneMark};
 use redrive_core::state::repartition::{Barrier, StateSnapshot};
 use redrive_core::state::{StateEntry, Withdrawn};
 use redrive_core::time::Timestamp;
-use redrive_testkit::compat::upgraded;
 use redrive_topology::environment::{Environment, Unreadable};
 use redrive_topology::model::Topology;
 
@@ -48,17 +47,19 @@ impl Environment for Minimal {
     }
 }
 
-pub(crate) fn compile(file: &Path) -> Topology {
+/// `upgrade` turns the text of a release into one that the compiling version accepts.
+pub(crate) fn compile(file: &Path, upgrade: fn(&str) -> String) -> Topology {
     let text = std::fs::read_to_string(file).unwrap();
-    Topology::compile(&upgraded(&text), "released.toml", &Minimal)
+    Topology::compile(&upgrade(&text), "released.toml", &Minimal)
         .unwrap_or_else(|problems| panic!("{file:?}: {problems}"))
 }
 
 /// One line for each committed offset, and for each record in a topic of a pipeline's tasks.
-pub(crate) fn decoded(baselines: &[PathBuf]) -> Vec<String> {
+pub(crate) fn decoded(baselines: &[PathBuf], upgrade: fn(&str) -> String) -> Vec<String> {
     let baseline = baselines.last().unwrap();
     let own = Some(baseline.join("topology/recorded.toml")).filter(|file| file.exists());
-    let topology = compile(&own.unwrap_or_else(|| baselines[0].join("topology/scenario.toml")));
+    let file = own.unwrap_or_else(|| baselines[0].join("topology/scenario.toml"));
+    let topology = compile(&file, upgrade);
     let mut lines = Vec::new();
     for file in RECORDS.iter().filter(|file| baseline.join(file).exists()) {
         for (number, stored) in (1..).zip(records::read(&baseline.join(file))) {

@@ -19,6 +19,7 @@ use redrive_core::record::position::Offset;
 use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::state::finished::{FinishedEntries, FinishedField};
 use redrive_testkit::compat::release::Release;
+use redrive_testkit::compat::upgraded;
 
 fn baselines_up_to(release: Release) -> Vec<PathBuf> {
     release
@@ -32,7 +33,7 @@ fn baselines_up_to(release: Release) -> Vec<PathBuf> {
 fn released_records_are_read_with_the_same_values() {
     for release in Release::ALL {
         let released = read_to_string(release.baseline().join("decoded.txt")).unwrap();
-        let current = decode::decoded(&baselines_up_to(release));
+        let current = decode::decoded(&baselines_up_to(release), upgraded);
         for (released, current) in released.lines().zip(&current) {
             assert!(
                 same_values::has_same_values(released, current),

@@ -12,6 +12,7 @@ use redrive_core::state::deferred::StoredDeferrals;
 use redrive_core::state::guard::KeyHasher;
 use redrive_kafka::restore::stored_topology::StoredTopology;
 use redrive_testkit::compat::release::Release;
+use redrive_testkit::compat::upgraded;
 use redrive_topology::config::PipelineConfig;
 
 use crate::decode;
@@ -30,7 +31,7 @@ impl Baseline {
     }
 
     fn config(self, pipeline: &str) -> PipelineConfig {
-        let topology = decode::compile(&self.0.baseline().join("topology/recorded.toml"));
+        let topology = decode::compile(&self.0.baseline().join("topology/recorded.toml"), upgraded);
         let pipeline = topology
             .pipelines
             .iter()

@@ -8,6 +8,6 @@ use std::path::PathBuf;
 
 fn main() {
     let baselines: Vec<_> = std::env::args_os().skip(1).map(PathBuf::from).collect();
-    let text = decode::decoded(&baselines).join("\n") + "\n";
+    let text = decode::decoded(&baselines, str::to_owned).join("\n") + "\n";
     std::fs::write(baselines.last().unwrap().join("decoded.txt"), text).unwrap();
 }
