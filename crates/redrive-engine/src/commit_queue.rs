@@ -227,6 +227,7 @@ impl CommitQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use redrive_core::config::options::CommitOrder;
     use redrive_core::record::position::Epoch;
 
     #[test]
@@ -248,7 +249,7 @@ mod tests {
         let mut queue = CommitQueue::default();
         let start = Monotonic::default();
         queue.add_ready(
-            &Task::new(Partition(0), Epoch(1), 1, Default::default()),
+            &Task::new(Partition(0), Epoch(1), 1, CommitOrder::Key),
             1,
             start,
         );

@@ -104,6 +104,7 @@ mod tests {
     use super::*;
     use crate::delivery::{ActiveDelivery, CopyForm, DeliveryStage, Disposition, Settled};
     use crate::window::WindowEntry;
+    use redrive_core::config::options::CommitOrder;
     use redrive_core::config::policy::IdentityPolicy;
     use redrive_core::ingest::from_source;
     use redrive_core::record::Record;
@@ -140,7 +141,7 @@ mod tests {
     /// A lane with records from offset 0, each settled with the given dependency. `None` is an
     /// unsettled record.
     fn lane(lane: Lane, records: &[Option<Option<LaneOffset>>]) -> LaneState {
-        let mut state = LaneState::new(Offset(0), None, Default::default());
+        let mut state = LaneState::new(Offset(0), None, CommitOrder::Partition);
         for (offset, record) in (0..).map(Offset).zip(records) {
             let id = DeliveryId {
                 partition: Partition(0),

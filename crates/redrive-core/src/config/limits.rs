@@ -153,6 +153,17 @@ pub struct BreakerPolicy {
     pub probe_every: Duration,
 }
 
+impl Default for BreakerPolicy {
+    fn default() -> Self {
+        Self {
+            failing: Fraction(0.5),
+            over: Duration::from_secs(30),
+            min: 20,
+            probe_every: Duration::from_secs(5),
+        }
+    }
+}
+
 /// The partition counts over which limits are divided. A worker's fraction is its task count
 /// divided by these.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

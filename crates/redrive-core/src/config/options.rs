@@ -7,10 +7,9 @@ use crate::record::headers::input;
 use crate::record::{content_id, unique_id};
 
 /// Which earlier records of its lane a finished record waits for before it is committed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitOrder {
     /// All of them.
-    #[default]
     Partition,
     /// Only those of its own key.
     Key,
@@ -86,10 +85,10 @@ impl Default for DeferralLimits {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BreakerCounts {
     /// Every transient, throttled or unknown failure.
-    #[default]
     Failures,
     /// Only failed connections, timeouts, 401, 408, 429 and 502 to 504. A failed connection costs a
     /// record no attempt.
+    #[default]
     Outages,
 }
 
@@ -97,18 +96,17 @@ pub enum BreakerCounts {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BreakerRule {
     /// At the thresholds `failing`, `over` and `min`. The topology sets at least one of them.
-    #[default]
     Thresholds,
     /// Only after an unusually long run of failures. Any success closes it.
+    #[default]
     Automatic,
 }
 
 /// The event id of a record that has no configured one.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DefaultId {
     /// `topic/partition/offset`. It repeats when the topic is recreated, and in every pipeline that
     /// reads the topic.
-    #[default]
     Origin,
     /// `topic/partition/offset-hash`, with a hash of the record's timestamp, key and value.
     Unique {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::config::batch::BatchLimits;
 use crate::config::jobs::JobLimits;
-use crate::config::limits::Limits;
+use crate::config::limits::{BreakerPolicy, Limits};
 use crate::config::options::{
     BreakerCounts, BreakerRule, CommitOrder, DefaultId, DeferralLimits, OutOfOrderLimits,
 };
@@ -106,8 +106,8 @@ pub struct Policy {
 }
 
 /// The base of every policy, so that a new setting needs a value only here and where it is parsed.
-/// It has no topics and no retries, and every optional feature is off. The defaults of topology keys
-/// are in their parsers.
+/// It has no topics, tiers or handler. Otherwise it has the defaults of the topology keys, except
+/// that the crash limit is off.
 impl Default for Policy {
     fn default() -> Self {
         let unnamed = TopicName::new("");
@@ -132,18 +132,21 @@ impl Default for Policy {
                 last_tier_repeats: 1,
             },
             deadline: Duration::from_hours(24),
-            unknown: UnknownOutcome::DeadLetter,
+            unknown: UnknownOutcome::Retry,
             handler_timeout: Duration::ZERO,
             concurrency: None,
             failure: FailurePolicy::default(),
             dead_letters: DeadLetterPolicy::default(),
-            limits: Limits::default(),
+            limits: Limits {
+                breaker: Some(BreakerPolicy::default()),
+                ..Limits::default()
+            },
             due: None,
             flow: Flow {
                 window: 256,
                 batch: 5_000,
                 commit_interval: Duration::from_millis(50),
-                drain: Duration::from_secs(20),
+                drain: Duration::from_secs(35),
                 revoke: Duration::from_secs(5),
                 transaction_timeout: Duration::from_secs(10),
                 recommit: Duration::from_hours(1),
@@ -152,8 +155,10 @@ impl Default for Policy {
             adaptive_concurrency: false,
             breaker_counts: BreakerCounts::default(),
             breaker_rule: BreakerRule::default(),
-            default_id: DefaultId::default(),
-            commit_order: CommitOrder::default(),
+            default_id: DefaultId::Unique {
+                scope: String::new(),
+            },
+            commit_order: CommitOrder::Key,
             version_precision: Precision::default(),
             out_of_order: OutOfOrderLimits::default(),
             deferral: DeferralLimits::default(),

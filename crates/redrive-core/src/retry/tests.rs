@@ -61,6 +61,7 @@ fn without_tiers_the_first_failed_attempt_is_the_last() {
 #[test]
 fn permanent_and_poison_never_repeat_and_unknown_only_where_the_topology_says_so() {
     let mut policy = policy(&[5]);
+    policy.unknown = UnknownOutcome::DeadLetter;
     let dead = Step::DeadLetter(Reason::Http(500));
     for class in [Class::Permanent, Class::Poison, Class::Unknown] {
         assert_eq!(

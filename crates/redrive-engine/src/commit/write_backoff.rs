@@ -108,11 +108,12 @@ impl UnwritableTasks {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use redrive_core::config::options::CommitOrder;
     use redrive_core::record::position::Epoch;
 
     fn blocked_on(target: Target) -> (UnwritableTasks, Task) {
         let mut blocked = UnwritableTasks::default();
-        let mut task = Task::new(Partition(0), Epoch(1), 1, Default::default());
+        let mut task = Task::new(Partition(0), Epoch(1), 1, CommitOrder::Key);
         blocked.block(&mut task, Part::Records, target, Monotonic::default());
         (blocked, task)
     }

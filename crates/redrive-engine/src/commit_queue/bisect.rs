@@ -188,6 +188,7 @@ fn is_blocked(task: &Task, id: &DeliveryId) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use redrive_core::config::options::CommitOrder;
     use redrive_core::record::position::Epoch;
 
     fn id(offset: i64) -> DeliveryId {
@@ -211,7 +212,7 @@ mod tests {
                     bisection.on_batch_refused(&batch, &batch);
                 } else {
                     let next = batch.last().unwrap().offset.next();
-                    let lane = LaneState::new(next, None, Default::default());
+                    let lane = LaneState::new(next, None, CommitOrder::Key);
                     bisection.on_committed(Partition(0), Lane::Source, &lane);
                     bisection.on_batch_committed(&batch);
                 }

@@ -19,7 +19,7 @@ use redrive_core::worker::invariant::InvariantId;
 use redrive_core::worker::read::{CaseLoad, LoadedCases, RestoredTask};
 use std::sync::Arc;
 
-use redrive_core::config::options::DefaultId;
+use redrive_core::config::options::{CommitOrder, DefaultId};
 use redrive_core::config::policy::fixture::policy;
 use redrive_core::config::policy::{DuplicateInstances, Flow};
 use redrive_core::failure::outcome::{Cause, Failure, Outcome, Output as OutputRecord, OutputName};
@@ -375,6 +375,13 @@ fn source_offset(transaction: &Transaction) -> Offset {
         .find(|(lane, _)| *lane == Lane::Source)
         .unwrap()
         .1
+}
+
+fn in_partition_order(policy: Policy) -> Policy {
+    Policy {
+        commit_order: CommitOrder::Partition,
+        ..policy
+    }
 }
 
 fn once(mut policy: Policy) -> Policy {

@@ -205,3 +205,32 @@ fn the_defaults_of_the_core_types_are_those_of_the_keys() {
     let weight = redrive_core::config::tenant::TenantLimit::default().weight;
     assert_eq!(crate::tenants::WEIGHT.default(), weight);
 }
+
+#[test]
+fn the_default_policy_is_that_of_a_file_with_only_the_required_keys() {
+    use redrive_core::config::options::DefaultId;
+    use redrive_core::config::policy::Policy;
+
+    let text = "edition = 2\napp = 'shop'\nkafka.bootstrap = 'k:1'\n[pipeline.p]\nsource = 'in'\n\
+                start = 'latest'\nhandler.passthrough = {}\nretry = { tiers = [], crash-limit = 'off' }";
+    let topology = crate::model::Topology::compile(text, "f", &crate::environment::Process);
+    let compiled = topology
+        .unwrap()
+        .for_unnamed_instance()
+        .pipelines
+        .remove(0)
+        .policy;
+    let default = Policy::default();
+    assert!(matches!(default.default_id, DefaultId::Unique { .. }));
+    let named = Policy {
+        name: compiled.name.clone(),
+        source: compiled.source.clone(),
+        control: compiled.control.clone(),
+        replay: compiled.replay.clone(),
+        default_id: DefaultId::Unique {
+            scope: "shop.p".to_owned(),
+        },
+        ..default
+    };
+    assert_eq!(named, compiled);
+}

@@ -36,11 +36,9 @@ pub fn policy(tiers: &[u64]) -> Policy {
             last_tier_repeats: 1,
         },
         deadline: Duration::from_secs(24 * 60 * 60),
-        unknown: UnknownOutcome::DeadLetter,
         handler_timeout: Duration::ZERO,
         concurrency: None,
         failure: Default::default(),
-        limits: Default::default(),
         due: None,
         flow: Flow {
             window: 16,

@@ -205,7 +205,10 @@ fn a_call_waits_for_the_commit_before_it_also_after_an_output_was_refused() {
 
 #[test]
 fn a_forced_replay_repairs_a_key_after_a_version_that_was_far_too_high() {
-    let mut fixture = GuardFixture::new(guarded(latest()));
+    let mut fixture = GuardFixture::new(Policy {
+        unknown: UnknownOutcome::DeadLetter,
+        ..guarded(latest())
+    });
     fixture.sends(9_000, fails(Class::Unknown));
     fixture.resends(&[("version", "9"), ("forced", "true")]);
     assert_eq!(fixture.calls(done()), [9]);

@@ -4,6 +4,7 @@ use super::deployment::*;
 use super::*;
 
 use redrive_core::config::limits::{BreakerPolicy, Fraction, PartitionCounts, Rate};
+use redrive_core::config::options::{BreakerCounts, BreakerRule};
 use redrive_core::config::policy::UnknownOutcome;
 use redrive_core::failure::outcome::UNROUTABLE;
 use redrive_core::failure::rule::{Condition, Rule};
@@ -15,6 +16,8 @@ fn breaking() -> Policy {
     let mut policy = once(policy(&[5]));
     let over = Duration::from_secs(10);
     let probe_every = Duration::from_secs(1);
+    policy.breaker_counts = BreakerCounts::Failures;
+    policy.breaker_rule = BreakerRule::Thresholds;
     policy.limits.breaker = Some(BreakerPolicy {
         failing: Fraction::new(0.5).unwrap(),
         over,
@@ -26,6 +29,10 @@ fn breaking() -> Policy {
 
 fn flooding() -> Deployment {
     let mut policy = once(policy(&[5]));
+    policy.limits.breaker = Some(BreakerPolicy {
+        probe_every: Duration::from_secs(30),
+        ..BreakerPolicy::default()
+    });
     policy.limits.flood = Some(Rate {
         count: 20,
         per: Duration::from_secs(60),

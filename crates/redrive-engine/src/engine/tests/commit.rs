@@ -4,8 +4,8 @@ use super::*;
 use redrive_core::worker::read::RestoredTask;
 
 #[test]
-fn only_a_prefix_of_settled_records_is_committed() {
-    let mut worker = Worker::running(policy(&[]));
+fn in_partition_order_only_a_prefix_of_settled_records_is_committed() {
+    let mut worker = Worker::running(in_partition_order(policy(&[])));
     worker.fetch(
         Lane::Source,
         vec![record(0, "a"), record(1, "b"), record(2, "c")],

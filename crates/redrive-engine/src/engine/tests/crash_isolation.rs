@@ -2,7 +2,6 @@
 
 use super::deployment::*;
 use super::*;
-use redrive_core::config::options::CommitOrder;
 use redrive_core::operator::control::Command;
 use redrive_core::worker::isolation::{IsolationGrant, IsolationLock, IsolationRequest};
 

@@ -135,7 +135,7 @@ fn the_identity_in_a_value_reaches_the_handler_and_every_copy() {
 }
 
 #[test]
-fn a_missing_event_id_defaults_to_the_origin_and_a_missing_operation_id_is_a_dead_letter() {
+fn a_missing_event_id_gets_the_default_id_and_a_missing_operation_id_is_a_dead_letter() {
     let unusable = [
         None,
         text(""),
@@ -157,7 +157,10 @@ fn a_missing_event_id_defaults_to_the_origin_and_a_missing_operation_id_is_a_dea
                 },
             )],
         );
-        assert_eq!(worker.deliveries[0].envelope.event_id(), "orders/0/0");
+        assert_eq!(
+            worker.deliveries[0].envelope.event_id(),
+            "orders/0/0-807d35cda7737891"
+        );
 
         let decoded = Decoded {
             operation_id: found,
@@ -219,7 +222,7 @@ fn an_undecodable_value_is_dead_lettered_at_once_whatever_else_it_lacks() {
     let headers = &transaction.writes[0].headers;
     assert_eq!(
         header(headers, "redrive-operation-id").unwrap(),
-        "orders/0/0"
+        "orders/0/0-807d35cda7737891"
     );
     assert_eq!(
         header(headers, "redrive-attempt"),

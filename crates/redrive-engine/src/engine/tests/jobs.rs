@@ -8,7 +8,7 @@ use super::sources::copy;
 use super::*;
 use redrive_core::config::jobs::JobLimits;
 use redrive_core::config::limits::{BreakerPolicy, Fraction};
-use redrive_core::config::options::CommitOrder;
+use redrive_core::config::options::{BreakerCounts, BreakerRule};
 use redrive_core::config::policy::{Guard, Latest, OnExhausted, UnknownOutcome, VersionSource};
 use redrive_core::config::sources::{Sources, TopicList};
 use redrive_core::config::tenant::{TENANT_HEADER, Tenant};
@@ -20,7 +20,6 @@ use redrive_core::state::deferred::{Chunk, ChunkId, Deferred, KeyDigest};
 fn with_jobs(max_open: u32, policy: Policy) -> Policy {
     Policy {
         jobs: Some(JobLimits { max_open }),
-        commit_order: CommitOrder::Key,
         ..once(policy)
     }
 }
@@ -396,6 +395,8 @@ fn a_new_owner_reaches_the_record_that_has_the_only_slot() {
 #[test]
 fn the_records_of_a_server_that_is_down_leave_the_slots_to_those_of_another() {
     let mut policy = with_jobs(4, policy(&[5]));
+    policy.breaker_counts = BreakerCounts::Failures;
+    policy.breaker_rule = BreakerRule::Thresholds;
     policy.limits.breaker = Some(BreakerPolicy {
         failing: Fraction::new(0.5).unwrap(),
         over: Duration::from_secs(10),

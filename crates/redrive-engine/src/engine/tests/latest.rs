@@ -87,7 +87,7 @@ fn a_version_is_checked_against_settled_records_and_committed_with_them() {
 /// 3. Version 12 arrives from a tier, where version 0.2.0 has left it, and is settled.
 #[test]
 fn a_newer_version_of_another_lane_is_not_committed_before_the_older_one() {
-    let mut fixture = GuardFixture::new(guarded(latest()));
+    let mut fixture = GuardFixture::new(in_partition_order(guarded(latest())));
     fixture.fetch(Lane::Source, versioned(0, 12, Some("twelve")));
     fixture.worker.answer(fails(Class::Transient));
     let twelve = copy_in(&fixture.commit(), 0);
@@ -154,7 +154,7 @@ fn another_value_of_a_version_whose_output_is_refused_is_applied_after_all() {
 /// Version 12 from the tier is settled and depends on 11 from the source, which is behind one
 /// record in flight and one queued record.
 fn crossing() -> (GuardFixture, Delivery) {
-    let mut fixture = GuardFixture::new(guarded(latest()));
+    let mut fixture = GuardFixture::new(in_partition_order(guarded(latest())));
     fixture.fetch(Lane::Source, versioned(0, 12, Some("twelve")));
     fixture.worker.answer(fails(Class::Transient));
     let twelve = copy_in(&fixture.commit(), 0);
@@ -182,7 +182,7 @@ fn draining_does_not_wait_for_records_that_depend_on_one_it_will_not_start() {
     let (mut fixture, runs) = crossing();
     fixture.worker.handle(Input::Shutdown(Vec::new()));
     // Too late for another call.
-    fixture.worker.wait(10_000);
+    fixture.worker.wait(17_500);
     fixture
         .worker
         .handle(Input::Handled(vec![(runs.id, done())]));
@@ -291,7 +291,7 @@ fn a_stale_record_goes_to_the_configured_topic() {
     );
     assert_eq!(
         header(&copy.headers, "redrive-event-id").as_deref(),
-        Some("orders/0/1")
+        Some("orders/0/1-5e1f33dbf887672c")
     );
 }
 

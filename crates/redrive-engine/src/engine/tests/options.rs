@@ -4,14 +4,12 @@
 use super::deployment::*;
 use super::*;
 use redrive_core::config::limits::{BreakerPolicy, Fraction};
-use redrive_core::config::options::{BreakerCounts, CommitOrder};
-use redrive_core::config::policy::UnknownOutcome;
+use redrive_core::config::options::BreakerRule;
 use redrive_core::worker::calls::FailureKind;
 
-/// As in edition 2, with explicit thresholds for the breaker and every status retried.
+/// With explicit thresholds for the breaker and every status retried.
 fn counting_outages(tiers: &[u64]) -> Deployment {
     let mut policy = Policy {
-        unknown: UnknownOutcome::Retry,
         concurrency: Some(64),
         ..once(policy(tiers))
     };
@@ -39,8 +37,7 @@ fn counting_outages(tiers: &[u64]) -> Deployment {
         });
     Deployment::new(
         Policy {
-            breaker_counts: BreakerCounts::Outages,
-            commit_order: CommitOrder::Key,
+            breaker_rule: BreakerRule::Thresholds,
             ..policy
         },
         1,
@@ -255,6 +252,7 @@ fn the_limit_starts_low_reaches_the_ceiling_and_falls_on_503() {
         handler_timeout: Duration::from_secs(2),
         ..once(policy(&[60]))
     };
+    policy.limits.breaker = None;
     policy.flow.window = 256;
     let mut deployment = Deployment::new(
         Policy {

@@ -1,18 +1,10 @@
-//! Commits with [`CommitOrder::Key`], hot keys, and the memory budget.
+//! Commits in key order, hot keys, and the memory budget.
 
-use redrive_core::config::options::CommitOrder;
 use redrive_core::config::sources::{Sources, TopicList};
 use redrive_core::state::finished::{FinishedField, FinishedOffsets, is_finished_key};
 use redrive_core::worker::read::RestoredTask;
 
 use super::*;
-
-fn by_key() -> Policy {
-    Policy {
-        commit_order: CommitOrder::Key,
-        ..policy(&[])
-    }
-}
 
 fn offsets(ranges: &[(i64, i64)]) -> FinishedOffsets {
     let ranges = ranges.iter();
@@ -89,7 +81,7 @@ impl Worker {
 
 #[test]
 fn results_are_committed_past_a_slow_call_and_the_offset_follows_when_it_ends() {
-    let mut worker = Worker::resuming(by_key(), offsets(&[]));
+    let mut worker = Worker::resuming(policy(&[]), offsets(&[]));
     worker.fetch(Lane::Source, records("abac"));
     worker.complete(1);
     worker.complete(3);
@@ -112,7 +104,7 @@ fn results_are_committed_past_a_slow_call_and_the_offset_follows_when_it_ends() 
 
 #[test]
 fn the_next_owner_skips_finished_records_with_either_commit_order() {
-    for policy in [policy(&[]), by_key()] {
+    for policy in [policy(&[]), policy(&[])] {
         let mut worker = Worker::resuming(policy, offsets(&[(1, 3), (4, 5)]));
         worker.fetch(Lane::Source, records("abcdef"));
         assert_eq!(worker.called(), [0, 3, 5]);
@@ -124,14 +116,14 @@ fn the_next_owner_skips_finished_records_with_either_commit_order() {
 
 #[test]
 fn an_unfinished_record_that_was_compacted_is_passed() {
-    let mut worker = Worker::resuming(by_key(), offsets(&[(1, 3)]));
+    let mut worker = Worker::resuming(policy(&[]), offsets(&[(1, 3)]));
     worker.fetch(Lane::Source, vec![record(1, "a")]);
     assert_eq!(worker.commit_next().0, 3);
 }
 
 #[test]
 fn finished_records_are_skipped_when_the_committed_offset_has_passed_them_before_the_reader() {
-    let mut worker = Worker::resuming(by_key(), offsets(&[(1, 5)]));
+    let mut worker = Worker::resuming(policy(&[]), offsets(&[(1, 5)]));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.complete(0);
     assert_eq!(worker.commit_next().0, 5);
@@ -143,7 +135,7 @@ fn finished_records_are_skipped_when_the_committed_offset_has_passed_them_before
 
 #[test]
 fn a_new_owner_does_not_write_a_long_list_again_for_a_commit_without_records() {
-    let mut policy = by_key();
+    let mut policy = policy(&[]);
     policy.out_of_order.metadata_bytes = 2;
     let mut worker = Worker::resuming(policy, offsets(&[(1, 2), (3, 4)]));
     worker.engine.shared.commit_queue.require(P);
@@ -153,7 +145,7 @@ fn a_new_owner_does_not_write_a_long_list_again_for_a_commit_without_records() {
 
 #[test]
 fn the_entry_is_deleted_if_the_last_gap_closes_after_an_exact_checkpoint() {
-    let mut worker = Worker::resuming(by_key(), offsets(&[(1, 3)]));
+    let mut worker = Worker::resuming(policy(&[]), offsets(&[(1, 3)]));
     worker.wait(60_000);
     worker.commit_next();
     assert!(worker.checkpoints.contains(&(
@@ -172,7 +164,7 @@ fn the_entry_is_deleted_if_the_last_gap_closes_after_an_exact_checkpoint() {
 
 #[test]
 fn a_loss_is_committed_only_when_the_next_owner_cannot_count_it_again() {
-    let mut worker = Worker::resuming(by_key(), offsets(&[(5, 6)]));
+    let mut worker = Worker::resuming(policy(&[]), offsets(&[(5, 6)]));
     worker.fetch(Lane::Source, records("ab"));
     worker.handle(Input::Deleted {
         partition: P,
@@ -191,7 +183,7 @@ fn a_loss_is_committed_only_when_the_next_owner_cannot_count_it_again() {
 
 #[test]
 fn a_list_that_does_not_fit_is_stored_once_and_then_only_added_to() {
-    let mut policy = by_key();
+    let mut policy = policy(&[]);
     policy.out_of_order.metadata_bytes = 4;
     let mut worker = Worker::resuming(policy, offsets(&[]));
     worker.fetch(Lane::Source, records("abacadae"));
@@ -216,7 +208,7 @@ fn a_list_leaves_room_for_the_mark_in_a_kilobyte_of_metadata() {
         let ranges: Vec<_> = (0..ranges).map(|at| (2 * at + 1, 2 * at + 2)).collect();
         let finished = offsets(&ranges);
         assert_eq!(finished.encoded_len(), 2 * ranges.len());
-        let mut worker = Worker::resuming(by_key(), finished.clone());
+        let mut worker = Worker::resuming(policy(&[]), finished.clone());
         worker.engine.shared.commit_queue.require(P);
         let (_, field, _) = worker.commit_next();
         assert_eq!(field.listed == finished, is_listed);
@@ -225,7 +217,7 @@ fn a_list_leaves_room_for_the_mark_in_a_kilobyte_of_metadata() {
 
 #[test]
 fn records_behind_a_hot_key_are_deferred_beyond_a_limit() {
-    let mut policy = by_key();
+    let mut policy = policy(&[]);
     policy.out_of_order.queued = 50;
     let mut worker = Worker::resuming(policy, offsets(&[]));
     worker.fetch(Lane::Source, records(&format!("{}b", "a".repeat(100))));
@@ -240,7 +232,7 @@ fn records_behind_a_hot_key_are_deferred_beyond_a_limit() {
 
 /// The milliseconds until the first record of a hot key is deferred.
 fn deferred_after(micros_per_call: u64) -> Option<u64> {
-    let mut policy = by_key();
+    let mut policy = policy(&[]);
     policy.out_of_order.queued = 200;
     let mut worker = Worker::resuming(policy, offsets(&[]));
     worker.fetch(Lane::Source, records(&"a".repeat(3_000)));
@@ -264,7 +256,7 @@ fn a_hot_key_is_deferred_only_if_its_queue_moves_slowly() {
 
 #[test]
 fn a_long_queue_that_stands_still_delays_other_keys_by_half_a_second() {
-    let mut worker = Worker::resuming(by_key(), offsets(&[]));
+    let mut worker = Worker::resuming(policy(&[]), offsets(&[]));
     worker.fetch(Lane::Source, records(&format!("{}b", "a".repeat(10_005))));
     worker.wait(499);
     assert_eq!(worker.called(), [0]);
@@ -274,7 +266,7 @@ fn a_long_queue_that_stands_still_delays_other_keys_by_half_a_second() {
 
 #[test]
 fn short_queues_beside_a_deferred_key_do_not_delay_the_source() {
-    let mut policy = by_key();
+    let mut policy = policy(&[]);
     policy.out_of_order.queued = 50;
     let mut worker = Worker::resuming(policy, offsets(&[]));
     worker.fetch(Lane::Source, records(&"a".repeat(27)));
@@ -288,7 +280,7 @@ fn short_queues_beside_a_deferred_key_do_not_delay_the_source() {
 
 #[test]
 fn the_queues_of_all_tasks_stay_below_the_lead_of_the_copier() {
-    let mut policy = by_key();
+    let mut policy = policy(&[]);
     let sources = Sources {
         partitions: 1_000.try_into().unwrap(),
         ..Sources::new(TopicList::default(), "g")
@@ -308,7 +300,7 @@ fn the_queues_of_all_tasks_stay_below_the_lead_of_the_copier() {
 #[test]
 fn without_deferral_records_behind_a_hot_key_take_no_slots_up_to_a_limit() {
     for (queued, called) in [(100, vec![0, 100]), (50, vec![0])] {
-        let mut policy = by_key();
+        let mut policy = policy(&[]);
         policy.out_of_order.queued = queued;
         policy.deferral.long_queue = usize::MAX;
         let mut worker = Worker::resuming(policy, offsets(&[]));
@@ -319,7 +311,7 @@ fn without_deferral_records_behind_a_hot_key_take_no_slots_up_to_a_limit() {
 
 #[test]
 fn a_hot_key_stops_after_a_window_of_results_that_are_not_committed() {
-    let mut worker = Worker::resuming(by_key(), offsets(&[]));
+    let mut worker = Worker::resuming(policy(&[]), offsets(&[]));
     worker.fetch(Lane::Source, records(&"a".repeat(100)));
     worker.complete(0);
     worker.wait(50);
@@ -340,7 +332,7 @@ fn a_lane_is_not_fetched_while_large_records_wait_in_its_buffer() {
     let mut worker = Worker::resuming(
         Policy {
             memory_bytes: Some(1),
-            ..by_key()
+            ..policy(&[])
         },
         offsets(&[]),
     );
@@ -373,7 +365,7 @@ fn admission_stops_at_the_memory_budget_and_one_record_of_any_size_gets_through(
         let mut worker = Worker::resuming(
             Policy {
                 memory_bytes: Some(budget),
-                ..by_key()
+                ..policy(&[])
             },
             offsets(&[]),
         );

@@ -3,8 +3,8 @@
 use super::guard_fixture::{GuardFixture, guarded, latest};
 use super::*;
 use redrive_core::config::limits::{BreakerPolicy, Fraction};
-use redrive_core::config::options::CommitOrder;
-use redrive_core::config::policy::{Latest, UnknownOutcome, VersionSource};
+use redrive_core::config::options::{BreakerCounts, BreakerRule};
+use redrive_core::config::policy::{Latest, VersionSource};
 use redrive_core::state::deferred::body_position;
 
 /// The first record has an unknown outcome, which has opened the breaker of one of two servers.
@@ -13,9 +13,10 @@ fn after_unknown_outcome() -> GuardFixture {
         version: VersionSource::Offset,
         ..latest()
     });
-    policy.unknown = UnknownOutcome::Retry;
     policy.commit_order = CommitOrder::Partition;
     policy.order.forget_after = Some(Duration::from_secs(100));
+    policy.breaker_counts = BreakerCounts::Failures;
+    policy.breaker_rule = BreakerRule::Thresholds;
     policy.limits.breaker = Some(BreakerPolicy {
         failing: Fraction::new(0.5).unwrap(),
         over: Duration::from_secs(10),

@@ -10,7 +10,7 @@ fn per_second(count: u32) -> Limits {
             count,
             per: Duration::from_secs(1),
         }),
-        ..Limits::default()
+        ..Policy::default().limits
     }
 }
 
@@ -102,6 +102,7 @@ fn a_new_rate_applies_at_once() {
 #[test]
 fn overdue_retries_have_the_whole_rate_until_new_records_of_the_same_keys_want_their_share() {
     let mut policy = once(policy(&[5]));
+    policy.limits.breaker = None;
     policy.flow.window = 256;
     let mut deployment = Deployment::new(policy, 2);
     deployment.answers(status(503));
@@ -159,7 +160,7 @@ fn a_record_that_fails_during_a_revocation_is_retried_in_place() {
 
 #[test]
 fn a_revocation_starts_no_call_in_the_second_half_of_its_time() {
-    let mut deployment = Deployment::new(policy(&[5]), 1);
+    let mut deployment = Deployment::new(in_partition_order(policy(&[5])), 1);
     deployment.takes = 1_000;
     (0..9).for_each(|_| deployment.append(P, Lane::Source, record(0, "hot")));
     deployment.send(1);

@@ -1,6 +1,7 @@
 //! How a record is degraded when the broker refuses it.
 
 use super::*;
+use redrive_core::config::policy::UnknownOutcome;
 
 /// Refuses the first write of the open transaction, naming it unambiguously.
 fn refuse(worker: &mut Worker, defect: RecordDefect) -> Write {
@@ -22,7 +23,10 @@ fn next(worker: &Worker) -> Write {
 
 #[test]
 fn a_refused_dead_letter_loses_its_details_then_its_value_and_then_blocks_its_task() {
-    let mut worker = Worker::running(once(policy(&[])));
+    let mut worker = Worker::running(Policy {
+        unknown: UnknownOutcome::DeadLetter,
+        ..once(policy(&[]))
+    });
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(fails(Class::Unknown));
 

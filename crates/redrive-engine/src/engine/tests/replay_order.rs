@@ -7,7 +7,6 @@ use super::replay::copy_of;
 use super::strict::strict;
 use super::tenants::task;
 use super::*;
-use redrive_core::config::options::CommitOrder;
 use redrive_core::config::policy::{Latest, VersionSource};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::state::deferred::LoadFrom;
@@ -15,7 +14,6 @@ use redrive_core::state::deferred::LoadFrom;
 fn with_tenants(policy: Policy) -> GuardFixture {
     GuardFixture::new(Policy {
         tenants: Some(Arc::default()),
-        commit_order: CommitOrder::Key,
         ..policy
     })
 }

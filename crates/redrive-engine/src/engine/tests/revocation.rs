@@ -2,6 +2,12 @@
 
 use super::*;
 
+fn with_short_drain() -> Policy {
+    let mut policy = policy(&[]);
+    policy.flow.drain = Duration::from_secs(20);
+    policy
+}
+
 #[test]
 fn a_revoked_task_commits_its_settled_records_before_it_is_released() {
     let mut worker = Worker::running(policy(&[]));
@@ -23,7 +29,7 @@ fn a_revoked_task_waits_for_a_running_call_up_to_the_drain_time() {
     let mut worker = Worker::running(policy(&[]));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.handle(Input::Revoked(vec![P]));
-    worker.wait(19_999);
+    worker.wait(34_999);
     assert!(
         !worker
             .others
@@ -72,7 +78,7 @@ fn draining_commits_all_settled_records_and_releases_all_tasks() {
 
 #[test]
 fn draining_reports_how_many_records_could_not_be_committed() {
-    let mut worker = Worker::running(policy(&[]));
+    let mut worker = Worker::running(with_short_drain());
     worker.fetch(Lane::Source, vec![record(0, "a"), record(1, "b")]);
     worker.answer(done());
     worker.answer(done());
@@ -126,7 +132,7 @@ fn unwritable() -> TransactionResult {
 
 /// A worker that shuts down while its only output cannot be written.
 fn draining_while_blocked() -> Worker {
-    let mut worker = Worker::running(policy(&[]));
+    let mut worker = Worker::running(with_short_drain());
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(done());
     worker.end(unwritable());

@@ -68,7 +68,7 @@ fn a_handler_sees_the_real_origin_and_no_position() {
     let call = send(&mut task, "a/3/70", 1, done()).remove(0);
     assert_eq!(call.envelope.headers().len(), 1);
     let envelope = input::without_position(&call.envelope);
-    assert_eq!(envelope.event_id(), "a/3/70");
+    assert_eq!(envelope.event_id(), "a/3/70-e3bd36a498103c86");
     assert_eq!(envelope.origin_timestamp, BORN);
     assert_eq!((envelope.foreign.len(), &envelope.order_key), (1, &None));
 }

@@ -1,7 +1,6 @@
 //! The deferred records of tenants.
 
 use super::*;
-use redrive_core::config::options::CommitOrder;
 use redrive_core::config::tenant::Tenant;
 
 pub(super) fn task(worker: &mut Worker) -> &mut Task {
@@ -49,7 +48,6 @@ fn a_backlog_is_checked_at_each_turn_of_its_tenant_and_not_between_turns() {
 fn without_read_ahead_a_burst_is_deferred_without_waiting_for_the_commit_interval() {
     let mut worker = Worker::running(Policy {
         tenants: Some(Arc::default()),
-        commit_order: CommitOrder::Key,
         ..policy(&[5])
     });
     worker.fetch(Lane::Source, vec![record(0, "hangs")]);
