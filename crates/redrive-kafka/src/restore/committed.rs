@@ -33,6 +33,7 @@ pub(super) struct Committed {
 }
 
 /// The last known position of a lane.
+#[derive(Clone)]
 pub(super) struct LastPosition {
     pub(super) offset: Offset,
     pub(super) known: PositionOrigin,
@@ -40,6 +41,7 @@ pub(super) struct LastPosition {
     pub(super) id: Option<TopicId>,
 }
 
+#[derive(Clone)]
 pub(super) enum PositionOrigin {
     /// The group's committed offset, with its metadata.
     Committed(String),

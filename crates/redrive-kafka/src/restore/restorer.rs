@@ -38,8 +38,10 @@ use redrive_topology::model::{Kafka, Pipeline};
 
 mod found;
 mod growth;
+mod lane_starts;
 mod restore;
 mod states;
+mod stored_task;
 mod topic;
 
 pub use found::{BackgroundResult, Loss};

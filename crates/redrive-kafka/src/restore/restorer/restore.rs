@@ -1,36 +1,21 @@
-//! Determines where a task's lanes resume: from the group's offsets, else the state topic, else
-//! `start`.
+//! Restores a task: reads what Kafka stores about it, and checks that it can be used.
 
 use std::collections::BTreeMap;
 
-use rdkafka::Offset as ClientOffset;
-
 use crate::admin::plan::HOLD_HINT;
 use crate::client::error::ClientError;
-use crate::client::offsets::{self, Place};
 use crate::client::raw::DescribedTopic;
-use crate::consumer::reader::LaneId;
 use crate::fail_point;
-use crate::restore::committed::{Committed, LastPosition, PositionOrigin};
+use crate::restore::committed::Committed;
 use crate::restore::comparison::{Comparison, Owner};
 use crate::restore::entries::{NotRead, RestoredState};
 use crate::restore::last_commit::{LastCommit, Tear};
-use crate::restore::restorer::growth::Pauses;
-use crate::restore::restorer::{AttemptOutcome, BackgroundResult, Loss, RestoreLoop, not_yet};
-use crate::restore::start::LogRange;
-use redrive_core::record::position::{
-    Epoch, InitialPartitionCount, Lane, Offset, Partition, TopicId, TopicName,
-};
+use crate::restore::restorer::lane_starts::LaneStarts;
+use crate::restore::restorer::stored_task::StoredTask;
+use crate::restore::restorer::{AttemptOutcome, BackgroundResult, RestoreLoop, not_yet};
+use redrive_core::record::position::{Epoch, Lane, Partition};
 use redrive_core::state::commit_mark::ResumeState;
-use redrive_core::state::deferred::SourceId;
-use redrive_core::state::finished::{FinishedEntries, FinishedOffsets, RestoredFinished};
-use redrive_core::state::tier_counts::{TierCount, TierPosition};
-use redrive_core::state::write_log::WriteLog;
-use redrive_core::state::{PositionAccuracy, has_unordered_retries, is_rewound, note_history};
-use redrive_core::worker::event::{LaneStart, Restored};
 use redrive_core::worker::read::RestoredTask;
-use redrive_telemetry::event::ResumeWarning;
-use redrive_topology::model::Start;
 
 impl RestoreLoop {
     pub(super) fn task(
@@ -56,29 +41,8 @@ impl RestoreLoop {
     }
 
     fn restored(&self, partition: Partition, epoch: Epoch) -> Result<AttemptOutcome, NotRead> {
-        let state_topic = self.pipeline.state.name.as_str();
-        if let Some(detail) = self
-            .states
-            .borrow()
-            .progress_message(state_topic, (partition, epoch))
-        {
-            return Err(NotRead::Yet(detail));
-        }
-        if self.epochs.is_committing(partition) {
-            let detail = "the result of its last transaction is not known yet";
-            return Err(NotRead::Yet(detail.to_owned()));
-        }
-        fail_point!(BeforeCommitted);
-        let client = self.stable()?;
-        let timeout = self.timeout.get();
-        let mut committed = Committed::fetch(&client.0, &self.pipeline, partition, timeout)?;
-        fail_point!(AfterCommitted);
-        let mut mark = committed.mark;
-        if mark.is_some_and(|mark| mark.resume == ResumeState::Stale) {
-            // Offsets committed while the task waited for an operator are valid only for the
-            // control lane.
-            committed.stood.retain(|lane, _| *lane == Lane::Control);
-        }
+        self.check_ready(partition, epoch)?;
+        let committed = self.committed(partition)?;
         let lanes: Vec<Lane> = self.pipeline.policy.topic_lanes().collect();
         let (topics, short) = self.topics_for(partition, &lanes)?;
         if let Some(detail) = short {
@@ -104,40 +68,23 @@ impl RestoreLoop {
                 )));
             }
         };
-        let has_changed = committed.differs_from(self.topology.hashes);
-        let state = if self.pipeline.policy.order.keeps_state()
-            // `topics grow` may have closed the task, to stop the copier.
-            || self.pipeline.policy.sources.is_some()
-            || has_changed
-            || committed.id_matches(&topics).has_difference()
-            || mark.is_none_or(|mark| {
-                mark.has_entries
-                    || mark.lost.is_some()
-                    || mark.paused
-                    || mark.has_withdrawals
-                    || matches!(mark.resume, ResumeState::Holding(_))
-            })
-            || lanes.iter().any(|lane| !committed.has_offset(*lane) || committed.is_foreign(*lane))
-        {
-            let clients = (&self.kafka, &self.pipeline);
-            self.states.borrow_mut().ask(
-                clients,
-                self.hasher,
-                (partition, epoch),
-                self.timeout.get(),
-            )?
+        let state = if self.needs_state(&committed, &topics) {
+            self.read_state(partition, epoch)?
         } else {
             RestoredState::default()
         };
+
+        let client = self.stable()?;
         let comparison = Comparison {
             kafka: &self.kafka,
             pipeline: &self.pipeline,
             topology: &self.topology,
             client: &client.0,
-            timeout,
+            timeout: self.timeout.get(),
         };
         comparison.check_cluster(&self.session, &topics, &committed, &state)?;
-        if let Some(tear) = Tear::of_state(partition, mark.as_ref(), state.last_commit.as_ref()) {
+        let last_commit = state.last_commit.as_ref();
+        if let Some(tear) = Tear::of_state(partition, committed.mark.as_ref(), last_commit) {
             return Ok(AttemptOutcome::Stuck(BackgroundResult::Torn(tear)));
         }
         comparison.check(partition, &committed, &state, Owner::Stopped)?;
@@ -145,262 +92,60 @@ impl RestoreLoop {
             comparison.check_start()?;
             self.has_start.set(true);
         }
-        let RestoredState {
-            positions: notes,
-            mut keys,
-            gate,
-            placed,
-            pause,
-            withdrawn,
-            job_slots,
-            finished: entries,
-            deferrals,
-            settings: _,
-            case_floor,
-            loss: stored_loss,
-            returns,
-            last_commit: _,
-        } = state;
-        let policy = &self.pipeline.policy;
-        let old_source = notes
-            .get(&policy.name_of(Lane::Source))
-            .filter(|note| note.topic != policy.source);
-        let mut warnings = Vec::from_iter(
-            old_source.map(|old| ResumeWarning::SourceChanged(old.topic.clone(), old.offset)),
-        );
-        // After a return to an earlier source, its mark has an outdated count of held records.
-        if let Some(mark) = mark.as_mut().filter(|_| old_source.is_some())
-            && matches!(mark.resume, ResumeState::Holding(_))
-        {
-            mark.resume = ResumeState::Holding(0);
+
+        let (mut stored, mut task) = StoredTask::open(self, partition, committed, topics, state)?;
+        let history = stored.take_history();
+        let mut starts = LaneStarts::new(self, &comparison, &stored);
+        if let Some(stuck) = starts.resolve(&mut task)? {
+            return Ok(AttemptOutcome::Stuck(stuck));
         }
-        if let Some(keys) = keys.as_mut().filter(|keys| !keys.blockers.is_empty()) {
-            keys.has_unread_tier = self.has_unread_tier(&notes)?;
-        }
-        // A task commits its base with its first positions. If it has only those, or takes over from
-        // another task or group, the handler may have versions that the state does not show.
-        let has_history = mark.is_some()
-            || committed.has_offset(Lane::Source)
-            || !notes.is_empty()
-            || gate.is_placed
-            || matches!(self.pipeline.start, Start::Group(_));
-        if let Some(offsets) = keys.as_mut().and_then(|it| it.offsets.as_mut())
-            && (has_history || self.has_had_failures(partition)?)
-        {
-            note_history(offsets);
-        }
-        let initial_partitions = match (mark, notes.values().next()) {
-            (Some(mark), _) => mark.initial_partitions,
-            // `start` applies to all partitions of a new source, unless keys must move first.
-            (None, Some(note)) if old_source.is_none() || policy.order.keeps_state() => {
-                note.founding
-            }
-            (None, _) => self.initial_partitions().map_err(NotRead::Never)?,
-        };
-        // If a tool set the group's offsets, there is no initial partition count. The partitions
-        // that have offsets count as the initial ones.
-        let is_given = initial_partitions == InitialPartitionCount::default()
-            && committed.has_offset(Lane::Source);
-        let is_new = mark.is_none()
-            && notes.is_empty()
-            && !initial_partitions.includes(partition)
-            && !is_given;
-        if is_new && policy.order.keeps_state() && !gate.is_placed {
-            return Err(NotRead::Unusable(format!(
-                "partition `{partition}` is new, and other tasks have its keys; {HOLD_HINT}"
-            )));
-        }
-        if let Some((lane, _)) = topics
-            .iter()
-            .find(|(lane, topic)| **topic == DescribedTopic::Missing && policy.requires(**lane))
-        {
-            let topic = self.pipeline.topic_of(*lane);
-            return Err(NotRead::Yet(format!("there is no topic `{topic}`")));
-        }
-        let ids: Vec<Option<TopicId>> = topics.values().map(|topic| topic.id()).collect();
-        let write_log = match committed.write_log.take() {
-            Some(log) => log,
-            None if committed.has_offset(Lane::Source) || !notes.is_empty() => WriteLog::PARTIAL,
-            None => WriteLog::EMPTY,
-        };
-        let history = committed.history(write_log);
-        let is_mark_missing = mark.is_none() && !notes.is_empty();
-        let had_offset_guard = committed.had_offset_guard();
-        let has_unordered_retries =
-            has_unordered_retries(&policy.order, mark, keys.as_deref(), had_offset_guard);
-        let source = topics.get(&Lane::Source);
-        let placement = self.placement_check(source, initial_partitions, placed)?;
-        // `topics grow` writes a lone source position for a partition that has never run.
-        let has_never_run = mark.is_none() && notes.len() <= 1;
-        let inherited = if has_never_run && !initial_partitions.includes(partition) {
-            self.inherited_pauses(partition)?
-        } else {
-            Pauses::default()
-        };
-        let mut task = Restored {
-            mark,
-            placement,
-            has_unordered_retries,
-            inherited_tenant_pauses: inherited.tenants,
-            initial_partitions,
-            topics: ids.clone(),
-            keys,
-            pause: pause.or(inherited.task),
-            withdrawn,
-            job_slots,
-            is_mark_missing,
-            case_floor,
-            stored_loss,
-            returns,
-            ..Restored::default()
-        };
-        let mut losses = Vec::new();
-        let mut recreated = Vec::new();
-        let source = SourceId::new(&policy.source, ids.first().copied().flatten());
-        let mut deferrals = deferrals.restore(source, mark.and_then(|mark| mark.deferred));
-        deferrals.backlogged.clone_from(&committed.backlogged);
-        warnings
-            .extend((deferrals.lost > 0).then_some(ResumeWarning::DeferredLost(deferrals.lost)));
-        task.finished = RestoredFinished {
-            deferrals: Box::new(deferrals),
-            lanes: BTreeMap::new(),
-            entries: entries.lanes(),
-        };
-        let logs = self.lane_logs(partition, &topics)?;
-        for (lane, id) in lanes.into_iter().zip(ids) {
-            let Some(&log) = logs.get(&lane) else {
-                task.lanes.push(LaneStart::Absent);
-                task.ends.push(Offset(0));
-                continue;
-            };
-            let topic = self.pipeline.topic_of(lane);
-            task.ends.push(log.end);
-            let at = LaneId { partition, lane };
-            let note = notes
-                .get(&self.pipeline.policy.name_of(lane))
-                .filter(|note| note.topic == *topic);
-            let is_set_by_tool = lane != Lane::Source && committed.is_foreign(lane);
-            let rewound = note.filter(|note| {
-                let stood = committed.stood.get(&lane).filter(|_| is_set_by_tool);
-                note.id == id && stood.is_some_and(|it| is_rewound(note, it.offset, log.end))
-            });
-            warnings.extend(rewound.map(|_| ResumeWarning::RewindIgnored(topic.clone())));
-            let stood = committed.stood.remove(&lane).filter(|_| rewound.is_none());
-            let Some(stood) = stood.or_else(|| note.map(LastPosition::from)) else {
-                let start = match lane {
-                    Lane::Source => self
-                        .resolver(&*self.stable()?, initial_partitions)
-                        .resolve(partition, log)
-                        .map_err(NotRead::Never)?,
-                    Lane::Tier(_) => {
-                        warnings.extend(comparison.check_new_tier(topic, log)?);
-                        log.start
-                    }
-                    Lane::Control | Lane::Held | Lane::Replay => log.start,
-                };
-                losses.extend(loss(at, start, log));
-                task.lanes.push(LaneStart::Fresh(start.max(log.start)));
-                continue;
-            };
-            if id.is_some() && stood.id.is_some() && id != stood.id {
-                recreated.push((at, stood.offset));
-                task.lanes.push(LaneStart::Fresh(log.start));
-                continue;
-            }
-            let done = self.finished(at, &stood, &entries)?;
-            // After a truncation, new records at finished offsets would be skipped.
-            let next = done.end().unwrap_or(stood.offset);
-            if next > log.end {
-                return Ok(AttemptOutcome::Stuck(BackgroundResult::BehindEnd {
-                    id: at,
-                    next,
-                    end: log.end,
-                }));
-            }
-            let lost = loss(at, stood.offset, log);
-            let from = stood.offset.max(log.start);
-            if lane == Lane::Source
-                && mark.is_none()
-                && !has_never_run
-                && matches!(stood.known, PositionOrigin::Noted(_))
-            {
-                warnings.push(ResumeWarning::FromCheckpoint(from));
-            }
-            let is_current = lost.is_none() && !has_changed && old_source.is_none();
-            task.lanes.push(match stood.known {
-                PositionOrigin::Committed(_) if is_current => LaneStart::Committed(from),
-                // Commit immediately, or the next owner would find the same loss or change again.
-                PositionOrigin::Committed(_) => LaneStart::Fresh(from),
-                PositionOrigin::Noted(PositionAccuracy::Exact) => LaneStart::Fresh(from),
-                PositionOrigin::Noted(PositionAccuracy::AtLeast) => {
-                    LaneStart::Stale { from, to: log.end }
-                }
-            });
-            if matches!(lane, Lane::Tier(_)) {
-                let name = policy.name_of(lane);
-                let position = TierPosition::new(name.as_bytes(), from, done.count());
-                let count = committed.tier_counts.at(position);
-                task.tier_counts.extend(count.map(|count| (lane, count)));
-            }
-            losses.extend(lost);
-            task.finished.lanes.insert(lane, done);
-        }
-        self.start_tier_counts(partition, &mut task)?;
-        let losses: Vec<_> = losses
-            .into_iter()
-            .map(|loss| {
-                let done = task.finished.lanes.get(&loss.id.lane);
-                let done = done.map_or(0, |done| done.count_in(loss.from..loss.to));
-                (loss, loss.to.since(loss.from).saturating_sub(done))
-            })
-            .collect();
-        let counts = losses
-            .iter()
-            .map(|(_, count)| *count)
-            .chain(recreated.iter().map(|_| 0));
-        task.deleted = counts.reduce(u64::saturating_add);
-        self.watched.borrow_mut().begin(topics);
-        for warning in warnings {
+        for warning in stored.warnings(&task).into_iter().chain(starts.warnings) {
             warning.tell(&self.pipeline.name, partition);
         }
-        Ok(AttemptOutcome::Answered(BackgroundResult::Task {
+        let restored = BackgroundResult::Task {
             task: RestoredTask {
                 partition,
                 epoch,
                 found: Box::new(task),
             },
-            losses,
-            recreated,
+            losses: starts.losses,
+            recreated: starts.recreated,
             history,
             unchecked,
-        }))
+        };
+        self.watched.borrow_mut().begin(stored.topics);
+        Ok(AttemptOutcome::Answered(restored))
     }
 
-    /// The log of each lane whose topic exists. It takes two round trips for any number of lanes.
-    fn lane_logs(
-        &self,
-        partition: Partition,
-        topics: &BTreeMap<Lane, DescribedTopic>,
-    ) -> Result<BTreeMap<Lane, LogRange>, NotRead> {
-        let (lanes, places): (Vec<Lane>, Vec<Place>) = topics
-            .iter()
-            .filter(|(_, topic)| **topic != DescribedTopic::Missing)
-            .map(|(lane, _)| (*lane, (self.pipeline.topic_of(*lane).clone(), partition)))
-            .unzip();
+    /// Fails while the task's state is being read, or this process still commits for the task.
+    fn check_ready(&self, partition: Partition, epoch: Epoch) -> Result<(), NotRead> {
+        let topic = self.pipeline.state.name.as_str();
+        let states = self.states.borrow();
+        if let Some(detail) = states.progress_message(topic, (partition, epoch)) {
+            return Err(NotRead::Yet(detail));
+        }
+        if self.epochs.is_committing(partition) {
+            let detail = "the result of its last transaction is not known yet";
+            return Err(NotRead::Yet(detail.to_owned()));
+        }
+        Ok(())
+    }
+
+    fn committed(&self, partition: Partition) -> Result<Committed, NotRead> {
+        fail_point!(BeforeCommitted);
         let client = self.stable()?;
         let timeout = self.timeout.get();
-        let starts = offsets::in_logs(&client.0, &places, ClientOffset::Beginning, timeout)?;
-        let ends = offsets::in_logs(&client.0, &places, ClientOffset::End, timeout)?;
-        let mut logs = BTreeMap::new();
-        for (lane, place) in lanes.into_iter().zip(&places) {
-            let (Some(&start), Some(&end)) = (starts.get(place), ends.get(place)) else {
-                let (topic, _) = place;
-                let detail = format!("`{topic}/{partition}` returned no offsets");
-                return Err(NotRead::Yet(detail));
-            };
-            logs.insert(lane, LogRange { start, end });
+        let mut committed = Committed::fetch(&client.0, &self.pipeline, partition, timeout)?;
+        fail_point!(AfterCommitted);
+        if committed
+            .mark
+            .is_some_and(|mark| mark.resume == ResumeState::Stale)
+        {
+            // Offsets committed while the task waited for an operator are valid only for the
+            // control lane.
+            committed.stood.retain(|lane, _| *lane == Lane::Control);
         }
-        Ok(logs)
+        Ok(committed)
     }
 
     /// Checks a commit once, although a restore takes several attempts.
@@ -429,66 +174,28 @@ impl RestoreLoop {
         Ok(found)
     }
 
-    /// Starts a count for each tier that has none.
-    fn start_tier_counts(&self, partition: Partition, task: &mut Restored) -> Result<(), NotRead> {
-        let has_run = task.mark.is_some() || task.is_mark_missing;
-        let lanes = self.pipeline.policy.topic_lanes().zip(&task.lanes);
-        for ((lane, start), stable_end) in lanes.zip(&task.ends) {
-            let (LaneStart::Committed(from)
-            | LaneStart::Fresh(from)
-            | LaneStart::Stale { from, .. }) = *start
-            else {
-                continue;
-            };
-            if !matches!(lane, Lane::Tier(_)) || task.tier_counts.contains_key(&lane) {
-                continue;
-            }
-            // An earlier owner's records may be behind a transaction that is still open.
-            let end = if has_run {
-                self.high_watermark(self.pipeline.topic_of(lane), partition)?
-            } else {
-                *stable_end
-            };
-            task.tier_counts
-                .insert(lane, TierCount::from_end(from, end));
-        }
-        Ok(())
+    /// Whether the state topic may hold something that the group's offsets do not show.
+    fn needs_state(&self, committed: &Committed, topics: &BTreeMap<Lane, DescribedTopic>) -> bool {
+        let policy = &self.pipeline.policy;
+        policy.order.keeps_state()
+            // `topics grow` may have closed the task, to stop the copier.
+            || policy.sources.is_some()
+            || committed.differs_from(self.topology.hashes)
+            || committed.id_matches(topics).has_difference()
+            || committed.mark.is_none_or(|mark| {
+                mark.has_entries
+                    || mark.lost.is_some()
+                    || mark.paused
+                    || mark.has_withdrawals
+                    || matches!(mark.resume, ResumeState::Holding(_))
+            })
+            || policy.topic_lanes().any(|lane| !committed.has_offset(lane) || committed.is_foreign(lane))
     }
 
-    fn high_watermark(&self, topic: &TopicName, partition: Partition) -> Result<Offset, NotRead> {
-        let client = self.uncommitted().map_err(NotRead::Never)?;
-        Ok(LogRange::fetch(&client.0, topic, partition, self.timeout.get())?.end)
+    fn read_state(&self, partition: Partition, epoch: Epoch) -> Result<RestoredState, NotRead> {
+        let clients = (&self.kafka, &self.pipeline);
+        let timeout = self.timeout.get();
+        let mut states = self.states.borrow_mut();
+        states.ask(clients, self.hasher, (partition, epoch), timeout)
     }
-
-    /// The offsets above a lane's position whose records are committed already.
-    fn finished(
-        &self,
-        LaneId { partition, lane }: LaneId,
-        stood: &LastPosition,
-        entries: &FinishedEntries,
-    ) -> Result<FinishedOffsets, NotRead> {
-        let name = self.pipeline.policy.name_of(lane);
-        let found = match &stood.known {
-            PositionOrigin::Committed(metadata) => entries.at_commit(&name, stood.offset, metadata),
-            PositionOrigin::Noted(standing) => entries.at_position(&name, stood.offset, *standing),
-        };
-        found.map_err(|bad| {
-            let topic = self.pipeline.topic_of(lane);
-            let group = &self.pipeline.group;
-            NotRead::Unusable(format!(
-                "`{topic}/{partition}`: {bad}; restore the state topic, or reset the offset of group \
-                 `{group}` to {} to accept that later records are handled again",
-                stood.offset
-            ))
-        })
-    }
-}
-
-/// Returns the gap between a lane's position and its log start offset.
-fn loss(id: LaneId, from: Offset, log: LogRange) -> Option<Loss> {
-    (from < log.start).then_some(Loss {
-        id,
-        from,
-        to: log.start,
-    })
 }
