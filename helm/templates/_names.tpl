@@ -52,8 +52,3 @@ metadata:
 {{- define "redrive.serviceAccount" -}}
 {{- .Values.serviceAccount.name | default (ternary (include "redrive.fullname" .) "default" .Values.serviceAccount.create) -}}
 {{- end -}}
-
-{{/* Not empty if the monitor is enabled. After `helm upgrade --reuse-values` from chart 0.1.0, there is no `monitor` table. */}}
-{{- define "redrive.hasMonitor" -}}
-{{- if (.Values.monitor).enabled }}true{{ end -}}
-{{- end -}}

@@ -1,4 +1,4 @@
-{{- if include "redrive.hasMonitor" . -}}
+{{- if .Values.monitor.enabled -}}
 {{- $metadata := include "redrive.metadata" (dict "root" . "component" "monitor" "suffix" "-monitor") -}}
 {{- $selector := include "redrive.selector" (list . "monitor") -}}
 {{- $pod := dict "root" . "account" (include "redrive.serviceAccount" .) "configuration" (include "redrive.fullname" .) "resources" (.Values.monitor.resources | default .Values.resources) "isAnnotated" true -}}

@@ -7,7 +7,7 @@ kind: {{ $kind }}
 spec:
   selector:
     matchLabels:
-      {{- if include "redrive.hasMonitor" $ }}
+      {{- if $.Values.monitor.enabled }}
       {{- include "redrive.releaseLabels" $ | nindent 6 }}
     matchExpressions:
       - key: app.kubernetes.io/component
