@@ -5,12 +5,13 @@
 //! `baselines` are the directories of a release and of those before it, oldest first.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use redrive_core::ingest::read_replay_record;
 use redrive_core::operator::case::{CaseId, Receipt, Step};
 use redrive_core::operator::control::{self, Answer};
-use redrive_core::record::headers::{self, name};
+use redrive_core::record::headers::{self, input, name};
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::state::commit_mark::{CommitMark, LaneMark};
@@ -129,10 +130,11 @@ fn decode(stored: &Stored, topology: &Topology) -> Option<String> {
                 format!("{case:?}")
             })
         } else if topic == pipeline.replay.name {
-            Some(format!(
-                "{:?}",
-                read_replay_record(&record, &pipeline.policy).unwrap()
-            ))
+            let mut replay = read_replay_record(&record, &pipeline.policy).unwrap();
+            // The releases printed the envelope as a handler gets it.
+            let envelope = input::without_position(&Arc::new(replay.envelope));
+            replay.envelope = Arc::unwrap_or_clone(envelope);
+            Some(format!("{replay:?}"))
         } else if topic == pipeline.control.name {
             let (head, command) = control::read(&record);
             Some(format!("{head:?} {:?}", command.unwrap()))
@@ -166,6 +168,7 @@ fn state_entry(record: &Record) -> String {
     let key = record.key.as_deref();
     let value = record.value.as_deref();
     let entry = StateEntry::read(key, value).unwrap();
+    assert_ne!(entry, StateEntry::Unknown, "{record:?}");
     if let StateEntry::Held {
         held: Some(held), ..
     } = &entry
