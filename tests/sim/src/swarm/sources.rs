@@ -5,7 +5,7 @@ use std::sync::Arc;
 use redrive_core::config::policy::OrderKey;
 use redrive_core::config::sources::{Placement, Sources, TopicList, TopicPattern};
 
-use crate::plan::{Plan, Update};
+use crate::plan::Plan;
 use crate::random::Random;
 
 /// The start of the name of every source topic.
@@ -29,8 +29,6 @@ impl Plan {
             && Random::new(self.seed ^ 0x7a_10e5).chance(30)
         {
             policy.order.key = OrderKey::Value("/id".parse().ok()?);
-            let redraw = |_| Update::draw(self.seed, policy, self.faults_end);
-            plan.update = plan.update.take().and_then(redraw);
         }
         let follows_partitions = policy.order.key != OrderKey::Record
             || policy
@@ -50,6 +48,7 @@ impl Plan {
             plan.records = 240 / plan.partitions as usize;
             plan.out_of_order.as_mut()?.first_arrival = plan.faults_end * 9 / 10;
         }
+        plan.redraw_update();
         Some(plan)
     }
 
