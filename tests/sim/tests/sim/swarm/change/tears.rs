@@ -30,6 +30,7 @@ use crate::model::{Finding, found};
 use crate::plan::{Fault, WorkerFault};
 use crate::planted_bugs::Bug;
 use crate::source::outputs_of;
+use crate::versions::version_of;
 use crate::world::{Faults, Step, World};
 
 /// Twice the default session timeout.
@@ -70,14 +71,6 @@ impl Tears {
         let version = envelope.version.map(|version| version.0);
         let call = (envelope.key.clone(), version);
         self.called.insert(RecordOrigin::of(envelope), call);
-    }
-
-    /// Whether a record of the same key with at least its version was called.
-    fn is_superseded(&self, root: RecordOrigin) -> bool {
-        self.called.get(&root).is_some_and(|(key, version)| {
-            let mut others = self.called.iter().filter(|(other, _)| **other != root);
-            others.any(|(_, (of, other))| of == key && other >= version)
-        })
     }
 }
 
@@ -460,7 +453,7 @@ impl World {
             let outputs = count(Topic::Output);
             let dead = count(Topic::DeadLetter);
             let expected = outputs_of(&self.plan, *root);
-            let is_stale = self.plan.policy.order.is_guarded() && tears.is_superseded(*root);
+            let is_stale = self.plan.policy.order.is_guarded() && self.is_superseded(*root);
             // Behind a stopped key, a record can wait anywhere.
             let is_lost =
                 !self.changes.needs_operator && outputs < expected && dead == 0 && !is_stale;
@@ -476,6 +469,21 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// Whether a record of the same key with at least its version was called.
+    fn is_superseded(&self, root: RecordOrigin) -> bool {
+        let called = &self.changes.tears.called;
+        // A record can reach a tier without a call, as after a gap or an unanswered verification.
+        let in_source = || {
+            let record = &self.cluster.log(root.place).at(root.offset)?.record;
+            Some((record.key.clone(), Some(version_of(record)?)))
+        };
+        let Some((key, version)) = called.get(&root).cloned().or_else(in_source) else {
+            return false;
+        };
+        let mut others = called.iter().filter(|(other, _)| **other != root);
+        others.any(|(_, (of, other))| *of == key && *other >= version)
     }
 
     /// Whether a record still waits in the state topic, behind a stopped key or a gap.
