@@ -453,10 +453,17 @@ impl World {
             let outputs = count(Topic::Output);
             let dead = count(Topic::DeadLetter);
             let expected = outputs_of(&self.plan, *root);
-            let is_stale = self.plan.policy.order.is_guarded() && self.is_superseded(*root);
+            let has_dead_twin = || {
+                let mut dead = results
+                    .keys()
+                    .filter(|(_, topic)| *topic == Topic::DeadLetter);
+                dead.any(|(other, _)| self.are_duplicates(*root, *other))
+            };
+            let is_dropped = self.plan.policy.order.is_guarded()
+                && (self.is_superseded(*root) || has_dead_twin());
             // Behind a stopped key, a record can wait anywhere.
             let is_lost =
-                !self.changes.needs_operator && outputs < expected && dead == 0 && !is_stale;
+                !self.changes.needs_operator && outputs < expected && dead == 0 && !is_dropped;
             let is_doubled = outputs > expected || dead > 1 || outputs > 0 && dead > 0;
             let was_repeated = tears.repeated.contains(&root.place.partition);
             if is_lost && !self.is_held(*root)
@@ -484,6 +491,15 @@ impl World {
         };
         let mut others = called.iter().filter(|(other, _)| **other != root);
         others.any(|(_, (of, other))| *of == key && *other >= version)
+    }
+
+    /// Whether two source records have the same key, version and value.
+    fn are_duplicates(&self, one: RecordOrigin, other: RecordOrigin) -> bool {
+        let content = |root: RecordOrigin| {
+            let record = &self.cluster.log(root.place).at(root.offset)?.record;
+            Some((&record.key, version_of(record)?, &record.value))
+        };
+        content(one).is_some() && content(one) == content(other)
     }
 
     /// Whether a record still waits in the state topic, behind a stopped key or a gap.
