@@ -24,7 +24,7 @@ mod project;
 mod schema;
 mod shipped;
 mod structure;
-mod topologies;
 mod try_record;
+mod upgrade_step;
 #[cfg(all(feature = "release", target_os = "linux"))]
 mod zlib;

@@ -212,7 +212,8 @@ fn every_shipped_topology_validates() {
 
 #[test]
 fn every_bad_file_with_an_unknown_key_or_word_is_rejected() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/topologies/bad");
+    let folder =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/redrive-topology/src/tests/bad");
     let mut checked = 0;
     for file in files(&folder) {
         let recorded = fs::read_to_string(folder.join(&file)).unwrap_or_default();

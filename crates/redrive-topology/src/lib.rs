@@ -57,3 +57,6 @@ mod topics;
 mod unwrap;
 mod value;
 mod workers;
+
+#[cfg(test)]
+mod tests;

@@ -92,7 +92,7 @@ impl Parser {
                 let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
                 let folders = ["topology"; 30]
                     .into_iter()
-                    .chain(["tests/it/topologies/bad"]);
+                    .chain(["crates/redrive-topology/src/tests/bad"]);
                 let entries = folders.flat_map(|folder| root.join(folder).read_dir().unwrap());
                 let mut paths: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
                 paths.retain(|path| {

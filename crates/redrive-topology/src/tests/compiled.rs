@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use crate::model::{
+    Cleanup, Format, HandlerSpec, HttpHandler, Membership, Override, Pipeline, Protocol, Shown,
+    Start, Token, Topology, Workers,
+};
 use redrive_core::config::policy::{
     DuplicateInstances, Equal, Flow, Guard, InPlace, Latest, OrderKey, OrderPolicy, Policy,
     RetrySchedule, Source, TombstoneVersion, UnknownOutcome, VersionSource,
@@ -10,10 +14,6 @@ use redrive_core::record::HeaderName;
 use redrive_core::record::class::Class;
 use redrive_core::record::position::{Lane, TierIndex, TopicName};
 use redrive_core::time::Timestamp;
-use redrive_topology::model::{
-    Cleanup, Format, HandlerSpec, HttpHandler, Membership, Override, Pipeline, Protocol, Shown,
-    Start, Token, Topology, Workers,
-};
 
 use super::Given;
 
@@ -137,7 +137,7 @@ fn own_topics_are_named_after_app_pipeline_and_lane() {
         "handler.passthrough = {}\nretry.tiers = [\"5000ms\", \"60s\"]\ndead-letter.retention = \"30d\"\n\
          topics = { tier-retention = \"1d\", replication = 3, min-isr = 2, names = { dlq = \"governed.dead\" } }",
     );
-    let own = |topic: &redrive_topology::model::OwnTopic| (topic.name.to_string(), topic.cleanup);
+    let own = |topic: &crate::model::OwnTopic| (topic.name.to_string(), topic.cleanup);
     let tiers: Vec<_> = pipeline
         .tiers
         .iter()
@@ -541,8 +541,7 @@ fn topic_overrides_of_a_role_come_first_and_then_those_of_the_pipeline() {
          retry.tiers = ['5s']
          topics.config = { a = { env = 'A' }, c = false }",
     );
-    let config = redrive_topology::config::PipelineConfig::of(&topology, &topology.pipelines[0])
-        .topic_config;
+    let config = crate::config::PipelineConfig::of(&topology, &topology.pipelines[0]).topic_config;
     let values = |role| config.of(role).into_values().collect::<Vec<_>>();
     let value = |text: &str| Override::Value(text.to_owned());
     assert_eq!(values("dlq"), [value("a"), value("0.5"), value("false")]);

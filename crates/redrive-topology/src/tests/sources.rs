@@ -1,7 +1,7 @@
 //! Pipelines with `sources`.
 
+use crate::model::{Start, Topology};
 use redrive_core::config::sources::{Placement, Sources};
-use redrive_topology::model::{Start, Topology};
 
 use super::Given;
 

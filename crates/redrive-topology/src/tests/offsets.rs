@@ -1,9 +1,9 @@
 //! `order.version = "offset"`.
 
+use crate::environment::Process;
+use crate::model::Topology;
 use redrive_core::config::policy::OrderPolicy;
 use redrive_core::time::format_duration;
-use redrive_topology::environment::Process;
-use redrive_topology::model::Topology;
 
 fn order(keys: &str) -> Result<OrderPolicy, String> {
     let text = format!(

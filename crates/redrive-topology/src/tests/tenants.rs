@@ -1,6 +1,6 @@
 //! Pipelines with `tenants`.
 
-use redrive_topology::model::Topology;
+use crate::model::Topology;
 
 use super::Given;
 

@@ -16,11 +16,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use crate::code::Code;
+use crate::diagnostic::Diagnostics;
+use crate::environment::{Environment, Unreadable};
+use crate::model::Topology;
 use proptest::prelude::*;
-use redrive_topology::code::Code;
-use redrive_topology::diagnostic::Diagnostics;
-use redrive_topology::environment::{Environment, Unreadable};
-use redrive_topology::model::Topology;
+
+/// The invalid files, each with its recorded diagnostics.
+const BAD: &str = "src/tests/bad";
+const EXAMPLES: &str = "../../topology";
 
 /// The environment variables that the invalid files use.
 const VARIABLES: [(&str, &str); 6] = [
@@ -76,7 +80,7 @@ fn files(folder: &str, extension: &str) -> Vec<PathBuf> {
 }
 
 fn bad_files() -> Vec<PathBuf> {
-    files("tests/it/topologies/bad", "toml")
+    files(BAD, "toml")
 }
 
 fn compile(path: &Path) -> Result<Topology, Diagnostics> {
@@ -92,7 +96,7 @@ fn diagnostics(path: &Path) -> Diagnostics {
 
 #[test]
 fn each_shipped_example_compiles() {
-    let examples = files("topology", "toml");
+    let examples = files(EXAMPLES, "toml");
     assert_eq!(examples.len(), 3);
     for path in examples {
         if let Err(diagnostics) = compile(&path) {
@@ -103,7 +107,7 @@ fn each_shipped_example_compiles() {
 
 #[test]
 fn the_example_of_payloads_compiles() {
-    let example = include_str!("../../docs/reference/payloads.md")
+    let example = include_str!("../../../docs/reference/payloads.md")
         .split("```")
         .find_map(|part| part.strip_prefix("toml"));
     Topology::compile(example.unwrap(), "example", &Given).unwrap_or_else(|told| panic!("{told}"));
@@ -111,7 +115,7 @@ fn the_example_of_payloads_compiles() {
 
 #[test]
 fn each_bad_file_has_its_recorded_diagnostics() {
-    let made = Path::new(env!("CARGO_TARGET_TMPDIR")).join("topologies");
+    let made = std::env::temp_dir().join("redrive-diagnostics");
     fs::create_dir_all(&made).unwrap();
     let mut differing = Vec::new();
     for path in bad_files() {
@@ -133,7 +137,7 @@ fn each_bad_file_has_its_recorded_diagnostics() {
 
 #[test]
 fn each_recorded_diagnostic_has_a_bad_file() {
-    for record in files("tests/it/topologies/bad", "txt") {
+    for record in files(BAD, "txt") {
         assert!(
             record.with_extension("toml").exists(),
             "`{}` is a record of nothing",
@@ -196,7 +200,7 @@ fn an_unreadable_file_is_reported_as_a_diagnostic() {
 
 /// All topology files, as input for mutation.
 static MATERIAL: LazyLock<Vec<String>> = LazyLock::new(|| {
-    let paths = bad_files().into_iter().chain(files("topology", "toml"));
+    let paths = bad_files().into_iter().chain(files(EXAMPLES, "toml"));
     paths
         .map(|path| fs::read_to_string(path).unwrap())
         .collect()

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use redrive_topology::environment::{Environment, Process, Unreadable};
-use redrive_topology::model::Topology;
+use crate::environment::{Environment, Process, Unreadable};
+use crate::model::Topology;
 
 /// Every variable has its own name as its value.
 struct Echo;
@@ -53,7 +53,7 @@ fn meaning(text: &str) -> String {
             &topology.http,
             &topology.log_level,
             &topology.pipelines,
-            redrive_topology::config::PipelineConfig::of(&topology, &topology.pipelines[0])
+            crate::config::PipelineConfig::of(&topology, &topology.pipelines[0])
         )
     )
 }

@@ -1,8 +1,8 @@
 //! `order.guard = "strict"` and the keys that it inherits. `bad/order-strict.toml` has its own keys.
 
+use crate::code::Code;
+use crate::model::Topology;
 use redrive_core::config::policy::OrderPolicy;
-use redrive_topology::code::Code;
-use redrive_topology::model::Topology;
 
 use super::Given;
 
