@@ -42,7 +42,7 @@ lint: ## the part of the gate that lints Python, shell scripts and JavaScript; `
 
 test-chart: ## the part of the gate that renders the chart; REDRIVE_HELM=3 takes Helm 3
 	@scripts/setup chart
-	tests/chart/.venv/bin/python -m unittest discover --start-directory tests/chart
+	helm/tests/.venv/bin/python -m unittest discover --start-directory helm/tests
 
 test-cluster: ## MSK IAM, OIDC and packet loss, in network namespaces; needs root
 	@tests/cluster/run

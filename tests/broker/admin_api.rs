@@ -372,7 +372,7 @@ mod soak {
         let checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance";
         let run = Command::new(concat!(
             env!("CARGO_MANIFEST_DIR"),
-            "/tests/api/.venv/bin/schemathesis"
+            "/tests/third-party/schemathesis/.venv/bin/schemathesis"
         ))
         .args([
             "run",

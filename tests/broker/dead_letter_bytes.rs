@@ -7,7 +7,7 @@ use crate::produce::{RawRecord, produce_raw};
 use crate::support::{FetchedRecord, Kafka};
 use crate::topology::TopologyBuilder;
 
-const CASES: &str = include_str!("../cases/records.json");
+const CASES: &str = include_str!("../vectors/records.json");
 /// The timestamp for test vectors that specify none.
 const DEFAULT_TIMESTAMP: i64 = 1_700_000_000_000;
 

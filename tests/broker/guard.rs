@@ -27,7 +27,7 @@ use crate::size;
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
-const CASES: &str = include_str!("../cases/guard.json");
+const CASES: &str = include_str!("../vectors/guard.json");
 const GUARD: &str = "guard = \"latest\"\nversion = { header = \"rev\" }\n";
 /// A value with this prefix fails its first attempt.
 pub(crate) const FAILS: &str = "fails once, ";

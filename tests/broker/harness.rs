@@ -1,4 +1,4 @@
-//! Support code that only the broker tests use, or that needs the `redrive` library. Shared code is in `tests/kit`.
+//! Support code that only the broker tests use, or that needs the `redrive` library. Shared code is in `crates/redrive-testkit`.
 
 pub(crate) mod authorizer;
 pub(crate) mod bank;

@@ -1,4 +1,4 @@
-//! The web UI of real processes in a real browser. `tests/page` covers its appearance in each
+//! The web UI of real processes in a real browser. `web/tests` covers its appearance in each
 //! state, with fixtures that are checked here.
 
 use std::io::{BufRead, BufReader, Write};
@@ -12,14 +12,14 @@ use crate::process::eventually;
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
-/// Chromium, driven by `tests/page/live.js`. The script has a timeout for every wait and exits when
+/// Chromium, driven by `web/tests/live.js`. The script has a timeout for every wait and exits when
 /// its stdin closes.
 pub(crate) struct Browser(Child);
 
 impl Browser {
     pub(crate) fn start() -> Self {
         let mut node = Command::new("node");
-        node.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/page/live.js"));
+        node.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/web/tests/live.js"));
         Self(
             node.stdin(Stdio::piped())
                 .stdout(Stdio::piped())

@@ -38,7 +38,7 @@ fn send(draft: &TopologyBuilder, values: &[Vec<u8>]) {
 #[test]
 fn outputs_are_partitioned_as_by_the_java_client() {
     let vectors: Vec<Value> =
-        serde_json::from_str(include_str!("../cases/partitions.json")).unwrap();
+        serde_json::from_str(include_str!("../vectors/partitions.json")).unwrap();
     let key = |vector: &Value| {
         vector["key"]
             .as_str()

@@ -1,6 +1,6 @@
 //! Runs the README's commands and its handler.
 //!
-//! The gate takes Python's packages from `tests/frameworks`. The soak installs them as the README does.
+//! The gate takes Python's packages from `tests/third-party/frameworks`. The soak installs them as the README does.
 
 use std::fs::{self, File};
 use std::net::Ipv4Addr;
@@ -16,7 +16,10 @@ use crate::probe::Probes;
 use crate::process::eventually;
 
 const REDRIVE: &str = env!("CARGO_BIN_EXE_redrive");
-const VENV: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/frameworks/.venv");
+const VENV: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/tests/third-party/frameworks/.venv"
+);
 
 /// The README's code blocks in this language.
 pub(crate) fn blocks(language: &str) -> Vec<&'static str> {

@@ -1,6 +1,6 @@
 //! The projects of `redrive init`: built, tested and started with the commands in their README.
 //!
-//! Python and Node.js run with the packages of `tests/frameworks`. The soak installs each
+//! Python and Node.js run with the packages of `tests/third-party/frameworks`. The soak installs each
 //! project's own dependencies.
 
 mod project;

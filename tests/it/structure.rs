@@ -9,6 +9,9 @@ const MAY_NAME_KAFKA: [&str; 4] = ["run", "dev", "canary", "fail_points"];
 
 const MAX_FILES_PER_TYPE: usize = 5;
 
+/// The limit applies only to the product.
+const TEST_CRATES: [&str; 3] = ["redrive-ledger", "redrive-sim", "redrive-testkit"];
+
 /// The code of each file, by its module's path.
 type Modules = BTreeMap<PathBuf, String>;
 
@@ -111,7 +114,7 @@ fn no_type_has_inherent_methods_in_more_than_five_files() {
     let crates = fs::read_dir(root().join("crates")).unwrap();
     let crates = crates.map(|entry| entry.unwrap().path());
     for directory in crates
-        .filter(|path| path.is_dir())
+        .filter(|path| path.is_dir() && !TEST_CRATES.iter().any(|name| path.ends_with(name)))
         .chain([root().to_path_buf()])
     {
         let modules = modules(&directory.join("src"));

@@ -14,7 +14,7 @@ use crate::support::Kafka;
 
 const MARKUP: &str = "<img src=x>";
 
-/// Each line is a verb of `tests/page/live.js` and its argument.
+/// Each line is a verb of `web/tests/live.js` and its argument.
 fn drive(browser: &mut Browser, steps: &str) {
     for step in steps.lines().map(str::trim).filter(|step| !step.is_empty()) {
         let (verb, argument) = step.split_once(' ').unwrap();

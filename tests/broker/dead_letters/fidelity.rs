@@ -100,7 +100,7 @@ fn every_vector_is_unchanged_after_export_import_and_replay() {
 #[test]
 fn the_dead_letters_of_other_systems_are_read_imported_and_replayed() {
     let kafka = Kafka::shared();
-    let vectors: Value = serde_json::from_str(include_str!("../../cases/foreign.json")).unwrap();
+    let vectors: Value = serde_json::from_str(include_str!("../../vectors/foreign.json")).unwrap();
     let mut systems = BTreeSet::new();
     let is_first = |case: &&Value| {
         case["expect"]["has_payload"] == true

@@ -13,7 +13,7 @@ use crate::binary::{Binary, CapturedLog};
 use crate::probe::Probes;
 use crate::process::eventually;
 
-const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/chart");
+const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/helm/tests");
 
 pub(super) struct Release {
     objects: Vec<Value>,

@@ -1,4 +1,4 @@
-//! Runs a handler of `tests/frameworks` on a port that stays the same across restarts.
+//! Runs a handler of `tests/third-party/frameworks` on a port that stays the same across restarts.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
@@ -13,7 +13,8 @@ use crate::port;
 use crate::process::eventually;
 use crate::size;
 
-pub(super) const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/frameworks");
+pub(super) const FOLDER: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/tests/third-party/frameworks");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Framework {

@@ -1,4 +1,4 @@
-//! The consumers of `tests/consumers` behind `handler.consumer`, while redrive is killed.
+//! The consumers of `tests/third-party/consumers` behind `handler.consumer`, while redrive is killed.
 
 mod soak {
     use super::billing::Consumer;

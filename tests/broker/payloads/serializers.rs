@@ -14,7 +14,7 @@ use crate::registry::RealRegistry;
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
-const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/serializers");
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/third-party/serializers");
 
 /// One output line of `serialize.py`. The script's registry requests have a timeout.
 #[derive(Deserialize)]

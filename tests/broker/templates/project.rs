@@ -31,14 +31,14 @@ impl Project {
         fs::read_to_string(self.dir.path().join(file)).unwrap()
     }
 
-    /// Uses a directory of installed packages from `tests/frameworks` instead of [`Self::install`].
+    /// Uses a directory of installed packages from `tests/third-party/frameworks` instead of [`Self::install`].
     pub(super) fn link_installed(&self, name: &str) {
         let installed = Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join("tests/frameworks")
+            .join("tests/third-party/frameworks")
             .join(name);
         assert!(
             installed.is_dir(),
-            "tests/frameworks/{name} is missing; install it with: scripts/setup test"
+            "tests/third-party/frameworks/{name} is missing; install it with: scripts/setup test"
         );
         symlink(installed, self.dir.path().join(name)).unwrap();
     }

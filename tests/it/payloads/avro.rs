@@ -11,7 +11,7 @@ use super::{Lab, record, text, told};
 
 #[test]
 fn fastavro_data_is_decoded_and_encoded_identically() {
-    let pairs: Vec<Value> = serde_json::from_str(include_str!("../../cases/avro.json")).unwrap();
+    let pairs: Vec<Value> = serde_json::from_str(include_str!("../../vectors/avro.json")).unwrap();
     assert!(pairs.len() >= 200);
     for pair in pairs {
         let references: Vec<String> = pair["references"]

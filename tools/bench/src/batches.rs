@@ -122,13 +122,16 @@ pub(crate) fn with_sqlite(stage: &Bench) -> Result<Table> {
     Ok(table)
 }
 
-const FRAMEWORKS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/frameworks");
+const FRAMEWORKS: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../tests/third-party/frameworks"
+);
 
 fn python() -> Command {
     Command::new(format!("{FRAMEWORKS}/.venv/bin/python"))
 }
 
-/// `tests/frameworks/sqlite_app.py` on uvicorn, with an empty database. It is killed on drop.
+/// `tests/third-party/frameworks/sqlite_app.py` on uvicorn, with an empty database. It is killed on drop.
 struct SqliteApp {
     _process: Process,
     port: u16,

@@ -48,7 +48,7 @@ pub(crate) struct Totals {
 /// Values written by another Avro implementation, and malicious ones.
 pub(crate) fn corpus() -> Vec<Entry> {
     let files = [
-        include_str!("../../../tests/cases/avro.json"),
+        include_str!("../../../tests/vectors/avro.json"),
         include_str!("../corpus.json"),
     ];
     let all = files

@@ -76,7 +76,7 @@ mod tests {
 
     fn vectors(name: &str) -> Vec<Value> {
         let all: Value =
-            serde_json::from_str(include_str!("../../../../tests/cases/backlog.json")).unwrap();
+            serde_json::from_str(include_str!("../../../../tests/vectors/backlog.json")).unwrap();
         all[name]
             .as_array()
             .filter(|cases| !cases.is_empty())

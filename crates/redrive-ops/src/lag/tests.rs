@@ -39,7 +39,7 @@ fn after(steps: &str) -> World {
 fn every_timeline_has_its_states() {
     let mut count = 0;
     let mut wrong = Vec::new();
-    for timeline in include_str!("../../../../tests/cases/lag-timelines.txt")
+    for timeline in include_str!("../../../../tests/vectors/lag-timelines.txt")
         .split("\n\n")
         .filter(|text| !text.starts_with('#'))
     {
@@ -170,7 +170,7 @@ fn a_rate_limit_caps_the_forecast_only_for_records_that_need_a_call() {
 #[test]
 fn retention_risk_matches_the_test_vectors() {
     let all: Value =
-        serde_json::from_str(include_str!("../../../../tests/cases/backlog.json")).unwrap();
+        serde_json::from_str(include_str!("../../../../tests/vectors/backlog.json")).unwrap();
     for case in all["retention"]
         .as_array()
         .filter(|cases| cases.len() == 6)

@@ -1,5 +1,5 @@
 //! Among unrelated failures, the overview says what is wrong and who is affected, and the action that
-//! helps is at most three clicks away. `tests/page/incidents.js` has the verbs.
+//! helps is at most three clicks away. `web/tests/incidents.js` has the verbs.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};

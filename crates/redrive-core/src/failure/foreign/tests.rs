@@ -12,7 +12,7 @@ use crate::record::position::Offset;
 
 fn cases() -> Vec<Value> {
     let file: Value =
-        serde_json::from_str(include_str!("../../../../../tests/cases/foreign.json")).unwrap();
+        serde_json::from_str(include_str!("../../../../../tests/vectors/foreign.json")).unwrap();
     file["cases"].as_array().unwrap().clone()
 }
 

@@ -13,7 +13,7 @@ use crate::record::position::{Offset, Origin, Partition, TopicName};
 use crate::record::{HeaderName, Record};
 use crate::time::Timestamp;
 
-const CASES: &str = include_str!("../../../../../tests/cases/records.json");
+const CASES: &str = include_str!("../../../../../tests/vectors/records.json");
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 fn read_back(record: &Record, longest: Duration) -> Result<TierRecord, BadControlHeader> {

@@ -19,7 +19,7 @@ use redrive_core::worker::event::Dropped;
 use redrive_core::worker::fate::Fate;
 use redrive_core::worker::read::{EndLookup, FoundEnd, HeldLoad, LoadedHeld, RestoredTask};
 
-const CASES: &str = include_str!("../../../../../tests/cases/guard.json");
+const CASES: &str = include_str!("../../../../../tests/vectors/guard.json");
 pub(super) const KEY: &str = "k";
 /// The only value that [`as_decoded`] reads as a partial row.
 pub(super) const PARTIAL: &str = r#"{"after":{"note":"__debezium_unavailable_value"}}"#;

@@ -175,7 +175,7 @@ impl World {
             .ingest(key.as_bytes(), Some(value.as_bytes()), self.now().mono);
     }
 
-    /// Runs timeline steps, which `tests/cases/lag-timelines.txt` documents.
+    /// Runs timeline steps, which `tests/vectors/lag-timelines.txt` documents.
     pub(super) fn play(&mut self, steps: &str) {
         for step in steps.split(',') {
             let now = self.now();

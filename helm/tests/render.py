@@ -13,6 +13,7 @@ import yaml
 HERE = Path(__file__).resolve().parent
 PROJECT = HERE.parent.parent
 CHART = PROJECT / "helm"
+INSTALLED = shutil.ignore_patterns(".venv", "node_modules")
 MAJOR = os.environ.get("REDRIVE_HELM", "4")
 LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
@@ -39,7 +40,7 @@ def text(values=None, files=(), sets=(), release="shop", namespace="sales", kube
 def notes(**given):
     """The rendered NOTES.txt. `helm template` omits it, so a copy of the chart renders it into an object."""
     with tempfile.TemporaryDirectory() as folder:
-        chart = shutil.copytree(CHART, Path(folder, "redrive"))
+        chart = shutil.copytree(CHART, Path(folder, "redrive"), ignore=INSTALLED)
         (chart / "templates/notes.yaml").write_text(
             'kind: Notes\nmetadata: {name: notes}\ntext: {{ include "redrive/templates/NOTES.txt" . | toJson }}'
         )

@@ -5,5 +5,5 @@ import globals from "globals";
 export default [
   js.configs.recommended,
   { languageOptions: { globals: globals.node } },
-  { files: ["tests/page/**"], languageOptions: { globals: globals.browser } },
+  { files: ["web/tests/**"], languageOptions: { globals: globals.browser } },
 ];

@@ -1,6 +1,6 @@
 // Prints ../partitions.json: where the Kafka client for Java puts 1,000 keys. A null key has no place of its own.
 //
-//     java -cp "$HOME/.cache/redrive/kafka-4.4.0/lib/*" tests/cases/make/Partitions.java > tests/cases/partitions.json
+//     java -cp "$HOME/.cache/redrive/kafka-4.4.0/lib/*" tests/vectors/make/Partitions.java > tests/vectors/partitions.json
 
 import java.util.*;
 import org.apache.kafka.clients.producer.internals.BuiltInPartitioner;

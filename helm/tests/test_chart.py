@@ -108,7 +108,7 @@ class Files(unittest.TestCase):
     def test_two_checkouts_give_the_same_package_and_that_renders(self):
         def package(folder, time):
             for part in "helm", "scripts":
-                shutil.copytree(PROJECT / part, folder / part)
+                shutil.copytree(PROJECT / part, folder / part, ignore=render.INSTALLED)
             shutil.copy(PROJECT / "LICENSE", folder)
             for file in folder.rglob("*"):
                 os.utime(file, (time, time))

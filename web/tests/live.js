@@ -64,7 +64,7 @@ try {
       // A field that was `null` or an empty list throughout has shown its name only.
       const invented = [...fixed].filter(entry => !real.has(entry) && !/:|\[\]$/.test(entry) && !isExcused(entry));
       const lacking = [...real].filter(entry => !fixed.has(entry));
-      assert(!invented.length && !lacking.length, `tests/page/fixtures.js lacks [${lacking}] and invents [${invented}]; mend it, and the page`);
+      assert(!invented.length && !lacking.length, `web/tests/fixtures.js lacks [${lacking}] and invents [${invented}]; mend it, and the page`);
     },
   };
   for await (const line of createInterface({ input: process.stdin })) {

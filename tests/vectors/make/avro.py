@@ -1,6 +1,6 @@
 """Writes ../avro.json: schemas and values drawn at random, as fastavro writes and reads them.
 
-    pip install fastavro && python3 tests/cases/make/avro.py
+    pip install fastavro && python3 tests/vectors/make/avro.py
 
 `json` is what fastavro reads out of `avro`, spelled as docs/reference/payloads.md says. No two branches of a union look alike in JSON.
 """
