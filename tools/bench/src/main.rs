@@ -222,6 +222,22 @@ impl Part {
         Self::PeersTail,
     ];
 
+    /// The parts to run for those named on the command line.
+    fn expand(named: &[Self]) -> Vec<Self> {
+        let mut parts = named.to_vec();
+        if parts.is_empty() {
+            parts.extend(
+                Self::value_variants()
+                    .iter()
+                    .filter(|part| part.is_default()),
+            );
+        } else if parts.contains(&Self::Headline) {
+            parts.retain(|part| !Self::HEADLINE.contains(part));
+            parts.splice(..0, Self::HEADLINE);
+        }
+        parts
+    }
+
     /// Whether it runs if no part is named. `peers-w1` and `peers-w2` have the main rows of W1
     /// and W2, and `batches` has that of W4.
     const fn is_default(self) -> bool {
@@ -281,17 +297,7 @@ fn run(options: &Options) -> Result<()> {
     };
     let mut stage = Bench::new(bootstrap, folder.path(), options)?;
     stage.broker = local;
-    let mut parts = options.parts.clone();
-    if parts.is_empty() {
-        parts.extend(
-            Part::value_variants()
-                .iter()
-                .filter(|part| part.is_default()),
-        );
-    } else if parts.contains(&Part::Headline) {
-        parts.retain(|part| !Part::HEADLINE.contains(part));
-        parts.splice(..0, Part::HEADLINE);
-    }
+    let parts = Part::expand(&options.parts);
     let mut tables = Vec::new();
     let builds = stage.builds();
     let mut tell = |mut table: Table| {
@@ -318,96 +324,7 @@ fn run(options: &Options) -> Result<()> {
     for (part, values) in scenarios {
         stage.values = values;
         stage.records = values.scale(options.records);
-        match part {
-            // Its members are in the list.
-            Part::Headline => {}
-            Part::HttpLimit => {
-                tell(http_limit::throughput(&stage)?);
-                tell(http_limit::latency(&stage)?);
-            }
-            Part::Instructions => tell(instructions::per_record(&stage)?),
-            Part::PeersW1 => tell(headline::none_fails(&stage)?),
-            Part::PeersW2 => tell(headline::tenth_fails(&stage)?),
-            Part::PeersDefaults => tell(headline::compressed(&stage)?),
-            Part::PeersHttp => tell(headline::over_http(&stage)?),
-            Part::PeersTail => tell(headline::with_tail(&stage)?),
-            Part::W1 => tell(throughput::none_fails(&stage)?),
-            Part::W2 => tell(throughput::retried(
-                &stage,
-                "W2: a tenth fail once",
-                load::TENTH,
-            )?),
-            Part::W3 => tell(throughput::retried(&stage, "W3: all fail once", load::ALL)?),
-            Part::W4 => tell(throughput::over_http(&stage)?),
-            Part::W5 => tell(latency::at_rest(&stage)?),
-            Part::Batches => tell(batches::throughput(&stage)?),
-            Part::BatchLatency => tell(batches::at_rest(&stage)?),
-            Part::BatchSqlite => tell(batches::with_sqlite(&stage)?),
-            Part::Park => tell(throughput::parked(&stage)?),
-            Part::Transactions => tell(throughput::by_transaction_size(&stage)?),
-            Part::Tail => {
-                tell(tail::throughput(&stage)?);
-                tell(tail::latency(&stage)?);
-            }
-            Part::HotKey => tell(hot_key::delay(&stage)?),
-            Part::Zipf => tell(zipf::throughput(&stage)?),
-            Part::Memory => tell(memory::peak_rss(&stage)?),
-            Part::Distant => {
-                let (_cluster, mut stage) = distant::start(folder.path(), options)?;
-                stage.values = values;
-                stage.records = values.scale(options.records);
-                tell(throughput::distant(&stage)?);
-                tell(distant::latency(&stage)?);
-            }
-            Part::Idle => tell(idle::cpu(&stage)?),
-            Part::Sources => {
-                tell(sources::throughput(&stage)?);
-                tell(sources::latency(&stage)?);
-                tell(sources::footprint(&stage)?);
-            }
-            Part::Capacity => tell(capacity::of_handlers(&stage)?),
-            Part::Lateness => tell(lateness::of_waiting(&stage)?),
-            Part::Guard => tell(throughput::guarded(&stage)?),
-            Part::GuardKeys => tell(guard_keys::throughput(&stage)?),
-            Part::OffsetGuard => {
-                tell(offset_guard::throughput(&stage)?);
-                tell(offset_guard::memory(&stage)?);
-            }
-            Part::Strict => {
-                tell(strict::throughput(&stage)?);
-                tell(strict::beside_stopped_key(&stage)?);
-            }
-            Part::Avro => tell(throughput::of_avro(&stage)?),
-            Part::Restore => tell(restore::of_keys(&stage)?),
-            Part::Takeover => {
-                tell(takeover::after_kill(&stage, "Takeover")?);
-                let (_cluster, stage) = distant::start(&folder.path().join("takeover"), options)?;
-                tell(takeover::after_kill(&stage, "Takeover, distant brokers")?);
-            }
-            Part::Growth => tell(growth::of_keys(&stage)?),
-            Part::DeadLetters => tell(dead_letters::found(&stage)?),
-            Part::Recovered => tell(dead_letters::none_open(&stage)?),
-            Part::Search => {
-                tell(console::search(&stage)?);
-                tell(console::search_memory(&stage)?);
-            }
-            Part::History => tell(console::history(&stage)?),
-            Part::Expedite => tell(expedite::beside_replay(&stage)?),
-            Part::TenantIsolation => tell(tenants::isolation::latency(&stage)?),
-            Part::TenantOutage => tell(tenants::outage::latency(&stage)?),
-            Part::TenantRetries => {
-                tell(tenants::retries::lateness(&stage)?);
-                tell(tenants::retries::memory(&stage)?);
-            }
-            Part::TenantRates => tell(tenants::rates::of_backlogs(&stage)?),
-            Part::TenantCost => {
-                tell(tenants::cost::throughput(&stage)?);
-                tell(tenants::cost::memory(&stage)?);
-            }
-            Part::Partitions | Part::Workers | Part::Waiting | Part::Tiers => {
-                tell(scale::along(&stage, &axes)?)
-            }
-        }
+        measure(*part, &stage, &axes, options, &mut tell)?;
     }
     if options.output == Output::Json {
         let Options {
@@ -420,6 +337,107 @@ fn run(options: &Options) -> Result<()> {
             "{:#}",
             serde_json::json!({ "records": records, "size": size, "rounds": rounds, "tables": tables })
         );
+    }
+    Ok(())
+}
+
+/// Runs one part, and passes each table to `tell` as soon as it is complete.
+fn measure(
+    part: Part,
+    stage: &Bench,
+    axes: &[Part],
+    options: &Options,
+    mut tell: impl FnMut(Table),
+) -> Result<()> {
+    match part {
+        // Its members are in the list.
+        Part::Headline => {}
+        Part::HttpLimit => {
+            tell(http_limit::throughput(stage)?);
+            tell(http_limit::latency(stage)?);
+        }
+        Part::Instructions => tell(instructions::per_record(stage)?),
+        Part::PeersW1 => tell(headline::none_fails(stage)?),
+        Part::PeersW2 => tell(headline::tenth_fails(stage)?),
+        Part::PeersDefaults => tell(headline::compressed(stage)?),
+        Part::PeersHttp => tell(headline::over_http(stage)?),
+        Part::PeersTail => tell(headline::with_tail(stage)?),
+        Part::W1 => tell(throughput::none_fails(stage)?),
+        Part::W2 => tell(throughput::retried(
+            stage,
+            "W2: a tenth fail once",
+            load::TENTH,
+        )?),
+        Part::W3 => tell(throughput::retried(stage, "W3: all fail once", load::ALL)?),
+        Part::W4 => tell(throughput::over_http(stage)?),
+        Part::W5 => tell(latency::at_rest(stage)?),
+        Part::Batches => tell(batches::throughput(stage)?),
+        Part::BatchLatency => tell(batches::at_rest(stage)?),
+        Part::BatchSqlite => tell(batches::with_sqlite(stage)?),
+        Part::Park => tell(throughput::parked(stage)?),
+        Part::Transactions => tell(throughput::by_transaction_size(stage)?),
+        Part::Tail => {
+            tell(tail::throughput(stage)?);
+            tell(tail::latency(stage)?);
+        }
+        Part::HotKey => tell(hot_key::delay(stage)?),
+        Part::Zipf => tell(zipf::throughput(stage)?),
+        Part::Memory => tell(memory::peak_rss(stage)?),
+        Part::Distant => {
+            let (_cluster, mut far) = distant::start(&stage.folder, options)?;
+            far.values = stage.values;
+            far.records = stage.records;
+            tell(throughput::distant(&far)?);
+            tell(distant::latency(&far)?);
+        }
+        Part::Idle => tell(idle::cpu(stage)?),
+        Part::Sources => {
+            tell(sources::throughput(stage)?);
+            tell(sources::latency(stage)?);
+            tell(sources::footprint(stage)?);
+        }
+        Part::Capacity => tell(capacity::of_handlers(stage)?),
+        Part::Lateness => tell(lateness::of_waiting(stage)?),
+        Part::Guard => tell(throughput::guarded(stage)?),
+        Part::GuardKeys => tell(guard_keys::throughput(stage)?),
+        Part::OffsetGuard => {
+            tell(offset_guard::throughput(stage)?);
+            tell(offset_guard::memory(stage)?);
+        }
+        Part::Strict => {
+            tell(strict::throughput(stage)?);
+            tell(strict::beside_stopped_key(stage)?);
+        }
+        Part::Avro => tell(throughput::of_avro(stage)?),
+        Part::Restore => tell(restore::of_keys(stage)?),
+        Part::Takeover => {
+            tell(takeover::after_kill(stage, "Takeover")?);
+            let (_cluster, far) = distant::start(&stage.folder.join("takeover"), options)?;
+            tell(takeover::after_kill(&far, "Takeover, distant brokers")?);
+        }
+        Part::Growth => tell(growth::of_keys(stage)?),
+        Part::DeadLetters => tell(dead_letters::found(stage)?),
+        Part::Recovered => tell(dead_letters::none_open(stage)?),
+        Part::Search => {
+            tell(console::search(stage)?);
+            tell(console::search_memory(stage)?);
+        }
+        Part::History => tell(console::history(stage)?),
+        Part::Expedite => tell(expedite::beside_replay(stage)?),
+        Part::TenantIsolation => tell(tenants::isolation::latency(stage)?),
+        Part::TenantOutage => tell(tenants::outage::latency(stage)?),
+        Part::TenantRetries => {
+            tell(tenants::retries::lateness(stage)?);
+            tell(tenants::retries::memory(stage)?);
+        }
+        Part::TenantRates => tell(tenants::rates::of_backlogs(stage)?),
+        Part::TenantCost => {
+            tell(tenants::cost::throughput(stage)?);
+            tell(tenants::cost::memory(stage)?);
+        }
+        Part::Partitions | Part::Workers | Part::Waiting | Part::Tiers => {
+            tell(scale::along(stage, axes)?)
+        }
     }
     Ok(())
 }

@@ -159,6 +159,40 @@ impl Shape {
             ..Self::default()
         }
     }
+
+    /// The key and value that follow `handler.`.
+    fn handler_setting(&self) -> String {
+        match (&self.url, self.failing) {
+            (Some(url), _) if self.batch => format!("http = {{ url = {url:?}, batch = {{}} }}"),
+            (Some(url), _) => format!("http.url = {url:?}"),
+            (None, Some(keys)) => {
+                format!(
+                    "passthrough.fail = [{{ key-prefix = {keys:?}, attempts = 1, reason = {REASON:?} }}]"
+                )
+            }
+            (None, None) => "passthrough = {}".to_owned(),
+        }
+    }
+
+    /// These may open another table, so they come last in a pipeline.
+    fn guard_settings(&self) -> String {
+        match self.guard {
+            Guard::Latest => {
+                format!("order = {{ guard = \"latest\", version.header = {VERSION:?} }}")
+            }
+            Guard::InAvro => {
+                let order = "guard = \"latest\", version.avro = \"at\", key.avro = \"buyer.id\", co-partitioned = true";
+                let registry = Stub::start();
+                registry.has(1, load::SCHEMA);
+                format!(
+                    "decode = \"avro\"\norder = {{ {order} }}\n[schema-registry]\nurls = [{:?}]",
+                    registry.url
+                )
+            }
+            Guard::Offset => "order.guard = \"latest\"\norder.version = \"offset\"".to_owned(),
+            Guard::Without => String::new(),
+        }
+    }
 }
 
 impl Bench {
@@ -317,49 +351,82 @@ impl Bench {
         output: &Topic<'_>,
         shape: &Shape,
     ) -> Result<()> {
+        let app = &output.name;
+        let settings = self.pipeline_settings(app, shape);
+        let mut text = self.top_level_settings(app, shape);
+        for (index, Topic { name: source, .. }) in sources.iter().enumerate() {
+            let suffix = if index == 0 {
+                String::new()
+            } else {
+                format!("-{index}")
+            };
+            let source = if shape.has_sources {
+                format!("sources = ['{source}', '{source}.*']\ntopics.partitions = {PARTITIONS}")
+            } else {
+                format!("source = '{source}'")
+            };
+            text += &format!("\n[pipeline.work{suffix}]\n{source}\n{settings}");
+        }
+        std::fs::write(self.folder.join(app), text).context("writing a topology")?;
+        let mut apply = self.command(&["topics", "apply"], output, "127.0.0.1:0");
+        // A slow broker needs longer for thousands of partitions than the command waits.
+        apply_topics(&mut apply, Retry::WhenHinted(TIMEOUT))?;
+        shape
+            .tiers
+            .iter()
+            .try_for_each(|delay| self.wait_for_leaders(&output.tier(delay), output.partitions))
+    }
+
+    /// The part of a topology before its pipelines.
+    fn top_level_settings(&self, app: &str, shape: &Shape) -> String {
+        let budget = shape
+            .memory_budget_mib
+            .map(|mib| format!(r#"memory-budget = "{mib}MiB""#))
+            .unwrap_or_default();
+        let Connection {
+            bootstrap,
+            mut properties,
+        } = self.connection.clone();
+        if let Some(codec) = shape.compression {
+            properties.insert("compression.type".to_owned(), codec.to_owned());
+        }
+        // The level that redrive chooses for JSON under load. The peers use it too.
+        if shape.compression == Some("gzip") {
+            properties.insert("compression.level".to_owned(), "1".to_owned());
+        }
+        let properties: Vec<_> = properties
+            .iter()
+            .map(|(name, value)| format!("kafka.properties.{name:?} = {value:?}"))
+            .collect();
+        let properties = properties.join("\n");
+        let bootstrap: Vec<_> = bootstrap.split(',').collect();
+        format!(
+            r#"edition = 2
+app = "{app}"
+{budget}
+kafka.bootstrap = {bootstrap:?}
+{properties}
+http.listen = {{ env = "LISTEN" }}
+http.admin-listen = {{ env = "ADMIN_LISTEN", default = "off" }}
+"#
+        )
+    }
+
+    /// The keys of a pipeline, apart from its source.
+    fn pipeline_settings(&self, app: &str, shape: &Shape) -> String {
         let Shape {
-            url,
             timeout,
-            batch,
-            failing,
             tiers,
-            guard,
             park,
             workers,
             transaction_records,
             commit_order,
-            compression,
-            memory_budget_mib,
-            has_sources,
             has_output,
             keys,
+            ..
         } = shape;
-        let handler = match (url, failing) {
-            (Some(url), _) if *batch => format!("http = {{ url = {url:?}, batch = {{}} }}"),
-            (Some(url), _) => format!("http.url = {url:?}"),
-            (None, Some(keys)) => {
-                format!(
-                    "passthrough.fail = [{{ key-prefix = {keys:?}, attempts = 1, reason = {REASON:?} }}]"
-                )
-            }
-            (None, None) => "passthrough = {}".to_owned(),
-        };
-        let order = match guard {
-            Guard::Latest => {
-                format!("order = {{ guard = \"latest\", version.header = {VERSION:?} }}")
-            }
-            Guard::InAvro => {
-                let order = "guard = \"latest\", version.avro = \"at\", key.avro = \"buyer.id\", co-partitioned = true";
-                let registry = Stub::start();
-                registry.has(1, load::SCHEMA);
-                format!(
-                    "decode = \"avro\"\norder = {{ {order} }}\n[schema-registry]\nurls = [{:?}]",
-                    registry.url
-                )
-            }
-            Guard::Offset => "order.guard = \"latest\"\norder.version = \"offset\"".to_owned(),
-            Guard::Without => String::new(),
-        };
+        let handler = shape.handler_setting();
+        let order = shape.guard_settings();
         // Workers discover each other five times per session timeout. They need their shares of the
         // limits before records arrive.
         let session = if *workers > 1 {
@@ -383,59 +450,14 @@ impl Bench {
         let transaction_records = transaction_records
             .map(|records| format!("workers.batch = {records}"))
             .unwrap_or_default();
-        let budget = memory_budget_mib
-            .map(|mib| format!(r#"memory-budget = "{mib}MiB""#))
-            .unwrap_or_default();
-        let Connection {
-            bootstrap,
-            mut properties,
-        } = self.connection.clone();
-        if let Some(codec) = *compression {
-            properties.insert("compression.type".to_owned(), codec.to_owned());
-        }
-        // The level that redrive chooses for JSON under load. The peers use it too.
-        if *compression == Some("gzip") {
-            properties.insert("compression.level".to_owned(), "1".to_owned());
-        }
-        let properties: Vec<_> = properties
-            .iter()
-            .map(|(name, value)| format!("kafka.properties.{name:?} = {value:?}"))
-            .collect();
-        let app = &output.name;
         let replication = self.replication;
-        let properties = properties.join("\n");
         let writes = if *has_output {
             format!("output = {app:?}")
         } else {
             String::new()
         };
-        let bootstrap: Vec<_> = bootstrap.split(',').collect();
-        let mut text = format!(
-            r#"edition = 2
-app = "{app}"
-{budget}
-kafka.bootstrap = {bootstrap:?}
-{properties}
-http.listen = {{ env = "LISTEN" }}
-http.admin-listen = {{ env = "ADMIN_LISTEN", default = "off" }}
-"#
-        );
-        for (index, Topic { name: source, .. }) in sources.iter().enumerate() {
-            let suffix = if index == 0 {
-                String::new()
-            } else {
-                format!("-{index}")
-            };
-            let source = if *has_sources {
-                format!("sources = ['{source}', '{source}.*']\ntopics.partitions = {PARTITIONS}")
-            } else {
-                format!("source = '{source}'")
-            };
-            text += &format!(
-                r#"
-[pipeline.work{suffix}]
-{source}
-start = "earliest"
+        format!(
+            r#"start = "earliest"
 {writes}
 handler.{handler}
 {timeout}
@@ -449,15 +471,7 @@ workers.threads = {workers}
 {keys}
 {order}
 "#
-            );
-        }
-        std::fs::write(self.folder.join(app), text).context("writing a topology")?;
-        let mut apply = self.command(&["topics", "apply"], output, "127.0.0.1:0");
-        // A slow broker needs longer for thousands of partitions than the command waits.
-        apply_topics(&mut apply, Retry::WhenHinted(TIMEOUT))?;
-        tiers
-            .iter()
-            .try_for_each(|delay| self.wait_for_leaders(&output.tier(delay), output.partitions))
+        )
     }
 
     /// Starts redrive with the topology that was declared for this output.

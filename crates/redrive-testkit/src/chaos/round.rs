@@ -153,9 +153,8 @@ impl Round<'_> {
         let program = self.subject.program(&stage, self.redrive, &handler.url)?;
         // The seed alone repeats a drawn round.
         let number = if drawn.is_some() { 0 } else { self.number };
-        let group = self.subject.group(&stage);
         let mut groups = stage.copier_groups.clone();
-        groups.push(group.clone());
+        groups.push(self.subject.group(&stage));
         let tools = drawn
             .is_some()
             .then(|| Tools::start(&stage, self.redrive, self.folder));
@@ -190,6 +189,20 @@ impl Round<'_> {
             flow.tick_network(self);
         }
         let took = begun.elapsed();
+        let outcome = self.finish(flow, tools, &stage, &handler, took)?;
+        Ok((outcome, stage))
+    }
+
+    /// Stops the tools and the processes, and audits the records.
+    fn finish(
+        &self,
+        mut flow: RunningRound<'_>,
+        tools: Option<Tools>,
+        stage: &RoundPipeline,
+        handler: &HttpHandler,
+        took: Duration,
+    ) -> Result<Outcome> {
+        let group = self.subject.group(stage);
         let consumer = flow.consumer.take();
         let received = consumer
             .map(|consumer| consumer.finish(|| flow.fleet.tick()))
@@ -198,7 +211,7 @@ impl Round<'_> {
             flow.surprises.extend(tools.finish(|| flow.fleet.tick())?);
         }
         if *self.subject == Subject::Redrive
-            && let Err(error) = to_the_ends(&stage, &group)
+            && let Err(error) = to_the_ends(stage, &group)
         {
             flow.surprises.push(format!("{error:#}"));
         }
@@ -219,18 +232,17 @@ impl Round<'_> {
         done.records = sender.sent();
         let sources = sender.topics.map(|topics| topics.records()).transpose()?;
         let sources = sources.unwrap_or_default();
-        let mut books = AuditResult::close(&stage, &group, &handler, done.records, sources)?;
+        let mut books = AuditResult::close(stage, &group, handler, done.records, sources)?;
         if let Some(received) = received {
             received.audit(&stage.bootstrap, &mut books)?;
         }
-        let outcome = Outcome {
+        Ok(Outcome {
             done,
             books,
             mismatches,
             surprises,
             took,
-        };
-        Ok((outcome, stage))
+        })
     }
 }
 
