@@ -274,8 +274,20 @@ fn a_process_logs_that_the_default_admin_address_is_in_use_and_continues() {
 #[test]
 fn roles_limit_access_and_each_action_or_refusal_has_one_audit_record() {
     let (shop, _worker) = Shop::with(2);
+    assert_what_each_role_sees(&shop);
+    let mut expected = vec!["ada ls obeyed".to_owned(), "ada show obeyed".to_owned()];
+    expected.extend(act_beyond_the_role(&shop));
+    expected.extend(act_within_the_role(&shop));
+    expected.extend(claim_without_a_valid_sign_in(&shop));
+    send_requests_that_are_not_audited(&shop);
+    eventually("the audit is complete", || {
+        shop.audit().len() >= expected.len()
+    });
+    assert_eq!(shop.audit(), expected);
+}
+
+fn assert_what_each_role_sees(shop: &Shop) {
     let case = shop.case(0);
-    let one = json!({ "cases": [shop.case(0)] });
     let views = [
         ("vic", "ticket", json!("T"), 0),
         ("olga", "values", json!(true), 2),
@@ -300,9 +312,11 @@ fn roles_limit_access_and_each_action_or_refusal_has_one_audit_record() {
             );
         }
     }
-    let mut expected = vec!["ada ls obeyed".to_owned(), "ada show obeyed".to_owned()];
+}
 
-    let close = json!({ "filter": one, "as": "wont-fix", "note": "by hand", "yes": true });
+fn act_beyond_the_role(shop: &Shop) -> Vec<String> {
+    let case = shop.case(0);
+    let one = json!({ "cases": [case] });
     let actions = [
         (
             "vic",
@@ -360,6 +374,14 @@ fn roles_limit_access_and_each_action_or_refusal_has_one_audit_record() {
             403,
             "forcing",
         ),
+    ];
+    act(shop, &actions)
+}
+
+fn act_within_the_role(shop: &Shop) -> Vec<String> {
+    let one = json!({ "cases": [shop.case(0)] });
+    let close = json!({ "filter": one, "as": "wont-fix", "note": "by hand", "yes": true });
+    let actions = [
         (
             "olga",
             "dead-letters/replay",
@@ -404,24 +426,34 @@ fn roles_limit_access_and_each_action_or_refusal_has_one_audit_record() {
             "",
         ),
     ];
-    for (who, path, body, wanted, why) in actions {
-        let (status, response) = shop.post(who, path, &body);
+    act(shop, &actions)
+}
+
+/// Sends each request, and checks its status and error. Returns the expected audit records.
+fn act(shop: &Shop, actions: &[(&str, &str, Value, u16, &str)]) -> Vec<String> {
+    let mut expected = Vec::new();
+    for &(who, path, ref body, wanted, why) in actions {
+        let (status, response) = shop.post(who, path, body);
         assert!(
             status == wanted && response["error"].as_str().unwrap_or_default().contains(why),
             "{who} {path} {body}: {status} {response}"
         );
         let action = path.replace("dead-letters/", "").replace("list", "ls");
-        expected.push(format!(
-            "{who} {action} {}",
-            if status == 200 { "obeyed" } else { "refused" }
-        ));
+        let result = if status == 200 { "obeyed" } else { "refused" };
+        expected.push(format!("{who} {action} {result}"));
     }
+    expected
+}
 
+/// Returns the expected audit records.
+fn claim_without_a_valid_sign_in(shop: &Shop) -> Vec<String> {
+    let one = json!({ "cases": [shop.case(0)] });
     let claim = json!({ "filter": one, "yes": true }).to_string();
     let foreign = format!(
         "Cookie: redrive-test={}\r\nOrigin: http://evil.example\r\n",
         token("ada")
     );
+    let mut expected = Vec::new();
     for (headers, wanted, why) in [
         ("", 401, "no token"),
         (
@@ -438,7 +470,13 @@ fn roles_limit_access_and_each_action_or_refusal_has_one_audit_record() {
         );
         expected.push("(unknown) claim refused".to_owned());
     }
+    expected
+}
 
+/// Malformed requests, a dry run and reads.
+fn send_requests_that_are_not_audited(shop: &Shop) {
+    let case = shop.case(0);
+    let one = json!({ "cases": [case] });
     assert_eq!(shop.post("olga", "jobs/a.b/pause", &json!({})).0, 400);
     assert_eq!(shop.post("olga", "jobs/a/pause/more", &json!({})).0, 404);
     assert_eq!(
@@ -446,7 +484,6 @@ fn roles_limit_access_and_each_action_or_refusal_has_one_audit_record() {
         "method-not-allowed"
     );
 
-    // Dry runs and malformed requests are not audited.
     assert_eq!(
         shop.post("olga", "dead-letters/claim", &json!({ "filter": one }))
             .1["matched"],
@@ -476,10 +513,6 @@ fn roles_limit_access_and_each_action_or_refusal_has_one_audit_record() {
         "open"
     );
     assert!(shop.admin.responds_with("/lag", 401, "no token"));
-    eventually("the audit is complete", || {
-        shop.audit().len() >= expected.len()
-    });
-    assert_eq!(shop.audit(), expected);
 }
 
 #[test]

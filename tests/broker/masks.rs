@@ -10,6 +10,7 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 use rdkafka::message::{Header, OwnedHeaders};
+use redrive_topology::model::Pipeline;
 use serde_json::{Value, json};
 
 use self::commands::Commands;
@@ -122,44 +123,8 @@ fn a_masked_value_is_in_no_command_output_export_log_audit_or_api_response() {
         kafka.count(pipeline.dead_letter.name.as_str()) == count
     });
 
-    let mut outputs = Vec::new();
-    let event = format!("{}/0/0", pipeline.source);
-    let case = format!("{}/0/0#1", pipeline.source);
-    for command in [
-        "dlq ls",
-        "dlq ls --show-values",
-        "dlq groups",
-        "dlq export --show-values",
-        &format!("dlq show {case} --show-values"),
-        "dlq replay --all",
-        &format!("trace {event}"),
-    ] {
-        let (code, stdout, stderr) = redrive(&text, &command.split(' ').collect::<Vec<_>>());
-        assert_eq!(code, Some(0), "{command}: {stderr}");
-        outputs.push(stdout + &stderr);
-    }
-    // The web UI has no other source of records than these responses.
-    let headers = format!("Authorization: Bearer {OPERATOR}\r\nContent-Type: application/json\r\n");
-    for (path, body) in [
-        ("list", json!({ "values": true, "rows": 500 })),
-        ("groups", json!({})),
-        ("show", json!({ "case": case, "values": true })),
-    ] {
-        let response = admin.call(
-            &format!(
-                "POST /api/v1/pipelines/{}/dead-letters/{path}",
-                pipeline.name
-            ),
-            &headers,
-            &body.to_string(),
-        );
-        outputs.push(
-            response
-                .filter(|response| response.status == 200)
-                .expect(path)
-                .text,
-        );
-    }
+    let mut outputs = command_outputs(&text, pipeline);
+    outputs.extend(api_responses(&admin, pipeline));
     outputs.extend(["/lag", "/metrics"].map(|path| probes.ask(path).unwrap().text));
     assert_eq!(process.end().code(), Some(0));
     outputs.extend([
@@ -184,6 +149,55 @@ fn a_masked_value_is_in_no_command_output_export_log_audit_or_api_response() {
             "{secret}"
         );
     }
+}
+
+/// The stdout and stderr of each command that shows records.
+fn command_outputs(text: &str, pipeline: &Pipeline) -> Vec<String> {
+    let mut outputs = Vec::new();
+    let event = format!("{}/0/0", pipeline.source);
+    let case = format!("{}/0/0#1", pipeline.source);
+    for command in [
+        "dlq ls",
+        "dlq ls --show-values",
+        "dlq groups",
+        "dlq export --show-values",
+        &format!("dlq show {case} --show-values"),
+        "dlq replay --all",
+        &format!("trace {event}"),
+    ] {
+        let (code, stdout, stderr) = redrive(text, &command.split(' ').collect::<Vec<_>>());
+        assert_eq!(code, Some(0), "{command}: {stderr}");
+        outputs.push(stdout + &stderr);
+    }
+    outputs
+}
+
+/// The web UI has no other source of records than these responses.
+fn api_responses(admin: &Probes, pipeline: &Pipeline) -> Vec<String> {
+    let mut outputs = Vec::new();
+    let case = format!("{}/0/0#1", pipeline.source);
+    let headers = format!("Authorization: Bearer {OPERATOR}\r\nContent-Type: application/json\r\n");
+    for (path, body) in [
+        ("list", json!({ "values": true, "rows": 500 })),
+        ("groups", json!({})),
+        ("show", json!({ "case": case, "values": true })),
+    ] {
+        let response = admin.call(
+            &format!(
+                "POST /api/v1/pipelines/{}/dead-letters/{path}",
+                pipeline.name
+            ),
+            &headers,
+            &body.to_string(),
+        );
+        outputs.push(
+            response
+                .filter(|response| response.status == 200)
+                .expect(path)
+                .text,
+        );
+    }
+    outputs
 }
 
 /// The leaks and other failures of a test, so that one run reports them all.

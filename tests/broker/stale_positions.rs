@@ -114,24 +114,17 @@ fn stale_tasks_resume_by_the_command_they_print_and_repeat_only_the_accepted_ran
     let (process, log) = Binary::run_captured(&text, 0);
     eventually("both tasks print a command", || hints(&probes).len() == 2);
     let commands = hints(&probes);
-    let next = |command: &String| {
+    for command in &commands {
         assert!(
             log.contents().contains(command),
             "{command}\n{}",
             log.contents()
         );
-        let (code, stdout, stderr) = run_command(&text, command);
-        assert_eq!(code, Some(0), "{stdout}{stderr}");
-        let next = stdout
-            .lines()
-            .find_map(|line| line.strip_prefix("next: "))
-            .expect("a next command");
-        // Each command in this test gets its own topology file.
-        let (command, file) = next.split_once(" -f ").expect("it names the file");
-        assert!(file.ends_with(" --yes"), "{next}");
-        format!("{command} --yes")
-    };
-    let confirmed: Vec<String> = commands.iter().map(next).collect();
+    }
+    let confirmed: Vec<String> = commands
+        .iter()
+        .map(|command| confirmation(&text, command))
+        .collect();
     assert!(
         probes.responds_with("/ready", 200, "positions-stale"),
         "a restart would not help"
@@ -153,18 +146,7 @@ fn stale_tasks_resume_by_the_command_they_print_and_repeat_only_the_accepted_ran
         .iter()
         .flat_map(|command| ranges(command))
         .collect();
-    let first = ranges(&commands[0]);
-    let shorter = OffsetRange {
-        to: redrive_core::record::position::Offset(first[0].to.0 - 1),
-        ..first[0].clone()
-    };
-    let wrong = commands[0].replace(&first[0].to_string(), &shorter.to_string());
-    let (code, stdout, stderr) = run_command(&text, &format!("{wrong} --yes"));
-    assert_eq!(code, Some(1), "{stdout}{stderr}");
-    assert!(
-        stdout.contains("refused") && stdout.contains(&commands[0]),
-        "{stdout}"
-    );
+    assert_a_shorter_range_is_refused(&text, &commands[0]);
     assert_eq!(
         outputs(kafka, pipeline),
         before,
@@ -207,4 +189,33 @@ fn stale_tasks_resume_by_the_command_they_print_and_repeat_only_the_accepted_ran
     let mut all = expected;
     all.dedup();
     assert_eq!(all, (0..300).collect::<Vec<_>>(), "none is lost");
+}
+
+/// Runs a printed command as a dry run, and returns the command that applies it.
+fn confirmation(text: &str, command: &str) -> String {
+    let (code, stdout, stderr) = run_command(text, command);
+    assert_eq!(code, Some(0), "{stdout}{stderr}");
+    let next = stdout
+        .lines()
+        .find_map(|line| line.strip_prefix("next: "))
+        .expect("a next command");
+    // Each command in this test gets its own topology file.
+    let (command, file) = next.split_once(" -f ").expect("it names the file");
+    assert!(file.ends_with(" --yes"), "{next}");
+    format!("{command} --yes")
+}
+
+fn assert_a_shorter_range_is_refused(text: &str, command: &str) {
+    let first = ranges(command);
+    let shorter = OffsetRange {
+        to: redrive_core::record::position::Offset(first[0].to.0 - 1),
+        ..first[0].clone()
+    };
+    let wrong = command.replace(&first[0].to_string(), &shorter.to_string());
+    let (code, stdout, stderr) = run_command(text, &format!("{wrong} --yes"));
+    assert_eq!(code, Some(1), "{stdout}{stderr}");
+    assert!(
+        stdout.contains("refused") && stdout.contains(command),
+        "{stdout}"
+    );
 }

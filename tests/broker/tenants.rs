@@ -142,43 +142,8 @@ fn a_paused_tenant_waits_in_kafka_across_a_kill_and_keeps_the_order_of_its_keys(
     await_deferred(&payments, 3);
     assert_eq!((outputs(&payments.pipeline), handler.calls()), (vec![1], 2));
 
-    let typo = "no recent record has this tenant; did you mean `beta`?";
-    for (tenant, is_warned) in [("betta", true), ("beta", false)] {
-        let (_, _, stderr) = redrive(&payments.text, &["pause", "--tenant", tenant]);
-        assert_eq!(stderr.contains(typo), is_warned, "{stderr}");
-        let (_, preview) = admin.call(
-            "olga",
-            &format!("POST {api}/pause"),
-            &json!({ "tenant": tenant }),
-        );
-        assert_eq!(
-            preview["warnings"][0]["message"] == typo,
-            is_warned,
-            "{preview}"
-        );
-    }
-
-    // A committed offset does not make a deferred record look finished.
-    let traced = run(&payments, &["trace", &format!("{source}/0/0")]);
-    assert!(traced.contains("not yet handled: deferred"), "{traced}");
-    let due = admin
-        .call("vic", &format!("POST {api}/due/list"), &none)
-        .1
-        .to_string();
-    let is_due = |offset| due.contains(&format!("{source}/0/{offset}"));
-    assert_eq!(
-        [0, 1, 2, 3, 4].map(is_due),
-        [true, false, true, true, false],
-        "{due}"
-    );
-    let resend = run(
-        &payments,
-        &["resend", "--origin", &format!("{source}/0/0-2")],
-    );
-    assert!(
-        resend.contains("1: the pipeline has not read them yet"),
-        "{resend}"
-    );
+    assert_a_misspelt_tenant_is_warned_of(&payments, &admin, &api);
+    assert_deferred_records_are_unfinished(&payments, &admin, &api);
 
     let series = format!("redrive_tenant_deferred_records{{app=\"{}\"", draft.app);
     eventually("the metrics have the tenants", || {
@@ -224,6 +189,49 @@ fn a_paused_tenant_waits_in_kafka_across_a_kill_and_keeps_the_order_of_its_keys(
     assert_eq!([3, 4].map(is_listed), [true, false], "{letters}");
     await_deferred(&payments, 0);
     assert_eq!(worker.end().code(), Some(0));
+}
+
+fn assert_a_misspelt_tenant_is_warned_of(payments: &TestPipeline, admin: &AdminPort, api: &str) {
+    let typo = "no recent record has this tenant; did you mean `beta`?";
+    for (tenant, is_warned) in [("betta", true), ("beta", false)] {
+        let (_, _, stderr) = redrive(&payments.text, &["pause", "--tenant", tenant]);
+        assert_eq!(stderr.contains(typo), is_warned, "{stderr}");
+        let (_, preview) = admin.call(
+            "olga",
+            &format!("POST {api}/pause"),
+            &json!({ "tenant": tenant }),
+        );
+        assert_eq!(
+            preview["warnings"][0]["message"] == typo,
+            is_warned,
+            "{preview}"
+        );
+    }
+}
+
+/// A committed offset does not make a deferred record look finished.
+fn assert_deferred_records_are_unfinished(payments: &TestPipeline, admin: &AdminPort, api: &str) {
+    let source = &payments.pipeline.source;
+    let traced = run(payments, &["trace", &format!("{source}/0/0")]);
+    assert!(traced.contains("not yet handled: deferred"), "{traced}");
+    let due = admin
+        .call("vic", &format!("POST {api}/due/list"), &json!({}))
+        .1
+        .to_string();
+    let is_due = |offset| due.contains(&format!("{source}/0/{offset}"));
+    assert_eq!(
+        [0, 1, 2, 3, 4].map(is_due),
+        [true, false, true, true, false],
+        "{due}"
+    );
+    let resend = run(
+        payments,
+        &["resend", "--origin", &format!("{source}/0/0-2")],
+    );
+    assert!(
+        resend.contains("1: the pipeline has not read them yet"),
+        "{resend}"
+    );
 }
 
 #[test]

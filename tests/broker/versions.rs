@@ -79,7 +79,23 @@ fn a_gap_is_shown_and_passes_verify_but_a_key_on_two_partitions_fails_it() {
     wait_until_held(&text, KEY, 2);
     wait_until_held(&text, "waits", 1);
 
-    let (code, report) = versions_json(&text, &[KEY, "waits", "nobody"]);
+    assert_the_gaps_are_shown(&text);
+    let (code, stdout, _) = redrive(&text, &["versions", "verify"]);
+    let state = pipeline(&topology).state.name.as_str();
+    assert_eq!(
+        (code, stdout.as_str()),
+        (
+            Some(0),
+            format!("`{state}`: 2 keys, no problems\n").as_str()
+        )
+    );
+    process.end().expect("a graceful shutdown");
+
+    assert_verify_finds_planted_flaws(kafka, &text, state);
+}
+
+fn assert_the_gaps_are_shown(text: &str) {
+    let (code, report) = versions_json(text, &[KEY, "waits", "nobody"]);
     assert_eq!(
         (code, &report["unknown"][0]["key"]),
         (Some(1), &"nobody".into()),
@@ -115,25 +131,16 @@ fn a_gap_is_shown_and_passes_verify_but_a_key_on_two_partitions_fails_it() {
         "the key has state but no applied version"
     );
 
-    let (code, stdout, stderr) = redrive(&text, &["versions", KEY]);
+    let (code, stdout, stderr) = redrive(text, &["versions", KEY]);
     assert_eq!((code, unexpected(&stderr)), (Some(0), None));
     assert!(
         stdout.contains("applied  version 10 at 2") && stdout.contains("of processing time"),
         "{stdout}"
     );
+}
 
-    let (code, stdout, _) = redrive(&text, &["versions", "verify"]);
-    let state = pipeline(&topology).state.name.as_str();
-    assert_eq!(
-        (code, stdout.as_str()),
-        (
-            Some(0),
-            format!("`{state}`: 2 keys, no problems\n").as_str()
-        )
-    );
-    process.end().expect("a graceful shutdown");
-
-    // `verify` also works without a worker, and finds a misplaced key whatever put it there.
+/// `verify` also works without a worker, and finds a misplaced key whatever put it there.
+fn assert_verify_finds_planted_flaws(kafka: &Kafka, text: &str, state: &str) {
     let found = kafka.read(state);
     let entry = found
         .iter()
@@ -150,7 +157,7 @@ fn a_gap_is_shown_and_passes_verify_but_a_key_on_two_partitions_fails_it() {
         Some(elsewhere),
         &[(Some(&held_key(b"other", 1)), Some(b"\xff"))],
     );
-    let (code, report) = versions_json(&text, &["verify"]);
+    let (code, report) = versions_json(text, &["verify"]);
     let kinds: Vec<_> = report["found"]
         .as_array()
         .unwrap()

@@ -32,6 +32,21 @@ fn dead_letters_are_listed_grouped_shown_and_traced() {
     });
     incident.send_dead_letters(70);
 
+    assert_listed_and_grouped(&incident);
+    assert_bad_selections_are_reported(&incident);
+
+    incident.set_failures(NONE_FAILS);
+    incident.run(
+        0,
+        &format!(
+            "dlq replay {} --ticket OPS-1 --replay-id first --yes",
+            incident.case(7, 1)
+        ),
+    );
+    assert_the_recovery_is_shown_and_traced(&incident);
+}
+
+fn assert_listed_and_grouped(incident: &Incident) {
     let listed = incident.run(0, "dlq ls");
     assert_eq!(
         listed
@@ -68,6 +83,9 @@ fn dead_letters_are_listed_grouped_shown_and_traced() {
             .len(),
         1
     );
+}
+
+fn assert_bad_selections_are_reported(incident: &Incident) {
     for command in ["ls", "groups", "export", "claim", "replay"] {
         assert_contains(
             &incident.run(1, &format!("dlq {command} --reason none")),
@@ -82,15 +100,9 @@ fn dead_letters_are_listed_grouped_shown_and_traced() {
         &incident.run(1, &format!("dlq show {}", incident.case(7, 2))),
         &["there is no case"],
     );
+}
 
-    incident.set_failures(NONE_FAILS);
-    incident.run(
-        0,
-        &format!(
-            "dlq replay {} --ticket OPS-1 --replay-id first --yes",
-            incident.case(7, 1)
-        ),
-    );
+fn assert_the_recovery_is_shown_and_traced(incident: &Incident) {
     let shown = incident.run(0, &format!("dlq show {}", incident.case(7, 1)));
     assert_contains(
         &shown,

@@ -5,6 +5,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use rdkafka::message::{Header, OwnedHeaders};
+use redrive_topology::model::Pipeline;
 use serde_json::json;
 
 use super::incident::{lines, spawn, states};
@@ -99,6 +100,13 @@ fn no_dead_letter_is_lost_or_recovered_twice_when_replays_and_workers_are_killed
     assert!(replays.iter_mut().all(|replay| replay.wait().success()));
     assert!(workers.into_iter().all(|worker| worker.end().success()));
 
+    assert_one_output_each(kafka, &pipeline, texts);
+    assert_eq!(states(&text), json!({ "recovered": count }));
+    assert_the_jobs_count_their_copies(kafka, &pipeline, &text, &ids, count);
+}
+
+fn assert_one_output_each(kafka: &Kafka, pipeline: &Pipeline, texts: Vec<String>) {
+    let count = texts.len();
     let mut outputs: Vec<_> = kafka
         .read(pipeline.output.as_ref().unwrap().as_str())
         .into_iter()
@@ -115,11 +123,20 @@ fn no_dead_letter_is_lost_or_recovered_twice_when_replays_and_workers_are_killed
         "{} outputs of {count} dead letters",
         outputs.len()
     );
-    assert_eq!(states(&text), json!({ "recovered": count }));
+}
+
+/// Together, the jobs must have recovered `count` dead letters.
+fn assert_the_jobs_count_their_copies(
+    kafka: &Kafka,
+    pipeline: &Pipeline,
+    text: &str,
+    ids: &[String],
+    count: usize,
+) {
     let copies = kafka.read(pipeline.replay.name.as_str());
     let mut recovered = 0;
-    for id in &ids {
-        let job = lines(&text, 0, &format!("dlq jobs show {id}")).remove(0);
+    for id in ids {
+        let job = lines(text, 0, &format!("dlq jobs show {id}")).remove(0);
         let cases: Vec<_> = copies
             .iter()
             .filter(|copy| copy.text("redrive-replay-id") == *id)
@@ -130,7 +147,7 @@ fn no_dead_letter_is_lost_or_recovered_twice_when_replays_and_workers_are_killed
             "{} copies: {job}",
             cases.len()
         );
-        let of_it = lines(&text, 0, &format!("dlq export --replayed-by {id}")).len();
+        let of_it = lines(text, 0, &format!("dlq export --replayed-by {id}")).len();
         assert!(
             job["results"]["recovered"] == of_it
                 && job["results"]["dropped"].as_u64().unwrap_or(0)

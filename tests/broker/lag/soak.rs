@@ -26,6 +26,8 @@ const PARTITIONS: i32 = 4;
 const UNDECODABLE: i64 = 1_000;
 /// The window of the forecast's rates, in milliseconds.
 const WINDOW: i64 = 10_000;
+/// How long the backlog grows, in milliseconds.
+const GROWTH: i64 = 60_000;
 
 /// The number of records sent and of handler calls, by time.
 struct Observations(BTreeMap<i64, (i64, i64)>);
@@ -114,7 +116,6 @@ fn is_near(found: f64, expected: i64, part: f64) -> bool {
 #[test]
 fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
     let rate = 1_000;
-    let lasts = 60_000;
     let kafka = Kafka::shared();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let handler = runtime
@@ -141,7 +142,7 @@ fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
     let mut samples = [Samples::new(), Samples::new()];
     let mut step = |asked: &[&Served]| {
         // Arrivals stop eventually, so that the backlog also drains on a slow machine.
-        while sent < (now() - began).min(lasts * 5 / 2) * 2 * rate / 1_000 {
+        while sent < (now() - began).min(GROWTH * 5 / 2) * 2 * rate / 1_000 {
             let key = sent.to_string();
             let value = if sent == UNDECODABLE { "{" } else { "{}" };
             writer
@@ -167,7 +168,7 @@ fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
         sent - calls
     };
     eventually("the backlog has grown", || {
-        step(&[&worker]) > 0 && now() >= began + lasts
+        step(&[&worker]) > 0 && now() >= began + GROWTH
     });
     worker
         .process
@@ -194,16 +195,30 @@ fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
     page.latest();
     let [of_worker, of_page] = samples;
     seen.assert_matches(&of_worker, test.source());
+    assert_the_drain_was_forecast(&of_worker, &of_page, began, raised..drained);
+}
+
+/// The backlog grew from `began`, and drained during `drain`.
+fn assert_the_drain_was_forecast(
+    of_worker: &Samples,
+    of_page: &Samples,
+    began: i64,
+    drain: Range<i64>,
+) {
+    let Range {
+        start: raised,
+        end: drained,
+    } = drain;
     let most = of_worker
         .values()
         .map(|sample| sample.total("due"))
         .max()
         .unwrap();
     // Forecasts are whole seconds, which is too coarse for the last ones.
-    let until = drained - lasts / 4;
+    let until = drained - GROWTH / 4;
     let actual = |sample: &Sample| -sample.since(drained);
-    let early = median(forecasts(&of_page, raised..until, actual));
-    let settled = forecasts(&of_worker, raised + WINDOW + 3_000..until, actual);
+    let early = median(forecasts(of_page, raised..until, actual));
+    let settled = forecasts(of_worker, raised + WINDOW + 3_000..until, actual);
 
     println!(
         "{most} were due at most, and drained in {} ms",
@@ -213,7 +228,7 @@ fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
         "forecast / actual drain time: {early:.2?} for the web UI, {settled:.2?} for the worker"
     );
     assert_eq!(
-        median(forecasts(&of_worker, began + lasts / 3..raised, actual))
+        median(forecasts(of_worker, began + GROWTH / 3..raised, actual))
             .filter(|ratio| ratio.is_finite()),
         None,
         "a growing backlog has no drain forecast"

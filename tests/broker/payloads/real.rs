@@ -1,6 +1,7 @@
 //! The main decode and encode paths, with a real schema registry.
 
 use rdkafka::message::{Header, OwnedHeaders};
+use redrive_topology::model::Pipeline;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
@@ -135,6 +136,17 @@ fn avro_is_ordered_handled_as_json_encoded_as_avro_and_copied_unchanged() {
             .iter()
             .all(|(name, _)| name != "__value_schema_id")
     );
+    assert_called_with_json(&handler, id);
+    let copy = kafka.read(pipeline.tiers[0].topic.name.as_str()).remove(0);
+    assert_eq!(
+        (copy.value.as_ref(), copy.number("redrive-schema-id")),
+        (Some(&values[2]), id.into())
+    );
+    assert_dead_letters_are_unchanged(&pipeline, &values[3..], id);
+    assert_shown_as_masked_json(&text, &pipeline);
+}
+
+fn assert_called_with_json(handler: &Server, id: u32) {
     let call = handler
         .seen()
         .into_iter()
@@ -155,11 +167,9 @@ fn avro_is_ordered_handled_as_json_encoded_as_avro_and_copied_unchanged() {
         call_headers,
         ["application/json", "9", "{%22shop%22:3}", &id.to_string()]
     );
-    let copy = kafka.read(pipeline.tiers[0].topic.name.as_str()).remove(0);
-    assert_eq!(
-        (copy.value.as_ref(), copy.number("redrive-schema-id")),
-        (Some(&values[2]), id.into())
-    );
+}
+
+fn assert_dead_letters_are_unchanged(pipeline: &Pipeline, values: &[Vec<u8>], id: u32) {
     let mut letters = at_least(4, pipeline.dead_letter.name.as_str());
     letters.sort_by_key(|letter| letter.number("redrive-origin-offset"));
     let reasons = [
@@ -168,7 +178,7 @@ fn avro_is_ordered_handled_as_json_encoded_as_avro_and_copied_unchanged() {
         ("decode-failed", id),
         ("unknown-schema", 999_999),
     ];
-    for ((letter, value), (reason, id)) in letters.iter().zip(&values[3..]).zip(reasons) {
+    for ((letter, value), (reason, id)) in letters.iter().zip(values).zip(reasons) {
         assert_eq!(
             (letter.value.as_ref(), letter.number("redrive-schema-id")),
             (Some(value), id.into())
@@ -179,10 +189,12 @@ fn avro_is_ordered_handled_as_json_encoded_as_avro_and_copied_unchanged() {
             "{letter:?}"
         );
     }
+}
 
+fn assert_shown_as_masked_json(text: &str, pipeline: &Pipeline) {
     let show = |flags: &str| {
         ends(
-            &text,
+            text,
             0,
             &format!("dlq show {}/0/3#1{flags}", pipeline.source),
         )
