@@ -153,6 +153,8 @@ pub(crate) enum EffectStatus {
     NotAdmitted,
     /// It has passed the guard. It was not called, or the handler has rejected it permanently.
     NoEffect,
+    /// As `NoEffect`, but an earlier owner may have called it.
+    Inherited,
     /// The handler may have applied it, or will be called with it again.
     MayBeApplied,
 }

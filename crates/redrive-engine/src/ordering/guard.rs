@@ -121,7 +121,7 @@ pub(super) fn evaluate(
             pending.in_sequence = is_contiguous;
             pending.effect_status =
                 if Some(input::offset(&pending.envelope)) < possible_duplicates_end {
-                    EffectStatus::MayBeApplied
+                    EffectStatus::Inherited
                 } else {
                     EffectStatus::NoEffect
                 };

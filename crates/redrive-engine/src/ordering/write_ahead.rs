@@ -153,11 +153,16 @@ pub(super) fn on_settled(
     match effect_status {
         EffectStatus::NotAdmitted if settled.effect.is_some() => store.attempts.lower(record),
         EffectStatus::NotAdmitted => {}
-        EffectStatus::MayBeApplied if !settled.is_filtered => {
+        // It counts as inherited again when it is loaded. As the floor, it could be committed before
+        // the successes that precede it, and the next owner would drop those as stale.
+        EffectStatus::Inherited if settled.fate == Disposition::Defer => {
+            store.attempts.revert_version(record)
+        }
+        EffectStatus::Inherited | EffectStatus::MayBeApplied if !settled.is_filtered => {
             store.attempts.keep_staged_version(key);
             store.attempts.raise(record);
         }
-        EffectStatus::NoEffect | EffectStatus::MayBeApplied => {
+        EffectStatus::NoEffect | EffectStatus::Inherited | EffectStatus::MayBeApplied => {
             store.attempts.revert_version(record)
         }
     }
