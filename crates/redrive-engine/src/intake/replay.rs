@@ -85,6 +85,8 @@ pub(super) fn decode(
     };
     match reservation {
         Reservation::Granted => {}
+        // The change may have dropped an earlier replay whose call a crash had left without a result.
+        Reservation::GrantedAfterChange => envelope.life.in_doubt |= cx.policy.verifies(),
         Reservation::Undecided => return Admission::poll_again(record),
         Reservation::InProgress => return Admission::withdrawn(envelope.into()),
         Reservation::Denied => {

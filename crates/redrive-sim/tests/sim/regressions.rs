@@ -321,4 +321,8 @@ pub(super) const LONG_SEEDS: &[u64] = &[
     4_044_013_554,
     // The replay of a cancelled record passed an earlier one that a new owner had not read again.
     4_044_014_809,
+    // A replay was called, and dropped after a crash. The next replay of its case was not verified.
+    2_000_007_314,
+    // The version of a deferred record was stored as attempted before the success that preceded it.
+    2_000_007_385,
 ];

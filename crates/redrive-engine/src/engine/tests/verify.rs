@@ -1,10 +1,13 @@
 //! Unknown outcomes: after a call without a result, and after a crash.
 
+use super::cases::{CLAIM, change, close, refusal, request, with_dead_letter};
 use super::deployment::*;
 use super::guard_fixture::{GuardFixture, contiguous, echo, versioned};
+use super::replay::{results, send};
 use super::*;
 use redrive_core::config::policy::UnknownOutcome;
 use redrive_core::failure::outcome::VerifyResult::{self, NotApplied, Pending};
+use redrive_core::operator::case::Change;
 
 fn verifying(executions: u32) -> Deployment {
     let mut policy = Policy {
@@ -252,5 +255,40 @@ fn an_applied_record_is_not_a_poison_pill_unless_verifying_it_crashes() {
         deployment.findings = [VerifyResult::Applied(done())].into();
         deployment.run(100);
         assert_eq!(deployment.to(target).len(), 1);
+    }
+}
+
+fn verifying_with_dead_letter() -> Deployment {
+    with_dead_letter(Policy {
+        unknown: UnknownOutcome::Verify,
+        ..policy(&[5])
+    })
+}
+
+#[test]
+fn a_replay_of_an_unchanged_case_is_not_verified() {
+    let mut deployment = verifying_with_dead_letter();
+    send(&mut deployment, "a", &[]);
+    assert_eq!(call_trace(&deployment.run(200)), "x1");
+}
+
+#[test]
+fn a_call_whose_replay_is_dropped_after_a_crash_is_verified_by_the_next_replay() {
+    for (interruption, next) in [(close(), Change::Reopen), (CLAIM, Change::Release)] {
+        let mut deployment = verifying_with_dead_letter();
+        deployment.takes = 1_000;
+        send(&mut deployment, "a", &[("operator", "bob")]);
+        assert_eq!(call_trace(&deployment.run(200)), "x1");
+        deployment.restart();
+        deployment.append(P, Lane::Control, request(0, "ada", change(1, interruption)));
+        deployment.run(200);
+        assert_eq!(results(&deployment.written, "a"), ["dropped"]);
+
+        assert_eq!(refusal(&mut deployment, "ada", change(2, next)), None);
+        deployment.restart_gracefully();
+        deployment.findings = [VerifyResult::Applied(done())].into();
+        send(&mut deployment, "b", &[]);
+        assert_eq!(call_trace(&deployment.run(5_000)), "?1");
+        assert_eq!(results(&deployment.written, "b"), ["recovered"]);
     }
 }

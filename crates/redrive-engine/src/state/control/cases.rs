@@ -50,6 +50,8 @@ pub(crate) struct SeenCase<'a> {
 /// Whether a replay may go ahead.
 pub(crate) enum Reservation {
     Granted,
+    /// Granted, but an operator has changed the case since it was opened.
+    GrantedAfterChange,
     /// The cases are not loaded, or a change of this case is not committed.
     Undecided,
     /// Another replay of the case has not ended.
@@ -136,12 +138,17 @@ impl Control {
             })
         };
         let state = index.case(&id).map(|case| case.state_at(now));
+        let is_changed = !is_import && index.case(&id).is_some_and(|case| case.version > 1);
         match self.cases.replaying.get(&id) {
             // Whether the other one is the same record shows once it is committed.
             Some(_) if is_import => Reservation::Undecided,
             None if is_free => {
                 self.cases.replaying.insert(id, offset);
-                Reservation::Granted
+                if is_changed {
+                    Reservation::GrantedAfterChange
+                } else {
+                    Reservation::Granted
+                }
             }
             None if state != Some(State::Replaying) => Reservation::Denied,
             Some(_) | None => Reservation::InProgress,
