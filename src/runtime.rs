@@ -23,7 +23,7 @@ use redrive_ops::http::health::Health;
 use redrive_ops::lag::cache::HeartbeatCache;
 use redrive_ops::lag::tenants::NameVisibility;
 use redrive_telemetry::Telemetry;
-use redrive_telemetry::event::TopicWarning;
+use redrive_telemetry::event;
 use redrive_telemetry::metrics::Metrics;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{HttpOptions, Topology};
@@ -134,11 +134,7 @@ pub(crate) fn run_with(
     // Advice on production settings does not apply to the temporary broker of `redrive dev`.
     if observations.is_none() {
         for warning in &verified.warnings {
-            TopicWarning {
-                topic: &warning.topic,
-                detail: &warning.text,
-            }
-            .tell();
+            event::process::topic_warning(&warning.topic, &warning.text);
         }
     }
     verified

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use redrive_telemetry::event::{BudgetOrigin, MemoryBudgeted};
+use redrive_telemetry::event::memory::{BudgetOrigin, MemoryBudgeted};
 use redrive_topology::model::Topology;
 
 mod cgroup;

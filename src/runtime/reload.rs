@@ -8,7 +8,7 @@ use signal_hook::iterator::{Handle, Signals};
 
 use crate::runtime::limits::LimitDistributor;
 use crate::runtime::panic::AbortOnPanic;
-use redrive_telemetry::event::Reloaded;
+use redrive_telemetry::event;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::diagnostic::Diagnostics;
 use redrive_topology::environment::Environment;
@@ -67,7 +67,7 @@ impl Reload {
                 for _ in self.signals.forever() {
                     match (self.load)() {
                         Ok(newer) => apply(&running, &newer, &distributor),
-                        Err(diagnostics) => Reloaded::Refused(&diagnostics).tell(),
+                        Err(diagnostics) => event::limits::reload_refused(&diagnostics),
                     }
                 }
             })?;
@@ -91,11 +91,8 @@ fn apply(running: &Topology, newer: &Topology, distributor: &LimitDistributor) {
     let configs: Vec<_> = pipelines
         .map(|pipeline| PipelineConfig::of(newer, pipeline))
         .collect();
-    Reloaded::Read {
-        limited: distributor.limit(&configs),
-        needs_restart: running.needs_restart_for(newer),
-    }
-    .tell();
+    let limited = distributor.limit(&configs);
+    event::limits::reloaded(&limited, &running.needs_restart_for(newer));
 }
 
 /// Stops the reload thread when dropped.

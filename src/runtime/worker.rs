@@ -40,10 +40,8 @@ use redrive_kafka::task_reader::held_reader::HeldReader;
 use redrive_kafka::transaction::{TransactorError, TransactorSettings};
 use redrive_ops::lag::warning::hung_calls;
 use redrive_telemetry::blocked::unread;
-use redrive_telemetry::event::{
-    ExpiryScanFailed, FatalError, IdsRepeat, LanePastLogEnd, LaneTopicRecreated, MembershipEnded,
-    StatsSampled, TaskRestoreStalled, TearResult, TransactionTorn,
-};
+use redrive_telemetry::event;
+use redrive_telemetry::event::transaction::TearResult;
 
 pub(crate) mod calls;
 pub(crate) mod decoder;
@@ -150,7 +148,7 @@ impl WorkerLoop {
             }
             Err(error) => {
                 let detail = &error.to_string();
-                self.reporter.emit(FatalError { detail });
+                event::worker::fatal_error(self.reporter.telemetry(), detail);
                 Err(error)
             }
         }
@@ -217,10 +215,8 @@ impl WorkerLoop {
     fn sample(&mut self, now: Now) {
         let mut stats = self.engine.stats(now);
         self.reporter.record_calls(std::mem::take(&mut stats.calls));
-        self.reporter.emit(StatsSampled {
-            stats: &stats,
-            prefetched: self.fetcher.sample_prefetch(),
-        });
+        let prefetched = self.fetcher.sample_prefetch();
+        event::limits::stats_sampled(self.reporter.telemetry(), &stats, prefetched);
         let policy = &self.settings.pipeline.policy;
         let hung = hung_calls(
             self.calls.ages(now.mono),
@@ -436,7 +432,7 @@ impl WorkerLoop {
             } => {
                 for detail in &unchecked {
                     let result = TearResult::Unchecked;
-                    self.reporter.emit(TransactionTorn { result, detail });
+                    event::transaction::torn(self.reporter.telemetry(), result, detail);
                 }
                 self.transactions
                     .restore(task.partition, task.epoch, history);
@@ -491,8 +487,7 @@ impl WorkerLoop {
                 }
             }
             BackgroundResult::ExpiryScanFailed { partition, detail } => {
-                let detail = &detail;
-                self.reporter.emit(ExpiryScanFailed { partition, detail });
+                event::state::expiry_scan_failed(self.reporter.telemetry(), partition, &detail);
             }
             BackgroundResult::TooFewPartitions { partition, detail } => {
                 self.reporter.too_few_partitions(partition, &detail);
@@ -502,12 +497,7 @@ impl WorkerLoop {
             }
             BackgroundResult::BehindEnd { id, next, end } => {
                 let LaneId { partition, lane } = id;
-                self.reporter.emit(LanePastLogEnd {
-                    partition,
-                    lane,
-                    next,
-                    end,
-                });
+                event::task::past_log_end(self.reporter.telemetry(), partition, lane, next, end);
                 if self.fetcher.position(id).is_some() {
                     self.membership.request_restart(partition);
                 } else {
@@ -538,8 +528,7 @@ impl WorkerLoop {
             BackgroundResult::Recreated { .. } => self.inputs.push_back(Input::TopicRecreated),
             BackgroundResult::Restores(progress) => self.reporter.restore_progress(progress),
             BackgroundResult::Waits { partition, detail } => {
-                let detail = &detail;
-                self.reporter.emit(TaskRestoreStalled { partition, detail });
+                event::task::restore_stalled(self.reporter.telemetry(), partition, &detail);
             }
             BackgroundResult::NoBroker { detail } => self.on_outage(&detail),
             BackgroundResult::Broker => {
@@ -590,14 +579,10 @@ impl WorkerLoop {
         if self.engine.config().ids_are_offsets()
             && recreated.iter().any(|(id, _)| id.lane == Lane::Source)
         {
-            self.reporter.emit(IdsRepeat { partition });
+            event::lane::ids_repeat(self.reporter.telemetry(), partition);
         }
         for (LaneId { partition, lane }, left) in recreated {
-            self.reporter.emit(LaneTopicRecreated {
-                partition,
-                lane,
-                left,
-            });
+            event::lane::topic_recreated(self.reporter.telemetry(), partition, lane, left);
         }
         for (loss, count) in losses {
             self.reporter.records_lost(loss, count);
@@ -689,7 +674,7 @@ impl WorkerLoop {
                 fail_point!(Lost);
                 if let Some(cause) = self.fetcher.source().take_membership_end() {
                     let cause = &cause.to_string();
-                    self.reporter.emit(MembershipEnded { cause });
+                    event::worker::membership_ended(self.reporter.telemetry(), cause);
                 }
                 self.reporter.lost(&partitions);
                 for partition in &partitions {

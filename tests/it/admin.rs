@@ -20,11 +20,9 @@ use redrive_ops::http::operations::Operations;
 use redrive_ops::http::{Listener, Sources, listen};
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::blocked::BlockedBy;
-use redrive_telemetry::event::{
-    BrokerReachable, BrokersUnreachable, EngineReported, ExecutionEnded, ExecutionStarted,
-    FatesCommitted, ProducerRecreated, Rebalance, RebalanceSeen, RecordsFetched, RecordsLost,
-    RecreateCause, TaskLeft, TaskRestored, TaskState, TasksCounted, TimePassed, TransactionEnded,
-};
+use redrive_telemetry::event;
+use redrive_telemetry::event::task::{Rebalance, TaskState};
+use redrive_telemetry::event::transaction::RecreateCause;
 use redrive_telemetry::metrics::Metrics;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{AdminListen, HandlerSpec, Passthrough, Topology};
@@ -209,8 +207,9 @@ fn fates_are_counted_by_lane_class_and_reason() {
     let telemetry = telemetry(&metrics);
     let fate = |lane, fate, count| ((Partition(3), lane, fate), count);
     let tier = Lane::Tier(TierIndex(0));
-    telemetry.emit(FatesCommitted {
-        counts: &FateCounts::from([
+    event::report::committed(
+        &telemetry,
+        &FateCounts::from([
             fate(Lane::Source, Fate::Emit, 7),
             fate(
                 Lane::Source,
@@ -229,8 +228,8 @@ fn fates_are_counted_by_lane_class_and_reason() {
                 5,
             ),
         ]),
-        now: at(1),
-    });
+        at(1),
+    );
     let text = metrics.text();
     for (series, expected) in [
         (
@@ -289,18 +288,9 @@ fn calls_and_transactions_are_counted_and_timed() {
     let mut delivery = delivery(envelope(Some(b"abc")));
     delivery.lateness = Some(Duration::from_millis(20));
     let took = Duration::from_millis(3);
-    telemetry.emit(RecordsFetched {
-        lane: Lane::Source,
-        bytes: 120,
-    });
-    telemetry.emit(ExecutionStarted {
-        delivery: &delivery,
-    });
-    telemetry.emit(ExecutionEnded {
-        delivery: &delivery,
-        outcome: &Outcome::done(),
-        took,
-    });
+    event::task::fetched(&telemetry, Lane::Source, 120);
+    event::delivery::started(&telemetry, &delivery);
+    event::delivery::ended(&telemetry, &delivery, &Outcome::done(), took);
     let cause = AbortCause::Transient {
         detail: "coordinator moved".into(),
     };
@@ -314,16 +304,9 @@ fn calls_and_transactions_are_counted_and_timed() {
         },
         TransactionResult::Unknown,
     ] {
-        telemetry.emit(TransactionEnded {
-            result: &result,
-            records: 12,
-            took,
-        });
+        event::transaction::ended(&telemetry, &result, 12, took);
     }
-    telemetry.emit(ProducerRecreated {
-        cause: RecreateCause::Fenced,
-        detail: "fenced",
-    });
+    event::transaction::producer_recreated(&telemetry, RecreateCause::Fenced, "fenced");
     let text = metrics.text();
     let place = "app=\"shop\"";
     for (series, expected) in [
@@ -382,12 +365,9 @@ fn calls_and_transactions_are_counted_and_timed() {
 fn partition_metrics_are_removed_with_the_partition() {
     let metrics = Metrics::new("shop");
     let telemetry = telemetry(&metrics);
-    let lost = |partition| RecordsLost {
-        partition,
-        lane: Lane::Tier(TierIndex(0)),
-        from: Offset(10),
-        to: Offset(25),
-        count: 15,
+    let lost = |partition| {
+        let lane = Lane::Tier(TierIndex(0));
+        event::task::records_lost(&telemetry, partition, lane, Offset(10)..Offset(25), 15);
     };
     let series = |partition: i32| {
         let labels = format!("lane=\"retry.5s\",partition=\"{partition}\",pipeline=\"payments\"");
@@ -396,12 +376,10 @@ fn partition_metrics_are_removed_with_the_partition() {
             &format!("redrive_lost_records_total{{app=\"shop\",{labels}}}"),
         )
     };
-    telemetry.emit(lost(Partition(3)));
-    telemetry.emit(lost(Partition(4)));
+    lost(Partition(3));
+    lost(Partition(4));
     assert_eq!((series(3), series(4)), (Some(15.0), Some(15.0)));
-    telemetry.emit(TaskLeft {
-        partition: Partition(3),
-    });
+    event::task::left(&telemetry, Partition(3));
     assert_eq!((series(3), series(4)), (None, Some(15.0)));
 }
 
@@ -416,18 +394,9 @@ fn tasks_are_counted_over_all_workers_and_without_those_that_ended() {
             "redrive_tasks{app=\"shop\",pipeline=\"payments\",state=\"running\"}",
         )
     };
-    first.emit(TasksCounted {
-        state: TaskState::Running,
-        count: 3,
-    });
-    second.emit(TasksCounted {
-        state: TaskState::Running,
-        count: 2,
-    });
-    first.emit(TasksCounted {
-        state: TaskState::Running,
-        count: 4,
-    });
+    event::task::counted(&first, TaskState::Running, 3);
+    event::task::counted(&second, TaskState::Running, 2);
+    event::task::counted(&first, TaskState::Running, 4);
     assert_eq!(running(), Some(6.0));
     drop(first);
     assert_eq!(running(), Some(2.0));
@@ -438,14 +407,8 @@ fn task_lifecycle_events_and_blocks_are_counted() {
     let metrics = Metrics::new("shop");
     let telemetry = telemetry(&metrics);
     let partitions = vec![Partition(3)];
-    telemetry.emit(RebalanceSeen {
-        kind: Rebalance::Assigned,
-        partitions: &partitions,
-    });
-    telemetry.emit(TaskRestored {
-        partition: Partition(3),
-        took: Duration::from_millis(40),
-    });
+    event::task::rebalance(&telemetry, Rebalance::Assigned, &partitions);
+    event::task::restored(&telemetry, Partition(3), Duration::from_millis(40));
     let target = Target::DeadLetter;
     let detail = "unknown topic".to_owned();
     let report = Report::Blocked {
@@ -454,34 +417,22 @@ fn task_lifecycle_events_and_blocks_are_counted() {
         target,
         detail,
     };
-    telemetry.emit(EngineReported {
-        report: &report,
-        now: at(10),
-    });
-    telemetry.emit(BrokersUnreachable {
-        detail: "all brokers down",
-        now: at(12),
-    });
-    telemetry.emit(TimePassed { now: at(14) });
-    telemetry.emit(BrokerReachable { now: at(15) });
+    event::report::reported(&telemetry, &report, at(10));
+    event::worker::brokers_unreachable(&telemetry, "all brokers down", at(12));
+    event::worker::time_passed(&telemetry, at(14));
+    event::worker::broker_reachable(&telemetry, at(15));
     let report = Report::Unblocked {
         part: Part::Records,
         partitions,
         target,
     };
-    telemetry.emit(EngineReported {
-        report: &report,
-        now: at(20),
-    });
-    telemetry.emit(TimePassed { now: at(99) });
+    event::report::reported(&telemetry, &report, at(20));
+    event::worker::time_passed(&telemetry, at(99));
     let breach = Breach {
         id: InvariantId::R3,
         detail: "1 ms early".into(),
     };
-    telemetry.emit(EngineReported {
-        report: &Report::InvariantViolated(breach),
-        now: at(99),
-    });
+    event::report::reported(&telemetry, &Report::InvariantViolated(breach), at(99));
     let text = metrics.text();
     for (series, expected) in [
         (

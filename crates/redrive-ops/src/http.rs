@@ -24,7 +24,7 @@ use crate::http::health::Health;
 use crate::http::probe::Verdict;
 use crate::lag::Feed;
 use redrive_core::time::Monotonic;
-use redrive_telemetry::event::ReadinessProbed;
+use redrive_telemetry::event;
 use redrive_telemetry::metrics::Metrics;
 
 mod console;
@@ -180,7 +180,7 @@ async fn process_metrics(State(sources): State<Sources>) -> Response {
 fn of_process(sources: &Sources) -> Vec<u8> {
     if sources.health.worker(0).is_some() {
         let ready = probe::ready_for_records(&sources.health, (sources.now)()).is_good();
-        ReadinessProbed { ready }.tell(&sources.metrics);
+        event::process::readiness_probed(&sources.metrics, ready);
     }
     sources.metrics.text().into_bytes()
 }

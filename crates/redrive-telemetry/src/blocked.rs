@@ -65,25 +65,13 @@ impl BlockedBy {
         Self::Registry,
     ];
 
-    /// Returns the index in [`BlockedBy::ALL`].
+    /// Returns a number that no other cause has, below the length of [`BlockedBy::ALL`].
+    #[expect(
+        clippy::as_conversions,
+        reason = "the discriminant of a fieldless enum"
+    )]
     pub const fn index(self) -> usize {
-        match self {
-            Self::Output => 0,
-            Self::Tier => 1,
-            Self::DeadLetter => 2,
-            Self::State => 3,
-            Self::Cases => 4,
-            Self::Audit => 5,
-            Self::Source => 6,
-            Self::PositionsStale => 7,
-            Self::Partitions => 8,
-            Self::Broker => 9,
-            Self::MemberName => 10,
-            Self::StaleOutput => 11,
-            Self::Held => 12,
-            Self::StateUnusable => 13,
-            Self::Registry => 14,
-        }
+        self as usize
     }
 
     /// Returns the label used in metrics and logs.

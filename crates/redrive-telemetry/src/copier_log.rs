@@ -9,7 +9,7 @@ use std::time::Duration;
 use tracing::{debug, error, info, warn};
 
 use crate::Telemetry;
-use crate::event::{TearResult, TransactionTorn};
+use crate::event::transaction::{self, TearResult};
 use redrive_core::record::class::Reason;
 use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
 use redrive_core::time::Monotonic;
@@ -82,7 +82,7 @@ impl CopierLog {
     }
 
     pub fn torn(&self, result: TearResult, detail: &str) {
-        self.telemetry.emit(TransactionTorn { result, detail });
+        transaction::torn(&self.telemetry, result, detail);
     }
 
     pub fn list_refused(&self, bytes: usize) {

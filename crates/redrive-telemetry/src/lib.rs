@@ -1,8 +1,7 @@
 //! Logs, metrics and spans.
 //!
-//! This crate defines the metric names, log messages and log fields. Other crates pass an event
-//! from [`event`] to [`Telemetry::emit`], which both logs and counts it. Telemetry never affects
-//! processing.
+//! This crate defines the metric names, log messages and log fields. Other crates call a function of
+//! [`event`], which both logs and counts. Telemetry never affects processing.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -98,11 +97,6 @@ impl Telemetry {
         }
     }
 
-    /// Logs the event and updates its metrics.
-    pub fn emit(&self, event: impl event::TelemetryEvent) {
-        event.tell(self);
-    }
-
     /// Returns the command with which an operator accepts that `ranges` may be processed again.
     pub fn resume_command(&self, ranges: &[OffsetRange]) -> String {
         let ranges = ranges
@@ -150,11 +144,17 @@ impl Telemetry {
 
     /// Adds the blocked time up to `now` to the metrics.
     fn advance(&self, now: Monotonic) {
+        let family = &self.metrics.families().blocked;
         for (by, time) in self.blocked_clock().advance(now) {
-            if let Some(counter) = self.series.blocked(by) {
-                counter.inc_by(time.as_secs_f64());
-            }
+            let counter = family.with_label_values(&[self.pipeline.as_str(), by.as_str()]);
+            counter.inc_by(time.as_secs_f64());
         }
+    }
+
+    /// Returns the clock for a change at `now`, after counting the time before it.
+    fn blocked_at(&self, now: Monotonic) -> MutexGuard<'_, BlockedClock> {
+        self.advance(now);
+        self.blocked_clock()
     }
 
     fn blocked_clock(&self) -> MutexGuard<'_, BlockedClock> {

@@ -12,7 +12,6 @@ use prometheus::{
     TextEncoder,
 };
 
-use crate::client::ClientFamilies;
 use redrive_core::record::class::Reason;
 use redrive_core::worker::gauge::GAUGES;
 use redrive_topology::model::Topology;
@@ -80,7 +79,13 @@ pub(super) struct Families {
     pub(super) copied: IntCounterVec,
     pub(super) copier_errors: IntCounterVec,
     pub(super) verdicts: IntCounterVec,
-    pub(super) client: ClientFamilies,
+    pub(super) client_records: IntGaugeVec,
+    pub(super) client_bytes: IntGaugeVec,
+    pub(super) client_requests: IntGaugeVec,
+    /// Round trips are counters, so they can be summed across workers and a removed broker leaves no
+    /// stale value.
+    pub(super) client_responses: IntCounterVec,
+    pub(super) client_rtt: CounterVec,
     pub(super) forgotten: IntCounterVec,
     pub(super) restore: HistogramVec,
     pub(super) breaches: IntCounterVec,
@@ -174,7 +179,7 @@ fn registry(app: &str) -> Registry {
     clippy::expect_used,
     reason = "names and labels are constants, and a test registers them all"
 )]
-pub(super) fn register<C: Collector + Clone + 'static>(
+fn register<C: Collector + Clone + 'static>(
     registry: &Registry,
     family: prometheus::Result<C>,
 ) -> C {
@@ -192,6 +197,12 @@ impl Families {
         };
         let gauge = |name: &str, help: &str, labels: &[&str]| {
             register(registry, IntGaugeVec::new(Opts::new(name, help), labels))
+        };
+        let seconds = |name: &str, help: &str, labels: &[&str]| {
+            register(registry, CounterVec::new(Opts::new(name, help), labels))
+        };
+        let float_gauge = |name: &str, help: &str, labels: &[&str]| {
+            register(registry, GaugeVec::new(Opts::new(name, help), labels))
         };
         let histogram = |name: &str, help: &str, labels: &[&str], buckets: &[f64]| {
             let options = HistogramOpts::new(name, help).buckets(buckets.to_vec());
@@ -245,7 +256,31 @@ impl Families {
                 "Verdicts of the guard, counted when their transaction is committed.",
                 &["pipeline", "verdict"],
             ),
-            client: ClientFamilies::new(registry),
+            client_records: gauge(
+                "client_queued_records",
+                "Records fetched ahead, or not yet delivered.",
+                &["pipeline", "worker", "client"],
+            ),
+            client_bytes: gauge(
+                "client_queued_bytes",
+                "Bytes of values fetched ahead, or not yet delivered.",
+                &["pipeline", "worker", "client"],
+            ),
+            client_requests: gauge(
+                "client_queued_requests",
+                "Requests not yet sent, or not yet answered.",
+                &["pipeline", "worker", "client"],
+            ),
+            client_responses: count(
+                "client_responses_total",
+                "Responses received from a broker.",
+                &["pipeline", "client", "broker"],
+            ),
+            client_rtt: seconds(
+                "client_rtt_seconds_total",
+                "Total round-trip time of completed requests.",
+                &["pipeline", "client", "broker"],
+            ),
             forgotten: count(
                 "keys_forgotten_total",
                 "Keys forgotten by `forget-after`, counted when their transaction is committed.",
@@ -333,41 +368,26 @@ impl Families {
                 "Records that wait for a call outside the tiers, by place and reason; absent if there are none.",
                 &["pipeline", "worker", "place", "reason"],
             ),
-            tokens: register(
-                registry,
-                GaugeVec::new(
-                    Opts::new(
-                        "rate_tokens",
-                        "Rate limiter tokens available to a worker; absent without a rate limit.",
-                    ),
-                    &["pipeline", "worker"],
-                ),
+            tokens: float_gauge(
+                "rate_tokens",
+                "Rate limiter tokens available to a worker; absent without a rate limit.",
+                &["pipeline", "worker"],
             ),
             ready: gauge("ready", "1 while /ready succeeds, else 0.", &[]),
-            skew: register(
-                registry,
-                GaugeVec::new(
-                    Opts::new(
-                        "clock_skew_seconds",
-                        "How far this clock is ahead of a broker's.",
-                    ),
-                    &[],
-                ),
+            skew: float_gauge(
+                "clock_skew_seconds",
+                "How far this clock is ahead of a broker's.",
+                &[],
             ),
             share_used: count(
                 "share_used_total",
                 "Executions and verifications started, by share.",
                 &["pipeline", "worker", "share"],
             ),
-            blocked: register(
-                registry,
-                CounterVec::new(
-                    Opts::new(
-                        "blocked_seconds_total",
-                        "Time during which at least one task was blocked, by cause.",
-                    ),
-                    &["pipeline", "by"],
-                ),
+            blocked: seconds(
+                "blocked_seconds_total",
+                "Time during which at least one task was blocked, by cause.",
+                &["pipeline", "by"],
             ),
             lost: count(
                 "lost_records_total",

@@ -3,10 +3,11 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use prometheus::core::Metric as _;
-use prometheus::{Counter, Histogram, IntCounter, IntCounterVec, IntGauge};
+use prometheus::{Histogram, IntCounter, IntCounterVec, IntGauge};
 
 use crate::blocked::BlockedBy;
-use crate::event::{Rebalance, RecreateCause, TaskState, TearResult};
+use crate::event::task::{Rebalance, TaskState};
+use crate::event::transaction::{RecreateCause, TearResult};
 use crate::metrics::{CALL_SECONDS, Metrics};
 use redrive_core::failure::outcome::{Cause, Outcome};
 use redrive_core::operator::wording::Wording;
@@ -31,7 +32,7 @@ pub(super) struct LaneSeries {
     pub(super) lateness: Histogram,
     /// All fates, and the pipeline. A lane without deferred records or jobs has no series for them.
     records: (IntCounterVec, String),
-    succeeded: IntCounter,
+    pub(super) succeeded: IntCounter,
     failed: [IntCounter; Class::ALL.len()],
 }
 
@@ -65,18 +66,10 @@ impl LaneSeries {
         }
     }
 
-    pub(super) fn deferred(&self) -> IntCounter {
-        self.rare("defer")
-    }
-
     /// The series of a fate that most pipelines never have.
     pub(super) fn rare(&self, fate: &str) -> IntCounter {
         let (records, pipeline) = &self.records;
         records.with_label_values(&[pipeline.as_str(), self.label.as_str(), fate])
-    }
-
-    pub(super) const fn succeeded(&self) -> &IntCounter {
-        &self.succeeded
     }
 
     pub(super) const fn dropped(&self, why: Dropped) -> &IntCounter {
@@ -110,32 +103,29 @@ pub(super) struct WorkerSeries {
     pub(super) transactions: Transactions,
     pub(super) tasks: TaskGauges,
     pub(super) restore: Histogram,
-    blocked: [Counter; BlockedBy::ALL.len()],
 }
 
 impl WorkerSeries {
     pub(super) fn new(metrics: &Metrics, pipeline: &str, wording: Wording) -> Self {
         let families = metrics.families();
         // Initialise the series to 0, so that alerts see the first event as an increase.
+        let start = |family: &IntCounterVec, label: &str| {
+            family.with_label_values(&[pipeline, label]);
+        };
         for cause in RecreateCause::ALL {
-            families
-                .producer_reinits
-                .with_label_values(&[pipeline, cause.as_str()]);
+            start(&families.producer_reinits, cause.as_str());
         }
         for result in TearResult::ALL {
-            families
-                .torn_transactions
-                .with_label_values(&[pipeline, result.as_str()]);
+            start(&families.torn_transactions, result.as_str());
         }
         for result in ReplayResult::ALL {
-            families
-                .replays
-                .with_label_values(&[pipeline, wording.shown(result.as_str())]);
+            start(&families.replays, wording.shown(result.as_str()));
         }
         for kind in Rebalance::ALL {
-            families
-                .rebalances
-                .with_label_values(&[pipeline, kind.as_str()]);
+            start(&families.rebalances, kind.as_str());
+        }
+        for by in BlockedBy::ALL {
+            families.blocked.with_label_values(&[pipeline, by.as_str()]);
         }
         for id in [
             Invariant::ONE_FATE_PER_RECORD,
@@ -149,9 +139,7 @@ impl WorkerSeries {
             Invariant::ONE_CALL_PER_KEY,
             Invariant::EVERY_RECORD_ACCOUNTED_FOR,
         ] {
-            families
-                .breaches
-                .with_label_values(&[pipeline, &id.to_string()]);
+            start(&families.breaches, &id.to_string());
         }
         Self {
             executions: Executions::new(metrics, pipeline),
@@ -161,14 +149,7 @@ impl WorkerSeries {
             transactions: Transactions::new(metrics, pipeline),
             tasks: TaskGauges::new(metrics, pipeline),
             restore: families.restore.with_label_values(&[pipeline]),
-            blocked: BlockedBy::ALL
-                .map(|by| families.blocked.with_label_values(&[pipeline, by.as_str()])),
         }
-    }
-
-    /// Returns the counter of seconds blocked by `by`.
-    pub(super) fn blocked(&self, by: BlockedBy) -> Option<&Counter> {
-        self.blocked.get(by.index())
     }
 }
 

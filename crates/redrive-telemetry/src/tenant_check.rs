@@ -5,7 +5,6 @@ use redrive_core::record::Record;
 use tracing::warn;
 
 use crate::Telemetry;
-use crate::event::TelemetryEvent;
 
 /// A few records without a tenant are normal.
 const RECORDS: usize = 100;
@@ -48,14 +47,13 @@ impl TenantCheck {
 #[derive(Clone, Copy, Debug)]
 pub struct NoTenantFound;
 
-impl TelemetryEvent for NoTenantFound {
-    fn tell(self, t: &Telemetry) {
-        warn!(
-            pipeline = t.pipeline,
-            worker = t.worker,
-            hint = "check that `tenants.key` names a string or a whole number in these records",
-            "none of the first {RECORDS} source records has a tenant; they share one rate and one \
-             circuit breaker"
-        );
-    }
+/// Logs the warning of [`TenantCheck`].
+pub fn no_tenant_found(t: &Telemetry) {
+    warn!(
+        pipeline = t.pipeline,
+        worker = t.worker,
+        hint = "check that `tenants.key` names a string or a whole number in these records",
+        "none of the first {RECORDS} source records has a tenant; they share one rate and one \
+         circuit breaker"
+    );
 }

@@ -24,7 +24,7 @@ use redrive_core::worker::batch::BatchId;
 use redrive_core::worker::event::Delivery;
 use redrive_handler::{AnyHandler, Caller, StartedCall};
 use redrive_telemetry::Telemetry;
-use redrive_telemetry::event::ExecutionStarted;
+use redrive_telemetry::event;
 use redrive_telemetry::span::{CallKind, Span, Tracer};
 
 mod batch;
@@ -170,9 +170,7 @@ impl HandlerCalls {
         began: Monotonic,
     ) -> Execution {
         let span = self.span(CallKind::Execution, &mut delivery);
-        self.recorder.telemetry.emit(ExecutionStarted {
-            delivery: &delivery,
-        });
+        event::delivery::started(&self.recorder.telemetry, &delivery);
         Execution {
             delivery,
             encoder,

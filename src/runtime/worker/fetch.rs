@@ -13,7 +13,7 @@ use redrive_kafka::consumer::lanes::Lanes;
 use redrive_kafka::consumer::reader::{Begin, Fetch, LaneId};
 use redrive_kafka::consumer::source::SourceConsumer;
 use redrive_kafka::fail_point;
-use redrive_telemetry::event::{AccessRefused, PartitionsUnassigned};
+use redrive_telemetry::event;
 use redrive_topology::model::Pipeline;
 
 /// The timeout for leaving the group. After that, the session expires on the broker.
@@ -76,17 +76,17 @@ impl Fetcher {
     /// errors. Returns the error message if no broker is reachable.
     pub(crate) fn check(&mut self, reporter: &mut Reporter) -> Result<Option<String>, ClientError> {
         if self.source.rebalance_if_incomplete()? {
-            reporter.emit(PartitionsUnassigned);
+            event::worker::partitions_unassigned(reporter.telemetry());
         }
         for sample in self.tiers.take_samples().chain(self.source.take_sample()) {
-            reporter.emit(sample);
+            event::client_sampled(reporter.telemetry(), &sample);
         }
         if let Some(taken) = self.source.take_name_taken() {
             reporter.name_taken(&taken);
         }
         let errors = self.source.take_errors().and(self.tiers.take_errors());
         for detail in &errors.refusals {
-            reporter.emit(AccessRefused { detail });
+            event::worker::access_refused(reporter.telemetry(), detail);
         }
         for detail in &errors.unexpected {
             reporter.consumer_failed(detail);

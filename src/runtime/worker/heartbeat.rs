@@ -19,7 +19,7 @@ use redrive_ops::lag::heartbeat::{
 use redrive_ops::lag::report::HungCalls;
 use redrive_ops::lag::tenants::{NameVisibility, TenantSummary};
 use redrive_telemetry::Telemetry;
-use redrive_telemetry::event::HeartbeatEvent;
+use redrive_telemetry::event;
 
 /// Publishes a worker's status to this process and all others, and a tombstone when dropped.
 #[derive(Debug)]
@@ -84,12 +84,12 @@ impl HeartbeatPublisher {
             tenants: TenantSummary::of(&stats, self.tenant_names),
             saw_growth: learnt.saw_growth,
             memory: learnt.memory,
-            lateness: self.mean_lateness(&telemetry),
+            lateness: self.mean_lateness(telemetry),
             ..Heartbeat::from(&stats)
         };
         for (task, status) in stats.tasks {
             let withdrawn = |lane| stats.withdrawn.get(&(task, lane)).copied().unwrap_or(0);
-            let entry = task_heartbeat(status, withdrawn, &telemetry);
+            let entry = task_heartbeat(status, withdrawn, telemetry);
             heartbeat.tasks.insert(task.0, entry);
         }
         reporter.complete(&mut heartbeat);
@@ -103,9 +103,9 @@ impl HeartbeatPublisher {
             std::mem::replace(&mut self.is_failing, published.is_err()),
             published,
         ) {
-            (false, Err(detail)) => telemetry.emit(HeartbeatEvent::Failing(&detail)),
-            (true, Ok(_)) => telemetry.emit(HeartbeatEvent::Again),
-            (false, Ok(Some(skew))) => telemetry.emit(HeartbeatEvent::Skew(skew)),
+            (false, Err(detail)) => event::process::heartbeats_failing(telemetry, &detail),
+            (true, Ok(_)) => event::process::heartbeats_resumed(telemetry),
+            (false, Ok(Some(skew))) => event::process::clock_skew(telemetry, skew),
             (true, Err(_)) | (false, Ok(None)) => {}
         }
         let (_, heartbeat) = self.last.insert((now.mono, Arc::new(heartbeat)));

@@ -15,7 +15,7 @@ use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::fail_point;
 use redrive_kafka::restore::restorer::Loss;
 use redrive_kafka::task_reader::case_loader::LoadRequest;
-use redrive_telemetry::event::HeldMissing;
+use redrive_telemetry::event;
 use redrive_topology::model::Pipeline;
 
 impl WorkerLoop {
@@ -95,7 +95,7 @@ impl WorkerLoop {
                 missing: offset,
             } => {
                 if self.epochs.is_current(partition, epoch) {
-                    self.reporter.emit(HeldMissing { partition, offset });
+                    event::state::held_missing(self.reporter.telemetry(), partition, offset);
                     self.membership.request_restart(partition);
                 }
             }

@@ -26,17 +26,12 @@ use redrive_ops::lag::parties::history::PartyHistory;
 use redrive_ops::lag::{heartbeat, stale};
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::blocked::BlockedBy;
-use redrive_telemetry::event::{
-    APPLY, BrokerReachable, BrokersUnreachable, ConsumerFailed, CorruptBatch, EngineReported,
-    FatesCommitted, InstanceIdAcquired, InstanceIdInUse, LaneOutOfRange, LaneTopicAvailable,
-    LaneTopicDeleted, LastCommitTorn, OutsideGroup, PartitionsAdded, Rebalance, RebalanceSeen,
-    RecordsFetched, RecordsLost, SchemasAwaited, SchemasResolved, StateUnusable, StateUsable,
-    TaskLeft, TaskRestoreProgress, TaskRestored, TaskState, TasksCounted, TelemetryEvent,
-    TimePassed, TooFewPartitions, VersionsUnknown, WorkerStarted, WorkerStopped,
-};
+use redrive_telemetry::event;
+use redrive_telemetry::event::partitions::APPLY;
+use redrive_telemetry::event::task::{Rebalance, TaskState};
 use redrive_telemetry::failure_log::FailureLog;
 use redrive_telemetry::stale_log::StaleLog;
-use redrive_telemetry::tenant_check::TenantCheck;
+use redrive_telemetry::tenant_check::{TenantCheck, no_tenant_found};
 use redrive_topology::model::Pipeline;
 
 mod blocked;
@@ -125,13 +120,8 @@ impl Reporter {
         self.data_warnings.has(DataWarningKind::MaskedTenant)
     }
 
-    /// A handle for reporting from other threads.
-    pub(crate) fn telemetry(&self) -> Arc<Telemetry> {
-        Arc::clone(&self.telemetry)
-    }
-
-    pub(crate) fn emit(&self, event: impl TelemetryEvent) {
-        self.telemetry.emit(event);
+    pub(crate) const fn telemetry(&self) -> &Arc<Telemetry> {
+        &self.telemetry
     }
 
     pub(crate) const fn health(&self) -> &WorkerHealth {
@@ -154,9 +144,7 @@ impl Reporter {
         self.health.producers_ready();
         // One per producer.
         let ids = [0, 1].map(|slot| format!("{transactional_id}.{slot}"));
-        self.emit(WorkerStarted {
-            transactional_ids: &ids,
-        });
+        event::worker::started(&self.telemetry, &ids);
     }
 
     /// Returns the time until the worker samples its statistics and publishes its heartbeat.
@@ -167,15 +155,15 @@ impl Reporter {
     /// Records the calls since the previous sample, and logs their failures and data warnings.
     pub(crate) fn record_calls(&mut self, counts: CallCounts) {
         let now = self.clock.mono();
-        self.emit(&counts);
+        event::calls::sampled(&self.telemetry, &counts);
         for entry in self.failure_log.record(&counts, now) {
-            self.emit(entry);
+            event::calls::failures(&self.telemetry, entry);
         }
         counts.equal_ids.warn(&self.data_warnings);
         self.parties.record(counts.parties.clone(), now);
         self.calls.record(counts, now);
         for warning in self.data_warnings.take() {
-            self.emit(&warning);
+            event::data_warning::found(&self.telemetry, &warning);
             let text = format!("{}; {}", warning.message, warning.hint);
             self.logged_data_warnings.push(text);
         }
@@ -186,10 +174,10 @@ impl Reporter {
     pub(crate) fn record_last_calls(&mut self, counts: CallCounts) {
         self.record_calls(counts);
         if let Some(summary) = self.failure_log.flush(self.clock.mono()) {
-            self.emit(summary);
+            event::calls::failures(&self.telemetry, summary);
         }
         for entry in self.stale_log.flush(self.clock.mono()) {
-            self.emit(entry);
+            event::stale::dropped(&self.telemetry, &entry);
         }
     }
 
@@ -226,9 +214,9 @@ impl Reporter {
     pub(crate) fn advance(&mut self, now: Monotonic) {
         if now.since(self.sampled_at) >= SAMPLE_INTERVAL {
             self.sampled_at = now;
-            self.emit(TimePassed { now });
+            event::worker::time_passed(&self.telemetry, now);
             for entry in self.stale_log.poll(now) {
-                self.emit(entry);
+                event::stale::dropped(&self.telemetry, &entry);
             }
         }
     }
@@ -238,12 +226,9 @@ impl Reporter {
         if std::mem::take(&mut self.is_name_taken) {
             self.health.unblocked(BlockedBy::MemberName);
             let now = self.clock.mono();
-            self.emit(InstanceIdAcquired { now });
+            event::worker::instance_id_acquired(&self.telemetry, now);
         }
-        self.emit(RebalanceSeen {
-            kind: Rebalance::Assigned,
-            partitions,
-        });
+        event::task::rebalance(&self.telemetry, Rebalance::Assigned, partitions);
         self.restoring(partitions);
         self.health.assigned(self.tasks.len());
     }
@@ -268,18 +253,12 @@ impl Reporter {
             && keys.latest.iter().all(|latest| latest.attempts.is_empty())
             && next.0 > 0
         {
-            self.emit(VersionsUnknown {
-                partition,
-                next: *next,
-            });
+            event::task::versions_unknown(&self.telemetry, partition, *next);
         }
     }
 
     pub(crate) fn revoked(&mut self, partitions: &[Partition]) {
-        self.emit(RebalanceSeen {
-            kind: Rebalance::Revoked,
-            partitions,
-        });
+        event::task::rebalance(&self.telemetry, Rebalance::Revoked, partitions);
         for partition in partitions {
             if let Some(task) = self.tasks.get_mut(partition) {
                 task.state = TaskState::Leaving;
@@ -290,10 +269,7 @@ impl Reporter {
 
     /// The worker counts as outside the group until its next assignment.
     pub(crate) fn lost(&mut self, partitions: &[Partition]) {
-        self.emit(RebalanceSeen {
-            kind: Rebalance::Lost,
-            partitions,
-        });
+        event::task::rebalance(&self.telemetry, Rebalance::Lost, partitions);
         self.health.outside(self.clock.mono());
     }
 
@@ -303,7 +279,7 @@ impl Reporter {
         if let Some(task) = self.tasks.get_mut(&partition) {
             task.state = TaskState::Running;
             let took = now.since(task.since);
-            self.emit(TaskRestored { partition, took });
+            event::task::restored(&self.telemetry, partition, took);
             self.health.restored(partition);
         }
         self.count_tasks();
@@ -313,7 +289,7 @@ impl Reporter {
         if self.tasks.remove(&partition).is_none() {
             return;
         }
-        self.emit(TaskLeft { partition });
+        event::task::left(&self.telemetry, partition);
         self.health.restored(partition);
         let parts = Part::ALL.map(BlockedScope::Part);
         for scope in parts.into_iter().chain([
@@ -333,19 +309,14 @@ impl Reporter {
     /// The worker is leaving its group.
     pub(crate) fn stopped(&self, reason: &StopReason) {
         self.health.outside(self.clock.mono());
-        self.emit(WorkerStopped { reason });
+        event::worker::stopped(&self.telemetry, reason);
     }
 
     pub(crate) fn fetched(&mut self, lane: Lane, records: &[Record]) {
-        if lane == Lane::Source
-            && let Some(warning) = self.tenant_check.record(records)
-        {
-            self.emit(warning);
+        if lane == Lane::Source && self.tenant_check.record(records).is_some() {
+            no_tenant_found(&self.telemetry);
         }
-        self.emit(RecordsFetched {
-            lane,
-            bytes: records.iter().map(size).sum(),
-        });
+        event::task::fetched(&self.telemetry, lane, records.iter().map(size).sum());
     }
 
     /// Retention deleted records before they were read. `count` of them were unfinished.
@@ -356,13 +327,7 @@ impl Reporter {
             to,
         } = loss;
         if count > 0 {
-            self.emit(RecordsLost {
-                partition,
-                lane,
-                from,
-                to,
-                count,
-            });
+            event::task::records_lost(&self.telemetry, partition, lane, from..to, count);
         }
     }
 
@@ -380,11 +345,7 @@ impl Reporter {
             .get(&partition)
             .is_some_and(|task| task.state == TaskState::Restoring)
         {
-            self.emit(TaskRestoreProgress {
-                partition,
-                next,
-                end,
-            });
+            event::task::restore_progress(&self.telemetry, partition, next, end);
             self.health.restores(partition, (next, end));
         }
     }
@@ -393,11 +354,7 @@ impl Reporter {
     pub(crate) fn too_few_partitions(&mut self, partition: Partition, detail: &str) {
         if self.tasks.contains_key(&partition) {
             let now = self.clock.mono();
-            self.emit(TooFewPartitions {
-                partition,
-                detail,
-                now,
-            });
+            event::partitions::too_few(&self.telemetry, partition, detail, now);
             self.blocked.block(
                 BlockedScope::Partitions,
                 BlockedBy::Partitions,
@@ -413,15 +370,15 @@ impl Reporter {
         let now = self.clock.mono();
         let causes: Vec<_> = self.blocked.causes(partition).collect();
         if causes.contains(&BlockedBy::Partitions) {
-            self.emit(PartitionsAdded { partition, now });
+            event::partitions::added(&self.telemetry, partition, now);
             self.blocked.unblock(BlockedScope::Partitions, &[partition]);
         }
-        self.emit(StateUsable { partition, now });
+        event::state::usable(&self.telemetry, partition, now);
         self.blocked.unblock(BlockedScope::State, &[partition]);
         for by in self.blocked.causes(partition) {
             let out_of_range = self.blocked.tasks(by, BlockedScope::Range);
             if out_of_range.contains(&partition) {
-                self.emit(LaneOutOfRange::Ended(partition, by, now));
+                event::lane::in_range(&self.telemetry, partition, by, now);
             }
         }
         self.blocked.unblock(BlockedScope::Range, &[partition]);
@@ -430,11 +387,7 @@ impl Reporter {
     /// A task's state is unusable, as stored or in memory.
     pub(crate) fn state_unusable(&mut self, partition: Partition, detail: String) {
         if self.tasks.contains_key(&partition) {
-            self.emit(StateUnusable {
-                partition,
-                detail: &detail,
-                now: self.clock.mono(),
-            });
+            event::state::unusable(&self.telemetry, partition, &detail, self.clock.mono());
             self.blocked
                 .block(BlockedScope::State, BlockedBy::StateUnusable, &[partition]);
             set_required_action(&self.health, partition, detail);
@@ -449,11 +402,12 @@ impl Reporter {
             tear.describe(pipeline),
             pipeline.name
         );
-        self.emit(LastCommitTorn {
+        event::transaction::last_commit_torn(
+            &self.telemetry,
             partition,
-            records: tear.scope.records,
-            detail: &detail,
-        });
+            tear.scope.records,
+            &detail,
+        );
         self.state_unusable(partition, detail);
     }
 
@@ -482,10 +436,7 @@ impl Reporter {
             .filter(|task| !waiting.contains_key(task))
             .collect();
         if !resolved.is_empty() {
-            self.emit(SchemasResolved {
-                partitions: &resolved,
-                now: self.clock.mono(),
-            });
+            event::registry::schemas_resolved(&self.telemetry, &resolved, self.clock.mono());
             self.blocked.unblock(BlockedScope::Schemas, &resolved);
         }
         let logged = std::mem::take(&mut self.topics_awaiting_schemas);
@@ -501,11 +452,8 @@ impl Reporter {
             set_required_action(&self.health, *task, summarise(errors));
         }
         for (partitions, detail) in new.into_values() {
-            self.emit(SchemasAwaited {
-                partitions: &partitions,
-                detail,
-                now: self.clock.mono(),
-            });
+            let now = self.clock.mono();
+            event::registry::schemas_awaited(&self.telemetry, &partitions, detail, now);
             self.blocked
                 .block(BlockedScope::Schemas, BlockedBy::Registry, &partitions);
         }
@@ -522,13 +470,8 @@ impl Reporter {
         let stopped = stopped.map(|(id, detail)| (*id, Some(detail.as_str())));
         for (LaneId { partition, lane }, detail) in resumed.chain(stopped) {
             let by = cause_of(lane);
-            self.emit(CorruptBatch {
-                partition,
-                lane,
-                by,
-                detail,
-                now: self.clock.mono(),
-            });
+            let now = self.clock.mono();
+            event::corrupt::batch(&self.telemetry, partition, lane, by, detail, now);
             if let Some(detail) = detail {
                 self.blocked
                     .block(BlockedScope::Corrupt(lane), by, &[partition]);
@@ -551,7 +494,7 @@ impl Reporter {
         let partition = id.partition;
         let by = cause_of(id.lane);
         if self.tasks.contains_key(&partition) {
-            self.emit(LaneOutOfRange::Began(partition, by, self.clock.mono()));
+            event::lane::out_of_range(&self.telemetry, partition, by, self.clock.mono());
             self.blocked.block(BlockedScope::Range, by, &[partition]);
             let detail = format!(
                 "in topic `{topic}`, partition {partition}, the group's offset {next} is past the log \
@@ -564,26 +507,18 @@ impl Reporter {
     /// A lane's topic was deleted. The work that depends on it waits until it exists again.
     pub(crate) fn on_topic_deleted(&self, lane: Lane, blocks: Option<BlockedBy>) {
         blocks.into_iter().for_each(|by| self.health.blocked(by));
-        self.emit(LaneTopicDeleted {
-            lane,
-            blocks,
-            now: self.clock.mono(),
-        });
+        event::lane::topic_deleted(&self.telemetry, lane, blocks, self.clock.mono());
     }
 
     /// A lane's topic exists again.
     pub(crate) fn on_topic_available(&self, lane: Lane, blocked: Option<BlockedBy>) {
         blocked.into_iter().for_each(|by| self.health.unblocked(by));
-        self.emit(LaneTopicAvailable {
-            lane,
-            blocked,
-            now: self.clock.mono(),
-        });
+        event::lane::topic_available(&self.telemetry, lane, blocked, self.clock.mono());
     }
 
     pub(crate) fn committed(&mut self, counts: &FateCounts, stored: &FateCounts) {
         let now = self.clock.mono();
-        self.emit(FatesCommitted { counts, now });
+        event::report::committed(&self.telemetry, counts, now);
         self.stale_log.record(counts, stored, now);
         self.dead_letters.record(counts, now);
     }
@@ -602,10 +537,7 @@ impl Reporter {
         {
             return;
         }
-        self.emit(EngineReported {
-            report: &report,
-            now: self.clock.mono(),
-        });
+        event::report::reported(&self.telemetry, &report, self.clock.mono());
         match &report {
             Report::Blocked {
                 part,
@@ -659,7 +591,7 @@ impl Reporter {
     /// A consumer reported an error that may recur.
     pub(crate) fn consumer_failed(&mut self, detail: &str) {
         if self.logged_errors.admit(detail, self.clock.mono()) {
-            self.emit(ConsumerFailed { detail });
+            event::connection::consumer_failed(&self.telemetry, detail);
         }
     }
 
@@ -667,7 +599,7 @@ impl Reporter {
     pub(crate) fn outside_group(&mut self, reason: Option<String>) {
         if reason != self.outside_reason {
             let detail = reason.as_deref();
-            self.emit(OutsideGroup { detail });
+            event::connection::outside_group(&self.telemetry, detail);
             self.health.outside_because(reason.clone());
             self.outside_reason = reason;
         }
@@ -684,29 +616,19 @@ impl Reporter {
             within,
             detail,
         } = taken;
-        self.emit(InstanceIdInUse {
-            name,
-            within: *within,
-            detail,
-            now,
-        });
+        event::worker::instance_id_in_use(&self.telemetry, name, *within, detail, now);
     }
 
     /// All brokers are unreachable.
     pub(crate) fn broker_lost(&self, detail: &str) {
         self.health.blocked(BlockedBy::Broker);
-        self.emit(BrokersUnreachable {
-            detail,
-            now: self.clock.mono(),
-        });
+        event::worker::brokers_unreachable(&self.telemetry, detail, self.clock.mono());
     }
 
     /// A broker is reachable again.
     pub(crate) fn broker_found(&self) {
         self.health.unblocked(BlockedBy::Broker);
-        self.emit(BrokerReachable {
-            now: self.clock.mono(),
-        });
+        event::worker::broker_reachable(&self.telemetry, self.clock.mono());
     }
 
     fn count_tasks(&self) {
@@ -716,7 +638,7 @@ impl Reporter {
                 .values()
                 .filter(|task| task.state == state)
                 .count();
-            self.emit(TasksCounted { state, count });
+            event::task::counted(&self.telemetry, state, count);
         }
     }
 }

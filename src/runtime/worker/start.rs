@@ -86,7 +86,7 @@ impl WorkerLoop {
         let kafka = &settings.kafka;
         let pipeline = &settings.pipeline;
         let epochs = Arc::new(Epochs::default());
-        let telemetry = reporter.telemetry();
+        let telemetry = Arc::clone(reporter.telemetry());
         let mut starting = CoordinatorWait::begin(&mut reporter, clock, Arc::clone(&ending));
         let mut waits = |detail: &str| starting.should_continue(detail);
         let transactor = Transactor::start(
@@ -140,7 +140,7 @@ impl WorkerLoop {
         let copier = CopierThread::start(
             &settings,
             &setup.config.topic_config,
-            reporter.telemetry(),
+            Arc::clone(reporter.telemetry()),
             copier_bytes,
             result_sink(),
         )?;
@@ -185,7 +185,7 @@ impl WorkerLoop {
                 setup.tracer,
                 runs_on,
                 messages,
-                reporter.telemetry(),
+                Arc::clone(reporter.telemetry()),
                 clock,
                 pipeline.policy.dead_letters.mask.clone(),
             )?,

@@ -16,7 +16,7 @@ use redrive_kafka::consumer::source::SourceConsumer;
 use redrive_kafka::fail_point;
 use redrive_kafka::transaction::{CoordinatorOutage, Transactor, TransactorEvent};
 use redrive_ops::http::health::ActiveTransaction;
-use redrive_telemetry::event::{TransactionEnded, TransactionLate};
+use redrive_telemetry::event;
 
 /// Dropping this waits for the transactor's queued jobs; see [`Transactor::end`].
 #[derive(Debug)]
@@ -129,7 +129,7 @@ impl Transactions {
             let age = self.clock.mono().since(active.since);
             if age > active.late_after() {
                 self.reported_slow = true;
-                reporter.emit(TransactionLate { age });
+                event::transaction::late(reporter.telemetry(), age);
             }
         }
     }
@@ -141,11 +141,8 @@ impl Transactions {
         reporter: &Reporter,
     ) -> Input {
         if let Some((_, records, since)) = self.pending.take_if(|(id, ..)| *id == transaction) {
-            reporter.emit(TransactionEnded {
-                result: &result,
-                records,
-                took: self.clock.mono().since(since),
-            });
+            let took = self.clock.mono().since(since);
+            event::transaction::ended(reporter.telemetry(), &result, records, took);
         }
         match result {
             // The transactor reads back the committed offsets next.

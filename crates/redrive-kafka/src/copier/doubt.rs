@@ -17,7 +17,7 @@ use crate::transaction::producer::Producer;
 use redrive_core::record::position::{Offset, Origin};
 use redrive_core::worker::copier::StoredOffset;
 use redrive_core::worker::tear::{self, Marker, Verdict};
-use redrive_telemetry::event::TearResult;
+use redrive_telemetry::event::transaction::TearResult;
 
 /// What the copier keeps of a transaction until its result is known.
 #[derive(Debug)]

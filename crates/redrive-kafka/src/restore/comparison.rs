@@ -26,7 +26,7 @@ use redrive_core::record::position::{Lane, Partition, TopicName};
 use redrive_core::state::Setting;
 use redrive_core::state::provenance::{IdMatches, Provenance};
 use redrive_core::state::{Blockers, LanePosition, PositionAccuracy};
-use redrive_telemetry::event::ResumeWarning;
+use redrive_telemetry::event::resume::ResumeWarning;
 use redrive_topology::model::{Kafka, Pipeline, Start};
 
 /// A client for another group has to connect first.

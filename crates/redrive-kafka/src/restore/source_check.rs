@@ -20,7 +20,7 @@ use crate::client::stopwatch::MonotonicTimer;
 use crate::client::{config, retried};
 use crate::operator::control_client::random;
 use crate::restore::restorer::RestoreConsumer;
-use redrive_telemetry::event::SourcesUnchecked;
+use redrive_telemetry::event;
 use redrive_topology::model::{Kafka, Pipeline, Protocol};
 
 /// The longest wait for a response in one call, and the least pause while the group rebalances.
@@ -107,7 +107,7 @@ impl SourceCheck {
         if self.sources == Sources::Unknown && self.undescribed.elapsed() >= UNCHECKED_AFTER {
             let pipeline = self.pipeline.name.as_str();
             let detail = "the requests keep failing";
-            SourcesUnchecked { pipeline, detail }.tell();
+            event::resume::sources_unchecked(pipeline, detail);
             self.sources = Sources::Same;
             return Ok(true);
         }
@@ -186,7 +186,7 @@ impl SourceCheck {
                 if self.sources != Sources::Same {
                     let pipeline = &self.pipeline.name;
                     let detail = &code.to_string();
-                    SourcesUnchecked { pipeline, detail }.tell();
+                    event::resume::sources_unchecked(pipeline, detail);
                 }
                 Sources::Same
             }

@@ -28,7 +28,7 @@ use redrive_core::worker::event::{
     Write,
 };
 use redrive_core::worker::histories::TaskOffsets;
-use redrive_telemetry::event::RecreateCause;
+use redrive_telemetry::event::transaction::RecreateCause;
 
 /// Timeout of one metadata request.
 const LOOK: Duration = Duration::from_secs(5);

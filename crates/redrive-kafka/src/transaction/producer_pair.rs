@@ -16,7 +16,8 @@ use crate::transaction::{TransactorError, TransactorSettings};
 use redrive_core::record::position::TopicName;
 use redrive_core::worker::event::{Slot, Write};
 use redrive_telemetry::Telemetry;
-use redrive_telemetry::event::{ClientSampled, ProducerRecreated, RecreateCause};
+use redrive_telemetry::event::transaction::RecreateCause;
+use redrive_telemetry::event::{self, ClientSampled};
 
 /// Timeout for recreating a producer. The worker waits for the result and retries.
 const REINIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -208,13 +209,14 @@ impl ProducerPair {
             return;
         }
         // Its gauges would keep their last values.
-        self.telemetry.emit(ClientSampled {
+        let idle = ClientSampled {
             client: client_name(slot),
             records: 0,
             bytes: 0,
             requests: 0,
             round_trips: Vec::new(),
-        });
+        };
+        event::client_sampled(&self.telemetry, &idle);
     }
 
     fn active(&self, slot: Slot) -> Option<(&Producer, &Levels)> {
@@ -272,10 +274,7 @@ impl ProducerPair {
             fail_point!(AfterRemake);
             let active = self.activate(slot, made);
             if let SlotState::Empty { cause, detail } = mem::replace(self.place(slot), active) {
-                self.telemetry.emit(ProducerRecreated {
-                    cause,
-                    detail: &detail,
-                });
+                event::transaction::producer_recreated(&self.telemetry, cause, &detail);
             }
         }
         Ok(())

@@ -14,7 +14,8 @@ use redrive_core::record::position::{Offset, Partition};
 use redrive_core::worker::event::{Slot, Transaction, TransactionId};
 use redrive_core::worker::histories::TaskOffsets;
 use redrive_core::worker::tear::{Marker, Repair};
-use redrive_telemetry::event::{RecreateCause, TearResult, TransactionTorn};
+use redrive_telemetry::event;
+use redrive_telemetry::event::transaction::{RecreateCause, TearResult};
 
 /// What a worker keeps of a transaction until its result is known.
 #[derive(Debug)]
@@ -248,6 +249,6 @@ impl TransactorLoop {
     }
 
     fn report(&self, result: TearResult, detail: &str) {
-        self.telemetry.emit(TransactionTorn { result, detail });
+        event::transaction::torn(&self.telemetry, result, detail);
     }
 }

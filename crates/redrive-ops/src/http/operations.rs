@@ -31,7 +31,7 @@ use crate::lag::report::RecentFailure;
 use crate::lag::tenants::Tenants;
 use redrive_core::record::replay::ReplayId;
 use redrive_kafka::operator::scan::Scan;
-use redrive_telemetry::event::AdminEvent;
+use redrive_telemetry::event;
 use redrive_topology::model::{AdminListen, TokenHeaders, Topology};
 
 mod api;
@@ -137,11 +137,11 @@ impl Operations {
         let shared = Arc::new(OperationsInner { auth, executor });
         match serve("operations", address, executor::THREADS, router(&shared)) {
             Ok(listener) => {
-                AdminEvent::Listening(listener.address()).tell();
+                event::process::admin_listening(listener.address());
                 Ok(Some(Self { listener, shared }))
             }
             Err(error) if wanted == AdminListen::IfFree(address) => {
-                AdminEvent::Yielded(address, &error).tell();
+                event::process::admin_disabled(address, &error);
                 Ok(None)
             }
             Err(source) => Err(OpenError::Listen { address, source }),

@@ -2,11 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use tracing::error;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use crate::Telemetry;
-use crate::event::TelemetryEvent;
 use crate::event::memory::gauge;
 use redrive_core::config::limits::Share;
 use redrive_core::worker::breaker::BreakerState;
@@ -17,153 +15,117 @@ use redrive_topology::diagnostic::{Diagnostic, Diagnostics};
 use redrive_topology::model::Pipeline;
 
 /// The statistics of a worker, sampled about once a second.
-#[derive(Clone, Copy, Debug)]
-pub struct StatsSampled<'a> {
-    pub stats: &'a Stats,
-    /// The bytes in the consumers' queues.
-    pub prefetched: usize,
-}
-
-impl TelemetryEvent for StatsSampled<'_> {
-    fn tell(self, t: &Telemetry) {
-        let stats = self.stats;
-        let families = t.metrics.families();
-        let worker = t.worker.to_string();
-        let labels @ [pipeline, worker] = [t.pipeline.as_str(), &worker];
-        for (definition, family) in GAUGES.iter().zip(&families.gauges) {
-            if let Some(value) = (definition.value)(&stats.gauges) {
-                family.with_label_values(&labels).set(gauge(value));
-            }
+/// `prefetched` is the number of bytes in the consumers' queues.
+pub fn stats_sampled(t: &Telemetry, stats: &Stats, prefetched: usize) {
+    let families = t.metrics.families();
+    let worker = t.worker.to_string();
+    let labels @ [pipeline, worker] = [t.pipeline.as_str(), &worker];
+    for (definition, family) in GAUGES.iter().zip(&families.gauges) {
+        if let Some(value) = (definition.value)(&stats.gauges) {
+            family.with_label_values(&labels).set(gauge(value));
         }
-        for (stage, bytes) in [
-            ("prefetched", self.prefetched),
-            ("buffered", stats.memory.buffered),
-            ("admitted", stats.memory.admitted),
-            ("held", stats.memory.held),
-        ] {
-            families
-                .memory_used
-                .with_label_values(&[pipeline, worker, stage])
-                .set(gauge(bytes));
-        }
-        for place in WaitPlace::ALL {
-            for reason in WaitReason::ALL {
-                let labels = [pipeline, worker, place.as_str(), reason.as_str()];
-                match stats.waiting.of(place, reason) {
-                    // Most of the pairs never occur.
-                    0 => drop(families.wait_reasons.remove_label_values(&labels)),
-                    records => families
-                        .wait_reasons
-                        .with_label_values(&labels)
-                        .set(i64::try_from(records).unwrap_or(i64::MAX)),
-                }
-            }
-        }
-        t.emit(WorkerSampled(&stats.worker));
     }
-}
-
-/// The status of a worker, sampled about once a second.
-#[derive(Clone, Copy, Debug)]
-pub struct WorkerSampled<'a>(pub &'a WorkerStatus);
-
-impl TelemetryEvent for WorkerSampled<'_> {
-    fn tell(self, t: &Telemetry) {
-        let Self(status) = self;
-        let families = t.metrics.families();
-        let worker = t.worker.to_string();
-        let labels @ [pipeline, worker] = [t.pipeline.as_str(), &worker];
-        for state in BreakerState::ALL {
-            let gauge = families
-                .breaker
-                .with_label_values(&[pipeline, worker, state.as_str()]);
-            gauge.set(i64::from(state == status.breaker));
-        }
-        for share in Share::ALL {
-            let used = families
-                .share_used
-                .with_label_values(&[pipeline, worker, share.as_str()]);
-            used.inc_by(status.calls.of(share).saturating_sub(used.get()));
-        }
+    for (stage, bytes) in [
+        ("prefetched", prefetched),
+        ("buffered", stats.memory.buffered),
+        ("admitted", stats.memory.admitted),
+        ("held", stats.memory.held),
+    ] {
         families
-            .paused
+            .memory_used
+            .with_label_values(&[pipeline, worker, stage])
+            .set(gauge(bytes));
+    }
+    for place in WaitPlace::ALL {
+        for reason in WaitReason::ALL {
+            let labels = [pipeline, worker, place.as_str(), reason.as_str()];
+            match stats.waiting.of(place, reason) {
+                // Most of the pairs never occur.
+                0 => drop(families.wait_reasons.remove_label_values(&labels)),
+                records => families
+                    .wait_reasons
+                    .with_label_values(&labels)
+                    .set(i64::try_from(records).unwrap_or(i64::MAX)),
+            }
+        }
+    }
+    worker_sampled(t, &stats.worker);
+}
+
+fn worker_sampled(t: &Telemetry, status: &WorkerStatus) {
+    let families = t.metrics.families();
+    let worker = t.worker.to_string();
+    let labels @ [pipeline, worker] = [t.pipeline.as_str(), &worker];
+    for state in BreakerState::ALL {
+        let gauge = families
+            .breaker
+            .with_label_values(&[pipeline, worker, state.as_str()]);
+        gauge.set(i64::from(state == status.breaker));
+    }
+    for share in Share::ALL {
+        let used = families
+            .share_used
+            .with_label_values(&[pipeline, worker, share.as_str()]);
+        used.inc_by(status.calls.of(share).saturating_sub(used.get()));
+    }
+    families
+        .paused
+        .with_label_values(&labels)
+        .set(gauge(status.paused));
+    match status.rate {
+        Some(_) => families
+            .tokens
             .with_label_values(&labels)
-            .set(i64::try_from(status.paused).unwrap_or(i64::MAX));
-        match status.rate {
-            Some(_) => families
-                .tokens
-                .with_label_values(&labels)
-                .set(status.tokens),
-            // A value of 0 would mean that the rate limit is exhausted.
-            None => drop(families.tokens.remove_label_values(&labels)),
-        }
+            .set(status.tokens),
+        // A value of 0 would mean that the rate limit is exhausted.
+        None => drop(families.tokens.remove_label_values(&labels)),
     }
 }
 
-/// The result of reloading the topology file. This is a process-level event.
-#[derive(Clone, Debug)]
-pub enum Reloaded<'a> {
-    /// The file is valid.
-    Read {
-        /// The pipelines whose limits changed.
-        limited: Vec<&'a Pipeline>,
-        /// The changed keys that need a restart and were not applied.
-        needs_restart: BTreeSet<&'a str>,
-    },
-    /// The file is invalid.
-    Refused(&'a Diagnostics),
+/// The topology file was reloaded. The limits of the pipelines in `limited` have changed. The keys
+/// in `needs_restart` have changed too, but were not applied.
+pub fn reloaded(limited: &[&Pipeline], needs_restart: &BTreeSet<&str>) {
+    for pipeline in limited {
+        let rate = pipeline
+            .policy
+            .limits
+            .rate
+            .map_or_else(|| "none".to_owned(), |rate| rate.to_string());
+        info!(pipeline = pipeline.name, rate, "new limits applied");
+    }
+    for key in needs_restart {
+        warn!(
+            key,
+            "this change of the topology needs a restart and is not applied"
+        );
+    }
+    info!(
+        new_limits = limited.len(),
+        not_applied = needs_restart.len(),
+        "topology file reloaded"
+    );
 }
 
-impl Reloaded<'_> {
-    /// Logs the result.
-    pub fn tell(self) {
-        match self {
-            Self::Read {
-                limited,
-                needs_restart,
-            } => {
-                for pipeline in &limited {
-                    let rate = pipeline
-                        .policy
-                        .limits
-                        .rate
-                        .map_or_else(|| "none".to_owned(), |rate| rate.to_string());
-                    info!(pipeline = pipeline.name, rate, "new limits applied");
-                }
-                for key in &needs_restart {
-                    warn!(
-                        key,
-                        "this change of the topology needs a restart and is not applied"
-                    );
-                }
-                info!(
-                    new_limits = limited.len(),
-                    not_applied = needs_restart.len(),
-                    "topology file reloaded"
-                );
-            }
-            Self::Refused(diagnostics) => {
-                // Omit the source excerpt: secrets cannot be identified in a malformed file.
-                for Diagnostic {
-                    code,
-                    file,
-                    line,
-                    column,
-                    message,
-                    hint,
-                    ..
-                } in diagnostics
-                {
-                    let place = format!("{file}:{line}:{column}");
-                    error!(%code, place, detail = message, hint, "the topology file has a problem");
-                }
-                error!(
-                    hint = "fix the errors that `redrive check` reports, then send SIGHUP again",
-                    "topology file not reloaded: keeping the current configuration"
-                );
-            }
-        }
+/// The topology file is invalid, and was not reloaded.
+pub fn reload_refused(diagnostics: &Diagnostics) {
+    // Omit the source excerpt: secrets cannot be identified in a malformed file.
+    for Diagnostic {
+        code,
+        file,
+        line,
+        column,
+        message,
+        hint,
+        ..
+    } in diagnostics
+    {
+        let place = format!("{file}:{line}:{column}");
+        error!(%code, place, detail = message, hint, "the topology file has a problem");
     }
+    error!(
+        hint = "fix the errors that `redrive check` reports, then send SIGHUP again",
+        "topology file not reloaded: keeping the current configuration"
+    );
 }
 
 #[cfg(test)]
@@ -192,10 +154,7 @@ mod tests {
         let after = |reason, records| {
             let mut stats = Stats::default();
             stats.waiting.add(WaitPlace::Deferred, reason, records);
-            telemetry.emit(StatsSampled {
-                stats: &stats,
-                prefetched: 0,
-            });
+            stats_sampled(&telemetry, &stats, 0);
             let text = metrics.text();
             let series = text
                 .lines()
@@ -216,7 +175,7 @@ mod tests {
     fn the_metrics_follow_the_last_sample() {
         let (metrics, telemetry) = first_worker();
         let after = |status: &WorkerStatus| {
-            telemetry.emit(WorkerSampled(status));
+            worker_sampled(&telemetry, status);
             let text = metrics.text();
             let value = |part| {
                 text.lines()

@@ -2,149 +2,87 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use crate::Telemetry;
-use crate::event::TelemetryEvent;
 use crate::metrics::Metrics;
 
 /// A readiness probe ran.
-#[derive(Clone, Copy, Debug)]
-pub struct ReadinessProbed {
-    /// Whether the process is ready.
-    pub ready: bool,
-}
-
-impl ReadinessProbed {
-    /// Updates the readiness gauge.
-    pub fn tell(self, metrics: &Metrics) {
-        metrics
-            .families()
-            .ready
-            .with_label_values::<&str>(&[])
-            .set(i64::from(self.ready));
-    }
+pub fn readiness_probed(metrics: &Metrics, ready: bool) {
+    let gauge = &metrics.families().ready;
+    gauge.with_label_values::<&str>(&[]).set(i64::from(ready));
 }
 
 /// A topic is usable, but some records may not be.
-#[derive(Clone, Copy, Debug)]
-pub struct TopicWarning<'a> {
-    pub topic: &'a str,
-    pub detail: &'a str,
+pub fn topic_warning(topic: &str, detail: &str) {
+    warn!(topic, detail, "a topic's configuration needs attention");
 }
 
-impl TopicWarning<'_> {
-    /// Logs the warning.
-    pub fn tell(self) {
-        warn!(
-            topic = self.topic,
-            detail = self.detail,
-            "a topic's configuration needs attention"
-        );
-    }
+/// The admin listener is bound. Operator actions are recorded in the audit topic, not in the log.
+pub fn admin_listening(address: SocketAddr) {
+    info!(%address, "admin API listening");
 }
 
-/// An event of the admin listener. Operator actions are recorded in the audit topic instead.
-#[derive(Clone, Copy, Debug)]
-pub enum AdminEvent<'a> {
-    /// The listener is bound to this address.
-    Listening(SocketAddr),
-    /// The listener is disabled: no address is configured, and the default address is unavailable.
-    Yielded(SocketAddr, &'a io::Error),
-    /// A replay started through the admin API stopped before it finished.
-    Interrupted {
-        /// The pipeline of the replay.
-        pipeline: &'a str,
-        /// The replay id.
-        replay: &'a str,
-        /// The reason for the interruption.
-        detail: &'a str,
-    },
+/// The admin listener is disabled: no address is configured, and the default one is unavailable.
+pub fn admin_disabled(address: SocketAddr, detail: &io::Error) {
+    info!(
+        %address,
+        %detail,
+        hint = "set `http.admin-listen`",
+        "admin API disabled: cannot bind the default address"
+    );
 }
 
-impl AdminEvent<'_> {
-    /// Logs the event.
-    pub fn tell(self) {
-        match self {
-            Self::Listening(address) => info!(%address, "admin API listening"),
-            Self::Yielded(address, detail) => info!(
-                %address,
-                %detail,
-                hint = "set `http.admin-listen`",
-                "admin API disabled: cannot bind the default address"
-            ),
-            Self::Interrupted {
-                pipeline,
-                replay,
-                detail,
-            } => warn!(
-                pipeline,
-                replay,
-                detail,
-                hint = "resume it in the web UI, or with `redrive dlq replay --replay-id`",
-                "a replay is interrupted"
-            ),
-        }
-    }
+/// A replay started through the admin API stopped before it finished.
+pub fn replay_interrupted(pipeline: &str, replay: &str, detail: &str) {
+    warn!(
+        pipeline,
+        replay,
+        detail,
+        hint = "resume it in the web UI, or with `redrive dlq replay --replay-id`",
+        "a replay is interrupted"
+    );
 }
 
 /// The tokens file of the admin API has changed.
-#[derive(Clone, Copy, Debug)]
-pub enum TokensEvent<'a> {
-    Reloaded,
-    /// The file is invalid, for this reason.
-    Kept(&'a str),
+pub fn tokens_reloaded() {
+    info!("tokens file reloaded");
 }
 
-impl TokensEvent<'_> {
-    /// Logs the event.
-    pub fn tell(self) {
-        match self {
-            Self::Reloaded => info!("tokens file reloaded"),
-            Self::Kept(detail) => tracing::error!(
-                detail,
-                "cannot reload the tokens file: the previous tokens stay valid"
-            ),
-        }
-    }
+/// The changed tokens file is invalid.
+pub fn tokens_kept(detail: &str) {
+    error!(
+        detail,
+        "cannot reload the tokens file: the previous tokens stay valid"
+    );
 }
 
-/// An event of a worker's heartbeat publisher.
-#[derive(Clone, Copy, Debug)]
-pub enum HeartbeatEvent<'a> {
-    /// The local clock is this many milliseconds ahead of the broker's timestamps.
-    Skew(i64),
-    /// Heartbeats cannot be published. Contains the Kafka client's error.
-    Failing(&'a str),
-    /// Heartbeats are being published again.
-    Again,
+/// The local clock is this many milliseconds ahead of the broker's timestamps.
+pub fn clock_skew(t: &Telemetry, millis: i64) {
+    let seconds = Duration::from_millis(millis.unsigned_abs()).as_secs_f64();
+    let gauge = t.metrics.families().skew.with_label_values::<&str>(&[]);
+    gauge.set(if millis < 0 { -seconds } else { seconds });
 }
 
-impl TelemetryEvent for HeartbeatEvent<'_> {
-    fn tell(self, t: &Telemetry) {
-        match self {
-            Self::Skew(millis) => {
-                let seconds = std::time::Duration::from_millis(millis.unsigned_abs()).as_secs_f64();
-                t.metrics
-                    .families()
-                    .skew
-                    .with_label_values::<&str>(&[])
-                    .set(if millis < 0 { -seconds } else { seconds });
-            }
-            Self::Failing(detail) => warn!(
-                pipeline = t.pipeline,
-                worker = t.worker,
-                detail,
-                hint = "redrive topics plan",
-                "cannot publish heartbeats to the bulletins topic: records are not affected, but \
-                 other processes cannot see this worker"
-            ),
-            Self::Again => info!(
-                pipeline = t.pipeline,
-                worker = t.worker,
-                "heartbeats are published again"
-            ),
-        }
-    }
+/// A worker's heartbeats cannot be published.
+pub fn heartbeats_failing(t: &Telemetry, detail: &str) {
+    warn!(
+        pipeline = t.pipeline,
+        worker = t.worker,
+        detail,
+        hint = "redrive topics plan",
+        "cannot publish heartbeats to the bulletins topic: records are not affected, but \
+         other processes cannot see this worker"
+    );
+}
+
+/// A worker's heartbeats are being published again.
+pub fn heartbeats_resumed(t: &Telemetry) {
+    info!(
+        pipeline = t.pipeline,
+        worker = t.worker,
+        "heartbeats are published again"
+    );
 }

@@ -2,15 +2,14 @@
 
 use std::sync::PoisonError;
 
-use tracing::error;
-use tracing::{debug, info, warn};
+use tracing::{debug, error, info, warn};
 
 use crate::Telemetry;
 use crate::blocked::{BlockedBy, RecurringWarning};
-use crate::event::{Partitions, TelemetryEvent};
+use crate::event::Partitions;
 use redrive_core::operator::control::{Reply, RequestId, Trace};
 use redrive_core::record::class::{Reason, Verdict};
-use redrive_core::record::position::{Lane, Partition};
+use redrive_core::record::position::{Lane, OffsetRange, Origin, Partition};
 use redrive_core::retry::{BREAKER_OPEN, TENANT_LIMIT};
 use redrive_core::state::recovery::CrashEvidence;
 use redrive_core::time::Monotonic;
@@ -22,216 +21,208 @@ use redrive_core::worker::fate::{Fate, FateCounts};
 const MAX_LISTED_RECORDS: usize = 20;
 
 /// The engine emitted a report.
-#[derive(Clone, Copy, Debug)]
-pub struct EngineReported<'a> {
-    /// The report to log and count.
-    pub report: &'a Report,
-    /// The time of the event.
-    pub now: Monotonic,
-}
-
-impl TelemetryEvent for EngineReported<'_> {
-    fn tell(self, t: &Telemetry) {
-        match self.report {
-            Report::Blocked {
-                part,
-                partitions,
-                target,
-                detail,
-            } => {
-                t.advance(self.now);
-                t.blocked_clock().block(*part, (*target).into(), partitions);
-                let what = match part {
-                    Part::Records => {
-                        "tasks stopped: a topic cannot be written; nothing is skipped, and they \
-                         resume when it is writable"
-                    }
-                    Part::Requests => {
-                        "operator requests blocked: a topic cannot be written; record processing continues, \
-                         and no request is skipped"
-                    }
-                };
-                error!(
-                    pipeline = t.pipeline,
-                    worker = t.worker,
-                    partitions = %Partitions(partitions),
-                    target = target_label(t, *target),
-                    detail,
-                    hint = super::acl_hint(detail),
-                    "{what}"
-                );
-            }
-            Report::Unblocked {
-                part,
-                partitions,
-                target,
-            } => {
-                t.advance(self.now);
-                t.blocked_clock()
-                    .unblock(*part, (*target).into(), partitions);
-                let what = match part {
-                    Part::Records => "tasks resumed",
-                    Part::Requests => "operator requests resumed",
-                };
-                info!(
-                    pipeline = t.pipeline,
-                    worker = t.worker,
-                    partitions = %Partitions(partitions),
-                    target = target_label(t, *target),
-                    "{what}"
-                );
-            }
-            Report::Stale { partition, ranges } => {
-                t.advance(self.now);
-                t.blocked_clock()
-                    .block(Part::Records, BlockedBy::PositionsStale, &[*partition]);
-                error!(
-                    pipeline = t.pipeline,
-                    worker = t.worker,
-                    %partition,
-                    hint = t.resume_command(ranges),
-                    "positions-stale: the group's committed offsets are missing after an unclean \
-                     shutdown, so these records may be processed again; the task waits until an \
-                     operator accepts that"
-                );
-            }
-            Report::RepeatsAccepted { partition } => {
-                t.advance(self.now);
-                t.blocked_clock()
-                    .unblock(Part::Records, BlockedBy::PositionsStale, &[*partition]);
-                info!(pipeline = t.pipeline, worker = t.worker, %partition, "repeats accepted: task resumed");
-            }
-            Report::RetriesMissing { partition, origins } => {
-                let first: Vec<String> = origins
-                    .iter()
-                    .take(MAX_LISTED_RECORDS)
-                    .map(ToString::to_string)
-                    .collect();
-                error!(
-                    pipeline = t.pipeline,
-                    worker = t.worker,
-                    %partition,
-                    count = origins.len(),
-                    origins = first.join(" "),
-                    hint = "unless they were processed under a different ordering configuration, \
-                            they are lost: send them to the source again. With `sources`, these are \
-                            positions in the input topic, which `redrive trace` accepts",
-                    "records that were blocking their keys are missing from the retry topics: \
-                     those keys continue without them, or stop with a dead letter under `strict`"
-                );
-            }
-            Report::HeldLost { partition, count } => {
-                t.count_lost(
-                    Lane::Held,
-                    *partition,
-                    u64::try_from(*count).unwrap_or(u64::MAX),
-                );
-                error!(
-                    pipeline = t.pipeline,
-                    worker = t.worker,
-                    %partition,
-                    count,
-                    hint = "the state topic was truncated or recreated, and versions may be lost \
-                            too; send the records to the source again",
-                    "held records are lost: the task continues without them"
-                );
-            }
-            Report::HeldLimitReached { partition } => {
-                t.advance(self.now);
-                t.blocked_clock()
-                    .block(Part::Records, BlockedBy::Held, &[*partition]);
-                if t.blocked_clock()
-                    .should_warn(*partition, RecurringWarning::Full, self.now)
-                {
-                    warn!(
-                        pipeline = t.pipeline,
-                        worker = t.worker,
-                        %partition,
-                        hint = "redrive versions ls --held",
-                        "held-record limit reached; pausing the source partition"
-                    );
-                }
-            }
-            Report::HeldLimitCleared { partition } => {
-                t.advance(self.now);
-                t.blocked_clock()
-                    .unblock(Part::Records, BlockedBy::Held, &[*partition]);
-            }
-            Report::KeysExpired { partition, keys } => {
-                let count = u64::try_from(*keys).unwrap_or(u64::MAX);
-                t.metrics
-                    .families()
-                    .forgotten
-                    .with_label_values(&[&t.pipeline])
-                    .inc_by(count);
-                debug!(pipeline = t.pipeline, worker = t.worker, %partition, count, "keys forgotten");
-            }
-            Report::Breaker(state) => log_breaker(t, *state),
-            Report::Pause {
-                partition,
-                pause: Some(pause),
-            } => warn!(
+pub fn reported(t: &Telemetry, report: &Report, now: Monotonic) {
+    match report {
+        Report::Blocked {
+            part,
+            partitions,
+            target,
+            detail,
+        } => {
+            t.blocked_at(now).block(*part, (*target).into(), partitions);
+            log_blocked(t, *part, partitions, *target, detail);
+        }
+        Report::Unblocked {
+            part,
+            partitions,
+            target,
+        } => {
+            t.blocked_at(now)
+                .unblock(*part, (*target).into(), partitions);
+            log_unblocked(t, *part, partitions, *target);
+        }
+        Report::Stale { partition, ranges } => positions_stale(t, *partition, ranges, now),
+        Report::RepeatsAccepted { partition } => {
+            t.blocked_at(now)
+                .unblock(Part::Records, BlockedBy::PositionsStale, &[*partition]);
+            info!(pipeline = t.pipeline, worker = t.worker, %partition, "repeats accepted: task resumed");
+        }
+        Report::RetriesMissing { partition, origins } => log_missing(t, *partition, origins),
+        Report::HeldLost { partition, count } => held_lost(t, *partition, *count),
+        Report::HeldLimitReached { partition } => held_limit_reached(t, *partition, now),
+        Report::HeldLimitCleared { partition } => {
+            t.blocked_at(now)
+                .unblock(Part::Records, BlockedBy::Held, &[*partition]);
+        }
+        Report::KeysExpired { partition, keys } => {
+            let count = u64::try_from(*keys).unwrap_or(u64::MAX);
+            t.metrics
+                .families()
+                .forgotten
+                .with_label_values(&[&t.pipeline])
+                .inc_by(count);
+            debug!(pipeline = t.pipeline, worker = t.worker, %partition, count, "keys forgotten");
+        }
+        Report::Breaker(state) => log_breaker(t, *state),
+        Report::Pause {
+            partition,
+            pause: Some(pause),
+        } => warn!(
+            pipeline = t.pipeline,
+            worker = t.worker,
+            %partition,
+            by = pause.by,
+            ticket = pause.ticket,
+            hint = format!("redrive resume {}", t.pipeline),
+            "the task is paused by an operator"
+        ),
+        Report::Pause {
+            partition,
+            pause: None,
+        } => {
+            info!(pipeline = t.pipeline, worker = t.worker, %partition, "the task is resumed");
+        }
+        Report::CrashIsolationStarted {
+            partition,
+            starts,
+            evidence,
+        } => log_crash_isolation(t, *partition, *starts, *evidence),
+        Report::CrashIsolationEnded { partition } => {
+            info!(pipeline = t.pipeline, worker = t.worker, %partition, "crash isolation finished: task resumed");
+        }
+        Report::Answered { partition, reply } => log_reply(t, *partition, reply, now),
+        Report::Replayed(result, count) => t
+            .metrics
+            .families()
+            .replays
+            .with_label_values(&[t.pipeline.as_str(), t.wording.shown(result.as_str())])
+            .inc_by(*count),
+        Report::InvariantViolated(breach) => {
+            let id = breach.id.to_string();
+            t.metrics
+                .families()
+                .breaches
+                .with_label_values(&[&t.pipeline, &id])
+                .inc();
+            let detail = breach.detail.as_str();
+            error!(
                 pipeline = t.pipeline,
                 worker = t.worker,
-                %partition,
-                by = pause.by,
-                ticket = pause.ticket,
-                hint = format!("redrive resume {}", t.pipeline),
-                "the task is paused by an operator"
-            ),
-            Report::Pause {
-                partition,
-                pause: None,
-            } => {
-                info!(pipeline = t.pipeline, worker = t.worker, %partition, "the task is resumed");
-            }
-            Report::CrashIsolationStarted {
-                partition,
-                starts,
-                evidence,
-            } => log_crash_isolation(t, *partition, *starts, *evidence),
-            Report::CrashIsolationEnded { partition } => {
-                info!(pipeline = t.pipeline, worker = t.worker, %partition, "crash isolation finished: task resumed");
-            }
-            Report::Answered { partition, reply } => log_reply(t, *partition, reply, self.now),
-            Report::Replayed(result, count) => t
-                .metrics
-                .families()
-                .replays
-                .with_label_values(&[t.pipeline.as_str(), t.wording.shown(result.as_str())])
-                .inc_by(*count),
-            Report::InvariantViolated(breach) => {
-                let id = breach.id.to_string();
-                t.metrics
-                    .families()
-                    .breaches
-                    .with_label_values(&[&t.pipeline, &id])
-                    .inc();
-                let detail = breach.detail.as_str();
-                error!(
-                    pipeline = t.pipeline,
-                    worker = t.worker,
-                    id,
-                    detail,
-                    "invariant violated"
-                );
-            }
+                id,
+                detail,
+                "invariant violated"
+            );
         }
     }
 }
 
-/// A transaction has committed these fates.
-#[derive(Clone, Copy, Debug)]
-pub struct FatesCommitted<'a> {
-    pub counts: &'a FateCounts,
-    pub now: Monotonic,
+fn log_blocked(t: &Telemetry, part: Part, partitions: &[Partition], target: Target, detail: &str) {
+    let what = match part {
+        Part::Records => {
+            "tasks stopped: a topic cannot be written; nothing is skipped, and they \
+             resume when it is writable"
+        }
+        Part::Requests => {
+            "operator requests blocked: a topic cannot be written; record processing continues, \
+             and no request is skipped"
+        }
+    };
+    error!(
+        pipeline = t.pipeline,
+        worker = t.worker,
+        partitions = %Partitions(partitions),
+        target = target_label(t, target),
+        detail,
+        hint = super::acl_hint(detail),
+        "{what}"
+    );
 }
 
-impl TelemetryEvent for FatesCommitted<'_> {
-    fn tell(self, t: &Telemetry) {
-        for (key, count) in self.counts {
-            count_fate(t, key, *count, self.now);
-        }
+fn log_unblocked(t: &Telemetry, part: Part, partitions: &[Partition], target: Target) {
+    let what = match part {
+        Part::Records => "tasks resumed",
+        Part::Requests => "operator requests resumed",
+    };
+    info!(
+        pipeline = t.pipeline,
+        worker = t.worker,
+        partitions = %Partitions(partitions),
+        target = target_label(t, target),
+        "{what}"
+    );
+}
+
+fn positions_stale(t: &Telemetry, partition: Partition, ranges: &[OffsetRange], now: Monotonic) {
+    t.blocked_at(now)
+        .block(Part::Records, BlockedBy::PositionsStale, &[partition]);
+    error!(
+        pipeline = t.pipeline,
+        worker = t.worker,
+        %partition,
+        hint = t.resume_command(ranges),
+        "positions-stale: the group's committed offsets are missing after an unclean \
+         shutdown, so these records may be processed again; the task waits until an \
+         operator accepts that"
+    );
+}
+
+fn log_missing(t: &Telemetry, partition: Partition, origins: &[Origin]) {
+    let first: Vec<String> = origins
+        .iter()
+        .take(MAX_LISTED_RECORDS)
+        .map(ToString::to_string)
+        .collect();
+    error!(
+        pipeline = t.pipeline,
+        worker = t.worker,
+        %partition,
+        count = origins.len(),
+        origins = first.join(" "),
+        hint = "unless they were processed under a different ordering configuration, \
+                they are lost: send them to the source again. With `sources`, these are \
+                positions in the input topic, which `redrive trace` accepts",
+        "records that were blocking their keys are missing from the retry topics: \
+         those keys continue without them, or stop with a dead letter under `strict`"
+    );
+}
+
+fn held_lost(t: &Telemetry, partition: Partition, count: usize) {
+    t.count_lost(
+        Lane::Held,
+        partition,
+        u64::try_from(count).unwrap_or(u64::MAX),
+    );
+    error!(
+        pipeline = t.pipeline,
+        worker = t.worker,
+        %partition,
+        count,
+        hint = "the state topic was truncated or recreated, and versions may be lost \
+                too; send the records to the source again",
+        "held records are lost: the task continues without them"
+    );
+}
+
+fn held_limit_reached(t: &Telemetry, partition: Partition, now: Monotonic) {
+    t.blocked_at(now)
+        .block(Part::Records, BlockedBy::Held, &[partition]);
+    if t.blocked_clock()
+        .should_warn(partition, RecurringWarning::Full, now)
+    {
+        warn!(
+            pipeline = t.pipeline,
+            worker = t.worker,
+            %partition,
+            hint = "redrive versions ls --held",
+            "held-record limit reached; pausing the source partition"
+        );
+    }
+}
+
+/// A transaction has committed these fates.
+pub fn committed(t: &Telemetry, counts: &FateCounts, now: Monotonic) {
+    for (key, count) in counts {
+        count_fate(t, key, *count, now);
     }
 }
 
@@ -358,7 +349,7 @@ fn count_fate(t: &Telemetry, key: &(Partition, Lane, Fate), count: u64, now: Mon
         Fate::Filtered => lane.filtered.inc_by(count),
         Fate::Emit => {
             lane.emitted.inc_by(count);
-            lane.succeeded().inc_by(count);
+            lane.succeeded.inc_by(count);
         }
         Fate::Retry(verdict) => {
             lane.retried.inc_by(count);
@@ -370,7 +361,7 @@ fn count_fate(t: &Telemetry, key: &(Partition, Lane, Fate), count: u64, now: Mon
         Fate::Hop => lane.hopped.inc_by(count),
         Fate::InProgress => lane.rare("in-progress").inc_by(count),
         Fate::Hold => lane.held.inc_by(count),
-        Fate::Defer => lane.deferred().inc_by(count),
+        Fate::Defer => lane.rare("defer").inc_by(count),
         Fate::Answered => lane.obeyed.inc_by(count),
         Fate::Drop(why) => lane.dropped(*why).inc_by(count),
         Fate::DeadLetter(verdict) => {

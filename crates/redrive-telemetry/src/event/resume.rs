@@ -67,19 +67,11 @@ impl ResumeWarning {
 }
 
 /// The brokers refuse to describe a pipeline's group.
-#[derive(Clone, Copy, Debug)]
-pub struct SourcesUnchecked<'a> {
-    pub pipeline: &'a str,
-    pub detail: &'a str,
-}
-
-impl SourcesUnchecked<'_> {
-    pub fn tell(self) {
-        warn!(
-            pipeline = self.pipeline,
-            detail = self.detail,
-            hint = "stop all processes before you change `source`",
-            "cannot describe the group, so members with another source are not detected"
-        );
-    }
+pub fn sources_unchecked(pipeline: &str, detail: &str) {
+    warn!(
+        pipeline,
+        detail,
+        hint = "stop all processes before you change `source`",
+        "cannot describe the group, so members with another source are not detected"
+    );
 }

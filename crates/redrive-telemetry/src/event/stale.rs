@@ -3,27 +3,25 @@
 use tracing::{info, warn};
 
 use crate::Telemetry;
-use crate::event::{Partitions, TelemetryEvent};
+use crate::event::Partitions;
 use crate::stale_log::{StaleKind, StaleLogEntry};
 
-impl TelemetryEvent for StaleLogEntry {
-    fn tell(self, t: &Telemetry) {
-        match self.kind {
-            StaleKind::Source => warn!(
-                pipeline = t.pipeline,
-                worker = t.worker,
-                partitions = %Partitions(&self.partitions),
-                count = self.count,
-                hint = t.stale_hint,
-                "stale source records dropped"
-            ),
-            StaleKind::Retry => info!(
-                pipeline = t.pipeline,
-                worker = t.worker,
-                partitions = %Partitions(&self.partitions),
-                count = self.count,
-                "stale retries dropped"
-            ),
-        }
+pub fn dropped(t: &Telemetry, entry: &StaleLogEntry) {
+    match entry.kind {
+        StaleKind::Source => warn!(
+            pipeline = t.pipeline,
+            worker = t.worker,
+            partitions = %Partitions(&entry.partitions),
+            count = entry.count,
+            hint = t.stale_hint,
+            "stale source records dropped"
+        ),
+        StaleKind::Retry => info!(
+            pipeline = t.pipeline,
+            worker = t.worker,
+            partitions = %Partitions(&entry.partitions),
+            count = entry.count,
+            "stale retries dropped"
+        ),
     }
 }

@@ -17,7 +17,7 @@ use redrive_core::redact::{BatchRedactor, Redactor};
 use redrive_core::time::Monotonic;
 use redrive_core::worker::batch::{BatchId, BatchResult, OutcomeScope};
 use redrive_core::worker::event::Delivery;
-use redrive_telemetry::event::BatchSent;
+use redrive_telemetry::event;
 
 /// A record of a batch, and the result of [`redrive_codec::Codec::prepare_call`] for it.
 pub(crate) type Prepared = (Delivery, Result<Option<Box<OutputEncoder>>, NoCall>);
@@ -75,9 +75,7 @@ impl HandlerCalls {
             let result = if deliveries.is_empty() {
                 Some(Ok(Vec::new()))
             } else {
-                recorder.telemetry.emit(BatchSent {
-                    records: deliveries.len(),
-                });
+                event::calls::batch_sent(&recorder.telemetry, deliveries.len());
                 tokio::select! {
                     biased;
                     _ = cancelled => None,

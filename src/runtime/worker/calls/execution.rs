@@ -9,7 +9,7 @@ use redrive_core::record::envelope::DeliveryId;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::event::Delivery;
 use redrive_telemetry::Telemetry;
-use redrive_telemetry::event::ExecutionEnded;
+use redrive_telemetry::event;
 use redrive_telemetry::span::Span;
 
 /// A record that is sent to the handler.
@@ -44,11 +44,7 @@ impl Execution {
         if let Some(encoder) = self.encoder {
             encoder.handled(&mut outcome);
         }
-        telemetry.emit(ExecutionEnded {
-            delivery: &self.delivery,
-            outcome: &outcome,
-            took: now.since(self.began),
-        });
+        event::delivery::ended(telemetry, &self.delivery, &outcome, now.since(self.began));
         if let Some(span) = self.span {
             span.handled(&outcome);
         }

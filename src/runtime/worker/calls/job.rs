@@ -12,7 +12,7 @@ use redrive_core::record::headers::job::JobLocation;
 use redrive_core::retry::job::JobStatus;
 use redrive_core::worker::event::Delivery;
 use redrive_handler::http::call_job;
-use redrive_telemetry::event::{ExecutionEnded, ExecutionStarted};
+use redrive_telemetry::event;
 use redrive_telemetry::span::CallKind;
 
 impl HandlerCalls {
@@ -31,9 +31,7 @@ impl HandlerCalls {
         let span = if is_poll {
             self.span(CallKind::Verification, &mut delivery)
         } else {
-            telemetry.emit(ExecutionStarted {
-                delivery: &delivery,
-            });
+            event::delivery::started(&telemetry, &delivery);
             self.span(CallKind::Execution, &mut delivery)
         };
         let began = clock.mono();
@@ -44,11 +42,7 @@ impl HandlerCalls {
             jobs::finish(&mut status, encoder.as_deref(), &delivery.envelope);
             if !is_poll {
                 let outcome = outcome_of_call(&status);
-                telemetry.emit(ExecutionEnded {
-                    delivery: &delivery,
-                    outcome: &outcome,
-                    took: clock.mono().since(began),
-                });
+                event::delivery::ended(&telemetry, &delivery, &outcome, clock.mono().since(began));
                 if let Some(span) = span {
                     span.handled(&outcome);
                 }

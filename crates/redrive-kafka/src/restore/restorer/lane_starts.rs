@@ -19,7 +19,7 @@ use redrive_core::state::finished::FinishedOffsets;
 use redrive_core::state::tier_counts::{TierCount, TierPosition};
 use redrive_core::state::{PositionAccuracy, is_rewound};
 use redrive_core::worker::event::{LaneStart, Restored};
-use redrive_telemetry::event::ResumeWarning;
+use redrive_telemetry::event::resume::ResumeWarning;
 
 /// Finds the starts of one task's lanes, and collects what must be reported about them.
 pub(super) struct LaneStarts<'a> {

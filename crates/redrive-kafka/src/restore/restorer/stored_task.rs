@@ -17,7 +17,7 @@ use redrive_core::state::repartition::Barrier;
 use redrive_core::state::write_log::WriteLog;
 use redrive_core::state::{Keys, LanePosition, has_unordered_retries, note_history};
 use redrive_core::worker::event::Restored;
-use redrive_telemetry::event::ResumeWarning;
+use redrive_telemetry::event::resume::ResumeWarning;
 use redrive_topology::model::Start;
 
 /// What Kafka stores about the positions of one task.

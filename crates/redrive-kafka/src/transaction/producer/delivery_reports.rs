@@ -15,6 +15,7 @@ use redrive_core::record::position::{Offset, Partition};
 use redrive_core::state::is_held_key;
 use redrive_core::worker::event::RecordDefect;
 use redrive_telemetry::Telemetry;
+use redrive_telemetry::event::client_sampled;
 
 /// The partition and offset of each record of a transaction that is delivered, by index.
 pub(crate) type Deliveries = Vec<Option<(Partition, Offset)>>;
@@ -199,7 +200,7 @@ impl ClientContext for DeliveryReports {
         if let Some((telemetry, client)) = self.sampled.get()
             && let Some(sample) = statistics::read(client, json)
         {
-            telemetry.emit(sample);
+            client_sampled(telemetry, &sample);
         }
     }
 

@@ -13,7 +13,7 @@ use crate::dlq::replay::ReplaySpec;
 use crate::dlq::replay::job::{Job, JobState};
 use crate::dlq::replay::plan::Replayer;
 use redrive_core::record::replay::ReplayId;
-use redrive_telemetry::event::AdminEvent;
+use redrive_telemetry::event;
 
 /// Each replay holds four Kafka clients and its plan in memory.
 const MAX_REPLAYS: usize = 8;
@@ -72,12 +72,7 @@ impl Replays {
                 Ok(_) => return,
                 Err(error) => error.to_string(),
             };
-            AdminEvent::Interrupted {
-                pipeline: &client.pipeline().name,
-                replay: id.as_str(),
-                detail: &detail,
-            }
-            .tell();
+            event::process::replay_interrupted(&client.pipeline().name, id.as_str(), &detail);
             // Close the clients before the process may exit.
             drop(client);
             drop(slot);

@@ -8,7 +8,7 @@ use toml::de::DeTable;
 
 use super::{Tokens, TokensError, User, read_text};
 use redrive_core::time::Monotonic;
-use redrive_telemetry::event::TokensEvent;
+use redrive_telemetry::event;
 
 /// A request reads the file again if the last read is at least this old.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,12 +52,12 @@ impl TokensFile {
             match self.read() {
                 Ok(tokens) => {
                     if state.error.take().is_some() || tokens.0 != state.tokens.0 {
-                        TokensEvent::Reloaded.tell();
+                        event::process::tokens_reloaded();
                     }
                     state.tokens = tokens;
                 }
                 Err(error) if state.error.as_ref() == Some(&error) => {}
-                Err(error) => TokensEvent::Kept(state.error.insert(error)).tell(),
+                Err(error) => event::process::tokens_kept(state.error.insert(error)),
             }
         }
         state.tokens.holder(token).cloned()
