@@ -68,18 +68,8 @@ pub use shutdown::Shutdown;
 /// The batch size limit if the topics' limit is unknown: about the broker's default.
 const BATCH_BYTES: usize = 1_000_000;
 
-/// Like [`run()`], for `redrive dev`. Sends each worker's activity to `observations`, with the index
-/// of its pipeline.
-pub(crate) fn run_observed(
-    topology: &Topology,
-    shutdown: &Shutdown,
-    observations: &Sender<(usize, Observation)>,
-) -> Result<(), RunError> {
-    let handlers = Handlers::new();
-    run_with(topology, &handlers, "0", shutdown, None, Some(observations))
-}
-
-/// Runs all pipelines until `shutdown` is triggered or a worker fails.
+/// Runs all pipelines until `shutdown` is triggered or a worker fails. For `redrive dev`, sends each
+/// worker's activity to `observations`, with the index of its pipeline.
 pub(crate) fn run_with(
     topology: &Topology,
     handlers: &Handlers,
@@ -114,10 +104,7 @@ pub(crate) fn run_with(
     budget.event().tell(&metrics);
     let memory = budget.per_worker();
     let export = otlp::export(topology, instance, &metrics)?;
-    let names = topology.pipelines.iter().flat_map(|pipeline| {
-        (0..pipeline.workers.threads).map(move |thread| format!("{}/{thread}", pipeline.name))
-    });
-    let health = Health::new(names, clock.mono());
+    let health = Health::new(worker_names(topology), clock.mono());
     let heartbeats = HeartbeatCache::default();
     let publisher = Arc::new(HeartbeatProducer::open(topology).map_err(AdminError::from)?);
     let _servers = HttpServers::open(
@@ -137,17 +124,15 @@ pub(crate) fn run_with(
             event::process::topic_warning(&warning.topic, &warning.text);
         }
     }
-    verified
-        .pipelines
-        .iter()
-        .for_each(|(name, found)| distributor.count(name, found.partitions));
+    for (name, found) in &verified.pipelines {
+        distributor.count(name, found.partitions);
+    }
     for config in &mut configs {
         adjust_to_cluster(config, &verified);
         config.pipeline.policy.memory_bytes = Some(memory.engine());
     }
     let mut reporters = reporters(&configs, &metrics, &health, clock).into_iter();
 
-    let (results, ended) = crossbeam_channel::unbounded();
     let mut workers = Vec::new();
     for (index, (config, codec)) in configs.into_iter().zip(codecs).enumerate() {
         let pipeline = Arc::new(config.pipeline.clone());
@@ -157,7 +142,7 @@ pub(crate) fn run_with(
         let batch_bytes = found.map_or(BATCH_BYTES, |found| found.batch_bytes);
         for (thread, reporter) in (0..pipeline.workers.threads).zip(&mut reporters) {
             let writer = WriterId(random());
-            let seed = random();
+
             let key = format!("{}/{instance}/{thread}", pipeline.name);
             let transactor = TransactorSettings {
                 kafka: topology.kafka.clone(),
@@ -172,7 +157,7 @@ pub(crate) fn run_with(
                 partitions,
                 memory,
                 writer,
-                seed,
+                seed: random(),
                 heartbeat_publisher: HeartbeatPublisher::new(
                     key,
                     writer,
@@ -196,6 +181,16 @@ pub(crate) fn run_with(
             workers.push(setup);
         }
     }
+    run_workers(workers, shutdown, &health)
+}
+
+/// Runs each worker on a thread until all have ended. A failure shuts the others down.
+fn run_workers(
+    workers: Vec<WorkerSetup>,
+    shutdown: &Shutdown,
+    health: &Health,
+) -> Result<(), RunError> {
+    let (results, ended) = crossbeam_channel::unbounded();
     let mut threads = Vec::new();
     for setup in workers {
         match spawn(setup, shutdown, results.clone()) {
@@ -218,6 +213,12 @@ pub(crate) fn run_with(
         let _ = thread.join();
     }
     result
+}
+
+fn worker_names(topology: &Topology) -> impl Iterator<Item = String> {
+    topology.pipelines.iter().flat_map(|pipeline| {
+        (0..pipeline.workers.threads).map(move |thread| format!("{}/{thread}", pipeline.name))
+    })
 }
 
 /// Creates one reporter per worker.
@@ -262,28 +263,7 @@ fn spawn(
         let _entered = setup.runtime.clone().enter();
         let run = |worker: Option<_>| worker.map_or(Ok(StopReason::Drained), WorkerLoop::run);
         let end = match WorkerLoop::start(setup).and_then(run) {
-            Ok(StopReason::Drained) => Ok(()),
-            Ok(StopReason::CutOff { records: 0 }) => Err(RunError {
-                ended: Ended::NeedsPerson,
-                detail: format!(
-                    "worker `{id}` could not finish its last transaction during shutdown: nothing is lost, \
-                     it either commits or aborts as a whole\nhint: check for unreachable brokers or an unwritable topic"
-                ),
-            }),
-            Ok(StopReason::CutOff { records }) => Err(RunError {
-                ended: Ended::NeedsPerson,
-                detail: format!(
-                    "worker `{id}` could not commit {} during shutdown: nothing is lost, \
-                     the next owner of its tasks processes them again\nhint: check for unreachable brokers or an unwritable topic", counted(records, "finished record")
-                ),
-            }),
-            Ok(StopReason::DuplicateInstance { times }) => Err(RunError {
-                ended: Ended::Fatal,
-                detail: format!(
-                    "another process uses the transactional id `{id}`: fenced {}\nhint: give each process an \
-                     instance of its own", counted(times, "time")
-                ),
-            }),
+            Ok(reason) => check_stop(&reason, &id),
             // Shutdown came while the worker was still waiting for brokers.
             Err(WorkerError::Transactor(TransactorError::Unreachable { .. }))
                 if ending.load(Ordering::Relaxed) =>
@@ -294,6 +274,37 @@ fn spawn(
         };
         let _ = results.send(end);
     })
+}
+
+/// Fails unless the worker `id` has shut down gracefully.
+fn check_stop(reason: &StopReason, id: &str) -> Result<(), RunError> {
+    let (ended, detail) = match reason {
+        StopReason::Drained => return Ok(()),
+        StopReason::CutOff { records: 0 } => (
+            Ended::NeedsPerson,
+            format!(
+                "worker `{id}` could not finish its last transaction during shutdown: nothing is lost, \
+                 it either commits or aborts as a whole\nhint: check for unreachable brokers or an unwritable topic"
+            ),
+        ),
+        StopReason::CutOff { records } => (
+            Ended::NeedsPerson,
+            format!(
+                "worker `{id}` could not commit {} during shutdown: nothing is lost, \
+                 the next owner of its tasks processes them again\nhint: check for unreachable brokers or an unwritable topic",
+                counted(records, "finished record")
+            ),
+        ),
+        StopReason::DuplicateInstance { times } => (
+            Ended::Fatal,
+            format!(
+                "another process uses the transactional id `{id}`: fenced {}\nhint: give each process an \
+                 instance of its own",
+                counted(times, "time")
+            ),
+        ),
+    };
+    Err(RunError { ended, detail })
 }
 
 /// Adds the tiers that are still draining, recommits idle lanes at least four times per offset

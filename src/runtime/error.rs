@@ -143,18 +143,6 @@ impl From<OpenError> for RunError {
     }
 }
 
-impl From<&AdminError> for Ended {
-    fn from(error: &AdminError) -> Self {
-        Self::of(error.into())
-    }
-}
-
-impl From<&OpsError> for Ended {
-    fn from(error: &OpsError) -> Self {
-        Self::of(error.into())
-    }
-}
-
 impl From<AdminError> for RunError {
     fn from(error: AdminError) -> Self {
         VerifyError::Admin(error).into()
@@ -163,14 +151,14 @@ impl From<AdminError> for RunError {
 
 impl From<OpsError> for RunError {
     fn from(error: OpsError) -> Self {
-        Self::new((&error).into(), error)
+        Self::new(Ended::of((&error).into()), error)
     }
 }
 
 impl From<VerifyError> for RunError {
     fn from(error: VerifyError) -> Self {
         let ended = match &error {
-            VerifyError::Admin(error) => error.into(),
+            VerifyError::Admin(error) => Ended::of(error.into()),
             VerifyError::Topics { .. } | VerifyError::Session { .. } => Ended::NeedsPerson,
         };
         Self::new(ended, error)

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::num::NonZeroU32;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use crate::runtime::worker::mailbox::{Mailbox, Wakes, WorkerMessage};
 use crate::runtime::worker::reporter::Reporter;
 use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::envelope::DeliveryId;
-use redrive_core::record::position::{Lane, Offset, Partition};
+use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::time::{Monotonic, Now};
 use redrive_core::worker::batch::BatchResult;
 use redrive_core::worker::event::StopReason;
@@ -89,10 +90,7 @@ pub(crate) enum WorkerError {
 }
 
 /// Whether the event loop continues.
-enum LoopControl {
-    Continue,
-    Stop(StopReason),
-}
+type LoopControl = ControlFlow<StopReason>;
 
 /// The state of a worker thread. Field order matters: users of the consumers must be dropped before
 /// the consumers.
@@ -159,7 +157,7 @@ impl WorkerLoop {
         // The last time that a message arrived or the engine had work.
         let mut active_at = polled_at;
         loop {
-            if let LoopControl::Stop(reason) = self.run_engine()? {
+            if let ControlFlow::Break(reason) = self.run_engine()? {
                 return Ok(reason);
             }
             if let Some(grant) = self
@@ -279,7 +277,7 @@ impl WorkerLoop {
             }
             // Alternate between inputs and outcomes, so that neither starves.
             if let Some(input) = self.inputs.pop_front()
-                && let stop @ LoopControl::Stop(_) = self.feed(input)?
+                && let stop @ ControlFlow::Break(_) = self.feed(input)?
             {
                 return Ok(stop);
             }
@@ -287,18 +285,18 @@ impl WorkerLoop {
             if !self.outcomes.is_empty() {
                 let next = Vec::with_capacity(self.outcomes.len());
                 let outcomes = std::mem::replace(&mut self.outcomes, next);
-                if let stop @ LoopControl::Stop(_) = self.feed(Input::Handled(outcomes))? {
+                if let stop @ ControlFlow::Break(_) = self.feed(Input::Handled(outcomes))? {
                     return Ok(stop);
                 }
             }
             if let Some(result) = self.batch_results.pop_front() {
                 handled += result.outcomes.len();
-                if let stop @ LoopControl::Stop(_) = self.feed(Input::BatchEnded(result))? {
+                if let stop @ ControlFlow::Break(_) = self.feed(Input::BatchEnded(result))? {
                     return Ok(stop);
                 }
             }
         }
-        Ok(LoopControl::Continue)
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Passes one input to the engine, and executes all its outputs.
@@ -308,12 +306,12 @@ impl WorkerLoop {
             if let Some(observer) = &self.observer {
                 observer.output(&output);
             }
-            if let stop @ LoopControl::Stop(_) = self.execute(output)? {
+            if let stop @ ControlFlow::Break(_) = self.execute(output)? {
                 return Ok(stop);
             }
         }
         self.calls.flush();
-        Ok(LoopControl::Continue)
+        Ok(ControlFlow::Continue(()))
     }
 
     fn on_message(&mut self, message: WorkerMessage) -> Result<(), WorkerError> {
@@ -439,32 +437,7 @@ impl WorkerLoop {
                 self.on_restored(task, losses, recreated)
             }
             BackgroundResult::Torn(tear) => self.reporter.torn(&tear, &self.settings.pipeline),
-            BackgroundResult::Position { epoch, loss } => {
-                // A repeated request gets a second response, by which time the lane has moved on.
-                let is_unmoved = self
-                    .fetcher
-                    .position(loss.id)
-                    .is_some_and(|(_, next)| next == loss.from);
-                // Restarting the source would acknowledge a pending revocation too early. The
-                // request will be repeated.
-                let may_reopen = !self.membership.is_revoking() || loss.id.lane != Lane::Source;
-                if is_unmoved && may_reopen && self.epochs.is_current(loss.id.partition, epoch) {
-                    let LaneId { partition, lane } = loss.id;
-                    let count = self
-                        .engine
-                        .unfinished_in(partition, lane, loss.from..loss.to);
-                    self.reporter.records_lost(loss, count);
-                    self.fetcher.reopen_at(loss.id, loss.to)?;
-                    // Commit the new position even if no record follows, or the next owner would
-                    // count the same loss again.
-                    self.inputs.push_back(Input::Deleted {
-                        partition,
-                        epoch,
-                        lane,
-                        offsets: loss.from..loss.to,
-                    });
-                }
-            }
+            BackgroundResult::Position { epoch, loss } => self.on_position_lost(epoch, loss)?,
             BackgroundResult::End(end) => self.inputs.push_back(Input::EndOffset(end)),
             BackgroundResult::Held(held) => {
                 if self.epochs.is_current(held.partition, held.epoch) {
@@ -495,17 +468,7 @@ impl WorkerLoop {
             BackgroundResult::Unusable { partition, detail } => {
                 self.reporter.state_unusable(partition, detail)
             }
-            BackgroundResult::BehindEnd { id, next, end } => {
-                let LaneId { partition, lane } = id;
-                event::task::past_log_end(self.reporter.telemetry(), partition, lane, next, end);
-                if self.fetcher.position(id).is_some() {
-                    self.membership.request_restart(partition);
-                } else {
-                    // The task is being restored, and the restorer keeps checking the offset.
-                    let topic = self.settings.pipeline.topic_of(id.lane);
-                    self.reporter.out_of_range(id, topic, next, end);
-                }
-            }
+            BackgroundResult::BehindEnd { id, next, end } => self.on_past_log_end(id, next, end),
             BackgroundResult::Source {
                 partitions,
                 asked_by,
@@ -548,6 +511,47 @@ impl WorkerLoop {
             BackgroundResult::Failed(error) => return Err(error.into()),
         }
         Ok(())
+    }
+
+    /// Moves a lane past the offsets that retention has deleted.
+    fn on_position_lost(&mut self, epoch: Epoch, loss: Loss) -> Result<(), WorkerError> {
+        // A repeated request gets a second response, by which time the lane has moved on.
+        let is_unmoved = self
+            .fetcher
+            .position(loss.id)
+            .is_some_and(|(_, next)| next == loss.from);
+        // Restarting the source would acknowledge a pending revocation too early. The
+        // request will be repeated.
+        let may_reopen = !self.membership.is_revoking() || loss.id.lane != Lane::Source;
+        if is_unmoved && may_reopen && self.epochs.is_current(loss.id.partition, epoch) {
+            let LaneId { partition, lane } = loss.id;
+            let count = self
+                .engine
+                .unfinished_in(partition, lane, loss.from..loss.to);
+            self.reporter.records_lost(loss, count);
+            self.fetcher.reopen_at(loss.id, loss.to)?;
+            // Commit the new position even if no record follows, or the next owner would
+            // count the same loss again.
+            self.inputs.push_back(Input::Deleted {
+                partition,
+                epoch,
+                lane,
+                offsets: loss.from..loss.to,
+            });
+        }
+        Ok(())
+    }
+
+    fn on_past_log_end(&mut self, id: LaneId, next: Offset, end: Offset) {
+        let LaneId { partition, lane } = id;
+        event::task::past_log_end(self.reporter.telemetry(), partition, lane, next, end);
+        if self.fetcher.position(id).is_some() {
+            self.membership.request_restart(partition);
+        } else {
+            // The task is being restored, and the restorer keeps checking the offset.
+            let topic = self.settings.pipeline.topic_of(id.lane);
+            self.reporter.out_of_range(id, topic, next, end);
+        }
     }
 
     fn on_source_partitions(&mut self, partitions: usize, asked_by: Option<TaskRestore>) {

@@ -9,6 +9,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError};
 use crate::runtime::clock::Clock;
 use crate::runtime::observer::Observation;
 use crate::runtime::{self, RunError, Shutdown};
+use redrive_handler::Handlers;
 use redrive_topology::model::Topology;
 
 /// The data is deleted next, so a slow handler call is not worth the full `workers.drain`.
@@ -30,7 +31,16 @@ impl Workers {
         let signal = shutdown.clone();
         let thread = thread::Builder::new()
             .name("pipelines".to_owned())
-            .spawn(move || runtime::run_observed(&topology, &signal, &sender))
+            .spawn(move || {
+                runtime::run_with(
+                    &topology,
+                    &Handlers::new(),
+                    "0",
+                    &signal,
+                    None,
+                    Some(&sender),
+                )
+            })
             .context("cannot start a thread")?;
         Ok(Self {
             observations,

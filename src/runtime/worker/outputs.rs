@@ -1,5 +1,7 @@
 //! Executes the outputs that the engine emits.
 
+use std::ops::{ControlFlow, Range};
+
 use crate::runtime::worker::{LoopControl, WorkerError, WorkerLoop};
 use redrive_codec::NoCall;
 use redrive_core::failure::outcome::{Outcome, VerifyResult};
@@ -8,7 +10,7 @@ use redrive_core::record::headers::job::JobLocation;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::retry::job::JobStatus;
 use redrive_core::worker::batch::Batch;
-use redrive_core::worker::event::Delivery;
+use redrive_core::worker::event::{Delivery, Transaction};
 use redrive_engine::{Input, Output, SourceWait};
 use redrive_kafka::admin::plan::HOLD_HINT;
 use redrive_kafka::consumer::reader::LaneId;
@@ -44,13 +46,7 @@ impl WorkerLoop {
                 epoch,
                 lane,
                 most,
-            } => {
-                if self.epochs.is_current(partition, epoch) {
-                    let id = LaneId { partition, lane };
-                    let fetched = self.fetcher.request(id, epoch, most);
-                    self.on_fetch_result(id, fetched);
-                }
-            }
+            } => self.fetch(LaneId { partition, lane }, epoch, most),
             Output::FindEnd(lookup) => {
                 if self.epochs.is_current(lookup.partition, lookup.epoch) {
                     self.restorer.find_end(lookup);
@@ -61,13 +57,7 @@ impl WorkerLoop {
                     self.restorer.count_partitions(task);
                 }
             }
-            Output::SourceWaits { partition, wait } => match wait {
-                Some(wait) => {
-                    let reason = describe_wait(wait, partition, &self.settings.pipeline);
-                    self.reporter.state_unusable(partition, reason);
-                }
-                None => self.reporter.state_loaded(partition),
-            },
+            Output::SourceWaits { partition, wait } => self.report_wait(partition, wait),
             Output::CopyUntil(limit) => {
                 if let Some(copier) = &self.copier {
                     copier.copy_until(limit);
@@ -79,13 +69,7 @@ impl WorkerLoop {
                 partition,
                 offsets,
                 count,
-            } => {
-                let lane = Lane::Source;
-                let from = offsets.start;
-                let to = offsets.end;
-                let id = LaneId { partition, lane };
-                self.reporter.records_lost(Loss { id, from, to }, count);
-            }
+            } => self.report_deferred_lost(partition, offsets, count),
             Output::LoadCases(load) => self.case_loader.read(LoadRequest::Cases(load))?,
             Output::ReadRecord(at) => self.case_loader.read(LoadRequest::Record(at))?,
             Output::ScanSource(scan) => self.case_loader.read(LoadRequest::SourceScan(scan))?,
@@ -104,42 +88,20 @@ impl WorkerLoop {
                     expiry_scanner.scan(*scan);
                 }
             }
-            Output::Handle(delivery) => {
-                if self.owns(delivery.id) {
-                    self.handle(delivery);
-                }
-            }
+            Output::Handle(call) | Output::Verify(call) | Output::Job { call, .. }
+                if !self.owns(call.id) => {}
+            Output::Handle(delivery) => self.handle(delivery),
             Output::Batch(batch) => self.send_batch(batch),
-            Output::Verify(delivery) => {
-                if self.owns(delivery.id) {
-                    self.verify(delivery);
-                }
-            }
-            Output::Job { call, poll } => {
-                if self.owns(call.id) {
-                    self.call_job(call, poll);
-                }
-            }
-            Output::Transact(mut transaction) => {
-                let topology = &self.settings.topology;
-                topology.add_entries(&mut transaction);
-                let source = self.fetcher.source();
-                let reporter = &self.reporter;
-                self.inputs
-                    .extend(self.transactions.begin(transaction, source, reporter));
-            }
+            Output::Verify(delivery) => self.verify(delivery),
+            Output::Job { call, poll } => self.call_job(call, poll),
+            Output::Transact(transaction) => self.transact(transaction),
             Output::ReadBack {
                 transaction,
                 partitions,
             } => self
                 .transactions
                 .read_back(transaction, partitions, self.fetcher.source()),
-            Output::Release { partition, .. } => {
-                self.close_task(partition)?;
-                fail_point!(LanesEnded);
-                self.membership.on_released(partition);
-                self.membership.try_acknowledge(self.fetcher.source())?;
-            }
+            Output::Release { partition, .. } => self.release(partition)?,
             Output::Restart(partition) => self.membership.request_restart(partition),
             Output::Committed(committed) => self
                 .reporter
@@ -151,9 +113,48 @@ impl WorkerLoop {
                 self.reporter.state_unusable(partition, detail);
             }
             Output::Report(report) => self.reporter.reported(report),
-            Output::Stop(reason) => return Ok(LoopControl::Stop(reason)),
+            Output::Stop(reason) => return Ok(ControlFlow::Break(reason)),
         }
-        Ok(LoopControl::Continue)
+        Ok(ControlFlow::Continue(()))
+    }
+
+    fn fetch(&mut self, id: LaneId, epoch: Epoch, most: usize) {
+        if self.epochs.is_current(id.partition, epoch) {
+            let fetched = self.fetcher.request(id, epoch, most);
+            self.on_fetch_result(id, fetched);
+        }
+    }
+
+    fn report_wait(&mut self, partition: Partition, wait: Option<SourceWait>) {
+        match wait {
+            Some(wait) => {
+                let reason = describe_wait(wait, partition, &self.settings.pipeline);
+                self.reporter.state_unusable(partition, reason);
+            }
+            None => self.reporter.state_loaded(partition),
+        }
+    }
+
+    fn report_deferred_lost(&self, partition: Partition, offsets: Range<Offset>, count: u64) {
+        let lane = Lane::Source;
+        let id = LaneId { partition, lane };
+        let from = offsets.start;
+        let to = offsets.end;
+        self.reporter.records_lost(Loss { id, from, to }, count);
+    }
+
+    fn transact(&mut self, mut transaction: Box<Transaction>) {
+        self.settings.topology.add_entries(&mut transaction);
+        let source = self.fetcher.source();
+        let aborted = self.transactions.begin(transaction, source, &self.reporter);
+        self.inputs.extend(aborted);
+    }
+
+    fn release(&mut self, partition: Partition) -> Result<(), WorkerError> {
+        self.close_task(partition)?;
+        fail_point!(LanesEnded);
+        self.membership.on_released(partition);
+        Ok(self.membership.try_acknowledge(self.fetcher.source())?)
     }
 
     fn owns(&self, id: DeliveryId) -> bool {

@@ -76,50 +76,20 @@ impl WorkerLoop {
     /// Creates the clients. Blocks until the brokers have ended the previous instance's open
     /// transactions, or until shutdown. Subscribes to the source only after that. Returns `None` on
     /// a shutdown while the group consumes another source.
-    pub(crate) fn start(setup: WorkerSetup) -> Result<Option<Self>, WorkerError> {
+    pub(crate) fn start(mut setup: WorkerSetup) -> Result<Option<Self>, WorkerError> {
+        let epochs = Arc::new(Epochs::default());
+        let transactor = setup.start_transactor(&epochs)?;
+        let Some(restorer) = setup.start_restorer(&epochs)? else {
+            return Ok(None);
+        };
         let settings = setup.transactor;
         let clock = setup.clock;
-        let ending = setup.ending;
         let mut reporter = setup.reporter;
         let codec = setup.codec;
         let Channel { messages, inbox } = setup.channel;
         let kafka = &settings.kafka;
         let pipeline = &settings.pipeline;
-        let epochs = Arc::new(Epochs::default());
-        let telemetry = Arc::clone(reporter.telemetry());
-        let mut starting = CoordinatorWait::begin(&mut reporter, clock, Arc::clone(&ending));
-        let mut waits = |detail: &str| starting.should_continue(detail);
-        let transactor = Transactor::start(
-            settings.clone(),
-            Arc::clone(&epochs),
-            telemetry,
-            &mut waits,
-            forward(&messages, WorkerMessage::Transactor),
-        )?;
-        starting.over();
-        let mut source_check = SourceCheck::new(kafka, pipeline);
-        if startup::until_same_source(&mut source_check, &mut reporter, clock, &ending)?.is_break()
-        {
-            return Ok(None);
-        }
         let result_sink = || forward(&messages, WorkerMessage::Background);
-        let restorer = Restorer::start(
-            kafka,
-            pipeline,
-            settings.topology.clone(),
-            source_check,
-            KeyHasher::new(setup.seed),
-            Arc::clone(&epochs),
-            result_sink(),
-        )?;
-        // Every other start resolves to a later offset if it is resolved again.
-        // The copier may wait long for a start group, and then skips nothing.
-        let waits_for_groups =
-            pipeline.policy.sources.is_some() && matches!(pipeline.start, Start::Group(_));
-        if pipeline.start != Start::Earliest && !waits_for_groups {
-            reporter.health().await_start_offsets();
-            restorer.await_start_offsets();
-        }
         let order = &pipeline.policy.order;
         let case_loader = CaseLoader::new(kafka, pipeline, Arc::clone(&epochs), result_sink());
         let held_reader = HeldReader::new(kafka, pipeline, Arc::clone(&epochs), result_sink());
@@ -158,32 +128,18 @@ impl WorkerLoop {
         }
         reporter.watch_data(setup.config.data_warnings.clone());
         reporter.started(&settings.transactional_id);
-        let policy = Arc::new(pipeline.policy.clone());
-        let runs_on = match &pipeline.handler {
-            HandlerSpec::Http(spec) => RunsOn::HttpThread {
-                timeout: spec.timeout,
-            },
-            HandlerSpec::Passthrough(_) | HandlerSpec::Rust { .. } => {
-                RunsOn::Runtime(setup.runtime)
-            }
-        };
+        let mut engine_config = EngineConfig::new(Arc::new(pipeline.policy.clone()));
+        engine_config.reports_records = setup.observer.is_some();
+        let routing = super::destinations::routing(&setup.config, codec.clone());
         Ok(Some(Self {
-            engine: Engine::new(
-                EngineConfig {
-                    reports_records: setup.observer.is_some(),
-                    ..EngineConfig::new(policy)
-                },
-                super::destinations::routing(&setup.config, codec.clone()),
-                setup.writer,
-                setup.seed,
-            ),
+            engine: Engine::new(engine_config, routing, setup.writer, setup.seed),
             inputs: VecDeque::new(),
             outcomes: Vec::new(),
             batch_results: VecDeque::new(),
             calls: HandlerCalls::new(
                 setup.handler,
                 setup.tracer,
-                runs_on,
+                runs_on(&pipeline.handler, setup.runtime),
                 messages,
                 Arc::clone(reporter.telemetry()),
                 clock,
@@ -214,6 +170,62 @@ impl WorkerLoop {
             heartbeat_publisher: setup.heartbeat_publisher,
             distributor: setup.distributor,
         }))
+    }
+}
+
+impl WorkerSetup {
+    /// Waits for the transaction coordinator, and fails if shutdown comes first.
+    fn start_transactor(&mut self, epochs: &Arc<Epochs>) -> Result<Transactor, WorkerError> {
+        let telemetry = Arc::clone(self.reporter.telemetry());
+        let mut starting =
+            CoordinatorWait::begin(&mut self.reporter, self.clock, Arc::clone(&self.ending));
+        let transactor = Transactor::start(
+            self.transactor.clone(),
+            Arc::clone(epochs),
+            telemetry,
+            &mut |detail: &str| starting.should_continue(detail),
+            forward(&self.channel.messages, WorkerMessage::Transactor),
+        )?;
+        starting.over();
+        Ok(transactor)
+    }
+
+    /// Waits while the group consumes another source. Returns `None` if shutdown comes first.
+    fn start_restorer(&mut self, epochs: &Arc<Epochs>) -> Result<Option<Restorer>, WorkerError> {
+        let kafka = &self.transactor.kafka;
+        let pipeline = &self.transactor.pipeline;
+        let mut check = SourceCheck::new(kafka, pipeline);
+        let reporter = &mut self.reporter;
+        if startup::until_same_source(&mut check, reporter, self.clock, &self.ending)?.is_break() {
+            return Ok(None);
+        }
+        let restorer = Restorer::start(
+            kafka,
+            pipeline,
+            self.transactor.topology.clone(),
+            check,
+            KeyHasher::new(self.seed),
+            Arc::clone(epochs),
+            forward(&self.channel.messages, WorkerMessage::Background),
+        )?;
+        // Every other start resolves to a later offset if it is resolved again.
+        // The copier may wait long for a start group, and then skips nothing.
+        let waits_for_groups =
+            pipeline.policy.sources.is_some() && matches!(pipeline.start, Start::Group(_));
+        if pipeline.start != Start::Earliest && !waits_for_groups {
+            reporter.health().await_start_offsets();
+            restorer.await_start_offsets();
+        }
+        Ok(Some(restorer))
+    }
+}
+
+fn runs_on(handler: &HandlerSpec, runtime: tokio::runtime::Handle) -> RunsOn {
+    match handler {
+        HandlerSpec::Http(spec) => RunsOn::HttpThread {
+            timeout: spec.timeout,
+        },
+        HandlerSpec::Passthrough(_) | HandlerSpec::Rust { .. } => RunsOn::Runtime(runtime),
     }
 }
 
