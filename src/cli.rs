@@ -19,6 +19,7 @@ use crate::runtime::{Ended, RunError};
 use redrive_core::operator::control::LONGEST_NAME;
 use redrive_ops::failure::FailureKind;
 use redrive_telemetry::event::acl_hint;
+use redrive_topology::diagnostic::Diagnostics;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{Pipeline, Topology};
 use redrive_topology::timestamp;
@@ -38,12 +39,14 @@ mod escaped;
 #[cfg(feature = "fail-points")]
 mod fail_points;
 mod failover;
+mod fields;
 mod file_flag;
 mod help;
 mod init;
 mod lag;
 mod log;
 mod manifest;
+mod output;
 mod page;
 mod pause;
 mod pending;
@@ -212,6 +215,8 @@ fn note_assumed_zones(matches: &ArgMatches) {
 
 fn dispatch(file: Option<&Path>, command: &CliCommand) -> anyhow::Result<ExitCode> {
     let named = || file.ok_or(BadInput::NoFile);
+    let topology = || anyhow::Ok(Topology::load(named()?, &Process)?);
+    let flag = FileFlag(file);
     let out = &mut escaped::Escaped(io::stdout());
     match command {
         CliCommand::Version(args) => version::run(*args, out),
@@ -219,60 +224,26 @@ fn dispatch(file: Option<&Path>, command: &CliCommand) -> anyhow::Result<ExitCod
         CliCommand::Schema(args) => schema::run(args, out),
         CliCommand::Completions(args) => completions::run(args, out),
         CliCommand::Dev(args) => dev::run(args, named()?, out),
-        CliCommand::Try(args) => {
-            with_topology(named()?, |topology| try_record::run(args, topology, out))
-        }
+        CliCommand::Try(args) => try_record::run(args, &topology()?, out),
         CliCommand::Check(args) => check::run(named()?, args),
-        CliCommand::Topics(args) => {
-            with_topology(named()?, |topology| topics::run(args, topology, out))
-        }
-        CliCommand::Acls(args) => {
-            with_topology(named()?, |topology| acls::run(args, topology, out))
-        }
-        CliCommand::Lag(args) => with_topology(named()?, |topology| {
-            lag::run(args, topology, FileFlag(file), out)
-        }),
-        CliCommand::Page(args) => with_topology(named()?, |topology| page::run(args, topology)),
-        CliCommand::Status(args) => with_topology(named()?, |topology| {
-            status::run(args, topology, FileFlag(file), out)
-        }),
-        CliCommand::Pause(args) => with_topology(named()?, |topology| {
-            pause::run(args, topology, FileFlag(file), out)
-        }),
-        CliCommand::Resume(args) => with_topology(named()?, |topology| {
-            resume::run(args, topology, FileFlag(file), out)
-        }),
-        CliCommand::Answer(args) => with_topology(named()?, |topology| {
-            response::run(args, topology, FileFlag(file), out)
-        }),
-        CliCommand::Versions(args) => with_topology(named()?, |topology| {
-            versions::run(args, topology, FileFlag(file), out)
-        }),
-        CliCommand::Dlq(args) => with_topology(named()?, |topology| {
-            dlq::run(args, topology, FileFlag(file), out)
-        }),
-        CliCommand::Pending(args) => with_topology(named()?, |topology| {
-            pending::run(args, topology, FileFlag(file), out)
-        }),
-        CliCommand::Trace(args) => with_topology(named()?, |topology| {
-            trace::run(args, topology, FileFlag(file), out)
-        }),
-        CliCommand::Resend(args) => with_topology(named()?, |topology| {
-            dlq::replay::resend(args, topology, FileFlag(file), out)
-        }),
-        CliCommand::Failover(args) => {
-            with_topology(named()?, |topology| failover::run(args, topology, out))
-        }
-        CliCommand::Repair(args) => with_topology(named()?, |topology| {
-            repair::run(args, topology, FileFlag(file), out)
-        }),
+        CliCommand::Topics(args) => topics::run(args, &topology()?, out),
+        CliCommand::Acls(args) => acls::run(args, &topology()?, out),
+        CliCommand::Lag(args) => lag::run(args, &topology()?, flag, out),
+        CliCommand::Page(args) => page::run(args, &topology()?),
+        CliCommand::Status(args) => status::run(args, &topology()?, flag, out),
+        CliCommand::Pause(args) => pause::run(args, &topology()?, flag, out),
+        CliCommand::Resume(args) => resume::run(args, &topology()?, flag, out),
+        CliCommand::Answer(args) => response::run(args, &topology()?, flag, out),
+        CliCommand::Versions(args) => versions::run(args, &topology()?, flag, out),
+        CliCommand::Dlq(args) => dlq::run(args, &topology()?, flag, out),
+        CliCommand::Pending(args) => pending::run(args, &topology()?, flag, out),
+        CliCommand::Trace(args) => trace::run(args, &topology()?, flag, out),
+        CliCommand::Resend(args) => dlq::replay::resend(args, &topology()?, flag, out),
+        CliCommand::Failover(args) => failover::run(args, &topology()?, out),
+        CliCommand::Repair(args) => repair::run(args, &topology()?, flag, out),
         CliCommand::Run(args) => run::run(args, named()?),
-        CliCommand::Doctor(args) => {
-            with_topology(named()?, |topology| doctor::run(args, topology, out))
-        }
-        CliCommand::Canary(args) => {
-            with_topology(named()?, |topology| canary::run(args, topology, out))
-        }
+        CliCommand::Doctor(args) => doctor::run(args, &topology()?, out),
+        CliCommand::Canary(args) => canary::run(args, &topology()?, out),
     }
 }
 
@@ -299,17 +270,14 @@ fn pipeline_of<'a>(topology: &'a Topology, name: Option<&str>) -> Result<&'a Pip
     }
 }
 
-/// Loads the topology and runs `then`, or prints all diagnostics and returns exit code 2.
-fn with_topology(
-    file: &Path,
-    then: impl FnOnce(&Topology) -> anyhow::Result<ExitCode>,
-) -> anyhow::Result<ExitCode> {
-    match Topology::load(file, &Process) {
-        Ok(topology) => then(&topology),
-        Err(diagnostics) => {
-            print_stderr(format_args!("{diagnostics}"));
-            Ok(ExitCode::from(2))
-        }
+/// The named pipeline, or else all of them.
+fn pipelines_of<'a>(
+    topology: &'a Topology,
+    name: Option<&str>,
+) -> Result<&'a [Pipeline], BadInput> {
+    match name {
+        Some(_) => pipeline_of(topology, name).map(std::slice::from_ref),
+        None => Ok(&topology.pipelines),
     }
 }
 
@@ -326,6 +294,10 @@ fn report_error(error: &anyhow::Error) -> ExitCode {
     {
         // The reader closed stdout, as `head` does.
         return ExitCode::SUCCESS;
+    }
+    if let Some(diagnostics) = error.downcast_ref::<Diagnostics>() {
+        print_stderr(format_args!("{diagnostics}"));
+        return ExitCode::from(2);
     }
     print_stderr(format_args!("error: {}", format_error(error)));
     ExitCode::from(code(error))

@@ -142,7 +142,6 @@ pub(crate) fn run_with(
         let batch_bytes = found.map_or(BATCH_BYTES, |found| found.batch_bytes);
         for (thread, reporter) in (0..pipeline.workers.threads).zip(&mut reporters) {
             let writer = WriterId(random());
-
             let key = format!("{}/{instance}/{thread}", pipeline.name);
             let transactor = TransactorSettings {
                 kafka: topology.kafka.clone(),

@@ -7,6 +7,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::cli::manifest::{FormatArgs, Target};
+use crate::cli::output::print_json;
 use redrive_ops::acls::{Grant, Role, parse_principal};
 use redrive_topology::model::Topology;
 
@@ -39,7 +40,7 @@ pub(crate) fn run(
         Target::Table => format::table(&acls, out)?,
         Target::Json => {
             let all = json!({ "principal": principal, "roles": roles, "acls": acls });
-            writeln!(out, "{all:#}")?;
+            print_json(out, &all)?;
         }
         Target::Strimzi { cluster } => {
             let user = format::StrimziUser::of(&principal, &topology.kafka)?;

@@ -2,20 +2,19 @@
 
 use std::io::Write;
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use anyhow::Result;
 
 use crate::cli::BadInput;
 use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::{FileFlag, quoted};
+use crate::cli::output::prefixed;
 use crate::cli::response;
 use crate::runtime::clock::Clock;
 use redrive_core::operator::control::{Command, is_name};
 use redrive_core::record::position::Partition;
 use redrive_core::redact::{Redacted, Redaction};
 use redrive_ops::audit::{Actor, AuditLog};
-use redrive_ops::client::Clocks;
 use redrive_ops::control;
 use redrive_topology::model::{Pipeline, Topology};
 
@@ -80,8 +79,7 @@ impl UnmaskArgs {
         if !self.unmask {
             return Ok(Redaction::Masked);
         }
-        let clock = Clock::start();
-        let clocks: Clocks = Arc::new(move || clock.now());
+        let clocks = Clock::start().shared();
         Ok(AuditLog::of(topology, pipeline, &clocks).unmask(&self.who.requester()?.0, filter)?)
     }
 }
@@ -108,12 +106,8 @@ impl ActorArgs {
 impl Requester {
     /// Formats `--by` and `--ticket` for a suggested command.
     pub(super) fn flags(&self) -> String {
-        let ticket = self
-            .0
-            .ticket
-            .as_deref()
-            .map(|ticket| format!(" --ticket={}", quoted(ticket)));
-        format!(" --by={}{}", quoted(&self.0.by), ticket.unwrap_or_default())
+        let ticket = prefixed(" --ticket=", self.0.ticket.as_deref().map(quoted));
+        format!(" --by={}{ticket}", quoted(&self.0.by))
     }
 
     pub(super) fn by(&self) -> &str {

@@ -4,7 +4,6 @@
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use anyhow::Result;
 use serde::Serialize;
@@ -103,10 +102,9 @@ impl DlqContext {
         file: FileFlag<'_>,
     ) -> Result<Self> {
         let pipeline = pipeline_of(topology, pipeline)?;
-        let clock = Clock::start();
         let named =
             (topology.pipelines.len() > 1).then(|| format!(" --pipeline {}", pipeline.name));
-        let client = PipelineClient::open(topology, pipeline, Arc::new(move || clock.now()))?;
+        let client = PipelineClient::open(topology, pipeline, Clock::start().shared())?;
         Ok(Self {
             client,
             output,
@@ -287,13 +285,12 @@ fn is_pipeline_name(word: &str) -> bool {
 
 pub(super) fn print_warnings(warnings: &[Warning]) {
     for alike in warnings.chunk_by(|one, next| one.hint() == next.hint()) {
-        alike
-            .iter()
-            .for_each(|warning| print_stderr(format_args!("warning: {warning}")));
-        alike
-            .iter()
-            .take(1)
-            .for_each(|warning| print_stderr(format_args!("hint: {}", warning.hint())));
+        for warning in alike {
+            print_stderr(format_args!("warning: {warning}"));
+        }
+        if let Some(first) = alike.first() {
+            print_stderr(format_args!("hint: {}", first.hint()));
+        }
     }
 }
 

@@ -14,6 +14,7 @@ use clap::builder::NonEmptyStringValueParser;
 
 use crate::cli::file_flag::FileFlag;
 use crate::cli::log::LogArgs;
+use crate::cli::output::failure_if;
 use crate::cli::try_record::topic;
 use crate::cli::{pipeline_of, print_stderr};
 use redrive_core::record::position::TopicName;
@@ -81,20 +82,10 @@ pub(crate) struct DevArgs {
 struct InvalidInput(String);
 
 pub(crate) fn run(args: &DevArgs, file: &Path, out: &mut dyn Write) -> Result<ExitCode> {
-    let local = match LocalTopology::load(file, &Process) {
-        Ok(local) => local,
-        Err(diagnostics) => {
-            print_stderr(format_args!("{diagnostics}"));
-            return Ok(ExitCode::from(2));
-        }
-    };
+    let local = LocalTopology::load(file, &Process)?;
     match run_locally(args, &local, out) {
         // Ctrl-C is the normal end of an interactive session, but leaves a script unfinished.
-        Err(error) if error.is::<Interrupted>() => Ok(if io::stdin().is_terminal() {
-            ExitCode::SUCCESS
-        } else {
-            ExitCode::FAILURE
-        }),
+        Err(error) if error.is::<Interrupted>() => Ok(failure_if(!io::stdin().is_terminal())),
         Err(error) if error.is::<InvalidInput>() => {
             print_stderr(format_args!("error: {error}"));
             Ok(ExitCode::from(2))

@@ -2,11 +2,11 @@
 
 use std::io::{self, Write};
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use crate::cli::args::RequestArgs;
 use crate::cli::check::OutputFormat;
-use crate::cli::{BadInput, pipeline_of};
+use crate::cli::context::json_line;
+use crate::cli::{BadInput, pipelines_of};
 use crate::runtime::clock::Clock;
 use redrive_core::text::count::{agreeing, counted};
 use redrive_ops::client::PipelineClient;
@@ -59,12 +59,8 @@ pub(super) fn run(
 ) -> anyhow::Result<ExitCode> {
     #[cfg(feature = "fail-points")]
     crate::cli::arm_fail_points()?;
-    let pipelines = match &args.pipeline {
-        Some(name) => std::slice::from_ref(pipeline_of(topology, Some(name))?),
-        None => topology.pipelines.as_slice(),
-    };
-    let clock = Clock::start();
-    let now = clock.now().wall;
+    let pipelines = pipelines_of(topology, args.pipeline.as_deref())?;
+    let now = Clock::start().now().wall;
     let bad = |flag: &str, cause: &str, hint: &str| BadInput::Flag {
         what: format!("`{flag}` is invalid: {cause}"),
         hint: hint.to_owned(),
@@ -93,11 +89,10 @@ pub(super) fn run(
     };
     let mut worst = FailoverOutcome::NotNeeded;
     for pipeline in pipelines {
-        let clock = Clock::start();
-        let client = PipelineClient::open(topology, pipeline, Arc::new(move || clock.now()))?;
+        let client = PipelineClient::open(topology, pipeline, Clock::start().shared())?;
         let report = failover::run(&client, &request)?;
         if args.output == OutputFormat::Json {
-            writeln!(out, "{}", serde_json::to_string(&report)?)?;
+            json_line(out, &report)?;
         } else {
             let unused = [
                 request.since.is_none().then_some("--since"),
@@ -147,7 +142,8 @@ fn print(report: &FailoverReport, unused: &[Option<&str>], out: &mut dyn Write) 
         writeln!(out)?;
     }
     if !report.tasks.is_empty() {
-        for (label, text) in lines(&report.counts) {
+        let counts = &report.counts;
+        for (label, text) in repeat_lines(counts).into_iter().chain(state_lines(counts)) {
             if !unused.contains(&Some(label)) {
                 writeln!(out, "  {label:<13} {text}")?;
             }
@@ -165,128 +161,91 @@ fn print(report: &FailoverReport, unused: &[Option<&str>], out: &mut dyn Write) 
     Ok(())
 }
 
-fn lines(counts: &FailoverCounts) -> [(&'static str, String); 11] {
-    let FailoverCounts {
-        repeats_at_most,
-        new_keys_at_most,
-        keeps_keys,
-        ids_confirmed,
-        assumed_finished_at_least,
-        waiting_restarted,
-        waiting_dead_lettered,
-        deferred_at_most,
-        versions,
-        versions_lowered,
-        dead_letters,
-        payload_references,
-        dead_letters_without_case,
-        cases,
-        unresolved_cases_without_dead_letter: without_letter,
-        paused_tasks,
-        tasks_with_paused_tenants,
-        requests_dropped_at_most,
-        copied_again_at_most,
-    } = counts;
-    let copied = copied_again_at_most.unwrap_or(0);
-    let cases: usize = cases.values().sum();
-    let ids = match (keeps_keys, ids_confirmed) {
+/// The effects on records that may be handled again.
+fn repeat_lines(counts: &FailoverCounts) -> [(&'static str, String); 6] {
+    let ids = match (counts.keeps_keys, counts.ids_confirmed) {
         (false, _) => "a repeat can get a new idempotency key".to_owned(),
         (true, 0) => "a repeat should keep its idempotency key, but the mirror has no result to check that with".to_owned(),
         (true, count) => format!("a repeat keeps its idempotency key, as checked for {}", counted(count, "record")),
     };
+    let repeats = format!(
+        "at most {} handled again, at most {} under a new idempotency key",
+        agreeing(counts.repeats_at_most, "record is", "records are"),
+        counts.new_keys_at_most
+    );
+    let copied = agreeing(
+        counts.copied_again_at_most.unwrap_or(0),
+        "of those is missing in the input topic, and is",
+        "of those are missing in the input topic, and are",
+    );
+    let finished = agreeing(counts.assumed_finished_at_least, "record is", "records are");
+    let restarted = agreeing(
+        counts.waiting_restarted,
+        "retry or held record starts",
+        "retries and held records start",
+    );
+    let dead = agreeing(
+        counts.waiting_dead_lettered,
+        "becomes a dead letter",
+        "become dead letters",
+    );
+    let deferred = format!(
+        "at most {} looked for in the whole source",
+        agreeing(counts.deferred_at_most, "record is", "records are")
+    );
     [
         ("ids", ids),
-        (
-            "repeats",
-            format!(
-                "at most {} handled again, at most {new_keys_at_most} under a new idempotency key",
-                agreeing(repeats_at_most, "record is", "records are")
-            ),
-        ),
-        (
-            "sources",
-            format!(
-                "{} copied",
-                agreeing(
-                    copied,
-                    "of those is missing in the input topic, and is",
-                    "of those are missing in the input topic, and are"
-                )
-            ),
-        ),
-        (
-            "--since",
-            format!(
-                "at least {} taken as finished",
-                agreeing(assumed_finished_at_least, "record is", "records are")
-            ),
-        ),
+        ("repeats", repeats),
+        ("sources", format!("{copied} copied")),
+        ("--since", format!("at least {finished} taken as finished")),
         (
             "waiting",
-            format!(
-                "{} again from the source, {}",
-                agreeing(
-                    waiting_restarted,
-                    "retry or held record starts",
-                    "retries and held records start"
-                ),
-                agreeing(
-                    waiting_dead_lettered,
-                    "becomes a dead letter",
-                    "become dead letters"
-                )
-            ),
+            format!("{restarted} again from the source, {dead}"),
         ),
-        (
-            "deferred",
-            format!(
-                "at most {} looked for in the whole source",
-                agreeing(deferred_at_most, "record is", "records are")
-            ),
-        ),
-        (
-            "versions",
-            format!(
-                "{} one; {} lowered or deleted",
-                agreeing(versions, "key has", "keys have"),
-                agreeing(versions_lowered, "mirrored one is", "mirrored ones are")
-            ),
-        ),
-        (
-            "dead letters",
-            format!(
-                "{} mirrored; {} case, and {} payload",
-                agreeing(dead_letters, "is", "are"),
-                agreeing(dead_letters_without_case, "lacks its", "lack their"),
-                agreeing(payload_references, "may lack its", "may lack their")
-            ),
-        ),
-        (
-            "cases",
-            format!(
-                "{} mirrored; {} dead letter",
-                agreeing(cases, "is", "are"),
-                agreeing(
-                    without_letter,
-                    "unresolved one lacks its",
-                    "unresolved ones lack their"
-                )
-            ),
-        ),
-        (
-            "pauses",
-            format!(
-                "{} paused, and {} paused tenants",
-                agreeing(paused_tasks, "task stays", "tasks stay"),
-                agreeing(tasks_with_paused_tenants, "keeps", "keep")
-            ),
-        ),
-        (
-            "requests",
-            format!(
-                "at most {} dropped, unless already applied",
-                agreeing(requests_dropped_at_most, "is", "are")
-            ),
-        ),
+        ("deferred", deferred),
+    ]
+}
+
+/// The effects on the stored state.
+fn state_lines(counts: &FailoverCounts) -> [(&'static str, String); 5] {
+    let versions = format!(
+        "{} one; {} lowered or deleted",
+        agreeing(counts.versions, "key has", "keys have"),
+        agreeing(
+            counts.versions_lowered,
+            "mirrored one is",
+            "mirrored ones are"
+        )
+    );
+    let dead_letters = format!(
+        "{} mirrored; {} case, and {} payload",
+        agreeing(counts.dead_letters, "is", "are"),
+        agreeing(counts.dead_letters_without_case, "lacks its", "lack their"),
+        agreeing(counts.payload_references, "may lack its", "may lack their")
+    );
+    let cases = format!(
+        "{} mirrored; {} dead letter",
+        agreeing(counts.cases.values().sum::<usize>(), "is", "are"),
+        agreeing(
+            counts.unresolved_cases_without_dead_letter,
+            "unresolved one lacks its",
+            "unresolved ones lack their"
+        )
+    );
+    let pauses = format!(
+        "{} paused, and {} paused tenants",
+        agreeing(counts.paused_tasks, "task stays", "tasks stay"),
+        agreeing(counts.tasks_with_paused_tenants, "keeps", "keep")
+    );
+    let requests = format!(
+        "at most {} dropped, unless already applied",
+        agreeing(counts.requests_dropped_at_most, "is", "are")
+    );
+    [
+        ("versions", versions),
+        ("dead letters", dead_letters),
+        ("cases", cases),
+        ("pauses", pauses),
+        ("requests", requests),
     ]
 }

@@ -10,6 +10,7 @@ use serde_json::json;
 use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::report::ReportArgs;
+use crate::cli::output::print_json;
 use crate::cli::pause::PipelineRequestArgs;
 use crate::cli::tenants;
 use crate::cli::{BadInput, pipeline_of};
@@ -117,11 +118,8 @@ fn acknowledge(
         OutputFormat::Json => {
             let asked = |loss: &LossReport| json!({ "partition": loss.partition, "command": command(loss).1.word(), "records": loss.records });
             let asked: Vec<_> = lag.losses.iter().map(asked).collect();
-            writeln!(
-                out,
-                "{:#}",
-                json!({ "pipeline": name, "by": requester.by(), "would_ask": asked })
-            )?;
+            let result = json!({ "pipeline": name, "by": requester.by(), "would_ask": asked });
+            print_json(out, &result)?;
         }
         OutputFormat::Text if lag.losses.is_empty() => writeln!(
             out,

@@ -2,7 +2,6 @@
 
 use std::io::{self, Write};
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use anyhow::Result;
 use serde_json::json;
@@ -11,6 +10,7 @@ use crate::cli::args::RequestArgs;
 use crate::cli::check::OutputFormat;
 use crate::cli::context::print_warnings;
 use crate::cli::file_flag::{FileFlag, quoted};
+use crate::cli::output::{failure_if, print_json};
 use crate::cli::pipeline_of;
 use crate::runtime::clock::Clock;
 use redrive_core::operator::control::Decision;
@@ -104,7 +104,7 @@ pub(super) fn send_to_all_tasks(
                 let mut result =
                     json!({ "pipeline": name, "by": requester.by(), "would_ask": asked });
                 attach(&warnings, &mut result);
-                writeln!(out, "{result:#}")?;
+                print_json(out, &result)?;
             }
         }
         print_warnings(&warnings);
@@ -148,11 +148,11 @@ pub(super) fn send_to_all_tasks(
         OutputFormat::Json => {
             let mut result = json!({ "pipeline": name, "answers": lines, "not_asked": not_asked });
             attach(&warnings, &mut result);
-            writeln!(out, "{result:#}")?;
+            print_json(out, &result)?;
         }
     }
     print_warnings(&warnings);
-    Ok(ExitCode::from(u8::from(applied < tasks)))
+    Ok(failure_if(applied < tasks))
 }
 
 /// A check that cannot be made gives no warning, and does not fail the pause.
@@ -161,8 +161,7 @@ fn check_tenant(
     topology: &Topology,
     pipeline: &Pipeline,
 ) -> Vec<Warning> {
-    let clock = Clock::start();
-    let open = |_| PipelineClient::open(topology, pipeline, Arc::new(move || clock.now())).ok();
+    let open = |_| PipelineClient::open(topology, pipeline, Clock::start().shared()).ok();
     let Some(client) = operation.tenant().and_then(open) else {
         return Vec::new();
     };

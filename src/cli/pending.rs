@@ -11,10 +11,11 @@ use crate::cli::args::RequestArgs;
 use crate::cli::context::{DlqCommonArgs, DlqContext, pipeline_name, without_pipeline};
 use crate::cli::dlq::change::{Batches, ask, not_prepared};
 use crate::cli::dlq::list::{RedactionArgs, record_cells, record_head};
-use crate::cli::dlq::show::{print_fields, record_fields};
+use crate::cli::dlq::show::add_record;
+use crate::cli::fields::Fields;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::print_stderr;
-use crate::cli::table::{self, row};
+use crate::cli::table;
 use redrive_core::record::position::Origin;
 use redrive_core::redact::Redaction;
 use redrive_core::state::deferred::DEFERRED_LANE;
@@ -193,12 +194,8 @@ fn list(
             .iter()
             .try_for_each(|pending| context.json_row(out, &to_json(pending, redaction, context)))?;
     } else if let Some(soonest) = first.first() {
-        let head = [
-            row(&["RECORD", "DUE", "ATTEMPTS"]),
-            record_head(redaction, context),
-        ]
-        .concat();
-        table::print(out, [head].into_iter().chain(first.iter().map(listed)))?;
+        let head = record_head(&["RECORD", "DUE", "ATTEMPTS"], redaction, context);
+        table::print_with_head(out, head, first.iter().map(listed))?;
         if all > limit {
             writeln!(out, "{} more", all - limit)?;
         }
@@ -232,25 +229,14 @@ fn show(
     if context.is_json() {
         context.json_row(out, &to_json(&pending, redaction, context))?;
     } else {
-        let head = [
-            ("record", Some(pending.to_string())),
-            (
-                "due",
-                Some(format!(
-                    "{}, {}",
-                    pending.due.to_rfc3339(),
-                    due(&pending, context)
-                )),
-            ),
-            ("origin", Some(pending.letter.id.origin.to_string())),
-        ];
-        print_fields(
-            out,
-            head.into_iter().chain(record_fields(
-                &PendingRecords::new(&context.client).view(&pending, redaction),
-                "",
-            )),
-        )?;
+        let mut fields = Fields::default();
+        fields.add("record", &pending);
+        let at = pending.due.to_rfc3339();
+        fields.add("due", format!("{at}, {}", due(&pending, context)));
+        fields.add("origin", &pending.letter.id.origin);
+        let line = PendingRecords::new(&context.client).view(&pending, redaction);
+        add_record(&mut fields, &line, "");
+        fields.print(out)?;
     }
     let next = if pending.can_be_expedited() {
         "pending expedite"

@@ -2,13 +2,13 @@
 
 use std::io::{self, Write};
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use anyhow::Result;
 
 use crate::cli::args::Requester;
 use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
+use crate::cli::output::{failure_if, print_json};
 use crate::cli::pause::PipelineRequestArgs;
 use crate::cli::pipeline_of;
 use crate::runtime::clock::Clock;
@@ -27,11 +27,10 @@ pub(super) fn run(
     let pipeline = pipeline_of(topology, args.pipeline.as_deref())?;
     let request = &args.request_args;
     let requester = request.yes().then(|| request.requester()).transpose()?;
-    let clock = Clock::start();
-    let client = PipelineClient::open(topology, pipeline, Arc::new(move || clock.now()))?;
+    let client = PipelineClient::open(topology, pipeline, Clock::start().shared())?;
     let report = repair::run(&client, requester.as_ref().map(|Requester(actor)| actor))?;
     match args.output {
-        OutputFormat::Json => writeln!(out, "{}", serde_json::to_string_pretty(&report)?)?,
+        OutputFormat::Json => print_json(out, &report)?,
         OutputFormat::Text => {
             let flags = request.requester().map(|requester| requester.flags());
             let flags = flags.unwrap_or_else(|_| " --by=NAME".to_owned());
@@ -39,7 +38,7 @@ pub(super) fn run(
         }
     }
     let is_whole = report.applied || report.torn.is_empty();
-    Ok(ExitCode::from(u8::from(!is_whole)))
+    Ok(failure_if(!is_whole))
 }
 
 fn print(report: &RepairReport, flags: &str, out: &mut dyn Write) -> io::Result<()> {

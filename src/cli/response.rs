@@ -8,6 +8,7 @@ use anyhow::Result;
 use crate::cli::check::OutputFormat;
 use crate::cli::context::print_warnings;
 use crate::cli::file_flag::FileFlag;
+use crate::cli::output::{enclosed, failure_if, print_json};
 use crate::cli::{BadInput, pipeline_of};
 use crate::runtime::clock::Clock;
 use redrive_core::operator::control::RequestId;
@@ -72,15 +73,10 @@ pub(super) fn print(
         OutputFormat::Text => print_text(pipeline, file, lines, out)?,
         OutputFormat::Json => {
             let listed = serde_json::json!({ "pipeline": pipeline.name, "answers": lines });
-            writeln!(out, "{listed:#}")?;
+            print_json(out, &listed)?;
         }
     }
-    let all_applied = lines.iter().all(RequestResult::is_applied);
-    Ok(if all_applied {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::from(1)
-    })
+    Ok(failure_if(!lines.iter().all(RequestResult::is_applied)))
 }
 
 fn print_text(
@@ -97,9 +93,7 @@ fn print_text(
         ..
     } in lines
     {
-        let task = partition
-            .map(|partition| format!("task {partition}  "))
-            .unwrap_or_default();
+        let task = enclosed("task ", *partition, "  ");
         // JSON keeps the stored name.
         let result = if result.is_applied() {
             "applied"

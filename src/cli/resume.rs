@@ -9,6 +9,7 @@ use anyhow::Result;
 use crate::cli::args::Requester;
 use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
+use crate::cli::output::print_json;
 use crate::cli::pause::{PauseArgs, send_to_all_tasks};
 use crate::cli::{BadInput, pipeline_of};
 use redrive_core::operator::control::Command;
@@ -89,7 +90,7 @@ fn print_dry_run(
                 .collect();
             let listed =
                 serde_json::json!({ "pipeline": pipeline.name, "by": by, "would_ask": asked });
-            writeln!(out, "{listed:#}")
+            print_json(out, &listed)
         }
     }
 }

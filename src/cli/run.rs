@@ -6,7 +6,6 @@ use std::process::ExitCode;
 use anyhow::Context;
 
 use crate::cli::log::LogArgs;
-use crate::cli::with_topology;
 use crate::runtime::{self, Reload, Shutdown};
 use redrive_handler::Handlers;
 use redrive_topology::environment::Process;
@@ -27,8 +26,8 @@ pub(crate) struct RunArgs {
 /// Runs all pipelines. The exit code is 0 once all completed work is committed.
 pub(crate) fn run(args: &RunArgs, file: &Path) -> anyhow::Result<ExitCode> {
     let reload = Reload::on_sighup(file, Process).context("cannot install signal handlers")?;
-    with_topology(file, |topology| work(args, topology, reload))
-        .or_else(|error| args.log.log_fatal_error(error))
+    let topology = Topology::load(file, &Process)?;
+    work(args, &topology, reload).or_else(|error| args.log.log_fatal_error(error))
 }
 
 fn work(args: &RunArgs, topology: &Topology, reload: Reload) -> anyhow::Result<ExitCode> {

@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::process::ExitCode;
 
+use crate::cli::output::print_json;
 use redrive_topology::schema::json_schema;
 
 /// Print the JSON Schema of the topology file, for completion and validation in editors
@@ -10,6 +11,6 @@ use redrive_topology::schema::json_schema;
 pub(crate) struct SchemaArgs {}
 
 pub(crate) fn run(_: &SchemaArgs, out: &mut dyn Write) -> anyhow::Result<ExitCode> {
-    writeln!(out, "{}", serde_json::to_string_pretty(&json_schema())?)?;
+    print_json(out, &json_schema())?;
     Ok(ExitCode::SUCCESS)
 }

@@ -1,18 +1,18 @@
 //! `redrive status`: the problems and each pipeline's state, and on request its lag, tasks and workers.
 
-use std::fmt;
 use std::io::Write;
 use std::process::ExitCode;
 
 use anyhow::Result;
 
+use crate::cli::context::time;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::report;
 use crate::cli::lag::report::{ReportArgs, labelled};
 use crate::cli::lag::table::{self, Rows};
+use crate::cli::output::prefixed;
 use crate::cli::tenants;
 use redrive_core::config::limits::Share;
-use redrive_core::time::Timestamp;
 use redrive_core::worker::gauge;
 use redrive_ops::lag::report::{Calls, Paused, PipelineLag, StaleDrops, WorkerReport};
 use redrive_ops::lag::state::span;
@@ -165,14 +165,5 @@ fn used(calls: &Calls) -> String {
 }
 
 fn since(millis: Option<i64>) -> String {
-    prefixed(
-        " since ",
-        millis.map(|millis| Timestamp::from_millis(millis).to_rfc3339()),
-    )
-}
-
-fn prefixed(words: &str, value: Option<impl fmt::Display>) -> String {
-    value
-        .map(|value| format!("{words}{value}"))
-        .unwrap_or_default()
+    prefixed(" since ", millis.map(time))
 }

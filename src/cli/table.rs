@@ -42,6 +42,14 @@ pub(super) fn print(
     Ok(())
 }
 
+pub(super) fn print_with_head(
+    out: &mut dyn Write,
+    head: Vec<String>,
+    rows: impl Iterator<Item = Vec<String>>,
+) -> io::Result<()> {
+    print(out, [head].into_iter().chain(rows))
+}
+
 pub(super) fn row(cells: &[&str]) -> Vec<String> {
     cells.iter().map(|cell| (*cell).to_owned()).collect()
 }

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{Args, Subcommand, ValueEnum};
 
+use crate::cli::output::print_json;
 use crate::cli::print_stderr;
 use crate::runtime::{RunError, preflight};
 use redrive_core::text::count::counted;
@@ -173,10 +174,7 @@ fn exit_code(verdict: PlanVerdict) -> ExitCode {
 fn print(plan: &Plan<'_>, output: PlanFormat, out: &mut dyn Write) -> io::Result<()> {
     match output {
         PlanFormat::Text => text(plan, out),
-        PlanFormat::Json => {
-            serde_json::to_writer_pretty(&mut *out, plan)?;
-            writeln!(out)
-        }
+        PlanFormat::Json => print_json(out, plan),
     }
 }
 

@@ -13,6 +13,7 @@ use serde::Serialize;
 use crate::cli::context::{DlqCommonArgs, DlqContext, pipeline_name, time};
 use crate::cli::dlq::show::print_timeline;
 use crate::cli::file_flag::FileFlag;
+use crate::cli::output::{enclosed, prefixed};
 use crate::cli::print_stderr;
 use crate::cli::table::escape_control;
 use crate::cli::try_record::topic::reads;
@@ -138,19 +139,10 @@ fn run_in(
             ))
             .into());
         }
-        let range = request
-            .since
-            .map(|at| format!(" since {}", at.to_rfc3339()));
-        let topic = args
-            .source_topic
-            .as_ref()
-            .map(|topic| format!(" of `{topic}`"));
-        let what = format!(
-            "record{}{} has the {what} `{}`",
-            topic.unwrap_or_default(),
-            range.unwrap_or_default(),
-            redactor.condition(flag, text)
-        );
+        let range = prefixed(" since ", request.since.map(|at| at.to_rfc3339()));
+        let topic = enclosed(" of `", args.source_topic.as_ref(), "`");
+        let shown = redactor.condition(flag, text);
+        let what = format!("record{topic}{range} has the {what} `{shown}`");
         if flag == "event-id" {
             let by_key = context.command("trace", &[redactor.argument("key", text).into()]);
             let message = format!("nothing matches: no {what}\nhint: if that is a key: {by_key}");

@@ -10,6 +10,7 @@ use anyhow::Result;
 
 use crate::cli::check::OutputFormat;
 use crate::cli::context::json_line;
+use crate::cli::output::failure_if;
 use crate::cli::{pipeline_of, print_stderr};
 use crate::runtime::clock::Clock;
 use redrive_core::failure::outcome::{Cause, Outcome};
@@ -120,11 +121,7 @@ pub(crate) fn run(args: &TryArgs, topology: &Topology, out: &mut dyn Write) -> R
             }
         }
     }
-    Ok(if report.is_failure() {
-        ExitCode::FAILURE
-    } else {
-        ExitCode::SUCCESS
-    })
+    Ok(failure_if(report.is_failure()))
 }
 
 fn check_supported(args: &TryArgs, pipeline: &Pipeline) -> Result<(), DlqError> {

@@ -12,6 +12,7 @@ use crate::cli::args::UnmaskArgs;
 use crate::cli::check::OutputFormat;
 use crate::cli::context::print_warnings;
 use crate::cli::file_flag::FileFlag;
+use crate::cli::output::prefixed;
 use crate::cli::{BadInput, each_pipeline, pipeline_of};
 use redrive_ops::keys::key_format::KeyEncoding;
 use redrive_ops::warning::open_transactions;
@@ -151,9 +152,7 @@ fn run_in(
 
 /// Follows a key in text output.
 fn of_topic(topic: Option<&str>) -> String {
-    topic
-        .map(|topic| format!(" of {topic}"))
-        .unwrap_or_default()
+    prefixed(" of ", topic)
 }
 
 /// Warns if an open transaction hides the end of the state topic. Call it before the read.

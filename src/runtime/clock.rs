@@ -1,8 +1,10 @@
 //! The runtime's source of wall-clock and monotonic time.
 
+use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use redrive_core::time::{Monotonic, Now, Timestamp};
+use redrive_ops::client::Clocks;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
@@ -40,6 +42,11 @@ impl Clock {
             wall: Timestamp::from_millis(wall),
             mono: self.mono(),
         }
+    }
+
+    /// This clock, in the form that operations take.
+    pub(crate) fn shared(self) -> Clocks {
+        Arc::new(move || self.now())
     }
 
     pub(crate) fn mono(self) -> Monotonic {

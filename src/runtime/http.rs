@@ -42,7 +42,7 @@ impl HttpServers {
             lag: feed.clone(),
             now: Arc::new(move || clock.mono()),
         };
-        let operations = Operations::open(topology, feed.clone(), Arc::new(move || clock.now()))?;
+        let operations = Operations::open(topology, feed.clone(), clock.shared())?;
         let listener = listen_with_admin_link(
             topology.http.listen,
             sources,
@@ -52,7 +52,7 @@ impl HttpServers {
             topology,
             &topology.pipelines,
             own.unwrap_or_default(),
-            Arc::new(move || clock.now()),
+            clock.shared(),
         )?;
         Ok(Self {
             listener,

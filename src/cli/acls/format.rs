@@ -63,7 +63,7 @@ pub(super) fn table(acls: &[Acl], out: &mut dyn Write) -> io::Result<()> {
         let operation = acl.operation.as_str();
         table::row(&[resource_type, pattern_type, name, operation, acl.needed_for])
     });
-    table::print(out, [header].into_iter().chain(rows))
+    table::print_with_head(out, header, rows)
 }
 
 pub(super) fn strimzi(

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use crate::cli::args::RequestArgs;
 use crate::cli::context::{DlqContext, counts, json_line};
+use crate::cli::output::failure_if;
 use crate::cli::{print_stderr, table};
 use redrive_core::operator::control::RequestStatus;
 use redrive_core::text::count::counted;
@@ -243,7 +244,7 @@ pub(in crate::cli) fn ask(
         context.next(out, "answer", &queued)?;
     }
     let is_applied = listed.iter().all(RequestOutcome::is_applied);
-    Ok(ExitCode::from(u8::from(!is_applied)))
+    Ok(failure_if(!is_applied))
 }
 
 /// JSON keeps the released name of the result.

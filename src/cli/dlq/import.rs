@@ -10,7 +10,9 @@ use bytes::Bytes;
 
 use crate::cli::args::RequestArgs;
 use crate::cli::context::{DlqContext, counts, json_line};
-use crate::cli::dlq::show::print_fields;
+use crate::cli::dlq::jobs::left_out;
+use crate::cli::fields::Fields;
+use crate::cli::output::failure_if;
 use crate::cli::print_stderr;
 use redrive_core::failure::foreign::ForeignSystem;
 use redrive_core::record::position::TopicName;
@@ -19,7 +21,6 @@ use redrive_ops::audit::AuditAction;
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::filter::{AWAITING, FilterArgs};
 use redrive_ops::dlq::import::{ImportSource, Importer, file};
-use redrive_ops::dlq::replay::plan::describe_skip_reason;
 use redrive_ops::dlq::select::DlqSource;
 
 #[derive(Debug, clap::Args)]
@@ -123,7 +124,8 @@ fn import(
         what,
         filter,
     };
-    let done = if request_args.yes() {
+    let yes = request_args.yes();
+    let done = if yes {
         Importer::new(client).import(source, &action)?
     } else {
         Importer::new(client).preview_import(source)?
@@ -136,32 +138,22 @@ fn import(
     if context.is_json() {
         json_line(out, &done)?;
     } else {
-        let sent = if request_args.yes() {
-            "sent"
-        } else {
-            "to send"
-        };
-        let mut all = vec![
-            ("read", Some(done.read.to_string())),
-            (sent, Some(done.sent.to_string())),
-        ];
-        all.extend(done.left_out.iter().map(|(why, count)| {
-            (
-                "left out",
-                Some(format!("{count}: {}", describe_skip_reason(why))),
-            )
-        }));
-        all.push(("results", request_args.yes().then(|| counts(&done.results))));
-        all.extend(
-            done.troubles
-                .iter()
-                .map(|trouble| ("problem", Some(trouble.clone()))),
-        );
+        let mut fields = Fields::default();
+        let sent = if yes { "sent" } else { "to send" };
+        fields.add("read", done.read);
+        fields.add(sent, done.sent);
+        for (why, count) in &done.left_out {
+            fields.add("left out", left_out(why, count));
+        }
+        if yes {
+            fields.add("results", counts(&done.results));
+        }
+        fields.add_each("problem", &done.troubles);
         let note = "not called by an import; `dlq replay` sends the cases to it";
-        all.push(("handler", Some(note.to_owned())));
-        print_fields(out, all)?;
+        fields.add("handler", note);
+        fields.print(out)?;
     }
-    if !request_args.yes() {
+    if !yes {
         return context.finish_dry_run(out, "--yes");
     }
     if done.has_queued() {
@@ -171,7 +163,5 @@ fn import(
         ));
     }
     context.next(out, "dlq groups", &[])?;
-    Ok(ExitCode::from(u8::from(
-        done.has_queued() || done.has_failed(),
-    )))
+    Ok(failure_if(done.has_queued() || done.has_failed()))
 }

@@ -1,5 +1,6 @@
 //! `redrive dlq jobs`, and the report of a job.
 
+use std::fmt::Display;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
@@ -8,7 +9,8 @@ use clap::Subcommand;
 
 use crate::cli::args::ActorArgs;
 use crate::cli::context::{DlqContext, counts, pipeline_name, time};
-use crate::cli::dlq::show::print_fields;
+use crate::cli::fields::Fields;
+use crate::cli::output::{enclosed, failure_if, prefixed};
 use crate::cli::table::{self, row};
 use redrive_core::record::replay::ReplayId;
 use redrive_ops::dlq::DlqError;
@@ -75,24 +77,16 @@ pub(super) fn run(
                 .job(id)?
                 .ok_or_else(missing)?;
             report(&job, context, out)?;
-            return Ok(ExitCode::from(u8::from(
-                job.state.has_ended() && !job.is_success(),
-            )));
+            return Ok(failure_if(job.state.has_ended() && !job.is_success()));
         }
         JobsCommand::Pause(args) => (args, JobCommand::Pause),
         JobsCommand::Resume(args) => (args, JobCommand::Resume),
         JobsCommand::Cancel(args) => (args, JobCommand::Cancel),
         JobsCommand::Rate { job, rate } => (job, JobCommand::Rate(rate.clone())),
     };
-    report(
-        &JobStore::new(&context.client).control_job(
-            &args.id,
-            &job_command,
-            &args.who.requester()?.0,
-        )?,
-        context,
-        out,
-    )?;
+    let actor = args.who.requester()?.0;
+    let job = JobStore::new(&context.client).control_job(&args.id, &job_command, &actor)?;
+    report(&job, context, out)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -118,12 +112,7 @@ fn list(limit: usize, context: &DlqContext, out: &mut dyn Write) -> Result<ExitC
             .try_for_each(|job| context.json_row(out, &job.to_json(&context.client.redactor())))?;
     } else if let Some(newest) = jobs.first() {
         let head = row(&["JOB", "STATE", "AGE", "BY", "TICKET", "SENT", "RESULTS"]);
-        table::print(
-            out,
-            [head]
-                .into_iter()
-                .chain(jobs.iter().take(limit).map(listed)),
-        )?;
+        table::print_with_head(out, head, jobs.iter().take(limit).map(listed))?;
         if jobs.len() > limit {
             writeln!(out, "{} more", jobs.len() - limit)?;
         }
@@ -143,86 +132,48 @@ pub(super) fn report(job: &Job, context: &DlqContext, out: &mut dyn Write) -> io
     let Job {
         id,
         by,
-        ticket,
         state,
-        why,
         planned,
         sent,
         ..
     } = job;
-    let ticket = ticket
-        .as_ref()
-        .map(|ticket| format!(" ({ticket})"))
-        .unwrap_or_default();
-    let why = why
-        .as_ref()
-        .map(|why| format!(": {why}"))
-        .unwrap_or_default();
-    let filter =
-        Some(context.arguments(&job.order.filter).join(" ")).filter(|words| !words.is_empty());
-    let mut all = vec![
-        (
-            "job",
-            Some(format!(
-                "{id}, started {} by {by}{ticket}",
-                time(job.started)
-            )),
-        ),
-        ("state", Some(format!("{}{why}", state.as_str()))),
-        (
-            "last heard",
-            (!state.has_ended() && job.written > 0)
-                .then(|| format!("from its process {} ago", context.age(job.written))),
-        ),
-        ("filter", Some(filter.unwrap_or_else(|| "--all".to_owned()))),
-        ("rate", (!state.has_ended()).then(|| rate(job.rate))),
-        ("sent", Some(format!("{sent} of {planned}"))),
-        ("results", Some(counts(&job.results))),
-        (
-            "in flight",
-            Some(job.in_flight())
-                .filter(|count| *count > 0)
-                .map(|count| count.to_string()),
-        ),
-        (
-            "not sent",
-            (!job.left.is_empty()).then(|| {
-                format!(
-                    "{}, in {}",
-                    planned.saturating_sub(*sent),
-                    job.left.join(" ")
-                )
-            }),
-        ),
-    ];
-    all.extend(
-        job.summary()
-            .into_iter()
-            .map(|line| ("outcome", Some(line))),
-    );
-    all.extend(job.left_out.iter().map(|(why, count)| {
-        (
-            "left out",
-            Some(format!("{count}: {}", describe_skip_reason(why))),
-        )
-    }));
-    all.extend(
-        job.troubles
-            .iter()
-            .map(|trouble| ("problem", Some(trouble.clone()))),
-    );
-    all.extend(
-        job.differences
-            .iter()
-            .map(|difference| ("difference", Some(difference.clone()))),
-    );
-    let is_as_expected = *state == JobState::Done && job.differences.is_empty();
-    let expected = match &job.order.options.expect {
-        Some(expect) if is_as_expected => Some(format!("{expect}: met")),
-        Some(_) | None => None,
-    };
-    all.push(("expected", expected));
-    print_fields(out, all)?;
+    let mut fields = Fields::default();
+    let started = time(job.started);
+    let ticket = enclosed(" (", job.ticket.as_ref(), ")");
+    fields.add("job", format!("{id}, started {started} by {by}{ticket}"));
+    let why = prefixed(": ", job.why.as_ref());
+    fields.add("state", format!("{}{why}", state.as_str()));
+    if !state.has_ended() && job.written > 0 {
+        let age = context.age(job.written);
+        fields.add("last heard", format!("from its process {age} ago"));
+    }
+    let filter = context.arguments(&job.order.filter).join(" ");
+    fields.add("filter", if filter.is_empty() { "--all" } else { &filter });
+    if !state.has_ended() {
+        fields.add("rate", rate(job.rate));
+    }
+    fields.add("sent", format!("{sent} of {planned}"));
+    fields.add("results", counts(&job.results));
+    if job.in_flight() > 0 {
+        fields.add("in flight", job.in_flight());
+    }
+    if !job.left.is_empty() {
+        let unsent = planned.saturating_sub(*sent);
+        fields.add("not sent", format!("{unsent}, in {}", job.left.join(" ")));
+    }
+    fields.add_each("outcome", job.summary());
+    for (why, count) in &job.left_out {
+        fields.add("left out", left_out(why, count));
+    }
+    fields.add_each("problem", &job.troubles);
+    fields.add_each("difference", &job.differences);
+    if let Some(expect) = &job.order.options.expect
+        && *state == JobState::Done
+        && job.differences.is_empty()
+    {
+        fields.add("expected", format!("{expect}: met"));
+    }
+    fields.print(out)?;
     let next = match state {
         JobState::Interrupted => format!("dlq replay --replay-id {id} --yes"),
         JobState::Paused => format!("dlq jobs resume {id}"),
@@ -230,6 +181,11 @@ pub(super) fn report(job: &Job, context: &DlqContext, out: &mut dyn Write) -> io
         JobState::Done | JobState::Stopped | JobState::Cancelled => "dlq groups".to_owned(),
     };
     context.next(out, &next, &[])
+}
+
+/// Formats the number of records that are left out for one reason.
+pub(super) fn left_out(why: &str, count: impl Display) -> String {
+    format!("{count}: {}", describe_skip_reason(why))
 }
 
 /// Formats a rate given in records per second.

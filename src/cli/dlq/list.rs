@@ -8,6 +8,8 @@ use anyhow::Result;
 
 use crate::cli::args::UnmaskArgs;
 use crate::cli::context::{DlqContext, json_line};
+use crate::cli::dlq::show::{shown_key, shown_value};
+use crate::cli::output::enclosed;
 use crate::cli::print_stderr;
 use crate::cli::table::{self, cut, cut_middle, row};
 use redrive_core::failure::foreign::ForeignSystem;
@@ -15,6 +17,7 @@ use redrive_core::operator::case::State;
 use redrive_core::record::mask::Mask;
 use redrive_core::record::position::TopicName;
 use redrive_core::redact::{BytesView, Redacted, Redaction};
+use redrive_core::text::count::counted;
 use redrive_ops::dlq::filter::{AWAITING, FilterArgs};
 use redrive_ops::dlq::group::{Group, GroupKind};
 use redrive_ops::dlq::record_reader::RecordReader;
@@ -171,17 +174,9 @@ pub(super) fn list(args: &ListArgs, context: &DlqContext, out: &mut dyn Write) -
     } else if lines.is_empty() {
         writeln!(out, "no open cases in the last 24 hours")?;
     } else {
-        let head = [
-            row(&["CASE", "AGE", "STATE"]),
-            record_head(redaction, context),
-        ]
-        .concat();
-        table::print(
-            out,
-            [head]
-                .into_iter()
-                .chain(lines.iter().map(|line| listed(line, redaction, context))),
-        )?;
+        let head = record_head(&["CASE", "AGE", "STATE"], redaction, context);
+        let rows = lines.iter().map(|line| listed(line, redaction, context));
+        table::print_with_head(out, head, rows)?;
     }
     let rest = match (more, unread) {
         (0, 0) => None,
@@ -205,11 +200,7 @@ pub(super) fn list(args: &ListArgs, context: &DlqContext, out: &mut dyn Write) -
 }
 
 fn listed(line: &DeadLetterView, redaction: Redaction, context: &DlqContext) -> Vec<String> {
-    let owner = line
-        .owner
-        .as_ref()
-        .map(|owner| format!(" ({owner})"))
-        .unwrap_or_default();
+    let owner = enclosed(" (", line.owner.as_ref(), ")");
     let lost = if line.history_lost {
         " (history lost)"
     } else {
@@ -223,15 +214,20 @@ fn listed(line: &DeadLetterView, redaction: Redaction, context: &DlqContext) -> 
     [case, record_cells(line, redaction, context)].concat()
 }
 
-/// The headings of [`record_cells`].
-pub(in crate::cli) fn record_head(redaction: Redaction, context: &DlqContext) -> Vec<String> {
+/// The headings `first`, followed by those of [`record_cells`].
+pub(in crate::cli) fn record_head(
+    first: &[&str],
+    redaction: Redaction,
+    context: &DlqContext,
+) -> Vec<String> {
     let value: &[&str] = if redaction == Redaction::Hidden {
         &[]
     } else {
         &["VALUE"]
     };
     let rest = row(&[&["CLASS", "REASON", "KEY"], value, &["DETAIL"]].concat());
-    [topic_and_tenant("SOURCE-TOPIC", "TENANT", context), rest].concat()
+    let optional = topic_and_tenant("SOURCE-TOPIC", "TENANT", context);
+    [row(first), optional, rest].concat()
 }
 
 /// Those of the two columns that the pipeline has.
@@ -248,15 +244,12 @@ pub(in crate::cli) fn record_cells(
     redaction: Redaction,
     context: &DlqContext,
 ) -> Vec<String> {
-    let key = BytesView::display(line.decoded_key.as_ref().or(line.key.as_ref()));
+    let key = BytesView::display(shown_key(line));
     let tenant = line.tenant.as_ref().map_or("-", Redacted::as_str);
     let mut cells = topic_and_tenant(&line.source_topic, tenant, context);
     cells.extend([line.class.clone(), line.full_reason(), cut(&key, 36)]);
     if redaction != Redaction::Hidden {
-        cells.push(cut(
-            &BytesView::display(line.decoded_value.as_ref().or(line.value.as_ref())),
-            80,
-        ));
+        cells.push(cut(&BytesView::display(shown_value(line)), 80));
     }
     // A detail starts with the status and usually ends with the cause.
     cells.push(cut_middle(line.detail.as_str(), 40, 120));
@@ -292,22 +285,14 @@ pub(super) fn groups(
         (_, false) => "dead letters match",
     };
     writeln!(out, "{} {which}", groups.total)?;
-    let listed = |Group {
-                      id,
-                      name,
-                      count,
-                      first,
-                      last,
-                      example,
-                  }: &Group| {
-        let id = id.clone().unwrap_or_default();
+    let listed = |group: &Group| {
         vec![
-            count.to_string(),
-            context.age(*first),
-            context.age(*last),
-            example.clone(),
-            id,
-            name.clone(),
+            group.count.to_string(),
+            context.age(group.first),
+            context.age(group.last),
+            group.example.clone(),
+            group.id.clone().unwrap_or_default(),
+            group.name.clone(),
         ]
     };
     let has_topics = context.client.pipeline().policy.sources.is_some()
@@ -330,12 +315,7 @@ pub(super) fn groups(
             &kind.to_uppercase(),
         ]);
         writeln!(out)?;
-        table::print(
-            out,
-            [head]
-                .into_iter()
-                .chain(all.iter().take(*limit).map(listed)),
-        )?;
+        table::print_with_head(out, head, all.iter().take(*limit).map(listed))?;
         if all.len() > *limit {
             writeln!(out, "{} smaller groups", all.len() - limit)?;
         }
@@ -390,8 +370,7 @@ pub(super) fn export(
     if all == 0 {
         return Err(context.no_case(&terms, "is unresolved"));
     }
-    let ending = if all == 1 { "" } else { "s" };
-    print_stderr(format_args!("{all} dead letter{ending}"));
+    print_stderr(format_args!("{}", counted(all, "dead letter")));
     if partial > 0 {
         let flag = if client.pipeline().policy.dead_letters.mask == Mask::default() {
             "--show-values"

@@ -11,6 +11,7 @@ use std::time::Duration;
 use std::{slice, thread};
 
 use anyhow::{Context, Result};
+use bytes::Bytes;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
@@ -18,9 +19,10 @@ use crate::cli::args::ActorArgs;
 use crate::cli::check::OutputFormat;
 use crate::cli::context::{DlqContext, counts, pipeline_name};
 use crate::cli::dlq::jobs;
-use crate::cli::dlq::show::print_fields;
+use crate::cli::fields::Fields;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::report::reports;
+use crate::cli::output::{failure_if, prefixed};
 use crate::cli::{print_stderr, tenants};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::replay::ReplayId;
@@ -32,7 +34,7 @@ use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::filter::FilterArgs;
 use redrive_ops::dlq::replay::forecast::Forecast;
 use redrive_ops::dlq::replay::job::{Job, JobStore};
-use redrive_ops::dlq::replay::plan::{Preview, Replayer, describe_skip_reason};
+use redrive_ops::dlq::replay::plan::{Preview, Replayer};
 use redrive_ops::dlq::replay::run::{STALLED_AFTER, refusal};
 use redrive_ops::dlq::replay::{ReplayMode, ReplayOptions, ReplaySpec, generate_id};
 use redrive_ops::dlq::select::{CaseReader, DlqSource};
@@ -132,14 +134,9 @@ pub(super) fn replay(
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    args.job.execute(
-        ReplaySpec {
-            filter: context.terms(&DlqSource::Own, &args.terms)?,
-            ..ReplaySpec::default()
-        },
-        context,
-        out,
-    )
+    let filter = context.terms(&DlqSource::Own, &args.terms)?;
+    args.job
+        .execute(ReplayMode::Replay, filter, None, context, out)
 }
 
 pub(super) fn edit(args: &EditArgs, context: &DlqContext, out: &mut dyn Write) -> Result<ExitCode> {
@@ -155,16 +152,8 @@ pub(super) fn edit(args: &EditArgs, context: &DlqContext, out: &mut dyn Write) -
         ..FilterArgs::default()
     };
     let filter = CaseReader::new(&context.client).with_case_numbers(&DlqSource::Own, &filter)?;
-    args.job.execute(
-        ReplaySpec {
-            kind: ReplayMode::Edit,
-            filter,
-            value,
-            ..ReplaySpec::default()
-        },
-        context,
-        out,
-    )
+    args.job
+        .execute(ReplayMode::Edit, filter, value, context, out)
 }
 
 pub(crate) fn resend(
@@ -179,44 +168,42 @@ pub(crate) fn resend(
         args.output,
         file,
     )?;
-    let origin = args.origin.clone();
-    let since = args.since.clone();
-    let until = args.until.clone();
+
     let filter = FilterArgs {
-        origin,
+        origin: args.origin.clone(),
         source_topic: args.source_topic.clone(),
-        since,
-        until,
+        since: args.since.clone(),
+        until: args.until.clone(),
         key: args.key.clone(),
         header: args.header.clone(),
         reason: args.reason.clone(),
         ..FilterArgs::default()
     };
-    let done = args.job.execute(
-        ReplaySpec {
-            kind: ReplayMode::Resend,
-            filter,
-            ..ReplaySpec::default()
-        },
-        &context,
-        out,
-    );
+    let done = args
+        .job
+        .execute(ReplayMode::Resend, filter, None, &context, out);
     context.warn();
     done
 }
 
 impl JobArgs {
+    /// `value` is the corrected value of an edit.
     fn execute(
         &self,
-        order: ReplaySpec,
+        kind: ReplayMode,
+        filter: FilterArgs,
+        value: Option<Bytes>,
         context: &DlqContext,
         out: &mut dyn Write,
     ) -> Result<ExitCode> {
         let client = &context.client;
         let actor = &self.who.requester()?.0;
         let order = ReplaySpec {
+            kind,
+            filter,
             options: self.options.clone(),
-            ..order
+            value,
+            digest: None,
         };
         let Some(yes) = &self.yes else {
             return self.dry_run(&order, actor, context, out);
@@ -251,7 +238,7 @@ impl JobArgs {
             format!("job `{id}` did not finish\nhint: resume it with `{resume_command}`; nothing is lost or sent twice")
         })?;
         jobs::report(&job, context, out)?;
-        Ok(ExitCode::from(u8::from(!job.is_success())))
+        Ok(failure_if(!job.is_success()))
     }
 
     fn dry_run(
@@ -276,7 +263,9 @@ impl JobArgs {
                 context.json_row(out, &report)?;
             } else {
                 writeln!(out, "of the records that are not sent yet:")?;
-                print_fields(out, forecast_fields(&forecast))?;
+                let mut fields = Fields::default();
+                add_forecast(&mut fields, &forecast);
+                fields.print(out)?;
                 writeln!(out)?;
                 jobs::report(&job, context, out)?;
             }
@@ -333,72 +322,48 @@ impl JobArgs {
 }
 
 fn print_preview(preview: &Preview, out: &mut dyn Write) -> io::Result<()> {
-    let Preview {
-        matched,
-        to_send,
-        groups,
-        foreseen,
-        replayed_before,
-        left_out,
-        left_out_first,
-        destination,
-        ..
-    } = preview;
-    let mut all = vec![
-        ("matched", Some(matched.to_string())),
-        ("to send", Some(format!("{to_send} to {destination}"))),
-    ];
-    all.extend(
-        groups
-            .iter()
-            .map(|(name, count)| ("", Some(format!("{count} {name}")))),
+    let mut fields = Fields::default();
+    fields.add("matched", preview.matched);
+    fields.add(
+        "to send",
+        format!("{} to {}", preview.to_send, preview.destination),
     );
-    all.push((
-        "predicted",
-        (!foreseen.is_empty()).then(|| counts(foreseen)),
-    ));
-    all.extend(forecast_fields(&preview.forecast));
-    all.push(("replayed before", Some(replayed_before.to_string())));
-    for (why, count) in left_out {
-        all.push((
-            "left out",
-            Some(format!("{count}: {}", describe_skip_reason(why))),
-        ));
-        all.extend(
-            left_out_first
-                .iter()
-                .filter(|(_, its)| its == why)
-                .map(|(name, _)| ("", Some(name.clone()))),
-        );
+    for (name, count) in &preview.groups {
+        fields.add("", format!("{count} {name}"));
+    }
+    if !preview.foreseen.is_empty() {
+        fields.add("predicted", counts(&preview.foreseen));
+    }
+    add_forecast(&mut fields, &preview.forecast);
+    fields.add("replayed before", preview.replayed_before);
+    for (why, count) in &preview.left_out {
+        fields.add("left out", jobs::left_out(why, count));
+        let first = preview.left_out_first.iter().filter(|(_, its)| its == why);
+        fields.add_each("", first.map(|(name, _)| name));
     }
     let takes = preview
         .seconds
         .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    let takes = takes
-        .map(|takes| format!(", so it takes {}", lasting(takes)))
-        .unwrap_or_default();
-    all.push(("rate", Some(format!("{}{takes}", jobs::rate(preview.rate)))));
-    all.extend(preview.kept_masked.iter().map(|path| {
+    let takes = prefixed(", so it takes ", takes.map(lasting));
+    fields.add("rate", format!("{}{takes}", jobs::rate(preview.rate)));
+    for path in &preview.kept_masked {
         let words = format!("`{path}` was not changed, and keeps its original value");
-        ("masked", Some(words))
-    }));
-    all.push(("warning", preview.overwrite_warning.clone()));
-    print_fields(out, all)
+        fields.add("masked", words);
+    }
+    fields.add_each("warning", &preview.overwrite_warning);
+    fields.print(out)
 }
 
-fn forecast_fields(forecast: &Forecast) -> Vec<(&'static str, Option<String>)> {
-    let called = match forecast.to_handler {
-        0 => "no record would reach it now".to_owned(),
-        count => format!("{count} would reach it"),
-    };
-    let mut all = vec![("handler", Some(called))];
+fn add_forecast(fields: &mut Fields, forecast: &Forecast) {
+    match forecast.to_handler {
+        0 => fields.add("handler", "no record would reach it now"),
+        count => fields.add("handler", format!("{count} would reach it")),
+    }
     for group in &forecast.not_called {
         let words = format!("{} {}: {}", group.count, group.cause, group.why);
-        all.push(("not called", Some(words)));
-        let names = group.first.iter().take(MAX_NAMED);
-        all.extend(names.map(|name| ("", Some(name.clone()))));
+        fields.add("not called", words);
+        fields.add_each("", group.first.iter().take(MAX_NAMED));
     }
-    all
 }
 
 /// Returns a callback that prints progress periodically and stops the job on SIGINT or SIGTERM. A

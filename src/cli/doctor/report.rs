@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use serde_json::json;
 
 use crate::cli::check::OutputFormat;
+use crate::cli::output::print_json;
 use crate::cli::table::escape_control;
 use crate::runtime::Ended;
 use redrive_ops::doctor::{Finding, Status};
@@ -71,11 +72,8 @@ impl<'a> Report<'a> {
                     })
                 };
                 let findings: Vec<_> = self.findings.iter().map(to_json).collect();
-                writeln!(
-                    self.out,
-                    "{:#}",
-                    json!({ "ok": failures.is_empty(), "findings": findings })
-                )?;
+                let report = json!({ "ok": failures.is_empty(), "findings": findings });
+                print_json(self.out, &report)?;
             }
         }
         Ok(ExitCode::from(

@@ -4,9 +4,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
+use std::iter;
 use std::process::ExitCode;
-use std::sync::Arc;
-use std::{iter, slice};
 
 use anyhow::Result;
 use serde::Serialize;
@@ -15,7 +14,7 @@ use crate::cli::args::UnmaskArgs;
 use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::stops::StoppedKeyNames;
-use crate::cli::{pipeline_of, tenants};
+use crate::cli::{pipelines_of, tenants};
 use crate::runtime::clock::Clock;
 use redrive_core::redact::Redacted;
 use redrive_core::time::Timestamp;
@@ -58,12 +57,11 @@ pub(crate) fn reports(
     topology: &Topology,
     pipelines: &[Pipeline],
 ) -> Result<impl Iterator<Item = Lag>> {
-    let clock = Clock::start();
     let mut collector = Collector::open(
         topology,
         pipelines,
         HeartbeatCache::default(),
-        Arc::new(move || clock.now()),
+        Clock::start().shared(),
     )?;
     Ok(iter::from_fn(move || {
         collector.next(&crossbeam_channel::never(), || Detail::Numbers)
@@ -78,10 +76,7 @@ pub(crate) fn show(
     out: &mut dyn Write,
     lines: impl Fn(&Lag, &str) -> Vec<String>,
 ) -> Result<ExitCode> {
-    let pipelines = match args.pipeline.as_deref() {
-        None => topology.pipelines.as_slice(),
-        name => slice::from_ref(pipeline_of(topology, name)?),
-    };
+    let pipelines = pipelines_of(topology, args.pipeline.as_deref())?;
     let mut naming = BTreeMap::new();
     for pipeline in pipelines {
         let redaction = args.unmask.redaction(topology, pipeline, Vec::new())?;

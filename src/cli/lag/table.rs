@@ -3,6 +3,8 @@
 use crate::cli::context::counts;
 use crate::cli::lag::report::labelled;
 use crate::cli::lag::stops;
+use crate::cli::output::enclosed;
+use redrive_core::text::count::counted;
 use redrive_core::worker::forecast::approximate;
 use redrive_ops::lag::report::{Accuracy, Forecast, LagNumbers, PipelineLag};
 use redrive_ops::lag::sources::SourcesLag;
@@ -101,9 +103,7 @@ pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
             .iter()
             .filter_map(|held| held.oldest_seconds)
             .reduce(f64::max);
-        let oldest = oldest
-            .map(|age| format!(", the oldest is {} old", span(age)))
-            .unwrap_or_default();
+        let oldest = enclosed(", the oldest is ", oldest.map(span), " old");
         lines.push(labelled(
             "held",
             &format!("{} behind their keys{oldest}", lag.held_records()),
@@ -153,17 +153,12 @@ fn source_rows(sources: &SourcesLag, shown: Rows) -> Vec<[String; HEAD.len()]> {
         Rows::Lanes => MAX_TOPICS,
         Rows::Partitions => usize::MAX,
     };
-    let topics = if sources.matched == 1 {
-        "topic"
-    } else {
-        "topics"
-    };
     let folded = if sources.topics.len() > limit {
         format!(", the worst {limit} below; `redrive lag --partitions` has all that lag")
     } else {
         String::new()
     };
-    let note = format!("{} source {topics}{folded}", sources.matched);
+    let note = counted(sources.matched, "source topic") + &folded;
     let mut rows = vec![row("uncopied".to_owned(), &sources.uncopied, Some(note))];
     rows.extend(sources.topics.iter().take(limit).map(|topic| {
         let notes = [

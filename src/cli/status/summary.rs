@@ -1,9 +1,9 @@
 //! The short form of `redrive status`: the problems, and each pipeline's state and waiting records.
 
+use crate::cli::context::time;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::report::{conditions, labelled};
 use crate::cli::lag::{stops, table};
-use redrive_core::time::Timestamp;
 use redrive_ops::lag::problems::{ActionKind, Problem};
 use redrive_ops::lag::report::PipelineLag;
 
@@ -30,12 +30,7 @@ fn problem(cause: &Problem, all: &[Problem], file: FileFlag<'_>) -> Vec<String> 
         .find_map(|action| action.command.as_ref());
     let details = [
         ("why", cause.explanation.clone()),
-        (
-            "since",
-            cause
-                .since
-                .map(|at| Timestamp::from_millis(at).to_rfc3339()),
-        ),
+        ("since", cause.since.map(time)),
         ("records", cause.records.map(|records| records.to_string())),
         ("example", example),
         ("next", command.map(|command| format!("{command}{file}"))),

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use clap::Args;
 
 use crate::cli::manifest::{self, FormatArgs, SCRIPT_CALL, Target, name, quote};
+use crate::cli::output::print_json;
 use crate::cli::per_pipeline::{Numbers, PerPipeline};
 use crate::cli::{print_stderr, table};
 use redrive_ops::topics::{NewTopic, own_topics};
@@ -45,7 +46,7 @@ pub(super) fn run(
             out,
             topics.map(|topic| vec![topic.topic.clone(), topic.spec.format_summary()]),
         ),
-        Target::Json => writeln!(out, "{}", serde_json::to_string_pretty(&own)?),
+        Target::Json => print_json(out, &own),
         Target::Strimzi { cluster } => topics.try_for_each(|topic| strimzi(topic, cluster, out)),
         Target::Terraform => {
             writeln!(out, "{}", manifest::TERRAFORM_HEADER)?;

@@ -3,7 +3,6 @@
 use std::io::{self, Write};
 use std::num::NonZeroU32;
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -11,6 +10,7 @@ use clap::{Args, ValueEnum};
 
 use super::{OutputArgs, PlanFormat, print_outcome};
 use crate::cli::args::ActorArgs;
+use crate::cli::output::print_json;
 use crate::cli::{BadInput, pipeline_of, print_stderr};
 use crate::runtime::clock::Clock;
 use redrive_core::state::repartition::Partitioner;
@@ -73,7 +73,6 @@ pub(super) fn run(
             name: pipeline.name.clone()
         }
     );
-    let clock = Clock::start();
     let request = RepartitionRequest {
         partitioner: partitioner(args, has_sources)?,
         partitions: args.partitions,
@@ -81,7 +80,7 @@ pub(super) fn run(
         settle: args.settle,
         dry_run: args.dry_run,
         actor: args.who.actor_or("topics grow")?,
-        clocks: Arc::new(move || clock.now()),
+        clocks: Clock::start().shared(),
     };
     let on_wait = &mut |waits: &[String]| {
         for wait in waits {
@@ -98,7 +97,7 @@ pub(super) fn run(
         None => repartition::run(topology, pipeline, &request, on_wait)?,
     };
     match args.view.output {
-        PlanFormat::Json => writeln!(out, "{}", serde_json::to_string_pretty(&report)?)?,
+        PlanFormat::Json => print_json(out, &report)?,
         PlanFormat::Text if sources.is_some() => print_obstacles(&report, out)?,
         PlanFormat::Text => {
             print_moves(&report, out)?;

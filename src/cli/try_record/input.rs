@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -91,7 +90,7 @@ impl InputArgs {
         clock: Clock,
     ) -> Result<Input, DlqError> {
         if let Some(case) = &self.dead_letter {
-            let client = PipelineClient::open(topology, pipeline, Arc::new(move || clock.now()))?;
+            let client = PipelineClient::open(topology, pipeline, clock.shared())?;
             let (case, record) = Replayer::new(&client).unsent_copy(case, self.verified)?;
             let position = record
                 .headers

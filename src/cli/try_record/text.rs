@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 
-use super::report::{CallView, ExchangeView, FailureView, Headers, Next, Report, TierWait};
-use crate::cli::dlq::show::{Fact, print_fields};
+use super::report::{ExchangeView, FailureView, Headers, Next, Report, TierWait};
+use crate::cli::fields::Fields;
 use crate::cli::table::escape_control;
 use crate::cli::tenants::shown_name;
 use redrive_core::redact::BytesView;
@@ -17,10 +17,14 @@ pub(super) fn print(out: &mut dyn Write, report: &Report) -> io::Result<()> {
         for exchange in &call.exchanges {
             print_exchange(out, exchange)?;
         }
-        print_fields(out, call_fields(call))?;
+        let mut fields = Fields::default();
+        let result = format!("{} after {} ms", call.outcome, call.duration_ms);
+        fields.add(call.kind, result);
+        add_failure(&mut fields, call.failure.as_ref());
+        fields.print(out)?;
         writeln!(out)?;
     }
-    print_fields(out, next_fields(report))
+    next_fields(report).print(out)
 }
 
 fn print_exchange(out: &mut dyn Write, exchange: &ExchangeView) -> io::Result<()> {
@@ -66,146 +70,106 @@ fn header_lines(headers: &Headers) -> impl Iterator<Item = String> {
         .map(|(name, value)| format!("{name}: {}", BytesView::display(value.as_ref())))
 }
 
-fn call_fields(call: &CallView) -> Vec<Fact> {
-    let mut fields = vec![(
-        call.kind,
-        Some(format!("{} after {} ms", call.outcome, call.duration_ms)),
-    )];
-    fields.extend(failure_fields(call.failure.as_ref()));
-    fields
-}
-
-fn failure_fields(failure: Option<&FailureView>) -> Vec<Fact> {
-    let mut fields = Vec::new();
+fn add_failure(fields: &mut Fields, failure: Option<&FailureView>) {
     if let Some(failure) = failure {
-        fields.extend([
-            ("class", Some(failure.class.to_owned())),
-            ("reason", Some(failure.reason.to_string())),
-            (
-                "rule",
-                failure.rule.map(|number| format!("failure rule {number}")),
-            ),
-            ("detail", Some(failure.detail.to_string())),
-        ]);
+        fields.add("class", failure.class);
+        fields.add("reason", &failure.reason);
+        let rule = failure.rule.map(|number| format!("failure rule {number}"));
+        fields.add_each("rule", rule);
+        fields.add("detail", &failure.detail);
     }
+}
+
+fn next_fields(report: &Report) -> Fields {
+    let mut fields = Fields::default();
+    if let Some(tenant) = &report.tenant {
+        fields.add("tenant", shown_name(Some(tenant.as_str())));
+    }
+    if report.calls.is_empty() {
+        fields.add("handler", "not called");
+    }
+    add_failure(&mut fields, report.failure.as_ref());
+    let action = describe(&report.next);
+    match report.in_place_retries {
+        0 => fields.add("next", &action),
+        1 => fields.add("next", "retry in place once"),
+        count => fields.add("next", format!("retry in place {count} times")),
+    }
+    if report.in_place_retries > 0 {
+        fields.add("then", format!("if the result stays the same, {action}"));
+    }
+    add_details(&mut fields, report);
     fields
 }
 
-fn next_fields(report: &Report) -> Vec<Fact> {
-    let last_failure = report.calls.last().and_then(|call| call.failure.as_ref());
-    let (action, details) = match &report.next {
-        Next::Commit { outputs } if outputs.is_empty() => (
-            "commit the offset; there is no output record".to_owned(),
-            Vec::new(),
-        ),
-        Next::Commit { outputs } | Next::Return { outputs } => {
-            let mut fields = Vec::new();
-            for output in outputs {
-                fields.extend([
-                    ("topic", Some(output.topic.clone())),
-                    ("key", Some(BytesView::display(output.key.as_ref()))),
-                    ("value", Some(BytesView::display(output.value.as_ref()))),
-                ]);
-                fields.extend(header_lines(&output.headers).map(|line| ("header", Some(line))));
-            }
-            let records = match outputs.len() {
-                _ if matches!(report.next, Next::Return { .. }) => {
-                    "the record to the consumer's return topic".to_owned()
-                }
-                1 => "the output record".to_owned(),
-                count => format!("{count} output records"),
-            };
-            (format!("write {records} and commit the offset"), fields)
-        }
-        Next::Filter => (
-            "commit the offset; the filter excludes the record".to_owned(),
-            Vec::new(),
-        ),
+fn describe(next: &Next) -> String {
+    let write = |records: &str| format!("write {records} and commit the offset");
+    match next {
+        Next::Commit { outputs } => match outputs.len() {
+            0 => "commit the offset; there is no output record".to_owned(),
+            1 => write("the output record"),
+            count => write(&format!("{count} output records")),
+        },
+        Next::Return { .. } => write("the record to the consumer's return topic"),
+        Next::Filter => "commit the offset; the filter excludes the record".to_owned(),
         Next::Retry {
-            wait,
             attempt,
-            verifies_first,
-        } => {
-            let verify = if *verifies_first {
-                ", starting with `verify`"
-            } else {
-                ""
-            };
-            (
-                format!("retry as attempt {attempt}{verify}"),
-                wait_fields(wait),
-            )
+            verifies_first: true,
+            ..
+        } => format!("retry as attempt {attempt}, starting with `verify`"),
+        Next::Retry { attempt, .. } => format!("retry as attempt {attempt}"),
+        Next::Poll(_) => "keep the job open and poll it".to_owned(),
+        Next::Delay(_) => "delay the record until it is due".to_owned(),
+        Next::DeadLetter { .. } => "dead-letter the record".to_owned(),
+        Next::Wait => {
+            "keep the record at its offset and repeat the call until the handler is available"
+                .to_owned()
         }
-        Next::Poll(wait) => (
-            "keep the job open and poll it".to_owned(),
-            wait_fields(wait),
-        ),
-        Next::Delay(wait) => (
-            "delay the record until it is due".to_owned(),
-            wait_fields(wait),
-        ),
+    }
+}
+
+/// Adds the records that the next step would write.
+fn add_details(fields: &mut Fields, report: &Report) {
+    match &report.next {
+        Next::Commit { outputs } | Next::Return { outputs } => {
+            for output in outputs {
+                fields.add("topic", &output.topic);
+                fields.add("key", BytesView::display(output.key.as_ref()));
+                fields.add("value", BytesView::display(output.value.as_ref()));
+                fields.add_each("header", header_lines(&output.headers));
+            }
+        }
+        Next::Retry { wait, .. } | Next::Poll(wait) | Next::Delay(wait) => add_wait(fields, wait),
         Next::DeadLetter {
             topic,
             class,
             reason,
             detail,
-        } => (
-            "dead-letter the record".to_owned(),
-            vec![
-                ("topic", Some(topic.clone())),
-                ("class", Some((*class).to_owned())),
-                ("reason", Some(reason.to_string())),
-                // A failed call is printed with its own detail.
-                ("detail", last_failure.is_none().then(|| detail.to_string())),
-            ],
-        ),
-        Next::Wait => (
-            "keep the record at its offset and repeat the call until the handler is available"
-                .to_owned(),
-            Vec::new(),
-        ),
-    };
-    let in_place = match report.in_place_retries {
-        0 => None,
-        1 => Some("retry in place once".to_owned()),
-        count => Some(format!("retry in place {count} times")),
-    };
-    let tenant = report.tenant.as_ref();
-    let mut fields = vec![
-        (
-            "tenant",
-            tenant.map(|tenant| shown_name(Some(tenant.as_str()))),
-        ),
-        (
-            "handler",
-            report.calls.is_empty().then(|| "not called".to_owned()),
-        ),
-    ];
-    fields.extend(failure_fields(report.failure.as_ref()));
-    fields.extend(match in_place {
-        Some(in_place) => [
-            ("next", Some(in_place)),
-            (
-                "then",
-                Some(format!("if the result stays the same, {action}")),
-            ),
-        ],
-        None => [("next", Some(action)), ("then", None)],
-    });
-    fields.extend(details);
-    fields
+        } => {
+            fields.add("topic", topic);
+            fields.add("class", class);
+            fields.add("reason", reason);
+            // A failed call is printed with its own detail.
+            if report
+                .calls
+                .last()
+                .is_none_or(|call| call.failure.is_none())
+            {
+                fields.add("detail", detail);
+            }
+        }
+        Next::Filter | Next::Wait => {}
+    }
 }
 
-fn wait_fields(wait: &TierWait) -> Vec<Fact> {
+fn add_wait(fields: &mut Fields, wait: &TierWait) {
     let delay = Duration::from_millis(wait.delay_ms);
     let delay = if delay < Duration::from_secs(1) {
         format_duration(delay)
     } else {
         lasting(delay)
     };
-    vec![
-        ("tier", Some(wait.tier.clone())),
-        ("topic", Some(wait.topic.clone())),
-        ("delay", Some(delay)),
-    ]
+    fields.add("tier", &wait.tier);
+    fields.add("topic", &wait.topic);
+    fields.add("delay", delay);
 }

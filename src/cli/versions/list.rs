@@ -10,6 +10,7 @@ use super::VersionsCommonArgs;
 use crate::cli::args::UnmaskArgs;
 use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
+use crate::cli::output::{prefixed, print_json};
 use crate::cli::table::escape_control;
 use crate::cli::{BadInput, pipeline_of};
 use crate::runtime::clock::Clock;
@@ -61,10 +62,7 @@ pub(super) fn run(
     .held(args.limit)?;
     match common.output {
         OutputFormat::Text => print_text(&list, Clock::start().now().wall, file, out)?,
-        OutputFormat::Json => {
-            serde_json::to_writer_pretty(&mut *out, &list)?;
-            writeln!(out)?;
-        }
+        OutputFormat::Json => print_json(out, &list)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -95,7 +93,7 @@ fn print_text(
     {
         let since = Timestamp::from_millis(*since).to_rfc3339();
         let gap = gap_left_ms.map(|left| lasting(Duration::from_millis(left)));
-        let gap = gap.map(|gap| format!("  gap {gap}")).unwrap_or_default();
+        let gap = prefixed("  gap ", gap);
         let stop = stop.as_ref().map(|stop| {
             let age = lasting(now.since(Timestamp::from_millis(stop.since)));
             format!("  stopped for {age} by {}", escape_control(&stop.case))

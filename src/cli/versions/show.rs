@@ -12,12 +12,11 @@ use crate::cli::args::UnmaskArgs;
 use crate::cli::check::OutputFormat;
 use crate::cli::context::{argument, time};
 use crate::cli::file_flag::FileFlag;
+use crate::cli::output::{enclosed, failure_if, prefixed, print_json};
 use crate::cli::table::escape_control;
 use redrive_core::redact::{Redaction, Redactor, masks_versions};
-use redrive_core::time::{Timestamp, lasting};
-use redrive_ops::keys::report::{
-    AppliedReport, KeyReport, KeyStop, KeysReport, OriginReport, UnknownKey,
-};
+use redrive_core::time::lasting;
+use redrive_ops::keys::report::{AppliedReport, KeyReport, KeyStop, KeysReport};
 use redrive_ops::keys::{KeyReader, hold_reason};
 use redrive_topology::model::Topology;
 
@@ -61,36 +60,19 @@ pub(super) fn run(
     let shown = reader.show(&keys, max_held)?;
     match common.output {
         OutputFormat::Text => print_text(&shown, file, out)?,
-        OutputFormat::Json => {
-            serde_json::to_writer_pretty(&mut *out, &shown)?;
-            writeln!(out)?;
-        }
+        OutputFormat::Json => print_json(out, &shown)?,
     }
-    Ok(if shown.unknown.is_empty() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::from(1)
-    })
+    Ok(failure_if(!shown.unknown.is_empty()))
 }
 
 fn print_text(report: &KeysReport, file: FileFlag<'_>, out: &mut dyn Write) -> io::Result<()> {
     for key in &report.keys {
         print_key(key, report, file, out)?;
     }
-    let forgets = report
-        .forget_after
-        .as_ref()
-        .map(|after| format!("; keys are forgotten after {after}"));
-    for UnknownKey {
-        key, source_topic, ..
-    } in &report.unknown
-    {
-        writeln!(
-            out,
-            "`{key}`{}  no state found{}",
-            super::of_topic(source_topic.as_deref()),
-            forgets.as_deref().unwrap_or_default()
-        )?;
+    let forgets = prefixed("; keys are forgotten after ", report.forget_after.as_ref());
+    for unknown in &report.unknown {
+        let topic = super::of_topic(unknown.source_topic.as_deref());
+        writeln!(out, "`{}`{topic}  no state found{forgets}", unknown.key)?;
     }
     if (report.uses_offsets || report.is_strict) && !report.unknown.is_empty() {
         let setting = if report.is_strict {
@@ -121,44 +103,36 @@ fn print_key(
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    let pipeline = &report.pipeline;
     let topic = super::of_topic(key.source_topic.as_deref());
     writeln!(out, "`{}`{topic}  task {}", key.key, key.partition)?;
     match &key.applied {
         None if report.uses_offsets || report.is_strict => {}
         None => writeln!(out, "  applied  nothing")?,
-        Some(AppliedReport {
-            version: Some(version),
-            first,
-            origin,
-            at,
-            ..
-        }) => {
-            let count = first
-                .map(|first| format!("; its sequence started at {first}"))
-                .unwrap_or_default();
-            writeln!(
-                out,
-                "  applied  version {version} at {} by {origin}{count}",
-                time(*at)
-            )?;
+        Some(applied) => writeln!(out, "  applied  {}", describe_applied(applied))?,
+    }
+    print_state(key, out)?;
+    print_held(key, out)?;
+    print_next_steps(key, &report.pipeline, file, out)
+}
+
+fn describe_applied(applied: &AppliedReport) -> String {
+    let origin = &applied.origin;
+    let at = time(applied.at);
+    match applied.version {
+        Some(version) => {
+            let start = prefixed("; its sequence started at ", applied.first);
+            format!("version {version} at {at} by {origin}{start}")
         }
         // The sequence was started by a skip, or by a record that is not applied yet.
-        Some(AppliedReport {
-            version: None,
-            first,
-            origin,
-            at,
-            ..
-        }) => {
-            let first = first.unwrap_or_default();
-            writeln!(
-                out,
-                "  applied  nothing since its sequence started at {first} at {} by {origin}",
-                time(*at)
-            )?;
+        None => {
+            let first = applied.first.unwrap_or_default();
+            format!("nothing since its sequence started at {first} at {at} by {origin}")
         }
     }
+}
+
+/// Prints what the key has failed at or waits for.
+fn print_state(key: &KeyReport, out: &mut dyn Write) -> io::Result<()> {
     if let Some(KeyStop { case, since }) = &key.stop {
         let case = escape_control(case);
         writeln!(out, "  stopped  since {} by case {case}", time(*since))?;
@@ -175,24 +149,12 @@ fn print_key(
             "  failed   version {version}, in a tier or a dead letter"
         )?;
     }
-    if let Some(until) = key.kept_until.map(Timestamp::from_millis) {
-        writeln!(
-            out,
-            "  kept     until {} at least (`forget-after`)",
-            until.to_rfc3339()
-        )?;
+    if let Some(until) = key.kept_until.map(time) {
+        writeln!(out, "  kept     until {until} at least (`forget-after`)")?;
     }
-    let version = |version: Option<i64>| {
-        version
-            .map(|version| format!("version {version}, "))
-            .unwrap_or_default()
-    };
-    for OriginReport {
-        origin,
-        version: of,
-    } in &key.waiting
-    {
-        writeln!(out, "  waits    {}{origin}, in a tier", version(*of))?;
+    for waiting in &key.waiting {
+        let version = enclosed("version ", waiting.version, ", ");
+        writeln!(out, "  waits    {version}{}, in a tier", waiting.origin)?;
     }
     for run in &key.aside {
         writeln!(
@@ -201,13 +163,14 @@ fn print_key(
             hold_reason::format_range(*run)
         )?;
     }
-    if let Some(OriginReport {
-        origin,
-        version: of,
-    }) = &key.dead
-    {
-        writeln!(out, "  dead     {}dead letter {origin}#1", version(*of))?;
+    if let Some(dead) = &key.dead {
+        let version = enclosed("version ", dead.version, ", ");
+        writeln!(out, "  dead     {version}dead letter {}#1", dead.origin)?;
     }
+    Ok(())
+}
+
+fn print_held(key: &KeyReport, out: &mut dyn Write) -> io::Result<()> {
     for held in key.held.iter().take(MAX_HELD_SHOWN) {
         let what = held.version.map_or_else(
             || format!("place {}", held.place),
@@ -232,13 +195,18 @@ fn print_key(
             None => {}
         }
     }
-    if let Some(more) = key
-        .held_count
-        .checked_sub(MAX_HELD_SHOWN)
-        .filter(|more| *more > 0)
-    {
+    if let more @ 1.. = key.held_count.saturating_sub(MAX_HELD_SHOWN) {
         writeln!(out, "  held     {more} more, which --output json lists")?;
     }
+    Ok(())
+}
+
+fn print_next_steps(
+    key: &KeyReport,
+    pipeline: &str,
+    file: FileFlag<'_>,
+    out: &mut dyn Write,
+) -> io::Result<()> {
     if let Some(KeyStop { case, .. }) = &key.stop {
         let case = escape_control(&argument(case));
         writeln!(

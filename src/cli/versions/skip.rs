@@ -10,6 +10,7 @@ use super::VersionsCommonArgs;
 use crate::cli::args::RequestArgs;
 use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
+use crate::cli::output::{prefixed, print_json};
 use redrive_core::record::mask::MASKED;
 use redrive_core::record::position::Partition;
 use redrive_core::redact::{Redaction, masks_versions};
@@ -61,9 +62,7 @@ pub(super) fn run(
             "redrive versions skip {} --to {to} --pipeline {}{}{}{file} --yes",
             reader.arguments(&skip.key),
             pipeline.name,
-            args.partition
-                .map(|partition| format!(" --partition {partition}"))
-                .unwrap_or_default(),
+            prefixed(" --partition ", args.partition),
             requester.flags()
         );
         let asked = SkipPreview {
@@ -145,7 +144,7 @@ impl SkipPreview<'_> {
                     "held_and_skipped": dropped,
                     "held_behind": behind,
                 });
-                writeln!(out, "{report:#}")
+                print_json(out, &report)
             }
         }
     }

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::VersionsCommonArgs;
 use crate::cli::args::UnmaskArgs;
 use crate::cli::check::OutputFormat;
-use redrive_core::record::position::{Offset, Partition};
+use crate::cli::output::{failure_if, print_json};
 use redrive_core::redact::{Redactor, masks_versions, shown_version};
 use redrive_core::state::guard::{KeyHash, Version};
 use redrive_ops::keys::key_format;
@@ -48,11 +48,7 @@ pub(super) fn run(
     super::warn_of_open_transactions(topology, pipeline);
     let report = check.run(args.limit)?;
     print(&report, pipeline, &redactor, args.limit, common.output, out)?;
-    Ok(if report.problems.is_empty() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::from(1)
-    })
+    Ok(failure_if(!report.problems.is_empty()))
 }
 
 fn print(
@@ -91,7 +87,7 @@ fn print(
                 .map(|problem| to_json(problem, pipeline, names, redactor))
                 .collect();
             let report = json!({ "pipeline": pipeline.name, "keys": keys, "found": found, "left_off": left_off });
-            writeln!(out, "{report:#}")
+            print_json(out, &report)
         }
     }
 }
@@ -183,41 +179,27 @@ fn to_json(
     names: &KeyNames,
     redactor: &Redactor,
 ) -> serde_json::Value {
-    let places: Vec<(&EntryPosition, Option<i64>)> = match problem {
+    let entry = |place: &EntryPosition, applied: Option<Version>| {
+        let applied = if hides_versions(pipeline, redactor) {
+            None
+        } else {
+            applied.map(|version| version.0)
+        };
+        json!({ "partition": place.partition.0, "offset": place.offset.0, "applied": applied })
+    };
+    let places = match problem {
         StateProblem::Apart { places, .. } => places
             .iter()
-            .map(|(place, applied)| (place, applied.map(|version| version.0)))
+            .map(|(place, applied)| entry(place, *applied))
             .collect(),
-        StateProblem::Unreadable { place, .. } | StateProblem::Foreign { place } => {
-            vec![(place, None)]
-        }
-        StateProblem::Passed { place, applied, .. } => vec![(place, Some(applied.0))],
-        StateProblem::Uncounted { place, .. }
+        StateProblem::Passed { place, applied, .. } => vec![entry(place, Some(*applied))],
+        StateProblem::Unreadable { place, .. }
+        | StateProblem::Foreign { place }
+        | StateProblem::Uncounted { place, .. }
         | StateProblem::Misfit { place, .. }
         | StateProblem::Stopped { place, .. }
-        | StateProblem::Growing { place } => {
-            vec![(place, None)]
-        }
+        | StateProblem::Growing { place } => vec![entry(place, None)],
     };
-    let places: Vec<_> = places
-        .iter()
-        .map(
-            |(
-                EntryPosition {
-                    partition: Partition(partition),
-                    offset: Offset(offset),
-                },
-                applied,
-            )| {
-                let applied = if hides_versions(pipeline, redactor) {
-                    None
-                } else {
-                    *applied
-                };
-                json!({ "partition": partition, "offset": offset, "applied": applied })
-            },
-        )
-        .collect();
     let key = problem.key().map(|key| names.get(key));
     json!({
         "kind": problem.word(),

@@ -8,6 +8,7 @@ use redrive_core::config::policy::{First, OnExhausted, WhileRetrying};
 use redrive_core::record::class::{Class, Reason, Verdict};
 use redrive_core::record::headers::Payload;
 use redrive_core::record::headers::held_fate::HeldFate;
+use redrive_core::time::Timestamp;
 use redrive_ops::keys::collect::{KeySelection, StateCollector};
 use redrive_ops::keys::fixture::{AT, Log, counting, latest, strict, without_mask};
 
