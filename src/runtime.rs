@@ -12,6 +12,7 @@ use crossbeam_channel::Sender;
 
 use redrive_core::record::position::WriterId;
 use redrive_core::text::count::counted;
+use redrive_core::worker::data_warning::DataWarnings;
 use redrive_core::worker::event::StopReason;
 use redrive_handler::{Handlers, build_with};
 use redrive_kafka::admin::{AdminError, Verified};
@@ -25,8 +26,7 @@ use redrive_ops::lag::tenants::NameVisibility;
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::event;
 use redrive_telemetry::metrics::Metrics;
-use redrive_topology::config::PipelineConfig;
-use redrive_topology::model::{HttpOptions, Topology};
+use redrive_topology::model::{HandlerSpec, HttpHandler, Pipeline, Topology};
 
 pub(crate) mod canary;
 pub(crate) mod clock;
@@ -78,8 +78,7 @@ pub(crate) fn run_with(
     reload: Option<Reload>,
     observations: Option<&Sender<(usize, Observation)>>,
 ) -> Result<(), RunError> {
-    let mut configs = PipelineConfig::all(topology);
-    let distributor = LimitDistributor::new(&configs);
+    let distributor = LimitDistributor::new(&topology.pipelines);
     let reload = reload.map(|reload| reload.serve(topology.clone(), distributor.clone()));
     let _reloading = reload.transpose().map_err(thread_error)?;
     open_files::reserve(topology)?;
@@ -91,13 +90,12 @@ pub(crate) fn run_with(
     let _entered = runtime.enter();
     runtime.spawn(open_files::watch());
     // Report handler configuration errors before contacting any other service.
-    for config in configs
-        .iter()
-        .filter(|config| config.pipeline.workers.threads > 0)
-    {
-        build_with(config, handlers, None)?;
+    for pipeline in &topology.pipelines {
+        if pipeline.workers.threads > 0 {
+            build_with(pipeline, handlers, &DataWarnings::default(), None)?;
+        }
     }
-    let codecs = redrive_codec::build_all(&configs)?;
+    let codecs = redrive_codec::build_all(&topology.pipelines)?;
     let clock = Clock::start();
     let metrics = Metrics::for_topology(topology);
     let budget = MemoryBudget::of(topology);
@@ -114,7 +112,7 @@ pub(crate) fn run_with(
         Some((heartbeats.clone(), Arc::clone(&publisher))),
         clock,
     )?;
-    let mut waiting = reporters(&configs, &metrics, &health, clock);
+    let mut waiting = reporters(&topology.pipelines, &metrics, &health, clock);
     let Some(verified) = startup::until_verified(topology, &mut waiting, clock, shutdown)? else {
         return Ok(());
     };
@@ -127,15 +125,16 @@ pub(crate) fn run_with(
     for (name, found) in &verified.pipelines {
         distributor.count(name, found.partitions);
     }
-    for config in &mut configs {
-        adjust_to_cluster(config, &verified);
-        config.pipeline.policy.memory_bytes = Some(memory.engine());
+    let mut pipelines = topology.pipelines.clone();
+    for pipeline in &mut pipelines {
+        adjust_to_cluster(pipeline, &verified);
+        pipeline.policy.memory_bytes = Some(memory.engine());
     }
-    let mut reporters = reporters(&configs, &metrics, &health, clock).into_iter();
+    let mut reporters = reporters(&pipelines, &metrics, &health, clock).into_iter();
 
     let mut workers = Vec::new();
-    for (index, (config, codec)) in configs.into_iter().zip(codecs).enumerate() {
-        let pipeline = Arc::new(config.pipeline.clone());
+    for (index, (pipeline, codec)) in pipelines.into_iter().zip(codecs).enumerate() {
+        let pipeline = Arc::new(pipeline);
         let found = verified.pipelines.get(&pipeline.name);
         let partitions = found.map_or(1, |found| found.partitions);
         jobs::check_limit(&pipeline.policy, partitions)?;
@@ -149,7 +148,7 @@ pub(crate) fn run_with(
                 audit: topology.audit.name.clone(),
                 transactional_id: format!("{}.{}.{instance}.{thread}", topology.app, pipeline.name),
                 batch_bytes,
-                topology: StoredTopology::of(&pipeline, config.unwrap),
+                topology: StoredTopology::of(&pipeline),
             };
             let setup = WorkerSetup {
                 transactor,
@@ -162,10 +161,9 @@ pub(crate) fn run_with(
                     writer,
                     heartbeats.clone(),
                     Arc::clone(&publisher),
-                    NameVisibility::of(&config),
+                    NameVisibility::of(&pipeline),
                 ),
-                handler: build_with(&config, handlers, None)?,
-                config: config.clone(),
+                handler: build_with(&pipeline, handlers, codec.warnings(), None)?,
                 codec: codec.clone(),
                 tracer: export.as_ref().map(|export| export.tracer(&pipeline)),
                 runtime: runtime.handle().clone(),
@@ -222,14 +220,13 @@ fn worker_names(topology: &Topology) -> impl Iterator<Item = String> {
 
 /// Creates one reporter per worker.
 fn reporters(
-    configs: &[PipelineConfig],
+    pipelines: &[Pipeline],
     metrics: &Metrics,
     health: &Health,
     clock: Clock,
 ) -> Vec<Reporter> {
-    let workers = configs
+    let workers = pipelines
         .iter()
-        .map(|config| &config.pipeline)
         .flat_map(|pipeline| (0..pipeline.workers.threads).map(move |thread| (pipeline, thread)));
     workers
         .enumerate()
@@ -309,8 +306,7 @@ fn check_stop(reason: &StopReason, id: &str) -> Result<(), RunError> {
 /// Adds the tiers that are still draining, recommits idle lanes at least four times per offset
 /// retention period, keeps revocation well within the session timeout, and derives the default
 /// response size limit from the output topic's.
-fn adjust_to_cluster(config: &mut PipelineConfig, verified: &Verified) {
-    let PipelineConfig { pipeline, http, .. } = config;
+fn adjust_to_cluster(pipeline: &mut Pipeline, verified: &Verified) {
     let found = verified.pipelines.get(&pipeline.name);
     let drained = verified.drained.of(&pipeline.name).to_vec();
     *pipeline = pipeline.clone().draining(drained);
@@ -322,6 +318,8 @@ fn adjust_to_cluster(config: &mut PipelineConfig, verified: &Verified) {
         pipeline.workers.session_timeout = session;
         pipeline.policy.flow.revoke = session / 3;
     }
-    let by_topic = found.and_then(|found| found.output_bytes.map(HttpOptions::response_size_for));
-    http.max_response_size = http.max_response_size.or(by_topic);
+    let by_topic = found.and_then(|found| found.output_bytes.map(HttpHandler::response_size_for));
+    if let HandlerSpec::Http(http) = &mut pipeline.handler {
+        http.max_response_size = http.max_response_size.or(by_topic);
+    }
 }

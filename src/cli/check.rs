@@ -17,7 +17,6 @@ use redrive_core::retry::{self, Step};
 use redrive_core::state::guard::Precision;
 use redrive_core::text::count::counted;
 use redrive_core::time::{Timestamp, format_duration};
-use redrive_topology::config::PipelineConfig;
 use redrive_topology::diagnostic::Diagnostics;
 use redrive_topology::environment::{Environment, Process};
 use redrive_topology::model::{Cleanup, HandlerSpec, OwnTopic, Pipeline, Start, Topology};
@@ -89,13 +88,7 @@ pub(crate) fn run(file: &Path, args: &CheckArgs) -> anyhow::Result<ExitCode> {
             Some(name) => std::slice::from_ref(pipeline_of(&topology, Some(name))?),
             None => &topology.pipelines,
         };
-        explain::print(
-            question,
-            &topology,
-            pipelines,
-            args.output,
-            &mut io::stdout().lock(),
-        )?;
+        explain::print(question, pipelines, args.output, &mut io::stdout().lock())?;
         return Ok(ExitCode::SUCCESS);
     }
     let verdict = check(
@@ -228,39 +221,38 @@ fn describe_topology(topology: &Topology) -> String {
     text.extend(
         topology
             .schema_registry
-            .as_ref()
+            .as_deref()
             .map(payload::describe_registry),
     );
     for pipeline in &topology.pipelines {
-        text.push_str(&describe_pipeline(&PipelineConfig::of(topology, pipeline)));
+        text.push_str(&describe_pipeline(pipeline));
     }
     text
 }
 
-fn describe_pipeline(config: &PipelineConfig) -> String {
-    let pipeline = &config.pipeline;
+fn describe_pipeline(pipeline: &Pipeline) -> String {
     let mut lines = vec![format!("\npipeline {}", pipeline.name)];
     let mut line = |name: &str, what: String| lines.push(format!("  {name:<12} {what}"));
     line(
         "group",
         format!("{}, starts at {}", pipeline.group, start(pipeline)),
     );
-    let adaptive = if config.pipeline.policy.adaptive_concurrency {
+    let adaptive = if pipeline.policy.adaptive_concurrency {
         " at most (adaptive)"
     } else {
         ""
     };
     line("handler", describe_handler(pipeline) + adaptive);
-    handler::describe(config)
+    handler::describe(pipeline)
         .into_iter()
         .for_each(|(name, what)| line(name, what));
-    jobs::describe(config)
+    jobs::describe(pipeline)
         .into_iter()
         .for_each(|(name, what)| line(name, what));
     sources::describe(pipeline)
         .into_iter()
         .for_each(|(name, what)| line(name, what));
-    payload::describe(config).for_each(|(name, what)| line(name, what));
+    payload::describe(pipeline).for_each(|(name, what)| line(name, what));
     for tier in &pipeline.tiers {
         line(&tier.label, own_topic(&tier.topic));
     }
@@ -283,7 +275,7 @@ fn describe_pipeline(config: &PipelineConfig) -> String {
     if let Some(order) = order::describe(&pipeline.policy.order) {
         line("order", order);
     }
-    if config.pipeline.policy.version_precision == Precision::Microseconds {
+    if pipeline.policy.version_precision == Precision::Microseconds {
         line(
             "versions",
             "timestamps are compared in microseconds".to_owned(),
@@ -328,7 +320,7 @@ fn describe_pipeline(config: &PipelineConfig) -> String {
             ),
         );
     }
-    for (name, what) in failure::lines(config) {
+    for (name, what) in failure::lines(pipeline) {
         line(&name, what);
     }
     lines.push(String::new());
@@ -428,12 +420,11 @@ fn to_json(file: &Path, topology: &Topology, topics: &TopicSummary) -> Value {
         "listen": topology.http.listen.to_string(),
         "schema_registry": topology.schema_registry.as_ref().map(|registry| &registry.urls),
         "footprint": topics.to_json(),
-        "pipelines": topology.pipelines.iter().map(|pipeline| pipeline_to_json(&PipelineConfig::of(topology, pipeline))).collect::<Vec<_>>(),
+        "pipelines": topology.pipelines.iter().map(pipeline_to_json).collect::<Vec<_>>(),
     })
 }
 
-fn pipeline_to_json(config: &PipelineConfig) -> Value {
-    let pipeline = &config.pipeline;
+fn pipeline_to_json(pipeline: &Pipeline) -> Value {
     let timeline = RetryTimeline::of(pipeline);
     let retention = |topic: &OwnTopic| match topic.cleanup {
         Cleanup::Delete(retention) | Cleanup::CompactDelete(retention) => {
@@ -459,7 +450,7 @@ fn pipeline_to_json(config: &PipelineConfig) -> Value {
         "group": pipeline.group,
         "start": start(pipeline),
         "handler": describe_handler(pipeline),
-        "decode": pipeline.decode.as_str(),
+        "decode": pipeline.payload.decode.as_str(),
         "payload": payload::to_json(&pipeline.payload),
         "lanes": std::iter::once(source).chain(tiers).collect::<Vec<_>>(),
         "dead_letter": {
@@ -476,8 +467,8 @@ fn pipeline_to_json(config: &PipelineConfig) -> Value {
         "order": order::to_json(&pipeline.policy.order),
         "ids": identity::to_json(pipeline.id_basis()),
         "due": pipeline.policy.due.as_ref().map(|name| json!({ "header": name.as_str() })),
-        "failure": failure::to_json(config),
-        "limits": failure::limits_to_json(&pipeline.policy.limits, config.pipeline.policy.breaker_rule),
+        "failure": failure::to_json(pipeline),
+        "limits": failure::limits_to_json(&pipeline.policy.limits, pipeline.policy.breaker_rule),
         "ladder": {
             "waits": timeline.waits.iter().copied().map(format_duration).collect::<Vec<_>>(),
             "attempts": timeline.attempts,
@@ -491,17 +482,21 @@ fn pipeline_to_json(config: &PipelineConfig) -> Value {
         fields.extend(sources::to_json(pipeline).map(|sources| ("sources".to_owned(), sources)));
         fields
             .extend(consumer::to_json(pipeline).map(|consumer| ("consumer".to_owned(), consumer)));
-        if let Some(unwrap) = config.unwrap {
+        if let Some(unwrap) = pipeline.payload.unwrap {
             fields.insert("unwrap".to_owned(), unwrap.as_str().into());
         }
-        if let Some(pointer) = &config.http.body_part {
+        if let Some(pointer) = pipeline
+            .handler
+            .http()
+            .and_then(|http| http.body_part.as_ref())
+        {
             fields.insert("body_part".to_owned(), pointer.as_str().into());
         }
-        if config.pipeline.policy.version_precision == Precision::Microseconds {
+        if pipeline.policy.version_precision == Precision::Microseconds {
             fields.insert("version_precision".to_owned(), "microseconds".into());
         }
-        fields.extend(jobs::to_json(config).map(|value| ("accepted".to_owned(), value)));
-        fields.extend(handler::to_json(config).map(|(name, value)| (name.to_owned(), value)));
+        fields.extend(jobs::to_json(pipeline).map(|value| ("accepted".to_owned(), value)));
+        fields.extend(handler::to_json(pipeline).map(|(name, value)| (name.to_owned(), value)));
     }
     value
 }

@@ -39,9 +39,9 @@ pub(crate) fn run(
         .build()?;
     report.add(runtime.block_on(services::registry(topology)))?;
     for pipeline in &topology.pipelines {
-        report.add(runtime.block_on(services::handler(topology, pipeline)))?;
+        report.add(runtime.block_on(services::handler(pipeline)))?;
     }
-    if let Some(oidc) = &topology.oidc {
+    if let Some(oidc) = &topology.http.oidc {
         report.add([runtime.block_on(services::issuer(oidc))])?;
     }
     // A host name lookup that has timed out may still block a thread.

@@ -19,7 +19,6 @@ use redrive_core::redact::{Redaction, Redactor};
 use redrive_core::worker::data_warning::DataWarning;
 use redrive_engine::Disposition;
 use redrive_ops::dlq::DlqError;
-use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{HandlerSpec, Pipeline, Topology, Unwrap};
 
 use self::caller::{CallResult, Caller};
@@ -67,10 +66,9 @@ pub(crate) struct TryArgs {
 pub(crate) fn run(args: &TryArgs, topology: &Topology, out: &mut dyn Write) -> Result<ExitCode> {
     let pipeline = pipeline_of(topology, args.pipeline.as_deref())?;
     check_supported(args, pipeline)?;
-    let config = PipelineConfig::of(topology, pipeline);
     let clock = Clock::start();
     let input = args.input.read(topology, pipeline, clock)?;
-    let mut caller = Caller::new(config.clone(), input.real_topic.clone())?;
+    let mut caller = Caller::new(pipeline.clone(), input.real_topic.clone())?;
     let redaction = match (&input.provenance, args.show_values) {
         #[expect(
             clippy::disallowed_methods,
@@ -81,16 +79,24 @@ pub(crate) fn run(args: &TryArgs, topology: &Topology, out: &mut dyn Write) -> R
         (Provenance::Source(_) | Provenance::DeadLetter(_), false) => Redaction::Hidden,
     };
 
-    let fate = simulation::run(&config, &input, args.attempt, clock.now().wall, &mut caller)?;
+    let fate = simulation::run(
+        pipeline,
+        &input,
+        args.attempt,
+        clock.now().wall,
+        &mut caller,
+    )?;
 
     let rendered = caller.render(&input.record);
     let mask = &pipeline.policy.dead_letters.mask;
     let redactor = Redactor::new(&input.record, (&rendered).into(), mask, redaction);
-    let routes = &config.http.routes;
+    let routes = pipeline.handler.routes();
     let redactor = CallRedactor::new(redactor, &input.record, pipeline, routes, caller.calls());
     let notes = notes(pipeline, &input, args.attempt, redaction, &caller);
     let mut report = Report::new(pipeline, &input, caller.calls(), &fate, &redactor, notes);
-    if config.unwrap == Some(Unwrap::Debezium) && matches!(report.next, report::Next::Filter) {
+    if pipeline.payload.unwrap == Some(Unwrap::Debezium)
+        && matches!(report.next, report::Next::Filter)
+    {
         let note = "Debezium's heartbeats, messages, schema changes and transaction markers are \
                     always filtered";
         report.notes.push(note.to_owned());
@@ -104,11 +110,11 @@ pub(crate) fn run(args: &TryArgs, topology: &Topology, out: &mut dyn Write) -> R
             "the dead letter would stop its key until its case is replayed successfully or closed";
         report.notes.push(note.to_owned());
     }
-    if config.tenants.is_some() && !matches!(report.next, report::Next::Filter) {
+    if pipeline.tenants.is_some() && !matches!(report.next, report::Next::Filter) {
         let names = Redactor::for_tenants(&pipeline.policy, redaction);
         report.tenant = Some(names.name(caller.tenant().as_str()));
     }
-    report.warnings = config.data_warnings.take();
+    report.warnings = caller.warnings().take();
     match args.output {
         OutputFormat::Json => json_line(out, &report)?,
         OutputFormat::Text => {
@@ -189,7 +195,7 @@ fn notes(
              same Idempotency-Key",
         ),
         (
-            !was_called && is_from_flags && pipeline.decode.has_schema(),
+            !was_called && is_from_flags && pipeline.payload.decode.has_schema(),
             "the value must be encoded as it is in Kafka; pass such bytes with --value-file",
         ),
         (

@@ -22,7 +22,6 @@ use redrive_kafka::operator::control_client;
 use redrive_kafka::operator::control_client::OpsError;
 use redrive_kafka::operator::producer::OpsProducer;
 use redrive_kafka::operator::range_reader::RangeReader;
-use redrive_topology::config::PipelineConfig;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{Pipeline, Protocol, Topology};
 
@@ -128,9 +127,8 @@ workers = {{ transaction-timeout = "5s", static-membership = false }}
         else {
             return Err(refused("the topology has no pipeline".to_owned()));
         };
-        pipeline.topics = first.topics;
+        pipeline.topics = first.topics.clone();
         let pipeline = pipeline.clone();
-        topology.replace_topic_config(&PipelineConfig::of(given, first).topic_config);
         Ok(Self {
             text,
             pipeline,
@@ -149,7 +147,7 @@ workers = {{ transaction-timeout = "5s", static-membership = false }}
             topology, pipeline, ..
         } = self;
         for topic in pipeline.output.iter().chain([&pipeline.source]) {
-            admin::provide(topology, topic, pipeline.topics, RETENTION)?;
+            admin::provide(topology, topic, &pipeline.topics, RETENTION)?;
         }
         let plan = admin::plan(topology)?;
         if plan.verdict() == PlanVerdict::Refused {

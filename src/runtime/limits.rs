@@ -11,7 +11,6 @@ use crate::runtime::worker::mailbox::WorkerMessage;
 use redrive_core::config::limits::{Limits, PartitionCounts};
 use redrive_core::config::options::BreakerRule;
 use redrive_core::config::tenant::TenantLimits;
-use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::Pipeline;
 
 /// Clones share state. Messages are sent under the lock, so a worker receives the newest limits
@@ -32,17 +31,17 @@ struct PipelineLimits {
 }
 
 impl LimitDistributor {
-    pub(super) fn new(configs: &[PipelineConfig]) -> Self {
-        let entry = |config: &PipelineConfig| {
+    pub(super) fn new(pipelines: &[Pipeline]) -> Self {
+        let entry = |pipeline: &Pipeline| {
             let limits = PipelineLimits {
-                limits: config.pipeline.policy.limits.clone(),
-                breaker_rule: config.pipeline.policy.breaker_rule,
-                tenants: config.pipeline.policy.tenants.clone(),
+                limits: pipeline.policy.limits.clone(),
+                breaker_rule: pipeline.policy.breaker_rule,
+                tenants: pipeline.policy.tenants.clone(),
                 ..PipelineLimits::default()
             };
-            (config.pipeline.name.clone(), limits)
+            (pipeline.name.clone(), limits)
         };
-        Self(Arc::new(Mutex::new(configs.iter().map(entry).collect())))
+        Self(Arc::new(Mutex::new(pipelines.iter().map(entry).collect())))
     }
 
     /// Sends a worker the current limits and subscribes it to changes. A worker reads its first
@@ -65,20 +64,22 @@ impl LimitDistributor {
     }
 
     /// Applies new limits. Returns the running pipelines whose limits changed.
-    pub(super) fn limit<'a>(&self, configs: &'a [PipelineConfig]) -> Vec<&'a Pipeline> {
+    pub(super) fn limit<'a>(
+        &self,
+        pipelines: impl IntoIterator<Item = &'a Pipeline>,
+    ) -> Vec<&'a Pipeline> {
         let mut all = self.lock();
         let mut changed = Vec::new();
-        for config in configs {
-            let pipeline = &config.pipeline;
+        for pipeline in pipelines {
             let limits = &pipeline.policy.limits;
-            let rule = config.pipeline.policy.breaker_rule;
+            let rule = pipeline.policy.breaker_rule;
             let Some(entry) = all.get_mut(&pipeline.name) else {
                 continue;
             };
             // Adding or removing the table needs a restart.
             let tenants = entry.tenants.as_ref();
             let tenants = tenants
-                .map(|old| config.pipeline.policy.tenants.as_ref().unwrap_or(old))
+                .map(|old| pipeline.policy.tenants.as_ref().unwrap_or(old))
                 .cloned();
             if entry.limits != *limits || entry.breaker_rule != rule || entry.tenants != tenants {
                 entry.limits = limits.clone();
@@ -149,10 +150,10 @@ mod tests {
     use crate::runtime::worker::mailbox::{Channel, Mailbox};
     use redrive_kafka::fixture;
 
-    fn pipeline(name: &str, group: Option<&str>) -> PipelineConfig {
+    fn pipeline(name: &str, group: Option<&str>) -> Pipeline {
         let mut pipeline = fixture::pipeline(name);
         pipeline.policy.limits.group = group.map(str::to_owned);
-        PipelineConfig::with_defaults("t", &pipeline)
+        pipeline
     }
 
     /// `a` and `b` share a limit group.
@@ -209,9 +210,9 @@ mod tests {
     fn a_new_breaker_rule_is_sent_even_if_the_thresholds_equal_their_defaults() {
         let distributor = distributor();
         let worker = worker(&distributor, "c");
-        let mut config = pipeline("c", None);
-        config.pipeline.policy.breaker_rule = BreakerRule::Automatic;
-        distributor.limit(&[config]);
+        let mut changed = pipeline("c", None);
+        changed.policy.breaker_rule = BreakerRule::Automatic;
+        distributor.limit(&[changed]);
         assert!(matches!(
             worker.try_iter().last(),
             Some(WorkerMessage::LimitsChanged(_, BreakerRule::Automatic, _))

@@ -2,10 +2,10 @@
 
 use crate::runtime::error::{RunError, thread_error};
 use crate::runtime::otlp;
+use redrive_core::worker::data_warning::DataWarnings;
 use redrive_handler::{Handlers, build_with};
 use redrive_ops::http::operations::Operations;
 use redrive_telemetry::metrics::Metrics;
-use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{HandlerSpec, Topology};
 
 /// Loads the handlers, schemas, trace exporter and tokens file. Opens no port or connection.
@@ -15,14 +15,13 @@ pub(crate) fn check(topology: &Topology) -> Result<(), RunError> {
         .build()
         .map_err(thread_error)?;
     let _entered = runtime.enter();
-    let configs = PipelineConfig::all(topology);
-    for config in &configs {
+    for pipeline in &topology.pipelines {
         // Another binary registers the Rust handlers and runs their workers.
-        if !matches!(config.pipeline.handler, HandlerSpec::Rust { .. }) {
-            build_with(config, &Handlers::new(), None)?;
+        if !matches!(pipeline.handler, HandlerSpec::Rust { .. }) {
+            build_with(pipeline, &Handlers::new(), &DataWarnings::default(), None)?;
         }
     }
-    redrive_codec::build_all(&configs)?;
+    redrive_codec::build_all(&topology.pipelines)?;
     otlp::export(topology, "0", &Metrics::for_topology(topology))?;
     Ok(Operations::check_tokens(topology)?)
 }

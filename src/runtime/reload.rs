@@ -9,7 +9,6 @@ use signal_hook::iterator::{Handle, Signals};
 use crate::runtime::limits::LimitDistributor;
 use crate::runtime::panic::AbortOnPanic;
 use redrive_telemetry::event;
-use redrive_topology::config::PipelineConfig;
 use redrive_topology::diagnostic::Diagnostics;
 use redrive_topology::environment::Environment;
 use redrive_topology::model::{Pipeline, Topology};
@@ -88,10 +87,7 @@ fn apply(running: &Topology, newer: &Topology, distributor: &LimitDistributor) {
         let mut old = running.pipelines.iter().filter(|old| old.name == new.name);
         old.all(|old| placement(old) == placement(new))
     });
-    let configs: Vec<_> = pipelines
-        .map(|pipeline| PipelineConfig::of(newer, pipeline))
-        .collect();
-    let limited = distributor.limit(&configs);
+    let limited = distributor.limit(pipelines);
     event::limits::reloaded(&limited, &running.needs_restart_for(newer));
 }
 
@@ -121,7 +117,7 @@ mod tests {
         std::fs::write(&file, format!("{text}\n[defaults.limits]\nrate = '7/s'")).unwrap();
         signal_hook::low_level::raise(SIGHUP).unwrap();
 
-        let distributor = LimitDistributor::new(&PipelineConfig::all(&running));
+        let distributor = LimitDistributor::new(&running.pipelines);
         let Channel { messages, inbox } = Channel::new();
         distributor.join(&running.pipelines[0].name, messages);
         let _serving = reload.serve(running, distributor).unwrap();

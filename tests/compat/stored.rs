@@ -13,7 +13,7 @@ use redrive_core::state::guard::KeyHasher;
 use redrive_kafka::restore::stored_topology::StoredTopology;
 use redrive_testkit::compat::release::Release;
 use redrive_testkit::compat::upgraded;
-use redrive_topology::config::PipelineConfig;
+use redrive_topology::model::Pipeline;
 
 use crate::decode;
 use crate::records::{self, OFFSETS, Stored};
@@ -30,13 +30,13 @@ impl Baseline {
         all
     }
 
-    fn config(self, pipeline: &str) -> PipelineConfig {
+    fn pipeline(self, pipeline: &str) -> Pipeline {
         let topology = decode::compile(&self.0.baseline().join("topology/recorded.toml"), upgraded);
         let pipeline = topology
             .pipelines
             .iter()
             .find(|candidate| candidate.name == pipeline);
-        PipelineConfig::of(&topology, pipeline.unwrap())
+        pipeline.unwrap().clone()
     }
 
     fn deferrals(self, partition: i32) -> StoredDeferrals {
@@ -56,7 +56,7 @@ impl Baseline {
 
     /// Restores the task of each partition.
     fn tasks(self, pipeline: &str) -> [Keys; 2] {
-        let pipeline = self.config(pipeline).pipeline;
+        let pipeline = self.pipeline(pipeline);
         [0, 1].map(|partition| {
             let mut keys = Keys::for_order(KeyHasher::new(0), &pipeline.policy.order);
             for entry in self.topic(pipeline.state.name.as_str()) {
@@ -85,18 +85,18 @@ impl Baseline {
 
     /// A worker that derives other values from the same topology would stop every task after an upgrade.
     fn assert_same_topology(self, pipeline: &str) {
-        let config = self.config(pipeline);
-        let stored = StoredTopology::of(&config.pipeline, config.unwrap);
+        let pipeline = self.pipeline(pipeline);
+        let stored = StoredTopology::of(&pipeline);
         // The type has no public reader, so this looks for the values in its `Debug` output.
         let current = format!("{stored:?}");
-        let mut entries = self.topic(config.pipeline.state.name.as_str());
+        let mut entries = self.topic(pipeline.state.name.as_str());
         entries.retain(|entry| entry.key.as_ref().unwrap().starts_with(b"\0\0\0\x01t"));
         assert!(!entries.is_empty());
         for entry in entries {
             let text = str::from_utf8(&entry.value.as_ref().unwrap()[1..]).unwrap();
             assert!(current.contains(&format!("{text:?}")), "{text}: {current}");
         }
-        let (_, metadata) = self.commit(OFFSETS, config.pipeline.source.as_str());
+        let (_, metadata) = self.commit(OFFSETS, pipeline.source.as_str());
         let mut words = metadata.split(' ');
         let hashes = words
             .find_map(|word| word.strip_prefix("topology="))

@@ -10,7 +10,6 @@ use crate::ledger::{Order, Role, Seen};
 use crate::readback;
 use crate::scenario::{PARTITIONS, Scenario, Worker};
 use redrive_testkit::wait::eventually;
-use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::OutputHeaders;
 
 pub(crate) fn the_current_version_finishes_the_work(
@@ -238,8 +237,11 @@ pub(crate) fn audit(scenario: &Scenario, name: &str, replayed: &[String]) -> (us
     );
 
     let mut rules = readback::rules(pipeline);
-    let config = PipelineConfig::of(&scenario.topology, pipeline);
-    if config.http.output_headers == OutputHeaders::DescribeResponse {
+    if pipeline
+        .handler
+        .http()
+        .is_none_or(|http| http.output_headers == OutputHeaders::DescribeResponse)
+    {
         // Outputs also get the response's content type, which the ledger would report as a changed header.
         for output in history
             .records

@@ -26,9 +26,7 @@ use redrive_core::record::Record;
 use redrive_core::record::decoded::{Decoded, Found, Undecodable};
 use redrive_core::record::position::{Lane, Offset};
 use redrive_core::time::Timestamp;
-use redrive_core::worker::data_warning::DataWarnings;
 use redrive_testkit::registry;
-use redrive_topology::config::PipelineConfig;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 
@@ -37,8 +35,6 @@ struct Lab {
     codec: Codec,
     records: Vec<Record>,
     awaited: Awaited,
-    /// Only [`Self::of_worker`] connects them to the codec.
-    warnings: DataWarnings,
 }
 
 impl Lab {
@@ -64,12 +60,9 @@ impl Lab {
         );
         let topology =
             Topology::compile(&text, "test.toml", &Process).unwrap_or_else(|told| panic!("{told}"));
-        let codec = build_all(&PipelineConfig::all(&topology))
-            .unwrap()
-            .remove(0);
+        let codec = build_all(&topology.pipelines).unwrap().remove(0);
         Self {
             codec,
-            warnings: DataWarnings::default(),
             records: Vec::new(),
             awaited: Awaited::default(),
         }
@@ -85,10 +78,8 @@ impl Lab {
         );
         let topology =
             Topology::compile(&text, "f", &Process).unwrap_or_else(|errors| panic!("{errors}"));
-        let configs = PipelineConfig::all(&topology);
         Self {
-            codec: build_all(&configs).unwrap().remove(0),
-            warnings: configs[0].data_warnings.clone(),
+            codec: build_all(&topology.pipelines).unwrap().remove(0),
             records: Vec::new(),
             awaited: Awaited::default(),
         }

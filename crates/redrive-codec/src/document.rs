@@ -97,9 +97,10 @@ impl SchemaResolver {
         pipeline: &Pipeline,
         registry: Option<&Registry>,
     ) -> Result<Self, (usize, avro::BadSchema)> {
+        let payload = &pipeline.payload;
         let mut given = BTreeMap::new();
         let mut before = Vec::new();
-        for text in &pipeline.payload.schemas {
+        for text in &payload.schemas {
             let schema = avro::Schema::parse(text, &before).map_err(|bad| (before.len(), bad))?;
             given.insert(
                 schema.fingerprint(),
@@ -112,23 +113,27 @@ impl SchemaResolver {
             );
             before.push(text.as_str());
         }
-        let registry = if pipeline.uses_schemas() {
+        let registry = if payload.uses_schemas() {
             registry.cloned()
         } else {
             None
         };
         Ok(Self {
-            keys: pipeline.payload.decode_key,
-            values: pipeline.decode,
+            keys: payload.decode_key,
+            values: payload.decode,
             given,
             seen: Cache::default(),
-            validates_json: true,
-            root_bytes: RootBytes::default(),
-            union_names: UnionNames::Omitted,
-            unwrap: None,
-            deleted_flag: DeletedFlag::IsColumn,
+            validates_json: !payload.skips_schema_validation,
+            root_bytes: payload.avro_root_bytes,
+            union_names: if payload.avro_union_names {
+                UnionNames::Written
+            } else {
+                UnionNames::Omitted
+            },
+            unwrap: payload.unwrap,
+            deleted_flag: DeletedFlag::of(pipeline.handler.routes(), pipeline.filter.as_ref()),
             tables: KnownTables::default(),
-            null_columns: NullColumns::default(),
+            null_columns: NullColumns::new(payload.null_means_unchanged.clone()),
             warnings: DataWarnings::default(),
             source: pipeline.source.clone(),
             has_sources: pipeline.policy.sources.is_some(),

@@ -23,11 +23,10 @@ use redrive_core::record::headers::job::JOB;
 use redrive_core::record::mask::Mask;
 use redrive_core::record::position::{Lane, Offset, TopicName};
 use redrive_core::record::{HeaderName, Record};
-use redrive_topology::config::PipelineConfig;
-use redrive_topology::model::Unwrap;
-use redrive_topology::model::{Body, Format, OutputSchema, Pipeline, Route, Topology};
+use redrive_core::worker::data_warning::DataWarnings;
+use redrive_topology::model::{Body, Format, OutputSchema, Pipeline, Route, Unwrap};
 use tenant::NameCheck;
-use unwrap::{DeletedFlag, NullColumns, Unwrapped};
+use unwrap::Unwrapped;
 
 pub mod avro;
 mod cache;
@@ -110,18 +109,14 @@ pub enum CodecError {
 }
 
 /// Builds the codec of each pipeline. They share one schema registry client.
-pub fn build_all(configs: &[PipelineConfig]) -> Result<Vec<Codec>, CodecError> {
-    let registry = configs.iter().find_map(open_registry).transpose()?;
-    let build = |config: &PipelineConfig| {
-        let codec = Codec::for_pipeline(&config.pipeline, registry.as_ref())?;
-        Ok(codec.with_config(config.clone()))
-    };
-    configs.iter().map(build).collect()
+pub fn build_all(pipelines: &[Pipeline]) -> Result<Vec<Codec>, CodecError> {
+    let registry = pipelines.iter().find_map(open_registry).transpose()?;
+    let build = |pipeline| Codec::for_pipeline(pipeline, registry.as_ref());
+    pipelines.iter().map(build).collect()
 }
 
-fn open_registry(config: &PipelineConfig) -> Option<Result<Registry, CodecError>> {
-    let (settings, options) = config.registry.as_ref()?;
-    Some(Registry::open(settings, options))
+fn open_registry(pipeline: &Pipeline) -> Option<Result<Registry, CodecError>> {
+    pipeline.payload.registry.as_deref().map(Registry::open)
 }
 
 /// The topic that a filter sees. It is empty if the engine will reject the record's headers.
@@ -157,57 +152,13 @@ impl Codec {
     }
 
     /// A codec for commands that call no handler. It has its own registry client, and registers nothing.
-    pub fn for_commands(topology: &Topology, pipeline: &Pipeline) -> Result<Self, CodecError> {
-        let config = PipelineConfig::of(topology, pipeline);
-        let codec = Self::reading(
-            &config.pipeline,
-            open_registry(&config).transpose()?.as_ref(),
-        )?;
-        Ok(codec.with_config(config))
-    }
-
-    fn with_config(mut self, config: PipelineConfig) -> Self {
-        self.name_check = NameCheck::of(&config).map(Arc::new);
-        self.resolver.warnings = config.data_warnings;
-        self.resolver.null_columns = NullColumns::new(config.null_means_unchanged);
-        self.resolver.root_bytes = config.avro_root_bytes;
-        if config.avro_union_names {
-            self.resolver.union_names = avro::UnionNames::Written;
-        }
-        self.resolver.unwrap = config.unwrap;
-        self.resolver.deleted_flag = DeletedFlag::of(&config.http.routes, config.filter.as_ref());
-        self.resolver.validates_json = !config.skips_schema_validation;
-        self.filter = config.filter.map(Arc::new);
-        self.routes_read_key = config.http.routes.iter().any(Route::reads_key_field);
-        self = self.with_tenants(config.tenants.map(|tenants| tenants.key));
-        for plan in self.source.iter_mut().chain(&mut self.tiers) {
-            plan.precision = config.pipeline.policy.version_precision;
-        }
-        let has_rows = config.unwrap == Some(Unwrap::Debezium);
-        if (has_rows || self.filter.is_some()) && self.source.is_some() {
-            self.tiers.get_or_insert_with(FieldPlan::nothing);
-        }
-        self
-    }
-
-    /// Makes [`Self::decode_lane`] add the tenant to each record's headers.
-    #[must_use]
-    fn with_tenants(mut self, key: Option<RecordPart>) -> Self {
-        if let (Some(RecordPart::Field(place)), Some(source)) = (&key, &mut self.source) {
-            source.add_tenant(place);
-            let tiers = self.tiers.get_or_insert_with(FieldPlan::nothing);
-            tiers.add_tenant(place);
-        }
-        Self {
-            tenant: key,
-            ..self
-        }
+    pub fn for_commands(pipeline: &Pipeline) -> Result<Self, CodecError> {
+        Self::reading(pipeline, open_registry(pipeline).transpose()?.as_ref())
     }
 
     fn reading(pipeline: &Pipeline, registry: Option<&Registry>) -> Result<Self, CodecError> {
         let Pipeline {
             name,
-            decode,
             payload,
             policy,
             ..
@@ -224,24 +175,39 @@ impl Codec {
             .map_err(|(at, why)| bad(format!("decode-schemas[{at}]"), why))?;
         let mask = &policy.dead_letters.mask;
         let mask = (!mask.is_empty()).then(|| Arc::new(mask.clone()));
-        let is_for_calls = payload.body == Body::Json || decode.has_schema() && mask.is_some();
+        let tenant = pipeline.tenants.as_ref().map(|tenants| tenants.key.clone());
+        let mut source = (payload.decode != Format::Bytes).then(|| FieldPlan::of_source(policy));
+        let mut tiers = FieldPlan::of_order(policy);
+        if let (Some(RecordPart::Field(place)), Some(source)) = (&tenant, &mut source) {
+            source.add_tenant(place);
+            tiers.add_tenant(place);
+        }
+        let is_for_calls =
+            payload.body == Body::Json || payload.decode.has_schema() && mask.is_some();
+        let is_for_filter = source.is_some()
+            && (pipeline.filter.is_some() || payload.unwrap == Some(Unwrap::Debezium));
+        let reads_tiers = is_for_calls || is_for_filter || !tiers.is_empty();
         Ok(Self {
+            name_check: NameCheck::of(pipeline, &resolver.warnings).map(Arc::new),
             resolver,
-            source: (*decode != Format::Bytes).then(|| FieldPlan::of_source(policy)),
-            tiers: Some(FieldPlan::of_order(policy))
-                .filter(|plan| is_for_calls || !plan.is_empty()),
+            source,
+            tiers: reads_tiers.then_some(tiers),
             keys: FieldPlan::nothing(),
             body: payload.body,
             mask,
             encoding: None,
-            filter: None,
+            filter: pipeline.filter.clone().map(Arc::new),
             due: policy.due.clone(),
-            tenant: None,
-            name_check: None,
-            routes_read_key: false,
+            tenant,
+            routes_read_key: pipeline.handler.routes().iter().any(Route::reads_key_field),
             counts_versions: matches!(policy.order.guard, Guard::Contiguous(_)),
             filtered: Vec::new(),
         })
+    }
+
+    /// Collects the warnings of this codec and its clones. The pipeline's handlers add theirs.
+    pub const fn warnings(&self) -> &DataWarnings {
+        &self.resolver.warnings
     }
 
     /// Decodes a lane's records in order, stopping at the first one that must wait for a schema.

@@ -20,7 +20,7 @@ use redrive_core::worker::data_warning::{DataWarningKind, DataWarnings};
 pub(super) struct FieldPlan {
     places: Vec<(Pointer, Use)>,
     finder: Finder,
-    pub(super) precision: Precision,
+    precision: Precision,
     /// The tenant in the last value. [`Decoded`] has no field for it.
     pub(super) tenant: Option<Found>,
     /// Whether the Avro or Protobuf value that was decoded last has an id of 0.
@@ -72,29 +72,36 @@ impl FieldPlan {
         let ids = ids
             .into_iter()
             .filter_map(|(source, used)| Some((place(source.as_ref()?)?, used)));
-        Self::new(ids.chain(Self::of_order(policy).places).collect())
+        Self::new(
+            ids.chain(Self::of_order(policy).places).collect(),
+            policy.version_precision,
+        )
     }
 
     /// Only the fields used for ordering.
-    pub(super) fn of_order(Policy { order, .. }: &Policy) -> Self {
+    pub(super) fn of_order(policy: &Policy) -> Self {
+        let order = &policy.order;
         let key = match &order.key {
             OrderKey::Value(place) => Some((place.clone(), Use::OrderKey)),
             OrderKey::Record | OrderKey::Partition => None,
         };
         let versions = order.versions().iter().enumerate();
         let versions = versions.filter_map(|(at, source)| Some((place(source)?, Use::Version(at))));
-        Self::new(key.into_iter().chain(versions).collect())
+        Self::new(
+            key.into_iter().chain(versions).collect(),
+            policy.version_precision,
+        )
     }
 
     pub(super) fn nothing() -> Self {
-        Self::new(Vec::new())
+        Self::new(Vec::new(), Precision::default())
     }
 
-    fn new(places: Vec<(Pointer, Use)>) -> Self {
+    fn new(places: Vec<(Pointer, Use)>, precision: Precision) -> Self {
         Self {
             finder: Finder::new(places.iter().map(|(place, _)| place.clone()).collect()),
             places,
-            precision: Precision::default(),
+            precision,
             tenant: None,
             has_zero_id: false,
             first_zero_id: None,
@@ -104,10 +111,7 @@ impl FieldPlan {
     pub(super) fn add_tenant(&mut self, place: &Pointer) {
         let mut places = std::mem::take(&mut self.places);
         places.push((place.clone(), Use::Tenant));
-        *self = Self {
-            precision: self.precision,
-            ..Self::new(places)
-        };
+        *self = Self::new(places, self.precision);
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -18,7 +18,7 @@ use crate::cache::Cache;
 use crate::frame::SchemaName;
 use crate::schema::CompiledSchema;
 use client::RegistryClient;
-use redrive_topology::model::{OutputSchema, RegistryOptions, SchemaRegistry};
+use redrive_topology::model::{OutputSchema, SchemaRegistry};
 
 mod client;
 pub(super) mod encryption;
@@ -115,10 +115,10 @@ impl Registry {
     /// # Errors
     ///
     /// Fails if TLS cannot be configured or the thread cannot be started.
-    pub fn open(settings: &SchemaRegistry, options: &RegistryOptions) -> Result<Self, CodecError> {
+    pub fn open(settings: &SchemaRegistry) -> Result<Self, CodecError> {
         let failed = |why: String| CodecError::Registry { why };
         let shared = Arc::new(RegistryInner {
-            client: RegistryClient::new(settings, options).map_err(failed)?,
+            client: RegistryClient::new(settings).map_err(failed)?,
             unknown_after: settings.unknown_after,
             first_tries: Semaphore::new(MAX_CONCURRENT_FETCHES),
             further_tries: Semaphore::new(MAX_CONCURRENT_FETCHES),
@@ -152,17 +152,10 @@ impl Registry {
     /// # Errors
     ///
     /// Returns the reason why it is not.
-    pub async fn probe(
-        settings: &SchemaRegistry,
-        options: &RegistryOptions,
-        url: &str,
-        subject: &str,
-    ) -> Result<(), String> {
+    pub async fn probe(settings: &SchemaRegistry, url: &str, subject: &str) -> Result<(), String> {
         let mut settings = settings.clone();
         settings.urls = vec![url.to_owned()];
-        RegistryClient::new(&settings, options)?
-            .probe(subject)
-            .await
+        RegistryClient::new(&settings)?.probe(subject).await
     }
 
     pub(super) fn watch(&self, wake: impl Fn() + Send + 'static) {

@@ -11,7 +11,7 @@ use redrive_core::record::mask::Mask;
 use redrive_core::record::{Header, Record};
 use redrive_core::redact::Redactor;
 use redrive_core::worker::data_warning::{DataWarningKind, DataWarnings};
-use redrive_topology::config::PipelineConfig;
+use redrive_topology::model::Pipeline;
 
 use crate::document::{DecodeError, SchemaResolver};
 use crate::frame::{RecordParts, Side};
@@ -33,14 +33,14 @@ pub(super) struct NameCheck {
 
 impl NameCheck {
     /// `None` without tenants or a mask, or if the names are masked anyway.
-    pub(super) fn of(config: &PipelineConfig) -> Option<Self> {
-        let policy = &config.pipeline.policy;
-        let (settings, limits) = config.tenants.as_ref().zip(policy.tenants.as_ref())?;
+    pub(super) fn of(pipeline: &Pipeline, warnings: &DataWarnings) -> Option<Self> {
+        let policy = &pipeline.policy;
+        let (settings, limits) = pipeline.tenants.as_ref().zip(policy.tenants.as_ref())?;
         let mask = &policy.dead_letters.mask;
         (!mask.is_empty() && !limits.are_names_masked).then(|| Self {
             key: settings.key.clone(),
             mask: mask.clone(),
-            warnings: config.data_warnings.clone(),
+            warnings: warnings.clone(),
             checked: AtomicUsize::new(0),
         })
     }

@@ -6,8 +6,8 @@ use crate::http::EndpointHandler;
 use crate::http::recording::Recording;
 use crate::passthrough::{OutputMode, PassthroughHandler};
 use crate::{AnyHandler, Handlers};
-use redrive_topology::config::PipelineConfig;
-use redrive_topology::model::HandlerSpec;
+use redrive_core::worker::data_warning::DataWarnings;
+use redrive_topology::model::{HandlerSpec, Pipeline};
 
 /// A handler cannot be built. Raised at startup, before any record is read: fix the topology or a
 /// file that it names.
@@ -66,17 +66,19 @@ pub enum BuildHandlerError {
 /// Builds the handler of a pipeline. Call it once per worker: each HTTP handler has its own
 /// connections. An HTTP handler adds its requests and responses to `recording`.
 pub fn build_with(
-    config: &PipelineConfig,
+    pipeline: &Pipeline,
     handlers: &Handlers,
+    warnings: &DataWarnings,
     recording: Option<Recording>,
 ) -> Result<AnyHandler, BuildHandlerError> {
-    let output_mode = match config.pipeline.output {
+    let output_mode = match pipeline.output {
         Some(_) => OutputMode::Written,
         None => OutputMode::Ignored,
     };
-    match &config.pipeline.handler {
+    match &pipeline.handler {
         HandlerSpec::Http(spec) => {
-            EndpointHandler::new(config, spec, output_mode, recording).map(AnyHandler::new)
+            EndpointHandler::new(pipeline, spec, output_mode, warnings, recording)
+                .map(AnyHandler::new)
         }
         HandlerSpec::Passthrough(spec) => {
             Ok(AnyHandler::new(PassthroughHandler::new(spec, output_mode)))

@@ -37,8 +37,7 @@ use redrive_core::failure::outcome::{Cause, Failure, Outcome, ROUTE_TO, VerifyRe
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::pointer::Pointer;
 use redrive_core::worker::data_warning::{DataWarningKind, DataWarnings};
-use redrive_topology::config::PipelineConfig;
-use redrive_topology::model::{HttpHandler, HttpOptions};
+use redrive_topology::model::{HttpHandler, Pipeline};
 
 mod batch_response;
 mod body_part;
@@ -102,46 +101,41 @@ struct CallLimits {
 impl EndpointHandler {
     /// Prepares everything that is the same for each call. Opens no connection.
     pub(super) fn new(
-        config: &PipelineConfig,
+        pipeline: &Pipeline,
         spec: &HttpHandler,
         output_mode: OutputMode,
+        warnings: &DataWarnings,
         recording: Option<Recording>,
     ) -> Result<Self, BuildHandlerError> {
-        let pipeline = &config.pipeline;
-        let options = &config.http;
-        let template = RequestTemplate::new(&config.app, pipeline, spec, options.cloudevents)?;
-        let connect = |url: &_| client::new(spec, options, url, spec.timeout);
+        let template = RequestTemplate::new(pipeline, spec)?;
+        let connect = |url: &_| client::new(spec, url, spec.timeout);
         let client = Arc::new(connect(template.url())?);
-        let max_response_size = options
+        let max_response_size = spec
             .max_response_size
-            .unwrap_or(HttpOptions::MAX_RESPONSE_SIZE);
+            .unwrap_or(HttpHandler::MAX_RESPONSE_SIZE);
         Ok(Self {
-            routes: Routes::new(&options.routes, (template.url(), &client), connect)?,
-            delete_check: DeleteCheck::new(config),
-            jobs: Jobs::new(
-                config.accepted.clone().unwrap_or_default(),
-                (spec, options),
-                template.url(),
-            )?,
-            warnings: config.data_warnings.clone(),
-            body_part: options.body_part.clone(),
+            routes: Routes::new(&spec.routes, (template.url(), &client), connect)?,
+            delete_check: DeleteCheck::new(pipeline, warnings),
+            jobs: Jobs::new(spec, template.url())?,
+            warnings: warnings.clone(),
+            body_part: spec.body_part.clone(),
             client,
             template,
-            token: BearerToken::new(spec, &options.login)?,
-            signer: Signer::new(&options.signing_secrets)?,
+            token: BearerToken::new(spec, &spec.login)?,
+            signer: Signer::new(&spec.signing_secrets)?,
             timeout: spec.timeout,
             max_response_size,
             reader: ResponseReader::new(
                 pipeline,
                 spec.code.clone(),
                 output_mode,
-                options.output_headers,
+                spec.output_headers,
                 max_response_size,
             ),
             verifier: spec
                 .verify
                 .as_ref()
-                .map(|verify| Verifier::new(spec, options, verify))
+                .map(|verify| Verifier::new(spec, verify))
                 .transpose()?,
             recording,
         })

@@ -241,7 +241,7 @@ pub fn check_runnable(topology: &Topology, plan: &TopicPlan) -> Result<(), Verif
 pub fn provide(
     topology: &Topology,
     topic: &TopicName,
-    settings: TopicSettings,
+    settings: &TopicSettings,
     retention: Duration,
 ) -> Result<(), AdminError> {
     let mut config =

@@ -31,7 +31,6 @@ use redrive_core::time::Monotonic;
 use redrive_core::worker::copier::{LIST_BYTES, Refusals};
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::copier_log::CopierLog;
-use redrive_topology::model::TopicConfig;
 
 mod backlog;
 mod discovery;
@@ -70,7 +69,6 @@ impl CopierThread {
     /// runs task 0. `memory` is for records, in bytes.
     pub fn start(
         settings: &TransactorSettings,
-        topic_config: &TopicConfig,
         telemetry: Arc<Telemetry>,
         memory: usize,
         answer: impl Fn(BackgroundResult) + Send + 'static,
@@ -88,7 +86,12 @@ impl CopierThread {
             log: CopierLog::new(telemetry),
             refusals: Refusals::default(),
             needs_strong_codec: false,
-            has_fixed_size_limit: topic_config.of("input").contains_key(MAX_MESSAGE_BYTES),
+            has_fixed_size_limit: settings
+                .pipeline
+                .topics
+                .config
+                .of("input")
+                .contains_key(MAX_MESSAGE_BYTES),
             oversized: BTreeSet::new(),
             list_bytes: LIST_BYTES,
             partitions: None,

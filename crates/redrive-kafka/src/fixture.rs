@@ -10,8 +10,8 @@ use redrive_core::config::policy::{IdentityPolicy, OrderPolicy, Outputs, Policy,
 use redrive_core::record::position::TopicName;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{
-    AdminListen, Cleanup, Format, HandlerSpec, Http, Kafka, Membership, OwnTopic, Passthrough,
-    Pipeline, Protocol, Start, Tier, TopicSettings, Topology, Workers,
+    AdminListen, Cleanup, HandlerSpec, Http, Kafka, Membership, OwnTopic, Passthrough, Pipeline,
+    Protocol, Start, Tier, TopicSettings, Topology, Workers,
 };
 
 /// Only the compiler can build a [`Topology`], so [`topology`] compiles this text and replaces the
@@ -50,6 +50,7 @@ pub fn topology(bootstrap: &str, pipeline: Pipeline) -> Topology {
         compat: false,
         admin_listen: AdminListen::Off,
         tokens_file: None,
+        oidc: None,
     };
     topology.jobs = own("jobs", Cleanup::Compact);
     topology.bulletins = own("bulletins", Cleanup::Delete(Duration::from_secs(3600)));
@@ -75,14 +76,16 @@ pub fn pipeline(name: &str) -> Pipeline {
     let week = Duration::from_secs(7 * 24 * 3600);
     let source = TopicName::new(&format!("{name}.in"));
     Pipeline {
+        app: "t".to_owned(),
         name: name.to_owned(),
         group: format!("t.{name}"),
         source: source.clone(),
         start: Start::Earliest,
         output: Some(TopicName::new(&format!("{name}.out"))),
         outputs: BTreeMap::new(),
-        decode: Format::Bytes,
         payload: Default::default(),
+        filter: None,
+        tenants: None,
         handler: HandlerSpec::Passthrough(Passthrough::default()),
         policy: Policy {
             name: name.to_owned(),
@@ -127,14 +130,12 @@ pub fn pipeline(name: &str) -> Pipeline {
         control: own("control", Cleanup::Delete(week)),
         replay: own("replay", Cleanup::Delete(week)),
         cases: own("cases", Cleanup::CompactDelete(week * 6)),
-        topics: TopicSettings {
-            replication: None,
-            min_isr: None,
-        },
+        topics: TopicSettings::default(),
         workers: Workers {
             threads: 1,
             session_timeout: Duration::from_secs(15),
             membership: Membership::Dynamic,
+            static_needs_name: false,
         },
     }
 }

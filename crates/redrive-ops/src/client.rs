@@ -44,7 +44,7 @@ impl PipelineClient {
         clocks: Clocks,
     ) -> Result<Self, DlqError> {
         let logs = RangeReader::open(&topology.kafka, pipeline, Isolation::Committed)?;
-        let codec = Codec::for_commands(topology, pipeline);
+        let codec = Codec::for_commands(pipeline);
         let codec = Mutex::new(codec.map_err(|error| DlqError::Input(error.to_string()))?);
         Ok(Self {
             topology: topology.clone(),

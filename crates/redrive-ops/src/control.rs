@@ -15,7 +15,6 @@ use redrive_core::operator::control::{Command, Decision, RequestId, RequestStatu
 use redrive_core::record::position::{OffsetRange, Partition};
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::control_client::{ControlClient, OpsError, RequestState};
-use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{Pipeline, Topology};
 
 mod recent_tenants;
@@ -177,7 +176,7 @@ impl<'a> PauseOperation<'a> {
         change: PauseChange,
         tenant: Option<&str>,
     ) -> Result<Self, DlqError> {
-        if tenant.is_some() && PipelineConfig::of(topology, pipeline).tenants.is_none() {
+        if tenant.is_some() && pipeline.tenants.is_none() {
             return Err(DlqError::Input(format!(
                 "pipeline `{0}` has no tenants\nhint: set `key` under [pipeline.{0}.tenants], or name no tenant",
                 pipeline.name

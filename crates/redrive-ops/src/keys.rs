@@ -68,7 +68,7 @@ impl<'a> KeyReader<'a> {
             pipeline,
             topics: KeyTopics(has_sources.then_some(wanted)),
             log: StateLog::open(&topology.kafka, pipeline)?,
-            decoder: KeyDecoder::open(topology, pipeline)?,
+            decoder: KeyDecoder::open(pipeline)?,
             redactor: Redactor::without_record(&pipeline.policy.dead_letters.mask, redaction),
         })
     }

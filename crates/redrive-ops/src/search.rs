@@ -39,7 +39,6 @@ use redrive_core::state::deferred::{DeferredEntry, read_body};
 use redrive_core::state::{Blockers, StateEntry};
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::scan::{Scan, ScanProgress};
-use redrive_topology::config::PipelineConfig;
 
 mod coverage;
 mod evidence;
@@ -180,14 +179,13 @@ pub fn trace(client: &PipelineClient, request: &TraceRequest) -> Result<Trace, D
             since.to_rfc3339()
         )));
     }
-    let config = PipelineConfig::of(&client.topology, pipeline);
     let mut search = Search {
         client,
         request,
         since: request.since,
         key: request.subject.key()?,
         origin: request.subject.event_id().and_then(Origin::read),
-        default_id: config.pipeline.policy.default_id,
+        default_id: policy.default_id.clone(),
         versions: Versions::empty(client),
         found: BTreeMap::new(),
         failover: None,

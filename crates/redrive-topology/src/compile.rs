@@ -2,12 +2,12 @@
 
 use std::fmt::Display;
 use std::path::Path;
+use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
 use toml::de::DeTable;
 
 use crate::code::Code;
-use crate::config::PipelineConfig;
 use crate::conflicts;
 use crate::diagnostic::{Diagnostic, Diagnostics};
 use crate::edition;
@@ -15,7 +15,7 @@ use crate::environment::Environment;
 use crate::http;
 use crate::kafka;
 use crate::keys;
-use crate::model::{Kafka, Protocol, Topology};
+use crate::model::{Kafka, Pipeline, Protocol, Topology};
 use crate::name::check_part;
 use crate::parser::{ParseResult, Parser};
 use crate::payload::HasRegistry;
@@ -137,14 +137,13 @@ fn topology(
         .field(top)
         .and_then(|field| keys::MEMORY_BUDGET.parse(parser, &field).ok());
     let kafka = read_kafka(parser, top);
-    let (http, oidc) = http::read(parser, top);
+    let http = http::read(parser, top);
     let protocol = kafka.as_ref().ok().map(|kafka| kafka.protocol);
     let named = app
         .as_ref()
         .map(|(shared, app)| (shared, app.as_str()))
         .map_err(|reported| *reported);
     let schema_registry = registry::read(parser, top);
-    let registry_options = registry::options(parser, top);
     let has_registry = if matches!(schema_registry, Ok(None)) {
         HasRegistry::No
     } else {
@@ -158,32 +157,24 @@ fn topology(
         [&shared.audit, &shared.bulletins, &shared.jobs],
     );
     let fixed = RestartOnlyValues::of(text, parser.environment, &pipelines);
-    let (pipelines, settings) = pipelines
-        .into_iter()
-        .map(|config| {
-            (
-                config.pipeline.clone(),
-                (config.pipeline.name.clone(), config),
-            )
-        })
-        .unzip();
-    let (oidc, token_headers) = oidc?.unzip();
+    let schema_registry = schema_registry?.map(Arc::new);
+    for Pipeline { payload, .. } in &mut pipelines {
+        if payload.uses_schemas() {
+            payload.registry.clone_from(&schema_registry);
+        }
+    }
     Ok(Topology {
         memory_budget,
-        settings,
         app,
         kafka: kafka?,
-        http,
-        oidc,
-        token_headers: token_headers.unwrap_or_default(),
+        http: http?,
         audit: shared.audit,
         bulletins: shared.bulletins,
         jobs: shared.jobs,
         pipelines,
         log_level,
         tracing: tracing?,
-        schema_registry: schema_registry?,
-        registry_options,
+        schema_registry,
         sha256: format!("{:x}", Sha256::digest(text)),
         fixed,
     })
@@ -195,7 +186,7 @@ fn pipelines(
     app: ParseResult<(&AppTopics, &str)>,
     protocol: Option<Protocol>,
     registry: HasRegistry,
-) -> ParseResult<Vec<PipelineConfig>> {
+) -> ParseResult<Vec<Pipeline>> {
     let defaults = top.section(parser, "defaults", keys::DEFAULTS);
     let section = top.open_section(parser, "pipeline");
     section.valid_table?;
@@ -232,5 +223,5 @@ fn pipelines(
     let drafts: Vec<_> = drafts.into_iter().flatten().collect();
     conflicts::check(parser, &drafts, app.ok());
     incomplete.map_or(Ok(()), Err)?;
-    drafts.into_iter().map(|draft| draft.config).collect()
+    drafts.into_iter().map(|draft| draft.pipeline).collect()
 }

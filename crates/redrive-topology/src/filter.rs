@@ -2,7 +2,7 @@
 
 use crate::code::Code;
 use crate::field_source::{any_pointer, pointer_in};
-use crate::model::Format;
+use crate::model::{Body, Format, Payload};
 use crate::name::header;
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::Field;
@@ -55,6 +55,29 @@ pub(crate) fn read(
 }
 
 impl Readable {
+    /// What the filter and the tenant's key can read. `payload` is `None` if it is invalid.
+    pub(crate) fn of(values: ParseResult<Format>, payload: Option<&Payload>) -> Self {
+        let unwraps = payload.is_some_and(|payload| payload.unwrap.is_some());
+        Self {
+            keys: match payload.map(|payload| payload.decode_key) {
+                Some(format) if format.has_schema() && unwraps => Format::Json,
+                format => format.unwrap_or_default(),
+            },
+            values,
+            has_json: true,
+            unwraps,
+        }
+    }
+
+    /// What a route can read: it sees the value in the form that the handler gets.
+    pub(crate) fn for_routes(self, payload: Option<&Payload>) -> Self {
+        let gets_bytes = payload.is_some_and(|payload| payload.body == Body::Raw);
+        Self {
+            has_json: !(gets_bytes && self.values.is_ok_and(Format::has_schema)),
+            ..self
+        }
+    }
+
     pub(crate) fn key(self, parser: &Parser<'_>, at: &ByteRange) -> ParseResult<RecordPart> {
         if !self.keys.has_schema() {
             return Ok(RecordPart::Key);

@@ -4,16 +4,18 @@ use std::time::Duration;
 
 use crate::code::Code;
 use crate::failure::CLASSES;
+use crate::filter::Readable;
 use crate::handler::batch::BATCH_KEY;
 use crate::handler::http::HANDLER_HTTP;
-use crate::model::{FailRule, HandlerSpec, Passthrough};
+use crate::model::{FailRule, HandlerSpec, HttpHandler, Passthrough};
 use crate::parser::{ParseResult, Parser};
 use crate::payload::BODY;
+use crate::retry::Retry;
 use crate::section::{Field, Section};
 use crate::setting::{DurationKey, Numbers, Setting, WordKey, duration, number, word};
 use crate::shape::{Shape, TableKeys, key, required};
 use crate::value::or;
-use redrive_core::config::batch::BatchLimits;
+use redrive_core::config::policy::Policy;
 use redrive_core::failure::outcome::AFTER_SUCCESS;
 use redrive_core::record::class::{Class, Reason, ReasonName};
 
@@ -69,35 +71,41 @@ pub(crate) fn read(parser: &Parser<'_>, pipeline: &Section<'_>) -> ParseResult<H
     }
 }
 
-/// Parses the batch limits of the pipeline's handler.
-pub(crate) fn batch(
+/// Sets the handler's part of `policy`: its timeout, its concurrency and its batch limits.
+pub(crate) fn set_limits(
     parser: &Parser<'_>,
     pipeline: &Section<'_>,
     handler: &HandlerSpec,
-) -> Option<BatchLimits> {
+    policy: &mut Policy,
+) {
     let kind = match handler {
         HandlerSpec::Http(_) => "http",
         HandlerSpec::Rust { .. } => "rust",
-        HandlerSpec::Passthrough(_) => return None,
+        HandlerSpec::Passthrough(_) => return,
     };
     let handlers = pipeline.open_section(parser, "handler");
-    batch::read(parser, &handlers.open_section(parser, kind))
-}
-
-/// Returns the timeout of one execution, or zero if the handler has none.
-pub(crate) fn timeout(handler: &HandlerSpec) -> Duration {
-    match handler {
-        HandlerSpec::Http(http) => http.timeout,
-        HandlerSpec::Passthrough(_) | HandlerSpec::Rust { .. } => Duration::ZERO,
+    let section = handlers.open_section(parser, kind);
+    policy.batch = batch::read(parser, &section);
+    if let Some(http) = handler.http() {
+        policy.handler_timeout = http.timeout;
+        policy.concurrency = Some(http.concurrency);
+        policy.adaptive_concurrency = http::ADAPTIVE_CONCURRENCY.read(parser, &section);
     }
 }
 
-/// Returns the handler's concurrency limit, if it has one.
-pub(crate) fn concurrency(handler: &HandlerSpec) -> Option<usize> {
-    match handler {
-        HandlerSpec::Http(http) => Some(http.concurrency),
-        HandlerSpec::Passthrough(_) | HandlerSpec::Rust { .. } => None,
-    }
+/// Parses the keys of an HTTP handler that depend on the pipeline's other settings.
+pub(crate) fn complete_http(
+    parser: &Parser<'_>,
+    pipeline: &Section<'_>,
+    handler: &mut HttpHandler,
+    readable: Readable,
+    retry: &Retry,
+    policy: &mut Policy,
+) {
+    let handlers = pipeline.open_section(parser, "handler");
+    let section = handlers.open_section(parser, "http");
+    handler.routes = routes::read(parser, &section, &handler.url, readable);
+    handler.accepted = accepted::read(parser, &section, handler, retry, policy);
 }
 
 fn rust(parser: &Parser<'_>, handler: &Section<'_>) -> ParseResult<HandlerSpec> {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use crate::address;
 use crate::code::Code;
-use crate::model::{AdminListen, Http, Oidc, TokenHeaders};
+use crate::model::{AdminListen, Http};
 use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
 use crate::setting::{CustomKey, SwitchKey, custom, switch};
@@ -16,10 +16,7 @@ mod oidc;
 
 const ADMIN_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9401);
 
-pub(crate) fn read(
-    parser: &Parser<'_>,
-    top: &Section<'_>,
-) -> (Http, ParseResult<Option<(Oidc, TokenHeaders)>>) {
+pub(crate) fn read(parser: &Parser<'_>, top: &Section<'_>) -> ParseResult<Http> {
     let http = top.section(parser, "http", HTTP);
     let listen: SocketAddr = LISTEN.read_with(&http, |field| {
         field
@@ -55,7 +52,8 @@ pub(crate) fn read(
         }
         Ok(AdminListen::At(address))
     };
-    let listeners = Http {
+    let oidc = http.field("oidc").map(|field| oidc::read(parser, &field));
+    Ok(Http {
         listen,
         admin_listen: or(
             http.field("admin-listen"),
@@ -64,9 +62,8 @@ pub(crate) fn read(
         ),
         tokens_file,
         compat: COMPAT.read(parser, &http),
-    };
-    let oidc = http.field("oidc").map(|field| oidc::read(parser, &field));
-    (listeners, oidc.transpose())
+        oidc: oidc.transpose()?,
+    })
 }
 
 const COMPAT: SwitchKey = switch(

@@ -5,7 +5,6 @@
 //! never contacts a broker, so it does not check whether topics exist.
 
 pub mod code;
-pub mod config;
 pub mod diagnostic;
 pub mod duration;
 pub mod environment;

@@ -173,7 +173,7 @@ mod tests {
             (http.listen, http.admin_listen, http.tokens_file),
             (listen, AdminListen::Off, None)
         );
-        let topics = pipelines[0].topics;
+        let topics = &pipelines[0].topics;
         assert_eq!(
             (topics.replication, topics.min_isr, log_level),
             (None, None, None)
@@ -214,12 +214,7 @@ mod tests {
             let default_id = pipeline.policy.default_id.clone();
             assert!(matches!(default_id, DefaultId::Unique { .. }));
             assert_eq!(pipeline.topics.min_isr, None);
-            assert!(
-                crate::config::PipelineConfig::of(&local, pipeline)
-                    .topic_config
-                    .of("dlq")
-                    .is_empty()
-            );
+            assert!(pipeline.topics.config.of("dlq").is_empty());
             assert_eq!(local.http.tokens_file, None);
             assert!(!local.schema_registry.unwrap().auto_register);
         }

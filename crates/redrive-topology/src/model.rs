@@ -4,34 +4,36 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::PipelineConfig;
 use crate::restart_only::RestartOnlyValues;
+use crate::tenants::TenantSettings;
 use redrive_core::config::policy::Policy;
-use redrive_core::record::HeaderName;
-use redrive_core::record::pointer::Pointer;
+use redrive_core::record::filter::Filter;
 use redrive_core::record::position::{Lane, TierIndex, TopicName};
 use redrive_core::time::Timestamp;
 
 pub use accepted::{Accepted, BodyField, JobName, JobRule, Poll, PollMeaning, PollUrl};
+pub use http_handler::{
+    CloudEvents, FRAMING_HEADERS, HttpHandler, HttpProtocol, IDENTITY_HEADERS, OutputHeaders,
+};
 pub use id_basis::IdBasis;
-pub use login::{ClientAuth, ClientCertificate, ClientLogin, OAuth2, Proxy, RegistryOptions};
-pub use oidc::{Oidc, OidcRoles, TokenHeaders};
+pub use login::{ClientAuth, ClientCertificate, ClientLogin, OAuth2, Proxy};
+pub use oidc::{Oidc, OidcRoles};
 pub use payload::{Auth, Body, Format, OutputSchema, Payload, RootBytes, SchemaRegistry, Unwrap};
 pub use route::{Placeholder, Route};
-pub use settings::{CloudEvents, HttpOptions, OutputHeaders};
 pub use telemetry::{LogLevel, Tracing};
 pub use topic_config::{Override, TopicConfig, TopicOverrides};
 pub use verify::{Verify, VerifyMethod, VerifyStatus};
 
 mod accepted;
+mod http_handler;
 mod id_basis;
 mod login;
 mod oidc;
 mod payload;
 mod route;
-mod settings;
 mod telemetry;
 mod topic_config;
 mod verify;
@@ -45,10 +47,6 @@ pub struct Topology {
     pub kafka: Kafka,
     /// The HTTP listeners.
     pub http: Http,
-    /// `http.oidc`.
-    pub oidc: Option<Oidc>,
-    /// Read them with [`TokenHeaders::of`].
-    pub(crate) token_headers: TokenHeaders,
     /// The audit topic, shared by all pipelines. It has one partition.
     pub audit: OwnTopic,
     /// The topic of worker heartbeats, shared by all pipelines. It has one partition.
@@ -62,15 +60,11 @@ pub struct Topology {
     /// The span export settings. `None` disables tracing.
     pub tracing: Option<Tracing>,
     /// The schema registry, if one is configured.
-    pub schema_registry: Option<SchemaRegistry>,
-    /// Further settings of the schema registry.
-    pub registry_options: RegistryOptions,
+    pub schema_registry: Option<Arc<SchemaRegistry>>,
     /// The hexadecimal SHA-256 of the file's text. Referenced variables and files are not included.
     pub sha256: String,
     /// The memory budget of one process, in bytes. If `None`, it follows the cgroup's limit.
     pub memory_budget: Option<u64>,
-    /// The settings of the pipelines, by name. Read them with [`PipelineConfig::of`].
-    pub(crate) settings: BTreeMap<String, PipelineConfig>,
     /// The values that need a restart to change.
     pub(crate) fixed: RestartOnlyValues,
 }
@@ -84,6 +78,22 @@ pub struct Kafka {
     pub protocol: Protocol,
     /// Additional client properties. Those that redrive's guarantees depend on are rejected.
     pub properties: BTreeMap<String, Text>,
+}
+
+impl Kafka {
+    /// The codec that the user chose, under any name that librdkafka accepts for it.
+    pub fn compression(&self) -> Option<&str> {
+        let names = [
+            "compression.type",
+            "compression.codec",
+            "topic.compression.type",
+            "topic.compression.codec",
+        ];
+        names
+            .iter()
+            .find_map(|name| self.properties.get(*name))
+            .map(|codec| codec.plain.as_str())
+    }
 }
 
 /// The consumer group rebalance protocol.
@@ -139,6 +149,8 @@ pub struct Http {
     pub admin_listen: AdminListen,
     /// The access tokens for the admin API. Without them, any local client has access.
     pub tokens_file: Option<PathBuf>,
+    /// Sign-in on the admin port.
+    pub oidc: Option<Oidc>,
 }
 
 /// The address of the admin listener.
@@ -152,9 +164,12 @@ pub enum AdminListen {
     At(SocketAddr),
 }
 
-/// A source topic, a handler, an optional output, a consumer group and the internal topics.
+/// A source topic, a handler, an optional output, a consumer group and the internal topics. It has
+/// everything that the pipeline's engine, codec and handler are built from.
 #[derive(Clone, Debug)]
 pub struct Pipeline {
+    /// The name of the app that it belongs to.
+    pub app: String,
     /// The name in the topology file.
     pub name: String,
     /// The consumer group: `<app>.<name>`.
@@ -167,10 +182,12 @@ pub struct Pipeline {
     pub output: Option<TopicName>,
     /// Additional outputs by name.
     pub outputs: BTreeMap<String, TopicName>,
-    /// The format of source values.
-    pub decode: Format,
-    /// Other decoding and encoding settings.
+    /// How records are decoded and results are encoded.
     pub payload: Payload,
+    /// Only records that match it reach the handler.
+    pub filter: Option<Filter>,
+    /// How tenants are named. It is set together with their limits in the policy.
+    pub tenants: Option<TenantSettings>,
     /// The handler that processes the records.
     pub handler: HandlerSpec,
     /// The settings for the engine.
@@ -234,12 +251,14 @@ pub enum Cleanup {
 }
 
 /// The settings for creating internal topics.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicSettings {
     /// The replication factor, or `None` for the broker's default.
     pub replication: Option<u16>,
     /// `min.insync.replicas`, or `None` for the broker's default.
     pub min_isr: Option<u16>,
+    /// The overrides of `topics.config`.
+    pub config: TopicConfig,
 }
 
 /// The start position of a pipeline whose group has no committed offsets.
@@ -270,76 +289,23 @@ pub enum HandlerSpec {
 }
 
 impl HandlerSpec {
-    /// Returns the verify endpoint, if the handler has one.
-    pub fn verify(&self) -> Option<&Verify> {
+    /// Returns the settings of an HTTP handler.
+    pub fn http(&self) -> Option<&HttpHandler> {
         match self {
-            Self::Http(http) => http.verify.as_ref(),
+            Self::Http(http) => Some(http),
             Self::Passthrough(_) | Self::Rust { .. } => None,
         }
     }
-}
 
-/// Request headers that identify the record, in lower case. These and all `redrive-*` headers are
-/// reserved.
-pub const IDENTITY_HEADERS: [&str; 6] = [
-    "ce-specversion",
-    "ce-id",
-    "ce-source",
-    "ce-type",
-    "ce-time",
-    "idempotency-key",
-];
+    /// Returns the verify endpoint, if the handler has one.
+    pub fn verify(&self) -> Option<&Verify> {
+        self.http()?.verify.as_ref()
+    }
 
-/// Request framing headers (RFC 9110, section 7.6.1), in lower case. Forwarding them from a record
-/// would allow request smuggling.
-pub const FRAMING_HEADERS: [&str; 11] = [
-    "connection",
-    "content-length",
-    "expect",
-    "host",
-    "keep-alive",
-    "proxy-authorization",
-    "proxy-connection",
-    "te",
-    "trailer",
-    "transfer-encoding",
-    "upgrade",
-];
-
-/// An HTTP endpoint that is called once per execution.
-#[derive(Clone, Debug)]
-pub struct HttpHandler {
-    /// The URL that records are posted to.
-    pub url: String,
-    /// The timeout of one call.
-    pub timeout: Duration,
-    /// The maximum number of concurrent calls per worker.
-    pub concurrency: usize,
-    /// The HTTP version for calls and verifications.
-    pub protocol: HttpProtocol,
-    /// Headers sent with every call.
-    pub headers: Vec<(String, Text)>,
-    /// The bearer token. Its source is kept so that a rejected token can be reloaded.
-    pub token: Option<Token>,
-    /// A PEM file with additional certificate authorities.
-    pub ca_file: Option<PathBuf>,
-    /// Record headers that are forwarded as HTTP headers.
-    pub forward_headers: Vec<HeaderName>,
-    /// Whether calls carry the trace context of their record.
-    pub trace_context: bool,
-    /// The location of the business code in a response body.
-    pub code: Option<Pointer>,
-    /// The endpoint that reports whether an operation was applied.
-    pub verify: Option<Verify>,
-}
-
-/// The HTTP version of a handler.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HttpProtocol {
-    /// HTTP/1.1, with one keep-alive connection per concurrent call.
-    Http1,
-    /// HTTP/2 with prior knowledge, with one connection for all calls.
-    Http2,
+    /// Returns the routes. Only an HTTP handler has any.
+    pub fn routes(&self) -> &[Route] {
+        self.http().map_or(&[], |http| &http.routes)
+    }
 }
 
 /// A bearer token.
@@ -383,6 +349,8 @@ pub struct Workers {
     pub session_timeout: Duration,
     /// Whether group membership is static or dynamic.
     pub membership: Membership,
+    /// Whether static membership applies only if the process's instance is named explicitly.
+    pub static_needs_name: bool,
 }
 
 /// How a worker rejoins its consumer group after a restart.
@@ -409,18 +377,6 @@ pub(crate) fn lane_label<'a>(
 }
 
 impl Pipeline {
-    /// Returns whether the pipeline decodes keys or values.
-    pub fn decodes(&self) -> bool {
-        [self.decode, self.payload.decode_key] != [Format::Bytes; 2]
-    }
-
-    /// Returns whether the pipeline may need a schema registry.
-    pub const fn uses_schemas(&self) -> bool {
-        self.decode.has_schema()
-            || self.payload.decode_key.has_schema()
-            || self.payload.encode.is_some()
-    }
-
     /// Returns the label of a lane, such as `source`, `control` or `retry.5s`.
     pub fn label_of(&self, lane: Lane) -> &str {
         lane_label(lane, |tier| self.tier(tier))

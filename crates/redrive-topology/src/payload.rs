@@ -11,6 +11,7 @@ use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
 use crate::setting::{SwitchKey, WordKey, switch, word};
 use crate::shape::{Shape, TableKeys, required};
+use crate::unwrap;
 use crate::value::{ResolvedString, or};
 use redrive_core::record::position::TopicName;
 
@@ -46,6 +47,26 @@ pub(super) fn read(
     output: Option<&TopicName>,
     registry: HasRegistry,
 ) -> ParseResult<Payload> {
+    let mut payload = formats(parser, pipeline, values, output, registry);
+    let unwrap = unwrap::read(parser, pipeline, values, &mut payload);
+    Ok(Payload {
+        unwrap,
+        null_means_unchanged: unwrap::null_means_unchanged(parser, pipeline, unwrap),
+        skips_schema_validation: skips_validation(parser, pipeline, values, &payload),
+        avro_root_bytes: root_bytes(parser, pipeline, values, &payload),
+        avro_union_names: union_names(parser, pipeline, values),
+        ..payload?
+    })
+}
+
+/// Parses the formats and schemas, on which the other keys depend.
+fn formats(
+    parser: &Parser<'_>,
+    pipeline: &Section<'_>,
+    values: ParseResult<Format>,
+    output: Option<&TopicName>,
+    registry: HasRegistry,
+) -> ParseResult<Payload> {
     let keys = DECODE_KEY.try_read(parser, pipeline);
     let given = pipeline.field("decode-schemas");
     let schemas = given.iter().flat_map(|field| field.one_or_more(parser));
@@ -68,15 +89,18 @@ pub(super) fn read(
     let body = body(parser, pipeline, values);
     let encode = encode(parser, pipeline, output, registry);
     Ok(Payload {
+        // An invalid format has been reported, and the other keys are still checked.
+        decode: values.unwrap_or_default(),
         decode_key: keys?,
         schemas: schemas.into_iter().collect::<ParseResult<_>>()?,
         body,
         encode: encode?,
+        ..Payload::default()
     })
 }
 
 /// Whether the pipeline has `schema-validation = false`.
-pub(super) fn skips_validation(
+fn skips_validation(
     parser: &Parser<'_>,
     pipeline: &Section<'_>,
     values: ParseResult<Format>,
@@ -93,7 +117,7 @@ pub(super) fn skips_validation(
 }
 
 /// Parses `avro-root-bytes`.
-pub(super) fn root_bytes(
+fn root_bytes(
     parser: &Parser<'_>,
     pipeline: &Section<'_>,
     values: ParseResult<Format>,
@@ -110,11 +134,7 @@ pub(super) fn root_bytes(
 }
 
 /// Parses `avro-union-names`.
-pub(super) fn union_names(
-    parser: &Parser<'_>,
-    pipeline: &Section<'_>,
-    values: ParseResult<Format>,
-) -> bool {
+fn union_names(parser: &Parser<'_>, pipeline: &Section<'_>, values: ParseResult<Format>) -> bool {
     AVRO_UNION_NAMES.read_with::<bool>(pipeline, |field| {
         if values.is_ok_and(|values| values != Format::Avro) {
             without_effect(parser, &field, "`decode = \"avro\"`");

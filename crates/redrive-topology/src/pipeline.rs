@@ -6,17 +6,15 @@ use std::time::Duration;
 use toml::de::DeValue;
 
 use crate::code::Code;
-use crate::config::PipelineConfig;
 use crate::dead_letter;
 use crate::failure::Rules;
 use crate::field_source::source;
 use crate::field_source::{AVRO_KEY, HEADER_KEY, JSON_KEY};
 use crate::filter::{self, Readable};
 use crate::handler;
-use crate::handler::accepted::{self, JobContext};
 use crate::keys;
 use crate::limits::{self, RateGroupMember};
-use crate::model::{Body, Format, HandlerSpec, Pipeline, Protocol, Start, Unwrap};
+use crate::model::{Format, HandlerSpec, Pipeline, Protocol, Start};
 use crate::name::{check_part, header, topic};
 use crate::order::OrderSection;
 use crate::parser::{ByteRange, ParseResult, Parser};
@@ -31,13 +29,14 @@ use crate::sources::{self, SourceDraft, SourceKind};
 use crate::strict;
 use crate::timestamp;
 use crate::timestamp::ParsedTimestamp;
-use crate::topics::{self, CENTURY, TopicRef};
+use crate::topics::{self, CENTURY, PipelineTopics, TopicRef};
 use crate::unwrap;
 use crate::value::{ResolvedString, or};
-use crate::workers::{self, StaticMembership};
+use crate::workers;
 use redrive_core::config::options::DefaultId;
-use redrive_core::config::policy::{FailurePolicy, IdentityPolicy, Outputs, Policy};
-use redrive_core::config::sources::Placement;
+use redrive_core::config::policy::{
+    FailurePolicy, IdentityPolicy, OrderPolicy, Outputs, OwnConsumer, Policy,
+};
 use redrive_core::record::HeaderName;
 use redrive_core::record::position::TopicName;
 
@@ -51,7 +50,7 @@ pub(crate) struct PipelineDraft {
     pub(crate) stale_output: Option<TopicRef>,
     pub(crate) own: Vec<TopicRef>,
     pub(crate) member: Option<RateGroupMember>,
-    pub(crate) config: ParseResult<PipelineConfig>,
+    pub(crate) pipeline: ParseResult<Pipeline>,
 }
 
 impl PipelineDraft {
@@ -98,60 +97,215 @@ pub(crate) fn read(
     let named = check_part(parser, &field.key_at, "a pipeline", &name);
     let group = app.and_then(|app| named.map(|()| format!("{app}.{name}")));
 
-    let handler = handler::read(parser, &section);
-    let consumer = handler
-        .as_ref()
-        .ok()
-        .and_then(|_| handler::consumer::read(parser, &section, group.as_deref().ok()));
-    let (consumer, return_to) = consumer.unzip();
-    let has_consumer = consumer.is_some();
-    let mut source = SourceDraft::read(parser, &section);
-    if has_consumer {
-        // Only the copier can bring the next failure of a record to the task that has returned it.
-        source.make_list();
-    }
-    let start = section.required(parser, "start", "start = \"latest\"");
-    let start = start.and_then(|field| read_start(parser, &field, group.as_deref().ok(), &source));
-    let (output, named_outputs) = match return_to {
-        Some(topic) => (topic.ok(), Vec::new()),
-        None => (
-            or(section.field("output"), None, |field| {
-                named_topic(parser, &field).map(Some)
-            }),
-            outputs(parser, &section, &handler),
-        ),
-    };
+    let mut ends = Endpoints::read(parser, &section, group.as_deref().ok());
     let decode = payload::DECODE.try_read(parser, &section);
-    let mut payload = payload::read(
-        parser,
-        &section,
-        decode,
-        output.as_ref().map(|output| &output.name),
-        registry,
-    );
-    let unwrap = unwrap::read(parser, &section, decode, &mut payload);
-    let null_means_unchanged = unwrap::null_means_unchanged(parser, &section, unwrap);
-    let (identity, default_id) = identity(
-        parser,
-        &section,
-        decode,
-        group.as_deref().unwrap_or_default(),
-    );
+    let output = ends.output.as_ref().map(|output| &output.name);
+    let payload = payload::read(parser, &section, decode, output, registry);
     let order = OrderSection::read(parser, &section, decode);
-    let mut retry = Retry::read(parser, &section);
-    retry.check_tiers_for(parser, &order.policy.guard);
-    if has_consumer {
-        handler::consumer::check(parser, &section, &order.policy);
+    let retry = read_retry(parser, &section, &ends, &order.policy);
+    let rules = Rules::read(parser, &section, &retry);
+    let (failure, rule_lines) = failure_policy(parser, &section, &ends, &rules, &retry);
+    let scope = group.as_deref().unwrap_or_default();
+    let (identity, default_id) = identity(parser, &section, decode, scope);
+    // The steps below set the other parts.
+    let mut policy = Policy {
+        name: name.clone(),
+        identity,
+        default_id,
+        version_precision: precision::read(parser, &section, &order.policy),
+        order: order.policy.clone(),
+        in_place: retry.in_place,
+        unknown: retry.unknown,
+        failure,
+        due: or(section.unless_off("due"), None, |field| {
+            due(parser, &field, &retry).map(Some)
+        }),
+        dead_letters: dead_letter::read(parser, &section),
+        ..Policy::default()
+    };
+    let member = limits::read(parser, &section, &mut policy);
+    if let Ok(handler) = &ends.handler {
+        handler::set_limits(parser, &section, handler, &mut policy);
+    }
+    let workers = workers::read(parser, &section, protocol, &mut policy);
+    let readable = Readable::of(decode, payload.as_ref().ok());
+    let filter = section.field("filter");
+    let filter = filter.and_then(|field| filter::read(parser, &field, readable).ok());
+    let tenants = crate::tenants::read(parser, &section, readable, &mut policy);
+    if let Ok(HandlerSpec::Http(http)) = &mut ends.handler {
+        let readable = readable.for_routes(payload.as_ref().ok());
+        handler::complete_http(parser, &section, http, readable, &retry, &mut policy);
+    }
+    let mut own = Vec::new();
+    let topics = topics::read(
+        parser,
+        &section,
+        group.as_deref().map_err(|reported| *reported),
+        retry.tiers.as_deref().map_err(|reported| *reported),
+        &policy.dead_letters,
+        &ends.source,
+        &mut own,
+    );
+    let schedule = retry.ladder(parser, policy.handler_timeout);
+
+    let pipeline = group.and_then(|group| {
+        decode?;
+        policy.schedule = schedule?;
+        policy.deadline = retry.deadline?;
+        let topics = topics?;
+        ends.connect(&topics, &group, &mut policy)?;
+        let mut pipeline = Pipeline {
+            app: app?.to_owned(),
+            name: name.clone(),
+            group,
+            source: policy.source.clone(),
+            start: ends.start.clone()?.0,
+            output: policy.outputs.main.clone(),
+            outputs: policy.outputs.named.iter().cloned().collect(),
+            payload: payload?,
+            filter,
+            tenants,
+            handler: ends.handler.clone()?,
+            policy,
+            rule_lines,
+            tiers: topics.tiers,
+            retired: topics.retired,
+            drained: Vec::new(),
+            dead_letter: topics.dead_letter,
+            state: topics.state,
+            control: topics.control,
+            replay: topics.replay,
+            cases: topics.cases,
+            topics: topics.settings,
+            workers,
+        };
+        complete(parser, &mut pipeline, &order, &rules);
+        Ok(pipeline)
+    });
+    let named_outputs = ends.named_outputs.into_iter().map(|(_, topic)| topic);
+    Ok(PipelineDraft {
+        name,
+        source: ends.source,
+        outputs: ends.output.into_iter().chain(named_outputs).collect(),
+        has_consumer: ends.consumer.is_some(),
+        stale_output: order.stale_output,
+        own,
+        member,
+        pipeline,
+    })
+}
+
+/// Where the records of a pipeline come from, what handles them, and where the results go.
+struct Endpoints {
+    source: SourceDraft,
+    /// With all groups of `start = { group = … }`.
+    start: ParseResult<(Start, Vec<String>)>,
+    handler: ParseResult<HandlerSpec>,
+    consumer: Option<ParseResult<OwnConsumer>>,
+    output: Option<TopicRef>,
+    named_outputs: Vec<(String, TopicRef)>,
+}
+
+impl Endpoints {
+    fn read(parser: &Parser<'_>, section: &Section<'_>, group: Option<&str>) -> Self {
+        let handler = handler::read(parser, section);
+        let consumer = handler
+            .as_ref()
+            .ok()
+            .and_then(|_| handler::consumer::read(parser, section, group));
+        let (consumer, return_to) = consumer.unzip();
+        let mut source = SourceDraft::read(parser, section);
+        if consumer.is_some() {
+            // Only the copier can bring the next failure of a record to the task that has returned it.
+            source.make_list();
+        }
+        let start = section.required(parser, "start", "start = \"latest\"");
+        let start = start.and_then(|field| read_start(parser, &field, group, &source));
+        let (output, named_outputs) = match return_to {
+            Some(topic) => (topic.ok(), Vec::new()),
+            None => (
+                or(section.field("output"), None, |field| {
+                    named_topic(parser, &field).map(Some)
+                }),
+                outputs(parser, section, &handler),
+            ),
+        };
+        Self {
+            source,
+            start,
+            handler,
+            consumer,
+            output,
+            named_outputs,
+        }
+    }
+
+    /// Gives `policy` the topics that the engine reads and writes.
+    fn connect(
+        &self,
+        topics: &PipelineTopics,
+        group: &str,
+        policy: &mut Policy,
+    ) -> ParseResult<()> {
+        policy.consumer = self.consumer.clone().transpose()?;
+        match self.source.kind.clone()? {
+            SourceKind::One(topic) => policy.source = topic,
+            SourceKind::Many(list) => {
+                let (_, start_groups) = self.start.clone()?;
+                let sources = sources::settings(list, &topics.input, group, start_groups, policy);
+                policy.sources = Some(sources.into());
+                policy.source = topics.input.name.clone();
+            }
+        }
+        policy.control = topics.control.name.clone();
+        policy.replay = topics.replay.name.clone();
+        let tiers = topics.tiers.iter();
+        policy.tiers = tiers.map(|tier| tier.topic.name.clone()).collect();
+        let named = self.named_outputs.iter();
+        let named = named.map(|(name, topic)| (name.clone(), topic.name.clone()));
+        policy.outputs = Outputs {
+            main: self.output.as_ref().map(|output| output.name.clone()),
+            named: BTreeMap::from_iter(named).into_iter().collect(),
+        };
+        Ok(())
+    }
+}
+
+/// Parses `retry`, and checks it and the handler against the order.
+fn read_retry(
+    parser: &Parser<'_>,
+    section: &Section<'_>,
+    ends: &Endpoints,
+    order: &OrderPolicy,
+) -> Retry {
+    let mut retry = Retry::read(parser, section);
+    retry.check_tiers_for(parser, &order.guard);
+    if ends.consumer.is_some() {
+        handler::consumer::check(parser, section, order);
         retry.in_place.executions = 1;
     }
-    if handler
+    if ends
+        .handler
         .as_ref()
         .is_ok_and(|handler| handler.verify().is_some())
     {
         retry.verify_unknown(parser);
     }
-    let rules = Rules::read(parser, &section, &retry);
-    let transient = if matches!(handler, Ok(HandlerSpec::Passthrough(_))) {
+    if order.is_strict {
+        strict::check_pipeline(parser, section);
+    }
+    retry
+}
+
+/// Also returns the line of each rule.
+fn failure_policy(
+    parser: &Parser<'_>,
+    section: &Section<'_>,
+    ends: &Endpoints,
+    rules: &Rules,
+    retry: &Retry,
+) -> (FailurePolicy, Vec<usize>) {
+    let transient = if matches!(ends.handler, Ok(HandlerSpec::Passthrough(_))) {
         None
     } else {
         retry.transient_rule()
@@ -168,205 +322,20 @@ pub(crate) fn read(
         }),
         crash_limit: retry.crash_limit,
     };
-    if order.policy.is_strict {
-        strict::check_pipeline(parser, &section);
-    }
-    let due = or(section.unless_off("due"), None, |field| {
-        due(parser, &field, &retry).map(Some)
-    });
-    // The parsers of `limits` and `workers` set their own part of it.
-    let mut policy = Policy::default();
-    let member = limits::read(parser, &section, &mut policy);
-    let batch = handler.as_ref().ok();
-    let batch = batch.and_then(|handler| handler::batch(parser, &section, handler));
-    let concurrency = handler.as_ref().ok().and_then(handler::concurrency);
-    let (workers, static_membership) =
-        workers::read(parser, &section, protocol, batch, concurrency, &mut policy);
-    let readable = Readable {
-        keys: match payload.as_ref().map(|payload| payload.decode_key) {
-            Ok(format) if format.has_schema() && unwrap.is_some() => Format::Json,
-            format => format.unwrap_or_default(),
-        },
-        values: decode,
-        has_json: true,
-        unwraps: unwrap.is_some(),
-    };
-    let (http, adaptive_concurrency) = match &handler {
-        Ok(HandlerSpec::Http(spec)) => {
-            let gets_bytes = payload
-                .as_ref()
-                .is_ok_and(|payload| payload.body == Body::Raw);
-            let has_json = !(gets_bytes && decode.is_ok_and(Format::has_schema));
-            handler::http::options(
-                parser,
-                &section,
-                spec,
-                Readable {
-                    has_json,
-                    ..readable
-                },
-            )
-        }
-        Ok(HandlerSpec::Passthrough(_) | HandlerSpec::Rust { .. }) | Err(_) => Default::default(),
-    };
-    let version_precision = precision::read(parser, &section, &order.policy);
-    let filter = section
-        .field("filter")
-        .and_then(|field| filter::read(parser, &field, readable).ok());
-    let skips_schema_validation = payload::skips_validation(parser, &section, decode, &payload);
-    let avro_root_bytes = payload::root_bytes(parser, &section, decode, &payload);
-    let avro_union_names = payload::union_names(parser, &section, decode);
-    let dead_letters = dead_letter::read(parser, &section);
-    let others = (readable, &order.policy, &dead_letters.mask);
-    let (tenants, tenant_limits) =
-        crate::tenants::read(parser, &section, others, policy.commit_order).unzip();
-    let accepted = if let Ok(HandlerSpec::Http(handler)) = &handler {
-        let context = JobContext {
-            handler,
-            routes: &http.routes,
-            order: &order.policy,
-            retry: &retry,
-        };
-        accepted::read(parser, &section, &context, &mut policy)
-    } else {
-        None
-    };
-    let mut own = Vec::new();
-    let topics = topics::read(
-        parser,
-        &section,
-        group.as_deref().map_err(|reported| *reported),
-        retry.tiers.as_deref().map_err(|reported| *reported),
-        &dead_letters,
-        &source,
-        &mut own,
-    );
-    let handler_timeout = handler.as_ref().map_or(Duration::ZERO, handler::timeout);
-    let ladder = retry.ladder(parser, handler_timeout);
+    (failure, rule_lines)
+}
 
-    let output_topic = output.as_ref().map(|output| output.name.clone());
-    let outputs: BTreeMap<String, TopicName> = named_outputs
-        .iter()
-        .map(|(name, topic)| (name.clone(), topic.name.clone()))
-        .collect();
-    let config = (|| {
-        let handler = handler?;
-        let topics = topics?;
-        let group = group?;
-        let (start, start_groups) = start?;
-        let (source, sources) = match source.kind.clone()? {
-            SourceKind::One(topic) => (topic, None),
-            SourceKind::Many(list) => {
-                let input = topics.input.name.clone();
-                let tenants = tenant_limits.as_deref();
-                let topics = (list, topics.input);
-                let key = &order.policy.key;
-                let mut sources = sources::settings(topics, &group, start_groups, key, tenants);
-                if has_consumer {
-                    sources.placement = Placement::Failure;
-                }
-                (input, Some(sources.into()))
-            }
-        };
-        let policy = Policy {
-            name: name.clone(),
-            source: source.clone(),
-            sources,
-            control: topics.control.name.clone(),
-            replay: topics.replay.name.clone(),
-            dead_letters,
-            tiers: topics
-                .tiers
-                .iter()
-                .map(|tier| tier.topic.name.clone())
-                .collect(),
-            outputs: Outputs {
-                main: output_topic.clone(),
-                named: outputs.clone().into_iter().collect(),
-            },
-            identity,
-            order: order.policy,
-            in_place: retry.in_place,
-            schedule: ladder?,
-            deadline: retry.deadline?,
-            unknown: retry.unknown,
-            handler_timeout,
-            concurrency,
-            failure,
-            due,
-            adaptive_concurrency,
-            default_id,
-            version_precision,
-            batch,
-            partial_rows: unwrap == Some(Unwrap::Debezium),
-            tenants: tenant_limits,
-            consumer: consumer.transpose()?,
-            ..policy
-        };
-        let mut pipeline = Pipeline {
-            name: name.clone(),
-            group,
-            source,
-            start,
-            output: output_topic,
-            outputs,
-            decode: decode?,
-            payload: payload?,
-            handler,
-            policy,
-            rule_lines,
-            tiers: topics.tiers,
-            retired: topics.retired,
-            drained: Vec::new(),
-            dead_letter: topics.dead_letter,
-            state: topics.state,
-            control: topics.control,
-            replay: topics.replay,
-            cases: topics.cases,
-            topics: topics.settings,
-            workers,
-        };
-        if let Some(unwrap) = unwrap {
-            unwrap::apply(unwrap, &mut pipeline);
-        }
-        if let Some(forget) = &order.forget {
-            forget.check(parser, &pipeline);
-        } else if order.has_default_expiry {
-            pipeline.policy.order.forget_after = crate::expiry::after_dead_letters(&pipeline);
-        }
-        rules.check(parser, &pipeline);
-        Ok(PipelineConfig {
-            app: app?.to_owned(),
-            pipeline,
-            filter,
-            tenants,
-            http,
-            accepted,
-            static_needs_name: static_membership == StaticMembership::IfNamed,
-            skips_schema_validation,
-            avro_root_bytes,
-            avro_union_names,
-            unwrap,
-            null_means_unchanged,
-            topic_config: topics.config,
-            registry: None,
-            data_warnings: Default::default(),
-        })
-    })();
-    let outputs = output
-        .into_iter()
-        .chain(named_outputs.into_iter().map(|(_, topic)| topic))
-        .collect();
-    Ok(PipelineDraft {
-        name,
-        source,
-        outputs,
-        has_consumer,
-        stale_output: order.stale_output,
-        own,
-        member,
-        config,
-    })
+/// Applies and checks the settings that need the whole pipeline.
+fn complete(parser: &Parser<'_>, pipeline: &mut Pipeline, order: &OrderSection, rules: &Rules) {
+    if let Some(unwrap) = pipeline.payload.unwrap {
+        unwrap::apply(unwrap, pipeline);
+    }
+    if let Some(forget) = &order.forget {
+        forget.check(parser, pipeline);
+    } else if order.has_default_expiry {
+        pipeline.policy.order.forget_after = crate::expiry::after_dead_letters(pipeline);
+    }
+    rules.check(parser, pipeline);
 }
 
 fn due(parser: &Parser<'_>, field: &Field<'_>, retry: &Retry) -> ParseResult<HeaderName> {

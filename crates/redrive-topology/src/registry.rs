@@ -7,7 +7,7 @@ use crate::handler::http::{TIMEOUTS, ca_file, check_once, header, token};
 use crate::login::{
     CA_FILE_KEY, CERT_FILE_KEY, KEY_FILE_KEY, OAUTH2_KEY, PASSWORD_KEY, PROXY_KEY, USER_KEY,
 };
-use crate::model::{Auth, HttpProtocol, RegistryOptions, SchemaRegistry};
+use crate::model::{Auth, HttpProtocol, SchemaRegistry};
 use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
 use crate::setting::{DurationKey, SwitchKey, days, duration, switch};
@@ -30,6 +30,12 @@ pub(super) fn read(parser: &Parser<'_>, top: &Section<'_>) -> ParseResult<Option
         ca_file(parser, &field).map(Some)
     });
     let auto_register = AUTO_REGISTER.read(parser, &section);
+    let named = section.open_section(parser, "headers").fields();
+    let logins = [section.field("auth"), section.unless_off("oauth2")];
+    check_once(parser, &logins, &named, &[]);
+    let login = login::read(parser, &section);
+    let header = |field| header(parser, field, HttpProtocol::Http1);
+    let headers = named.iter().flat_map(header).collect();
     let urls = urls(
         parser,
         &section.required(parser, "urls", "urls = [\"http://localhost:8081\"]")?,
@@ -41,20 +47,9 @@ pub(super) fn read(parser: &Parser<'_>, top: &Section<'_>) -> ParseResult<Option
         timeout,
         unknown_after,
         auto_register,
+        login,
+        headers,
     }))
-}
-
-/// Reads the keys that [`SchemaRegistry`] has no field for.
-pub(super) fn options(parser: &Parser<'_>, top: &Section<'_>) -> RegistryOptions {
-    let section = top.open_section(parser, "schema-registry");
-    let named = section.open_section(parser, "headers").fields();
-    let logins = [section.field("auth"), section.unless_off("oauth2")];
-    check_once(parser, &logins, &named, &[]);
-    let header = |field| header(parser, field, HttpProtocol::Http1);
-    RegistryOptions {
-        login: login::read(parser, &section),
-        headers: named.iter().flat_map(header).collect(),
-    }
 }
 
 /// Each string may be a comma-separated list, as is usual in environment variables.

@@ -9,9 +9,8 @@ use std::path::Path;
 
 use toml::{Table, Value};
 
-use crate::config::PipelineConfig;
 use crate::environment::Environment;
-use crate::model::{Shown, Text, Topology};
+use crate::model::{Pipeline, Shown, Text, Topology};
 use redrive_core::config::policy::OrderKey;
 
 /// The non-reloadable values by key path. They are only used for comparison.
@@ -38,11 +37,7 @@ impl RestartOnlyValues {
     }
 
     /// Collects the values of a valid topology file.
-    pub(super) fn of(
-        text: &str,
-        environment: &dyn Environment,
-        configs: &[PipelineConfig],
-    ) -> Self {
+    pub(super) fn of(text: &str, environment: &dyn Environment, pipelines: &[Pipeline]) -> Self {
         let mut fixed = Self::default();
         fixed.add(
             &[],
@@ -50,7 +45,7 @@ impl RestartOnlyValues {
             environment,
         );
         // Here `partitioned` decides the input partition of a record.
-        for policy in configs.iter().map(|config| &config.pipeline.policy) {
+        for Pipeline { policy, .. } in pipelines {
             if policy.sources.is_some()
                 && policy.order.key == OrderKey::Record
                 && policy

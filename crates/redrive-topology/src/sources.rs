@@ -6,15 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::code::Code;
-use crate::config::PipelineConfig;
 use crate::model::{OwnTopic, Pipeline};
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::pipeline::named_topic;
 use crate::section::{Field, Section};
 use crate::topics::TopicRef;
-use redrive_core::config::policy::OrderKey;
+use redrive_core::config::policy::{OrderKey, Policy};
 use redrive_core::config::sources::{KAFKA_PREFIX, Placement, Sources, TopicList, TopicPattern};
-use redrive_core::config::tenant::TenantLimits;
 use redrive_core::record::position::TopicName;
 use redrive_core::text::topic_name::topic_name_error;
 
@@ -124,20 +122,24 @@ pub(crate) fn group_of(group: &str) -> String {
 
 /// Returns the settings without the reserved topics, which [`reserve`] adds.
 pub(crate) fn settings(
-    (list, input): (TopicList, InputTopic),
+    list: TopicList,
+    input: &InputTopic,
     group: &str,
     start_groups: Vec<String>,
-    key: &OrderKey,
-    tenants: Option<&TenantLimits>,
+    policy: &Policy,
 ) -> Sources {
-    let by_key = *key == OrderKey::Record && !tenants.is_some_and(|limits| limits.is_partitioned);
+    let tenants = policy.tenants.as_ref();
+    let by_key = policy.order.key == OrderKey::Record
+        && !tenants.is_some_and(|limits| limits.is_partitioned);
     Sources {
         list,
         reserved: BTreeSet::new(),
         group: group_of(group),
         partitions: input.partitions,
         retention: input.retention,
-        placement: if by_key {
+        placement: if policy.consumer.is_some() {
+            Placement::Failure
+        } else if by_key {
             Placement::Key
         } else {
             Placement::SourcePartition
@@ -147,9 +149,9 @@ pub(crate) fn settings(
 }
 
 /// Keeps each pipeline's globs from matching its outputs and the internal topics of the app.
-pub(crate) fn reserve(configs: &mut [PipelineConfig], shared: [&OwnTopic; 3]) {
+pub(crate) fn reserve(pipelines: &mut [Pipeline], shared: [&OwnTopic; 3]) {
     let mut internal = BTreeSet::from(shared.map(|topic| topic.name.clone()));
-    for PipelineConfig { pipeline, .. } in configs.iter() {
+    for pipeline in pipelines.iter() {
         let tiers = [&pipeline.tiers, &pipeline.retired, &pipeline.drained];
         let tiers = tiers.into_iter().flatten().map(|tier| &tier.topic);
         let Pipeline {
@@ -164,7 +166,7 @@ pub(crate) fn reserve(configs: &mut [PipelineConfig], shared: [&OwnTopic; 3]) {
         internal.extend(own.map(|topic| topic.name.clone()));
         internal.extend(pipeline.input().map(|topic| topic.name));
     }
-    for PipelineConfig { pipeline, .. } in configs {
+    for pipeline in pipelines {
         if let Some(sources) = &mut pipeline.policy.sources {
             let outputs = pipeline.output.iter().chain(pipeline.outputs.values());
             let written = outputs.chain(pipeline.policy.order.stale_output());

@@ -14,10 +14,9 @@ use crate::setting::{NumberKey, Numbers, Setting, SwitchKey, number, switch};
 use crate::shape::{OFF, Shape, TableKeys, key, required};
 use crate::value::or;
 use redrive_core::config::options::CommitOrder;
-use redrive_core::config::policy::{OrderKey, OrderPolicy};
+use redrive_core::config::policy::{OrderKey, Policy};
 use redrive_core::config::tenant::{Tenant, TenantLimit, TenantLimits};
 use redrive_core::record::filter::RecordPart;
-use redrive_core::record::mask::Mask;
 
 /// The settings of a pipeline's tenants that need a restart. The policy has the limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,13 +27,13 @@ pub struct TenantSettings {
     pub exposes_names: bool,
 }
 
-/// Also returns the limits.
+/// Also sets the limits in `policy`, which must have its order, commit order and mask.
 pub(crate) fn read(
     parser: &Parser<'_>,
     pipeline: &Section<'_>,
-    (readable, order, mask): (Readable, &OrderPolicy, &Mask),
-    commit_order: CommitOrder,
-) -> Option<(TenantSettings, Arc<TenantLimits>)> {
+    readable: Readable,
+    policy: &mut Policy,
+) -> Option<TenantSettings> {
     let section = pipeline.field("tenants")?.section(parser, TENANTS).ok()?;
 
     let default = limit(
@@ -54,13 +53,13 @@ pub(crate) fn read(
     }
     let is_partitioned = PARTITIONED.read(parser, &section);
 
-    let conflict = if order.key == OrderKey::Partition {
+    let conflict = if policy.order.key == OrderKey::Partition {
         Some((
             "`order.key = \"partition\"`",
             "order by the record key, or by a field",
         ))
     } else {
-        (commit_order == CommitOrder::Partition).then_some((
+        (policy.commit_order == CommitOrder::Partition).then_some((
             "`workers.commit-order = \"partition\"`",
             "set it to `\"key\"`, or remove it",
         ))
@@ -76,14 +75,15 @@ pub(crate) fn read(
     let exposes_names = EXPOSE_NAMES.read(parser, &section);
     let key = section.required(parser, "key", "key = { json = \"/customer\" }");
     let key = key.and_then(|field| part(parser, &field, readable)).ok()?;
-    let limits = Arc::new(TenantLimits {
+    let mask = &policy.dead_letters.mask;
+    policy.tenants = Some(Arc::new(TenantLimits {
         default,
         overrides,
         is_partitioned,
         // A name that is the record key follows the rule for order keys.
         are_names_masked: mask.hides_part(&key) || key == RecordPart::Key && !mask.is_empty(),
-    });
-    Some((TenantSettings { key, exposes_names }, limits))
+    }));
+    Some(TenantSettings { key, exposes_names })
 }
 
 fn part(parser: &Parser<'_>, field: &Field<'_>, readable: Readable) -> ParseResult<RecordPart> {

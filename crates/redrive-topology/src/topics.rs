@@ -35,7 +35,6 @@ pub(super) const CENTURY: Duration = Duration::from_secs(36_500 * 86_400);
 /// The topics that a pipeline owns.
 pub(crate) struct PipelineTopics {
     pub(crate) settings: TopicSettings,
-    pub(crate) config: TopicConfig,
     pub(crate) tiers: Vec<Tier>,
     pub(crate) retired: Vec<Tier>,
     pub(crate) dead_letter: OwnTopic,
@@ -191,8 +190,10 @@ pub(crate) fn read(
     Ok(PipelineTopics {
         input,
         retired,
-        settings,
-        config: config.check(parser, &roles),
+        settings: TopicSettings {
+            config: config.check(parser, &roles),
+            ..settings
+        },
         tiers,
         dead_letter,
         state,
@@ -300,6 +301,7 @@ fn settings(parser: &Parser<'_>, section: &Section<'_>) -> TopicSettings {
     let settings = TopicSettings {
         replication: replicas("replication"),
         min_isr: replicas("min-isr"),
+        config: TopicConfig::default(),
     };
     if let (Some(replication), Some(min_isr)) = (settings.replication, settings.min_isr)
         && min_isr > replication

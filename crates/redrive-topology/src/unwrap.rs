@@ -81,8 +81,10 @@ pub(crate) fn null_means_unchanged(
     items.iter().filter_map(column).collect()
 }
 
-/// Forwards the `cdc-*` headers, and extends the mask to every place where a column can be.
+/// Allows for partial rows, forwards the `cdc-*` headers, and extends the mask to every place where
+/// a column can be.
 pub(crate) fn apply(unwrap: Unwrap, pipeline: &mut Pipeline) {
+    pipeline.policy.partial_rows = unwrap == Unwrap::Debezium;
     if let (Unwrap::Debezium, HandlerSpec::Http(http)) = (unwrap, &mut pipeline.handler) {
         add_missing(&mut http.forward_headers, cdc::HEADERS);
     }

@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use crate::code::Code;
-use crate::config::PipelineConfig;
 use crate::model::{Membership, Protocol, Workers};
 use crate::parser::Parser;
 use crate::section::Section;
 use crate::setting::{CustomKey, DurationKey, NumberKey, WordKey, custom, duration, number, word};
 use crate::shape::{Shape, TableKeys};
-use redrive_core::config::batch::BatchLimits;
 use redrive_core::config::options::CommitOrder;
 use redrive_core::config::policy::{DuplicateInstances, Flow, Policy};
 use redrive_core::time::format_duration;
@@ -22,7 +20,7 @@ const BROKER_SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The values of `static-membership`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum StaticMembership {
+enum StaticMembership {
     Never,
     Always,
     /// Under the classic protocol, if the instance is named explicitly. A guessed name may be
@@ -44,26 +42,24 @@ impl StaticMembership {
 impl crate::model::Topology {
     /// Adapts the topology to a process whose instance name was derived, not set explicitly.
     pub fn for_unnamed_instance(mut self) -> Self {
-        let mut pipelines = std::mem::take(&mut self.pipelines);
-        for pipeline in &mut pipelines {
-            if PipelineConfig::of(&self, pipeline).static_needs_name {
+        for pipeline in &mut self.pipelines {
+            if pipeline.workers.static_needs_name {
                 pipeline.workers.membership = Membership::Dynamic;
                 pipeline.policy.flow.twins = DuplicateInstances::Fences;
             }
         }
-        Self { pipelines, ..self }
+        self
     }
 }
 
-/// Parses the table for a consumer group that uses `protocol`, and sets its part of `policy`.
+/// Parses the table for a consumer group that uses `protocol`, and sets its part of `policy`, which
+/// must have the handler's limits.
 pub(crate) fn read(
     parser: &Parser<'_>,
     pipeline: &Section<'_>,
     protocol: Option<Protocol>,
-    batch: Option<BatchLimits>,
-    concurrency: Option<usize>,
     policy: &mut Policy,
-) -> (Workers, StaticMembership) {
+) -> Workers {
     let section = pipeline.section(parser, "workers", WORKERS);
     let session_timeout = match (protocol, section.field(SESSION_TIMEOUT.name())) {
         (Some(Protocol::Consumer), None) => BROKER_SESSION_TIMEOUT,
@@ -110,11 +106,16 @@ pub(crate) fn read(
             | (StaticMembership::IfNamed, Some(Protocol::Consumer)) => Membership::Dynamic,
             (StaticMembership::Always | StaticMembership::IfNamed, _) => Membership::Static,
         },
+        static_needs_name: static_membership == StaticMembership::IfNamed,
     };
     // One partition can then fill a batch while two are in flight.
-    let for_batches = batch.map_or(0, |batch| batch.max_records * 4);
+    let for_batches = policy.batch.map_or(0, |batch| batch.max_records * 4);
     // The calls of a tenant that hangs then leave room to read past its records.
-    let for_tenants = pipeline.field("tenants").and(concurrency).unwrap_or(0) * 2;
+    let for_tenants = pipeline
+        .field("tenants")
+        .and(policy.concurrency)
+        .unwrap_or(0)
+        * 2;
     let window = for_batches.max(for_tenants).max(WINDOW.default());
     policy.flow = Flow {
         window: WINDOW.read_or(parser, &section, window),
@@ -133,7 +134,7 @@ pub(crate) fn read(
         },
     };
     policy.commit_order = COMMIT_ORDER.read(parser, &section);
-    (workers, static_membership)
+    workers
 }
 
 const THREADS: NumberKey<usize> = number(

@@ -22,9 +22,8 @@ use redrive_core::record::position::Lane;
 use redrive_core::retry::Step;
 use redrive_core::time::format_duration;
 use redrive_core::worker::batch;
-use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{
-    Accepted, BodyField, HandlerSpec, Pipeline, PollMeaning, Topology, VerifyStatus,
+    Accepted, BodyField, HandlerSpec, Pipeline, PollMeaning, VerifyStatus,
 };
 use schedule::{FailurePath, TimedStep};
 
@@ -37,7 +36,6 @@ const MAX_ATTEMPTS_SHOWN: usize = 12;
 /// Prints the explanation for each pipeline.
 pub(super) fn print(
     question: &ExplainQuery,
-    topology: &Topology,
     pipelines: &[Pipeline],
     output: OutputFormat,
     out: &mut dyn Write,
@@ -45,9 +43,8 @@ pub(super) fn print(
     let mut texts = Vec::new();
     let mut values = Vec::new();
     for pipeline in pipelines {
-        let config = PipelineConfig::of(topology, pipeline);
-        let explanation = Explanation::of(&config, question)?;
-        let notes = notes(&config, question);
+        let explanation = Explanation::of(pipeline, question)?;
+        let notes = notes(pipeline, question);
         if output == OutputFormat::Text {
             texts.push(explanation.to_text(pipeline, notes));
             continue;
@@ -68,17 +65,17 @@ pub(super) fn print(
 }
 
 /// Labelled lines on where batches and routes change the outcome.
-fn notes(config: &PipelineConfig, question: &ExplainQuery) -> Vec<(&'static str, String)> {
+fn notes(pipeline: &Pipeline, question: &ExplainQuery) -> Vec<(&'static str, String)> {
     let ExplainedCall::Execution(failure) = &question.call else {
         return Vec::new();
     };
-    let rules = &config.pipeline.policy.failure.rules;
+    let rules = &pipeline.policy.failure.rules;
     let status = if let Cause::Status { status, .. } = failure.cause {
         Some(status)
     } else {
         None
     };
-    let batch = config.pipeline.policy.batch.and_then(|_| {
+    let batch = pipeline.policy.batch.and_then(|_| {
         if batch::is_split_after(rules, failure) {
             Some("a whole batch with this result is halved, at no cost in attempts, until a record fails alone")
         } else if classify(rules, failure).verdict.class == Class::Unknown {
@@ -87,7 +84,7 @@ fn notes(config: &PipelineConfig, question: &ExplainQuery) -> Vec<(&'static str,
             None
         }
     });
-    let routes = config.http.routes.iter();
+    let routes = pipeline.handler.routes().iter();
     let routes = routes
         .filter(|route| status.is_some_and(|status| route.success_statuses.contains(&status)));
     let routes = routes.map(|route| {
@@ -115,19 +112,18 @@ enum Explanation {
 
 impl Explanation {
     /// Converts the query into the result that the handler would pass to the engine.
-    fn of(config: &PipelineConfig, question: &ExplainQuery) -> Result<Self> {
-        let pipeline = &config.pipeline;
-        let rules = &config.pipeline.policy.failure.rules;
+    fn of(pipeline: &Pipeline, question: &ExplainQuery) -> Result<Self> {
+        let rules = &pipeline.policy.failure.rules;
         let plain = |outcome, meaning| Ok(Self::Plain(outcome, meaning));
         let if_called = |outcome, meaning| {
-            let path = FailurePath::before_call(config, question)?;
+            let path = FailurePath::before_call(pipeline, question)?;
             Ok(path.map_or(Self::Plain(outcome, meaning), Self::Failed))
         };
         let is_2xx = |cause: &_| matches!(cause, Cause::Status { status, .. } if *status < 300);
         let mut handled = Outcome::Done(Vec::new());
         let mut verified = VerifyResult::NotApplied;
         let failure = match &question.call {
-            ExplainedCall::Decoding if !pipeline.decodes() => {
+            ExplainedCall::Decoding if !pipeline.payload.decodes() => {
                 return plain("impossible", "this pipeline does not decode its values");
             }
             ExplainedCall::Decoding => classify_undecodable(rules, Reason::DecodeFailed),
@@ -145,12 +141,12 @@ impl Explanation {
                 // Rules apply to successful responses only with the HTTP handler.
                 let is_http = matches!(pipeline.handler, HandlerSpec::Http(_));
                 if is_2xx(&response.cause) && (failure.rule.is_none() || !is_http) {
-                    return match job_meaning(config, response) {
+                    return match job_meaning(pipeline, response) {
                         None | Some(PollMeaning::Succeeded) => {
                             if_called("success", "the record is done")
                         }
                         Some(PollMeaning::Failed) => {
-                            Self::of_poll(config, question, response.clone())
+                            Self::of_poll(pipeline, question, response.clone())
                         }
                         Some(
                             PollMeaning::Running
@@ -171,7 +167,7 @@ impl Explanation {
                 failure
             }
             ExplainedCall::Poll(response) => {
-                return Self::of_poll(config, question, response.clone());
+                return Self::of_poll(pipeline, question, response.clone());
             }
             ExplainedCall::Verification(response) => {
                 let Some(verify) = pipeline.handler.verify() else {
@@ -208,21 +204,21 @@ impl Explanation {
                 }
             }
         };
-        FailurePath::of(config, question, failure, FixedResults(handled, verified))
+        FailurePath::of(pipeline, question, failure, FixedResults(handled, verified))
             .map(Self::Failed)
     }
 
     /// The `code` of the query is both the job's state and the code that failure rules match.
     fn of_poll(
-        config: &PipelineConfig,
+        pipeline: &Pipeline,
         question: &ExplainQuery,
         mut response: Failure,
     ) -> Result<Self> {
         let plain = |outcome, meaning| Ok(Self::Plain(outcome, meaning));
-        let Some(meaning) = job_meaning(config, &response) else {
+        let Some(meaning) = job_meaning(pipeline, &response) else {
             return plain("impossible", "this pipeline has no `accepted`");
         };
-        let rules = &config.pipeline.policy.failure.rules;
+        let rules = &pipeline.policy.failure.rules;
         match meaning {
             PollMeaning::Running => {
                 return plain("in-progress", "the job is polled again, until its deadline");
@@ -261,11 +257,11 @@ impl Explanation {
             PollMeaning::Failed => Accepted::name_failure(&mut response),
         }
         // The failure of a job ends its attempt, without in-place retries.
-        let mut config = config.clone();
-        config.pipeline.policy.in_place.executions = 1;
+        let mut pipeline = pipeline.clone();
+        pipeline.policy.in_place.executions = 1;
         let failure = classify(rules, &response);
         let results = FixedResults(Outcome::Failed(response), VerifyResult::NotApplied);
-        FailurePath::of(&config, question, failure, results).map(Self::Failed)
+        FailurePath::of(&pipeline, question, failure, results).map(Self::Failed)
     }
 
     fn to_text(&self, pipeline: &Pipeline, notes: Vec<(&str, String)>) -> String {
@@ -387,8 +383,8 @@ impl FailurePath {
 }
 
 /// What a response says about a job, if the pipeline has jobs. Its body has only the code.
-fn job_meaning(config: &PipelineConfig, response: &Failure) -> Option<PollMeaning> {
-    let accepted = config.accepted.as_ref()?;
+fn job_meaning(pipeline: &Pipeline, response: &Failure) -> Option<PollMeaning> {
+    let accepted = pipeline.handler.http()?.accepted.as_ref()?;
     let Cause::Status { status, code, .. } = &response.cause else {
         return Some(PollMeaning::Inconclusive);
     };

@@ -15,12 +15,10 @@ use redrive_core::failure::rule::{Rule, Stage};
 use redrive_core::record::class::{Class, ReasonName};
 use redrive_core::text::count::counted;
 use redrive_core::time::format_duration;
-use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{HandlerSpec, IdBasis, Pipeline, Verify};
 
 /// Labelled lines of text output.
-pub(super) fn lines(config: &PipelineConfig) -> Vec<(String, String)> {
-    let pipeline = &config.pipeline;
+pub(super) fn lines(pipeline: &Pipeline) -> Vec<(String, String)> {
     let policy = &pipeline.policy;
     let rules = policy
         .failure
@@ -58,9 +56,9 @@ pub(super) fn lines(config: &PipelineConfig) -> Vec<(String, String)> {
         let over = format_duration(breaker.over);
         let every = format_duration(breaker.probe_every);
         let min = breaker.min;
-        match config.pipeline.policy.breaker_counts {
+        match pipeline.policy.breaker_counts {
             BreakerCounts::Failures => format!("opens when {failing} of at least {min} calls in {over} fail, probes every {every}"),
-            BreakerCounts::Outages if config.pipeline.policy.breaker_rule == BreakerRule::Automatic => format!(
+            BreakerCounts::Outages if pipeline.policy.breaker_rule == BreakerRule::Automatic => format!(
                 "opens when at least {min} calls in a row show an outage, and closes at any success; probes at least every {every}"
             ),
             BreakerCounts::Outages => format!(
@@ -104,7 +102,7 @@ pub(super) fn lines(config: &PipelineConfig) -> Vec<(String, String)> {
         ("rate", rate),
         (
             "tenants",
-            config
+            pipeline
                 .tenants
                 .as_ref()
                 .zip(policy.tenants.as_deref())
@@ -131,7 +129,7 @@ pub(super) fn lines(config: &PipelineConfig) -> Vec<(String, String)> {
     let others = others
         .into_iter()
         .filter_map(|(label, what)| Some((label.to_owned(), what?)));
-    let warnings = warnings(config)
+    let warnings = warnings(pipeline)
         .into_iter()
         .map(|warning| ("warning".to_owned(), warning));
     rules.chain(others).chain(warnings).collect()
@@ -176,8 +174,7 @@ pub(super) fn describe_rule(policy: &Policy, rule: &Rule) -> String {
     format!("{} → {}{reason}{tiers}", parts.join(", "), rule.class)
 }
 
-pub(super) fn to_json(config: &PipelineConfig) -> Value {
-    let pipeline = &config.pipeline;
+pub(super) fn to_json(pipeline: &Pipeline) -> Value {
     let policy = &pipeline.policy;
     let rules = policy
         .failure
@@ -216,7 +213,7 @@ pub(super) fn to_json(config: &PipelineConfig) -> Value {
         })),
         "expires_after": policy.failure.expires_after.map(format_duration),
         "crash_limit": policy.failure.crash_limit,
-        "warnings": warnings(config),
+        "warnings": warnings(pipeline),
     })
 }
 
@@ -253,8 +250,7 @@ pub(super) fn limits_to_json(limits: &Limits, rule: BreakerRule) -> Value {
 }
 
 /// Warnings about settings that are valid but probably unintended.
-fn warnings(config: &PipelineConfig) -> Vec<String> {
-    let pipeline = &config.pipeline;
+fn warnings(pipeline: &Pipeline) -> Vec<String> {
     let policy = &pipeline.policy;
     let mut warnings = Vec::new();
     if policy.due.is_some() && matches!(policy.order.guard, Guard::Contiguous(_)) {
@@ -342,8 +338,8 @@ fn warnings(config: &PipelineConfig) -> Vec<String> {
             ));
         }
     }
-    warnings.extend(handler::warnings(config));
-    warnings.extend(unwrap::warnings(config));
+    warnings.extend(handler::warnings(pipeline));
+    warnings.extend(unwrap::warnings(pipeline));
     warnings
 }
 

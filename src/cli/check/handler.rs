@@ -10,36 +10,33 @@ use redrive_core::config::policy::Policy;
 use redrive_core::record::filter::Filter;
 use redrive_core::text::count::counted;
 use redrive_core::time::format_duration;
-use redrive_topology::config::PipelineConfig;
-use redrive_topology::model::{HttpOptions, Route};
+use redrive_topology::model::{HttpHandler, Pipeline, Route};
 use redrive_topology::size::format_size;
 
 /// Labelled lines for the settings that are in use.
-pub(super) fn describe(config: &PipelineConfig) -> Vec<(&'static str, String)> {
-    let filter = config
+pub(super) fn describe(pipeline: &Pipeline) -> Vec<(&'static str, String)> {
+    let filter = pipeline
         .filter
         .iter()
         .map(|filter| ("filter", format!("only if {filter}")));
-    let routes = config
-        .http
-        .routes
+    let routes = pipeline
+        .handler
+        .routes()
         .iter()
         .map(|route| ("route", describe_route(route)));
-    let part = config.http.body_part.iter();
+    let http = pipeline.handler.http();
+    let part = http.and_then(|http| http.body_part.as_ref());
     let part = part.map(|pointer| ("sends", format!("only `{pointer}` of the value")));
-    let batch = config
-        .pipeline
+    let batch = pipeline
         .policy
         .batch
         .map(|batch| ("batch", describe_batch(batch)));
-    let logins = logins(&config.http)
+    let logins = http
         .into_iter()
+        .flat_map(logins)
         .map(|login| ("login", login));
-    let proxy = config
-        .http
-        .login
-        .proxy
-        .iter()
+    let proxy = http
+        .and_then(|http| http.login.proxy.as_ref())
         .map(|proxy| ("proxy", proxy.url.clone()));
     filter
         .chain(routes)
@@ -50,8 +47,8 @@ pub(super) fn describe(config: &PipelineConfig) -> Vec<(&'static str, String)> {
         .collect()
 }
 
-pub(super) fn to_json(config: &PipelineConfig) -> [(&'static str, Value); 5] {
-    let routes = config.http.routes.iter().map(|route| {
+pub(super) fn to_json(pipeline: &Pipeline) -> [(&'static str, Value); 5] {
+    let routes = pipeline.handler.routes().iter().map(|route| {
         json!({
             "when": route.when.as_ref().map(ToString::to_string),
             "method": route.method,
@@ -59,31 +56,32 @@ pub(super) fn to_json(config: &PipelineConfig) -> [(&'static str, Value); 5] {
             "success_statuses": route.success_statuses,
         })
     });
-    let batch = config.pipeline.policy.batch.map(|batch| {
+    let batch = pipeline.policy.batch.map(|batch| {
         json!({
             "max_records": batch.max_records,
             "max_bytes": batch.max_bytes,
             "max_wait": format_duration(batch.max_wait),
         })
     });
-    let proxy = config.http.login.proxy.as_ref();
+    let http = pipeline.handler.http();
+    let proxy = http.and_then(|http| http.login.proxy.as_ref());
     [
         (
             "filter",
-            config.filter.as_ref().map(ToString::to_string).into(),
+            pipeline.filter.as_ref().map(ToString::to_string).into(),
         ),
         ("routes", routes.collect()),
         ("batch", batch.into()),
-        ("logins", logins(&config.http).into()),
+        ("logins", http.into_iter().flat_map(logins).collect()),
         ("proxy", proxy.map(|proxy| proxy.url.as_str()).into()),
     ]
 }
 
 /// Warnings about the filter and the routes.
-pub(super) fn warnings(config: &PipelineConfig) -> Vec<String> {
-    let policy = &config.pipeline.policy;
-    let routes = &config.http.routes;
-    let conditions = config
+pub(super) fn warnings(pipeline: &Pipeline) -> Vec<String> {
+    let policy = &pipeline.policy;
+    let routes = pipeline.handler.routes();
+    let conditions = pipeline
         .filter
         .iter()
         .chain(routes.iter().flat_map(|route| &route.when));
@@ -146,18 +144,18 @@ fn describe_batch(batch: BatchLimits) -> String {
     )
 }
 
-fn logins(options: &HttpOptions) -> Vec<String> {
-    let certificate = options.login.certificate.as_ref();
+fn logins(http: &HttpHandler) -> Vec<String> {
+    let certificate = http.login.certificate.as_ref();
     let certificate =
         certificate.map(|files| format!("client certificate {}", files.cert_file.display()));
-    let oauth2 = options.login.oauth2.as_ref().map(|client| {
+    let oauth2 = http.login.oauth2.as_ref().map(|client| {
         format!(
             "OAuth 2.0 client {} at {}",
             client.client_id,
             redact_query(&client.token_url)
         )
     });
-    let signs = !options.signing_secrets.is_empty();
+    let signs = !http.signing_secrets.is_empty();
     let signature = signs.then(|| "Standard Webhooks signature".to_owned());
     [certificate, oauth2, signature]
         .into_iter()

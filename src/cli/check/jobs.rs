@@ -4,13 +4,15 @@ use serde_json::{Value, json};
 
 use super::redact_query;
 use redrive_core::time::format_duration;
-use redrive_topology::config::PipelineConfig;
-use redrive_topology::model::{JobName, JobRule, Poll, PollUrl};
+use redrive_topology::model::{JobName, JobRule, Pipeline, Poll, PollUrl};
 
-pub(super) fn describe(config: &PipelineConfig) -> Vec<(&'static str, String)> {
-    let policy = &config.pipeline.policy;
+pub(super) fn describe(pipeline: &Pipeline) -> Vec<(&'static str, String)> {
+    let policy = &pipeline.policy;
     let (Some(accepted), Some(limits), Some(interval)) = (
-        &config.accepted,
+        pipeline
+            .handler
+            .http()
+            .and_then(|http| http.accepted.as_ref()),
         policy.jobs,
         policy.schedule.delays.first(),
     ) else {
@@ -54,12 +56,12 @@ pub(super) fn describe(config: &PipelineConfig) -> Vec<(&'static str, String)> {
     lines
 }
 
-pub(super) fn to_json(config: &PipelineConfig) -> Option<Value> {
-    let accepted = config.accepted.as_ref()?;
+pub(super) fn to_json(pipeline: &Pipeline) -> Option<Value> {
+    let accepted = pipeline.handler.http()?.accepted.as_ref()?;
     Some(json!({
         "poll": describe_poll(&accepted.poll),
         "origins": accepted.origins,
-        "max_open": config.pipeline.policy.jobs?.max_open,
+        "max_open": pipeline.policy.jobs?.max_open,
         "code": accepted.code.as_ref().map(|pointer| pointer.as_str()),
         "running": describe_rules(&accepted.running),
         "failed": describe_rules(&accepted.failed),

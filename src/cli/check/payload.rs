@@ -7,9 +7,10 @@ use serde_json::{Value, json};
 use redrive_codec::Codec;
 use redrive_core::time;
 use redrive_topology::code::Code;
-use redrive_topology::config::PipelineConfig;
 use redrive_topology::diagnostic::{Diagnostic, Diagnostics};
-use redrive_topology::model::{Body, Format, OutputSchema, Payload, SchemaRegistry, Topology};
+use redrive_topology::model::{
+    Body, Format, OutputSchema, Payload, Pipeline, SchemaRegistry, Topology,
+};
 
 /// Validates the topology's inline schemas without contacting a registry.
 pub(super) fn checked(file: &Path, topology: Topology) -> Result<Topology, Diagnostics> {
@@ -35,21 +36,24 @@ pub(super) fn describe_registry(registry: &SchemaRegistry) -> String {
 }
 
 /// Labelled lines for the payload settings that differ from raw bytes.
-pub(super) fn describe(config: &PipelineConfig) -> impl Iterator<Item = (&'static str, String)> {
-    let pipeline = &config.pipeline;
+pub(super) fn describe(pipeline: &Pipeline) -> impl Iterator<Item = (&'static str, String)> {
     let Payload {
         decode_key,
         schemas,
         body,
         encode,
+        ..
     } = &pipeline.payload;
     let name_of = |format: Format| (format != Format::Bytes).then(|| format.as_str().to_owned());
     let lines = [
-        ("decode", name_of(pipeline.decode)),
+        ("decode", name_of(pipeline.payload.decode)),
         ("decode-key", name_of(*decode_key)),
         (
             "unwrap",
-            config.unwrap.map(|unwrap| unwrap.as_str().to_owned()),
+            pipeline
+                .payload
+                .unwrap
+                .map(|unwrap| unwrap.as_str().to_owned()),
         ),
         (
             "schemas",
@@ -80,6 +84,7 @@ pub(super) fn to_json(
         schemas,
         body,
         encode,
+        ..
     }: &Payload,
 ) -> Value {
     json!({

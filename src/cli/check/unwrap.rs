@@ -5,22 +5,21 @@ use redrive_core::record::cdc::{self, SOURCE_FIELD};
 use redrive_core::record::filter::{Filter, RecordPart, RecordView, ValueView, parts};
 use redrive_core::record::pointer::Pointer;
 use redrive_core::record::{Header, HeaderName};
-use redrive_topology::config::PipelineConfig;
-use redrive_topology::model::{Format, Placeholder, Route, Unwrap};
+use redrive_topology::model::{Format, Pipeline, Placeholder, Route, Unwrap};
 
-pub(super) fn warnings(config: &PipelineConfig) -> Vec<String> {
-    let Some(unwrap) = config.unwrap else {
+pub(super) fn warnings(pipeline: &Pipeline) -> Vec<String> {
+    let Some(unwrap) = pipeline.payload.unwrap else {
         return Vec::new();
     };
-    let routes = &config.http.routes;
-    let conditions = config
+    let routes = pipeline.handler.routes();
+    let conditions = pipeline
         .filter
         .iter()
         .chain(routes.iter().filter_map(|route| route.when.as_ref()));
     let parts = conditions.flat_map(parts).chain(placeholders(routes));
     let mut warnings: Vec<_> = parts.filter_map(|part| of_part(part, unwrap)).collect();
     if unwrap == Unwrap::Debezium {
-        let all = of_order(config).into_iter().chain(of_requests(config));
+        let all = of_order(pipeline).into_iter().chain(of_requests(pipeline));
         let found = all.filter(|(applies, _)| *applies);
         warnings.extend(found.map(|(_, text)| text.to_owned()));
     }
@@ -29,9 +28,9 @@ pub(super) fn warnings(config: &PipelineConfig) -> Vec<String> {
     warnings
 }
 
-fn of_order(config: &PipelineConfig) -> [(bool, &'static str); 3] {
-    let order = &config.pipeline.policy.order;
-    let identity = &config.pipeline.policy.identity;
+fn of_order(pipeline: &Pipeline) -> [(bool, &'static str); 3] {
+    let order = &pipeline.policy.order;
+    let identity = &pipeline.policy.identity;
     let is_column = |source: &Source| matches!(source, Source::Value(pointer) if names(pointer).first() != Some(&SOURCE_FIELD));
     [
         (
@@ -54,8 +53,8 @@ fn of_order(config: &PipelineConfig) -> [(bool, &'static str); 3] {
     ]
 }
 
-fn of_requests(config: &PipelineConfig) -> [(bool, &'static str); 4] {
-    let routes = &config.http.routes;
+fn of_requests(pipeline: &Pipeline) -> [(bool, &'static str); 4] {
+    let routes = pipeline.handler.routes();
     let reads = |route: &Route, names: &[HeaderName]| {
         let mut parts = route.when.iter().flat_map(parts);
         parts.any(|part| matches!(part, RecordPart::Header(name) if names.contains(name)))
@@ -64,7 +63,7 @@ fn of_requests(config: &PipelineConfig) -> [(bool, &'static str); 4] {
     let partial = [cdc::PARTIAL, cdc::UNAVAILABLE];
     [
         (
-            config.pipeline.payload.decode_key != Format::Bytes
+            pipeline.payload.decode_key != Format::Bytes
                 && placeholders(routes).any(|part| *part == RecordPart::Key),
             "`{key}` is a JSON object, such as `{\"id\":7}`; name its column, as in `{key:/id}`",
         ),
@@ -80,7 +79,10 @@ fn of_requests(config: &PipelineConfig) -> [(bool, &'static str); 4] {
              `when.exact.header.cdc-partial = \"true\"`, and send other updates as PUT",
         ),
         (
-            config.filter.as_ref().is_some_and(drops_deletes_by_column),
+            pipeline
+                .filter
+                .as_ref()
+                .is_some_and(drops_deletes_by_column),
             "a delete has no columns, so the filter excludes every delete; write \
              `filter.any = [{ tombstone = true }, {…}]`",
         ),

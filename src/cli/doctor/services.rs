@@ -7,12 +7,12 @@ use url::Url;
 use redrive_auth::AccessTokens;
 use redrive_auth::oidc::Issuer;
 use redrive_codec::Registry;
+use redrive_core::worker::data_warning::DataWarnings;
 use redrive_handler::http::needs_tunnel;
 use redrive_handler::http::probe::{Accepted, ProbeError, probe};
 use redrive_handler::{Handlers, build_with};
 use redrive_ops::doctor::{Check, Finding};
 use redrive_ops::failure::FailureKind;
-use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{HandlerSpec, Oidc, Pipeline, Topology};
 
 /// The timeout of a connection to a handler, including TLS.
@@ -22,23 +22,21 @@ pub(super) async fn registry(topology: &Topology) -> Vec<Finding> {
     let user = topology
         .pipelines
         .iter()
-        .find(|pipeline| pipeline.uses_schemas());
+        .find(|pipeline| pipeline.payload.uses_schemas());
     let Some((settings, pipeline)) = topology.schema_registry.as_ref().zip(user) else {
         return vec![Check::Registry.skipped("no pipeline uses a schema registry")];
     };
     let subject = value_subject(pipeline);
     let mut findings = Vec::new();
     for url in &settings.urls {
-        findings.push(
-            match Registry::probe(settings, &topology.registry_options, url, &subject).await {
-                Ok(()) => Check::Registry.ok(format_args!(
-                    "{url} responds to a lookup of subject `{subject}`"
-                )),
-                Err(why) => Check::Registry
-                    .failed(why)
-                    .hint("check `urls`, `auth` and `ca-file` under [schema-registry]"),
-            },
-        );
+        findings.push(match Registry::probe(settings, url, &subject).await {
+            Ok(()) => Check::Registry.ok(format_args!(
+                "{url} responds to a lookup of subject `{subject}`"
+            )),
+            Err(why) => Check::Registry
+                .failed(why)
+                .hint("check `urls`, `auth` and `ca-file` under [schema-registry]"),
+        });
     }
     findings
 }
@@ -56,7 +54,7 @@ fn value_subject(pipeline: &Pipeline) -> String {
 }
 
 /// Gets an access token, and connects to each server of the handler without sending it a request.
-pub(super) async fn handler(topology: &Topology, pipeline: &Pipeline) -> Vec<Finding> {
+pub(super) async fn handler(pipeline: &Pipeline) -> Vec<Finding> {
     let name = &pipeline.name;
     let HandlerSpec::Http(spec) = &pipeline.handler else {
         return vec![Check::Handler.skipped(format_args!("pipeline `{name}` has no HTTP handler"))];
@@ -69,15 +67,13 @@ pub(super) async fn handler(topology: &Topology, pipeline: &Pipeline) -> Vec<Fin
         );
         vec![finding.hint(format_args!("correct it under {table}"))]
     };
-    let config = PipelineConfig::of(topology, pipeline);
-    let options = &config.http;
-    if let Err(error) = build_with(&config, &Handlers::new(), None) {
+    if let Err(error) = build_with(pipeline, &Handlers::new(), &DataWarnings::default(), None) {
         return invalid(error.to_string());
     }
     let urls = [&spec.url]
         .into_iter()
         .chain(spec.verify.as_ref().map(|verify| &verify.url))
-        .chain(options.routes.iter().map(|route| &route.url));
+        .chain(spec.routes.iter().map(|route| &route.url));
     let mut urls = match urls
         .map(|url| Url::parse(url))
         .collect::<Result<Vec<_>, _>>()
@@ -88,7 +84,7 @@ pub(super) async fn handler(topology: &Topology, pipeline: &Pipeline) -> Vec<Fin
     urls.sort_by_cached_key(|url| url.origin().ascii_serialization());
     urls.dedup_by_key(|url| url.origin());
     let mut findings = Vec::new();
-    if let Ok(Some(tokens)) = AccessTokens::new(&options.login, spec.ca_file.as_deref()) {
+    if let Ok(Some(tokens)) = AccessTokens::new(&spec.login, spec.ca_file.as_deref()) {
         findings.push(match tokens.current().await {
             Ok(_) => Check::Handler.ok(format_args!(
                 "pipeline `{name}`: the token server issues a token"
@@ -102,8 +98,8 @@ pub(super) async fn handler(topology: &Topology, pipeline: &Pipeline) -> Vec<Fin
         // The path and the query may contain secrets.
         let origin = url.origin().ascii_serialization();
         findings.push(
-            match probe(spec, &options.login, &url, CONNECT_TIMEOUT).await {
-                Ok(_) if options.login.proxy.is_some() && !needs_tunnel(&url, spec.protocol) => {
+            match probe(spec, &spec.login, &url, CONNECT_TIMEOUT).await {
+                Ok(_) if spec.login.proxy.is_some() && !needs_tunnel(&url, spec.protocol) => {
                     Check::Handler.ok(format_args!(
                         "pipeline `{name}`: the proxy accepts connections; only a request would show whether it reaches {origin}"
                     ))

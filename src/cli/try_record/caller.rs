@@ -20,11 +20,12 @@ use redrive_core::record::headers::name;
 use redrive_core::record::position::{Lane, Offset, TopicName};
 use redrive_core::record::{Header, Record};
 use redrive_core::retry::job::JobStatus;
+use redrive_core::worker::data_warning::DataWarnings;
 use redrive_core::worker::event::Delivery;
 use redrive_handler::http::call_job;
 use redrive_handler::http::recording::{Exchange, Recording};
 use redrive_handler::{AnyHandler, Handlers, build_with};
-use redrive_topology::config::PipelineConfig;
+use redrive_topology::model::Pipeline;
 
 /// How often a schema lookup is checked. The registry's `timeout` ends it.
 const SCHEMA_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -71,21 +72,26 @@ pub(super) enum CallResult {
 }
 
 impl Caller {
-    pub(super) fn new(mut config: PipelineConfig, real_topic: Option<TopicName>) -> Result<Self> {
-        let recording = Recording::default();
-        let takes_batches = config.pipeline.policy.batch.is_some();
-        let handler = build_with(&config, &Handlers::new(), Some(recording.clone()));
-        let handler = handler.map_err(RunError::from)?;
-        if let Some((registry, _)) = &mut config.registry {
-            registry.auto_register = false;
+    pub(super) fn new(mut pipeline: Pipeline, real_topic: Option<TopicName>) -> Result<Self> {
+        if let Some(registry) = &mut pipeline.payload.registry {
+            Arc::make_mut(registry).auto_register = false;
         }
-        let mut codecs = redrive_codec::build_all(&[config]).map_err(RunError::from)?;
+        let codecs = redrive_codec::build_all(std::slice::from_ref(&pipeline));
+        let codec = codecs.map_err(RunError::from)?.remove(0);
+        let recording = Recording::default();
+        let handler = build_with(
+            &pipeline,
+            &Handlers::new(),
+            codec.warnings(),
+            Some(recording.clone()),
+        );
+        let handler = handler.map_err(RunError::from)?;
         let runtime = Builder::new_current_thread().enable_all().build();
         Ok(Self {
             handler,
-            takes_batches,
+            takes_batches: pipeline.policy.batch.is_some(),
             recording,
-            codec: codecs.remove(0),
+            codec,
             runtime: runtime.context("cannot start the async runtime")?,
             calls: Vec::new(),
             real_topic,
@@ -95,6 +101,10 @@ impl Caller {
 
     pub(super) fn calls(&self) -> &[Call] {
         &self.calls
+    }
+
+    pub(super) const fn warnings(&self) -> &DataWarnings {
+        self.codec.warnings()
     }
 
     pub(super) const fn tenant(&self) -> &Tenant {

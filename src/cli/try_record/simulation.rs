@@ -26,7 +26,7 @@ use redrive_core::worker::event::{
 use redrive_core::worker::read::{CaseLoad, LoadedCases, RestoredTask, TaskRestore};
 use redrive_engine::{Disposition, Engine, EngineConfig, Input, Output};
 use redrive_ops::dlq::DlqError;
-use redrive_topology::config::PipelineConfig;
+use redrive_topology::model::Pipeline;
 
 /// A fixed seed gives the same backoff jitter, and so the same prediction, on every run.
 const SEED: u64 = 1;
@@ -82,7 +82,7 @@ pub(in crate::cli) struct Fate {
 
 /// Runs `attempt` with real calls, after simulating the failure of each attempt before it.
 pub(super) fn run(
-    config: &PipelineConfig,
+    pipeline: &Pipeline,
     input: &input::Input,
     attempt: u32,
     mut start: Timestamp,
@@ -90,7 +90,7 @@ pub(super) fn run(
 ) -> Result<Fate> {
     let mut policy = Policy {
         source: input.source.clone(),
-        ..config.pipeline.policy.clone()
+        ..pipeline.policy.clone()
     };
     // Without the guard's state, any version but the first would be held behind a gap.
     if let Guard::Contiguous(rules) = &mut policy.order.guard {

@@ -277,7 +277,6 @@ mod tests {
     use redrive_core::record::position::{Epoch, Origin, TierIndex};
     use redrive_core::state::Held;
     use redrive_core::time::Timestamp;
-    use redrive_topology::config::PipelineConfig;
     use redrive_topology::environment::Process;
     use redrive_topology::model::Topology;
 
@@ -294,8 +293,9 @@ mod tests {
 
     fn decoder_of(text: &str) -> Decoder {
         let topology = Topology::compile(text, "topology.toml", &Process).unwrap();
-        let config = PipelineConfig::of(&topology, &topology.pipelines[0]);
-        let codec = redrive_codec::build_all(&[config]).unwrap().remove(0);
+        let codec = redrive_codec::build_all(&topology.pipelines)
+            .unwrap()
+            .remove(0);
         Decoder::new(codec, &topology.pipelines[0].policy)
     }
 

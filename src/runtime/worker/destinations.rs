@@ -4,15 +4,12 @@ use redrive_codec::Codec;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::filter::{Filter, RecordView, TopicRecord, ValueView};
 use redrive_engine::Router;
-use redrive_topology::config::PipelineConfig;
-use redrive_topology::model::HandlerSpec;
+use redrive_topology::model::Pipeline;
 
 /// Returns the number of servers and the router, or `None` if all calls go to one server.
-pub(super) fn routing(config: &PipelineConfig, mut codec: Codec) -> Option<(usize, Router)> {
-    let HandlerSpec::Http(http) = &config.pipeline.handler else {
-        return None;
-    };
-    let routes = config.http.routes.iter();
+pub(super) fn routing(pipeline: &Pipeline, mut codec: Codec) -> Option<(usize, Router)> {
+    let http = pipeline.handler.http()?;
+    let routes = http.routes.iter();
     let routes = routes.map(|route| (route.when.clone(), &route.url));
     let mut servers = Vec::new();
     let mut rules = Vec::new();
@@ -102,10 +99,7 @@ mod tests {
         );
         let topology = Topology::compile(&text, "topology.toml", &Process).unwrap();
         let pipeline = &topology.pipelines[0];
-        routing(
-            &PipelineConfig::of(&topology, pipeline),
-            Codec::for_pipeline(pipeline, None).unwrap(),
-        )
+        routing(pipeline, Codec::for_pipeline(pipeline, None).unwrap())
     }
 
     #[test]

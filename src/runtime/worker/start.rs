@@ -38,7 +38,6 @@ use redrive_kafka::task_reader::expiry_scanner::ExpiryScanner;
 use redrive_kafka::task_reader::held_reader::HeldReader;
 use redrive_kafka::transaction::{Transactor, TransactorSettings};
 use redrive_telemetry::span::Tracer;
-use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{HandlerSpec, Start};
 
 /// Everything that a worker is created from.
@@ -54,7 +53,6 @@ pub(crate) struct WorkerSetup {
     /// For jitter and hashing.
     pub(crate) seed: u64,
     pub(crate) handler: AnyHandler,
-    pub(crate) config: PipelineConfig,
     pub(crate) codec: Codec,
     /// Present if spans are exported.
     pub(crate) tracer: Option<Arc<Tracer>>,
@@ -109,7 +107,6 @@ impl WorkerLoop {
         let copier_bytes = setup.memory.copier();
         let copier = CopierThread::start(
             &settings,
-            &setup.config.topic_config,
             Arc::clone(reporter.telemetry()),
             copier_bytes,
             result_sink(),
@@ -123,14 +120,14 @@ impl WorkerLoop {
             prefetch(source_bytes),
             wake(),
         )?;
-        if setup.config.tenants.is_some() {
+        if pipeline.tenants.is_some() {
             reporter.expect_tenants();
         }
-        reporter.watch_data(setup.config.data_warnings.clone());
+        reporter.watch_data(codec.warnings().clone());
         reporter.started(&settings.transactional_id);
         let mut engine_config = EngineConfig::new(Arc::new(pipeline.policy.clone()));
         engine_config.reports_records = setup.observer.is_some();
-        let routing = super::destinations::routing(&setup.config, codec.clone());
+        let routing = super::destinations::routing(pipeline, codec.clone());
         Ok(Some(Self {
             engine: Engine::new(engine_config, routing, setup.writer, setup.seed),
             inputs: VecDeque::new(),

@@ -30,7 +30,7 @@ fn released_deferred_records_are_restored_with_their_tenants_and_keys() {
     let (_, metadata) = RELEASED.commit(OFFSETS, "shop-customers");
     let summary = DeferredSummary::read(&metadata).unwrap();
     assert_eq!((summary.count, summary.first), (3, Offset(510)));
-    let source = SourceId::new(&RELEASED.config("customers").pipeline.source, None);
+    let source = SourceId::new(&RELEASED.pipeline("customers").source, None);
     let restored = RELEASED.deferrals(0).restore(source, Some(summary));
     assert_eq!(restored.lost, 0);
 
@@ -48,7 +48,7 @@ fn released_deferred_records_are_restored_with_their_tenants_and_keys() {
 
 #[test]
 fn a_released_pause_of_a_tenant_is_read_from_the_control_and_state_topics() {
-    let source = SourceId::new(&RELEASED.config("customers").pipeline.source, None);
+    let source = SourceId::new(&RELEASED.pipeline("customers").source, None);
     for partition in [0, 1] {
         let paused = RELEASED.deferrals(partition).restore(source, None).paused;
         assert_eq!(Vec::from_iter(paused.iter().map(Tenant::as_str)), ["acme"]);

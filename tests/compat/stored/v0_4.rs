@@ -48,7 +48,7 @@ fn state_entry(record: &Stored) -> StateEntry<'_> {
 
 /// Reads the record with this value from the pipeline's source or input topic, as its task does.
 fn consumed(pipeline: &str, value: &str) -> Envelope {
-    let pipeline = RELEASED.config(pipeline).pipeline;
+    let pipeline = RELEASED.pipeline(pipeline);
     let record = with_value(pipeline.source.as_str(), value);
     let position = Origin {
         topic: pipeline.source,
@@ -63,7 +63,7 @@ fn consumed(pipeline: &str, value: &str) -> Envelope {
 
 #[test]
 fn released_copies_keep_their_origins_and_their_input_partitions() {
-    let sources = RELEASED.config("tables").pipeline.policy.sources.unwrap();
+    let sources = RELEASED.pipeline("tables").policy.sources.unwrap();
     for (value, origin) in [
         ("fail first", "shop-legacy/0/0"),
         ("accept held", "shop-legacy/0/1"),
@@ -98,7 +98,7 @@ fn released_copier_marks_are_read_and_match_the_same_list() {
         assert!(mark.topic.is_some());
     }
     for name in ["tables", "billing"] {
-        let pipeline = RELEASED.config(name).pipeline;
+        let pipeline = RELEASED.pipeline(name);
         let (_, mark) = RELEASED.commit(COPIER_OFFSETS, pipeline.source.as_str());
         let sources = pipeline.policy.sources.unwrap();
         assert_eq!(
@@ -264,7 +264,7 @@ fn released_content_ids_are_derived_from_the_same_records() {
     for (pipeline, value) in [("tables", "fail first"), ("customers", "fail key acme")] {
         let released = event_id(&with_value(&format!("shop.{pipeline}.retry.1h"), value));
         assert!(released.starts_with(b"c1-"));
-        let policy = RELEASED.config(pipeline).pipeline.policy;
+        let policy = RELEASED.pipeline(pipeline).policy;
         assert_eq!(
             policy.default_id.of(&consumed(pipeline, value)),
             Some(released)

@@ -187,7 +187,7 @@ fn a_released_mark_shows_retries_from_before_an_order_setting() {
 
 #[test]
 fn a_released_replay_that_ignores_the_expiry_does_not_expire() {
-    let policy = RELEASED.config("offers").pipeline.policy;
+    let policy = RELEASED.pipeline("offers").policy;
     let is_expired = |stored: &Stored| {
         let replay = read_replay_record(&decode::record(stored), &policy).unwrap();
         let now = Timestamp::from_millis(stored.timestamp);

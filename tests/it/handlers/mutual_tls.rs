@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex};
 use redrive_core::failure::outcome::{Cause, Outcome};
 use redrive_handler::http::probe::probe;
 use redrive_handler::{Handlers, build_with};
-use redrive_topology::config::PipelineConfig;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{ClientCertificate, ClientLogin, Topology};
 use rustls::pki_types::pem::PemObject;
@@ -121,11 +120,7 @@ fn the_key_of_another_certificate_is_refused_at_startup() {
     );
     let topology = Topology::compile(&text, "t.toml", &Process).unwrap();
     let pipeline = &topology.pipelines[0];
-    let built = build_with(
-        &PipelineConfig::of(&topology, pipeline),
-        &Handlers::new(),
-        None,
-    );
+    let built = build_with(pipeline, &Handlers::new(), &Default::default(), None);
     let error = built.unwrap_err().to_string();
     assert!(
         error.contains("client-2.key`: it is not the key of `"),

@@ -16,13 +16,13 @@ use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::position::{Epoch, Lane, TopicName};
 use redrive_core::record::{Header, HeaderName};
 use redrive_core::time::Timestamp;
+use redrive_core::worker::data_warning::DataWarnings;
 use redrive_core::worker::event::first_call;
 use redrive_handler::{AnyHandler, BuildHandlerError, Handlers, build_with};
-use redrive_topology::config::PipelineConfig;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{
-    Cleanup, Format, HandlerSpec, HttpHandler, HttpProtocol, Membership, OwnTopic, Pipeline, Start,
-    TopicSettings, Topology, Workers,
+    Cleanup, CloudEvents, HandlerSpec, HttpHandler, HttpProtocol, Membership, OutputHeaders,
+    OwnTopic, Pipeline, Start, TopicSettings, Topology, Workers,
 };
 
 /// Longer than any test takes, so that a test that waits for it fails.
@@ -34,14 +34,16 @@ pub(crate) fn pipeline(handler: HandlerSpec) -> Pipeline {
         cleanup: Cleanup::Compact,
     };
     Pipeline {
+        app: "shop".to_owned(),
         name: "payments".into(),
         group: "shop.payments".into(),
         source: TopicName::new("payments.in"),
         start: Start::Earliest,
         output: Some(TopicName::new("payments.applied")),
         outputs: BTreeMap::new(),
-        decode: Format::Bytes,
         payload: Default::default(),
+        filter: None,
+        tenants: None,
         handler,
         policy: policy(),
         tiers: Vec::new(),
@@ -53,14 +55,12 @@ pub(crate) fn pipeline(handler: HandlerSpec) -> Pipeline {
         control: topic("shop.payments.control"),
         cases: topic("shop.payments.cases"),
         replay: topic("shop.payments.replay"),
-        topics: TopicSettings {
-            replication: None,
-            min_isr: None,
-        },
+        topics: TopicSettings::default(),
         workers: Workers {
             threads: 1,
             session_timeout: LONG,
             membership: Membership::Dynamic,
+            static_needs_name: false,
         },
     }
 }
@@ -121,6 +121,15 @@ pub(crate) fn http(url: &str) -> HttpHandler {
         trace_context: true,
         code: None,
         verify: None,
+        accepted: None,
+        cloudevents: CloudEvents::Forward,
+        output_headers: OutputHeaders::DescribeResponse,
+        max_connection_age: Some(LONG),
+        max_response_size: None,
+        routes: Vec::new(),
+        body_part: None,
+        login: Default::default(),
+        signing_secrets: Vec::new(),
     }
 }
 
@@ -145,24 +154,14 @@ pub(crate) fn declared(url: &str, keys: &str) -> AnyHandler {
     );
     let topology =
         Topology::compile(&text, "t.toml", &Process).unwrap_or_else(|told| panic!("{told}"));
-    let pipeline = &topology.pipelines[0];
-    build_with(
-        &PipelineConfig::of(&topology, pipeline),
-        &Handlers::new(),
-        None,
-    )
-    .unwrap()
+    built(&topology.pipelines[0])
 }
 
 pub(crate) fn build(
     pipeline: &Pipeline,
     handlers: &Handlers,
 ) -> Result<AnyHandler, BuildHandlerError> {
-    build_with(
-        &PipelineConfig::with_defaults("shop", pipeline),
-        handlers,
-        None,
-    )
+    build_with(pipeline, handlers, &DataWarnings::default(), None)
 }
 
 pub(crate) fn built(pipeline: &Pipeline) -> AnyHandler {

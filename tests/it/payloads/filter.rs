@@ -55,7 +55,7 @@ fn a_record_that_its_headers_exclude_is_not_decoded_and_another_invalid_one_is_n
 fn warnings_of_excluded(keys: &str, registry: &Stub, record: Record) -> String {
     let mut lab = Lab::of_worker(keys, registry);
     assert!(is_filtered(&mut lab, record), "{keys}");
-    let warnings = lab.warnings.take().into_iter();
+    let warnings = lab.codec.warnings().take().into_iter();
     warnings.map(|warning| warning.message).collect()
 }
 

@@ -52,7 +52,6 @@ fn concurrent_lookups_share_one_request_and_the_schema_is_cached() {
     registry.fails(Fault::Status(503));
     let first = Lab::new(AVRO, &[&registry.url], "");
     let like = |_| Lab {
-        warnings: Default::default(),
         codec: first.codec.clone(),
         records: vec![record(framed(7, &[])); 100],
         awaited: Default::default(),

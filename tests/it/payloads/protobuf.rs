@@ -130,7 +130,7 @@ fn a_repeated_id_of_zero_gives_a_warning() {
         let mut record = record(framed(7, value));
         record.offset.0 = offset;
         lab.read(record).unwrap();
-        let warnings = lab.warnings.take();
+        let warnings = lab.codec.warnings().take();
         let found = warnings
             .iter()
             .any(|warning| warning.message.contains("the id 0"));

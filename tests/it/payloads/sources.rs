@@ -10,7 +10,6 @@ use redrive_core::record::headers::Packer;
 use redrive_core::record::headers::input::{Copied, POSITION, without_position};
 use redrive_core::record::position::Origin;
 use redrive_core::record::{Header, Record};
-use redrive_topology::config::PipelineConfig;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 use serde_json::json;
@@ -27,12 +26,11 @@ fn lab_with_sources(keys: &str, registry: &Stub) -> Lab {
     );
     let topology =
         Topology::compile(&text, "f", &Process).unwrap_or_else(|errors| panic!("{errors}"));
-    let mut configs = PipelineConfig::all(&topology);
+    let mut pipelines = topology.pipelines;
     let sources = Sources::new(TopicList::default(), "");
-    configs[0].pipeline.policy.sources = Some(sources.into());
+    pipelines[0].policy.sources = Some(sources.into());
     Lab {
-        warnings: Default::default(),
-        codec: build_all(&configs).unwrap().remove(0),
+        codec: build_all(&pipelines).unwrap().remove(0),
         records: Vec::new(),
         awaited: Awaited::default(),
     }

@@ -5,7 +5,6 @@ use redrive_core::config::tenant::Tenant;
 use redrive_core::record::position::Lane;
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_telemetry::tenant_check::TenantCheck;
-use redrive_topology::config::PipelineConfig;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 
@@ -25,8 +24,7 @@ fn tenant(keys: &str, mut record: Record) -> String {
         registry.url
     );
     let topology = Topology::compile(&text, "f", &Process).unwrap_or_else(|told| panic!("{told}"));
-    let config = PipelineConfig::of(&topology, &topology.pipelines[0]);
-    let mut codec = build_all(&[config]).unwrap().remove(0);
+    let mut codec = build_all(&topology.pipelines).unwrap().remove(0);
     let mut awaited = Awaited::default();
     record.headers.push(header("redrive-tenant", "forged"));
     let copy = record.clone();
@@ -47,20 +45,19 @@ fn with_mask(key: &str, cards: &[&str]) -> (bool, Vec<&'static str>) {
          handler.passthrough = {{}}\nretry.tiers = []\ndead-letter.mask = ['card']\n{key}"
     );
     let topology = Topology::compile(&text, "f", &Process).unwrap_or_else(|told| panic!("{told}"));
-    let config = PipelineConfig::of(&topology, &topology.pipelines[0]);
-    let mut codec = build_all(std::slice::from_ref(&config)).unwrap().remove(0);
+    let mut codec = build_all(&topology.pipelines).unwrap().remove(0);
     let with_card = |card: &&str| Record {
         headers: vec![header("shop", "acme")],
         ..record(format!(r#"{{"card":"{card}"}}"#).into_bytes())
     };
     let mut records: Vec<Record> = cards.iter().map(with_card).collect();
     codec.decode_lane(Lane::Source, &mut records, &mut Awaited::default());
-    let kinds = config
-        .data_warnings
+    let kinds = codec
+        .warnings()
         .take()
         .into_iter()
         .map(|warning| warning.kind);
-    let limits = config.pipeline.policy.tenants.as_ref().unwrap();
+    let limits = topology.pipelines[0].policy.tenants.as_ref().unwrap();
     (limits.are_names_masked, kinds.collect())
 }
 

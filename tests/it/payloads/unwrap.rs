@@ -648,9 +648,9 @@ fn pipelines_inherit_and_override_the_start_and_the_formats() {
         let pipeline = &topology.pipelines[at];
         (
             pipeline.start.clone(),
-            pipeline.decode,
+            pipeline.payload.decode,
             pipeline.payload.decode_key,
-            redrive_topology::config::PipelineConfig::of(&topology, pipeline).unwrap,
+            pipeline.payload.unwrap,
         )
     });
     assert_eq!(

@@ -55,7 +55,7 @@ static TOPOLOGY: LazyLock<Topology> = LazyLock::new(|| {
 pub(crate) fn parse(input: &[u8]) -> Result<(), String> {
     let mut result = Ok(());
     for pipeline in &TOPOLOGY.pipelines {
-        let mut codec = Codec::for_commands(&TOPOLOGY, pipeline).unwrap();
+        let mut codec = Codec::for_commands(pipeline).unwrap();
         let value = Delivery::builder().value(input.to_vec());
         let key = Delivery::builder().key(input.to_vec());
         let delete = Delivery::builder()

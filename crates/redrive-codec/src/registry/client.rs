@@ -18,7 +18,7 @@ use crate::frame::SchemaName;
 use crate::schema::{CompiledSchema, LARGEST, ReferencedSchema, SchemaKind};
 use redrive_auth::http_client_builder;
 use redrive_auth::tls::Trust;
-use redrive_topology::model::{Format, OutputSchema, RegistryOptions, SchemaRegistry};
+use redrive_topology::model::{Format, OutputSchema, SchemaRegistry};
 
 /// The characters escaped in a subject name. The library escapes only `/`.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
@@ -47,18 +47,15 @@ pub(super) struct RegistryClient {
 }
 
 impl RegistryClient {
-    pub(super) fn new(
-        settings: &SchemaRegistry,
-        options: &RegistryOptions,
-    ) -> Result<Self, String> {
-        let login = Login::new(settings, options)?;
+    pub(super) fn new(settings: &SchemaRegistry) -> Result<Self, String> {
+        let login = Login::new(settings)?;
         let endpoints = settings.urls.iter().map(|url| {
             let trust = if url.starts_with("http:") {
                 Trust::Nobody
             } else {
                 Trust::System(settings.ca_file.as_deref())
             };
-            let http = http_client_builder(trust, &options.login)?;
+            let http = http_client_builder(trust, &settings.login)?;
             Endpoint::new(url, http, login.clone(), settings.timeout)
         });
         Ok(Self {

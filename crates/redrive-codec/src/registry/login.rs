@@ -13,7 +13,7 @@ use reqwest_middleware::{Middleware, Next};
 use tokio::time::Instant;
 
 use redrive_auth::{AccessTokens, CallId, Rejection, read_secret};
-use redrive_topology::model::{Auth, RegistryOptions, SchemaRegistry};
+use redrive_topology::model::{Auth, SchemaRegistry};
 
 /// Clones share their access token.
 #[derive(Clone)]
@@ -29,19 +29,16 @@ pub(super) struct Login {
 pub(super) struct LoginError(String);
 
 impl Login {
-    pub(super) fn new(
-        settings: &SchemaRegistry,
-        options: &RegistryOptions,
-    ) -> Result<Self, String> {
+    pub(super) fn new(settings: &SchemaRegistry) -> Result<Self, String> {
         let mut headers = HeaderMap::new();
-        for (name, text) in &options.headers {
+        for (name, text) in &settings.headers {
             let name = HeaderName::try_from(name).map_err(|error| error.to_string())?;
             headers.append(name, sensitive(&text.plain)?);
         }
         Ok(Self {
             headers,
             auth: settings.auth.clone(),
-            tokens: AccessTokens::new(&options.login, settings.ca_file.as_deref())?.map(Arc::new),
+            tokens: AccessTokens::new(&settings.login, settings.ca_file.as_deref())?.map(Arc::new),
         })
     }
 }

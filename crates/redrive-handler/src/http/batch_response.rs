@@ -22,7 +22,7 @@ use redrive_core::failure::outcome::{ENCODE_FAILED, Failure, NO_RESULT, Outcome}
 use redrive_core::record::class::Class;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::text::invisible::without_bom;
-use redrive_topology::model::{HandlerSpec, HttpOptions, OutputHeaders, Pipeline};
+use redrive_topology::model::{HandlerSpec, HttpHandler, OutputHeaders, Pipeline};
 
 #[derive(Deserialize)]
 struct Results<'a> {
@@ -75,7 +75,7 @@ pub fn read_batch_response(pipeline: &Pipeline, body: &[u8], ids: &[&str]) -> Ve
         code,
         OutputMode::Written,
         OutputHeaders::DescribeResponse,
-        HttpOptions::MAX_RESPONSE_SIZE,
+        HttpHandler::MAX_RESPONSE_SIZE,
     );
     let batch_response = FullResponse {
         status: StatusCode::OK,

@@ -17,7 +17,7 @@ use crate::http::http1::Http1;
 use crate::http::http2::Http2;
 use crate::http::proxy::ProxyHop;
 use redrive_auth::tls::{self, TlsError, Trust};
-use redrive_topology::model::{ClientLogin, HttpHandler, HttpOptions, HttpProtocol};
+use redrive_topology::model::{ClientLogin, HttpHandler, HttpProtocol};
 
 /// The idle timeout. It is shorter than the server's, because a request on a closing connection has
 /// an unknown outcome. Common servers close after 2 s (gunicorn), 5 s (Node, uvicorn) or more.
@@ -37,7 +37,6 @@ pub(super) type HttpRequest = hyper::Request<Full<Bytes>>;
 /// Creates a client for calls to `url` with the given call timeout.
 pub(super) fn new(
     spec: &HttpHandler,
-    options: &HttpOptions,
     url: &Url,
     timeout: Duration,
 ) -> Result<EndpointClient, BuildHandlerError> {
@@ -46,11 +45,11 @@ pub(super) fn new(
     let connector = connector(
         url,
         spec.ca_file.as_deref(),
-        &options.login,
+        &spec.login,
         spec.protocol,
         timeout / 2,
     )?;
-    let max_age = options.max_connection_age;
+    let max_age = spec.max_connection_age;
     Ok(match spec.protocol {
         HttpProtocol::Http1 => EndpointClient::Http1(Box::new(Http1::new(connector, max_age))),
         HttpProtocol::Http2 => EndpointClient::Http2(Box::new(Http2::new(
@@ -65,16 +64,15 @@ pub(super) fn new(
 /// An HTTP/1.1 client for another server than the handler's, without its certificate.
 pub(super) fn anonymous(
     spec: &HttpHandler,
-    options: &HttpOptions,
     url: &Url,
 ) -> Result<EndpointClient, BuildHandlerError> {
     let login = ClientLogin {
-        proxy: options.login.proxy.clone(),
+        proxy: spec.login.proxy.clone(),
         ..ClientLogin::default()
     };
     let ca_file = spec.ca_file.as_deref();
     let connector = connector(url, ca_file, &login, HttpProtocol::Http1, spec.timeout / 2)?;
-    let client = Http1::new(connector, options.max_connection_age);
+    let client = Http1::new(connector, spec.max_connection_age);
     Ok(EndpointClient::Http1(Box::new(client)))
 }
 

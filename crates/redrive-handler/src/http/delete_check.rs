@@ -10,8 +10,7 @@ use crate::http::routes::takes;
 use redrive_core::record::filter::{Filter, RecordPart, RecordView, TopicRecord, ValueView, parts};
 use redrive_core::record::{Header, cdc};
 use redrive_core::worker::data_warning::{DataWarningKind, DataWarnings, Name, of_table};
-use redrive_topology::config::PipelineConfig;
-use redrive_topology::model::{Placeholder, Route, Unwrap};
+use redrive_topology::model::{Pipeline, Placeholder, Route, Unwrap};
 
 #[derive(Debug)]
 pub(super) struct DeleteCheck {
@@ -33,8 +32,8 @@ struct Candidate {
 }
 
 impl DeleteCheck {
-    pub(super) fn new(config: &PipelineConfig) -> Self {
-        let routes = &config.http.routes;
+    pub(super) fn new(pipeline: &Pipeline, warnings: &DataWarnings) -> Self {
+        let routes = pipeline.handler.routes();
         let mut candidates = Vec::new();
         let mut in_conditions = BTreeSet::new();
         let selected_by = |filter: &Option<Filter>| {
@@ -42,7 +41,7 @@ impl DeleteCheck {
             let outside_row = all.filter(|part| !matches!(part, RecordPart::Field(_)));
             outside_row.flat_map(field_names).collect::<Vec<_>>()
         };
-        in_conditions.extend(selected_by(&config.filter));
+        in_conditions.extend(selected_by(&pipeline.filter));
         for (index, route) in routes.iter().enumerate() {
             in_conditions.extend(selected_by(&route.when));
             let mut in_url = BTreeSet::new();
@@ -67,10 +66,10 @@ impl DeleteCheck {
         let has_conditions = routes.iter().any(|route| route.when.is_some());
         candidates.retain(|candidate| candidate.is_delete_method || has_conditions);
         Self {
-            routes: routes.clone(),
+            routes: routes.to_vec(),
             candidates,
-            unwrap: config.unwrap,
-            warnings: config.data_warnings.clone(),
+            unwrap: pipeline.payload.unwrap,
+            warnings: warnings.clone(),
         }
     }
 

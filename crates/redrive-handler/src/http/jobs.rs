@@ -23,7 +23,7 @@ use redrive_core::record::class::ReasonName;
 use redrive_core::record::headers::job::JobLocation;
 use redrive_core::retry::job::{JOB_ABANDONED, JOB_LOCATION, JOB_STATE, JobStatus, unknown_state};
 use redrive_core::worker::data_warning::{DataWarningKind, Name};
-use redrive_topology::model::{Accepted, HttpHandler, HttpOptions, PollMeaning, VerifyMethod};
+use redrive_topology::model::{Accepted, HttpHandler, PollMeaning, VerifyMethod};
 
 mod location;
 mod state;
@@ -68,14 +68,11 @@ enum Server<'a> {
 }
 
 impl Jobs {
-    pub(super) fn new(
-        spec: Accepted,
-        (handler, options): (&HttpHandler, &HttpOptions),
-        url: &Url,
-    ) -> Result<Self, BuildHandlerError> {
+    pub(super) fn new(handler: &HttpHandler, url: &Url) -> Result<Self, BuildHandlerError> {
+        let spec = handler.accepted.clone().unwrap_or_default();
         let connect = |origin: &String| {
             let (url, _) = request::url(origin)?;
-            Ok((url.origin(), client::anonymous(handler, options, &url)?))
+            Ok((url.origin(), client::anonymous(handler, &url)?))
         };
         Ok(Self {
             locator: Locator::new(&spec.poll, url)?,

@@ -79,12 +79,7 @@ pub(super) struct RequestTemplate {
 
 impl RequestTemplate {
     /// Checks the URL and every header that the topology names.
-    pub(super) fn new(
-        app: &str,
-        pipeline: &Pipeline,
-        spec: &HttpHandler,
-        cloudevents: CloudEvents,
-    ) -> Result<Self, BuildHandlerError> {
+    pub(super) fn new(pipeline: &Pipeline, spec: &HttpHandler) -> Result<Self, BuildHandlerError> {
         let mut headers = HeaderMap::new();
         for (name, text) in &spec.headers {
             let key = match name.eq_ignore_ascii_case("host") {
@@ -122,7 +117,7 @@ impl RequestTemplate {
                 forward.push(key);
             }
         }
-        let event_source = value::text(&format!("/{app}/{}", pipeline.name).into());
+        let event_source = value::text(&format!("/{}/{}", pipeline.app, pipeline.name).into());
         let event_type = pipeline
             .policy
             .sources
@@ -134,10 +129,10 @@ impl RequestTemplate {
             uri,
             headers,
             usual_headers: HeaderMap::new(),
-            decodes_json: pipeline.decode == Format::Json,
+            decodes_json: pipeline.payload.decode == Format::Json,
             event_source,
             event_type,
-            cloudevents,
+            cloudevents: spec.cloudevents,
             forward,
             forward_prefixes,
             trace_context: spec.trace_context,

@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 use crate::BuildHandlerError;
 use crate::http::client::{HttpRequest, body_of};
 use redrive_auth::{Reloaded, read_secret};
-use redrive_topology::model::{HttpOptions, Token};
+use redrive_topology::model::{HttpHandler, Token};
 
 /// Adds one signature for each secret, so that a handler can change to a new one at any time.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ impl Signer {
         let keys = Reloaded::new("signing-secrets", move || {
             let mut keys = Vec::new();
             for secret in &secrets {
-                for key in HttpOptions::signing_keys(&read_secret(secret)?)? {
+                for key in HttpHandler::signing_keys(&read_secret(secret)?)? {
                     keys.push(Hmac::new_from_slice(&key).map_err(|error| error.to_string())?);
                 }
             }

@@ -11,7 +11,7 @@ use crate::{BuildHandlerError, Delivery};
 use redrive_core::failure::outcome::{Cause, Failure, VerifyResult};
 use redrive_core::failure::rule::{Rule, Stage};
 use redrive_core::record::class::{Class, ReasonName};
-use redrive_topology::model::{HttpHandler, HttpOptions, Verify, VerifyStatus};
+use redrive_topology::model::{HttpHandler, Verify, VerifyStatus};
 
 /// The operation id cannot be put into the URL.
 const UNVERIFIABLE: ReasonName = ReasonName::from_static("unverifiable-id");
@@ -25,14 +25,10 @@ pub(super) struct Verifier {
 }
 
 impl Verifier {
-    pub(super) fn new(
-        handler: &HttpHandler,
-        options: &HttpOptions,
-        spec: &Verify,
-    ) -> Result<Self, BuildHandlerError> {
+    pub(super) fn new(handler: &HttpHandler, spec: &Verify) -> Result<Self, BuildHandlerError> {
         let url = OperationUrl::new(&spec.url)?;
         Ok(Self {
-            client: client::new(handler, options, url.server(), spec.timeout)?,
+            client: client::new(handler, url.server(), spec.timeout)?,
             spec: spec.clone(),
             url,
         })

@@ -20,7 +20,7 @@ use crate::restore::stored_topology::{Hashes, StoredTopology};
 use redrive_core::record::position::{Offset, Partition, TopicId, TopicName};
 use redrive_core::state::last_commit::LaneCommits;
 use redrive_core::state::write_log::WriteLog;
-use redrive_topology::model::{Kafka, Pipeline, Unwrap};
+use redrive_topology::model::{Kafka, Pipeline};
 
 /// The transaction has a write for every key of a guard. This is a third of the brokers' default
 /// maximum.
@@ -105,8 +105,8 @@ impl<'a> FailoverClient<'a> {
     }
 
     /// Whether an offset was committed under a topology with other idempotency keys.
-    pub fn has_other_ids(&self, metadata: &str, unwrap: Option<Unwrap>) -> bool {
-        let now = StoredTopology::of(self.pipeline, unwrap).hashes;
+    pub fn has_other_ids(&self, metadata: &str) -> bool {
+        let now = StoredTopology::of(self.pipeline).hashes;
         Hashes::read(metadata).is_some_and(|then| then.ids != now.ids)
     }
 

@@ -155,7 +155,7 @@ impl OffsetFetcher {
             session: SessionClient::of(kafka, pipeline)?,
             logs,
             peek_clients: PeekClients::default(),
-            uncounted: UncountedDeferrals::of(topology, pipeline),
+            uncounted: UncountedDeferrals::of(pipeline),
             kafka: kafka.clone(),
             pipeline: pipeline.clone(),
             leaders: BTreeMap::new(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::admin::plan::{MAX_MESSAGE_BYTES, NewTopicSpec};
 use crate::admin::topic_spec::{ROOM_FOR_HEADERS, SMALL_RECORD, Shape};
-use redrive_topology::model::{Cleanup, Override, TopicOverrides, TopicSettings};
+use redrive_topology::model::{Cleanup, Override, OwnTopic, TopicOverrides, TopicSettings};
 
 pub(super) const RETENTION_MS: &str = "retention.ms";
 pub(super) const RETENTION_BYTES: &str = "retention.bytes";
@@ -25,11 +25,27 @@ const HIGHEST_MAX_MESSAGE_BYTES: usize = (1 << 31) - 1;
 pub(super) struct OwnSpec {
     pub(super) shape: Shape,
     pub(super) cleanup: Cleanup,
-    pub(super) settings: TopicSettings,
+    pub(super) replication: Option<u16>,
+    pub(super) min_isr: Option<u16>,
     pub(super) overrides: TopicOverrides,
 }
 
 impl OwnSpec {
+    pub(super) fn new(
+        topic: &OwnTopic,
+        role: &str,
+        shape: Shape,
+        settings: &TopicSettings,
+    ) -> Self {
+        Self {
+            shape,
+            cleanup: topic.cleanup,
+            replication: settings.replication,
+            min_isr: settings.min_isr,
+            overrides: settings.config.of(role),
+        }
+    }
+
     /// Returns the topic to create. `source_limit` is the source's `max.message.bytes`.
     pub(super) fn new_topic(&self, partitions: usize, source_limit: usize) -> NewTopicSpec {
         let mut config = BTreeMap::from([(TIMESTAMP_TYPE, self.timestamp_type().to_owned())]);
@@ -56,7 +72,7 @@ impl OwnSpec {
             config.insert("min.cleanable.dirty.ratio", "0.2".to_owned());
             config.insert("delete.retention.ms", TOMBSTONE_RETENTION_MS.to_string());
         }
-        if let Some(min_isr) = self.settings.min_isr {
+        if let Some(min_isr) = self.min_isr {
             config.insert("min.insync.replicas", min_isr.to_string());
         }
         for (name, value) in &self.overrides {
@@ -68,7 +84,7 @@ impl OwnSpec {
         let config = config.into_iter();
         NewTopicSpec {
             partitions,
-            replication: self.settings.replication,
+            replication: self.replication,
             config: config
                 .map(|(name, value)| (name.to_owned(), value))
                 .collect(),

@@ -3,7 +3,6 @@
 use crate::admin::drained::Drained;
 use crate::admin::own_topic::OwnSpec;
 use redrive_core::record::position::TopicName;
-use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{OwnTopic, Pipeline, Topology};
 
 /// Allowance for redrive's headers (at most 4 KiB) and Kafka's overhead on top of a source record.
@@ -73,18 +72,13 @@ pub(super) fn topics(topology: &Topology, drained: &Drained) -> Vec<TopicSpec> {
             topic: topic.name.clone(),
             pipeline: String::new(),
             role: role.to_owned(),
-            kind: TopicKind::Own(OwnSpec {
-                shape,
-                cleanup: topic.cleanup,
-                settings: first.topics,
-                overrides: PipelineConfig::of(topology, first).topic_config.of(role),
-            }),
+            kind: TopicKind::Own(OwnSpec::new(topic, role, shape, &first.topics)),
         })
     });
     topology
         .pipelines
         .iter()
-        .flat_map(|pipeline| of_pipeline(topology, pipeline, drained))
+        .flat_map(|pipeline| of_pipeline(pipeline, drained))
         .chain(shared)
         .collect()
 }
@@ -102,8 +96,7 @@ pub(crate) fn outputs(pipeline: &Pipeline) -> impl Iterator<Item = &TopicName> {
     named.chain(pipeline.policy.order.stale_output())
 }
 
-fn of_pipeline(topology: &Topology, pipeline: &Pipeline, drained: &Drained) -> Vec<TopicSpec> {
-    let config = PipelineConfig::of(topology, pipeline).topic_config;
+fn of_pipeline(pipeline: &Pipeline, drained: &Drained) -> Vec<TopicSpec> {
     let wanted = |topic: &TopicName, role: &str, kind| TopicSpec {
         topic: topic.clone(),
         pipeline: pipeline.name.clone(),
@@ -111,13 +104,13 @@ fn of_pipeline(topology: &Topology, pipeline: &Pipeline, drained: &Drained) -> V
         kind,
     };
     let own = |topic: &OwnTopic, role: &str, shape: fn(TopicName) -> Shape| {
-        let kind = TopicKind::Own(OwnSpec {
-            shape: shape(pipeline.source.clone()),
-            cleanup: topic.cleanup,
-            settings: pipeline.topics,
-            overrides: config.of(role),
-        });
-        wanted(&topic.name, role, kind)
+        let spec = OwnSpec::new(
+            topic,
+            role,
+            shape(pipeline.source.clone()),
+            &pipeline.topics,
+        );
+        wanted(&topic.name, role, TopicKind::Own(spec))
     };
     let role = pipeline
         .policy

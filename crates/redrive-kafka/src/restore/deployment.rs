@@ -24,7 +24,6 @@ use redrive_core::record::position::{Lane, Partition};
 use redrive_core::state::guard::KeyHasher;
 use redrive_core::state::repartition::Placed;
 use redrive_core::state::{OrderStart, Setting, note_history};
-use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{Pipeline, Topology};
 
 mod leftovers;
@@ -105,7 +104,7 @@ impl Findings {
         let comparison = Comparison {
             kafka,
             pipeline,
-            topology: &StoredTopology::of(pipeline, PipelineConfig::of(topology, pipeline).unwrap),
+            topology: &StoredTopology::of(pipeline),
             client: &client.0,
             timeout: TIMEOUT,
         };

@@ -54,7 +54,8 @@ pub(crate) struct Hashes {
 pub(crate) struct Settings(BTreeMap<Setting, String>);
 
 impl StoredTopology {
-    pub fn of(pipeline: &Pipeline, unwrap: Option<Unwrap>) -> Self {
+    pub fn of(pipeline: &Pipeline) -> Self {
+        let unwrap = pipeline.payload.unwrap;
         let location = |source| location(source, unwrap);
         let policy = &pipeline.policy;
         let order = &pipeline.policy.order;
@@ -315,14 +316,14 @@ mod tests {
         let hashes = ids.map(|id| {
             let mut pipeline = fixture::pipeline("p");
             pipeline.policy.default_id = id;
-            StoredTopology::of(&pipeline, None).hashes.ids
+            StoredTopology::of(&pipeline).hashes.ids
         });
         assert_eq!(BTreeSet::from(hashes).len(), 3);
     }
 
     #[test]
     fn a_pipeline_without_state_stores_its_order_key_only_with_deferred_records() {
-        let stored = StoredTopology::of(&fixture::pipeline("p"), None);
+        let stored = StoredTopology::of(&fixture::pipeline("p"));
         let checkpoint = Bytes::from_static(b"\0\0\0\x01p\0\0\0\x06source");
         for (key, expected) in [
             (checkpoint, Setting::Group),
@@ -357,7 +358,7 @@ mod tests {
         let mut pipeline = fixture::pipeline("p");
         let id = DefaultId::Unique { scope };
         pipeline.policy.default_id = id;
-        let stored = StoredTopology::of(&pipeline, None);
+        let stored = StoredTopology::of(&pipeline);
         let metadata = stored.add_hashes("");
         assert_eq!(metadata, "1 topology=b68ff8e9.f559f8cb.84926548.0");
         let released = Hashes::read("1 topology=b68ff8e9.f559f8cb.84926548").unwrap();

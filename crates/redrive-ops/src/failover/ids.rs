@@ -17,7 +17,6 @@ use redrive_core::state::StateEntry;
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::failover::FailoverClient;
 use redrive_kafka::admin::plan::TopicPlan;
-use redrive_topology::config::PipelineConfig;
 
 /// The header that Amazon MSK Replicator adds to every record.
 pub(super) const MSK_HEADER: &str = "__mskmr";
@@ -169,12 +168,11 @@ fn changed_settings(
     topics: &TopicPlan,
 ) -> Option<&'static str> {
     let pipeline = &mirror.client.pipeline;
-    let unwrap = PipelineConfig::of(&mirror.client.topology, pipeline).unwrap;
     let mut committed = mirror
         .source()
         .iter()
         .filter_map(|log| mirror.committed(log.partition));
-    if committed.any(|(_, metadata)| group.has_other_ids(metadata, unwrap)) {
+    if committed.any(|(_, metadata)| group.has_other_ids(metadata)) {
         return Some(OTHER_IDENTITY);
     }
     let is_source = |topic: &str| topic == pipeline.source.as_str() || mirror.is_copied(topic);

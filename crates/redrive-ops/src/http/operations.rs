@@ -32,7 +32,7 @@ use crate::lag::tenants::Tenants;
 use redrive_core::record::replay::ReplayId;
 use redrive_kafka::operator::scan::Scan;
 use redrive_telemetry::event;
-use redrive_topology::model::{AdminListen, TokenHeaders, Topology};
+use redrive_topology::model::{AdminListen, Topology};
 
 mod api;
 mod auth;
@@ -179,11 +179,7 @@ impl fmt::Debug for Operations {
 }
 
 fn oidc_login(topology: &Topology) -> Result<Option<OidcLogin>, OpenError> {
-    let headers = TokenHeaders::of(topology);
-    let login = topology
-        .oidc
-        .as_ref()
-        .map(|spec| OidcLogin::new(spec, headers));
+    let login = topology.http.oidc.as_ref().map(OidcLogin::new);
     login.transpose().map_err(OpenError::Oidc)
 }
 

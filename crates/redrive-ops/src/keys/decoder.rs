@@ -14,18 +14,18 @@ use redrive_core::config::policy::OrderKey;
 use redrive_core::record::headers::name;
 use redrive_core::state::StateEntry;
 use redrive_kafka::operator::state_log::StateLog;
-use redrive_topology::model::{Format, Pipeline, Topology};
+use redrive_topology::model::{Format, Pipeline};
 
 /// Decodes order keys, if they are record keys with a format.
 pub(super) struct KeyDecoder(Option<Codec>);
 
 impl KeyDecoder {
-    pub(super) fn open(topology: &Topology, pipeline: &Pipeline) -> Result<Self, DlqError> {
+    pub(super) fn open(pipeline: &Pipeline) -> Result<Self, DlqError> {
         let has_format = pipeline.payload.decode_key != Format::Bytes
             && matches!(pipeline.policy.order.key, OrderKey::Record);
         Ok(Self(
             has_format
-                .then(|| Codec::for_commands(topology, pipeline))
+                .then(|| Codec::for_commands(pipeline))
                 .transpose()
                 .map_err(|error| DlqError::Input(error.to_string()))?,
         ))

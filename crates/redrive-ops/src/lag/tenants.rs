@@ -9,7 +9,7 @@ use crate::lag::heartbeat::PauseSummary;
 use redrive_core::config::tenant::{Tenant, TenantState, TenantStatus, top_tenants};
 use redrive_core::redact::{Redacted, Redaction, Redactor};
 use redrive_core::worker::status::Stats;
-use redrive_topology::config::PipelineConfig;
+use redrive_topology::model::Pipeline;
 
 /// Who may see the names of tenants. An earlier variant takes precedence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -26,11 +26,11 @@ pub enum NameVisibility {
 
 impl NameVisibility {
     /// `None` if the pipeline has no tenants.
-    pub fn of(config: &PipelineConfig) -> Option<Self> {
-        let (tenants, limits) = config
+    pub fn of(pipeline: &Pipeline) -> Option<Self> {
+        let (tenants, limits) = pipeline
             .tenants
             .as_ref()
-            .zip(config.pipeline.policy.tenants.as_ref())?;
+            .zip(pipeline.policy.tenants.as_ref())?;
         Some(match (limits.are_names_masked, tenants.exposes_names) {
             (true, _) => Self::Masked,
             (false, false) => Self::Private,

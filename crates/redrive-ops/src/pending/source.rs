@@ -16,7 +16,6 @@ use redrive_core::record::{Header, Record};
 use redrive_core::state::deferred::SOURCE_LANE;
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::progress::LaneProgress;
-use redrive_topology::config::PipelineConfig;
 
 /// The deferred source records of one tenant, or of all.
 pub(super) struct DeferredSource<'a> {
@@ -85,7 +84,6 @@ impl<'a> DeferredSource<'a> {
             range.to = last.map_or(range.to, Offset::next);
             left.insert(task, offsets);
         }
-        let config = PipelineConfig::of(&client.topology, &client.pipeline);
         let lane = TopicName::new(SOURCE_LANE);
         let mut versions = Versions::empty(client);
         let mut pass_on = |task, record: Record, kind| {
@@ -93,7 +91,7 @@ impl<'a> DeferredSource<'a> {
             if kind == PendingKind::Deferred {
                 // Filters and lists read the ids from the headers, as a retry has them.
                 let ([event, ..], operation) =
-                    versions.ids(&letter, &config.pipeline.policy.default_id);
+                    versions.ids(&letter, &client.pipeline.policy.default_id);
                 let operation = operation.unwrap_or_else(|| event.clone());
                 letter
                     .record

@@ -198,7 +198,8 @@ fn cannot_happen(
     (stage, cause): &SampleFailure,
 ) -> Option<&'static str> {
     let Some(cause) = cause else {
-        return (!pipeline.decodes()).then_some("add `decode = \"json\"`, or remove the rule");
+        return (!pipeline.payload.decodes())
+            .then_some("add `decode = \"json\"`, or remove the rule");
     };
     if *stage == Stage::Verify {
         let Some(verify) = pipeline.handler.verify() else {

@@ -7,7 +7,7 @@ use crate::field_source::any_pointer;
 use crate::handler::http::check_token;
 use crate::handler::routes::origin;
 use crate::handler::verify::placeholder_problem;
-use crate::model::{Accepted, HttpHandler, JobName, JobRule, Poll, PollUrl, Route};
+use crate::model::{Accepted, HttpHandler, JobName, JobRule, Poll, PollUrl};
 use crate::parser::{ParseResult, Parser};
 use crate::retry::Retry;
 use crate::section::{Field, Section};
@@ -20,23 +20,14 @@ use redrive_core::config::options::CommitOrder;
 use redrive_core::config::policy::{Guard, OrderPolicy, Policy};
 use redrive_core::record::pointer::Pointer;
 
-/// The settings of a pipeline that its jobs depend on.
-pub(crate) struct JobContext<'a> {
-    pub(crate) handler: &'a HttpHandler,
-    pub(crate) routes: &'a [Route],
-    pub(crate) order: &'a OrderPolicy,
-    pub(crate) retry: &'a Retry,
-}
-
 /// Returns `None` if a 202 is a success. Otherwise also sets the limit.
 pub(crate) fn read(
     parser: &Parser<'_>,
-    pipeline: &Section<'_>,
-    context: &JobContext<'_>,
+    http: &Section<'_>,
+    handler: &HttpHandler,
+    retry: &Retry,
     policy: &mut Policy,
 ) -> Option<Accepted> {
-    let handlers = pipeline.open_section(parser, "handler");
-    let http = handlers.open_section(parser, "http");
     let field = http.unless_off("accepted")?;
     if field.value.as_bool().is_some() {
         let message = format!("`{}` takes a table, found a boolean", field.path);
@@ -46,9 +37,7 @@ pub(crate) fn read(
     }
     let section = http.section_unless_off(parser, "accepted", ACCEPTED)?;
     let waits = "an open job waits in the first tier for its next poll";
-    context
-        .retry
-        .need_tier(parser, Code::NeedsTiers, "accepted", waits);
+    retry.need_tier(parser, Code::NeedsTiers, "accepted", waits);
 
     let is_in_partition_order = policy.commit_order == CommitOrder::Partition;
     let batches = http.unless_off("batch").map(|_| {
@@ -59,7 +48,7 @@ pub(crate) fn read(
         "`workers.commit-order = \"partition\"`",
         "records that wait for a slot would hold up the jobs that free one: set it to `\"key\"`, or remove it",
     ));
-    for (setting, hint) in [batches, commit_order, guard_conflict(context.order)]
+    for (setting, hint) in [batches, commit_order, guard_conflict(&policy.order)]
         .into_iter()
         .flatten()
     {
@@ -72,14 +61,12 @@ pub(crate) fn read(
 
     let accepted = Accepted {
         poll: or(section.field("poll"), Poll::default(), |field| {
-            poll(parser, &field, context)
+            poll(parser, &field, handler)
         }),
         origins: origins(parser, &section),
-        code: or(
-            section.field("code"),
-            context.handler.code.clone(),
-            |field| pointer(parser, &field).map(Some),
-        ),
+        code: or(section.field("code"), handler.code.clone(), |field| {
+            pointer(parser, &field).map(Some)
+        }),
         running: rules(parser, &section, "running"),
         failed: rules(parser, &section, "failed"),
         succeeded: rules(parser, &section, "succeeded"),
@@ -112,23 +99,19 @@ fn guard_conflict(order: &OrderPolicy) -> Option<(&'static str, &'static str)> {
     }
 }
 
-fn poll(parser: &Parser<'_>, field: &Field<'_>, context: &JobContext<'_>) -> ParseResult<Poll> {
+fn poll(parser: &Parser<'_>, field: &Field<'_>, handler: &HttpHandler) -> ParseResult<Poll> {
     if field.value.is_table() {
-        return named_job(parser, field, context);
+        return named_job(parser, field, handler);
     }
     let resolved = field.resolved(parser)?;
     if resolved.text.trim().eq_ignore_ascii_case("location") {
         return Ok(Poll::default());
     }
-    let path = own_path(parser, field, context, placeholder_problem)?;
+    let path = own_path(parser, field, handler, placeholder_problem)?;
     Ok(Poll::ByOperation(path))
 }
 
-fn named_job(
-    parser: &Parser<'_>,
-    field: &Field<'_>,
-    context: &JobContext<'_>,
-) -> ParseResult<Poll> {
+fn named_job(parser: &Parser<'_>, field: &Field<'_>, handler: &HttpHandler) -> ParseResult<Poll> {
     let section = field.section(parser, NAMED_JOB)?;
     let name = match (section.field("header"), section.field("json")) {
         (Some(header), None) => {
@@ -146,7 +129,7 @@ fn named_job(
     let url = match section.field("url") {
         None => PollUrl::Same,
         Some(url) if url.is_word(Poll::PATH) => PollUrl::OwnServer,
-        Some(url) => PollUrl::WithId(own_path(parser, &url, context, id_problem)?),
+        Some(url) => PollUrl::WithId(own_path(parser, &url, handler, id_problem)?),
     };
     Ok(Poll::Named(name, url))
 }
@@ -165,11 +148,11 @@ fn id_problem(url: &str) -> Option<&'static str> {
 fn own_path(
     parser: &Parser<'_>,
     field: &Field<'_>,
-    context: &JobContext<'_>,
+    handler: &HttpHandler,
     placeholder_problem: fn(&str) -> Option<&'static str>,
 ) -> ParseResult<String> {
     let mut resolved = field.resolved(parser)?;
-    let own = origin(&context.handler.url);
+    let own = origin(&handler.url);
     let is_path = resolved.text.starts_with('/');
     if is_path {
         resolved.text.insert_str(0, own);
@@ -179,7 +162,7 @@ fn own_path(
         return Err(parser.report_with_hint(Code::BadUrl, &field.at, message, hint));
     }
     let url = address::url(parser, &resolved)?;
-    let routes = context.routes.iter().map(|route| origin(&route.url));
+    let routes = handler.routes.iter().map(|route| origin(&route.url));
     let mut servers = routes.chain([own]);
     let is_foreign = !is_path && servers.any(|server| !server.eq_ignore_ascii_case(origin(&url)));
     let foreign = is_foreign

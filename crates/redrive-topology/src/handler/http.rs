@@ -8,17 +8,16 @@ use crate::address;
 use crate::code::Code;
 use crate::field_source::JSON_KEY;
 use crate::field_source::{any_pointer, one_of};
-use crate::filter::Readable;
 use crate::handler::accepted::ACCEPTED_KEY;
 use crate::handler::batch::BATCH_KEY;
 use crate::handler::routes::ROUTE;
+use crate::handler::verify;
 use crate::handler::verify::VERIFY;
-use crate::handler::{routes, verify};
 use crate::login;
 use crate::login::{CA_FILE_KEY, CERT_FILE_KEY, KEY_FILE_KEY, OAUTH2_KEY, PROXY_KEY};
 use crate::model::{
-    Body, CloudEvents, FRAMING_HEADERS, HttpHandler, HttpOptions, HttpProtocol, IDENTITY_HEADERS,
-    OutputHeaders, Text, Token,
+    Body, CloudEvents, FRAMING_HEADERS, HttpHandler, HttpProtocol, IDENTITY_HEADERS, OutputHeaders,
+    Text, Token,
 };
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::payload::{BODIES, BODY};
@@ -37,6 +36,7 @@ pub(crate) const TIMEOUTS: RangeInclusive<Duration> =
 /// The final response statuses (RFC 9110, section 15).
 pub(crate) const STATUSES: RangeInclusive<u64> = 200..=599;
 
+/// Leaves out `routes` and `accepted`, which [`super::complete_http`] adds.
 pub(super) fn read(parser: &Parser<'_>, handler: &Section<'_>) -> ParseResult<HttpHandler> {
     let section = handler.section(parser, "http", HANDLER_HTTP);
     let url = section
@@ -84,22 +84,6 @@ pub(super) fn read(parser: &Parser<'_>, handler: &Section<'_>) -> ParseResult<Ht
         trace_context,
         code: code?,
         verify,
-    })
-}
-
-/// Reads the keys that [`HttpHandler`] has no field for: its options, and whether concurrency
-/// adapts.
-pub(crate) fn options(
-    parser: &Parser<'_>,
-    pipeline: &Section<'_>,
-    spec: &HttpHandler,
-    readable: Readable,
-) -> (HttpOptions, bool) {
-    let section = pipeline
-        .open_section(parser, "handler")
-        .open_section(parser, "http");
-
-    let options = HttpOptions {
         cloudevents: CLOUDEVENTS.read(parser, &section),
         output_headers: OUTPUT_HEADERS.read(parser, &section),
         max_connection_age: MAX_CONNECTION_AGE.read_with(&section, |field| {
@@ -112,7 +96,8 @@ pub(crate) fn options(
                 .parse(parser, &field)
                 .map(|size| usize::try_from(size).ok())
         }),
-        routes: routes::read(parser, &section, &spec.url, readable),
+        routes: Vec::new(),
+        accepted: None,
         body_part: or(
             section.field(HTTP_BODY.name()).filter(is_body_part),
             None,
@@ -128,8 +113,7 @@ pub(crate) fn options(
             .flat_map(|field| field.one_or_more(parser))
             .flat_map(|field| signing_secret(parser, &field))
             .collect(),
-    };
-    (options, ADAPTIVE_CONCURRENCY.read(parser, &section))
+    })
 }
 
 /// Whether `body` has the form `{ json = "/pointer" }`.
@@ -139,7 +123,7 @@ pub(crate) fn is_body_part(body: &Field<'_>) -> bool {
 
 fn signing_secret(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Token> {
     let secret = login::secret(parser, field)?;
-    match HttpOptions::signing_keys(&field.string(parser)?) {
+    match HttpHandler::signing_keys(&field.string(parser)?) {
         Ok(_) => Ok(secret),
         Err(why) => {
             let message = format!("`{}`: {why}", field.path);
@@ -297,7 +281,7 @@ const CONCURRENCY: NumberKey<usize> = number(
 )
 .with_default(64);
 
-const ADAPTIVE_CONCURRENCY: SwitchKey = switch(
+pub(super) const ADAPTIVE_CONCURRENCY: SwitchKey = switch(
     "adaptive-concurrency",
     "[Adapts the limit](backpressure.md#adaptive-concurrency) to the handler, up to `concurrency`. `false` fixes it at `concurrency`. Default: {default}.",
 )
@@ -309,7 +293,7 @@ const MAX_CONNECTION_AGE: DurationKey = duration(
     "A connection is replaced after 50% to 100% of this time: {min} to {max}. Default: {default}.",
 )
 .with_shape(Shape::AnyOf(&[Shape::Duration, OFF]))
-.with_default(HttpOptions::MAX_CONNECTION_AGE);
+.with_default(HttpHandler::MAX_CONNECTION_AGE);
 
 /// The maximum is below the `message.max.bytes` of redrive's producers.
 const MAX_RESPONSE_SIZE: Setting<Sizes> = size(

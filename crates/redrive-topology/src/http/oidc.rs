@@ -4,14 +4,14 @@ use crate::address;
 use crate::code::Code;
 use crate::handler::http::{ca_file, check_token};
 use crate::login::{self, CA_FILE_KEY, PROXY_KEY};
-use crate::model::{Oidc, OidcRoles, TokenHeaders};
+use crate::model::{Oidc, OidcRoles};
 use crate::parser::{ParseResult, Parser};
 use crate::section::Field;
 use crate::shape::{Shape, TableKeys, key, required};
 
 const ROLES_EXAMPLE: &str = "roles.operator = [\"oncall\"]";
 
-pub(super) fn read(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<(Oidc, TokenHeaders)> {
+pub(super) fn read(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Oidc> {
     let section = field.section(parser, OIDC)?;
     let issuer = section
         .required(parser, "issuer", "issuer = \"https://login.example.com\"")
@@ -36,7 +36,7 @@ pub(super) fn read(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<(Oidc,
         .flat_map(|field| field.one_or_more(parser))
         .map(|field| token_header(parser, &field))
         .collect();
-    let oidc = Oidc {
+    Ok(Oidc {
         login: login::read(parser, &section),
         issuer: issuer?,
         audience: audience?,
@@ -44,9 +44,8 @@ pub(super) fn read(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<(Oidc,
         role_claim: role_claim?,
         roles: roles?,
         ca_file: ca_file.transpose()?,
-    };
-    let headers = headers.into_iter().collect::<ParseResult<_>>()?;
-    Ok((oidc, TokenHeaders(headers)))
+        token_headers: headers.into_iter().collect::<ParseResult<_>>()?,
+    })
 }
 
 fn token_header(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<String> {
@@ -167,7 +166,7 @@ const ROLES: TableKeys = TableKeys {
 #[cfg(test)]
 mod tests {
     use crate::environment::Process;
-    use crate::model::{TokenHeaders, Topology};
+    use crate::model::Topology;
 
     fn compile(issuer: &str, roles: &str) -> Result<Topology, String> {
         compile_keys(&format!("issuer = '{issuer}', roles = {{ {roles} }}"))
@@ -196,7 +195,7 @@ mod tests {
             "http://localhost/a",
             "http://[::1]:81",
         ] {
-            let oidc = compile(issuer, "admin = 'sre'").unwrap().oidc.unwrap();
+            let oidc = compile(issuer, "admin = 'sre'").unwrap().http.oidc.unwrap();
             assert_eq!(oidc.issuer, issuer);
             assert_eq!(oidc.roles.admin, ["sre"]);
         }
@@ -205,7 +204,7 @@ mod tests {
     #[test]
     fn token_headers_keep_their_order() {
         let topology = with_token_headers("['X-Token', 'a-token']").unwrap();
-        let names = Vec::from_iter(TokenHeaders::of(&topology).names());
+        let names = topology.http.oidc.unwrap().token_headers;
         assert_eq!(names, ["x-token", "a-token"]);
     }
 

@@ -15,15 +15,6 @@ pub struct ClientLogin {
     pub proxy: Option<Proxy>,
 }
 
-/// The settings that [`SchemaRegistry`](super::SchemaRegistry) has no field for.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RegistryOptions {
-    /// How the registry is reached.
-    pub login: ClientLogin,
-    /// Headers that are sent with every request.
-    pub headers: Vec<(String, Text)>,
-}
-
 /// The PEM files of a client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientCertificate {

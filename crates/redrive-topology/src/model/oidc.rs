@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::model::{ClientLogin, Topology};
+use crate::model::ClientLogin;
 
 /// Whose tokens the admin port accepts, and what their claims mean.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +21,8 @@ pub struct Oidc {
     pub ca_file: Option<PathBuf>,
     /// How the issuer is reached. It has at most a proxy.
     pub login: ClientLogin,
+    /// Further request headers that may carry a token, in lower case and in the order of the file.
+    pub token_headers: Vec<String>,
 }
 
 /// The values of the role claim that give each role.
@@ -32,20 +34,4 @@ pub struct OidcRoles {
     pub operator: Vec<String>,
     /// Those of an admin.
     pub admin: Vec<String>,
-}
-
-/// The further request headers that may carry a token.
-#[derive(Clone, Debug, Default)]
-pub struct TokenHeaders(pub(crate) Vec<String>);
-
-impl TokenHeaders {
-    /// The value of `http.oidc.token-headers`. It is empty without that key.
-    pub const fn of(topology: &Topology) -> &Self {
-        &topology.token_headers
-    }
-
-    /// Valid header names in lower case, in the order of the file.
-    pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().map(String::as_str)
-    }
 }

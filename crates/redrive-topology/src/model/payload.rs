@@ -1,9 +1,10 @@
 //! Key and value formats, request body formats and schema registry settings.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::Token;
+use super::{ClientLogin, Text, Token};
 
 /// The format of source keys or values. It only affects decoding: the original bytes are always
 /// preserved.
@@ -81,9 +82,11 @@ impl Unwrap {
     }
 }
 
-/// The payload settings of a pipeline, other than the value format.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// How a pipeline decodes records and encodes results.
+#[derive(Clone, Debug, Default)]
 pub struct Payload {
+    /// The format of source values.
+    pub decode: Format,
     /// The format of source keys.
     pub decode_key: Format,
     /// Avro schemas for records in single-object encoding. Each may reference the types of earlier
@@ -94,6 +97,30 @@ pub struct Payload {
     /// The Avro schema used to encode the handler's JSON response for `output`. If `None`, the
     /// response is written unchanged.
     pub encode: Option<OutputSchema>,
+    /// Whether `json-schema` keys and values are read without validation.
+    pub skips_schema_validation: bool,
+    /// Applies to keys, values and outputs.
+    pub avro_root_bytes: RootBytes,
+    /// Whether the JSON of a value names the record in an Avro union of several records.
+    pub avro_union_names: bool,
+    /// The envelope that is removed from keys and values.
+    pub unwrap: Option<Unwrap>,
+    /// The columns in which the null of an update stands for an unchanged value.
+    pub null_means_unchanged: Vec<String>,
+    /// The topology's registry, if it has one and the pipeline [uses schemas](Self::uses_schemas).
+    pub registry: Option<Arc<SchemaRegistry>>,
+}
+
+impl Payload {
+    /// Returns whether keys or values are decoded.
+    pub fn decodes(&self) -> bool {
+        [self.decode, self.decode_key] != [Format::Bytes; 2]
+    }
+
+    /// Returns whether the pipeline may need a schema registry.
+    pub const fn uses_schemas(&self) -> bool {
+        self.decode.has_schema() || self.decode_key.has_schema() || self.encode.is_some()
+    }
 }
 
 /// The form in which a handler receives a value.
@@ -140,6 +167,10 @@ pub struct SchemaRegistry {
     pub unknown_after: Duration,
     /// Whether to register an [`OutputSchema::Given`] that its subject does not have.
     pub auto_register: bool,
+    /// How the registry is reached.
+    pub login: ClientLogin,
+    /// Headers that are sent with every request.
+    pub headers: Vec<(String, Text)>,
 }
 
 /// Credentials for a schema registry.

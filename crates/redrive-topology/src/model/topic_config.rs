@@ -36,12 +36,3 @@ impl TopicConfig {
         overrides
     }
 }
-
-impl super::Topology {
-    /// Gives every pipeline these overrides, for a topology that is derived from another one.
-    pub fn replace_topic_config(&mut self, config: &TopicConfig) {
-        for settings in self.settings.values_mut() {
-            settings.topic_config = config.clone();
-        }
-    }
-}

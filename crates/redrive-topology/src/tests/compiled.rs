@@ -81,6 +81,7 @@ fn omitted_keys_have_the_documented_defaults() {
         threads,
         session_timeout,
         membership,
+        ..
     } = pipeline.workers;
     assert_eq!(
         (threads, session_timeout, membership),
@@ -358,7 +359,7 @@ fn json_paths_are_accepted_if_values_are_json() {
     let Policy {
         identity, order, ..
     } = &pipeline.policy;
-    assert_eq!(pipeline.decode, Format::Json);
+    assert_eq!(pipeline.payload.decode, Format::Json);
     assert_eq!(identity.event_id, Some(header("ce-id")));
     assert_eq!(identity.operation_id, Some(at("/operation/a~1b")));
     assert_eq!(order.key, OrderKey::Value("".parse().unwrap()));
@@ -371,6 +372,7 @@ fn values_default_to_bytes_and_may_be_json_without_a_path() {
         pipeline(&format!(
             "handler.passthrough = {{}}\nretry.tiers = []\n{line}"
         ))
+        .payload
         .decode
     };
     assert_eq!(decode(""), Format::Bytes);
@@ -541,7 +543,7 @@ fn topic_overrides_of_a_role_come_first_and_then_those_of_the_pipeline() {
          retry.tiers = ['5s']
          topics.config = { a = { env = 'A' }, c = false }",
     );
-    let config = crate::config::PipelineConfig::of(&topology, &topology.pipelines[0]).topic_config;
+    let config = &topology.pipelines[0].topics.config;
     let values = |role| config.of(role).into_values().collect::<Vec<_>>();
     let value = |text: &str| Override::Value(text.to_owned());
     assert_eq!(values("dlq"), [value("a"), value("0.5"), value("false")]);

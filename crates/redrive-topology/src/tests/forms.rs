@@ -53,7 +53,6 @@ fn meaning(text: &str) -> String {
             &topology.http,
             &topology.log_level,
             &topology.pipelines,
-            crate::config::PipelineConfig::of(&topology, &topology.pipelines[0])
         )
     )
 }

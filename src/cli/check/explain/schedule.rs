@@ -20,7 +20,7 @@ use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::retry::{self, Step};
 use redrive_core::time::Timestamp;
 use redrive_engine::Disposition;
-use redrive_topology::config::PipelineConfig;
+use redrive_topology::model::Pipeline;
 
 /// When the record was produced and first attempted.
 const START: Timestamp = Timestamp::from_millis(0);
@@ -47,14 +47,14 @@ pub(super) struct TimedStep {
 
 impl FailurePath {
     pub(super) fn of(
-        config: &PipelineConfig,
+        pipeline: &Pipeline,
         query: &ExplainQuery,
         failure: Classified,
         results: FixedResults,
     ) -> Result<Self> {
         let mut scenario = Scenario {
             policy: Arc::new(isolated(
-                config.pipeline.policy.clone(),
+                pipeline.policy.clone(),
                 Some(&failure.verdict.reason),
             )),
             call: &query.call,
@@ -63,7 +63,7 @@ impl FailurePath {
         let mut attempt = query.attempt;
         let mut at = query.elapsed;
         let (first, _) = scenario.run(attempt, at)?;
-        let in_place = &config.pipeline.policy.in_place;
+        let in_place = &pipeline.policy.in_place;
         let calls = in_place
             .executions
             .min(first.executions.max(first.verifications));
@@ -121,12 +121,9 @@ impl FailurePath {
     }
 
     /// The path of a record that is dead-lettered before a call that would succeed.
-    pub(super) fn before_call(
-        config: &PipelineConfig,
-        query: &ExplainQuery,
-    ) -> Result<Option<Self>> {
+    pub(super) fn before_call(pipeline: &Pipeline, query: &ExplainQuery) -> Result<Option<Self>> {
         let mut scenario = Scenario {
-            policy: Arc::new(isolated(config.pipeline.policy.clone(), None)),
+            policy: Arc::new(isolated(pipeline.policy.clone(), None)),
             call: &query.call,
             results: FixedResults(Outcome::Done(Vec::new()), VerifyResult::NotApplied),
         };

@@ -8,7 +8,6 @@ fn explained(topology: &str, question: &str, output: OutputFormat) -> String {
     let mut out = Vec::new();
     print(
         &question.parse().unwrap(),
-        &topology,
         &topology.pipelines,
         output,
         &mut out,

@@ -8,8 +8,7 @@ use crate::operator::control_client::OpsError;
 use crate::operator::range_reader::RangeReader;
 use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::state::deferred::{DeferredRecords, DeferredSummary};
-use redrive_topology::config::PipelineConfig;
-use redrive_topology::model::{Kafka, Pipeline, Topology};
+use redrive_topology::model::{Kafka, Pipeline};
 
 /// What the state topic had for each such task and offset. A worker changes the list only together
 /// with the metadata, so it is read once.
@@ -22,9 +21,8 @@ pub(super) struct UncountedDeferrals {
 
 impl UncountedDeferrals {
     /// `None` if the pipeline defers no records.
-    pub(super) fn of(topology: &Topology, pipeline: &Pipeline) -> Option<Self> {
-        let config = PipelineConfig::of(topology, pipeline);
-        let is_optional = pipeline.policy.tenants.is_none() && config.http.routes.is_empty();
+    pub(super) fn of(pipeline: &Pipeline) -> Option<Self> {
+        let is_optional = pipeline.policy.tenants.is_none() && pipeline.handler.routes().is_empty();
         (!is_optional || pipeline.policy.defers_overflow()).then(|| Self {
             found: BTreeMap::new(),
             is_optional,

@@ -12,7 +12,6 @@ use crate::client::rebootstrap::WatchedClient;
 use crate::transaction::producer::{Producer, TransactionCallError};
 use redrive_core::config::options::{CommitOrder, FINISHED_BYTES, MARK_BYTES};
 use redrive_core::state::{last_commit, tier_counts, write_log};
-use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::Pipeline;
 
 /// The result of the test.
@@ -41,10 +40,9 @@ impl ClusterProbe<'_> {
         producer: &Producer,
         pipeline: &Pipeline,
     ) -> OffsetMetadata {
-        let config = PipelineConfig::of(self.topology, pipeline);
-        let bytes = match config.pipeline.policy.commit_order {
+        let bytes = match pipeline.policy.commit_order {
             CommitOrder::Partition => {
-                let tiers = config.pipeline.policy.schedule.delays.len();
+                let tiers = pipeline.policy.schedule.delays.len();
                 MARK_BYTES + FINISHED_BYTES.min(tier_counts::most_bytes(tiers))
             }
             CommitOrder::Key => MARK_BYTES + FINISHED_BYTES,

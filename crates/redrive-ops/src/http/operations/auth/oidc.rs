@@ -8,7 +8,7 @@ use crate::http::operations::tokens::{Role, User};
 use redrive_auth::oidc::Verifier;
 use redrive_core::operator::control::is_name;
 use redrive_core::time::Monotonic;
-use redrive_topology::model::{Oidc, OidcRoles, TokenHeaders};
+use redrive_topology::model::{Oidc, OidcRoles};
 
 /// The header of oauth2-proxy's `--pass-access-token`.
 const FORWARDED_TOKEN: &str = "x-forwarded-access-token";
@@ -16,19 +16,14 @@ const FORWARDED_TOKEN: &str = "x-forwarded-access-token";
 pub(in crate::http::operations) struct OidcLogin {
     verifier: Verifier,
     spec: Oidc,
-    token_headers: TokenHeaders,
 }
 
 impl OidcLogin {
     /// Does not contact the issuer.
-    pub(in crate::http::operations) fn new(
-        spec: &Oidc,
-        token_headers: &TokenHeaders,
-    ) -> Result<Self, String> {
+    pub(in crate::http::operations) fn new(spec: &Oidc) -> Result<Self, String> {
         Ok(Self {
             verifier: Verifier::new(spec)?,
             spec: spec.clone(),
-            token_headers: token_headers.clone(),
         })
     }
 
@@ -36,7 +31,7 @@ impl OidcLogin {
     pub(super) fn forwarded_token<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
         let value = [FORWARDED_TOKEN]
             .into_iter()
-            .chain(self.token_headers.names())
+            .chain(self.spec.token_headers.iter().map(String::as_str))
             .find_map(|name| text(headers, name))?;
         Some(bearer_token(value).unwrap_or(value))
     }

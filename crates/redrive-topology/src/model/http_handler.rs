@@ -1,17 +1,69 @@
-//! The options of an HTTP handler.
+//! The settings of an HTTP handler.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::model::{ClientLogin, Route, Token};
+use crate::model::{Accepted, ClientLogin, Route, Text, Token, Verify};
+use redrive_core::record::HeaderName;
 use redrive_core::record::pointer::Pointer;
 
-/// Additional settings of an HTTP handler.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct HttpOptions {
+/// Request headers that identify the record, in lower case. These and all `redrive-*` headers are
+/// reserved.
+pub const IDENTITY_HEADERS: [&str; 6] = [
+    "ce-specversion",
+    "ce-id",
+    "ce-source",
+    "ce-type",
+    "ce-time",
+    "idempotency-key",
+];
+
+/// Request framing headers (RFC 9110, section 7.6.1), in lower case. Forwarding them from a record
+/// would allow request smuggling.
+pub const FRAMING_HEADERS: [&str; 11] = [
+    "connection",
+    "content-length",
+    "expect",
+    "host",
+    "keep-alive",
+    "proxy-authorization",
+    "proxy-connection",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+
+/// An HTTP endpoint that is called once per execution.
+#[derive(Clone, Debug)]
+pub struct HttpHandler {
+    /// The URL that records are posted to.
+    pub url: String,
+    /// The timeout of one call.
+    pub timeout: Duration,
+    /// The maximum number of concurrent calls per worker.
+    pub concurrency: usize,
+    /// The HTTP version for calls and verifications.
+    pub protocol: HttpProtocol,
+    /// Headers sent with every call.
+    pub headers: Vec<(String, Text)>,
+    /// The bearer token. Its source is kept so that a rejected token can be reloaded.
+    pub token: Option<Token>,
+    /// A PEM file with additional certificate authorities.
+    pub ca_file: Option<PathBuf>,
+    /// Record headers that are forwarded as HTTP headers.
+    pub forward_headers: Vec<HeaderName>,
+    /// Whether calls carry the trace context of their record.
+    pub trace_context: bool,
+    /// The location of the business code in a response body.
+    pub code: Option<Pointer>,
+    /// The endpoint that reports whether an operation was applied.
+    pub verify: Option<Verify>,
+    /// How jobs are polled. It is set together with the policy's `jobs`.
+    pub accepted: Option<Accepted>,
     /// How a record that is already a CloudEvent is sent.
     pub cloudevents: CloudEvents,
     /// Which headers an output record gets.
@@ -31,7 +83,7 @@ pub struct HttpOptions {
     pub signing_secrets: Vec<Token>,
 }
 
-impl HttpOptions {
+impl HttpHandler {
     /// Short enough that a new replica gets work within 30 s.
     pub(crate) const MAX_CONNECTION_AGE: Duration = Duration::from_secs(20);
     /// About the default of Kafka's `message.max.bytes`.
@@ -62,19 +114,13 @@ impl HttpOptions {
     }
 }
 
-impl Default for HttpOptions {
-    fn default() -> Self {
-        Self {
-            cloudevents: CloudEvents::Forward,
-            output_headers: OutputHeaders::DescribeResponse,
-            max_connection_age: Some(Self::MAX_CONNECTION_AGE),
-            max_response_size: None,
-            routes: Vec::new(),
-            body_part: None,
-            login: ClientLogin::default(),
-            signing_secrets: Vec::new(),
-        }
-    }
+/// The HTTP version of a handler.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HttpProtocol {
+    /// HTTP/1.1, with one keep-alive connection per concurrent call.
+    Http1,
+    /// HTTP/2 with prior knowledge, with one connection for all calls.
+    Http2,
 }
 
 /// How a record that is already a CloudEvent is sent.
@@ -94,20 +140,4 @@ pub enum OutputHeaders {
     /// Those of the source record, except that headers which describe the value come from the
     /// response.
     DescribeResponse,
-}
-
-impl super::Kafka {
-    /// The codec that the user chose, under any name that librdkafka accepts for it.
-    pub fn compression(&self) -> Option<&str> {
-        let names = [
-            "compression.type",
-            "compression.codec",
-            "topic.compression.type",
-            "topic.compression.codec",
-        ];
-        names
-            .iter()
-            .find_map(|name| self.properties.get(*name))
-            .map(|codec| codec.plain.as_str())
-    }
 }
