@@ -468,7 +468,7 @@ fn pipeline_to_json(pipeline: &Pipeline) -> Value {
         "ids": identity::to_json(pipeline.id_basis()),
         "due": pipeline.policy.due.as_ref().map(|name| json!({ "header": name.as_str() })),
         "failure": failure::to_json(pipeline),
-        "limits": failure::limits_to_json(&pipeline.policy.limits, pipeline.policy.breaker_rule),
+        "limits": failure::limits_to_json(&pipeline.policy.limits),
         "ladder": {
             "waits": timeline.waits.iter().copied().map(format_duration).collect::<Vec<_>>(),
             "attempts": timeline.attempts,

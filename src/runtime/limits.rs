@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::runtime::worker::mailbox::WorkerMessage;
 use redrive_core::config::limits::{Limits, PartitionCounts};
-use redrive_core::config::options::BreakerRule;
 use redrive_core::config::tenant::TenantLimits;
 use redrive_topology::model::Pipeline;
 
@@ -23,7 +22,6 @@ type Pipelines = BTreeMap<String, PipelineLimits>;
 #[derive(Debug, Default)]
 struct PipelineLimits {
     limits: Limits,
-    breaker_rule: BreakerRule,
     tenants: Option<Arc<TenantLimits>>,
     partitions: u32,
     counts: PartitionCounts,
@@ -35,7 +33,6 @@ impl LimitDistributor {
         let entry = |pipeline: &Pipeline| {
             let limits = PipelineLimits {
                 limits: pipeline.policy.limits.clone(),
-                breaker_rule: pipeline.policy.breaker_rule,
                 tenants: pipeline.policy.tenants.clone(),
                 ..PipelineLimits::default()
             };
@@ -72,7 +69,6 @@ impl LimitDistributor {
         let mut changed = Vec::new();
         for pipeline in pipelines {
             let limits = &pipeline.policy.limits;
-            let rule = pipeline.policy.breaker_rule;
             let Some(entry) = all.get_mut(&pipeline.name) else {
                 continue;
             };
@@ -81,9 +77,8 @@ impl LimitDistributor {
             let tenants = tenants
                 .map(|old| pipeline.policy.tenants.as_ref().unwrap_or(old))
                 .cloned();
-            if entry.limits != *limits || entry.breaker_rule != rule || entry.tenants != tenants {
+            if entry.limits != *limits || entry.tenants != tenants {
                 entry.limits = limits.clone();
-                entry.breaker_rule = rule;
                 entry.tenants = tenants;
                 changed.push(pipeline);
             }
@@ -102,7 +97,6 @@ impl PipelineLimits {
         // Fails only if the worker has stopped.
         let _ = worker.send(WorkerMessage::LimitsChanged(
             Box::new(self.limits.clone()),
-            self.breaker_rule,
             self.counts,
         ));
         if let Some(tenants) = &self.tenants {
@@ -148,6 +142,7 @@ fn notify(all: &mut Pipelines, changed: &[&Pipeline]) {
 mod tests {
     use super::*;
     use crate::runtime::worker::mailbox::{Channel, Mailbox};
+    use redrive_core::config::limits::{BreakerPolicy, BreakerRule};
     use redrive_kafka::fixture;
 
     fn pipeline(name: &str, group: Option<&str>) -> Pipeline {
@@ -179,7 +174,7 @@ mod tests {
 
     fn received_counts(worker: &Mailbox) -> Vec<(u32, u32)> {
         let counts = |message| {
-            let WorkerMessage::LimitsChanged(_, _, counts) = message else {
+            let WorkerMessage::LimitsChanged(_, counts) = message else {
                 panic!("{message:?}")
             };
             (counts.pipeline, counts.group)
@@ -198,7 +193,7 @@ mod tests {
         ];
         assert_eq!(distributor.limit(&new).len(), 1);
         for worker in [early, worker(&distributor, "c")] {
-            let Some(WorkerMessage::LimitsChanged(limits, _, counts)) = worker.try_iter().last()
+            let Some(WorkerMessage::LimitsChanged(limits, counts)) = worker.try_iter().last()
             else {
                 panic!("no message")
             };
@@ -210,13 +205,18 @@ mod tests {
     fn a_new_breaker_rule_is_sent_even_if_the_thresholds_equal_their_defaults() {
         let distributor = distributor();
         let worker = worker(&distributor, "c");
-        let mut changed = pipeline("c", None);
-        changed.policy.breaker_rule = BreakerRule::Automatic;
-        distributor.limit(&[changed]);
-        assert!(matches!(
-            worker.try_iter().last(),
-            Some(WorkerMessage::LimitsChanged(_, BreakerRule::Automatic, _))
-        ));
+        for rule in [BreakerRule::Automatic, BreakerRule::Thresholds] {
+            let mut changed = pipeline("c", None);
+            changed.policy.limits.breaker = Some(BreakerPolicy {
+                rule,
+                ..BreakerPolicy::default()
+            });
+            distributor.limit(&[changed]);
+            let Some(WorkerMessage::LimitsChanged(limits, _)) = worker.try_iter().last() else {
+                panic!("no message")
+            };
+            assert_eq!(limits.breaker.unwrap().rule, rule);
+        }
     }
 
     #[test]

@@ -351,9 +351,9 @@ impl WorkerLoop {
                 }
             }
             WorkerMessage::Background(found) => self.on_background_result(found)?,
-            WorkerMessage::LimitsChanged(limits, rule, counts) => {
+            WorkerMessage::LimitsChanged(limits, counts) => {
                 self.inputs
-                    .extend([Input::PartitionCounts(counts), Input::Limits(limits, rule)]);
+                    .extend([Input::PartitionCounts(counts), Input::Limits(limits)]);
             }
             WorkerMessage::TenantLimitsChanged(limits) => {
                 self.inputs.push_back(Input::TenantLimits(limits));

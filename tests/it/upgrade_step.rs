@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use redrive_core::config::options::{BreakerCounts, BreakerRule, CommitOrder, DefaultId};
+use redrive_core::config::limits::BreakerRule;
+use redrive_core::config::options::{BreakerCounts, CommitOrder, DefaultId};
 use redrive_core::config::policy::UnknownOutcome;
 use redrive_testkit::compat::upgraded;
 use redrive_topology::environment::Process;
@@ -57,7 +58,7 @@ fn after_the_upgrade_a_circuit_breaker_still_counts_all_failures() {
         let policy = after_upgrade(top, keys).remove(0).policy;
         assert!(policy.limits.breaker.is_some(), "{top}{keys}");
         assert_eq!(policy.breaker_counts, BreakerCounts::Failures);
-        assert_eq!(policy.breaker_rule, BreakerRule::Thresholds);
+        assert_eq!(policy.limits.breaker.unwrap().rule, BreakerRule::Thresholds);
     }
 }
 

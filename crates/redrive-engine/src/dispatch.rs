@@ -9,7 +9,6 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use redrive_core::config::limits::{Limits, PartitionCounts, Share};
-use redrive_core::config::options::BreakerRule;
 use redrive_core::config::policy::Policy;
 use redrive_core::record::class::Reason;
 use redrive_core::record::envelope::{DeliveryId, Envelope};
@@ -319,11 +318,8 @@ impl Dispatcher {
         }
     }
 
-    pub(crate) fn set_limits(&mut self, limits: Limits, rule: BreakerRule) {
+    pub(crate) fn set_limits(&mut self, limits: Limits) {
         self.limits.set(limits);
-        for destination in self.destinations.iter_mut() {
-            destination.breaker.set_rule(rule);
-        }
     }
 
     pub(crate) const fn turns(&self) -> &Turns {

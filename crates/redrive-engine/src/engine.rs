@@ -301,7 +301,7 @@ impl Engine {
                 let completion = dispatcher.on_verification_excluded(task, id, cx)?;
                 ordering::complete(task, completion, dispatcher, cx);
             }
-            Input::Limits(limits, rule) => dispatcher.set_limits(*limits, rule),
+            Input::Limits(limits) => dispatcher.set_limits(*limits),
             Input::TenantLimits(limits) => dispatcher.turns_mut().set_limits(limits),
             Input::PartitionCounts(counts) => dispatcher.set_partition_counts(counts),
             Input::Isolation(grant) => dispatcher.set_isolation_grant(grant),

@@ -4,7 +4,6 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use redrive_core::config::limits::{Limits, PartitionCounts};
-use redrive_core::config::options::BreakerRule;
 use redrive_core::config::tenant::TenantLimits;
 use redrive_core::failure::outcome::{Outcome, VerifyResult};
 use redrive_core::record::Record;
@@ -117,7 +116,7 @@ pub enum Input {
     /// Response to [`Output::Verify`] for such a record.
     VerificationExcluded(DeliveryId),
     /// The limits changed.
-    Limits(Box<Limits>, BreakerRule),
+    Limits(Box<Limits>),
     /// The limits of the tenants changed.
     TenantLimits(Arc<TenantLimits>),
     /// The partition counts over which the limits are divided. Sent before the first assignment and

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::config::limits::{BreakerPolicy, Fraction, Limits, Rate};
-use redrive_core::config::options::{BreakerCounts, BreakerRule};
+use redrive_core::config::limits::{BreakerPolicy, BreakerRule, Fraction, Limits, Rate};
+use redrive_core::config::options::BreakerCounts;
 use redrive_core::config::policy::{FailurePolicy, Policy, UnknownOutcome};
 use redrive_core::failure::rule::{Condition, Rule};
 use redrive_core::operator::control::Command;
@@ -49,14 +49,12 @@ pub fn add(mut plan: Plan) -> Plan {
 /// values, so the workers and the checker agree on them.
 pub fn derive_settings(policy: &mut Policy) {
     policy.adaptive_concurrency = !policy.handler_timeout.as_millis().is_multiple_of(3);
-    if policy
-        .limits
-        .breaker
-        .is_some_and(|breaker| breaker.probe_every.as_millis().is_multiple_of(2))
+    if let Some(breaker) = &mut policy.limits.breaker
+        && breaker.probe_every.as_millis().is_multiple_of(2)
     {
         policy.breaker_counts = BreakerCounts::Outages;
         if policy.failure.crash_limit != Some(1) {
-            policy.breaker_rule = BreakerRule::Automatic;
+            breaker.rule = BreakerRule::Automatic;
         }
     }
 }
@@ -75,6 +73,7 @@ fn policy(plain: &Policy, random: &mut Random) -> Policy {
     };
     let failing = Fraction::new(0.6).unwrap();
     let breaker = BreakerPolicy {
+        rule: BreakerRule::Thresholds,
         failing,
         over: seconds(10),
         min: 5,

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::config::options::{BreakerCounts, BreakerRule, CommitOrder, DefaultId};
+use redrive_core::config::options::{BreakerCounts, CommitOrder, DefaultId};
 use redrive_core::config::policy::{
     DuplicateInstances, Flow, IdentityPolicy, InPlace, OrderPolicy, Outputs, Policy, RetrySchedule,
     Source, UnknownOutcome,
@@ -472,7 +472,6 @@ fn policy(random: &mut Random, tiers: usize) -> Policy {
         },
         // The other values come with a failure policy, an out-of-order plan or a swarm.
         breaker_counts: BreakerCounts::Failures,
-        breaker_rule: BreakerRule::Thresholds,
         default_id: DefaultId::Origin,
         commit_order: CommitOrder::Partition,
         ..Policy::default()

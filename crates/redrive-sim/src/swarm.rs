@@ -155,7 +155,6 @@ fn draw_policy(plan: &Plan, random: &mut Random) -> Policy {
     if random.chance(60) {
         policy.limits.breaker = DEFAULTS.limits.breaker;
         policy.breaker_counts = DEFAULTS.breaker_counts;
-        policy.breaker_rule = DEFAULTS.breaker_rule;
     }
     if policy.limits.breaker.is_none() {
         policy.breaker_counts = BreakerCounts::Failures;

@@ -16,8 +16,10 @@ use crate::setting::{
 };
 use crate::shape::{OFF, Shape, TableKeys, key};
 use crate::value::or;
-use redrive_core::config::limits::{BreakerPolicy, ByShare, Fraction, Limits, Rate, Shares};
-use redrive_core::config::options::{BreakerCounts, BreakerRule};
+use redrive_core::config::limits::{
+    BreakerPolicy, BreakerRule, ByShare, Fraction, Limits, Rate, Shares,
+};
+use redrive_core::config::options::BreakerCounts;
 use redrive_core::config::policy::Policy;
 
 /// Limiter state is kept in memory, so a period longer than a day could not be enforced across
@@ -84,24 +86,10 @@ pub(crate) fn read(
         None => Some(section.open_section(parser, "breaker")),
         Some(_) => section.section_unless_off(parser, "breaker", BREAKER),
     };
-    let breaker = table.as_ref().and_then(|table| breaker(parser, table));
-    let is_set = |name| {
-        table
-            .as_ref()
-            .is_some_and(|table| table.field(name).is_some())
-    };
-    let has_thresholds = [FAILING.name(), OVER.name(), MIN.name()]
-        .into_iter()
-        .any(is_set);
-    policy.breaker_counts = table.map_or(COUNTS.default(), |table| COUNTS.read(parser, &table));
-    policy.breaker_rule = if has_thresholds
-        || breaker.is_none()
-        || policy.breaker_counts == BreakerCounts::Failures
-    {
-        BreakerRule::Thresholds
-    } else {
-        BreakerRule::Automatic
-    };
+    policy.breaker_counts = table
+        .as_ref()
+        .map_or(COUNTS.default(), |table| COUNTS.read(parser, table));
+    let breaker = table.and_then(|table| breaker(parser, &table, policy.breaker_counts));
     let member = group
         .clone()
         .zip(rate)
@@ -152,9 +140,20 @@ pub(crate) fn check_groups(parser: &Parser<'_>, members: &[&RateGroupMember]) {
     }
 }
 
-fn breaker(parser: &Parser<'_>, section: &Section<'_>) -> Option<BreakerPolicy> {
+fn breaker(
+    parser: &Parser<'_>,
+    section: &Section<'_>,
+    counts: BreakerCounts,
+) -> Option<BreakerPolicy> {
+    let thresholds = [FAILING.name(), OVER.name(), MIN.name()];
+    let has_thresholds = thresholds.iter().any(|name| section.field(name).is_some());
     let failing = Fraction::new(FAILING.default())?;
     Some(BreakerPolicy {
+        rule: if has_thresholds || counts == BreakerCounts::Failures {
+            BreakerRule::Thresholds
+        } else {
+            BreakerRule::Automatic
+        },
         failing: or(section.field(FAILING.name()), failing, |field| {
             fraction(parser, &field)
         }),

@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 use serde_json::{Map, Value, json};
 
 use crate::cli::check::{handler, redact_query, unwrap};
-use redrive_core::config::limits::{ByShare, Fraction, Limits};
-use redrive_core::config::options::{BreakerCounts, BreakerRule, CommitOrder};
+use redrive_core::config::limits::{BreakerRule, ByShare, Fraction, Limits};
+use redrive_core::config::options::{BreakerCounts, CommitOrder};
 use redrive_core::config::policy::{Guard, OrderKey, Policy, UnknownOutcome};
 use redrive_core::config::tenant::TenantLimits;
 use redrive_core::failure::classify::classify;
@@ -58,7 +58,7 @@ pub(super) fn lines(pipeline: &Pipeline) -> Vec<(String, String)> {
         let min = breaker.min;
         match pipeline.policy.breaker_counts {
             BreakerCounts::Failures => format!("opens when {failing} of at least {min} calls in {over} fail, probes every {every}"),
-            BreakerCounts::Outages if pipeline.policy.breaker_rule == BreakerRule::Automatic => format!(
+            BreakerCounts::Outages if breaker.rule == BreakerRule::Automatic => format!(
                 "opens when at least {min} calls in a row show an outage, and closes at any success; probes at least every {every}"
             ),
             BreakerCounts::Outages => format!(
@@ -231,7 +231,7 @@ fn tenant_limits(limits: &TenantLimits) -> String {
     format!("each has rate {rate} and concurrency {calls}, {scope}; overrides: {overrides}")
 }
 
-pub(super) fn limits_to_json(limits: &Limits, rule: BreakerRule) -> Value {
+pub(super) fn limits_to_json(limits: &Limits) -> Value {
     let ByShare { new, retry, replay } = limits.shares.0;
     json!({
         "rate": limits.rate.map(|rate| rate.to_string()),
@@ -239,7 +239,7 @@ pub(super) fn limits_to_json(limits: &Limits, rule: BreakerRule) -> Value {
         "site_share": limits.site_share.as_f64(),
         "shares": { "new": new, "retry": retry, "replay": replay },
         "breaker": limits.breaker.map(|breaker| json!({
-            "uses_thresholds": rule == BreakerRule::Thresholds,
+            "uses_thresholds": breaker.rule == BreakerRule::Thresholds,
             "failing": breaker.failing.as_f64(),
             "over": format_duration(breaker.over),
             "min": breaker.min,

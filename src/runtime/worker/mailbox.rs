@@ -6,7 +6,6 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use redrive_core::config::limits::{Limits, PartitionCounts};
-use redrive_core::config::options::BreakerRule;
 use redrive_core::config::tenant::TenantLimits;
 use redrive_core::failure::outcome::{Outcome, VerifyResult};
 use redrive_core::record::envelope::DeliveryId;
@@ -29,7 +28,7 @@ pub(crate) enum WorkerMessage {
     /// A result from a background reader.
     Background(BackgroundResult),
     /// New limits and partition counts.
-    LimitsChanged(Box<Limits>, BreakerRule, PartitionCounts),
+    LimitsChanged(Box<Limits>, PartitionCounts),
     TenantLimitsChanged(Arc<TenantLimits>),
     /// The schema registry has responded.
     Schemas,

@@ -143,6 +143,8 @@ impl Default for Shares {
 /// The circuit breaker settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BreakerPolicy {
+    /// Whether the thresholds apply.
+    pub rule: BreakerRule,
     /// The fraction of transient, throttled or unknown failures at which the breaker opens.
     pub failing: Fraction,
     /// The window over which that fraction is measured.
@@ -156,12 +158,23 @@ pub struct BreakerPolicy {
 impl Default for BreakerPolicy {
     fn default() -> Self {
         Self {
+            rule: BreakerRule::default(),
             failing: Fraction(0.5),
             over: Duration::from_secs(30),
             min: 20,
             probe_every: Duration::from_secs(5),
         }
     }
+}
+
+/// When a circuit breaker that counts [outages](super::options::BreakerCounts::Outages) opens.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum BreakerRule {
+    /// At the thresholds `failing`, `over` and `min`. The topology sets at least one of them.
+    Thresholds,
+    /// Only after an unusually long run of failures. Any success closes it.
+    #[default]
+    Automatic,
 }
 
 /// The partition counts over which limits are divided. A worker's fraction is its task count

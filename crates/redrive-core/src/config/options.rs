@@ -92,16 +92,6 @@ pub enum BreakerCounts {
     Outages,
 }
 
-/// When a circuit breaker that counts [outages](BreakerCounts::Outages) opens.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum BreakerRule {
-    /// At the thresholds `failing`, `over` and `min`. The topology sets at least one of them.
-    Thresholds,
-    /// Only after an unusually long run of failures. Any success closes it.
-    #[default]
-    Automatic,
-}
-
 /// The event id of a record that has no configured one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DefaultId {

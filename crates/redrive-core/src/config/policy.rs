@@ -8,7 +8,7 @@ use crate::config::batch::BatchLimits;
 use crate::config::jobs::JobLimits;
 use crate::config::limits::{BreakerPolicy, Limits};
 use crate::config::options::{
-    BreakerCounts, BreakerRule, CommitOrder, DefaultId, DeferralLimits, OutOfOrderLimits,
+    BreakerCounts, CommitOrder, DefaultId, DeferralLimits, OutOfOrderLimits,
 };
 use crate::config::sources::Sources;
 use crate::config::tenant::TenantLimits;
@@ -75,8 +75,6 @@ pub struct Policy {
     pub adaptive_concurrency: bool,
     /// Which failures open the circuit breaker.
     pub breaker_counts: BreakerCounts,
-    /// When those failures open it.
-    pub breaker_rule: BreakerRule,
     /// The event id of a record that has no configured one.
     pub default_id: DefaultId,
     /// Which earlier records a finished record waits for before it is committed.
@@ -154,7 +152,6 @@ impl Default for Policy {
             },
             adaptive_concurrency: false,
             breaker_counts: BreakerCounts::default(),
-            breaker_rule: BreakerRule::default(),
             default_id: DefaultId::Unique {
                 scope: String::new(),
             },

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use redrive_core::config::limits::{BreakerPolicy, Rate};
-use redrive_core::config::options::{BreakerCounts, BreakerRule};
+use redrive_core::config::limits::{BreakerPolicy, BreakerRule, Rate};
+use redrive_core::config::options::BreakerCounts;
 use redrive_core::failure::outcome::Cause;
 use redrive_core::record::class::Class;
 use redrive_core::time::Monotonic;
@@ -104,7 +104,6 @@ enum BreakerPhase {
 pub(crate) struct Breaker {
     policy: Option<BreakerPolicy>,
     counts: BreakerCounts,
-    rule: BreakerRule,
     streak: Streak,
     /// This worker's share of the limit.
     flood: Option<Rate>,
@@ -121,10 +120,9 @@ pub(crate) struct Breaker {
 }
 
 impl Breaker {
-    pub(crate) fn new(counts: BreakerCounts, rule: BreakerRule) -> Self {
+    pub(crate) fn new(counts: BreakerCounts) -> Self {
         Self {
             counts,
-            rule,
             ..Self::default()
         }
     }
@@ -218,10 +216,6 @@ impl Breaker {
     /// A task with calls in flight was removed.
     pub(crate) fn record_lost_calls(&mut self) {
         self.streak.stop_waiting();
-    }
-
-    pub(crate) const fn set_rule(&mut self, rule: BreakerRule) {
-        self.rule = rule;
     }
 
     /// Sets the limits. The breaker does not stay open for a limit that was removed.
@@ -416,8 +410,9 @@ impl Breaker {
 
     /// The policy, if [`BreakerRule::Automatic`] applies.
     pub(crate) fn automatic(&self) -> Option<BreakerPolicy> {
-        if self.counts_outages() && self.rule == BreakerRule::Automatic {
+        if self.counts_outages() {
             self.policy
+                .filter(|policy| policy.rule == BreakerRule::Automatic)
         } else {
             None
         }

@@ -61,7 +61,7 @@ impl Destinations {
         // The limiter measures latency against the timeout.
         let adapts = policy.adaptive_concurrency && !policy.handler_timeout.is_zero();
         let destination = |_| Destination {
-            breaker: Breaker::new(policy.breaker_counts, policy.breaker_rule),
+            breaker: Breaker::new(policy.breaker_counts),
             limiter: if adapts {
                 ceiling.map(|ceiling| ConcurrencyLimiter::new(ceiling, policy.handler_timeout))
             } else {

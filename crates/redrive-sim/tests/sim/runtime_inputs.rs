@@ -59,11 +59,11 @@ impl World {
             }
             Notice::TopicRecreated => Input::TopicRecreated,
             Notice::Reload => {
-                let mut limits = machine.policy().limits.clone();
+                let mut limits = machine.process_policy.limits.clone();
                 if let Some(rate) = &mut limits.rate {
                     rate.per *= self.random.between(1, 2) as u32;
                 }
-                Input::Limits(Box::new(limits), machine.process_policy.breaker_rule)
+                Input::Limits(Box::new(limits))
             }
         };
         self.deliver(slot, Duration::ZERO, input);

@@ -12,7 +12,7 @@ mod workload;
 
 use std::collections::BTreeMap;
 
-use redrive_core::config::options::BreakerRule;
+use redrive_core::config::limits::BreakerRule;
 use redrive_core::config::policy::{self, Policy};
 use redrive_ledger::{Guard, Order, Rules};
 use redrive_sim::plan::Plan;
@@ -94,8 +94,10 @@ impl Drawn {
             policy::Guard::Latest(_) => Guard::Latest(VERSION.to_owned()),
             policy::Guard::Contiguous(_) => Guard::Contiguous(VERSION.to_owned()),
         };
-        let has_thresholds =
-            policy.limits.breaker.is_some() && policy.breaker_rule == BreakerRule::Thresholds;
+        let has_thresholds = policy
+            .limits
+            .breaker
+            .is_some_and(|breaker| breaker.rule == BreakerRule::Thresholds);
         rules.may_keep_attempt =
             policy.tenants.is_some() || has_thresholds || self.holds_few() || self.has_jobs();
     }

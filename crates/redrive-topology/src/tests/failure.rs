@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use redrive_core::config::limits::{BreakerPolicy, ByShare, Fraction, Limits, Rate, Shares};
+use redrive_core::config::limits::{
+    BreakerPolicy, BreakerRule, ByShare, Fraction, Limits, Rate, Shares,
+};
 use redrive_core::config::policy::{FailurePolicy, Policy, UnknownOutcome};
 use redrive_core::record::HeaderName;
 use redrive_core::record::position::TierIndex;
@@ -85,6 +87,7 @@ fn limits_are_taken_key_by_key() {
             replay: 10,
         }),
         breaker: Some(BreakerPolicy {
+            rule: BreakerRule::Thresholds,
             failing: part(0.333),
             over: seconds(30),
             min: 3,

@@ -3,8 +3,8 @@
 use super::deployment::*;
 use super::*;
 
-use redrive_core::config::limits::{BreakerPolicy, Fraction, PartitionCounts, Rate};
-use redrive_core::config::options::{BreakerCounts, BreakerRule};
+use redrive_core::config::limits::{BreakerPolicy, BreakerRule, Fraction, PartitionCounts, Rate};
+use redrive_core::config::options::BreakerCounts;
 use redrive_core::config::policy::UnknownOutcome;
 use redrive_core::failure::outcome::UNROUTABLE;
 use redrive_core::failure::rule::{Condition, Rule};
@@ -17,8 +17,8 @@ fn breaking() -> Policy {
     let over = Duration::from_secs(10);
     let probe_every = Duration::from_secs(1);
     policy.breaker_counts = BreakerCounts::Failures;
-    policy.breaker_rule = BreakerRule::Thresholds;
     policy.limits.breaker = Some(BreakerPolicy {
+        rule: BreakerRule::Thresholds,
         failing: Fraction::new(0.5).unwrap(),
         over,
         min: 10,

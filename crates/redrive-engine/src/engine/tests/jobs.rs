@@ -7,8 +7,8 @@ use super::replay::{copy_of, send};
 use super::sources::copy;
 use super::*;
 use redrive_core::config::jobs::JobLimits;
-use redrive_core::config::limits::{BreakerPolicy, Fraction};
-use redrive_core::config::options::{BreakerCounts, BreakerRule};
+use redrive_core::config::limits::{BreakerPolicy, BreakerRule, Fraction};
+use redrive_core::config::options::BreakerCounts;
 use redrive_core::config::policy::{Guard, Latest, OnExhausted, UnknownOutcome, VersionSource};
 use redrive_core::config::sources::{Sources, TopicList};
 use redrive_core::config::tenant::{TENANT_HEADER, Tenant};
@@ -396,8 +396,8 @@ fn a_new_owner_reaches_the_record_that_has_the_only_slot() {
 fn the_records_of_a_server_that_is_down_leave_the_slots_to_those_of_another() {
     let mut policy = with_jobs(4, policy(&[5]));
     policy.breaker_counts = BreakerCounts::Failures;
-    policy.breaker_rule = BreakerRule::Thresholds;
     policy.limits.breaker = Some(BreakerPolicy {
+        rule: BreakerRule::Thresholds,
         failing: Fraction::new(0.5).unwrap(),
         over: Duration::from_secs(10),
         min: 2,

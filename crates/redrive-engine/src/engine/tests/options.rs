@@ -3,8 +3,7 @@
 
 use super::deployment::*;
 use super::*;
-use redrive_core::config::limits::{BreakerPolicy, Fraction};
-use redrive_core::config::options::BreakerRule;
+use redrive_core::config::limits::{BreakerPolicy, BreakerRule, Fraction};
 use redrive_core::worker::calls::FailureKind;
 
 /// With explicit thresholds for the breaker and every status retried.
@@ -16,6 +15,7 @@ fn counting_outages(tiers: &[u64]) -> Deployment {
     let over = Duration::from_secs(30);
     let probe_every = Duration::from_secs(5);
     policy.limits.breaker = Some(BreakerPolicy {
+        rule: BreakerRule::Thresholds,
         failing: Fraction::new(0.5).unwrap(),
         over,
         min: 20,
@@ -35,13 +35,7 @@ fn counting_outages(tiers: &[u64]) -> Deployment {
             reason: None,
             tiers: None,
         });
-    Deployment::new(
-        Policy {
-            breaker_rule: BreakerRule::Thresholds,
-            ..policy
-        },
-        1,
-    )
+    Deployment::new(policy, 1)
 }
 
 fn failing(cause: Cause) -> Outcome {

@@ -2,8 +2,8 @@
 
 use super::guard_fixture::{GuardFixture, guarded, latest};
 use super::*;
-use redrive_core::config::limits::{BreakerPolicy, Fraction};
-use redrive_core::config::options::{BreakerCounts, BreakerRule};
+use redrive_core::config::limits::{BreakerPolicy, BreakerRule, Fraction};
+use redrive_core::config::options::BreakerCounts;
 use redrive_core::config::policy::{Latest, VersionSource};
 use redrive_core::state::deferred::body_position;
 
@@ -16,8 +16,8 @@ fn after_unknown_outcome() -> GuardFixture {
     policy.commit_order = CommitOrder::Partition;
     policy.order.forget_after = Some(Duration::from_secs(100));
     policy.breaker_counts = BreakerCounts::Failures;
-    policy.breaker_rule = BreakerRule::Thresholds;
     policy.limits.breaker = Some(BreakerPolicy {
+        rule: BreakerRule::Thresholds,
         failing: Fraction::new(0.5).unwrap(),
         over: Duration::from_secs(10),
         min: 1,

@@ -82,7 +82,7 @@ fn a_new_rate_applies_at_once() {
     let mut deployment = loaded(per_second(1), 1);
     deployment
         .worker
-        .handle(Input::Limits(Box::new(per_second(100)), Default::default()));
+        .handle(Input::Limits(Box::new(per_second(100))));
     assert_eq!(deployment.run(10_001).len(), 1_000);
     let told = deployment
         .worker
@@ -92,9 +92,7 @@ fn a_new_rate_applies_at_once() {
         (told.rate, told.recent.new.round(), told.calls.retry),
         (Some(100.0), 100.0, 0)
     );
-    deployment
-        .worker
-        .handle(Input::Limits(Box::default(), Default::default()));
+    deployment.worker.handle(Input::Limits(Box::default()));
     deployment.run(1_000);
     assert_eq!(deployment.status().completed, 2_000);
 }
@@ -111,7 +109,7 @@ fn overdue_retries_have_the_whole_rate_until_new_records_of_the_same_keys_want_t
     deployment.answers(done());
     deployment
         .worker
-        .handle(Input::Limits(Box::new(per_second(90)), Default::default()));
+        .handle(Input::Limits(Box::new(per_second(90))));
     deployment.run(2_001);
     assert_eq!(deployment.run(5_000).len(), 450);
     deployment.send(1_000);

@@ -18,8 +18,8 @@
 
 use std::time::Duration;
 
-use redrive_core::config::limits::Rate;
-use redrive_core::config::options::{BreakerCounts, BreakerRule, CommitOrder, DefaultId};
+use redrive_core::config::limits::{BreakerRule, Rate};
+use redrive_core::config::options::{BreakerCounts, CommitOrder, DefaultId};
 use redrive_core::config::policy::{
     Equal, First, Guard, OnExhausted, OrderKey, OrderPolicy, Policy, TombstoneVersion,
     VersionSource,
@@ -207,7 +207,7 @@ fn limits(policy: &Policy, keys: &mut Keys) {
     };
     keys.text("limits.breaker.counts", counts);
     keys.time("limits.breaker.probe-every", breaker.probe_every / SPEED);
-    if policy.breaker_rule == BreakerRule::Thresholds {
+    if breaker.rule == BreakerRule::Thresholds {
         keys.set("limits.breaker.failing", breaker.failing.as_f64());
         keys.time("limits.breaker.over", breaker.over / SPEED);
         keys.set("limits.breaker.min", breaker.min);
