@@ -122,7 +122,6 @@ pub fn pipeline(name: &str) -> Pipeline {
                 topic: own(&format!("retry.{label}"), Cleanup::Delete(week)),
             })
             .collect(),
-        rule_lines: Vec::new(),
         retired: Vec::new(),
         drained: Vec::new(),
         dead_letter: own("dlq", Cleanup::Delete(week * 2)),

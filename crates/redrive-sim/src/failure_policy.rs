@@ -70,6 +70,7 @@ fn policy(plain: &Policy, random: &mut Random) -> Policy {
         class: Class::Throttled,
         reason: None,
         tiers: Some(vec![TierIndex(1)]),
+        line: None,
     };
     let failing = Fraction::new(0.6).unwrap();
     let breaker = BreakerPolicy {

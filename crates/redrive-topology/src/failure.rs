@@ -86,6 +86,7 @@ fn rule(
         class: class?,
         reason,
         tiers,
+        line: Some(parser.line(&item.at)),
     })
 }
 

@@ -192,9 +192,6 @@ pub struct Pipeline {
     pub handler: HandlerSpec,
     /// The settings for the engine.
     pub policy: Policy,
-    /// The line of the file on which each failure rule of the policy begins; 0 for the rule of
-    /// `retry.transient-statuses`.
-    pub rule_lines: Vec<usize>,
     /// The retry tiers, one for each delay of `policy.schedule` and in the same order.
     pub tiers: Vec<Tier>,
     /// Tiers with a custom topic name that are not in the retry schedule. They are drained if they

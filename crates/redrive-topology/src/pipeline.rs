@@ -104,7 +104,6 @@ pub(crate) fn read(
     let order = OrderSection::read(parser, &section, decode);
     let retry = read_retry(parser, &section, &ends, &order.policy);
     let rules = Rules::read(parser, &section, &retry);
-    let (failure, rule_lines) = failure_policy(parser, &section, &ends, &rules, &retry);
     let scope = group.as_deref().unwrap_or_default();
     let (identity, default_id) = identity(parser, &section, decode, scope);
     // The steps below set the other parts.
@@ -116,7 +115,7 @@ pub(crate) fn read(
         order: order.policy.clone(),
         in_place: retry.in_place,
         unknown: retry.unknown,
-        failure,
+        failure: failure_policy(parser, &section, &ends, &rules, &retry),
         due: or(section.unless_off("due"), None, |field| {
             due(parser, &field, &retry).map(Some)
         }),
@@ -167,7 +166,6 @@ pub(crate) fn read(
             tenants,
             handler: ends.handler.clone()?,
             policy,
-            rule_lines,
             tiers: topics.tiers,
             retired: topics.retired,
             drained: Vec::new(),
@@ -297,32 +295,26 @@ fn read_retry(
     retry
 }
 
-/// Also returns the line of each rule.
 fn failure_policy(
     parser: &Parser<'_>,
     section: &Section<'_>,
     ends: &Endpoints,
     rules: &Rules,
     retry: &Retry,
-) -> (FailurePolicy, Vec<usize>) {
+) -> FailurePolicy {
     let transient = if matches!(ends.handler, Ok(HandlerSpec::Passthrough(_))) {
         None
     } else {
         retry.transient_rule()
     };
-    let own_rules = rules
-        .list
-        .iter()
-        .map(|placed| (placed.rule.clone(), parser.line(&placed.at)));
-    let (all_rules, rule_lines) = own_rules.chain(transient.map(|rule| (rule, 0))).unzip();
-    let failure = FailurePolicy {
-        rules: all_rules,
+    let own_rules = rules.list.iter().map(|placed| placed.rule.clone());
+    FailurePolicy {
+        rules: own_rules.chain(transient).collect(),
         expires_after: or(section.unless_off(EXPIRES_AFTER.name()), None, |field| {
             EXPIRES_AFTER.parse(parser, &field).map(Some)
         }),
         crash_limit: retry.crash_limit,
-    };
-    (failure, rule_lines)
+    }
 }
 
 /// Applies and checks the settings that need the whole pipeline.

@@ -96,6 +96,7 @@ impl Retry {
             class: Class::Transient,
             reason: None,
             tiers: None,
+            line: None,
         })
     }
 

@@ -300,7 +300,7 @@ impl Explanation {
             "outcome": "failure",
             "class": failure.verdict.class.as_str(),
             "reason": failure.verdict.reason.to_string(),
-            "rule": failure.rule.map(|place| json!({ "number": place + 1, "line": pipeline.rule_lines.get(place).filter(|line| **line > 0) })),
+            "rule": failure.rule.map(|place| json!({ "number": place + 1, "line": pipeline.policy.failure.rules.get(place).and_then(|rule| rule.line) })),
             "verifies": verifies,
             "in_place": in_place.iter().copied().map(format_duration).collect::<Vec<_>>(),
             "repeats": repeats,
@@ -315,12 +315,9 @@ impl FailurePath {
         let Verdict { class, reason } = &self.failure.verdict;
         line("class", format!("{class}, reason {reason}"));
         let rule = self.failure.rule.and_then(|place| {
-            let words = describe_rule(policy, policy.failure.rules.get(place)?);
-            Some(format!(
-                "{} ({}): {words}",
-                place + 1,
-                rule_place(*pipeline.rule_lines.get(place)?)
-            ))
+            let rule = policy.failure.rules.get(place)?;
+            let words = describe_rule(policy, rule);
+            Some(format!("{} ({}): {words}", place + 1, rule_place(rule)))
         });
         line("rule", rule.unwrap_or_else(|| "built-in".to_owned()));
         if self.verifies {

@@ -20,18 +20,12 @@ use redrive_topology::model::{HandlerSpec, IdBasis, Pipeline, Verify};
 /// Labelled lines of text output.
 pub(super) fn lines(pipeline: &Pipeline) -> Vec<(String, String)> {
     let policy = &pipeline.policy;
-    let rules = policy
-        .failure
-        .rules
-        .iter()
-        .zip(&pipeline.rule_lines)
-        .zip(1..)
-        .map(|((rule, line), number)| {
-            (
-                format!("rule {number}"),
-                format!("{} ({})", describe_rule(policy, rule), rule_place(*line)),
-            )
-        });
+    let rules = policy.failure.rules.iter().zip(1..).map(|(rule, number)| {
+        (
+            format!("rule {number}"),
+            format!("{} ({})", describe_rule(policy, rule), rule_place(rule)),
+        )
+    });
     let Limits {
         rate,
         group,
@@ -135,12 +129,11 @@ pub(super) fn lines(pipeline: &Pipeline) -> Vec<(String, String)> {
     rules.chain(others).chain(warnings).collect()
 }
 
-/// Where a rule is declared, by its entry in `rule_lines`.
-pub(super) fn rule_place(line: usize) -> String {
-    if line == 0 {
-        "retry.transient-statuses".to_owned()
-    } else {
-        format!("line {line}")
+/// Where a rule is declared.
+pub(super) fn rule_place(rule: &Rule) -> String {
+    match rule.line {
+        Some(line) => format!("line {line}"),
+        None => "retry.transient-statuses".to_owned(),
     }
 }
 
@@ -176,29 +169,24 @@ pub(super) fn describe_rule(policy: &Policy, rule: &Rule) -> String {
 
 pub(super) fn to_json(pipeline: &Pipeline) -> Value {
     let policy = &pipeline.policy;
-    let rules = policy
-        .failure
-        .rules
-        .iter()
-        .zip(&pipeline.rule_lines)
-        .map(|(rule, line)| {
-            let headers = rule
-                .when
-                .headers
-                .iter()
-                .map(|(name, value)| (name.clone(), json!(value)));
-            json!({
-                "line": (*line > 0).then_some(line),
-                "status": rule.when.status.iter().map(status).collect::<Vec<_>>(),
-                "code": rule.when.code,
-                "stage": rule.when.stage.map(Stage::as_str),
-                "sent": rule.when.sent,
-                "header": headers.collect::<Map<_, _>>(),
-                "class": rule.class.as_str(),
-                "reason": rule.reason.as_ref().map(ReasonName::as_str),
-                "tiers": tiers(policy, rule),
-            })
-        });
+    let rules = policy.failure.rules.iter().map(|rule| {
+        let headers = rule
+            .when
+            .headers
+            .iter()
+            .map(|(name, value)| (name.clone(), json!(value)));
+        json!({
+            "line": rule.line,
+            "status": rule.when.status.iter().map(status).collect::<Vec<_>>(),
+            "code": rule.when.code,
+            "stage": rule.when.stage.map(Stage::as_str),
+            "sent": rule.when.sent,
+            "header": headers.collect::<Map<_, _>>(),
+            "class": rule.class.as_str(),
+            "reason": rule.reason.as_ref().map(ReasonName::as_str),
+            "tiers": tiers(policy, rule),
+        })
+    });
     json!({
         "rules": rules.collect::<Vec<_>>(),
         "code": code(pipeline),

@@ -47,7 +47,6 @@ pub(crate) fn pipeline(handler: HandlerSpec) -> Pipeline {
         handler,
         policy: policy(),
         tiers: Vec::new(),
-        rule_lines: Vec::new(),
         retired: Vec::new(),
         drained: Vec::new(),
         dead_letter: topic("shop.payments.dlq"),

@@ -17,6 +17,8 @@ pub struct Rule {
     pub reason: Option<ReasonName>,
     /// The tiers to use, ascending. `None` uses all tiers of the pipeline.
     pub tiers: Option<Vec<TierIndex>>,
+    /// The line of the file on which it begins. `None` for the rule of `retry.transient-statuses`.
+    pub line: Option<usize>,
 }
 
 /// What a rule matches. Every part that is given must hold.

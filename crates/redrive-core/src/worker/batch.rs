@@ -127,6 +127,7 @@ mod tests {
             class: Class::Permanent,
             reason: None,
             tiers: None,
+            line: None,
         };
         assert!(!is_split_after(&[rule], &failure(Cause::TimedOut)));
     }

@@ -247,6 +247,7 @@ fn during_a_flood_no_unknown_outcome_is_repeated_whatever_its_class() {
         class: Class::Permanent,
         reason: None,
         tiers: None,
+        line: None,
     }];
     deployment.restart();
     deployment.answers(status(504));

@@ -34,6 +34,7 @@ fn counting_outages(tiers: &[u64]) -> Deployment {
             class: Class::Transient,
             reason: None,
             tiers: None,
+            line: None,
         });
     Deployment::new(policy, 1)
 }

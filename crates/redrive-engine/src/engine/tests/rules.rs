@@ -12,6 +12,7 @@ fn rule(when: Condition) -> Rule {
         class: Class::Transient,
         reason: None,
         tiers: None,
+        line: None,
     }
 }
 
