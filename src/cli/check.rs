@@ -263,10 +263,10 @@ fn describe_pipeline(pipeline: &Pipeline) -> String {
     consumer::describe(pipeline)
         .into_iter()
         .for_each(|(name, what)| line(name, what));
-    if let (Some(output), None) = (&pipeline.output, &pipeline.policy.consumer) {
+    if let (Some(output), None) = (pipeline.output(), &pipeline.policy.consumer) {
         line("output", output.to_string());
     }
-    for (name, output) in &pipeline.outputs {
+    for (name, output) in &pipeline.policy.outputs.named {
         line("output", format!("{output} ({name})"));
     }
     if let Some(stale) = pipeline.policy.order.stale_output() {
@@ -442,7 +442,9 @@ fn pipeline_to_json(pipeline: &Pipeline) -> Value {
         })
     });
     let outputs = pipeline
+        .policy
         .outputs
+        .named
         .iter()
         .map(|(name, topic)| (name.clone(), topic.as_str().into()));
     let mut value = json!({
@@ -461,7 +463,7 @@ fn pipeline_to_json(pipeline: &Pipeline) -> Value {
         "replay": { "topic": pipeline.replay.name.as_str(), "retention": retention(&pipeline.replay) },
         "control": { "topic": pipeline.control.name.as_str(), "retention": retention(&pipeline.control) },
         "cases": { "topic": pipeline.cases.name.as_str(), "retention": retention(&pipeline.cases) },
-        "output": pipeline.output.as_ref().map(|topic| topic.as_str()),
+        "output": pipeline.output().map(|topic| topic.as_str()),
         "outputs": Value::Object(outputs.collect()),
         "stale_output": pipeline.policy.order.stale_output().map(TopicName::as_str),
         "order": order::to_json(&pipeline.policy.order),

@@ -146,7 +146,7 @@ workers = {{ transaction-timeout = "5s", static-membership = false }}
         let Self {
             topology, pipeline, ..
         } = self;
-        for topic in pipeline.output.iter().chain([&pipeline.source]) {
+        for topic in pipeline.output().into_iter().chain([&pipeline.source]) {
             admin::provide(topology, topic, &pipeline.topics, RETENTION)?;
         }
         let plan = admin::plan(topology)?;
@@ -247,7 +247,7 @@ workers = {{ transaction-timeout = "5s", static-membership = false }}
         };
         let tiers = || pipeline.tiers.iter().map(|tier| &tier.topic.name);
         let topics = tiers()
-            .chain(&pipeline.output)
+            .chain(pipeline.output())
             .map(|topic| Ok((topic, end(topic)?)));
         let topics: Vec<(&TopicName, Offset)> = topics.collect::<Result<_, OpsError>>()?;
 

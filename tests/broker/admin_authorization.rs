@@ -577,7 +577,7 @@ fn a_replay_started_in_the_web_ui_survives_its_process_and_recovers_the_cases() 
     assert_eq!(shop.get("vic", "jobs")["jobs"][0]["success"], true);
     assert_eq!(
         shop.kafka
-            .count(shop.topology.pipelines[0].output.as_ref().unwrap().as_str()),
+            .count(shop.topology.pipelines[0].output().unwrap().as_str()),
         4
     );
     assert_eq!(
@@ -718,7 +718,7 @@ fn an_edit_is_replayed_and_a_job_changes_its_rate_and_is_cancelled() {
     };
     let outputs = || {
         shop.kafka
-            .read(shop.topology.pipelines[0].output.as_ref().unwrap().as_str())
+            .read(shop.topology.pipelines[0].output().unwrap().as_str())
     };
 
     let edit = json!({ "case": shop.case(0), "value": "mended", "ticket": "T", "yes": true });

@@ -131,7 +131,7 @@ fn malformed_and_unsupported_requests_are_refused_while_processing_continues() {
     eventually("the request is answered", || {
         !answers(kafka, pipeline).is_empty()
     });
-    let output = pipeline.output.as_ref().unwrap().as_str();
+    let output = pipeline.output().unwrap().as_str();
     eventually("the record is handled", || kafka.count(output) == 1);
     process.end().expect("a graceful shutdown");
 
@@ -166,7 +166,7 @@ fn a_task_that_cannot_write_a_dead_letter_responds_to_requests_and_skips_nothing
     let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let source = pipeline.source.as_str();
-    let output = pipeline.output.as_ref().unwrap().as_str();
+    let output = pipeline.output().unwrap().as_str();
     let dead = pipeline.dead_letter.name.as_str();
     let process = Process::start(&topology, "a");
     kafka.produce(source, Some(0), &[(Some(b"good-1"), Some(b""))]);
@@ -215,7 +215,7 @@ fn a_missing_audit_topic_blocks_responses_but_not_records() {
     let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let source = pipeline.source.as_str();
-    let output = pipeline.output.as_ref().unwrap().as_str();
+    let output = pipeline.output().unwrap().as_str();
     let process = Process::start(&topology, "a");
     kafka.produce(source, Some(0), &[(Some(b"1"), Some(b""))]);
     eventually("the first is handled", || kafka.count(output) == 1);

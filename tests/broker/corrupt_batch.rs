@@ -64,7 +64,7 @@ fn a_corrupt_source_batch_stops_its_partition_until_it_is_repaired_or_deleted() 
     eventually("both resume", || {
         payments.fates() == 5 && !probes.responds_with("/ready", 200, "corrupt")
     });
-    let outputs = kafka.read(payments.pipeline.output.as_ref().unwrap().as_str());
+    let outputs = kafka.read(payments.pipeline.output().unwrap().as_str());
     assert!(
         outputs.iter().all(|output| output.key == output.value),
         "{outputs:?}"

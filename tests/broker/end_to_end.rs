@@ -14,7 +14,7 @@ fn every_record_ends_in_the_output_or_in_the_dead_letter_topic() {
         .create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let source = pipeline.source.as_str();
-    let output = pipeline.output.as_ref().unwrap().as_str();
+    let output = pipeline.output().unwrap().as_str();
     let keys: Vec<String> = (0..300)
         .map(|number| match number % 3 {
             0 => format!("once-{number}"),

@@ -28,7 +28,7 @@ fn write(kafka: &Kafka, pipeline: &Pipeline, values: std::ops::Range<usize>) {
 
 /// The values of the output, sorted.
 pub(crate) fn outputs(kafka: &Kafka, pipeline: &Pipeline) -> Vec<usize> {
-    let found = kafka.read(pipeline.output.as_ref().unwrap().as_str());
+    let found = kafka.read(pipeline.output().unwrap().as_str());
     let number =
         |value: Option<Vec<u8>>| String::from_utf8(value.unwrap()).unwrap().parse().unwrap();
     let mut numbers: Vec<usize> = found.into_iter().map(|found| number(found.value)).collect();

@@ -208,7 +208,7 @@ impl Scene {
             &pipeline.replay,
         ];
         let topics = [test.source(), test.tier(0), test.dlq()].into_iter();
-        let topics = topics.chain(pipeline.output.iter().map(|topic| topic.as_str()));
+        let topics = topics.chain(pipeline.output().map(|topic| topic.as_str()));
         let topics = topics.chain(own.map(|topic| topic.name.as_str()));
         Vec::from_iter(topics.map(|topic| Original {
             topic: topic.to_owned(),

@@ -46,7 +46,7 @@ fn two_processes_with_one_identity_exit_as_fatal_and_nothing_is_duplicated() {
         .create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let source = pipeline.source.as_str();
-    let output = pipeline.output.as_ref().unwrap().as_str();
+    let output = pipeline.output().unwrap().as_str();
     let mut keys = 0;
     let twins = ["same", "same"].map(|instance| Process::start(&topology, instance));
     eventually("one process exits", || {
@@ -76,7 +76,7 @@ fn processing_resumes_after_a_broker_restart() {
         .create(&kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let source = pipeline.source.as_str();
-    let output = pipeline.output.as_ref().unwrap().as_str();
+    let output = pipeline.output().unwrap().as_str();
     let mut keys = 0;
     write(&kafka, source, &mut keys);
     let process = Process::start(&topology, "a");
@@ -101,7 +101,7 @@ fn a_missing_dead_letter_topic_blocks_its_tasks_and_nothing_is_skipped() {
     let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let source = pipeline.source.as_str();
-    let output = pipeline.output.as_ref().unwrap().as_str();
+    let output = pipeline.output().unwrap().as_str();
     let dead = pipeline.dead_letter.name.as_str();
     let process = Process::start(&topology, "a");
     kafka.produce(source, Some(0), &[(Some(b"good-1"), Some(b""))]);

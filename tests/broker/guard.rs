@@ -69,7 +69,7 @@ pub(crate) fn pipeline(topology: &Topology) -> &Pipeline {
 }
 
 pub(crate) fn output(kafka: &Kafka, topology: &Topology) -> Vec<FetchedRecord> {
-    kafka.read(pipeline(topology).output.as_ref().unwrap().as_str())
+    kafka.read(pipeline(topology).output().unwrap().as_str())
 }
 
 fn committed(kafka: &Kafka, topology: &Topology, lane: Lane) -> i64 {

@@ -107,7 +107,7 @@ fn json_fields_survive_a_retry_and_a_crash_and_invalid_values_are_dead_lettered(
     assert_eq!(process.end().code(), Some(0));
 
     let mut outputs: Vec<_> = kafka
-        .read(pipeline.output.as_ref().unwrap().as_str())
+        .read(pipeline.output().unwrap().as_str())
         .iter()
         .map(identified)
         .collect();

@@ -95,7 +95,7 @@ fn lost_records_an_offset_regression_and_an_open_transaction_are_detected() {
     wait_for_finding(Kind::Lost);
     worker.commit(1);
     wait_for_finding(Kind::Regression);
-    let producer = left_open(kafka, pipeline.output.as_ref().unwrap().as_str());
+    let producer = left_open(kafka, pipeline.output().unwrap().as_str());
     wait_for_finding(Kind::OpenTransaction);
     producer.abort_transaction(BROKER_TIMEOUT).expect("abort");
     worker.commit(2);

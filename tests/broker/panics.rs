@@ -51,7 +51,7 @@ fn ends_the_process(handler: impl Handler, message: &str) {
     let draft = TopologyBuilder::new(kafka, 1).handler(program::HANDLER);
     let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
-    let output = pipeline.output.as_ref().unwrap().as_str();
+    let output = pipeline.output().unwrap().as_str();
     kafka.produce(
         pipeline.source.as_str(),
         Some(0),

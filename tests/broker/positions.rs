@@ -191,7 +191,7 @@ fn a_waiting_lane_resumes_after_records_that_were_deleted_while_it_ran() {
     eventually("the task is running", || handler.unanswered() > 0);
     kafka.delete_before(tier, 0, kept);
     handler.release();
-    let output = pipeline.output.as_ref().unwrap().as_str();
+    let output = pipeline.output().unwrap().as_str();
     eventually("the last record is handled", || {
         kafka
             .read(output)

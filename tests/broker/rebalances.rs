@@ -84,7 +84,7 @@ fn tasks_go_to_a_second_process_and_come_back_when_it_leaves() {
     let topology = topology(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let source = pipeline.source.as_str();
-    let output = pipeline.output.as_ref().unwrap().as_str();
+    let output = pipeline.output().unwrap().as_str();
     let mut keys = Vec::new();
 
     write(kafka, source, &mut keys, 200);
@@ -131,7 +131,7 @@ fn an_expelled_member_drops_its_tasks_and_rejoins() {
     let topology = topology(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let source = pipeline.source.as_str();
-    let output = pipeline.output.as_ref().unwrap().as_str();
+    let output = pipeline.output().unwrap().as_str();
     let mut keys = Vec::new();
     let deliveries = Arc::new(AtomicUsize::new(0));
     let handlers = Handlers::new().with("test", Stuck(Arc::clone(&deliveries)));

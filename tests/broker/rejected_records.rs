@@ -65,7 +65,7 @@ fn run(draft: impl FnOnce(TopologyBuilder) -> TopologyBuilder, case: &Rejection)
     let records: Vec<_> = small().chain([refused]).chain(small()).collect();
     kafka.produce(pipeline.source.as_str(), Some(0), &records);
 
-    let output = pipeline.output.as_ref().unwrap().as_str();
+    let output = pipeline.output().unwrap().as_str();
     let dead = pipeline.dead_letter.name.as_str();
     eventually("every record has its fate", || {
         kafka.count(output) + kafka.count(dead) > 2 * NEIGHBOURS
@@ -180,7 +180,7 @@ fn a_record_whose_output_is_too_large_becomes_a_too_large_dead_letter() {
     let case = Rejection {
         key: Some("ok-large"),
         large: true,
-        topic: |pipeline| pipeline.output.as_ref().unwrap().to_string(),
+        topic: |pipeline| pipeline.output().unwrap().to_string(),
         setting: ("max.message.bytes", SMALL_LIMIT),
     };
     let results = run(|draft| draft.tiers(&["100ms"]), &case);
@@ -201,7 +201,7 @@ fn a_record_whose_output_is_invalid_becomes_a_refused_dead_letter() {
         // A compacted topic rejects records without a key.
         key: None,
         large: false,
-        topic: |pipeline| pipeline.output.as_ref().unwrap().to_string(),
+        topic: |pipeline| pipeline.output().unwrap().to_string(),
         setting: ("cleanup.policy", "compact"),
     };
     let results = run(|draft| draft.tiers(&["100ms"]), &case);

@@ -43,7 +43,7 @@ fn records_of_ten_times_the_limit_pass_through_tiers_hold_dead_letter_and_replay
         .order("while-retrying = \"park\"\n");
     let failing = working.clone().fail("", None, "transient");
     let pipeline = failing.create(kafka).pipelines.remove(0);
-    let output = pipeline.output.as_ref().unwrap().as_str();
+    let output = pipeline.output().unwrap().as_str();
     kafka.alter(output, "max.message.bytes", &limit.to_string());
     let values = ["gzip", "snappy", "lz4", "zstd"].map(|codec| {
         let mut config = kafka.config();

@@ -92,7 +92,7 @@ fn test_and_run(project: &Project) {
     let (worker, _log) = Binary::run_captured(&topology, 0);
     let send =
         |value: Option<&[u8]>| kafka.produce(pipeline.source.as_str(), None, &[(None, value)]);
-    let results = || kafka.read(pipeline.output.as_ref().unwrap().as_str());
+    let results = || kafka.read(pipeline.output().unwrap().as_str());
     let dead_letters = || kafka.read(pipeline.dead_letter.name.as_str());
 
     for order in project.orders() {

@@ -47,7 +47,7 @@ pub(crate) fn send(payments: &TestPipeline, records: &[(&str, &str)]) {
 
 /// The numbers of the outputs, in order.
 pub(crate) fn outputs(pipeline: &Pipeline) -> Vec<u64> {
-    let found = Kafka::shared().read(pipeline.output.as_ref().unwrap().as_str());
+    let found = Kafka::shared().read(pipeline.output().unwrap().as_str());
     let number = |value: Vec<u8>| serde_json::from_slice::<Value>(&value).unwrap()["n"].as_u64();
     found
         .into_iter()

@@ -24,7 +24,7 @@ fn compile(draft: &TopologyBuilder, kafka: &Kafka) -> Topology {
 }
 
 fn output(topology: &Topology) -> &str {
-    topology.pipelines[0].output.as_ref().unwrap().as_str()
+    topology.pipelines[0].output().unwrap().as_str()
 }
 
 fn send(kafka: &Kafka, topology: &Topology, prefix: &str) {

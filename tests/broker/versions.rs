@@ -204,7 +204,7 @@ fn a_skip_releases_held_records_and_a_late_skipped_version_is_stale() {
     let draft = TopologyBuilder::new(kafka, 3).tiers(&["30m"]).order(ORDER);
     let topology = draft.create(kafka);
     let text = draft.text(kafka);
-    let output = pipeline(&topology).output.as_ref().unwrap().as_str();
+    let output = pipeline(&topology).output().unwrap().as_str();
     let effects = || -> Vec<String> {
         let found = kafka.read(output).into_iter();
         found

@@ -11,7 +11,7 @@ use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
 fn output(topology: &Topology) -> &str {
-    topology.pipelines[0].output.as_ref().unwrap().as_str()
+    topology.pipelines[0].output().unwrap().as_str()
 }
 
 fn tier(topology: &Topology) -> &str {

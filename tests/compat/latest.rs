@@ -134,7 +134,7 @@ fn retries_called(scenario: &Scenario) -> usize {
 
 /// Each record is an output or stale, exactly once. A key's outputs ascend to its newest version.
 fn check_topics(scenario: &Scenario) {
-    let output = scenario.pipeline("accounts").output.as_ref().unwrap();
+    let output = scenario.pipeline("accounts").output().unwrap();
     let applied = versions(&scenario.kafka.read(output.as_str()));
     let mut stale = versions(&scenario.kafka.read(&scenario.expand(STALE)));
     for (key, sent) in versions(&source(scenario)) {

@@ -204,7 +204,7 @@ fn check_attempted_versions(scenario: &Scenario) {
 }
 
 pub(crate) fn values(scenario: &Scenario, pipeline: &str) -> Vec<String> {
-    let topic = scenario.pipeline(pipeline).output.as_ref().unwrap();
+    let topic = scenario.pipeline(pipeline).output().unwrap();
     let records = scenario.kafka.read(topic.as_str()).into_iter();
     records
         .map(|record| String::from_utf8(record.value.unwrap_or_default()).unwrap())

@@ -255,10 +255,7 @@ pub(crate) fn audit(scenario: &Scenario, name: &str, replayed: &[String]) -> (us
         // The guard orders by version, not by arrival.
         rules.order = Order::Unchecked;
         let mut applied = BTreeMap::new();
-        for output in scenario
-            .kafka
-            .read(pipeline.output.as_ref().unwrap().as_str())
-        {
+        for output in scenario.kafka.read(pipeline.output().unwrap().as_str()) {
             let last = applied
                 .insert(output.key.clone(), output.number("rev"))
                 .unwrap_or(0);

@@ -142,7 +142,7 @@ impl Codec {
                 OutputEncoding::ask(
                     registry,
                     schema,
-                    pipeline.output.as_ref().unwrap_or(&pipeline.source),
+                    pipeline.output().unwrap_or(&pipeline.source),
                 )
             });
         Ok(Self {

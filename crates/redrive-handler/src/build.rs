@@ -71,7 +71,7 @@ pub fn build_with(
     warnings: &DataWarnings,
     recording: Option<Recording>,
 ) -> Result<AnyHandler, BuildHandlerError> {
-    let output_mode = match pipeline.output {
+    let output_mode = match pipeline.output() {
         Some(_) => OutputMode::Written,
         None => OutputMode::Ignored,
     };

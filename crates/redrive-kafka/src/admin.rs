@@ -385,8 +385,7 @@ fn verify(brokers: &Brokers, topology: &Topology) -> Result<Verified, VerifyErro
             .min()
             .unwrap_or(topic_spec::DEFAULT_MAX_MESSAGE_BYTES);
         let output_bytes = pipeline
-            .output
-            .as_ref()
+            .output()
             .and_then(|topic| found.get(topic)?.max_message_bytes());
         Ok((
             pipeline.name.clone(),

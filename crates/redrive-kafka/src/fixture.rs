@@ -81,8 +81,6 @@ pub fn pipeline(name: &str) -> Pipeline {
         group: format!("t.{name}"),
         source: source.clone(),
         start: Start::Earliest,
-        output: Some(TopicName::new(&format!("{name}.out"))),
-        outputs: BTreeMap::new(),
         payload: Default::default(),
         filter: None,
         tenants: None,

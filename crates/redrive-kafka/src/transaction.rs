@@ -71,13 +71,7 @@ impl TransactorSettings {
     fn topic(&self, target: Target) -> Option<&TopicName> {
         let pipeline = &self.pipeline;
         match target {
-            Target::Output => pipeline.policy.outputs.main.as_ref(),
-            Target::Named(place) => pipeline
-                .policy
-                .outputs
-                .named
-                .get(usize::from(place))
-                .map(|(_, topic)| topic),
+            Target::Output | Target::Named(_) => pipeline.policy.outputs.topic_of(target),
             Target::StaleOutput => pipeline.policy.order.stale_output(),
             Target::Tier(tier) => pipeline
                 .tiers

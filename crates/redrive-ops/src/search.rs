@@ -251,7 +251,7 @@ pub fn trace(client: &PipelineClient, request: &TraceRequest) -> Result<Trace, D
             search.read_copies(topic, Place::Stale, None)
         })?;
     }
-    for topic in BTreeSet::from_iter(pipeline.output.iter().chain(pipeline.outputs.values())) {
+    for topic in BTreeSet::from_iter(pipeline.policy.outputs.topics()) {
         search.cover(topic, |search| search.read_outputs(topic))?;
     }
     search.finish(&snapshot, unread.as_deref())

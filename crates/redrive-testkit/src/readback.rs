@@ -24,7 +24,7 @@ const NOTICED_WITHIN: Duration = Duration::from_secs(20);
 
 /// The topics of a pipeline with their roles. Returns `None` if the pipeline has no output.
 pub fn topics(pipeline: &Pipeline) -> Option<Vec<(Role, String)>> {
-    pipeline.output.as_ref().map(|_| existing_topics(pipeline))
+    pipeline.output().map(|_| existing_topics(pipeline))
 }
 
 /// Like [`topics`], for any pipeline.
@@ -38,8 +38,7 @@ pub fn existing_topics(pipeline: &Pipeline) -> Vec<(Role, String)> {
     topics.extend(tiers.map(|(index, name)| (Role::Tier(index), name)));
     topics.extend(
         pipeline
-            .output
-            .iter()
+            .output()
             .map(|topic| (Role::Output, topic.to_string())),
     );
     topics.push((Role::DeadLetter, pipeline.dead_letter.name.to_string()));

@@ -178,10 +178,6 @@ pub struct Pipeline {
     pub source: TopicName,
     /// The start position when there are no committed offsets.
     pub start: Start,
-    /// The main output topic.
-    pub output: Option<TopicName>,
-    /// Additional outputs by name.
-    pub outputs: BTreeMap<String, TopicName>,
     /// How records are decoded and results are encoded.
     pub payload: Payload,
     /// Only records that match it reach the handler.
@@ -360,23 +356,21 @@ pub enum Membership {
     Static,
 }
 
-pub(crate) fn lane_label<'a>(
-    lane: Lane,
-    find: impl FnOnce(TierIndex) -> Option<&'a Tier>,
-) -> &'a str {
-    match lane {
-        Lane::Source => "source",
-        Lane::Control => "control",
-        Lane::Held => "held",
-        Lane::Replay => "replay",
-        Lane::Tier(tier) => find(tier).map_or("retry", |tier| &tier.label),
-    }
-}
-
 impl Pipeline {
+    /// The main output topic.
+    pub const fn output(&self) -> Option<&TopicName> {
+        self.policy.outputs.main.as_ref()
+    }
+
     /// Returns the label of a lane, such as `source`, `control` or `retry.5s`.
     pub fn label_of(&self, lane: Lane) -> &str {
-        lane_label(lane, |tier| self.tier(tier))
+        match lane {
+            Lane::Source => "source",
+            Lane::Control => "control",
+            Lane::Held => "held",
+            Lane::Replay => "replay",
+            Lane::Tier(tier) => self.tier(tier).map_or("retry", |tier| &tier.label),
+        }
     }
 
     /// The topic of a lane of this pipeline.

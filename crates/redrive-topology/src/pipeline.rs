@@ -159,8 +159,6 @@ pub(crate) fn read(
             group,
             source: policy.source.clone(),
             start: ends.start.clone()?.0,
-            output: policy.outputs.main.clone(),
-            outputs: policy.outputs.named.iter().cloned().collect(),
             payload: payload?,
             filter,
             tenants,

@@ -167,10 +167,9 @@ pub(crate) fn reserve(pipelines: &mut [Pipeline], shared: [&OwnTopic; 3]) {
         internal.extend(pipeline.input().map(|topic| topic.name));
     }
     for pipeline in pipelines {
+        let outputs = BTreeSet::from_iter(pipeline.policy.output_topics().cloned());
         if let Some(sources) = &mut pipeline.policy.sources {
-            let outputs = pipeline.output.iter().chain(pipeline.outputs.values());
-            let written = outputs.chain(pipeline.policy.order.stale_output());
-            Arc::make_mut(sources).reserved = internal.iter().chain(written).cloned().collect();
+            Arc::make_mut(sources).reserved = &internal | &outputs;
         }
     }
 }

@@ -122,9 +122,7 @@ pub(super) fn create_topics(
     let named: Vec<_> = topology.pipelines.iter().flat_map(topic::named).collect();
     let mut topics: BTreeSet<_> = named.iter().chain([selected]).collect();
     for pipeline in &topology.pipelines {
-        topics.extend(&pipeline.output);
-        topics.extend(pipeline.outputs.values());
-        topics.extend(pipeline.policy.order.stale_output());
+        topics.extend(pipeline.policy.output_topics());
     }
     for topic in topics {
         admin::provide_with_defaults(topology, topic, partitions.get().try_into()?)?;

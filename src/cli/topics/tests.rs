@@ -40,7 +40,7 @@ fn plan_exits_1_apply_0_and_plan_then_0() {
     );
 
     broker.create(pipeline.source.as_str(), 2, &[]);
-    broker.create(pipeline.output.as_ref().unwrap().as_str(), 2, &[]);
+    broker.create(pipeline.output().unwrap().as_str(), 2, &[]);
     let planned = run_command("plan", &topology, 1);
     assert!(
         planned.ends_with("10 internal topics with 17 partitions, 5 of them compacted\n10 to create, 0 to grow, 0 refused, 2 unchanged\n"),
@@ -65,7 +65,7 @@ fn plan_prints_json() {
     let topology = fixture::topology(broker.bootstrap(), fixture::pipeline(&broker.name("json")));
     let pipeline = &topology.pipelines[0];
     broker.create(pipeline.source.as_str(), 2, &[]);
-    broker.create(pipeline.output.as_ref().unwrap().as_str(), 2, &[]);
+    broker.create(pipeline.output().unwrap().as_str(), 2, &[]);
 
     let out: serde_json::Value =
         serde_json::from_str(&run_command("plan --output json", &topology, 1)).unwrap();

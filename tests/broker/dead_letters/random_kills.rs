@@ -108,7 +108,7 @@ fn no_dead_letter_is_lost_or_recovered_twice_when_replays_and_workers_are_killed
 fn assert_one_output_each(kafka: &Kafka, pipeline: &Pipeline, texts: Vec<String>) {
     let count = texts.len();
     let mut outputs: Vec<_> = kafka
-        .read(pipeline.output.as_ref().unwrap().as_str())
+        .read(pipeline.output().unwrap().as_str())
         .into_iter()
         .map(|found| found.value)
         .collect();

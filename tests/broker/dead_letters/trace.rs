@@ -96,7 +96,7 @@ fn every_verdict_agrees_with_the_handlers_journal() {
         let id = format!("{source}/0/7");
         assert_eq!(words(&text, &id), [expected[7]]);
         let topics = [
-            pipeline.output.as_ref().unwrap(),
+            pipeline.output().unwrap(),
             &pipeline.dead_letter.name,
             &pipeline.tiers[0].topic.name,
         ];

@@ -111,7 +111,7 @@ impl Quickstart {
             .pipelines
             .remove(0);
         let source = compiled.source.to_string();
-        let output = compiled.output.unwrap().to_string();
+        let output = compiled.output().unwrap().to_string();
         if !kafka.has_topic(&source, self.partitions) {
             kafka.create(&source, self.partitions, &[]);
         }

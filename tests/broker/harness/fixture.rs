@@ -111,7 +111,7 @@ impl TestPipeline {
     }
 
     pub(crate) fn output(&self) -> &str {
-        self.pipeline.output.as_ref().unwrap().as_str()
+        self.pipeline.output().unwrap().as_str()
     }
 
     pub(crate) fn tier(&self, index: usize) -> &str {

@@ -380,7 +380,7 @@ tiers = [{tiers}]
                     &[("retention.ms", "-1")],
                 );
             }
-            if let Some(output) = &pipeline.output {
+            if let Some(output) = pipeline.output() {
                 kafka.create(output.as_str(), self.partitions, &[]);
             }
         }

@@ -332,7 +332,7 @@ impl Scenario {
         self.await_outputs();
         let offset_regressions = offsets::regressions(kafka, &self.pipeline, self.sent);
         let exit_codes = [victim_exit, self.survivor.stop()];
-        let outputs = kafka.read_stable(self.pipeline.output.as_ref().unwrap().as_str());
+        let outputs = kafka.read_stable(self.pipeline.output().unwrap().as_str());
         let distinct: BTreeSet<_> = outputs.iter().map(|output| &output.value).collect();
         let violations = Violations {
             lost: (0..self.sent)

@@ -71,10 +71,8 @@ fn the_value_is_passed_through_with_key_and_user_headers() {
 
 #[test]
 fn without_an_output_nothing_is_written() {
-    let pipeline = Pipeline {
-        output: None,
-        ..failing(&[])
-    };
+    let mut pipeline = failing(&[]);
+    pipeline.policy.outputs.main = None;
     let outcome = built(&pipeline)
         .handle(delivery(envelope(Some(b"value"))))
         .now_or_never();

@@ -1,6 +1,5 @@
 //! Builders for a pipeline around a handler and for a delivery.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,8 +38,6 @@ pub(crate) fn pipeline(handler: HandlerSpec) -> Pipeline {
         group: "shop.payments".into(),
         source: TopicName::new("payments.in"),
         start: Start::Earliest,
-        output: Some(TopicName::new("payments.applied")),
-        outputs: BTreeMap::new(),
         payload: Default::default(),
         filter: None,
         tenants: None,
@@ -73,7 +70,10 @@ fn policy() -> Policy {
         dead_letters: Default::default(),
         draining: Vec::new(),
         tiers: Vec::new(),
-        outputs: Outputs::default(),
+        outputs: Outputs {
+            main: Some(TopicName::new("payments.applied")),
+            named: Vec::new(),
+        },
         identity: IdentityPolicy::default(),
         order: OrderPolicy::default(),
         in_place: InPlace {
@@ -139,10 +139,9 @@ pub(crate) fn writing(spec: HttpHandler) -> AnyHandler {
 
 /// The handler of a pipeline without an output.
 pub(crate) fn silent(spec: HttpHandler) -> AnyHandler {
-    built(&Pipeline {
-        output: None,
-        ..pipeline(HandlerSpec::Http(Box::new(spec)))
-    })
+    let mut pipeline = pipeline(HandlerSpec::Http(Box::new(spec)));
+    pipeline.policy.outputs.main = None;
+    built(&pipeline)
 }
 
 /// The HTTP handler of a pipeline that has these keys in its topology.

@@ -200,6 +200,11 @@ impl Policy {
         self.consumer.as_ref().and(self.outputs.main.as_ref())
     }
 
+    /// The main output, the named outputs and the stale output.
+    pub fn output_topics(&self) -> impl Iterator<Item = &TopicName> {
+        self.outputs.topics().chain(self.order.stale_output())
+    }
+
     /// Returns whether unknown outcomes are verified.
     pub fn verifies(&self) -> bool {
         self.unknown == UnknownOutcome::Verify
@@ -299,8 +304,16 @@ impl OwnConsumer {
 pub struct Outputs {
     /// The main output topic.
     pub main: Option<TopicName>,
-    /// Further outputs, by name.
+    /// Further outputs, sorted by name.
     pub named: Vec<(String, TopicName)>,
+}
+
+impl Outputs {
+    /// The main output topic, followed by the named ones.
+    pub fn topics(&self) -> impl Iterator<Item = &TopicName> {
+        let named = self.named.iter().map(|(_, topic)| topic);
+        self.main.iter().chain(named)
+    }
 }
 
 /// Where event id and operation id are read from.

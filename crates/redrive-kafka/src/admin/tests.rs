@@ -24,7 +24,7 @@ fn fresh(broker: &Kafka) -> Topology {
         &[("max.message.bytes", "500000")],
     );
     broker.create(
-        pipeline.output.as_ref().unwrap().as_str(),
+        pipeline.output().unwrap().as_str(),
         2,
         &[("max.message.bytes", "300000")],
     );

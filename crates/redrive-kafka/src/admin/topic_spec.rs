@@ -92,8 +92,7 @@ pub(super) fn written(pipeline: &Pipeline) -> impl Iterator<Item = &TopicName> {
 
 /// The main output, the named outputs and the stale output.
 pub(crate) fn outputs(pipeline: &Pipeline) -> impl Iterator<Item = &TopicName> {
-    let named = pipeline.output.iter().chain(pipeline.outputs.values());
-    named.chain(pipeline.policy.order.stale_output())
+    pipeline.policy.output_topics()
 }
 
 fn of_pipeline(pipeline: &Pipeline, drained: &Drained) -> Vec<TopicSpec> {
@@ -122,13 +121,14 @@ fn of_pipeline(pipeline: &Pipeline, drained: &Drained) -> Vec<TopicSpec> {
     }];
     all.extend(
         pipeline
-            .output
-            .iter()
+            .output()
             .map(|topic| wanted(topic, role, TopicKind::Foreign)),
     );
     all.extend(
         pipeline
+            .policy
             .outputs
+            .named
             .iter()
             .map(|(name, topic)| wanted(topic, &format!("output {name}"), TopicKind::Foreign)),
     );

@@ -192,10 +192,7 @@ impl LastCommitCheck {
 
 /// The topics that a write log names, each with how much earlier than the commit its records may seem.
 fn written_topics(pipeline: &Pipeline) -> impl Iterator<Item = (&TopicName, Duration)> {
-    let policy = &pipeline.policy;
-    let named = policy.outputs.named.iter().map(|(_, topic)| topic);
-    let outputs = policy.outputs.main.iter().chain(named);
-    let outputs = outputs.chain(policy.order.stale_output());
+    let outputs = pipeline.policy.output_topics();
     let tiers = pipeline.tiers.iter().map(|tier| &tier.topic);
     let own = tiers.chain([&pipeline.replay, &pipeline.dead_letter, &pipeline.state]);
     let own = own.map(|topic| (&topic.name, Duration::ZERO));

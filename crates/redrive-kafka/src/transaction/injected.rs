@@ -80,7 +80,7 @@ impl Rig {
         let outsider: WatchedClient<BaseConsumer<_>> =
             config::create(&config, DefaultConsumerContext, &unused).unwrap();
         let cluster = outsider.client().mock_cluster().unwrap();
-        let output = pipeline.output.as_ref().unwrap();
+        let output = pipeline.output().unwrap();
         let tiers = pipeline.tiers.iter().map(|tier| &tier.topic.name);
         for topic in tiers.chain([&pipeline.source, output, &pipeline.dead_letter.name]) {
             cluster.create_topic(topic.as_str(), 3, 1).unwrap();

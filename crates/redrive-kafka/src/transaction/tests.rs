@@ -80,7 +80,7 @@ impl Rig {
         pipeline.policy.flow.transaction_timeout = Duration::from_secs(120);
         change(&mut pipeline);
         let pipeline = Arc::new(pipeline);
-        let output = pipeline.output.as_ref().unwrap();
+        let output = pipeline.output().unwrap();
         let tiers = pipeline.tiers.iter().map(|tier| &tier.topic.name);
         for topic in tiers.chain([&pipeline.source, output, &pipeline.dead_letter.name]) {
             broker.create(topic.as_str(), 3, &[]);
@@ -119,7 +119,7 @@ impl Rig {
 
     fn topic(&self, target: Target) -> &str {
         match target {
-            Target::Output => self.pipeline.output.as_ref().unwrap().as_str(),
+            Target::Output => self.pipeline.output().unwrap().as_str(),
             Target::Named(place) => self.pipeline.policy.outputs.named[usize::from(place)]
                 .1
                 .as_str(),

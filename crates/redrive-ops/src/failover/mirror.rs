@@ -486,7 +486,7 @@ fn longest_wait(policy: &Policy) -> Option<Duration> {
 
 /// The topics that the pipeline writes its results to.
 pub(super) fn outputs_of(pipeline: &Pipeline) -> BTreeSet<&TopicName> {
-    let outputs = pipeline.output.iter().chain(pipeline.outputs.values());
+    let outputs = pipeline.policy.outputs.topics();
     outputs
         .chain(pipeline.policy.order.stale_output())
         .collect()

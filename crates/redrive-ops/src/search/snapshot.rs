@@ -137,7 +137,7 @@ impl Snapshot {
             Start::Latest | Start::Group(_) => true,
         };
         let is_internal = |topic: &TopicName| {
-            let mut outputs = pipeline.output.iter().chain(pipeline.outputs.values());
+            let mut outputs = pipeline.policy.outputs.topics();
             !super::is_source(client, topic.as_str()) && !outputs.any(|output| output == topic)
         };
         let all = [

@@ -133,8 +133,7 @@ impl RoundPipeline {
     pub fn output(&self) -> Result<&str> {
         Ok(self
             .pipeline
-            .output
-            .as_ref()
+            .output()
             .context("the pipeline has an output")?
             .as_str())
     }

@@ -109,7 +109,7 @@ impl Scenario {
             if pipeline.policy.sources.is_none() {
                 kafka.create(pipeline.source.as_str(), PARTITIONS, &[]);
             }
-            if let Some(output) = &pipeline.output {
+            if let Some(output) = pipeline.output() {
                 kafka.create(output.as_str(), PARTITIONS, &[]);
             }
         }
@@ -248,7 +248,7 @@ impl Scenario {
 
     pub fn outputs(&self, pipeline: &str) -> usize {
         self.kafka
-            .read(self.pipeline(pipeline).output.as_ref().unwrap().as_str())
+            .read(self.pipeline(pipeline).output().unwrap().as_str())
             .len()
     }
 

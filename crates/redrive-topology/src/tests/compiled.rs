@@ -258,7 +258,13 @@ fn strings_come_from_the_environment_its_default_or_a_file() {
     );
     assert_eq!(pipeline.start, Start::Earliest);
     assert_eq!(pipeline.policy.schedule.delays, [Duration::from_secs(5)]);
-    assert_eq!(pipeline.outputs["refunds"].as_str(), "orders.refunds");
+    let [(name, topic)] = pipeline.policy.outputs.named.as_slice() else {
+        panic!("not one named output")
+    };
+    assert_eq!(
+        (name.as_str(), topic.as_str()),
+        ("refunds", "orders.refunds")
+    );
 }
 
 #[test]

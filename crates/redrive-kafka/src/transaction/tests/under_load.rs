@@ -133,7 +133,6 @@ fn a_record_that_is_rejected_uncompressed_is_not_too_large() {
     broker.create(topic.as_str(), 3, &[("max.message.bytes", "500000")]);
     let mut rig = Rig::new();
     let pipeline = Arc::make_mut(&mut rig.pipeline);
-    pipeline.output = Some(topic.clone());
     pipeline.policy.outputs.main = Some(topic);
     (rig.transactor, rig.answers) = start(&rig.kafka, &rig.pipeline, &rig.epochs, &rig.metrics);
     rig.output_until(&mostly_random(), |batch| !batch.is_compressed);
