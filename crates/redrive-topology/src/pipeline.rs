@@ -104,24 +104,11 @@ pub(crate) fn read(
     let order = OrderSection::read(parser, &section, decode);
     let retry = read_retry(parser, &section, &ends, &order.policy);
     let rules = Rules::read(parser, &section, &retry);
+    // The steps below set its other parts.
+    let mut policy = base_policy(parser, &section, &ends, &order.policy, &retry, &rules);
+    policy.name.clone_from(&name);
     let scope = group.as_deref().unwrap_or_default();
-    let (identity, default_id) = identity(parser, &section, decode, scope);
-    // The steps below set the other parts.
-    let mut policy = Policy {
-        name: name.clone(),
-        identity,
-        default_id,
-        version_precision: precision::read(parser, &section, &order.policy),
-        order: order.policy.clone(),
-        in_place: retry.in_place,
-        unknown: retry.unknown,
-        failure: failure_policy(parser, &section, &ends, &rules, &retry),
-        due: or(section.unless_off("due"), None, |field| {
-            due(parser, &field, &retry).map(Some)
-        }),
-        dead_letters: dead_letter::read(parser, &section),
-        ..Policy::default()
-    };
+    (policy.identity, policy.default_id) = identity(parser, &section, decode, scope);
     let member = limits::read(parser, &section, &mut policy);
     if let Ok(handler) = &ends.handler {
         handler::set_limits(parser, &section, handler, &mut policy);
@@ -293,25 +280,39 @@ fn read_retry(
     retry
 }
 
-fn failure_policy(
+/// The policy with its order and its treatment of failures.
+fn base_policy(
     parser: &Parser<'_>,
     section: &Section<'_>,
     ends: &Endpoints,
-    rules: &Rules,
+    order: &OrderPolicy,
     retry: &Retry,
-) -> FailurePolicy {
+    rules: &Rules,
+) -> Policy {
     let transient = if matches!(ends.handler, Ok(HandlerSpec::Passthrough(_))) {
         None
     } else {
         retry.transient_rule()
     };
     let own_rules = rules.list.iter().map(|placed| placed.rule.clone());
-    FailurePolicy {
+    let failure = FailurePolicy {
         rules: own_rules.chain(transient).collect(),
         expires_after: or(section.unless_off(EXPIRES_AFTER.name()), None, |field| {
             EXPIRES_AFTER.parse(parser, &field).map(Some)
         }),
         crash_limit: retry.crash_limit,
+    };
+    Policy {
+        order: order.clone(),
+        version_precision: precision::read(parser, section, order),
+        in_place: retry.in_place,
+        unknown: retry.unknown,
+        failure,
+        due: or(section.unless_off("due"), None, |field| {
+            due(parser, &field, retry).map(Some)
+        }),
+        dead_letters: dead_letter::read(parser, section),
+        ..Policy::default()
     }
 }
 
