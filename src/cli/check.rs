@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::cli::check::footprint::TopicSummary;
+use crate::cli::check::lines::Lines;
 use crate::cli::per_pipeline::PerPipeline;
 use crate::cli::pipeline_of;
 use redrive_core::failure::classify::Classified;
@@ -29,6 +30,7 @@ mod footprint;
 mod handler;
 mod identity;
 mod jobs;
+mod lines;
 mod login;
 mod mask;
 mod order;
@@ -192,8 +194,32 @@ impl RetryTimeline {
         }
     }
 
+    fn describe(&self, deadline: Duration, lines: &mut Lines) {
+        let ends_early = self.ended_by == Reason::Exhausted
+            && !self.waits.is_empty()
+            && self.longest_wait < deadline / 2;
+        let steps = self.steps();
+        let reason = &self.ended_by;
+        lines.add("retries", format!("{steps}, then dead letter ({reason})"));
+        let attempts = counted(self.attempts, "attempt");
+        let executions = counted(self.executions, "execution");
+        let wait = format_all_units(self.longest_wait);
+        let deadline = format_duration(deadline);
+        let most = format!("{attempts}, {executions}; {wait} of waiting, deadline {deadline}");
+        lines.add("at most", most);
+        if ends_early {
+            let note = format!(
+                "retries end after {wait}; `last-tier-repeats = \"until-deadline\"` continues them for {deadline}"
+            );
+            lines.add("note", note);
+        }
+    }
+
     /// `5s → 1m → 10m ×3`
     fn steps(&self) -> String {
+        if self.waits.is_empty() {
+            return "no tier".to_owned();
+        }
         let steps = self.waits.chunk_by(PartialEq::eq).filter_map(|run| {
             let wait = format_duration(*run.first()?);
             Some(match run.len() {
@@ -225,106 +251,50 @@ fn describe_topology(topology: &Topology) -> String {
             .map(payload::describe_registry),
     );
     for pipeline in &topology.pipelines {
-        text.push_str(&describe_pipeline(pipeline));
+        text.push_str(&format!("\n{}\n", describe_pipeline(pipeline)));
     }
     text
 }
 
-fn describe_pipeline(pipeline: &Pipeline) -> String {
-    let mut lines = vec![format!("\npipeline {}", pipeline.name)];
-    let mut line = |name: &str, what: String| lines.push(format!("  {name:<12} {what}"));
-    line(
-        "group",
-        format!("{}, starts at {}", pipeline.group, start(pipeline)),
-    );
-    let adaptive = if pipeline.policy.adaptive_concurrency {
-        " at most (adaptive)"
-    } else {
-        ""
-    };
-    line("handler", describe_handler(pipeline) + adaptive);
-    handler::describe(pipeline)
-        .into_iter()
-        .for_each(|(name, what)| line(name, what));
-    jobs::describe(pipeline)
-        .into_iter()
-        .for_each(|(name, what)| line(name, what));
-    sources::describe(pipeline)
-        .into_iter()
-        .for_each(|(name, what)| line(name, what));
-    payload::describe(pipeline).for_each(|(name, what)| line(name, what));
+fn describe_pipeline(pipeline: &Pipeline) -> Lines {
+    let policy = &pipeline.policy;
+    let mut lines = Lines::new(&pipeline.name);
+    let start = start(pipeline);
+    lines.add("group", format!("{}, starts at {start}", pipeline.group));
+    let mut handler = describe_handler(pipeline);
+    if policy.adaptive_concurrency {
+        handler.push_str(" at most (adaptive)");
+    }
+    lines.add("handler", handler);
+    handler::describe(pipeline, &mut lines);
+    jobs::describe(pipeline, &mut lines);
+    sources::describe(pipeline, &mut lines);
+    payload::describe(&pipeline.payload, &mut lines);
     for tier in &pipeline.tiers {
-        line(&tier.label, own_topic(&tier.topic));
+        lines.add(&tier.label, own_topic(&tier.topic));
     }
-    line("dlq", own_topic(&pipeline.dead_letter));
-    mask::describe(&pipeline.policy.dead_letters.mask).for_each(|(name, what)| line(name, what));
-    line("replay", own_topic(&pipeline.replay));
-    line("state", own_topic(&pipeline.state));
-    consumer::describe(pipeline)
-        .into_iter()
-        .for_each(|(name, what)| line(name, what));
-    if let (Some(output), None) = (pipeline.output(), &pipeline.policy.consumer) {
-        line("output", output.to_string());
+    lines.add("dlq", own_topic(&pipeline.dead_letter));
+    mask::describe(&policy.dead_letters.mask, &mut lines);
+    lines.add("replay", own_topic(&pipeline.replay));
+    lines.add("state", own_topic(&pipeline.state));
+    consumer::describe(pipeline, &mut lines);
+    if policy.consumer.is_none() {
+        lines.add_each("output", pipeline.output());
     }
-    for (name, output) in &pipeline.policy.outputs.named {
-        line("output", format!("{output} ({name})"));
+    for (name, output) in &policy.outputs.named {
+        lines.add("output", format!("{output} ({name})"));
     }
-    if let Some(stale) = pipeline.policy.order.stale_output() {
-        line("stale-output", stale.to_string());
+    lines.add_each("stale-output", policy.order.stale_output());
+    lines.add_each("order", order::describe(&policy.order));
+    if policy.version_precision == Precision::Microseconds {
+        lines.add("versions", "timestamps are compared in microseconds");
     }
-    if let Some(order) = order::describe(&pipeline.policy.order) {
-        line("order", order);
-    }
-    if pipeline.policy.version_precision == Precision::Microseconds {
-        line(
-            "versions",
-            "timestamps are compared in microseconds".to_owned(),
-        );
-    }
-    if let Some(forgetting) = order::describe_expiry(&pipeline.policy.order) {
-        line("forgets", forgetting);
-    }
-    if let Some(warning) = order::warning(&pipeline.policy.order) {
-        line("warning", warning);
-    }
-    line("ids", identity::describe(pipeline.id_basis()).to_owned());
-    let timeline = RetryTimeline::of(pipeline);
-    let steps = if timeline.waits.is_empty() {
-        "no tier".to_owned()
-    } else {
-        timeline.steps()
-    };
-    line(
-        "retries",
-        format!("{steps}, then dead letter ({})", timeline.ended_by),
-    );
-    let deadline = format_duration(pipeline.policy.deadline);
-    line(
-        "at most",
-        format!(
-            "{}, {}; {} of waiting, deadline {deadline}",
-            counted(timeline.attempts, "attempt"),
-            counted(timeline.executions, "execution"),
-            format_all_units(timeline.longest_wait)
-        ),
-    );
-    if timeline.ended_by == Reason::Exhausted
-        && !timeline.waits.is_empty()
-        && timeline.longest_wait < pipeline.policy.deadline / 2
-    {
-        let ends = format_all_units(timeline.longest_wait);
-        line(
-            "note",
-            format!(
-                "retries end after {ends}; `last-tier-repeats = \"until-deadline\"` continues them for {deadline}"
-            ),
-        );
-    }
-    for (name, what) in failure::lines(pipeline) {
-        line(&name, what);
-    }
-    lines.push(String::new());
-    lines.join("\n")
+    lines.add_each("forgets", order::describe_expiry(&policy.order));
+    lines.add_each("warning", order::warning(&policy.order));
+    lines.add("ids", identity::describe(pipeline.id_basis()));
+    RetryTimeline::of(pipeline).describe(policy.deadline, &mut lines);
+    failure::describe(pipeline, &mut lines);
+    lines
 }
 
 fn start(pipeline: &Pipeline) -> String {

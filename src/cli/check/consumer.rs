@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::cli::check::lines::Lines;
 use redrive_topology::model::{Pipeline, Start};
 
 pub(super) fn describe_handler(pipeline: &Pipeline) -> Option<String> {
@@ -9,9 +10,9 @@ pub(super) fn describe_handler(pipeline: &Pipeline) -> Option<String> {
     Some(format!("your own consumer, in group {}", consumer.group))
 }
 
-pub(super) fn describe(pipeline: &Pipeline) -> Vec<(&'static str, String)> {
+pub(super) fn describe(pipeline: &Pipeline, lines: &mut Lines) {
     let Some(topic) = pipeline.policy.return_to() else {
-        return Vec::new();
+        return;
     };
     let duties = [
         format!(
@@ -19,21 +20,17 @@ pub(super) fn describe(pipeline: &Pipeline) -> Vec<(&'static str, String)> {
         ),
         format!("`sources` must also match the topic that gets its failures of {topic}"),
     ];
-    let mut lines = vec![("return-to", topic.to_string())];
-    lines.extend(duties.map(|duty| ("note", duty)));
+    lines.add("return-to", topic);
+    lines.add_each("note", duties);
     if pipeline.start == Start::Earliest && !pipeline.tiers.is_empty() {
         let warning = "`start = \"earliest\"` returns every old failure to the consumer";
-        lines.push(("warning", warning.to_owned()));
+        lines.add("warning", warning);
     }
-    lines
 }
 
 pub(super) fn to_json(pipeline: &Pipeline) -> Option<Value> {
-    let (consumer, topic) = pipeline
-        .policy
-        .consumer
-        .as_ref()
-        .zip(pipeline.policy.return_to())?;
+    let consumer = pipeline.policy.consumer.as_ref()?;
+    let topic = pipeline.policy.return_to()?;
     Some(
         json!({ "group": consumer.group, "return_to": topic.as_str(), "isolation_level": "read_committed" }),
     )

@@ -9,22 +9,23 @@ use anyhow::Result;
 use serde_json::{Value, json};
 
 use crate::cli::check::failure::{describe_rule, rule_place};
+use crate::cli::check::lines::Lines;
 use crate::cli::check::{OutputFormat, format_all_units, redact_query};
 use crate::cli::try_record::simulation::FixedResults;
 pub(super) use question::ExplainQuery;
 use question::ExplainedCall;
+use redrive_core::config::policy::Policy;
 use redrive_core::failure::classify::{
     Classified, classify, classify_undecodable, classify_unverified,
 };
 use redrive_core::failure::outcome::{Cause, Failure, Outcome, VerifyResult};
+use redrive_core::failure::rule::Rule;
 use redrive_core::record::class::{Class, Reason, Verdict};
 use redrive_core::record::position::Lane;
 use redrive_core::retry::Step;
 use redrive_core::time::format_duration;
 use redrive_core::worker::batch;
-use redrive_topology::model::{
-    Accepted, BodyField, HandlerSpec, Pipeline, PollMeaning, VerifyStatus,
-};
+use redrive_topology::model::{Accepted, BodyField, Pipeline, PollMeaning, VerifyStatus};
 use schedule::{FailurePath, TimedStep};
 
 mod question;
@@ -70,38 +71,26 @@ fn notes(pipeline: &Pipeline, question: &ExplainQuery) -> Vec<(&'static str, Str
         return Vec::new();
     };
     let rules = &pipeline.policy.failure.rules;
-    let status = if let Cause::Status { status, .. } = failure.cause {
-        Some(status)
-    } else {
-        None
-    };
-    let batch = pipeline.policy.batch.and_then(|_| {
+    let mut notes = Vec::new();
+    if pipeline.policy.batch.is_some() {
         if batch::is_split_after(rules, failure) {
-            Some("a whole batch with this result is halved, at no cost in attempts, until a record fails alone")
+            let note = "a whole batch with this result is halved, at no cost in attempts, until a record fails alone";
+            notes.push(("batch", note.to_owned()));
         } else if classify(rules, failure).verdict.class == Class::Unknown {
-            Some("the record's next call is a batch of its own")
-        } else {
-            None
+            let note = "the record's next call is a batch of its own";
+            notes.push(("batch", note.to_owned()));
         }
-    });
-    let routes = pipeline.handler.routes().iter();
-    let routes = routes
-        .filter(|route| status.is_some_and(|status| route.success_statuses.contains(&status)));
-    let routes = routes.map(|route| {
-        (
-            "route",
-            format!(
-                "for {} {} this is a success",
-                route.method,
-                redact_query(&route.url)
-            ),
-        )
-    });
-    batch
-        .map(|note| ("batch", note.to_owned()))
-        .into_iter()
-        .chain(routes)
-        .collect()
+    }
+    for route in pipeline.handler.routes() {
+        if let Cause::Status { status, .. } = &failure.cause
+            && route.success_statuses.contains(status)
+        {
+            let url = redact_query(&route.url);
+            let note = format!("for {} {url} this is a success", route.method);
+            notes.push(("route", note));
+        }
+    }
+    notes
 }
 
 enum Explanation {
@@ -139,7 +128,7 @@ impl Explanation {
             ExplainedCall::Execution(response) => {
                 let failure = classify(rules, response);
                 // Rules apply to successful responses only with the HTTP handler.
-                let is_http = matches!(pipeline.handler, HandlerSpec::Http(_));
+                let is_http = pipeline.handler.http().is_some();
                 if is_2xx(&response.cause) && (failure.rule.is_none() || !is_http) {
                     return match job_meaning(pipeline, response) {
                         None | Some(PollMeaning::Succeeded) => {
@@ -265,28 +254,23 @@ impl Explanation {
     }
 
     fn to_text(&self, pipeline: &Pipeline, notes: Vec<(&str, String)>) -> String {
-        let mut lines = vec![format!("pipeline {}", pipeline.name)];
-        let mut line = |name: &str, what: String| lines.push(format!("  {name:<12} {what}"));
+        let mut lines = Lines::new(&pipeline.name);
         match self {
-            Self::Plain(word, meaning) => line(word, (*meaning).to_owned()),
-            Self::Failed(failure_path) => failure_path.write_lines(pipeline, &mut line),
+            Self::Plain(word, meaning) => lines.add(word, meaning),
+            Self::Failed(path) => path.describe(pipeline, &mut lines),
         }
-        notes.into_iter().for_each(|(name, note)| line(name, note));
-        lines.join("\n")
+        for (label, note) in notes {
+            lines.add(label, note);
+        }
+        lines.to_string()
     }
 
     fn to_json(&self, pipeline: &Pipeline) -> Value {
-        let FailurePath {
-            failure,
-            verifies,
-            in_place,
-            steps,
-            repeats,
-        } = match self {
+        let path = match self {
             Self::Plain(word, _) => return json!({ "name": pipeline.name, "outcome": word }),
-            Self::Failed(failure_path) => failure_path,
+            Self::Failed(path) => path,
         };
-        let steps = steps.iter().map(|TimedStep { attempt, at, step }| match step {
+        let steps = path.steps.iter().map(|TimedStep { attempt, at, step }| match step {
             Step::Tier { tier, wait } => {
                 let lane = pipeline.label_of(Lane::Tier(*tier));
                 json!({ "attempt": attempt, "at": format_duration(*at), "to": lane, "wait": format_duration(*wait) })
@@ -298,84 +282,70 @@ impl Explanation {
         json!({
             "name": pipeline.name,
             "outcome": "failure",
-            "class": failure.verdict.class.as_str(),
-            "reason": failure.verdict.reason.to_string(),
-            "rule": failure.rule.map(|place| json!({ "number": place + 1, "line": pipeline.policy.failure.rules.get(place).and_then(|rule| rule.line) })),
-            "verifies": verifies,
-            "in_place": in_place.iter().copied().map(format_duration).collect::<Vec<_>>(),
-            "repeats": repeats,
+            "class": path.failure.verdict.class.as_str(),
+            "reason": path.failure.verdict.reason.to_string(),
+            "rule": path.rule(&pipeline.policy).map(|(number, rule)| json!({ "number": number, "line": rule.line })),
+            "verifies": path.verifies,
+            "in_place": path.in_place.iter().copied().map(format_duration).collect::<Vec<_>>(),
+            "repeats": path.repeats,
             "steps": steps.collect::<Vec<_>>(),
         })
     }
 }
 
 impl FailurePath {
-    fn write_lines(&self, pipeline: &Pipeline, mut line: impl FnMut(&str, String)) {
+    fn describe(&self, pipeline: &Pipeline, lines: &mut Lines) {
         let policy = &pipeline.policy;
         let Verdict { class, reason } = &self.failure.verdict;
-        line("class", format!("{class}, reason {reason}"));
-        let rule = self.failure.rule.and_then(|place| {
-            let rule = policy.failure.rules.get(place)?;
-            let words = describe_rule(policy, rule);
-            Some(format!("{} ({}): {words}", place + 1, rule_place(rule)))
-        });
-        line("rule", rule.unwrap_or_else(|| "built-in".to_owned()));
-        if self.verifies {
-            line(
-                "verify",
-                "before any further execution: applied completes the record, only not-applied allows another call"
-                    .to_owned(),
-            );
+        lines.add("class", format!("{class}, reason {reason}"));
+        match self.rule(policy) {
+            Some((number, rule)) => {
+                let words = describe_rule(policy, rule);
+                lines.add("rule", format!("{number} ({}): {words}", rule_place(rule)));
+            }
+            None => lines.add("rule", "built-in"),
         }
-        let waits: Vec<_> = self
-            .in_place
-            .iter()
-            .copied()
-            .map(format_all_units)
-            .collect();
-        let again = format!(
-            "again after up to {}, within {}",
-            waits.join(", then "),
-            format_all_units(policy.in_place.budget)
-        );
-        line(
-            "in place",
-            if waits.is_empty() {
-                "not repeated".to_owned()
-            } else {
-                again
-            },
-        );
+        if self.verifies {
+            let text = "before any further execution: applied completes the record, only not-applied allows another call";
+            lines.add("verify", text);
+        }
+        if self.in_place.is_empty() {
+            lines.add("in place", "not repeated");
+        } else {
+            let waits = self.in_place.iter().copied().map(format_all_units);
+            let waits = waits.collect::<Vec<_>>().join(", then ");
+            let budget = format_all_units(policy.in_place.budget);
+            let again = format!("again after up to {waits}, within {budget}");
+            lines.add("in place", again);
+        }
+        let last = self.steps.len();
         for (number, TimedStep { attempt, at, step }) in (1..).zip(&self.steps) {
-            let label = attempt.map_or_else(
-                || "no attempt".to_owned(),
-                |attempt| format!("attempt {attempt}"),
-            );
+            let label = match attempt {
+                Some(attempt) => format!("attempt {attempt}"),
+                None => "no attempt".to_owned(),
+            };
             let then = match step {
                 Step::Tier { tier, wait } => {
-                    format!(
-                        "{}, waits {}",
-                        pipeline.label_of(Lane::Tier(*tier)),
-                        format_all_units(*wait)
-                    )
+                    let lane = pipeline.label_of(Lane::Tier(*tier));
+                    format!("{lane}, waits {}", format_all_units(*wait))
                 }
                 Step::DeadLetter(reason) => format!("dead letter ({reason})"),
             };
-            if self.repeats && number == self.steps.len() {
-                line(
-                    "…",
-                    "retried until the handler accepts a connection".to_owned(),
-                );
+            if self.repeats && number == last {
+                lines.add("…", "retried until the handler accepts a connection");
             }
-            if number < MAX_ATTEMPTS_SHOWN || number == self.steps.len() {
-                line(&label, format!("at {} → {then}", format_all_units(*at)));
+            if number < MAX_ATTEMPTS_SHOWN || number == last {
+                lines.add(&label, format!("at {} → {then}", format_all_units(*at)));
             } else if number == MAX_ATTEMPTS_SHOWN {
-                line(
-                    "…",
-                    format!("{} more", self.steps.len() - MAX_ATTEMPTS_SHOWN),
-                );
+                lines.add("…", format!("{} more", last - MAX_ATTEMPTS_SHOWN));
             }
         }
+    }
+
+    /// The rule that has classified the failure, with its number from 1.
+    fn rule<'a>(&self, policy: &'a Policy) -> Option<(usize, &'a Rule)> {
+        let place = self.failure.rule?;
+        Some((place + 1, policy.failure.rules.get(place)?))
     }
 }
 

@@ -4,8 +4,9 @@ use std::ops::RangeInclusive;
 
 use serde_json::{Map, Value, json};
 
+use crate::cli::check::lines::Lines;
 use crate::cli::check::{handler, redact_query, unwrap};
-use redrive_core::config::limits::{BreakerRule, ByShare, Fraction, Limits};
+use redrive_core::config::limits::{BreakerPolicy, BreakerRule, ByShare, Fraction, Limits};
 use redrive_core::config::options::{BreakerCounts, CommitOrder};
 use redrive_core::config::policy::{Guard, OrderKey, Policy, UnknownOutcome};
 use redrive_core::config::tenant::TenantLimits;
@@ -15,118 +16,86 @@ use redrive_core::failure::rule::{Rule, Stage};
 use redrive_core::record::class::{Class, ReasonName};
 use redrive_core::text::count::counted;
 use redrive_core::time::format_duration;
-use redrive_topology::model::{HandlerSpec, IdBasis, Pipeline, Verify};
+use redrive_topology::model::{IdBasis, Pipeline, Verify};
 
-/// Labelled lines of text output.
-pub(super) fn lines(pipeline: &Pipeline) -> Vec<(String, String)> {
+pub(super) fn describe(pipeline: &Pipeline, lines: &mut Lines) {
     let policy = &pipeline.policy;
-    let rules = policy.failure.rules.iter().zip(1..).map(|(rule, number)| {
-        (
-            format!("rule {number}"),
-            format!("{} ({})", describe_rule(policy, rule), rule_place(rule)),
-        )
-    });
-    let Limits {
-        rate,
-        group,
-        site_share,
-        shares,
-        breaker,
-        flood,
-    } = &policy.limits;
-    let ByShare { new, retry, replay } = shares.0;
-    let rate = rate.map(|rate| {
-        let scope = group.as_ref().map_or_else(
-            || "all workers".to_owned(),
-            |group| format!("group {group}"),
-        );
-        let site = (*site_share != Fraction::default())
-            .then(|| format!(", {} of it at this site", percent(*site_share)));
-        format!("{rate} for {scope} together{}", site.unwrap_or_default())
-    });
-    let divides = rate.is_some() || *shares != Limits::default().shares;
-    let breaker = breaker.map(|breaker| {
-        let failing = percent(breaker.failing);
-        let over = format_duration(breaker.over);
-        let every = format_duration(breaker.probe_every);
-        let min = breaker.min;
-        match pipeline.policy.breaker_counts {
-            BreakerCounts::Failures => format!("opens when {failing} of at least {min} calls in {over} fail, probes every {every}"),
-            BreakerCounts::Outages if breaker.rule == BreakerRule::Automatic => format!(
-                "opens when at least {min} calls in a row show an outage, and closes at any success; probes at least every {every}"
-            ),
-            BreakerCounts::Outages => format!(
-                "opens when {min} calls in a row, or {failing} of at least {min} in {over}, show an outage; probes at least every {every}"
-            ),
+    for (rule, number) in policy.failure.rules.iter().zip(1..) {
+        let text = format!("{} ({})", describe_rule(policy, rule), rule_place(rule));
+        lines.add(&format!("rule {number}"), text);
+    }
+    if let Some(place) = code(pipeline) {
+        lines.add("code", format!("`{place}` of the response"));
+    }
+    lines.add("unknown", unknown(policy));
+    lines.add_each("verify", pipeline.handler.verify().map(describe_verify));
+    if let Some(name) = &policy.due {
+        let mut text = format!("at the time in header {}", name.as_str());
+        if policy.order.is_strict {
+            text.push_str("; a delayed record holds the later records of its key");
         }
-    });
-    let crashes = policy
-        .failure
-        .crash_limit
-        .map(|limit| format!("{limit} starts without progress, then one record at a time"));
-    let others = [
-        (
-            "code",
-            code(pipeline).map(|place| format!("`{place}` of the response")),
+        lines.add("due", text);
+    }
+    if let Some(age) = policy.failure.expires_after.map(format_duration) {
+        lines.add("expires", format!("{age} after the record's timestamp"));
+    }
+    let crashes = match policy.failure.crash_limit {
+        Some(limit) => format!("{limit} starts without progress, then one record at a time"),
+        None => "off".to_owned(),
+    };
+    lines.add("crash-limit", crashes);
+    describe_limits(pipeline, lines);
+    lines.add_each("warning", warnings(pipeline));
+}
+
+fn describe_limits(pipeline: &Pipeline, lines: &mut Lines) {
+    let policy = &pipeline.policy;
+    let limits = &policy.limits;
+    if let Some(rate) = limits.rate {
+        let mut text = match &limits.group {
+            Some(group) => format!("{rate} for group {group} together"),
+            None => format!("{rate} for all workers together"),
+        };
+        if limits.site_share != Fraction::default() {
+            text += &format!(", {} of it at this site", percent(limits.site_share));
+        }
+        lines.add("rate", text);
+    }
+    if let (Some(tenants), Some(limits)) = (&pipeline.tenants, &policy.tenants) {
+        let limits = tenant_limits(limits);
+        lines.add("tenants", format!("named by {}; {limits}", tenants.key));
+    }
+    if limits.rate.is_some() || limits.shares != Limits::default().shares {
+        let ByShare { new, retry, replay } = limits.shares.0;
+        let shares = format!("new {new}, retry {retry}, replay {replay}");
+        lines.add("shares", shares);
+    }
+    if let Some(breaker) = limits.breaker {
+        lines.add("breaker", describe_breaker(breaker, policy.breaker_counts));
+    }
+    if let Some(flood) = limits.flood {
+        let count = counted(flood.count, "dead letter");
+        let period = format_duration(flood.per);
+        lines.add("flood", format!("stops at more than {count} in {period}"));
+    }
+}
+
+fn describe_breaker(breaker: BreakerPolicy, counts: BreakerCounts) -> String {
+    let failing = percent(breaker.failing);
+    let over = format_duration(breaker.over);
+    let every = format_duration(breaker.probe_every);
+    let min = breaker.min;
+    match counts {
+        BreakerCounts::Failures => format!(
+            "opens when {failing} of at least {min} calls in {over} fail, probes every {every}"
         ),
-        ("unknown", Some(unknown(policy).to_owned())),
-        ("verify", pipeline.handler.verify().map(describe_verify)),
-        (
-            "due",
-            policy.due.as_ref().map(|name| {
-                let holds = if policy.order.is_strict {
-                    "; a delayed record holds the later records of its key"
-                } else {
-                    ""
-                };
-                format!("at the time in header {}{holds}", name.as_str())
-            }),
+        BreakerCounts::Outages if breaker.rule == BreakerRule::Automatic => format!(
+            "opens when at least {min} calls in a row show an outage, and closes at any success; probes at least every {every}"
         ),
-        (
-            "expires",
-            policy
-                .failure
-                .expires_after
-                .map(|age| format!("{} after the record's timestamp", format_duration(age))),
+        BreakerCounts::Outages => format!(
+            "opens when {min} calls in a row, or {failing} of at least {min} in {over}, show an outage; probes at least every {every}"
         ),
-        (
-            "crash-limit",
-            Some(crashes.unwrap_or_else(|| "off".to_owned())),
-        ),
-        ("rate", rate),
-        (
-            "tenants",
-            pipeline
-                .tenants
-                .as_ref()
-                .zip(policy.tenants.as_deref())
-                .map(|(tenants, limits)| {
-                    format!("named by {}; {}", tenants.key, tenant_limits(limits))
-                }),
-        ),
-        (
-            "shares",
-            divides.then(|| format!("new {new}, retry {retry}, replay {replay}")),
-        ),
-        ("breaker", breaker),
-        (
-            "flood",
-            flood.map(|flood| {
-                format!(
-                    "stops at more than {} in {}",
-                    counted(flood.count, "dead letter"),
-                    format_duration(flood.per)
-                )
-            }),
-        ),
-    ];
-    let others = others
-        .into_iter()
-        .filter_map(|(label, what)| Some((label.to_owned(), what?)));
-    let warnings = warnings(pipeline)
-        .into_iter()
-        .map(|warning| ("warning".to_owned(), warning));
-    rules.chain(others).chain(warnings).collect()
+    }
 }
 
 /// Where a rule is declared.
@@ -146,7 +115,7 @@ pub(super) fn describe_rule(policy: &Policy, rule: &Rule) -> String {
     let parts = [
         when.stage.map(|stage| format!("stage {}", stage.as_str())),
         when.sent.map(|sent| format!("sent {sent}")),
-        any_of("status", when.status.iter().map(status).collect()),
+        any_of("status", when.status.iter().map(describe_status).collect()),
         any_of("code", when.code.clone()),
     ];
     let headers = when
@@ -177,7 +146,7 @@ pub(super) fn to_json(pipeline: &Pipeline) -> Value {
             .map(|(name, value)| (name.clone(), json!(value)));
         json!({
             "line": rule.line,
-            "status": rule.when.status.iter().map(status).collect::<Vec<_>>(),
+            "status": rule.when.status.iter().map(describe_status).collect::<Vec<_>>(),
             "code": rule.when.code,
             "stage": rule.when.stage.map(Stage::as_str),
             "sent": rule.when.sent,
@@ -240,6 +209,7 @@ pub(super) fn limits_to_json(limits: &Limits) -> Value {
 /// Warnings about settings that are valid but probably unintended.
 fn warnings(pipeline: &Pipeline) -> Vec<String> {
     let policy = &pipeline.policy;
+    let http = pipeline.handler.http();
     let mut warnings = Vec::new();
     if policy.due.is_some() && matches!(policy.order.guard, Guard::Contiguous(_)) {
         warnings.push(
@@ -278,7 +248,7 @@ fn warnings(pipeline: &Pipeline) -> Vec<String> {
                 .to_owned(),
         );
     }
-    if matches!(&pipeline.handler, HandlerSpec::Http(http) if has_placeholder(&http.url)) {
+    if http.is_some_and(|http| has_placeholder(&http.url)) {
         warnings.push(
             "the handler's `url` is sent as it is written, because placeholders such as `{key}` work only in `routes`: \
              move its path to `routes = [{ url = \"/users/{key}\" }]`"
@@ -297,7 +267,7 @@ fn warnings(pipeline: &Pipeline) -> Vec<String> {
                 .to_owned(),
         );
     }
-    if policy.unknown != UnknownOutcome::Retry && matches!(pipeline.handler, HandlerSpec::Http(_)) {
+    if policy.unknown != UnknownOutcome::Retry && http.is_some() {
         let causes = (300..600)
             .map(Cause::status)
             .chain([Cause::TimedOut, Cause::Cut]);
@@ -337,29 +307,20 @@ fn has_placeholder(url: &str) -> bool {
     after_braces.any(|rest| rest.starts_with(char::is_alphabetic) && rest.contains('}'))
 }
 
-fn describe_verify(
-    Verify {
-        url,
-        method,
-        timeout,
-        applied,
-        not_applied,
-        pending,
-    }: &Verify,
-) -> String {
-    let method = method.as_str();
-    let url = redact_query(url);
-    let timeout = format_duration(*timeout);
+fn describe_verify(verify: &Verify) -> String {
     format!(
-        "{method} {url}, timeout {timeout}; applied {applied:?}, not-applied {not_applied:?}, pending {pending:?}"
+        "{} {}, timeout {}; applied {:?}, not-applied {:?}, pending {:?}",
+        verify.method.as_str(),
+        redact_query(&verify.url),
+        format_duration(verify.timeout),
+        verify.applied,
+        verify.not_applied,
+        verify.pending
     )
 }
 
 fn code(pipeline: &Pipeline) -> Option<&str> {
-    let HandlerSpec::Http(http) = &pipeline.handler else {
-        return None;
-    };
-    Some(http.code.as_ref()?.as_str())
+    Some(pipeline.handler.http()?.code.as_ref()?.as_str())
 }
 
 const fn unknown(policy: &Policy) -> &'static str {
@@ -381,7 +342,8 @@ fn tiers(policy: &Policy, rule: &Rule) -> Option<Vec<String>> {
     )
 }
 
-fn status(range: &RangeInclusive<u16>) -> String {
+/// `429`, or `5xx` for a range.
+pub(super) fn describe_status(range: &RangeInclusive<u16>) -> String {
     if range.start() == range.end() {
         range.start().to_string()
     } else {

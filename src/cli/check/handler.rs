@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::redact_query;
+use crate::cli::check::lines::Lines;
 use redrive_core::config::batch::BatchLimits;
 use redrive_core::config::policy::Policy;
 use redrive_core::record::filter::Filter;
@@ -13,38 +14,24 @@ use redrive_core::time::format_duration;
 use redrive_topology::model::{HttpHandler, Pipeline, Route};
 use redrive_topology::size::format_size;
 
-/// Labelled lines for the settings that are in use.
-pub(super) fn describe(pipeline: &Pipeline) -> Vec<(&'static str, String)> {
-    let filter = pipeline
-        .filter
-        .iter()
-        .map(|filter| ("filter", format!("only if {filter}")));
-    let routes = pipeline
-        .handler
-        .routes()
-        .iter()
-        .map(|route| ("route", describe_route(route)));
+/// Describes the settings that are in use.
+pub(super) fn describe(pipeline: &Pipeline, lines: &mut Lines) {
+    if let Some(filter) = &pipeline.filter {
+        lines.add("filter", format!("only if {filter}"));
+    }
     let http = pipeline.handler.http();
-    let part = http.and_then(|http| http.body_part.as_ref());
-    let part = part.map(|pointer| ("sends", format!("only `{pointer}` of the value")));
-    let batch = pipeline
-        .policy
-        .batch
-        .map(|batch| ("batch", describe_batch(batch)));
-    let logins = http
-        .into_iter()
-        .flat_map(logins)
-        .map(|login| ("login", login));
-    let proxy = http
-        .and_then(|http| http.login.proxy.as_ref())
-        .map(|proxy| ("proxy", proxy.url.clone()));
-    filter
-        .chain(routes)
-        .chain(part)
-        .chain(batch)
-        .chain(logins)
-        .chain(proxy)
-        .collect()
+    lines.add_each(
+        "route",
+        pipeline.handler.routes().iter().map(describe_route),
+    );
+    if let Some(pointer) = http.and_then(|http| http.body_part.as_ref()) {
+        lines.add("sends", format!("only `{pointer}` of the value"));
+    }
+    lines.add_each("batch", pipeline.policy.batch.map(describe_batch));
+    if let Some(http) = http {
+        lines.add_each("login", logins(http));
+        lines.add_each("proxy", http.login.proxy.as_ref().map(|proxy| &proxy.url));
+    }
 }
 
 pub(super) fn to_json(pipeline: &Pipeline) -> [(&'static str, Value); 5] {
@@ -79,16 +66,18 @@ pub(super) fn to_json(pipeline: &Pipeline) -> [(&'static str, Value); 5] {
 
 /// Warnings about the filter and the routes.
 pub(super) fn warnings(pipeline: &Pipeline) -> Vec<String> {
-    let policy = &pipeline.policy;
-    let routes = pipeline.handler.routes();
-    let conditions = pipeline
-        .filter
-        .iter()
-        .chain(routes.iter().flat_map(|route| &route.when));
-    conditions
+    let order = order_warning(&pipeline.policy, pipeline.handler.routes());
+    conditions(pipeline)
         .flat_map(operand_warnings)
-        .chain(order_warning(policy, routes))
+        .chain(order)
         .collect()
+}
+
+/// The filter and the conditions of the routes.
+pub(super) fn conditions(pipeline: &Pipeline) -> impl Iterator<Item = &Filter> {
+    let routes = pipeline.handler.routes().iter();
+    let of_routes = routes.flat_map(|route| &route.when);
+    pipeline.filter.iter().chain(of_routes)
 }
 
 fn operand_warnings(filter: &Filter) -> Vec<String> {
@@ -145,20 +134,16 @@ fn describe_batch(batch: BatchLimits) -> String {
 }
 
 fn logins(http: &HttpHandler) -> Vec<String> {
-    let certificate = http.login.certificate.as_ref();
-    let certificate =
-        certificate.map(|files| format!("client certificate {}", files.cert_file.display()));
-    let oauth2 = http.login.oauth2.as_ref().map(|client| {
-        format!(
-            "OAuth 2.0 client {} at {}",
-            client.client_id,
-            redact_query(&client.token_url)
-        )
-    });
-    let signs = !http.signing_secrets.is_empty();
-    let signature = signs.then(|| "Standard Webhooks signature".to_owned());
-    [certificate, oauth2, signature]
-        .into_iter()
-        .flatten()
-        .collect()
+    let mut logins = Vec::new();
+    if let Some(files) = &http.login.certificate {
+        logins.push(format!("client certificate {}", files.cert_file.display()));
+    }
+    if let Some(client) = &http.login.oauth2 {
+        let url = redact_query(&client.token_url);
+        logins.push(format!("OAuth 2.0 client {} at {url}", client.client_id));
+    }
+    if !http.signing_secrets.is_empty() {
+        logins.push("Standard Webhooks signature".to_owned());
+    }
+    logins
 }

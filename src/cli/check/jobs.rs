@@ -2,11 +2,13 @@
 
 use serde_json::{Value, json};
 
+use super::failure::describe_status;
 use super::redact_query;
+use crate::cli::check::lines::Lines;
 use redrive_core::time::format_duration;
 use redrive_topology::model::{JobName, JobRule, Pipeline, Poll, PollUrl};
 
-pub(super) fn describe(pipeline: &Pipeline) -> Vec<(&'static str, String)> {
+pub(super) fn describe(pipeline: &Pipeline, lines: &mut Lines) {
     let policy = &pipeline.policy;
     let (Some(accepted), Some(limits), Some(interval)) = (
         pipeline
@@ -16,7 +18,7 @@ pub(super) fn describe(pipeline: &Pipeline) -> Vec<(&'static str, String)> {
         policy.jobs,
         policy.schedule.delays.first(),
     ) else {
-        return Vec::new();
+        return;
     };
     let place = if accepted.poll == Poll::default() {
         "its Location".to_owned()
@@ -31,29 +33,22 @@ pub(super) fn describe(pipeline: &Pipeline) -> Vec<(&'static str, String)> {
         all.collect::<Vec<_>>().join("; ")
     };
     let most = limits.max_open;
-    let mut lines = vec![
-        (
-            "jobs",
-            format!("a 202 opens one; at most {most} open, divided among the partitions"),
-        ),
-        (
-            "polls",
-            format!("GET {place} every {interval} or after Retry-After, for up to {deadline}"),
-        ),
-        ("running", with("202", &accepted.running)),
-        ("failed", with("400, 422", &accepted.failed)),
-    ];
+    let jobs = format!("a 202 opens one; at most {most} open, divided among the partitions");
+    lines.add("jobs", jobs);
+    let polls = format!("GET {place} every {interval} or after Retry-After, for up to {deadline}");
+    lines.add("polls", polls);
+    lines.add("running", with("202", &accepted.running));
+    lines.add("failed", with("400, 422", &accepted.failed));
     if !accepted.succeeded.is_empty() {
-        lines.push(("succeeded", describe_rules(&accepted.succeeded).join("; ")));
+        lines.add("succeeded", describe_rules(&accepted.succeeded).join("; "));
     } else if accepted.rules().next().is_some() {
         let warning = "`accepted` has no `succeeded` rule, so any 2xx that no rule lists is a success, also for a job that is cancelled or still runs; list the states of a success in `succeeded`";
-        lines.push(("warning", warning.to_owned()));
+        lines.add("warning", warning);
     }
     if !accepted.origins.is_empty() {
         let origins = accepted.origins.join(", ");
-        lines.push(("origins", format!("{origins}, without credentials")));
+        lines.add("origins", format!("{origins}, without credentials"));
     }
-    lines
 }
 
 pub(super) fn to_json(pipeline: &Pipeline) -> Option<Value> {
@@ -88,10 +83,7 @@ fn describe_rules(rules: &[JobRule]) -> Vec<String> {
 }
 
 fn describe_rule(JobRule { when, json, exists }: &JobRule) -> String {
-    let statuses = when.status.iter().map(|range| match range.start() {
-        only if only == range.end() => only.to_string(),
-        first => format!("{}xx", first / 100),
-    });
+    let statuses = when.status.iter().map(describe_status);
     let mut text = statuses.collect::<Vec<_>>().join(", ");
     if text.is_empty() {
         text.push_str("2xx");

@@ -1,21 +1,20 @@
 //! Describes the entries of `dead-letter.mask`.
 
+use crate::cli::check::lines::Lines;
+use redrive_core::record::HeaderName;
 use redrive_core::record::mask::Mask;
 
-/// One line for each entry, with its label.
-pub(super) fn describe(mask: &Mask) -> impl Iterator<Item = (&'static str, String)> {
-    let names = mask.headers.iter().map(|name| name.as_str()).map(|name| {
+pub(super) fn describe(mask: &Mask, lines: &mut Lines) {
+    for name in mask.headers.iter().map(HeaderName::as_str) {
         if looks_like_a_pattern(name) {
-            ("warning", format!("mask `{name}` is taken as one literal name; write one name or path per entry, without patterns"))
+            lines.add("warning", format!("mask `{name}` is taken as one literal name; write one name or path per entry, without patterns"));
         } else {
-            ("mask", format!("header or field `{name}`, at any depth"))
+            lines.add("mask", format!("header or field `{name}`, at any depth"));
         }
-    });
-    names.chain(
-        mask.pointers
-            .iter()
-            .map(|path| ("mask", format!("field `{}` of the value", path.as_str()))),
-    )
+    }
+    for path in &mask.pointers {
+        lines.add("mask", format!("field `{}` of the value", path.as_str()));
+    }
 }
 
 /// Whether a name is probably a glob, a regular expression or a list. `*` is supported only as a
@@ -30,7 +29,6 @@ fn looks_like_a_pattern(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redrive_core::record::HeaderName;
 
     #[test]
     fn patterns_are_warned_of_and_names_are_explained() {
@@ -45,10 +43,10 @@ mod tests {
                 pointers: Vec::new(),
                 headers: names.map(HeaderName::new).to_vec(),
             };
-            assert_eq!(
-                describe(&mask).map(|(label, _)| label).collect::<Vec<_>>(),
-                [label; 4]
-            );
+            let mut lines = Lines::new("p");
+            describe(&mask, &mut lines);
+            let text = lines.to_string();
+            assert_eq!(text.matches(&format!("\n  {label} ")).count(), 4, "{text}");
         }
     }
 }

@@ -4,12 +4,13 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
+use crate::cli::check::lines::Lines;
 use redrive_codec::Codec;
 use redrive_core::time;
 use redrive_topology::code::Code;
 use redrive_topology::diagnostic::{Diagnostic, Diagnostics};
 use redrive_topology::model::{
-    Body, Format, OutputSchema, Payload, Pipeline, SchemaRegistry, Topology,
+    Body, Format, OutputSchema, Payload, SchemaRegistry, Topology, Unwrap,
 };
 
 /// Validates the topology's inline schemas without contacting a registry.
@@ -35,63 +36,40 @@ pub(super) fn describe_registry(registry: &SchemaRegistry) -> String {
     format!("schemas from {urls}; waits up to {after} for an unknown schema\n")
 }
 
-/// Labelled lines for the payload settings that differ from raw bytes.
-pub(super) fn describe(pipeline: &Pipeline) -> impl Iterator<Item = (&'static str, String)> {
-    let Payload {
-        decode_key,
-        schemas,
-        body,
-        encode,
-        ..
-    } = &pipeline.payload;
-    let name_of = |format: Format| (format != Format::Bytes).then(|| format.as_str().to_owned());
-    let lines = [
-        ("decode", name_of(pipeline.payload.decode)),
-        ("decode-key", name_of(*decode_key)),
-        (
-            "unwrap",
-            pipeline
-                .payload
-                .unwrap
-                .map(|unwrap| unwrap.as_str().to_owned()),
-        ),
-        (
-            "schemas",
-            (!schemas.is_empty()).then(|| format!("{} for single-object encoding", schemas.len())),
-        ),
-        ("body", (*body == Body::Json).then(|| "json".to_owned())),
-        (
-            "encode",
-            encode.as_ref().map(|schema| match schema {
-                OutputSchema::Id(id) => format!("avro, by schema {id}"),
-                OutputSchema::Latest { subject } => {
-                    format!("avro, by the latest schema of subject {subject}")
-                }
-                OutputSchema::Given { subject, .. } => {
-                    format!("avro, by the given schema of subject {subject}")
-                }
-            }),
-        ),
-    ];
-    lines
-        .into_iter()
-        .filter_map(|(name, what)| Some((name, what?)))
+/// Describes the settings that differ from raw bytes.
+pub(super) fn describe(payload: &Payload, lines: &mut Lines) {
+    for (label, format) in [
+        ("decode", payload.decode),
+        ("decode-key", payload.decode_key),
+    ] {
+        if format != Format::Bytes {
+            lines.add(label, format.as_str());
+        }
+    }
+    lines.add_each("unwrap", payload.unwrap.map(Unwrap::as_str));
+    let schemas = payload.schemas.len();
+    if schemas > 0 {
+        lines.add("schemas", format!("{schemas} for single-object encoding"));
+    }
+    if payload.body == Body::Json {
+        lines.add("body", "json");
+    }
+    if let Some(schema) = &payload.encode {
+        let schema = match schema {
+            OutputSchema::Id(id) => format!("schema {id}"),
+            OutputSchema::Latest { subject } => format!("the latest schema of subject {subject}"),
+            OutputSchema::Given { subject, .. } => format!("the given schema of subject {subject}"),
+        };
+        lines.add("encode", format!("avro, by {schema}"));
+    }
 }
 
-pub(super) fn to_json(
-    Payload {
-        decode_key,
-        schemas,
-        body,
-        encode,
-        ..
-    }: &Payload,
-) -> Value {
+pub(super) fn to_json(payload: &Payload) -> Value {
     json!({
-        "decode_key": decode_key.as_str(),
-        "schemas": schemas.len(),
-        "body": if *body == Body::Json { "json" } else { "raw" },
-        "encode": encode.as_ref().map(|schema| match schema {
+        "decode_key": payload.decode_key.as_str(),
+        "schemas": payload.schemas.len(),
+        "body": if payload.body == Body::Json { "json" } else { "raw" },
+        "encode": payload.encode.as_ref().map(|schema| match schema {
             OutputSchema::Id(id) => json!({ "id": id }),
             OutputSchema::Latest { subject } => json!({ "subject": subject, "schema": "latest" }),
             OutputSchema::Given { subject, .. } => json!({ "subject": subject, "schema": "given" }),

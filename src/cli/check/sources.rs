@@ -2,15 +2,16 @@
 
 use serde_json::{Value, json};
 
+use crate::cli::check::lines::Lines;
 use crate::cli::check::own_topic;
 use redrive_core::config::sources::{Placement, TopicPattern};
 use redrive_core::text::count::counted;
 use redrive_core::time::format_duration;
 use redrive_topology::model::Pipeline;
 
-pub(super) fn describe(pipeline: &Pipeline) -> Vec<(&'static str, String)> {
+pub(super) fn describe(pipeline: &Pipeline, lines: &mut Lines) {
     let (Some(sources), Some(input)) = (&pipeline.policy.sources, pipeline.input()) else {
-        return vec![("source", pipeline.source.to_string())];
+        return lines.add("source", &pipeline.source);
     };
     let mut list = texts(&sources.list.include).join(", ");
     if !sources.list.exclude.is_empty() {
@@ -21,21 +22,14 @@ pub(super) fn describe(pipeline: &Pipeline) -> Vec<(&'static str, String)> {
         Placement::SourcePartition => "topic and source partition",
         Placement::Failure => "return or key",
     };
-    let input = own_topic(&input);
-    let partitions = sources.partitions;
-    vec![
-        (
-            "sources",
-            format!("{list} (`redrive topics plan` lists the matches)"),
-        ),
-        (
-            "input",
-            format!(
-                "{input}, {}, placed by {placement}",
-                counted(partitions, "partition")
-            ),
-        ),
-    ]
+    lines.add(
+        "sources",
+        list + " (`redrive topics plan` lists the matches)",
+    );
+    let topic = own_topic(&input);
+    let partitions = counted(sources.partitions, "partition");
+    let input = format!("{topic}, {partitions}, placed by {placement}");
+    lines.add("input", input);
 }
 
 pub(super) fn to_json(pipeline: &Pipeline) -> Option<Value> {

@@ -1,5 +1,6 @@
 //! The warnings of `redrive check` about `unwrap`. Most of these mistakes cause no error at run time.
 
+use crate::cli::check::handler::conditions;
 use redrive_core::config::policy::{Guard, Source};
 use redrive_core::record::cdc::{self, SOURCE_FIELD};
 use redrive_core::record::filter::{Filter, RecordPart, RecordView, ValueView, parts};
@@ -12,11 +13,9 @@ pub(super) fn warnings(pipeline: &Pipeline) -> Vec<String> {
         return Vec::new();
     };
     let routes = pipeline.handler.routes();
-    let conditions = pipeline
-        .filter
-        .iter()
-        .chain(routes.iter().filter_map(|route| route.when.as_ref()));
-    let parts = conditions.flat_map(parts).chain(placeholders(routes));
+    let parts = conditions(pipeline)
+        .flat_map(parts)
+        .chain(placeholders(routes));
     let mut warnings: Vec<_> = parts.filter_map(|part| of_part(part, unwrap)).collect();
     if unwrap == Unwrap::Debezium {
         let all = of_order(pipeline).into_iter().chain(of_requests(pipeline));
