@@ -298,16 +298,14 @@ fn describe_pipeline(pipeline: &Pipeline) -> Lines {
 }
 
 fn start(pipeline: &Pipeline) -> String {
-    if let Some(sources) = &pipeline.policy.sources
-        && sources.start_groups.len() > 1
-    {
-        return format!("the offsets of groups {}", sources.start_groups.join(", "));
-    }
     match &pipeline.start {
         Start::Earliest => "earliest".to_owned(),
         Start::Latest => "latest".to_owned(),
         Start::At(time) => format!("{time} ms since 1970"),
-        Start::Group(group) => format!("the offsets of group {group}"),
+        Start::Group(groups) => match groups.as_slice() {
+            [group] => format!("the offsets of group {group}"),
+            _ => format!("the offsets of groups {}", groups.join(", ")),
+        },
     }
 }
 

@@ -263,8 +263,18 @@ pub enum Start {
     Latest,
     /// The first record at or after this time.
     At(Timestamp),
-    /// The committed offsets of this consumer group.
-    Group(String),
+    /// The committed offsets of a consumer group. There is at least one, and only with `sources` more.
+    Group(Vec<String>),
+}
+
+impl Start {
+    /// The groups of `start = { group = … }`, if any.
+    pub fn groups(&self) -> &[String] {
+        match self {
+            Self::Group(groups) => groups,
+            Self::Earliest | Self::Latest | Self::At(_) => &[],
+        }
+    }
 }
 
 /// The handler of a pipeline and its settings.

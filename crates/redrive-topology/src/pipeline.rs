@@ -145,7 +145,7 @@ pub(crate) fn read(
             name: name.clone(),
             group,
             source: policy.source.clone(),
-            start: ends.start.clone()?.0,
+            start: ends.start.clone()?,
             payload: payload?,
             filter,
             tenants,
@@ -181,8 +181,7 @@ pub(crate) fn read(
 /// Where the records of a pipeline come from, what handles them, and where the results go.
 struct Endpoints {
     source: SourceDraft,
-    /// With all groups of `start = { group = … }`.
-    start: ParseResult<(Start, Vec<String>)>,
+    start: ParseResult<Start>,
     handler: ParseResult<HandlerSpec>,
     consumer: Option<ParseResult<OwnConsumer>>,
     output: Option<TopicRef>,
@@ -234,8 +233,7 @@ impl Endpoints {
         match self.source.kind.clone()? {
             SourceKind::One(topic) => policy.source = topic,
             SourceKind::Many(list) => {
-                let (_, start_groups) = self.start.clone()?;
-                let sources = sources::settings(list, &topics.input, group, start_groups, policy);
+                let sources = sources::settings(list, &topics.input, group, policy);
                 policy.sources = Some(sources.into());
                 policy.source = topics.input.name.clone();
             }
@@ -375,17 +373,16 @@ fn outputs(
         .collect()
 }
 
-/// Also returns all groups of `start = { group = … }`.
 fn read_start(
     parser: &Parser<'_>,
     field: &Field<'_>,
     own_group: Option<&str>,
     source: &SourceDraft,
-) -> ParseResult<(Start, Vec<String>)> {
-    let start = match field.value {
+) -> ParseResult<Start> {
+    match field.value {
         DeValue::Datetime(moment) => start_at(parser, field, &field.at, &moment.to_string()),
         DeValue::Table(_) if !field.is_reference() => {
-            return start_groups(parser, field, own_group, source);
+            start_groups(parser, field, own_group, source)
         }
         DeValue::String(_)
         | DeValue::Integer(_)
@@ -407,8 +404,7 @@ fn read_start(
                 }
             }
         }
-    };
-    Ok((start?, Vec::new()))
+    }
 }
 
 fn start_groups(
@@ -416,7 +412,7 @@ fn start_groups(
     start: &Field<'_>,
     own_group: Option<&str>,
     source: &SourceDraft,
-) -> ParseResult<(Start, Vec<String>)> {
+) -> ParseResult<Start> {
     let section = start.section(parser, START)?;
     let field = section.required(parser, "group", "start = { group = \"…\" }")?;
     let has_sources = source.list().is_some();
@@ -438,16 +434,12 @@ fn start_groups(
     };
     let groups: Vec<_> = field.one_or_more(parser).iter().map(group).collect();
     let groups: Vec<String> = groups.into_iter().collect::<ParseResult<_>>()?;
-    match groups.first() {
-        Some(first) if has_sources || groups.len() == 1 => {
-            Ok((Start::Group(first.clone()), groups))
-        }
-        Some(_) | None => {
-            let message = format!("`{}` has {} groups", field.path, groups.len());
-            let hint = "name one group, or with `sources` one or more";
-            Err(parser.report_with_hint(Code::OutOfRange, &field.at, message, hint))
-        }
+    if groups.is_empty() || groups.len() > 1 && !has_sources {
+        let message = format!("`{}` has {} groups", field.path, groups.len());
+        let hint = "name one group, or with `sources` one or more";
+        return Err(parser.report_with_hint(Code::OutOfRange, &field.at, message, hint));
     }
+    Ok(Start::Group(groups))
 }
 
 /// Parses a start time. The zone is required, because a wrong guess would skip hours of records.

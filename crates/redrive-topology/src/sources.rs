@@ -125,7 +125,7 @@ pub(crate) fn settings(
     list: TopicList,
     input: &InputTopic,
     group: &str,
-    start_groups: Vec<String>,
+
     policy: &Policy,
 ) -> Sources {
     let tenants = policy.tenants.as_ref();
@@ -144,7 +144,6 @@ pub(crate) fn settings(
         } else {
             Placement::SourcePartition
         },
-        start_groups,
     }
 }
 

@@ -98,8 +98,6 @@ pub struct Sources {
     /// How long the input topic keeps a copy.
     pub retention: Duration,
     pub placement: Placement,
-    /// The groups of `start = { group = … }`, if any.
-    pub start_groups: Vec<String>,
 }
 
 impl Sources {
@@ -112,7 +110,6 @@ impl Sources {
             partitions: NonZeroU32::MIN,
             retention: Duration::from_secs(7 * 24 * 60 * 60),
             placement: Placement::Key,
-            start_groups: Vec::new(),
         }
     }
 

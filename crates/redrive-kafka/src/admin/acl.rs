@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::admin::topic_spec::outputs;
 use redrive_core::record::position::TopicName;
-use redrive_topology::model::{Pipeline, Protocol, Start, Topology};
+use redrive_topology::model::{Pipeline, Protocol, Topology};
 
 use Operation::{Alter, AlterConfigs, Create, Describe, DescribeConfigs, Read, Write};
 use ResourceType::{Group, Topic, TransactionalId};
@@ -210,7 +210,7 @@ impl AclList<'_> {
     }
 
     fn start_groups(&mut self, pipeline: &Pipeline) {
-        for group in start_groups(pipeline) {
+        for group in pipeline.start.groups() {
             let needs = [(Describe, "the start offsets")];
             self.add(Group, PatternType::Literal, group, &needs);
         }
@@ -282,14 +282,6 @@ impl AclList<'_> {
                 self.acls.push(acl);
             }
         }
-    }
-}
-
-fn start_groups(pipeline: &Pipeline) -> &[String] {
-    match (&pipeline.policy.sources, &pipeline.start) {
-        (Some(sources), _) => &sources.start_groups,
-        (None, Start::Group(group)) => std::slice::from_ref(group),
-        (None, Start::Earliest | Start::Latest | Start::At(_)) => &[],
     }
 }
 

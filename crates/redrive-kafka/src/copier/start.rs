@@ -83,11 +83,7 @@ fn try_resolve(
 fn of_groups(settings: &TransactorSettings, places: &[Place]) -> Result<Starts, Failure> {
     let mut starts = Starts::default();
     let mut groups = Vec::new();
-    let sources = settings.pipeline.policy.sources.iter();
-    for group in sources
-        .flat_map(|sources| &sources.start_groups)
-        .map(String::as_str)
-    {
+    for group in settings.pipeline.start.groups().iter().map(String::as_str) {
         // Offsets that are read after the last member has left are final.
         let members = group::describe(&settings.kafka, &settings.pipeline, group, TIMEOUT)
             .map_err(|cause| {

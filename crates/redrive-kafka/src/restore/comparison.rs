@@ -27,7 +27,7 @@ use redrive_core::state::Setting;
 use redrive_core::state::provenance::{IdMatches, Provenance};
 use redrive_core::state::{Blockers, LanePosition, PositionAccuracy};
 use redrive_telemetry::event::resume::ResumeWarning;
-use redrive_topology::model::{Kafka, Pipeline, Start};
+use redrive_topology::model::{Kafka, Pipeline};
 
 /// A client for another group has to connect first.
 const OTHER_GROUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -131,7 +131,7 @@ impl Comparison<'_> {
 
     /// For a pipeline without positions. A misspelled group would start it at the beginning.
     pub(super) fn check_start(&self) -> Result<(), NotRead> {
-        for group in self.start_groups() {
+        for group in self.pipeline.start.groups() {
             if self.has_read_a_source(group)? == Some(false) {
                 return refuse(&format!(
                     "the start group `{group}` has no offsets for the source, so every record would be \
@@ -140,14 +140,6 @@ impl Comparison<'_> {
             }
         }
         Ok(())
-    }
-
-    pub(super) fn start_groups(&self) -> Vec<&str> {
-        match (&self.pipeline.policy.sources, &self.pipeline.start) {
-            (Some(sources), _) => sources.start_groups.iter().map(String::as_str).collect(),
-            (None, Start::Group(group)) => vec![group],
-            (None, Start::Earliest | Start::Latest | Start::At(_)) => Vec::new(),
-        }
     }
 
     /// Whether a group has an offset for a source topic. `None` if no such topic exists.

@@ -282,11 +282,9 @@ impl Findings {
         topology: &Topology,
         leftovers: &[Leftover],
     ) -> Result<(), NotRead> {
-        let start_groups = comparison.start_groups();
+        let start_groups = comparison.pipeline.start.groups();
         for other in &topology.pipelines {
-            if other.name != comparison.pipeline.name
-                && start_groups.contains(&other.group.as_str())
-            {
+            if other.name != comparison.pipeline.name && start_groups.contains(&other.group) {
                 self.warn(format!(
                     "it starts where pipeline `{}` stops, which is still in the file; whenever both \
                      run, both handle every record",

@@ -77,7 +77,10 @@ impl StartResolver<'_> {
             // A tool set the group's offsets, but none for this partition.
             Start::Latest => Ok(log.start),
             Start::At(time) => self.at(partition, *time, log),
-            Start::Group(group) => self.of_group(group, partition, log),
+            Start::Group(groups) => match groups.first() {
+                Some(group) => self.of_group(group, partition, log),
+                None => Ok(log.start),
+            },
         }
     }
 

@@ -310,7 +310,10 @@ fn a_start_position_is_a_keyword_a_timestamp_or_a_group() {
     let moment = Start::At(Timestamp::from_millis(1_714_521_600_000));
     assert_eq!(start("2024-05-01T02:00:00+02:00"), moment);
     assert_eq!(start("\"2024-05-01T00:00:00Z\""), moment);
-    assert_eq!(start("{ group = \"old\" }"), Start::Group("old".to_owned()));
+    assert_eq!(
+        start("{ group = \"old\" }"),
+        Start::Group(vec!["old".to_owned()])
+    );
 }
 
 #[test]

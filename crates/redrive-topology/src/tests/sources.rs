@@ -1,6 +1,6 @@
 //! Pipelines with `sources`.
 
-use crate::model::{Start, Topology};
+use crate::model::Topology;
 use redrive_core::config::sources::{Placement, Sources};
 
 use super::Given;
@@ -29,8 +29,7 @@ fn the_source_of_a_pipeline_with_sources_is_its_input_topic() {
     let pipeline = &topology.pipelines[0];
     let sources = sources(&topology);
     assert_eq!(pipeline.source.as_str(), "shop.p.input");
-    assert_eq!(pipeline.start, Start::Group("shop.q".to_owned()));
-    assert_eq!(sources.start_groups, ["shop.q", "old"]);
+    assert_eq!(pipeline.start.groups(), ["shop.q", "old"]);
     assert_eq!(sources.group, "shop.p.sources");
     assert_eq!(sources.partitions.get(), 12);
 }
