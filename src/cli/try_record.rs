@@ -90,8 +90,7 @@ pub(crate) fn run(args: &TryArgs, topology: &Topology, out: &mut dyn Write) -> R
     let rendered = caller.render(&input.record);
     let mask = &pipeline.policy.dead_letters.mask;
     let redactor = Redactor::new(&input.record, (&rendered).into(), mask, redaction);
-    let routes = pipeline.handler.routes();
-    let redactor = CallRedactor::new(redactor, &input.record, pipeline, routes, caller.calls());
+    let redactor = CallRedactor::new(redactor, &input.record, pipeline, caller.calls());
     let notes = notes(pipeline, &input, args.attempt, redaction, &caller);
     let mut report = Report::new(pipeline, &input, caller.calls(), &fate, &redactor, notes);
     if pipeline.payload.unwrap == Some(Unwrap::Debezium)

@@ -121,7 +121,7 @@ impl EndpointHandler {
             body_part: spec.body_part.clone(),
             client,
             template,
-            token: BearerToken::new(spec, &spec.login)?,
+            token: BearerToken::new(spec)?,
             signer: Signer::new(&spec.signing_secrets)?,
             timeout: spec.timeout,
             max_response_size,

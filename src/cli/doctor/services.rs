@@ -98,7 +98,7 @@ pub(super) async fn handler(pipeline: &Pipeline) -> Vec<Finding> {
         // The path and the query may contain secrets.
         let origin = url.origin().ascii_serialization();
         findings.push(
-            match probe(spec, &spec.login, &url, CONNECT_TIMEOUT).await {
+            match probe(spec, &url, CONNECT_TIMEOUT).await {
                 Ok(_) if spec.login.proxy.is_some() && !needs_tunnel(&url, spec.protocol) => {
                     Check::Handler.ok(format_args!(
                         "pipeline `{name}`: the proxy accepts connections; only a request would show whether it reaches {origin}"

@@ -12,7 +12,7 @@ use redrive_core::record::mask::MASKED;
 use redrive_core::record::{HeaderName, Record};
 use redrive_core::redact::{BytesView, Redacted, Redactor};
 use redrive_handler::http::recording::{BodyFormat, percent_decoded};
-use redrive_topology::model::{HandlerSpec, Pipeline, Route};
+use redrive_topology::model::Pipeline;
 
 /// Response headers that describe the response and are shown even if values are hidden.
 const RESPONSE_METADATA: [&str; 6] = [
@@ -39,7 +39,6 @@ impl<'a> CallRedactor<'a> {
         redactor: Redactor,
         record: &'a Record,
         pipeline: &'a Pipeline,
-        routes: &'a [Route],
         calls: &[Call],
     ) -> Self {
         let exchanges = calls.iter().flat_map(|call| &call.exchanges);
@@ -47,10 +46,8 @@ impl<'a> CallRedactor<'a> {
             .flat_map(|exchange| exchange.headers.values())
             .filter(|value| value.is_sensitive())
             .map(HeaderValue::as_bytes);
-        let url = match &pipeline.handler {
-            HandlerSpec::Http(http) => Some(&http.url),
-            HandlerSpec::Passthrough(_) | HandlerSpec::Rust { .. } => None,
-        };
+        let url = pipeline.handler.http().map(|http| &http.url);
+        let routes = pipeline.handler.routes();
         let urls = || url.into_iter().chain(routes.iter().map(|route| &route.url));
         let query = urls().filter_map(|url| Some(url.split_once('?')?.1.as_bytes()));
         let has_jobs = pipeline.policy.jobs.is_some();

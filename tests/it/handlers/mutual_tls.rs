@@ -137,14 +137,14 @@ async fn the_doctor_probe_fails_without_a_certificate_that_the_server_accepts() 
     ] {
         let mut spec = http(&serve().0);
         spec.ca_file = Some(fixture("ca.pem"));
-        let login = ClientLogin {
+        spec.login = ClientLogin {
             certificate: name.map(|name| ClientCertificate {
                 cert_file: fixture(&format!("{name}.pem")),
                 key_file: fixture(&format!("{name}.key")),
             }),
             ..ClientLogin::default()
         };
-        let result = probe(&spec, &login, &spec.url.parse().unwrap(), spec.timeout).await;
+        let result = probe(&spec, &spec.url.parse().unwrap(), spec.timeout).await;
         assert_eq!(result.is_ok(), problem.is_none(), "{name:?}: {result:?}");
         if let (Err(error), Some(problem)) = (result, problem) {
             assert!(error.to_string().contains(problem), "{error}");

@@ -22,7 +22,7 @@ use redrive_core::failure::outcome::{ENCODE_FAILED, Failure, NO_RESULT, Outcome}
 use redrive_core::record::class::Class;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::text::invisible::without_bom;
-use redrive_topology::model::{HandlerSpec, HttpHandler, OutputHeaders, Pipeline};
+use redrive_topology::model::{HttpHandler, OutputHeaders, Pipeline};
 
 #[derive(Deserialize)]
 struct Results<'a> {
@@ -66,10 +66,7 @@ impl<'a> Named<'a> {
 
 /// The outcomes that a 200 with this body gives records with these ids. For the fuzz target.
 pub fn read_batch_response(pipeline: &Pipeline, body: &[u8], ids: &[&str]) -> Vec<Outcome> {
-    let code = match &pipeline.handler {
-        HandlerSpec::Http(spec) => spec.code.clone(),
-        HandlerSpec::Passthrough(_) | HandlerSpec::Rust { .. } => None,
-    };
+    let code = pipeline.handler.http().and_then(|http| http.code.clone());
     let reader = ResponseReader::new(
         pipeline,
         code,

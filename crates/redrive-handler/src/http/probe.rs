@@ -17,7 +17,7 @@ use url::Url;
 
 use crate::http::connection::{Connector, Stream};
 use crate::http::{client, format_error_chain};
-use redrive_topology::model::{ClientLogin, HttpHandler};
+use redrive_topology::model::HttpHandler;
 
 /// The server accepted the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,10 +41,10 @@ pub enum ProbeError {
 /// Opens a connection to `url` as a call would, including TLS, and closes it.
 pub async fn probe(
     spec: &HttpHandler,
-    login: &ClientLogin,
     url: &Url,
     timeout: Duration,
 ) -> Result<Accepted, ProbeError> {
+    let login = &spec.login;
     let origin = url.origin().ascii_serialization().parse::<Uri>();
     let origin = origin.map_err(|error| ProbeError::Connection(error.to_string()))?;
     let (mut tls, hop) = client::transport(url, spec.ca_file.as_deref(), login, spec.protocol)

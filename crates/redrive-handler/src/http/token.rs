@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::BuildHandlerError;
 use redrive_auth::{AccessTokens, CallId, Rejection};
-use redrive_topology::model::{ClientLogin, HttpHandler, Token};
+use redrive_topology::model::{HttpHandler, Token};
 use redrive_topology::text_file;
 
 /// A file on a network volume may block.
@@ -26,10 +26,7 @@ pub(super) enum BearerToken {
 
 impl BearerToken {
     /// Returns `None` if the handler has no token.
-    pub(super) fn new(
-        spec: &HttpHandler,
-        login: &ClientLogin,
-    ) -> Result<Option<Self>, BuildHandlerError> {
+    pub(super) fn new(spec: &HttpHandler) -> Result<Option<Self>, BuildHandlerError> {
         Ok(match &spec.token {
             Some(Token::Fixed(text)) => {
                 let value = bearer(&text.plain).map_err(|why| BuildHandlerError::Header {
@@ -46,7 +43,7 @@ impl BearerToken {
                 })?;
                 Some(Self::File(path.clone(), RwLock::new(value)))
             }
-            None => AccessTokens::new(login, spec.ca_file.as_deref())
+            None => AccessTokens::new(&spec.login, spec.ca_file.as_deref())
                 .map_err(|why| BuildHandlerError::Client { why })?
                 .map(Self::OAuth2),
         })
