@@ -15,9 +15,9 @@ use crate::cli::{each_pipeline, pipeline_of, print_stderr};
 use crate::runtime::clock::Clock;
 use redrive_core::time::{Timestamp, lasting};
 use redrive_ops::client::PipelineClient;
-use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::filter::FilterArgs;
 use redrive_ops::dlq::select::{CaseReader, DlqSource};
+use redrive_ops::error::DlqError;
 use redrive_ops::warning::{Warning, attach};
 use redrive_topology::model::Topology;
 

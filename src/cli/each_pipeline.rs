@@ -7,7 +7,7 @@ use anyhow::Result;
 
 use crate::cli::check::OutputFormat;
 use crate::cli::{BadInput, format_error, print_stderr};
-use redrive_ops::dlq::DlqError;
+use redrive_ops::error::DlqError;
 
 /// Calls `command` with each name. Pipelines in which nothing matches are left out, and that is an
 /// error only if it is so in all. Input that fits only some pipelines is a warning for the others.

@@ -21,13 +21,14 @@ use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::position::Origin;
 use redrive_core::redact::Redacted;
-use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::details::TimelineEntry;
-use redrive_ops::dlq::filter::{parse_source_topic, time_of};
+use redrive_ops::dlq::filter::time_of;
+use redrive_ops::error::DlqError;
 use redrive_ops::search::{
     self, Coverage, SearchProgress, TopicCoverage, TraceRequest, TraceSubject, TracedRecord,
     Verdict,
 };
+use redrive_ops::sources::parse_source_topic;
 use redrive_topology::model::{Pipeline, Topology};
 
 /// Find records by key or id, and show what happened to each

@@ -18,7 +18,7 @@ use redrive_core::record::class::Reason;
 use redrive_core::redact::{Redaction, Redactor};
 use redrive_core::worker::data_warning::DataWarning;
 use redrive_engine::Disposition;
-use redrive_ops::dlq::DlqError;
+use redrive_ops::error::DlqError;
 use redrive_topology::model::{HandlerSpec, Pipeline, Topology, Unwrap};
 
 use self::caller::{CallResult, Caller};

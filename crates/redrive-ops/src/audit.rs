@@ -6,8 +6,8 @@ use std::fmt;
 use serde_json::{Value, json};
 
 use crate::client::{Clocks, PipelineClient};
-use crate::dlq::DlqError;
-use crate::dlq::dead_letter::record;
+use crate::error::DlqError;
+use crate::record::record;
 use redrive_core::operator::control::RequestStatus;
 use redrive_core::record::position::Partition;
 use redrive_core::redact::{Redacted, Redaction};

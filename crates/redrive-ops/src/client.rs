@@ -6,7 +6,7 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use crate::dlq::DlqError;
+use crate::error::DlqError;
 use crate::warning::{ReadWarnings, Warning};
 use redrive_codec::Codec;
 use redrive_core::operator::case::CaseFloor;

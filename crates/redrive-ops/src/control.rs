@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 
 use crate::audit::Actor;
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
+use crate::error::DlqError;
 use crate::lag::report::{LossReport, PipelineLag};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::control::{Command, Decision, RequestId, RequestStatus};

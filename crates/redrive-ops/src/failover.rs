@@ -13,8 +13,8 @@ use serde::Serialize;
 
 use crate::audit::{Actor, AuditAction, AuditLog};
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
 use crate::doctor::ByText;
+use crate::error::DlqError;
 use redrive_core::operator::case::State;
 use redrive_core::operator::control::RequestStatus;
 use redrive_core::state::provenance::Provenance;

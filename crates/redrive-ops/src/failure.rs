@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use crate::dlq::DlqError;
+use crate::error::DlqError;
 use crate::repartition::RepartitionError;
 use redrive_kafka::admin::AdminError;
 use redrive_kafka::operator::control_client::OpsError;

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use crate::dlq::DlqError;
-use crate::dlq::filter::parse_source_topic;
+use crate::error::DlqError;
+use crate::sources::parse_source_topic;
 use redrive_core::config::policy::Guard;
 use redrive_core::config::sources::TopicPattern;
 use redrive_core::record::position::Partition;
@@ -16,12 +16,11 @@ use redrive_kafka::operator::scan::Scan;
 use redrive_kafka::operator::state_log::StateLog;
 use redrive_topology::model::{Pipeline, Topology};
 
-pub(crate) mod blocker;
 pub mod collect;
 mod decoder;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fixture;
-pub(crate) mod heads;
+
 pub mod hold_reason;
 pub mod key_format;
 pub mod list;

@@ -6,12 +6,12 @@ use std::ops::ControlFlow;
 
 use self::source::DeferredSource;
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::{Filter, FilterArgs};
+use crate::dlq::key_heads::KeyHeads;
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::view::DeadLetterView;
-use crate::keys::heads::KeyHeads;
+use crate::error::DlqError;
 use crate::request::{PrepareError, PreparedRequest};
 use redrive_core::config::policy::Guard;
 use redrive_core::config::tenant::Tenant;

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::audit::{Actor, AuditAction, AuditLog};
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
+use crate::error::DlqError;
 use redrive_core::operator::case::Step;
 use redrive_core::operator::control::RequestStatus;
 use redrive_core::record::Record;

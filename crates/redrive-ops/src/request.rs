@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 use crate::audit::{Actor, AuditAction, AuditLog};
 use crate::client::{Clocks, PipelineClient};
 use crate::control::{ControlResult, RequestResult};
-use crate::dlq::DlqError;
+use crate::error::DlqError;
 use redrive_core::operator::control::Command;
 use redrive_core::record::position::Partition;
 use redrive_kafka::operator::control_client::ControlClient;

@@ -1,6 +1,6 @@
 //! The source of a record that `redrive try` handles.
 
-use crate::dlq::DlqError;
+use crate::error::DlqError;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_kafka::admin::offsets::Isolation;

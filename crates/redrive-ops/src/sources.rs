@@ -1,10 +1,10 @@
-//! Finds the source topics of a pipeline with `sources`, and how far each is copied.
+//! Selects the source topics of a pipeline, and finds how far each of its `sources` is copied.
 
 use std::collections::BTreeMap;
 
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
-use redrive_core::config::sources::Sources;
+use crate::error::DlqError;
+use redrive_core::config::sources::{Sources, TopicPattern};
 use redrive_core::record::position::{Offset, OffsetRange, Partition, TopicName};
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::operator::range_reader::RangeReader;
@@ -64,5 +64,18 @@ impl CopierOffsets {
     pub(crate) fn next_in(&self, range: &OffsetRange) -> Offset {
         let next = self.0.get(&range.partition);
         next.map_or(range.from, |next| (*next).min(range.to).max(range.from))
+    }
+}
+
+/// Parses the value of `--source-topic`.
+pub fn parse_source_topic(text: Option<&str>) -> Result<Option<TopicPattern>, DlqError> {
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-*".contains(&byte);
+    match text {
+        Some(text) if text.is_empty() || !text.bytes().all(is_legal) => Err(DlqError::bad_option(
+            "source-topic",
+            text,
+            "a topic name, or a glob with `*`",
+        )),
+        text => Ok(text.map(TopicPattern::new)),
     }
 }

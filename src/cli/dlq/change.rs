@@ -15,12 +15,12 @@ use crate::cli::{print_stderr, table};
 use redrive_core::operator::control::RequestStatus;
 use redrive_core::text::count::counted;
 use redrive_ops::audit::AuditAction;
-use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::change::{
     CaseChange, CaseSelection, ClosedState, DEFAULT_LEASE, InvalidChange, prepare_changes,
 };
 use redrive_ops::dlq::filter::FilterArgs;
 use redrive_ops::dlq::select::DlqSource;
+use redrive_ops::error::DlqError;
 use redrive_ops::request::{
     BatchSequence, PrepareError, PreparedRequest, ReleasedKeys, RequestOutcome, RequestPreview,
     RequestSender, tally,

@@ -18,10 +18,10 @@ use redrive_core::failure::foreign::ForeignSystem;
 use redrive_core::record::position::TopicName;
 use redrive_core::redact::Redacted;
 use redrive_ops::audit::AuditAction;
-use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::filter::{AWAITING, FilterArgs};
 use redrive_ops::dlq::import::{ImportSource, Importer, file};
 use redrive_ops::dlq::select::DlqSource;
+use redrive_ops::error::DlqError;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ImportArgs {

@@ -13,9 +13,9 @@ use crate::cli::fields::Fields;
 use crate::cli::output::{enclosed, failure_if, prefixed};
 use crate::cli::table::{self, row};
 use redrive_core::record::replay::ReplayId;
-use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::replay::job::{Job, JobCommand, JobState, JobStore};
 use redrive_ops::dlq::replay::plan::describe_skip_reason;
+use redrive_ops::error::DlqError;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum JobsCommand {

@@ -30,7 +30,6 @@ use redrive_core::redact::Redacted;
 use redrive_core::text::count::counted;
 use redrive_core::time::lasting;
 use redrive_ops::audit::{Actor, AuditAction, AuditLog};
-use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::filter::FilterArgs;
 use redrive_ops::dlq::replay::forecast::Forecast;
 use redrive_ops::dlq::replay::job::{Job, JobStore};
@@ -38,6 +37,7 @@ use redrive_ops::dlq::replay::plan::{Preview, Replayer};
 use redrive_ops::dlq::replay::run::{STALLED_AFTER, refusal};
 use redrive_ops::dlq::replay::{ReplayMode, ReplayOptions, ReplaySpec, generate_id};
 use redrive_ops::dlq::select::{CaseReader, DlqSource};
+use redrive_ops::error::DlqError;
 use redrive_ops::lag::tenants::Tenants;
 use redrive_topology::model::{Pipeline, Topology};
 

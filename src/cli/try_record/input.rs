@@ -16,8 +16,8 @@ use redrive_core::record::position::{Lane, Offset, Origin, Partition, TopicName}
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::worker::consumer::FailureCopy;
 use redrive_ops::client::PipelineClient;
-use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::replay::plan::Replayer;
+use redrive_ops::error::DlqError;
 use redrive_ops::source;
 use redrive_topology::model::{Pipeline, Topology};
 

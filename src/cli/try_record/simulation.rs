@@ -25,7 +25,7 @@ use redrive_core::worker::event::{
 };
 use redrive_core::worker::read::{CaseLoad, LoadedCases, RestoredTask, TaskRestore};
 use redrive_engine::{Disposition, Engine, EngineConfig, Input, Output};
-use redrive_ops::dlq::DlqError;
+use redrive_ops::error::DlqError;
 use redrive_topology::model::Pipeline;
 
 /// A fixed seed gives the same backoff jitter, and so the same prediction, on every run.

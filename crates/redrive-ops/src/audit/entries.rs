@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
+use crate::error::DlqError;
 use redrive_core::record::position::{Offset, OffsetRange};
 use redrive_core::redact::Redactor;
 use redrive_core::time::Timestamp;

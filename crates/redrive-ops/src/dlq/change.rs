@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use crate::audit::Actor;
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
+use crate::dlq::key_heads::KeyHeads;
 use crate::dlq::select::{CaseReader, DlqSource, NamedCases, stopping};
 use crate::dlq::versions::Versions;
-use crate::keys::heads::KeyHeads;
+use crate::error::DlqError;
 use crate::request::{PrepareError, PreparedRequest};
 use redrive_core::config::policy::{First, Guard};
 use redrive_core::operator::case::{Case, CaseId, Change, State};

@@ -2,8 +2,7 @@
 
 use std::str::FromStr;
 
-use bytes::Bytes;
-
+use crate::record::{header, parsed, text};
 use redrive_core::failure::foreign::ForeignSystem;
 use redrive_core::operator::case::{Case, CaseId, State};
 use redrive_core::record::class::Reason;
@@ -254,13 +253,6 @@ pub(super) fn http_status(detail: &str) -> Option<&str> {
     .then_some(status)
 }
 
-pub(crate) fn header(name: HeaderName, value: impl ToString) -> Header {
-    Header {
-        name,
-        value: Some(Bytes::from(value.to_string())),
-    }
-}
-
 /// The headers that identify a source record.
 pub(super) fn origin_headers(origin: &Origin, born: Timestamp) -> [Header; 4] {
     [
@@ -269,39 +261,4 @@ pub(super) fn origin_headers(origin: &Origin, born: Timestamp) -> [Header; 4] {
         header(name::ORIGIN_OFFSET, origin.offset),
         header(name::ORIGIN_TIMESTAMP, born),
     ]
-}
-
-/// Builds a record to produce.
-pub(crate) const fn record(
-    at: Timestamp,
-    key: Option<Bytes>,
-    value: Option<Bytes>,
-    headers: Vec<Header>,
-) -> Record {
-    Record {
-        offset: Offset(0),
-        timestamp: at,
-        key,
-        value,
-        headers,
-        unnamed_headers: 0,
-        decoded: None,
-    }
-}
-
-pub(crate) fn text<'a>(record: &'a Record, name: &HeaderName) -> Option<&'a str> {
-    str::from_utf8(
-        record
-            .headers
-            .iter()
-            .rev()
-            .find(|header| header.name == *name)?
-            .value
-            .as_ref()?,
-    )
-    .ok()
-}
-
-pub(crate) fn parsed<T: FromStr>(record: &Record, name: &HeaderName) -> Option<T> {
-    text(record, name)?.parse().ok()
 }

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::{Filter, FilterArgs};
+use crate::dlq::key_heads::KeyHeads;
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::replay::job::JobStore;
 use crate::dlq::select::{CaseReader, DlqSource};
 use crate::dlq::versions::Versions;
 use crate::dlq::view::DeadLetterView;
-use crate::keys::heads::KeyHeads;
+use crate::error::DlqError;
 use redrive_core::operator::case::{Case, CaseChangeInfo, CaseId, State, Step};
 use redrive_core::record::class::Reason;
 use redrive_core::record::headers::name;

@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::audit::{AuditAction, AuditLog};
-use crate::dlq::DlqError;
+use crate::error::DlqError;
 
 /// A hash of the selected records. It is never stored, and may differ between versions of redrive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
-use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::group::{GroupId, GroupKind};
+use crate::error::DlqError;
+use crate::sources::parse_source_topic;
 use redrive_core::config::sources::TopicPattern;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::case::{Case, CaseId, State};
@@ -221,8 +222,9 @@ impl FilterArgs {
             ))
         })?;
         let group = |text: &String| {
-            GroupId::parse(text)
-                .ok_or_else(|| bad("group", text, "a group id\nhint: redrive dlq groups"))
+            GroupId::parse(text).ok_or_else(|| {
+                DlqError::bad_option("group", text, "a group id\nhint: redrive dlq groups")
+            })
         };
         let groups: Vec<GroupId> = self.group.iter().map(group).collect::<Result<_, _>>()?;
         let states = match &self.state {
@@ -244,10 +246,13 @@ impl FilterArgs {
             Ok::<_, DlqError>((name.to_owned(), value.to_owned()))
         };
         let origin = |text: &String| {
-            origins(text).ok_or_else(|| bad("origin", text, "TOPIC[/PARTITION[/OFFSET[-TO]]]"))
+            origins(text).ok_or_else(|| {
+                DlqError::bad_option("origin", text, "TOPIC[/PARTITION[/OFFSET[-TO]]]")
+            })
         };
-        let attempts =
-            |text: &String| attempts(text).ok_or_else(|| bad("attempts", text, "N or FROM-TO"));
+        let attempts = |text: &String| {
+            attempts(text).ok_or_else(|| DlqError::bad_option("attempts", text, "N or FROM-TO"))
+        };
         let detail = |text: &String| {
             Regex::new(text).map_err(|error| {
                 bad_record_data("detail-matches", &format!("a regular expression: {error}"))
@@ -301,26 +306,9 @@ fn value_text(value: &Value) -> String {
         .map_or_else(|| value.to_string(), str::to_owned)
 }
 
-fn bad(flag: &str, text: &str, wanted: &str) -> DlqError {
-    DlqError::Input(format!("`--{flag}`: `{text}` is not {wanted}"))
-}
-
-/// Like [`bad`], for a value that may repeat a masked field.
+/// Like [`DlqError::bad_option`], for a value that may repeat a masked field.
 fn bad_record_data(flag: &str, wanted: &str) -> DlqError {
     DlqError::Input(format!("the value of `--{flag}` is not {wanted}"))
-}
-
-/// Parses the value of `--source-topic`.
-pub fn parse_source_topic(text: Option<&str>) -> Result<Option<TopicPattern>, DlqError> {
-    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-*".contains(&byte);
-    match text {
-        Some(text) if text.is_empty() || !text.bytes().all(is_legal) => Err(bad(
-            "source-topic",
-            text,
-            "a topic name, or a glob with `*`",
-        )),
-        text => Ok(text.map(TopicPattern::new)),
-    }
 }
 
 /// Parses a key that is given as text or as `base64:…`.

@@ -59,7 +59,7 @@ mod tests {
     use sha2::{Digest, Sha256};
 
     use super::*;
-    use crate::dlq::dead_letter::record;
+    use crate::record::record;
     use redrive_core::time::Timestamp;
     use redrive_kafka::fixture;
     use redrive_topology::model::{Shown, Text};

@@ -13,11 +13,11 @@ use serde::Serialize;
 use utoipa::ToSchema;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::dlq::DlqError;
 use crate::dlq::dead_letter::{DeadLetter, http_status};
 use crate::dlq::filter::Filter;
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::select::{CaseReader, DlqSource};
+use crate::error::DlqError;
 use redrive_core::operator::case::{CaseId, State};
 use redrive_core::record::mask::Mask;
 use redrive_core::redact::Redaction;

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
-use crate::dlq::dead_letter::{DeadLetter, header};
+use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::stored_origin::LastFailover;
 use crate::dlq::versions::Versions;
+use crate::error::DlqError;
+use crate::record::header;
 use redrive_core::record::Record;
 use redrive_core::record::class::{RETRY_LOST, Reason};
 use redrive_core::record::headers::{PREFIX, foreign, name};
@@ -194,7 +195,7 @@ fn may_be_source_of(found: &Record, letter: &DeadLetter) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dlq::dead_letter::record;
+    use crate::record::record;
     use redrive_core::time::Timestamp;
 
     #[test]

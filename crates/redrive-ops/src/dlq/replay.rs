@@ -12,10 +12,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
+use crate::error::DlqError;
 use redrive_core::config::limits::Share;
 use redrive_core::operator::wording::Wording;
 use redrive_core::record::Record;
@@ -203,7 +203,7 @@ impl ReplayOptions {
             ("batch", self.batch),
         ];
         if let Some((flag, _)) = counts.into_iter().find(|(_, count)| *count == Some(0)) {
-            return Err(bad_option(flag, "0", "a positive integer"));
+            return Err(DlqError::bad_option(flag, "0", "a positive integer"));
         }
         Ok(())
     }
@@ -262,10 +262,6 @@ pub(super) fn weight(record: &Record) -> usize {
         .sum()
 }
 
-fn bad_option(flag: &str, text: &str, wanted: &str) -> DlqError {
-    DlqError::Input(format!("`--{flag}`: `{text}` is not {wanted}"))
-}
-
 /// Parses `--expect`.
 fn expected_results(text: &str) -> Result<BTreeMap<ReplayResult, u64>, DlqError> {
     let expected = |part: &str| {
@@ -279,7 +275,7 @@ fn expected_results(text: &str) -> Result<BTreeMap<ReplayResult, u64>, DlqError>
     let all: Option<_> = text.split(',').map(expected).collect();
     let wanted =
         "RESULT=N\nhint: like recovered=1200,stale=3; also failed, duplicate, dropped, returned";
-    all.ok_or_else(|| bad_option("expect", text, wanted))
+    all.ok_or_else(|| DlqError::bad_option("expect", text, wanted))
 }
 
 /// Parses `--stop-at-failure-rate`, and rounds it up.
@@ -293,7 +289,7 @@ fn failures_in_100(text: &str) -> Result<usize, DlqError> {
     let wanted = "a percentage above 0% and up to 100%";
     least
         .map(usize::from)
-        .ok_or_else(|| bad_option("stop-at-failure-rate", text, wanted))
+        .ok_or_else(|| DlqError::bad_option("stop-at-failure-rate", text, wanted))
 }
 
 /// The delay of the tier that `--to` names.
@@ -304,7 +300,7 @@ fn tier_delay(pipeline: &Pipeline, label: &str) -> Result<Duration, DlqError> {
     let labels = pipeline.tiers.iter().map(|tier| tier.label.as_str());
     let known = Vec::from_iter(labels).join("`, `");
     let wanted = format!("a tier\nhint: available tiers: `{known}`");
-    Err(bad_option("to", label, &wanted))
+    Err(DlqError::bad_option("to", label, &wanted))
 }
 
 fn per_second(text: &str) -> Result<f64, DlqError> {

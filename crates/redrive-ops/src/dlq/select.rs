@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::{Filter, FilterArgs};
 use crate::dlq::payload_ref::PayloadRefChecker;
 use crate::dlq::record_reader::RecordReader;
+use crate::error::DlqError;
 use redrive_core::failure::foreign::ForeignSystem;
 use redrive_core::operator::case::{Case, CaseId, CaseIndex, State, Step};
 use redrive_core::record::position::{Offset, OffsetRange, Origin, Partition, TopicName};

@@ -1,7 +1,8 @@
 //! Reads source records as records with an origin and a position. With `sources`, the origin is in
 //! the source topic and the position in the input topic. Otherwise both are equal.
 
-use crate::dlq::dead_letter::{DeadLetter, header, origin_headers};
+use crate::dlq::dead_letter::{DeadLetter, origin_headers};
+use crate::record::header;
 use redrive_core::config::policy::{Policy, Source};
 use redrive_core::ingest::from_source;
 use redrive_core::record::headers::first_origin::FirstOrigin;
@@ -127,7 +128,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::dlq::dead_letter::record;
+    use crate::record::record;
     use redrive_core::config::sources::{Sources, TopicList};
     use redrive_core::record::position::Offset;
     use redrive_core::time::Timestamp;

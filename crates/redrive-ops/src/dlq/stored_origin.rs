@@ -7,9 +7,10 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
-use crate::dlq::dead_letter::{DeadLetter, parsed, text};
+use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::versions::Versions;
+use crate::error::DlqError;
+use crate::record::{parsed, text};
 use redrive_core::config::options::DefaultId;
 use redrive_core::operator::case::{CaseFloor, CaseId};
 use redrive_core::record::headers::name;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use super::mirror::Mirror;
 use super::results::{Results, hash};
-use crate::dlq::dead_letter::{header, parsed, text};
 use crate::dlq::stored_origin::FAILOVER_REASON;
+use crate::record::{header, parsed, text};
 use redrive_core::config::policy::Policy;
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::Record;

@@ -8,7 +8,7 @@ use super::copies;
 use super::mirror::Mirror;
 use super::results::hash;
 use super::source::SourceRecord;
-use crate::dlq::dead_letter::text;
+use crate::record::text;
 use redrive_core::config::policy::Policy;
 use redrive_core::record::headers::name;
 use redrive_core::record::position::Origin;

@@ -563,7 +563,7 @@ mod tests {
     use redrive_core::state::deferred::body_key;
 
     use super::*;
-    use crate::dlq::dead_letter::record;
+    use crate::record::record;
 
     #[test]
     fn a_deferred_entry_is_kept_only_if_it_was_live_at_since() {

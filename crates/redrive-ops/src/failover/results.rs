@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 use super::ids::{Id, StoredIds};
 use super::mirror::Mirror;
 use super::{FailoverCounts, copies};
-use crate::dlq::dead_letter::{parsed, text};
+use crate::record::{parsed, text};
 use redrive_core::config::policy::Policy;
 use redrive_core::operator::case::{Case, CaseFloor, CaseId, State, Step};
 use redrive_core::record::Record;
@@ -198,7 +198,7 @@ pub(super) fn hash(parts: &[Option<&[u8]>]) -> u128 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dlq::dead_letter::{header, record};
+    use crate::record::{header, record};
 
     #[test]
     fn equal_records_need_a_dead_letter_each() {

@@ -34,7 +34,7 @@ pub struct StateCollector {
     pub(super) topics: KeyTopics,
     pub(super) input_topic: Option<TopicName>,
     /// By order key and task.
-    pub(super) keys: BTreeMap<(Vec<u8>, Partition), CollectedKey>,
+    pub(crate) keys: BTreeMap<(Vec<u8>, Partition), CollectedKey>,
     /// Each task's last recorded processing time.
     pub(super) clocks: BTreeMap<Partition, Duration>,
     /// The decoded form of keys that have a schema.
@@ -43,20 +43,20 @@ pub struct StateCollector {
 
 /// The state of one key in one task.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct CollectedKey {
+pub(crate) struct CollectedKey {
     pub(super) applied: Option<AppliedVersion>,
     /// The newest version that may have taken effect. The applied version may have passed it.
     pub(super) attempted: Option<Version>,
     /// With offsets, the versions that wait in a tier or are dead letters, and are not stale.
     pub(super) unresolved: Vec<Version>,
     /// By position in the key's queue.
-    pub(super) held: BTreeMap<i64, HeldRecordInfo>,
+    pub(crate) held: BTreeMap<i64, HeldRecordInfo>,
     /// That of its last held record. It is read only with the full state.
     pub(super) tenant: Tenant,
-    pub(super) blockers: Blockers,
+    pub(crate) blockers: Blockers,
     /// When the blockers last changed.
     pub(super) blocked_since: Option<Timestamp>,
-    pub(super) stop: Option<Stop>,
+    pub(crate) stop: Option<Stop>,
     /// Entries that cannot be read, by their keys.
     pub(super) unreadable: BTreeMap<Vec<u8>, String>,
     pub(super) input_topic: Option<TopicName>,
@@ -73,7 +73,7 @@ pub(super) struct AppliedVersion {
 
 /// One held record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct HeldRecordInfo {
+pub(crate) struct HeldRecordInfo {
     /// When its entry was written.
     pub(super) since: Timestamp,
     /// The earliest time at which its gap times out, on the task's clock.

@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use super::collect::{StateCollector, key_of};
 use super::key_format::{self, KeyEncoding, KeyTopics};
-use crate::dlq::DlqError;
-use crate::dlq::dead_letter::header;
+use crate::error::DlqError;
+use crate::record::header;
 use redrive_codec::{Codec, DecodedKey};
 use redrive_core::config::policy::OrderKey;
 use redrive_core::record::headers::name;

@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::dlq::DlqError;
+use crate::error::DlqError;
 use redrive_core::config::sources::TopicPattern;
 use redrive_core::record::source_key;
 use redrive_core::redact::{Redacted, Redactor};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::collect::StateCollector;
-use crate::dlq::DlqError;
+use crate::error::DlqError;
 use redrive_core::operator::control::Command;
 use redrive_core::record::position::Partition;
 use redrive_core::redact::Redacted;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::Filter;
 use crate::dlq::record_reader::RecordReader;
+use crate::error::DlqError;
 use crate::pending::PendingRecords;
 use redrive_core::record::position::Lane;
 use redrive_kafka::operator::range_reader::Stop;

@@ -8,8 +8,8 @@ use std::ops::ControlFlow;
 
 use super::PendingRetry;
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
+use crate::error::DlqError;
 use redrive_core::record::headers::name;
 use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
 use redrive_core::state::deferred::SOURCE_LANE;
@@ -132,8 +132,8 @@ impl Identity {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dlq::dead_letter::{header, record};
     use crate::pending::PendingKind;
+    use crate::record::{header, record};
     use redrive_core::record::Header;
     use redrive_core::time::Timestamp;
 

@@ -5,9 +5,10 @@ use std::ops::ControlFlow;
 
 use super::{PendingKind, PendingRetry};
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
-use crate::dlq::dead_letter::{DeadLetter, record};
+use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::versions::Versions;
+use crate::error::DlqError;
+use crate::record::record;
 use redrive_core::config::policy::Policy;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::headers::name;

@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 
 use super::{PendingKind, PendingRetry};
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
+use crate::error::DlqError;
 use redrive_core::record::Record;
 use redrive_core::record::headers::name;
 use redrive_core::record::position::{Offset, Origin, Partition, TopicName};

@@ -4,7 +4,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
+use crate::error::DlqError;
 use redrive_core::record::position::TopicName;
 use redrive_kafka::operator::control_client::OpsError;
 use redrive_telemetry::event::acl_hint;

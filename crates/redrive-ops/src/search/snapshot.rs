@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::evidence::{Evidence, RecordId, SourceState};
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
+use crate::error::DlqError;
 use redrive_core::record::position::{Lane, Offset, OffsetRange, Origin, Partition, TopicName};
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::progress::LaneProgress;

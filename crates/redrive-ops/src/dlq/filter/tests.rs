@@ -8,7 +8,7 @@ use redrive_core::operator::case::Change;
 use redrive_core::record::position::TopicName;
 use redrive_core::redact::Redaction;
 
-use crate::dlq::dead_letter::{header, record};
+use crate::record::{header, record};
 
 const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 

@@ -2,8 +2,8 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::*;
-use crate::dlq::dead_letter::{header, record};
 use crate::dlq::filter::{AWAITING, FilterArgs};
+use crate::record::{header, record};
 use redrive_core::record::HeaderName;
 use redrive_core::record::headers::name;
 use redrive_core::record::position::{Partition, TopicName};

@@ -8,9 +8,10 @@ use std::ops::Range;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
-use crate::dlq::DlqError;
-use crate::dlq::dead_letter::{DeadLetter, record};
+use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::view::BytesInput;
+use crate::error::DlqError;
+use crate::record::record;
 use redrive_core::operator::case::CaseId;
 use redrive_core::operator::wording::Wording;
 use redrive_core::record::class::{Class, Reason};

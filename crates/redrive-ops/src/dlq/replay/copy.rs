@@ -1,7 +1,6 @@
 //! Builds the copy of a record for the replay lane.
 
-use crate::dlq::DlqError;
-use crate::dlq::dead_letter::{DeadLetter, header, origin_headers, record};
+use crate::dlq::dead_letter::{DeadLetter, origin_headers};
 use crate::dlq::filter::FilterArgs;
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::replay::job::Job;
@@ -9,6 +8,8 @@ use crate::dlq::replay::mirror_place::Places;
 use crate::dlq::replay::plan::Replayer;
 use crate::dlq::replay::{ParsedOptions, ReplayMode};
 use crate::dlq::select::{CaseReader, DlqSource};
+use crate::error::DlqError;
+use crate::record::{header, record};
 use redrive_core::config::policy::OrderPolicy;
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::class::{Class, Reason};

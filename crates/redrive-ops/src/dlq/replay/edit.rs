@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::replay::intake::{Intake, Reading};
+use crate::error::DlqError;
 use redrive_codec::encode_edit;
 use redrive_core::record::Record;
 use redrive_core::redact::{Redacted, Redaction, Redactor};

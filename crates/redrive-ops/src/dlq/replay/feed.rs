@@ -7,12 +7,12 @@ use std::ops::{Bound, ControlFlow};
 use bytes::Bytes;
 
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::replay::mirror_place::Places;
 use crate::dlq::replay::resend::Positions;
 use crate::dlq::replay::{BATCH_BYTES, ReplayMode, key_order, weight};
+use crate::error::DlqError;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, OffsetRange, Partition, TopicName};
 

@@ -15,10 +15,10 @@ use utoipa::ToSchema;
 
 use crate::audit::{Actor, AuditAction, AuditLog};
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
-use crate::dlq::dead_letter::record;
 use crate::dlq::replay::results::ReplayResults;
 use crate::dlq::replay::{ReplaySpec, per_second};
+use crate::error::DlqError;
+use crate::record::record;
 use redrive_core::operator::control::RequestStatus;
 use redrive_core::operator::wording::Wording;
 use redrive_core::record::Record;

@@ -99,7 +99,8 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::dlq::dead_letter::{header, origin_headers, record};
+    use crate::dlq::dead_letter::origin_headers;
+    use crate::record::{header, record};
     use redrive_core::record::position::{Origin, Partition, TopicName};
     use redrive_kafka::fixture;
 

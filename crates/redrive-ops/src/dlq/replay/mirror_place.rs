@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::stored_origin::{Fingerprint, LastFailover};
 use crate::dlq::versions::Versions;
+use crate::error::DlqError;
 use redrive_core::record::Record;
 use redrive_core::record::headers::name;
 use redrive_core::record::position::{Offset, Partition};

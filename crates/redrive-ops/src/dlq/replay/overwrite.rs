@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::replay::ReplayMode;
 use crate::dlq::replay::mirror_place::Places;
 use crate::dlq::versions::{OffsetOrder, Versions};
+use crate::error::DlqError;
 use redrive_core::config::policy::{Equal, Guard, OrderKey, OrderPolicy};
 use redrive_core::record::completeness::Completeness;
 use redrive_core::record::position::{Offset, OffsetRange, Origin, Partition};

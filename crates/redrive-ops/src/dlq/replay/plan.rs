@@ -9,7 +9,6 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::{AWAITING, FilterArgs};
@@ -26,6 +25,7 @@ use crate::dlq::replay::{ParsedOptions, ReplayMode, ReplaySpec, copy};
 use crate::dlq::select::{CaseReader, DlqSource, NamedCases};
 use crate::dlq::stored_origin::{Fingerprint, LastFailover};
 use crate::dlq::versions::{OffsetOrder, Versions};
+use crate::error::DlqError;
 use redrive_core::operator::case::{Case, CaseId, State};
 use redrive_core::record::class::{Class, Reason};
 use redrive_core::record::headers::name;

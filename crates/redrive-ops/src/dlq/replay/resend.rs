@@ -8,10 +8,10 @@ use std::num::NonZeroU32;
 use std::ops::ControlFlow;
 
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::{Filter, Origins};
 use crate::dlq::record_reader::RecordReader;
+use crate::error::DlqError;
 use crate::sources::SourceTopics;
 use redrive_core::config::policy::Policy;
 use redrive_core::config::sources::Sources;

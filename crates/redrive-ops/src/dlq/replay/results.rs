@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
 use crate::dlq::select::{CaseReader, DlqSource};
+use crate::error::DlqError;
 use redrive_core::operator::case::Receipt;
 use redrive_core::record::Record;
 use redrive_core::record::filter::FILTERED_NOTE;
@@ -151,8 +151,8 @@ impl ReplayResults {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dlq::dead_letter::record;
     use crate::dlq::replay::job::Job;
+    use crate::record::record;
     use redrive_core::operator::wording::Wording;
     use redrive_core::time::Timestamp;
 

@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 
 use crate::audit::{Actor, AuditAction, AuditLog};
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::replay::feed::PlanReader;
 use crate::dlq::replay::job::{HEARTBEAT_INTERVAL, Job, JobState, JobStore, JobTable};
@@ -18,6 +17,7 @@ use crate::dlq::replay::{
     ParsedOptions, ReplayMode, ReplayOptions, ReplaySpec, copy, transactional_id,
 };
 use crate::dlq::select::CaseReader;
+use crate::error::DlqError;
 use redrive_core::config::policy::OrderPolicy;
 use redrive_core::operator::control::RequestStatus;
 use redrive_core::record::position::{Offset, Partition};

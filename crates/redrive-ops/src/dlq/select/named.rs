@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::dlq::DlqError;
 use crate::dlq::filter::Filter;
+use crate::error::DlqError;
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::position::Partition;
 

@@ -11,12 +11,12 @@ use std::ops::ControlFlow;
 
 use super::{CaseChanges, DlqSource, SeenCases, length};
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::Filter;
 use crate::dlq::payload_ref::PayloadRefChecker;
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::select::CaseReader;
+use crate::error::DlqError;
 use redrive_core::record::position::{Offset, OffsetRange, Partition};
 use redrive_core::time::Timestamp;
 

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use super::{CaseReader, DlqSource};
-use crate::dlq::DlqError;
 use crate::dlq::filter::Filter;
-use crate::keys::heads::KeyHeads;
+use crate::dlq::key_heads::KeyHeads;
+use crate::error::DlqError;
 use redrive_core::operator::case::{Case, CaseId};
 use redrive_core::record::position::{Offset, Partition};
 

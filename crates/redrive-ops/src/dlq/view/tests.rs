@@ -3,8 +3,8 @@ use proptest::option;
 use proptest::prelude::*;
 
 use super::*;
-use crate::dlq::dead_letter::{header, record};
 use crate::dlq::import::file::entries;
+use crate::record::{header, record};
 use redrive_core::record::HeaderName;
 use redrive_core::record::position::{Partition, TopicName};
 

@@ -9,9 +9,9 @@ use utoipa::ToSchema;
 
 use crate::audit::{AuditAction, AuditLog};
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
 use crate::dlq::filter::FilterArgs;
 use crate::dlq::select::{CaseReader, DlqSource};
+use crate::error::DlqError;
 use crate::http::operations::executor::Executor;
 use crate::http::operations::response::{ApiError, ErrorCode};
 use crate::http::operations::roles::Permission;

@@ -7,7 +7,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::audit::{Actor, AuditAction, AuditLog};
 use crate::client::{Clocks, PipelineClient};
-use crate::dlq::DlqError;
+use crate::error::DlqError;
 use crate::http::operations::api::Context;
 use crate::http::operations::replays::Replays;
 use crate::http::operations::response::{ApiError, ApiResponse, ErrorCode};

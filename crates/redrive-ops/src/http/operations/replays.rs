@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use crate::audit::Actor;
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
 use crate::dlq::replay::ReplaySpec;
 use crate::dlq::replay::job::{Job, JobState};
 use crate::dlq::replay::plan::Replayer;
+use crate::error::DlqError;
 use redrive_core::record::replay::ReplayId;
 use redrive_telemetry::event;
 

@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
-use crate::dlq::DlqError;
+use crate::error::DlqError;
 use crate::warning::{Warning, attach};
 use redrive_core::text::invisible;
 use redrive_kafka::operator::control_client::OpsError;

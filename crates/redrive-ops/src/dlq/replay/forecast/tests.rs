@@ -1,10 +1,11 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::dlq::dead_letter::{origin_headers, record};
+use crate::dlq::dead_letter::origin_headers;
 use crate::dlq::replay::edit::Edit;
 use crate::dlq::replay::mirror_place::Places;
 use crate::dlq::replay::{ReplayMode, ReplayOptions};
+use crate::record::record;
 use redrive_core::record::position::{Origin, TopicName};
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_topology::environment::Process;

@@ -11,7 +11,6 @@ use crate::http::operations::response::{ApiError, Reply};
 use crate::http::operations::roles::{self, Permission};
 use crate::http::operations::tokens::Role;
 use crate::keys::KeyReader;
-use crate::keys::blocker::{KeyBlocker, KeyBlockers};
 use crate::keys::key_format::KeyEncoding;
 use crate::keys::report::{KeyReport, KeyStop};
 use redrive_core::config::policy::OrderKey;
@@ -20,6 +19,10 @@ use redrive_core::record::position::Partition;
 use redrive_core::redact::{Redacted, Redaction};
 use redrive_core::state::guard::Version;
 use redrive_kafka::operator::control_client::ControlClient;
+
+mod blocker;
+
+use blocker::{KeyBlocker, KeyBlockers};
 
 /// The maximum number of held records, and of waiting ones, that are listed for a key.
 const MAX_RECORDS: usize = 20;

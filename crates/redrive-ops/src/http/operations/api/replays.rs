@@ -8,7 +8,6 @@ use utoipa::ToSchema;
 
 use super::{Context, EmptyRequest, MAX_LISTED, Request};
 use crate::audit::AuditLog;
-use crate::dlq::DlqError;
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
 use crate::dlq::replay::forecast::DryRun;
@@ -16,6 +15,7 @@ use crate::dlq::replay::job::{Job, JobCommand, JobState, JobStore};
 use crate::dlq::replay::plan::{Preview, Replayer, describe_skip_reason};
 use crate::dlq::replay::{ReplayMode, ReplayOptions, ReplaySpec, generate_id};
 use crate::dlq::view::BytesInput;
+use crate::error::DlqError;
 use crate::http::operations::response::{ApiError, Reply};
 use crate::http::operations::roles::{Permission, filter_for_role};
 use crate::http::operations::tokens::Role;

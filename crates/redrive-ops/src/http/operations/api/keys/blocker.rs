@@ -6,14 +6,14 @@ use std::ops::ControlFlow;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::report::KeyReport;
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::FilterArgs;
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::select::{CaseReader, DlqSource};
 use crate::dlq::view::DeadLetterView;
+use crate::error::DlqError;
+use crate::keys::report::KeyReport;
 use crate::pending::{PendingRecords, PendingSelection};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::case::State;
@@ -21,7 +21,7 @@ use redrive_core::redact::{BytesView, Redacted, Redaction};
 
 /// The record that a key waits for, with its last failure.
 #[derive(Clone, Debug, Serialize, ToSchema)]
-pub(crate) struct KeyBlocker {
+pub(super) struct KeyBlocker {
     /// Its id, for `records` in a filter.
     record: String,
     origin: String,
@@ -37,13 +37,13 @@ pub(crate) struct KeyBlocker {
     case: Option<String>,
     /// Without masks.
     #[serde(skip)]
-    pub(crate) tenant: Option<Tenant>,
+    pub(super) tenant: Option<Tenant>,
     /// As the list of waiting records or dead letters shows it.
     #[serde(skip)]
-    pub(crate) shown_tenant: Option<Redacted>,
+    pub(super) shown_tenant: Option<Redacted>,
     /// Its record key, if those lists show it whole.
     #[serde(skip)]
-    pub(crate) shown_key: Option<Redacted>,
+    pub(super) shown_key: Option<Redacted>,
 }
 
 /// A task, and the origin or the input position by which its state names a record, or the case that has
@@ -52,12 +52,12 @@ type Address = (i32, String);
 
 /// The blockers that were found. One that is being handled or replayed is not among them.
 #[derive(Debug, Default)]
-pub(crate) struct KeyBlockers(BTreeMap<Address, KeyBlocker>);
+pub(super) struct KeyBlockers(BTreeMap<Address, KeyBlocker>);
 
 impl KeyBlockers {
     /// Reads the tiers if a key waits for a retry, and the dead letters if one waits for a case.
     /// After an error, it keeps what it has found.
-    pub(crate) fn read(
+    pub(super) fn read(
         &mut self,
         client: &PipelineClient,
         keys: &[KeyReport],
@@ -99,7 +99,7 @@ impl KeyBlockers {
         })
     }
 
-    pub(crate) fn of(&self, key: &KeyReport) -> Option<&KeyBlocker> {
+    pub(super) fn of(&self, key: &KeyReport) -> Option<&KeyBlocker> {
         self.0.get(&address(key)?)
     }
 }

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use super::collect::{KeySelection, StateCollector};
 use crate::client::PipelineClient;
-use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
+use crate::error::DlqError;
+use crate::keys::collect::{KeySelection, StateCollector};
 use redrive_core::operator::case::CaseId;
 use redrive_core::record::headers::name;
 use redrive_core::record::position::{Origin, Partition};
