@@ -9,7 +9,7 @@ use crate::runtime::error::thread_error;
 use redrive_kafka::operator::heartbeat::HeartbeatProducer;
 use redrive_ops::http::health::Health;
 use redrive_ops::http::operations::Operations;
-use redrive_ops::http::{Listener, Sources, listen_with_admin_link};
+use redrive_ops::http::{Listener, Sources, listen};
 use redrive_ops::lag::Feed;
 use redrive_ops::lag::cache::HeartbeatCache;
 use redrive_ops::lag::collector::Collector;
@@ -43,7 +43,7 @@ impl HttpServers {
             now: Arc::new(move || clock.mono()),
         };
         let operations = Operations::open(topology, feed.clone(), clock.shared())?;
-        let listener = listen_with_admin_link(
+        let listener = listen(
             topology.http.listen,
             sources,
             operations.as_ref().map(Operations::address),

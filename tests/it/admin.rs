@@ -116,6 +116,7 @@ fn probes_report_the_state_of_the_workers() {
             metrics: Metrics::new("shop"),
             now,
         },
+        None,
     )
     .unwrap();
 
@@ -154,8 +155,8 @@ fn an_address_in_use_is_reported_and_is_released_afterwards() {
         now: Arc::new(|| at(0)),
     };
     let address = redrive_testkit::port::free_address();
-    let listener = listen(address, sources()).unwrap();
-    let error = listen(address, sources()).unwrap_err().to_string();
+    let listener = listen(address, sources(), None).unwrap();
+    let error = listen(address, sources(), None).unwrap_err().to_string();
     assert!(
         error.starts_with(&format!("`http.listen` cannot listen on `{address}`: ")),
         "{error}"
@@ -164,7 +165,7 @@ fn an_address_in_use_is_reported_and_is_released_afterwards() {
     drop(listener);
     // A child that another test has just forked shares the socket until it calls exec.
     redrive_testkit::wait::eventually("the address is released", || {
-        listen(address, sources()).is_ok()
+        listen(address, sources(), None).is_ok()
     });
 }
 
@@ -482,7 +483,7 @@ fn metrics_are_served_as_text() {
         metrics: metrics.clone(),
         now: Arc::new(|| at(0)),
     };
-    let listener = listen(FREE, sources).unwrap();
+    let listener = listen(FREE, sources, None).unwrap();
     let (status, text) = fetch(&listener, "/metrics");
     assert_eq!(status, 200);
     for line in [

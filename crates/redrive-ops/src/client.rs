@@ -4,9 +4,10 @@
 //! It has no operations: each is a type or function that borrows the handle.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use crate::error::DlqError;
+use crate::lock::locked;
 use crate::warning::{ReadWarnings, Warning};
 use redrive_codec::Codec;
 use redrive_core::operator::case::CaseFloor;
@@ -111,7 +112,7 @@ impl PipelineClient {
     }
 
     pub(crate) fn codec(&self) -> MutexGuard<'_, Codec> {
-        self.codec.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.codec)
     }
 
     /// A second reader, to follow a topic while the main one is in use.

@@ -94,17 +94,13 @@ impl Drop for Listener {
     }
 }
 
-/// Listens on `address` on a dedicated thread, so that busy handlers cannot delay a probe.
+/// Listens on `address` on a dedicated thread, so that busy handlers cannot delay a probe. The web UI
+/// links to the admin port that this process serves at `admin`.
 ///
 /// # Errors
 ///
 /// Fails if the address cannot be bound.
-pub fn listen(address: SocketAddr, sources: Sources) -> Result<Listener, ListenError> {
-    listen_with_admin_link(address, sources, None)
-}
-
-/// Like [`listen`], with a link to the admin port that this process serves at `admin`.
-pub fn listen_with_admin_link(
+pub fn listen(
     address: SocketAddr,
     sources: Sources,
     admin: Option<SocketAddr>,
@@ -160,7 +156,7 @@ async fn live(State(sources): State<Sources>) -> Response {
 }
 
 async fn ready(State(sources): State<Sources>) -> Response {
-    answer(&probe::ready_for_records(&sources.health, (sources.now)()))
+    answer(&probe::ready(&sources.health.snapshot(), (sources.now)()))
 }
 
 async fn metrics(State(sources): State<Sources>) -> Response {
@@ -179,7 +175,7 @@ async fn process_metrics(State(sources): State<Sources>) -> Response {
 
 fn of_process(sources: &Sources) -> Vec<u8> {
     if sources.health.worker(0).is_some() {
-        let ready = probe::ready_for_records(&sources.health, (sources.now)()).is_good();
+        let ready = probe::ready(&sources.health.snapshot(), (sources.now)()).is_good();
         event::process::readiness_probed(&sources.metrics, ready);
     }
     sources.metrics.text().into_bytes()

@@ -15,6 +15,7 @@ pub mod http;
 pub mod kafka_client;
 pub mod keys;
 pub mod lag;
+mod lock;
 pub mod pending;
 mod record;
 pub mod repair;

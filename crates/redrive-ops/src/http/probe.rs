@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use crate::http::health::{ActiveTransaction, Health, LoopStatus, Membership, Snapshot, Worker};
+use crate::http::health::{ActiveTransaction, Membership, Snapshot, Worker};
 use redrive_core::time::{Monotonic, format_duration};
 use redrive_telemetry::blocked::BlockedBy;
 
@@ -60,14 +60,9 @@ impl fmt::Display for Verdict {
 /// client. Only a restart fixes a failure.
 pub fn live(snapshot: &Snapshot, now: Monotonic) -> Verdict {
     let mut verdict = Verdict::default();
-    for Worker {
-        name,
-        pulse,
-        transacting,
-        ..
-    } in &snapshot.workers
-    {
-        if let Some(ActiveTransaction { heard, timeout, .. }) = transacting
+    for worker in &snapshot.workers {
+        let name = &worker.name;
+        if let Some(ActiveTransaction { heard, timeout, .. }) = &worker.transacting
             && now.since(*heard) > timeout.saturating_mul(STUCK).max(LEAST_STUCK)
         {
             let seconds = now.since(*heard).as_secs();
@@ -76,43 +71,23 @@ pub fn live(snapshot: &Snapshot, now: Monotonic) -> Verdict {
             );
             verdict.against.push(what);
         }
-        match pulse {
-            LoopStatus::Starting { last } if now.since(*last) > LONGEST_START => {
-                let seconds = now.since(*last).as_secs();
-                let what =
-                    format!("worker `{name}` has reported no startup progress for {seconds} s");
-                verdict.against.push(what);
-            }
-            LoopStatus::Turning { last } if now.since(*last) > LONGEST_TURN => {
-                let seconds = now.since(*last).as_secs();
-                let what =
-                    format!("worker `{name}` has not finished a loop iteration for {seconds} s");
-                verdict.against.push(what);
-            }
-            LoopStatus::Starting { .. } | LoopStatus::Turning { .. } => {}
+        let (limit, what) = if worker.is_looping {
+            (LONGEST_TURN, "has not finished a loop iteration")
+        } else {
+            (LONGEST_START, "has reported no startup progress")
+        };
+        let silent = now.since(worker.heard);
+        if silent > limit {
+            let what = format!("worker `{name}` {what} for {} s", silent.as_secs());
+            verdict.against.push(what);
         }
     }
     verdict
 }
 
-/// [`ready`], once a record that is produced now is certain to be processed.
-pub(super) fn ready_for_records(health: &Health, now: Monotonic) -> Verdict {
-    let mut verdict = ready(&health.snapshot(), now);
-    let waits = |name| {
-        format!("worker `{name}` waits until the start offsets of all partitions are committed")
-    };
-    verdict
-        .against
-        .extend(health.awaiting_start_offsets().map(waits));
-    let outside = |(name, reason)| format!("worker `{name}` is not in its group: {reason}");
-    verdict
-        .against
-        .extend(health.outside_reasons().map(outside));
-    verdict
-}
-
-/// Checks that every worker is in the group, has its producers and reaches a broker. Tasks that
-/// wait for a topic are only noted, because a restart would not help them.
+/// Checks that a record that is produced now is certain to be processed: every worker is in the group,
+/// has its producers and start offsets, and reaches a broker. Tasks that wait for a topic are only noted,
+/// because a restart would not help them.
 pub fn ready(snapshot: &Snapshot, now: Monotonic) -> Verdict {
     let mut verdict = Verdict::default();
     if let Some(why) = &snapshot.fatal {
@@ -150,71 +125,73 @@ pub fn ready(snapshot: &Snapshot, now: Monotonic) -> Verdict {
             ));
         }
         for by in &worker.blocked {
-            match by {
-                BlockedBy::Broker => verdict
-                    .against
-                    .push(format!("worker `{name}` reaches no broker")),
-                BlockedBy::Source => {
-                    verdict.notes.push(format!(
-                        "worker `{name}` has tasks that wait: their source cannot be read"
-                    ));
-                }
-                BlockedBy::MemberName => {
-                    let seconds = worker.name_until.since(now).as_secs();
-                    verdict.notes.push(format!(
-                        "worker `{name}` waits for its name in the group: another process holds it, or the previous holder's \
-                         session has not expired; within {seconds} s the worker gets the name or exits"
-                    ));
-                }
-                BlockedBy::PositionsStale | BlockedBy::StateUnusable => {
-                    let text = format!("has tasks that wait for an operator ({})", by.as_str());
-                    verdict.notes.push(format!("worker `{name}` {text}"));
-                }
-                BlockedBy::Held => {
-                    let text = "has tasks that paused their source: held-record limit reached";
-                    verdict.notes.push(format!("worker `{name}` {text}"));
-                }
-                BlockedBy::Registry => {
-                    verdict.notes.push(format!(
-                        "worker `{name}` has tasks that wait for the schema registry"
-                    ));
-                }
-                BlockedBy::Partitions => {
-                    let text =
-                        "has tasks that wait: redrive's internal topics have too few partitions";
-                    verdict.notes.push(format!("worker `{name}` {text}"));
-                }
-                BlockedBy::Output
-                | BlockedBy::StaleOutput
-                | BlockedBy::Tier
-                | BlockedBy::DeadLetter
-                | BlockedBy::State => {
-                    let by = by.as_str();
-                    verdict.notes.push(format!(
-                        "worker `{name}` has tasks that wait: `{by}` cannot be written"
-                    ));
-                }
-                BlockedBy::Cases | BlockedBy::Audit => {
-                    let by = by.as_str();
-                    verdict.notes.push(format!(
-                        "worker `{name}` cannot process control requests: `{by}` cannot be written"
-                    ));
-                }
+            let what = format!("worker `{name}` {}", describe(*by, worker, now));
+            if *by == BlockedBy::Broker {
+                verdict.against.push(what);
+            } else {
+                verdict.notes.push(what);
             }
         }
-        for (task, next, end) in &worker.restores {
+        for (task, (next, end)) in &worker.restores {
             let text = "is being read from the state topic, up to offset";
             verdict.notes.push(format!(
                 "worker `{name}`: the state of task {task} {text} {next} of {end}"
             ));
         }
         // Several tasks may wait for the same command.
-        let asks: BTreeSet<&String> = worker.asks.iter().collect();
+        let asks: BTreeSet<&String> = worker.required_actions.values().collect();
         verdict
             .notes
             .extend(asks.into_iter().map(|command| format!("hint: {command}")));
     }
+    for Worker { name, .. } in snapshot
+        .workers
+        .iter()
+        .filter(|worker| worker.awaits_start_offsets)
+    {
+        verdict.against.push(format!(
+            "worker `{name}` waits until the start offsets of all partitions are committed"
+        ));
+    }
+    for worker in &snapshot.workers {
+        if let Some(reason) = &worker.outside_reason {
+            let what = format!("worker `{}` is not in its group: {reason}", worker.name);
+            verdict.against.push(what);
+        }
+    }
     verdict
+}
+
+/// The words that follow the name of a blocked worker.
+fn describe(by: BlockedBy, worker: &Worker, now: Monotonic) -> String {
+    let cause = by.as_str();
+    match by {
+        BlockedBy::Broker => "reaches no broker".to_owned(),
+        BlockedBy::Source => "has tasks that wait: their source cannot be read".to_owned(),
+        BlockedBy::MemberName => format!(
+            "waits for its name in the group: another process holds it, or the previous holder's \
+             session has not expired; within {} s the worker gets the name or exits",
+            worker.name_until.since(now).as_secs()
+        ),
+        BlockedBy::PositionsStale | BlockedBy::StateUnusable => {
+            format!("has tasks that wait for an operator ({cause})")
+        }
+        BlockedBy::Held => {
+            "has tasks that paused their source: held-record limit reached".to_owned()
+        }
+        BlockedBy::Registry => "has tasks that wait for the schema registry".to_owned(),
+        BlockedBy::Partitions => {
+            "has tasks that wait: redrive's internal topics have too few partitions".to_owned()
+        }
+        BlockedBy::Output
+        | BlockedBy::StaleOutput
+        | BlockedBy::Tier
+        | BlockedBy::DeadLetter
+        | BlockedBy::State => format!("has tasks that wait: `{cause}` cannot be written"),
+        BlockedBy::Cases | BlockedBy::Audit => {
+            format!("cannot process control requests: `{cause}` cannot be written")
+        }
+    }
 }
 
 #[cfg(test)]

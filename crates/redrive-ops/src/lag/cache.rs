@@ -2,13 +2,14 @@
 //! heartbeats need no broker.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::lag::heartbeat::Heartbeat;
 use crate::lag::memory::Memory;
 use crate::lag::report::DepartedWorker;
 use crate::lag::tenants::TenantSummary;
+use crate::lock::locked;
 use redrive_core::record::position::Partition;
 use redrive_core::time::Monotonic;
 
@@ -50,7 +51,7 @@ struct CachedHeartbeat {
 impl HeartbeatCache {
     /// Stores the heartbeat of a worker of this process.
     pub fn post(&self, key: &str, heartbeat: Arc<Heartbeat>, now: Monotonic) {
-        self.lock().insert(
+        locked(&self.posted).insert(
             key.to_owned(),
             CachedHeartbeat {
                 heartbeat,
@@ -61,15 +62,12 @@ impl HeartbeatCache {
     }
 
     pub(super) fn note(&self, pipeline: &str, learnt: Learnt) {
-        self.learnt
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .insert(pipeline.to_owned(), learnt);
+        locked(&self.learnt).insert(pipeline.to_owned(), learnt);
     }
 
     /// For the pipeline of the worker with this key.
     pub fn learnt(&self, key: &str) -> Learnt {
-        let all = self.learnt.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = locked(&self.learnt);
         let found = key
             .split_once('/')
             .and_then(|(pipeline, _)| all.get(pipeline));
@@ -88,7 +86,7 @@ impl HeartbeatCache {
 
     /// Removes a revoked task from a worker's heartbeat.
     pub fn withdraw(&self, key: &str, task: Partition) {
-        if let Some(posted) = self.lock().get_mut(key) {
+        if let Some(posted) = locked(&self.posted).get_mut(key) {
             Arc::make_mut(&mut posted.heartbeat).tasks.remove(&task.0);
         }
     }
@@ -96,23 +94,25 @@ impl HeartbeatCache {
     /// Applies a record of the heartbeat topic, which may hold any bytes.
     pub(super) fn ingest(&self, key: &[u8], value: Option<&[u8]>, now: Monotonic) {
         let Ok(key) = str::from_utf8(key) else { return };
-        if self.lock().get(key).is_some_and(|posted| posted.is_own) {
+        if locked(&self.posted)
+            .get(key)
+            .is_some_and(|posted| posted.is_own)
+        {
             return;
         }
         match value.map(serde_json::from_slice) {
             None => {
-                let last = self.lock().remove(key);
+                let last = locked(&self.posted).remove(key);
                 match last {
                     Some(last) => self.depart(key, &last, true),
                     // A slow shutdown can outlast the timeout.
-                    None => self
-                        .departures()
+                    None => locked(&self.departed)
                         .get_mut(key)
                         .into_iter()
                         .for_each(|(_, worker)| worker.graceful = true),
                 }
             }
-            Some(Ok(heartbeat)) => drop(self.lock().insert(
+            Some(Ok(heartbeat)) => drop(locked(&self.posted).insert(
                 key.to_owned(),
                 CachedHeartbeat {
                     heartbeat: Arc::new(heartbeat),
@@ -126,7 +126,7 @@ impl HeartbeatCache {
 
     /// The live workers of a pipeline with their names, the most recent heartbeat last.
     pub(super) fn live(&self, pipeline: &str, now: Monotonic) -> Vec<(String, Arc<Heartbeat>)> {
-        let mut board = self.lock();
+        let mut board = locked(&self.posted);
         board.retain(|key, posted| {
             let is_live = now.since(posted.heard) <= HEARTBEAT_TIMEOUT;
             if !is_live {
@@ -143,8 +143,8 @@ impl HeartbeatCache {
 
     /// The workers of a pipeline that [`Self::live`] no longer returns.
     pub(super) fn departed(&self, pipeline: &str, now: Monotonic) -> Vec<DepartedWorker> {
-        let board = self.lock();
-        let mut departed = self.departures();
+        let board = locked(&self.posted);
+        let mut departed = locked(&self.departed);
         departed.retain(|key, (heard, _)| {
             now.since(*heard) < DEPARTURE_SHOWN && !board.contains_key(key)
         });
@@ -160,26 +160,18 @@ impl HeartbeatCache {
             last_seen: last.heartbeat.at,
             graceful,
         };
-        let mut departed = self.departures();
+        let mut departed = locked(&self.departed);
         if departed.len() < MAX_DEPARTED {
             departed.insert(key.to_owned(), (last.heard, worker));
         }
     }
 
-    fn departures(&self) -> MutexGuard<'_, BTreeMap<String, (Monotonic, DepartedWorker)>> {
-        self.departed.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The tasks of a pipeline that this process owns.
     pub(super) fn own_tasks(&self, pipeline: &str) -> BTreeSet<i32> {
-        of(&self.lock(), pipeline)
+        of(&locked(&self.posted), pipeline)
             .filter(|(_, posted)| posted.is_own)
             .flat_map(|(_, posted)| posted.heartbeat.tasks.keys().copied())
             .collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, CachedHeartbeat>> {
-        self.posted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

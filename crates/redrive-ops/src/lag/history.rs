@@ -5,13 +5,14 @@
 //! missed. Its size is fixed.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::lag::report::Lag;
+use crate::lock::locked;
 use redrive_core::time::Monotonic;
 
 pub(super) mod exchange;
@@ -52,11 +53,11 @@ struct Recorder {
 
 impl Histories {
     pub(crate) fn of(&self, pipeline: &str) -> Option<History> {
-        Some(self.lock().get(pipeline)?.history.clone())
+        Some(locked(&self.0).get(pipeline)?.history.clone())
     }
 
     pub(super) fn record(&self, lag: &Lag, now: Monotonic) {
-        let mut all = self.lock();
+        let mut all = locked(&self.0);
         for report in &lag.pipelines {
             let new = || Recorder {
                 history: History {
@@ -83,7 +84,7 @@ impl Histories {
         let Some((pipeline, value)) = pipeline_of(key).zip(value) else {
             return false;
         };
-        let mut all = self.lock();
+        let mut all = locked(&self.0);
         let Some(recorder) = all.get_mut(pipeline) else {
             return false;
         };
@@ -107,11 +108,7 @@ impl Histories {
             let value = serde_json::to_vec(&recorder.history).ok()?;
             Some((format!("{KEY_PREFIX}{pipeline}"), value))
         };
-        self.lock().iter_mut().filter_map(record).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Recorder>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.0).iter_mut().filter_map(record).collect()
     }
 }
 

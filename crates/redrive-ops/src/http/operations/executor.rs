@@ -1,6 +1,6 @@
 //! Runs operations on blocking threads with pooled clients, and audits refusals.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -15,6 +15,7 @@ use crate::http::operations::routes::{Call, Queue, Route};
 use crate::http::operations::tokens::User;
 use crate::http::run_blocking;
 use crate::lag::Feed;
+use crate::lock::locked;
 use redrive_core::time::Monotonic;
 use redrive_kafka::operator::scan::Scan;
 use redrive_topology::model::{Pipeline, Topology};
@@ -257,8 +258,4 @@ impl Executor {
 /// The semaphores are never closed, so there is always a permit.
 async fn acquire(permits: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
     Arc::clone(permits).acquire_owned().await.ok()
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

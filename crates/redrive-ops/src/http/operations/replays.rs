@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use crate::dlq::replay::ReplaySpec;
 use crate::dlq::replay::job::{Job, JobState};
 use crate::dlq::replay::plan::Replayer;
 use crate::error::DlqError;
+use crate::lock::locked;
 use redrive_core::record::replay::ReplayId;
 use redrive_telemetry::event;
 
@@ -92,12 +93,12 @@ impl Replays {
         drop(
             self.0
                 .fewer
-                .wait_timeout_while(self.0.count(), SHUTDOWN_TIMEOUT, |count| *count > 0),
+                .wait_timeout_while(locked(&self.0.count), SHUTDOWN_TIMEOUT, |count| *count > 0),
         );
     }
 
     fn slot(&self) -> Option<ReplaySlot> {
-        let mut count = self.0.count();
+        let mut count = locked(&self.0.count);
         (*count < MAX_REPLAYS).then(|| {
             *count += 1;
             ReplaySlot(Arc::clone(&self.0))
@@ -105,15 +106,9 @@ impl Replays {
     }
 }
 
-impl RunningReplays {
-    fn count(&self) -> MutexGuard<'_, usize> {
-        self.count.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Drop for ReplaySlot {
     fn drop(&mut self) {
-        *self.0.count() -= 1;
+        *locked(&self.0.count) -= 1;
         self.0.fewer.notify_all();
     }
 }

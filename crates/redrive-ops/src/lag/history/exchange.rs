@@ -1,13 +1,14 @@
 //! Reads and publishes the history on the heartbeat topic.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::Duration;
 
 use super::Histories;
 use super::refill::refill;
 use crate::lag::collector::Clocks;
+use crate::lock::locked;
 use redrive_core::time::Monotonic;
 use redrive_kafka::operator::heartbeat::HeartbeatProducer;
 use redrive_kafka::operator::scan::Scan;
@@ -52,10 +53,7 @@ impl Exchange {
         if self.is_refilled.load(Ordering::Relaxed) {
             return self.publish(Some(now));
         }
-        let mut refill_at = self
-            .refill_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut refill_at = locked(&self.refill_at);
         if now >= *refill_at {
             *refill_at = now.plus(REFILL_INTERVAL);
             let this = Arc::clone(self);

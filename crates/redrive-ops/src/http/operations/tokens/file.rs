@@ -1,12 +1,13 @@
 //! Keeps the tokens up to date with their file.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use toml::de::DeTable;
 
 use super::{Tokens, TokensError, User, read_text};
+use crate::lock::locked;
 use redrive_core::time::Monotonic;
 use redrive_telemetry::event;
 
@@ -45,7 +46,7 @@ impl TokensFile {
 
     /// The owner of a token.
     pub(in crate::http::operations) fn holder(&self, token: &str, now: Monotonic) -> Option<User> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = locked(&self.state);
         // A file that is being rewritten in place is briefly empty.
         if now.since(state.checked) >= CHECK_INTERVAL || state.tokens.0.is_empty() {
             state.checked = now;
