@@ -160,7 +160,7 @@ pub(super) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The calls of all workers; `None` if no worker reports any, as with workers of an older version.
+/// The calls of all workers; `None` without a worker.
 pub(super) fn total(workers: &[&CallSummary]) -> Option<RecentCalls> {
     let active = latest(
         workers

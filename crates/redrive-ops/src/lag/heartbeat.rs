@@ -38,18 +38,15 @@ pub struct Heartbeat {
     pub writer: u64,
     pub breaker: String,
     pub open: bool,
-    /// Whether a circuit breaker is configured. Older workers do not report it.
+    /// Whether a circuit breaker is configured.
     pub has_breaker: Option<bool>,
     pub since: Option<i64>,
     pub calls: Calls,
     #[serde(flatten)]
     pub gauges: Gauges,
-    /// Older workers do not report it.
     #[serde(skip_serializing_if = "is_default")]
     pub hung: Option<HungCalls>,
-    /// Older workers do not report it.
     pub recent: Option<CallSummary>,
-    /// Older workers do not report it.
     #[serde(skip_serializing_if = "is_default")]
     pub stale: StaleSummary,
     /// Whether the process has seen the backlog grow for five minutes. A one-off reader cannot
@@ -60,30 +57,26 @@ pub struct Heartbeat {
     /// The mean lateness since the last heartbeat, in seconds by lane.
     pub lateness: BTreeMap<String, f64>,
     pub tasks: BTreeMap<i32, TaskHeartbeat>,
-    /// Only from the first worker of a process. Older workers do not report it.
+    /// Only from the first worker of a process.
     #[serde(skip_serializing_if = "is_default")]
     pub totals: Option<Totals>,
     #[serde(skip_serializing_if = "is_default")]
     pub tenants: Option<TenantSummary>,
-    /// As text, so that a reader also shows the kinds of a later release. Older workers do not report it.
+    /// As text, so that a reader also shows the kinds of a later release.
     #[serde(skip_serializing_if = "is_default")]
     pub data_warnings: Vec<String>,
-    /// Older workers do not report it.
     #[serde(skip_serializing_if = "is_default")]
     pub parties: Vec<PartySummary>,
-    /// Older workers do not report it.
+    /// The host of the worker's process.
     #[serde(skip_serializing_if = "is_default")]
     pub host: Option<String>,
-    /// Older workers do not report it.
     #[serde(skip_serializing_if = "is_default")]
     pub wait_reasons: WaitReasons,
-    /// Older workers do not report it.
     #[serde(skip_serializing_if = "is_default")]
     pub stopped_keys: StopSummary,
-    /// The host of the worker's process. Older workers do not report it.
     #[serde(skip_serializing_if = "is_default")]
     pub memory: Option<Memory>,
-    /// The dead letters of the last ten minutes, by reason. Older workers do not report them.
+    /// The dead letters of the last ten minutes, by reason.
     #[serde(skip_serializing_if = "is_default")]
     pub dead_letters: BTreeMap<String, u64>,
 }
@@ -231,8 +224,7 @@ impl From<&Stats> for Heartbeat {
 pub struct CallSummary {
     pub(crate) succeeded: u64,
     pub(crate) failed: u64,
-    /// The dead letters without a call. The failures of a party include them, and so does `failed` of
-    /// an older worker.
+    /// The dead letters without a call. The failures of a party include them.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) uncalled: u64,
     /// Failures since the last success.
@@ -242,16 +234,15 @@ pub struct CallSummary {
     /// The most frequent kinds among the latest failures.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) failures: Vec<FailureSummary>,
-    /// Milliseconds since the last success. Older workers do not report it.
+    /// Milliseconds since the last success.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) success_age: Option<u64>,
-    /// The latest failure that is not retried. Older workers do not report it.
+    /// The latest failure that is not retried.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) rejection: Option<FailureSummary>,
-    /// The latest bursts of such failures. Older workers do not report them.
+    /// The latest bursts of such failures.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) bursts: Vec<super::parties::burst::Burst>,
-    /// Older workers do not report it.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) latency: Option<LatencySummary>,
 }
@@ -352,8 +343,7 @@ pub struct HeadSummary {
     pub queued: bool,
     /// Milliseconds for which this record has been the head without a known cause.
     pub stood: u64,
-    /// The expedited and cancelled records that the lane has not reached. Older workers do not
-    /// report it.
+    /// The expedited and cancelled records that the lane has not reached.
     #[serde(skip_serializing_if = "is_default")]
     pub withdrawn: u64,
 }
@@ -382,7 +372,7 @@ pub struct KeySummary {
     pub versions: usize,
     pub held: usize,
     pub oldest_held: Option<i64>,
-    /// Milliseconds for which this worker has held the oldest record. Older workers do not report it.
+    /// Milliseconds for which this worker has held the oldest record.
     pub held_for: Option<u64>,
 }
 

@@ -58,7 +58,7 @@ pub(super) fn assess(lag: &mut PipelineLag) {
     lag.nothing_succeeds = match lag.recent_calls {
         Some(calls) if calls.succeeded == 0 && calls.failed == 0 => all_end_without_a_call(lag),
         Some(_) => failing.is_some_and(|calls| all_fail(&calls)),
-        None => lag.return_to.is_none() && rates_show_no_success(lag),
+        None => false,
     };
     if let Some(calls) =
         reported.filter(|calls| calls.failed > 0 && calls.age_seconds < Some(IDLE_SECONDS))
@@ -165,19 +165,6 @@ fn all_end_without_a_call(lag: &PipelineLag) -> bool {
         && lag.forecast.is_some_and(|forecast| {
             forecast.dead_letters_per_second > 0.0 && forecast.completions_per_second == 0.0
         })
-}
-
-/// For workers that do not report their calls: records arrive, none succeeds, and some are retried
-/// or dead-lettered.
-fn rates_show_no_success(lag: &PipelineLag) -> bool {
-    lag.forecast.is_some_and(|forecast| {
-        let some_fail = forecast.dead_letters_per_second > 0.0
-            || lag.total.is_some_and(|total| total.waiting > 0);
-        forecast.keeps_up
-            && forecast.arrivals_per_second > 0.0
-            && forecast.completions_per_second == 0.0
-            && some_fail
-    })
 }
 
 /// Cases that an operator has neither closed nor replayed.

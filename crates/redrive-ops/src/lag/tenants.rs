@@ -47,7 +47,7 @@ pub struct TenantSummary {
     /// Each name, with its state, its deferred records and its failures.
     top: Vec<(String, TenantState, u64, u64)>,
     is_full: bool,
-    /// Who paused the tenants in `top`. Older workers do not report it.
+    /// Who paused the tenants in `top`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pauses: BTreeMap<String, PauseSummary>,
 }

@@ -302,14 +302,27 @@ fn a_breaker_is_off_only_if_its_worker_reports_none_and_it_is_closed() {
     assert!(!is_off(
         json!({ "breaker": "token-unreadable", "open": true, "has_breaker": false })
     ));
-    assert!(
-        !is_off(json!({ "breaker": "closed" })),
-        "an older worker does not report it"
+}
+
+#[test]
+fn a_worker_that_keeps_up_by_retrying_every_record_is_failing() {
+    let mut calls = worker(&[(20, 0, 50, DOWN)]);
+    calls.failures[0].url = None;
+    let lag = report(
+        "write retry.2d 5 0, arrive 50, failing, wait 20",
+        &[calls],
+        0,
     );
+    assert_eq!(
+        (lag.state, lag.nothing_succeeds),
+        (PipelineState::Waiting, true)
+    );
+    assert_eq!(lag.next, "redrive pending ls --pipeline pay");
 }
 
 #[test]
 fn the_failures_of_a_teams_own_consumer_are_no_incident() {
-    let lag = after("consumer, write retry.2d 5 0, arrive 50, failing, wait 40").lag;
+    let failures = [worker(&[(60, 0, 5, DOWN)])];
+    let lag = report("consumer, write retry.2d 5 0, wait 2", &failures, 0);
     assert_eq!((lag.incident, lag.nothing_succeeds), (None, false));
 }
