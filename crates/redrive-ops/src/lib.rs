@@ -3,6 +3,8 @@
 
 pub mod acls;
 pub mod audit;
+#[cfg(test)]
+mod baseline;
 pub mod client;
 mod consumer;
 pub mod control;

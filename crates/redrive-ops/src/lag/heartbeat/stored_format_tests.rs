@@ -3,33 +3,14 @@
 use serde_json::{Value, json};
 
 use super::Heartbeat;
+use crate::baseline::{includes, records};
 use crate::lag::history::Histories;
 use crate::lag::report::{Lag, PipelineLag};
 use redrive_core::time::Monotonic;
 
-const RECORDS: &str = concat!(
-    include_str!("../../../../../tests/compat/baseline/0.1.0/records.jsonl"),
-    include_str!("../../../../../tests/compat/baseline/0.2.0/records.jsonl"),
-    include_str!("../../../../../tests/compat/baseline/0.3.0/records.jsonl"),
-    include_str!("../../../../../tests/compat/baseline/0.4.0/records.jsonl"),
-    include_str!("../../../../../tests/compat/baseline/0.5.0/records.jsonl")
-);
-
-fn includes(read: &Value, stored: &Value) -> bool {
-    match stored.as_object() {
-        Some(fields) => fields
-            .iter()
-            .all(|(name, field)| read.get(name).is_some_and(|actual| includes(actual, field))),
-        None => read == stored,
-    }
-}
-
 #[test]
 fn every_field_of_a_released_heartbeat_is_read() {
-    let records = RECORDS
-        .lines()
-        .map(|line| serde_json::from_str::<Value>(line).unwrap());
-    let heartbeats: Vec<_> = records
+    let heartbeats: Vec<_> = records()
         .filter(|record| record["topic"] == "shop.bulletins")
         .filter(|record| {
             record["key"]
@@ -52,10 +33,8 @@ fn every_field_of_a_released_heartbeat_is_read() {
 #[test]
 fn a_released_history_fills_that_of_a_new_process() {
     let key = "#history/customers";
-    let mut records = RECORDS
-        .lines()
-        .map(|line| serde_json::from_str::<Value>(line).unwrap());
-    let record = records.find(|record| record["key"] == key).unwrap();
+
+    let record = records().find(|record| record["key"] == key).unwrap();
     let value = record["value"].as_str().unwrap();
     let stored: Value = serde_json::from_str(value).unwrap();
     let due = stored["hour"]["due"].as_array().unwrap();

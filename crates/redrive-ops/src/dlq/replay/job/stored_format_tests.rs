@@ -1,34 +1,15 @@
 //! Reads the jobs that the releases wrote. See `docs/operations/compatibility.md`.
 
 use super::*;
-
-const RECORDS: &str = concat!(
-    include_str!("../../../../../../tests/compat/baseline/0.1.0/records.jsonl"),
-    include_str!("../../../../../../tests/compat/baseline/0.2.0/records.jsonl"),
-    include_str!("../../../../../../tests/compat/baseline/0.3.0/records.jsonl"),
-    include_str!("../../../../../../tests/compat/baseline/0.4.0/records.jsonl"),
-    include_str!("../../../../../../tests/compat/baseline/0.5.0/records.jsonl")
-);
+use crate::baseline::{includes, records};
 
 /// The keys and values of the jobs topic, in order.
 fn entries() -> Vec<(String, String)> {
-    let records = RECORDS
-        .lines()
-        .map(|line| serde_json::from_str::<Value>(line).unwrap());
     let text = |value: &Value| value.as_str().unwrap().to_owned();
-    records
+    records()
         .filter(|record| record["topic"] == "shop.jobs")
         .map(|record| (text(&record["key"]), text(&record["value"])))
         .collect()
-}
-
-fn includes(read: &Value, stored: &Value) -> bool {
-    match stored.as_object() {
-        Some(fields) => fields
-            .iter()
-            .all(|(name, field)| read.get(name).is_some_and(|actual| includes(actual, field))),
-        None => read == stored,
-    }
 }
 
 #[test]
