@@ -120,7 +120,7 @@ impl DlqContext {
         dlq_source: &DlqSource,
         typed: &FilterArgs,
     ) -> Result<FilterArgs, DlqError> {
-        CaseReader::new(&self.client).with_case_numbers(dlq_source, &without_pipeline(typed))
+        CaseReader::of(&self.client, dlq_source).with_case_numbers(&without_pipeline(typed))
     }
 
     /// A filter as arguments for a suggested command, with the masks applied.

@@ -20,7 +20,7 @@ use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::details::TimelineEntry;
 use crate::dlq::filter::parse_key;
 use crate::dlq::record_reader::RecordReader;
-use crate::dlq::select::{CaseReader, DlqSource};
+use crate::dlq::select::CaseReader;
 use crate::dlq::stored_origin::LastFailover;
 use crate::dlq::versions::Versions;
 use crate::error::DlqError;
@@ -461,23 +461,18 @@ impl Search<'_> {
         let reader = CaseReader::new(self.client);
         let mut steps = Vec::new();
         match &self.mirrored {
-            None => steps = reader.history(&cases.iter().collect())?,
-            Some(mirrored) => {
-                reader.steps(&reader.case_ranges(&DlqSource::Own)?, |task, step| {
-                    if mirrored.knows(&step.id)
-                        || written_at(&self.found, step.case.born).next().is_some()
-                        || cases.iter().any(|case| case.origin == step.id.origin)
-                    {
-                        steps.push((task, step));
-                    }
-                })?
-            }
+            None => steps = reader.history(&cases)?,
+            Some(mirrored) => reader.steps(&reader.case_ranges()?, |task, step| {
+                if mirrored.knows(&step.id)
+                    || written_at(&self.found, step.case.born).next().is_some()
+                    || cases.iter().any(|case| case.origin == step.id.origin)
+                {
+                    steps.push((task, step));
+                }
+            })?,
         }
         let steps = steps.iter().map(|(_, step)| step);
-        for (step, entry) in steps
-            .clone()
-            .zip(CaseReader::new(self.client).timeline(steps)?)
-        {
+        for (step, entry) in steps.clone().zip(reader.timeline(steps)?) {
             for (id, evidence) in &mut self.found {
                 let is_own = match &self.mirrored {
                     Some(mirrored) => mirrored.assign_step(id, evidence, step),

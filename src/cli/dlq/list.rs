@@ -154,7 +154,7 @@ pub(super) fn list(args: &ListArgs, context: &DlqContext, out: &mut dyn Write) -
         letters,
         mut more,
         unread,
-    } = CaseReader::new(client).newest(&dlq_source.dlq_source(), &filter, rows, None)?;
+    } = CaseReader::of(client, &dlq_source.dlq_source()).newest(&filter, rows, None)?;
     let mut lines: Vec<DeadLetterView> = letters
         .iter()
         .map(|letter| RecordReader::new(client).view(letter, redaction))
@@ -267,10 +267,8 @@ pub(super) fn groups(
         dlq_source,
     } = args;
     let terms = &context.terms(&dlq_source.dlq_source(), terms)?;
-    let groups = CaseReader::new(&context.client).groups(
-        &dlq_source.dlq_source(),
-        &terms.read(AWAITING, context.client.now())?,
-    )?;
+    let groups = CaseReader::of(&context.client, &dlq_source.dlq_source())
+        .groups(&terms.read(AWAITING, context.client.now())?)?;
     if groups.total == 0 && !terms.is_empty() {
         return Err(context.no_case(terms, "is unresolved"));
     }
@@ -355,7 +353,7 @@ pub(super) fn export(
     let mut written = Ok(());
     let mut all = 0_u64;
     let mut partial = 0_u64;
-    CaseReader::new(client).scan(&args.dlq_source.dlq_source(), &filter, |letter| {
+    CaseReader::of(client, &args.dlq_source.dlq_source()).scan(&filter, |letter| {
         let line = RecordReader::new(client).view(&letter, redaction);
         all += 1;
         partial += u64::from(!line.is_whole());

@@ -151,7 +151,7 @@ pub(super) fn edit(args: &EditArgs, context: &DlqContext, out: &mut dyn Write) -
         cases: vec![args.case.clone()],
         ..FilterArgs::default()
     };
-    let filter = CaseReader::new(&context.client).with_case_numbers(&DlqSource::Own, &filter)?;
+    let filter = CaseReader::new(&context.client).with_case_numbers(&filter)?;
     args.job
         .execute(ReplayMode::Edit, filter, value, context, out)
 }

@@ -51,12 +51,9 @@ pub(super) fn run(args: &ShowArgs, context: &DlqContext, out: &mut dyn Write) ->
         until: args.until.clone(),
         ..FilterArgs::default()
     };
-    let details = CaseReader::new(&context.client).case_details(
-        &args.dlq_source.dlq_source(),
-        &args.case,
-        &choice,
-        redaction,
-    )?;
+    let source = args.dlq_source.dlq_source();
+    let details =
+        CaseReader::of(&context.client, &source).case_details(&args.case, &choice, redaction)?;
     if context.is_json() {
         context.json_result(out, &details)?;
     } else {

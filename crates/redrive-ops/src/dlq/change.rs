@@ -10,7 +10,7 @@ use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
 use crate::dlq::key_heads::KeyHeads;
-use crate::dlq::select::{CaseReader, DlqSource, NamedCases, stopping};
+use crate::dlq::select::{CaseReader, NamedCases, stopping};
 use crate::dlq::versions::Versions;
 use crate::error::DlqError;
 use crate::request::{PrepareError, PreparedRequest};
@@ -209,7 +209,7 @@ fn prepare(
     };
     let mut requests = Vec::new();
     let mut named = NamedCases::default();
-    CaseReader::new(client).scan(&DlqSource::Own, &filter, |letter| {
+    CaseReader::new(client).scan(&filter, |letter| {
         let task = letter.place.partition;
         named.add(&filter, task, &letter.id);
         let missing = if counts {

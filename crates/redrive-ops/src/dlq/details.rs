@@ -10,7 +10,7 @@ use crate::dlq::filter::{Filter, FilterArgs};
 use crate::dlq::key_heads::KeyHeads;
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::replay::job::JobStore;
-use crate::dlq::select::{CaseReader, DlqSource};
+use crate::dlq::select::{CaseReader, FoundCase};
 use crate::dlq::versions::Versions;
 use crate::dlq::view::DeadLetterView;
 use crate::error::DlqError;
@@ -64,20 +64,15 @@ impl CaseReader<'_> {
     /// `choice` selects one of several cases with this id.
     pub fn case_details(
         &self,
-        dlq_source: &DlqSource,
         id: &str,
         choice: &FilterArgs,
         redaction: Redaction,
     ) -> Result<CaseDetails, DlqError> {
-        let terms = FilterArgs {
-            cases: vec![id.to_owned()],
-            ..choice.clone()
-        };
-        let filter = self
-            .with_case_numbers(dlq_source, &terms)?
-            .read(&[], self.client.now())?;
-        let mut steps = self.history_of_named(dlq_source, &filter)?;
-        let letter = self.only_letter(dlq_source, &filter, &steps)?;
+        let FoundCase {
+            ids,
+            history: mut steps,
+            letter,
+        } = self.find(id, choice)?;
         if let Some(letter) = &letter {
             // Another task can have this id for a record of a recreated topic.
             steps.retain(|(task, step)| *task == letter.task || step.id != letter.id);
@@ -86,19 +81,20 @@ impl CaseReader<'_> {
                 "no dead letter of case `{id}` matches the filter\nhint: redrive dlq ls '{id}'"
             )));
         }
-        let heads = match dlq_source {
-            DlqSource::Own => KeyHeads::read(self.client)?,
-            DlqSource::Foreign(..) => KeyHeads::default(),
+        let heads = if self.is_own() {
+            KeyHeads::read(self.client)?
+        } else {
+            KeyHeads::default()
         };
         let stop = heads.stops().find(|(task, id, _)| {
-            filter.cases.contains(id) && letter.iter().all(|letter| letter.task == *task)
+            ids.contains(id) && letter.iter().all(|letter| letter.task == *task)
         });
         // A stop outlives the dead letter and the steps of its case.
         let forgotten = stop.map(|(_, id, since)| (id, Case::open(since, since)));
         let last = steps
             .iter()
             .rev()
-            .find(|(_, step)| filter.cases.contains(&step.id))
+            .find(|(_, step)| ids.contains(&step.id))
             .map(|(_, step)| (&step.id, &step.case));
         let Some((id, case)) = letter
             .as_ref()
@@ -182,11 +178,7 @@ impl CaseReader<'_> {
     /// The matching cases whose dead letters are deleted, newest first. Empty unless the filter
     /// includes `evidence-lost`.
     pub fn lost_views(&self, filter: &Filter) -> Result<Vec<DeadLetterView>, DlqError> {
-        let lost = if filter.states.contains(&State::EvidenceLost) {
-            self.without_evidence(filter)?
-        } else {
-            Vec::new()
-        };
+        let lost = self.lost_cases(filter)?;
         let line = |(_, id, case): (_, CaseId, Case)| DeadLetterView {
             case: id.to_string(),
             state: State::EvidenceLost.as_str().to_owned(),

@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::dlq::dead_letter::{DeadLetter, http_status};
 use crate::dlq::filter::Filter;
 use crate::dlq::record_reader::RecordReader;
-use crate::dlq::select::{CaseReader, DlqSource};
+use crate::dlq::select::CaseReader;
 use crate::error::DlqError;
 use redrive_core::operator::case::{CaseId, State};
 use redrive_core::record::mask::Mask;
@@ -84,9 +84,9 @@ struct Counts {
 
 impl CaseReader<'_> {
     /// Counts all dead letters that match.
-    pub fn groups(&self, dlq_source: &DlqSource, filter: &Filter) -> Result<Groups, DlqError> {
+    pub fn groups(&self, filter: &Filter) -> Result<Groups, DlqError> {
         let mut counts = Counts::default();
-        self.scan(dlq_source, filter, |letter| {
+        self.scan(filter, |letter| {
             counts.add(
                 &letter,
                 &self.client.pipeline.policy.dead_letters.mask,
@@ -99,16 +99,14 @@ impl CaseReader<'_> {
             }
             ControlFlow::Continue(())
         })?;
-        if matches!(dlq_source, DlqSource::Own) && filter.states.contains(&State::EvidenceLost) {
-            for (_, id, case) in self.without_evidence(filter)? {
-                counts.add_to(
-                    GroupKind::State,
-                    State::EvidenceLost.as_str(),
-                    &id,
-                    case.opened,
-                );
-                counts.total += 1;
-            }
+        for (_, id, case) in self.lost_cases(filter)? {
+            counts.add_to(
+                GroupKind::State,
+                State::EvidenceLost.as_str(),
+                &id,
+                case.opened,
+            );
+            counts.total += 1;
         }
         // The id of a group keeps the stored name, which filters compare.
         let states = counts.by.entry(GroupKind::State).or_default();

@@ -220,7 +220,7 @@ impl<'a> Importer<'a> {
         source: &ImportSource<'_>,
         mut send: impl FnMut(&str, Partition, DeadLetter) -> Result<(), DlqError>,
     ) -> Result<ImportSummary, DlqError> {
-        let cases = CaseReader::new(self.client).case_ranges(&DlqSource::Own)?;
+        let cases = CaseReader::new(self.client).case_ranges()?;
         let tasks = u32::try_from(cases.len())
             .ok()
             .and_then(NonZeroU32::new)
@@ -241,7 +241,6 @@ impl<'a> Importer<'a> {
         })?;
         // The cases topic has no entry for dead letters that predate cases.
         CaseReader::new(self.client).scan(
-            &DlqSource::Own,
             &FilterArgs::default().read(&[State::Open], self.client.now())?,
             |DeadLetter {
                  place, id, case, ..
@@ -270,7 +269,7 @@ impl<'a> Importer<'a> {
             }
             ImportSource::Topic(dlq_source, filter) => {
                 let mut failed = Ok(());
-                CaseReader::new(self.client).scan(dlq_source, filter, |letter| {
+                CaseReader::of(self.client, dlq_source).scan(filter, |letter| {
                     failed = take(&format!("record `{}`", letter.place), letter);
                     if failed.is_ok() {
                         ControlFlow::Continue(())

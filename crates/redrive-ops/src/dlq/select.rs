@@ -37,6 +37,15 @@ pub enum DlqSource {
     Foreign(TopicName, Option<ForeignSystem>),
 }
 
+/// What is left of one case.
+pub(super) struct FoundCase {
+    /// Its id in full.
+    pub(super) ids: BTreeSet<CaseId>,
+    /// Includes the other cases of its origin.
+    pub(super) history: Vec<(Partition, Step)>,
+    pub(super) letter: Option<DeadLetter>,
+}
+
 /// What was read from the cases topic, by task.
 #[derive(Debug, Default)]
 struct CaseChanges {
@@ -50,36 +59,44 @@ struct CaseChanges {
 #[derive(Clone, Copy, Debug)]
 pub struct CaseReader<'a> {
     pub(super) client: &'a PipelineClient,
+    source: &'a DlqSource,
 }
 
 impl<'a> CaseReader<'a> {
+    /// Reads the pipeline's own dead letters.
     pub const fn new(client: &'a PipelineClient) -> Self {
-        Self { client }
+        Self::of(client, &DlqSource::Own)
+    }
+
+    pub const fn of(client: &'a PipelineClient, source: &'a DlqSource) -> Self {
+        Self { client, source }
+    }
+
+    /// Whether its dead letters have cases.
+    pub(super) const fn is_own(&self) -> bool {
+        matches!(self.source, DlqSource::Own)
     }
 
     /// Calls `each` once for every matching case, in offset order within a task.
     pub fn scan(
         &self,
-        dlq_source: &DlqSource,
         filter: &Filter,
         each: impl FnMut(DeadLetter) -> ControlFlow<()>,
     ) -> Result<(), DlqError> {
-        self.scan_in(
-            dlq_source,
-            self.candidate_ranges(dlq_source, filter)?,
-            filter,
-            each,
-        )
+        self.scan_in(self.candidate_ranges(filter)?, filter, each)
     }
 
-    /// The dead letter of the one case that `filter` names.
-    pub(super) fn only_letter(
-        &self,
-        dlq_source: &DlqSource,
-        filter: &Filter,
-        history: &[(Partition, Step)],
-    ) -> Result<Option<DeadLetter>, DlqError> {
-        let ranges = self.candidate_ranges_with(dlq_source, filter, history)?;
+    /// Looks up one case. `choice` selects one of several with this id.
+    pub(super) fn find(&self, id: &str, choice: &FilterArgs) -> Result<FoundCase, DlqError> {
+        let terms = FilterArgs {
+            cases: vec![id.to_owned()],
+            ..choice.clone()
+        };
+        let filter = self
+            .with_case_numbers(&terms)?
+            .read(&[], self.client.now())?;
+        let history = self.history(&filter.cases)?;
+        let ranges = self.candidate_ranges_with(&filter, &history)?;
         let has_one_task = history
             .iter()
             .map(|(task, _)| task)
@@ -88,8 +105,8 @@ impl<'a> CaseReader<'a> {
             < 2;
         let mut found = None;
         let mut named = NamedCases::default();
-        self.scan_in(dlq_source, ranges, filter, |letter| {
-            named.add(filter, letter.task, &letter.id);
+        self.scan_in(ranges, &filter, |letter| {
+            named.add(&filter, letter.task, &letter.id);
             found.get_or_insert(letter);
             if has_one_task {
                 ControlFlow::Break(())
@@ -97,16 +114,17 @@ impl<'a> CaseReader<'a> {
                 ControlFlow::Continue(())
             }
         })?;
-        named.check().map(|()| found)
+        named.check()?;
+        Ok(FoundCase {
+            ids: filter.cases,
+            history,
+            letter: found,
+        })
     }
 
     /// The same terms with full case ids: a source record like `orders/3/17` stands for its only
     /// case.
-    pub fn with_case_numbers(
-        &self,
-        dlq_source: &DlqSource,
-        terms: &FilterArgs,
-    ) -> Result<FilterArgs, DlqError> {
+    pub fn with_case_numbers(&self, terms: &FilterArgs) -> Result<FilterArgs, DlqError> {
         let first = |text: &String| {
             Some(CaseId {
                 origin: Origin::read(text)?,
@@ -114,12 +132,7 @@ impl<'a> CaseReader<'a> {
             })
         };
         let short: Vec<CaseId> = terms.cases.iter().filter_map(first).collect();
-        let is_needed = !short.is_empty() && matches!(dlq_source, DlqSource::Own);
-        let steps = if is_needed {
-            self.history(&short.iter().collect())?
-        } else {
-            Vec::new()
-        };
+        let steps = self.history(&short)?;
         let full = |text: &String| {
             let Some(first) = first(text) else {
                 return Ok(text.clone());
@@ -149,6 +162,18 @@ impl<'a> CaseReader<'a> {
         })
     }
 
+    /// [`Self::without_evidence`], if the filter includes `evidence-lost`.
+    pub(super) fn lost_cases(
+        &self,
+        filter: &Filter,
+    ) -> Result<Vec<(Partition, CaseId, Case)>, DlqError> {
+        if self.is_own() && filter.states.contains(&State::EvidenceLost) {
+            self.without_evidence(filter)
+        } else {
+            Ok(Vec::new())
+        }
+    }
+
     /// The matching cases whose dead letters retention has deleted, with their tasks.
     pub(crate) fn without_evidence(
         &self,
@@ -165,7 +190,7 @@ impl<'a> CaseReader<'a> {
         let cases = if ranges.is_empty() {
             Vec::new()
         } else {
-            self.case_ranges(&DlqSource::Own)?
+            self.case_ranges()?
         };
         for range in &ranges {
             let task = range.partition;
@@ -205,13 +230,12 @@ impl<'a> CaseReader<'a> {
     /// As [`Self::scan`], in these ranges.
     pub(super) fn scan_in(
         &self,
-        dlq_source: &DlqSource,
         mut ranges: Vec<OffsetRange>,
         filter: &Filter,
         mut each: impl FnMut(DeadLetter) -> ControlFlow<()>,
     ) -> Result<(), DlqError> {
         ranges.retain(|range| length(range) > 0);
-        let mut cases = self.case_ranges(dlq_source)?;
+        let mut cases = self.case_ranges()?;
         if let Some(since) = filter.since {
             cases = self.client.logs.since(cases, |_| since)?;
         }
@@ -236,20 +260,11 @@ impl<'a> CaseReader<'a> {
                 .filter_map(|range| cases.get(&range.partition).cloned())
                 .collect();
             self.steps(&of_them, |task, step| changed.take(task, &step))?;
-            self.letters(dlq_source, together, |letter| {
-                if let Some(letter) = RecordReader::new(self.client)
-                    .matches_record(filter, &letter)
-                    .then(|| {
-                        self.with_matching_case(
-                            dlq_source,
-                            &changed,
-                            letter,
-                            filter,
-                            &mut payload_refs,
-                        )
-                    })
-                    .flatten()
-                    && seen.insert(dlq_source, &letter).is_none()
+            self.letters(together, |letter| {
+                if RecordReader::new(self.client).matches_record(filter, &letter)
+                    && let Some(letter) =
+                        self.with_matching_case(&changed, letter, filter, &mut payload_refs)
+                    && seen.insert(self.source, &letter).is_none()
                 {
                     flow = each(letter);
                 }
@@ -261,38 +276,17 @@ impl<'a> CaseReader<'a> {
     }
 
     /// The offset ranges that can contain matching dead letters.
-    pub(super) fn candidate_ranges(
-        &self,
-        dlq_source: &DlqSource,
-        filter: &Filter,
-    ) -> Result<Vec<OffsetRange>, DlqError> {
-        self.candidate_ranges_with(
-            dlq_source,
-            filter,
-            &self.history_of_named(dlq_source, filter)?,
-        )
-    }
-
-    /// The [history](Self::history) of the cases that a filter names.
-    pub(super) fn history_of_named(
-        &self,
-        dlq_source: &DlqSource,
-        filter: &Filter,
-    ) -> Result<Vec<(Partition, Step)>, DlqError> {
-        if filter.cases.is_empty() || !matches!(dlq_source, DlqSource::Own) {
-            return Ok(Vec::new());
-        }
-        self.history(&filter.cases.iter().collect())
+    pub(super) fn candidate_ranges(&self, filter: &Filter) -> Result<Vec<OffsetRange>, DlqError> {
+        self.candidate_ranges_with(filter, &self.history(&filter.cases)?)
     }
 
     /// Like [`Self::candidate_ranges`], for callers that have already read the history.
-    pub(super) fn candidate_ranges_with(
+    fn candidate_ranges_with(
         &self,
-        dlq_source: &DlqSource,
         filter: &Filter,
         history: &[(Partition, Step)],
     ) -> Result<Vec<OffsetRange>, DlqError> {
-        let topic = match dlq_source {
+        let topic = match self.source {
             DlqSource::Own => &self.client.pipeline.dead_letter.name,
             DlqSource::Foreign(topic, _) => topic,
         };
@@ -331,10 +325,14 @@ impl<'a> CaseReader<'a> {
     }
 
     /// The steps of all cases that share an origin with these, in order and with their tasks.
-    pub(crate) fn history(
+    pub(crate) fn history<'c>(
         &self,
-        cases: &BTreeSet<&CaseId>,
+        cases: impl IntoIterator<Item = &'c CaseId>,
     ) -> Result<Vec<(Partition, Step)>, DlqError> {
+        let cases = BTreeSet::from_iter(cases);
+        if cases.is_empty() {
+            return Ok(Vec::new());
+        }
         let origins: BTreeSet<_> = cases.iter().map(|id| &id.origin).collect();
         // A record never changes partition, but an imported one may be in any. With `sources`, an
         // origin says nothing about the task, and several tasks can have it.
@@ -345,10 +343,8 @@ impl<'a> CaseReader<'a> {
                     .iter()
                     .any(|origin| origin.partition == range.partition)
         };
-        let (likely, others): (Vec<_>, Vec<_>) = self
-            .case_ranges(&DlqSource::Own)?
-            .into_iter()
-            .partition(is_likely);
+        let (likely, others): (Vec<_>, Vec<_>) =
+            self.case_ranges()?.into_iter().partition(is_likely);
         let mut found: Vec<(Partition, Step)> = Vec::new();
         for ranges in [likely, others] {
             self.steps(&ranges, |task, step| {
@@ -380,8 +376,8 @@ impl<'a> CaseReader<'a> {
     }
 
     /// Fetch these after the dead letter ranges, so that they cover the case of every dead letter.
-    pub(crate) fn case_ranges(&self, dlq_source: &DlqSource) -> Result<Vec<OffsetRange>, DlqError> {
-        Ok(if matches!(dlq_source, DlqSource::Own) {
+    pub(crate) fn case_ranges(&self) -> Result<Vec<OffsetRange>, DlqError> {
+        Ok(if self.is_own() {
             self.client.logs.ranges(&self.client.pipeline.cases.name)?
         } else {
             Vec::new()
@@ -390,21 +386,16 @@ impl<'a> CaseReader<'a> {
 
     /// The end offsets of the cases topic, by task. Receipts for records sent later begin there.
     pub(crate) fn case_ends(&self) -> Result<Vec<i64>, DlqError> {
-        Ok(self
-            .case_ranges(&DlqSource::Own)?
-            .iter()
-            .map(|range| range.to.0)
-            .collect())
+        Ok(self.case_ranges()?.iter().map(|range| range.to.0).collect())
     }
 
     fn letters(
         &self,
-        dlq_source: &DlqSource,
         ranges: &[OffsetRange],
         mut each: impl FnMut(DeadLetter) -> ControlFlow<()>,
     ) -> Result<(), DlqError> {
         Ok(self.client.logs.read(ranges, |partition, record| {
-            each(match dlq_source {
+            each(match self.source {
                 DlqSource::Own => {
                     let pipeline = &self.client.pipeline;
                     let letter = DeadLetter::new(&pipeline.dead_letter.name, partition, record);
@@ -423,7 +414,6 @@ impl<'a> CaseReader<'a> {
     /// Attaches the case to a dead letter. `None` if the case does not match the filter.
     fn with_matching_case(
         &self,
-        dlq_source: &DlqSource,
         changed: &CaseChanges,
         mut letter: DeadLetter,
         filter: &Filter,
@@ -444,7 +434,7 @@ impl<'a> CaseReader<'a> {
         if !filter.matches_case(&letter.case, letter.is_lost) {
             return None;
         }
-        letter.is_history_lost = matches!(dlq_source, DlqSource::Own)
+        letter.is_history_lost = self.is_own()
             && letter.case.state.awaits_person()
             && match changed.oldest.get(&task) {
                 Some(oldest) => written < *oldest,

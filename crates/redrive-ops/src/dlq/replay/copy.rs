@@ -7,7 +7,7 @@ use crate::dlq::replay::job::Job;
 use crate::dlq::replay::mirror_place::Places;
 use crate::dlq::replay::plan::Replayer;
 use crate::dlq::replay::{ParsedOptions, ReplayMode};
-use crate::dlq::select::{CaseReader, DlqSource};
+use crate::dlq::select::CaseReader;
 use crate::error::DlqError;
 use crate::record::{header, record};
 use redrive_core::config::policy::OrderPolicy;
@@ -93,17 +93,8 @@ impl Replayer<'_> {
     /// Builds the replay lane's copy of a dead letter, without writing it. Returns it with the case
     /// id. The copy belongs to no job and reserves no case. `verified` is as in a replay.
     pub fn unsent_copy(&self, case: &str, verified: bool) -> Result<(CaseId, Record), DlqError> {
-        let terms = FilterArgs {
-            cases: vec![case.to_owned()],
-            ..FilterArgs::default()
-        };
-        let filter = CaseReader::new(self.client)
-            .with_case_numbers(&DlqSource::Own, &terms)?
-            .read(&[], self.client.now())?;
-        let reader = CaseReader::new(self.client);
-        let history = reader.history_of_named(&DlqSource::Own, &filter)?;
-        let found = reader.only_letter(&DlqSource::Own, &filter, &history)?;
-        let letter = found.ok_or_else(|| {
+        let found = CaseReader::new(self.client).find(case, &FilterArgs::default())?;
+        let letter = found.letter.ok_or_else(|| {
             DlqError::Input(format!(
                 "there is no dead letter for case `{case}`\nhint: redrive dlq ls --state any"
             ))

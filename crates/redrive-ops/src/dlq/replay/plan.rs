@@ -22,7 +22,7 @@ use crate::dlq::replay::mirror_place::{PlaceSearch, Places};
 use crate::dlq::replay::overwrite::{self, Prediction, Unranked};
 use crate::dlq::replay::resend::ResendSource;
 use crate::dlq::replay::{ParsedOptions, ReplayMode, ReplaySpec, copy};
-use crate::dlq::select::{CaseReader, DlqSource, NamedCases};
+use crate::dlq::select::{CaseReader, NamedCases};
 use crate::dlq::stored_origin::{Fingerprint, LastFailover};
 use crate::dlq::versions::{OffsetOrder, Versions};
 use crate::error::DlqError;
@@ -304,11 +304,11 @@ impl<'a> Replayer<'a> {
         }
         if order.kind != ReplayMode::Resend {
             let ranges = left.map_or_else(
-                || CaseReader::new(self.client).candidate_ranges(&DlqSource::Own, &filter),
+                || CaseReader::new(self.client).candidate_ranges(&filter),
                 Ok,
             )?;
             let mut named = NamedCases::default();
-            CaseReader::new(self.client).scan_in(&DlqSource::Own, ranges, &filter, |letter| {
+            CaseReader::new(self.client).scan_in(ranges, &filter, |letter| {
                 named.add(&filter, letter.task, &letter.id);
                 planner.take(letter)
             })?;
@@ -329,7 +329,7 @@ impl<'a> Replayer<'a> {
             ..FilterArgs::default()
         }
         .read(&State::ALL, at)?;
-        CaseReader::new(self.client).scan(&DlqSource::Own, &of_source, |letter| {
+        CaseReader::new(self.client).scan(&of_source, |letter| {
             if !letter.case.state.is_finished() || planner.has_changed(&letter.case) {
                 planner.note_dead(&letter);
             }

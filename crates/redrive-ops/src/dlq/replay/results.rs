@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use crate::client::PipelineClient;
-use crate::dlq::select::{CaseReader, DlqSource};
+use crate::dlq::select::CaseReader;
 use crate::error::DlqError;
 use redrive_core::operator::case::Receipt;
 use redrive_core::record::Record;
@@ -47,7 +47,7 @@ impl ReplayResults {
         id: &ReplayId,
         from: &[i64],
     ) -> Result<Self, DlqError> {
-        let mut ranges = CaseReader::new(client).case_ranges(&DlqSource::Own)?;
+        let mut ranges = CaseReader::new(client).case_ranges()?;
         ranges
             .iter_mut()
             .zip(from)

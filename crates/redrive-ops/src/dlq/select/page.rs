@@ -9,8 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::ControlFlow;
 
-use super::{CaseChanges, DlqSource, SeenCases, length};
-use crate::client::PipelineClient;
+use super::{CaseChanges, SeenCases, length};
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::Filter;
 use crate::dlq::payload_ref::PayloadRefChecker;
@@ -43,8 +42,7 @@ pub struct Cursor(Timestamp, Offset, Partition);
 
 /// The search for one page.
 struct Search<'a> {
-    client: &'a PipelineClient,
-    dlq_source: &'a DlqSource,
+    reader: CaseReader<'a>,
     filter: &'a Filter,
     rows: usize,
     after: Option<Cursor>,
@@ -66,15 +64,13 @@ impl CaseReader<'_> {
     /// The newest `rows` dead letters that match, of those that are listed `after` a cursor.
     pub fn newest(
         &self,
-        dlq_source: &DlqSource,
         filter: &Filter,
         rows: usize,
         after: Option<Cursor>,
     ) -> Result<Page, DlqError> {
-        let mut left = self.candidate_ranges(dlq_source, filter)?;
+        let mut left = self.candidate_ranges(filter)?;
         let mut search = Search {
-            client: self.client,
-            dlq_source,
+            reader: *self,
             filter,
             rows,
             after,
@@ -83,7 +79,7 @@ impl CaseReader<'_> {
             uncertain: 0,
             reached: BTreeMap::new(),
             changed: CaseChanges::default(),
-            cases_left: self.case_ranges(dlq_source)?,
+            cases_left: self.case_ranges()?,
             cases_since: BTreeMap::new(),
             payload_refs: PayloadRefChecker::new(self.client),
         };
@@ -137,14 +133,15 @@ impl Search<'_> {
     fn read_letters(&mut self, window: &mut Vec<OffsetRange>) -> Result<Vec<DeadLetter>, DlqError> {
         let mut waiting = Vec::new();
         let mut next = BTreeMap::new();
-        CaseReader::new(self.client).letters(self.dlq_source, window, |letter| {
+        let reader = self.reader;
+        reader.letters(window, |letter| {
             next.insert(letter.place.partition, letter.place.offset.next());
             keep_oldest(&mut self.reached, &letter);
             // Copies have the same time, so those at the cursor's time can be on both sides of it.
             if self
                 .after
                 .is_none_or(|after| letter.record.timestamp <= after.0)
-                && RecordReader::new(self.client).matches_record(self.filter, &letter)
+                && RecordReader::new(reader.client).matches_record(self.filter, &letter)
             {
                 if self.knows_case(&letter) {
                     self.add(letter);
@@ -189,13 +186,14 @@ impl Search<'_> {
             .filter(|range| since.contains_key(&range.partition))
             .collect();
         let wanted = left.iter().map(|range| OffsetRange::clone(range)).collect();
-        let wanted = self.client.logs.since(wanted, |task| {
+        let wanted = self.reader.client.logs.since(wanted, |task| {
             since
                 .get(&task)
                 .copied()
                 .unwrap_or(Timestamp::from_millis(0))
         })?;
-        CaseReader::new(self.client).steps(&wanted, |task, step| self.changed.take(task, &step))?;
+        self.reader
+            .steps(&wanted, |task, step| self.changed.take(task, &step))?;
         for (left, read) in left.into_iter().zip(wanted) {
             left.to = read.from;
         }
@@ -206,8 +204,7 @@ impl Search<'_> {
     /// Adds a dead letter to the page if its case matches. Of several copies only the last counts,
     /// so that all pages agree on the place of a case.
     fn add(&mut self, letter: DeadLetter) {
-        let Some(letter) = CaseReader::new(self.client).with_matching_case(
-            self.dlq_source,
+        let Some(letter) = self.reader.with_matching_case(
             &self.changed,
             letter,
             self.filter,
@@ -218,7 +215,7 @@ impl Search<'_> {
         let place = Cursor::of(&letter);
         let after = self.after;
         let is_listed = |place: Cursor| after.is_none_or(|after| place < after);
-        if let Some(offset) = self.seen.insert(self.dlq_source, &letter) {
+        if let Some(offset) = self.seen.insert(self.reader.source, &letter) {
             let copy = Cursor(place.0, offset, place.2);
             if copy > place {
                 return;

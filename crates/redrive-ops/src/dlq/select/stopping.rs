@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use super::{CaseReader, DlqSource};
+use super::CaseReader;
 use crate::dlq::filter::Filter;
 use crate::dlq::key_heads::KeyHeads;
 use crate::error::DlqError;
@@ -43,7 +43,7 @@ pub(in crate::dlq) fn without_letter(
     let mut ranges = client.logs.ranges(topic)?;
     let tasks = BTreeSet::from_iter(cases.keys().map(|(task, _)| *task));
     ranges.retain(|range| tasks.contains(&range.partition));
-    reader.letters(&DlqSource::Own, &ranges, |letter| {
+    reader.letters(&ranges, |letter| {
         cases.remove(&(letter.task, letter.id));
         if cases.is_empty() {
             ControlFlow::Break(())
@@ -54,7 +54,7 @@ pub(in crate::dlq) fn without_letter(
     if cases.is_empty() {
         return Ok(Vec::new());
     }
-    let steps = reader.history(&cases.keys().map(|(_, id)| id).collect())?;
+    let steps = reader.history(cases.keys().map(|(_, id)| id))?;
     for (task, step) in steps {
         cases.entry((task, step.id)).and_modify(|case| {
             if step.case.version >= case.version {

@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 use crate::audit::{AuditAction, AuditLog};
 use crate::client::PipelineClient;
 use crate::dlq::filter::FilterArgs;
-use crate::dlq::select::{CaseReader, DlqSource};
+use crate::dlq::select::CaseReader;
 use crate::error::DlqError;
 use crate::http::operations::executor::Executor;
 use crate::http::operations::response::{ApiError, ErrorCode};
@@ -89,7 +89,7 @@ impl Context<'_> {
 
     /// Completes the case ids of a filter.
     fn terms(&self, filter: &FilterArgs) -> Result<FilterArgs, DlqError> {
-        CaseReader::new(self.client).with_case_numbers(&DlqSource::Own, filter)
+        CaseReader::new(self.client).with_case_numbers(filter)
     }
 
     /// Runs `read` at the level that a request asks for. It returns the reply and the number of

@@ -11,7 +11,7 @@ use crate::dlq::details::CaseDetails;
 use crate::dlq::filter::{AWAITING, Filter, FilterArgs};
 use crate::dlq::group::{Group, GroupKind, Groups};
 use crate::dlq::record_reader::RecordReader;
-use crate::dlq::select::{CaseReader, Cursor, DlqSource};
+use crate::dlq::select::{CaseReader, Cursor};
 use crate::dlq::view::DeadLetterView;
 use crate::http::operations::response::{ApiError, Reply};
 use crate::http::operations::roles::{self, Permission};
@@ -108,7 +108,7 @@ pub(in crate::http::operations) fn list(
     };
     let after = request.after.as_ref().map(cursor).transpose()?;
     let filter = parse(&request.filter, context)?;
-    let page = CaseReader::new(client).newest(&DlqSource::Own, &filter, rows, after)?;
+    let page = CaseReader::new(client).newest(&filter, rows, after)?;
     // Finding these reads all cases, so do it only on request.
     let lost = if filter.names_evidence_lost() && after.is_none() {
         CaseReader::new(client).without_evidence(&filter)?
@@ -138,7 +138,7 @@ pub(in crate::http::operations) fn groups(
     context: &Context<'_>,
 ) -> Result<Groups, ApiError> {
     let filter = parse(&request.filter, context)?;
-    let mut groups = CaseReader::new(context.client).groups(&DlqSource::Own, &filter)?;
+    let mut groups = CaseReader::new(context.client).groups(&filter)?;
     for of_kind in groups.by.values_mut() {
         of_kind.truncate(MAX_LISTED);
     }
@@ -152,9 +152,9 @@ pub(in crate::http::operations) fn select(
     let client = context.client;
     let pinned = parse(&request.filter, context)?.pinned();
     let filter = pinned.read(AWAITING, client.now())?;
-    let mut groups = CaseReader::new(client).groups(&DlqSource::Own, &filter)?;
+    let mut groups = CaseReader::new(client).groups(&filter)?;
     let by_detail = groups.by.remove(GroupKind::Detail.as_str());
-    let page = CaseReader::new(client).newest(&DlqSource::Own, &filter, DEFAULT_ROWS, None)?;
+    let page = CaseReader::new(client).newest(&filter, DEFAULT_ROWS, None)?;
     let line = |letter| RecordReader::new(client).view(letter, Redaction::Hidden);
     Ok(Selection {
         filter: pinned,
@@ -183,7 +183,7 @@ fn export_at(
 ) -> Result<Export, ApiError> {
     let mut export = Export::default();
     let is_too_large = |export: &Export| export.ndjson.len() > EXPORT_MIB << 20;
-    CaseReader::new(client).scan(&DlqSource::Own, filter, |letter| {
+    CaseReader::new(client).scan(filter, |letter| {
         let line = RecordReader::new(client).view(&letter, redaction);
         export.exported += 1;
         export.partial += usize::from(!line.is_whole());
@@ -210,12 +210,7 @@ pub(in crate::http::operations) fn show(
     context.read_records(request.values, request.unmask, |redaction| {
         let cases = CaseReader::new(context.client);
         Ok((
-            cases.case_details(
-                &DlqSource::Own,
-                &request.case,
-                &FilterArgs::default(),
-                redaction,
-            )?,
+            cases.case_details(&request.case, &FilterArgs::default(), redaction)?,
             1,
         ))
     })

@@ -10,7 +10,7 @@ use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::FilterArgs;
 use crate::dlq::record_reader::RecordReader;
-use crate::dlq::select::{CaseReader, DlqSource};
+use crate::dlq::select::CaseReader;
 use crate::dlq::view::DeadLetterView;
 use crate::error::DlqError;
 use crate::keys::report::KeyReport;
@@ -87,7 +87,7 @@ impl KeyBlockers {
         }
         // A closed case can still block its key. The last case of a record replaces earlier ones.
         let filter = FilterArgs::default().read(&State::ALL, client.now())?;
-        CaseReader::new(client).scan(&DlqSource::Own, &filter, |letter| {
+        CaseReader::new(client).scan(&filter, |letter| {
             if let Some(address) = address_in(&dead, &letter) {
                 let blocker = KeyBlocker {
                     case: Some(letter.id.to_string()),
