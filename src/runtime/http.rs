@@ -18,7 +18,6 @@ use redrive_telemetry::metrics::Metrics;
 use redrive_topology::model::Topology;
 
 /// Serves until it is dropped.
-#[derive(Debug)]
 pub(crate) struct HttpServers {
     listener: Listener,
     operations: Option<Operations>,

@@ -1,8 +1,6 @@
 //! Writes audit records for actions that no worker executes. The owner of a task audits the control
 //! requests that it receives.
 
-use std::fmt;
-
 use serde_json::{Value, json};
 
 use crate::client::{Clocks, PipelineClient};
@@ -26,6 +24,16 @@ pub struct AuditAction<'a> {
     pub what: String,
     /// The filter as command-line arguments.
     pub filter: Vec<Redacted>,
+}
+
+impl<'a> AuditAction<'a> {
+    pub(crate) const fn without_filter(actor: &'a Actor, what: String) -> Self {
+        Self {
+            actor,
+            what,
+            filter: Vec::new(),
+        }
+    }
 }
 
 /// Writes the audit records of one pipeline. It reads no topic.
@@ -87,13 +95,13 @@ impl<'a> AuditLog<'a> {
         words: &str,
         counts: Value,
     ) -> Result<(), DlqError> {
-        self.send(self.record(action, RequestStatus::Obeyed, words, counts))
+        self.send(self.record(action, words, counts))
     }
 
     /// Audits a refusal and returns it as an error. The error also reports a failed audit write.
     pub fn refuse(&self, action: &AuditAction<'_>, why: &str) -> DlqError {
         let (words, _) = why.split_once('\n').unwrap_or((why, ""));
-        match self.send(self.record(action, RequestStatus::Refused, words, Value::Null)) {
+        match self.send(self.entry(action, RequestStatus::Refused, words, Value::Null)) {
             Ok(()) => DlqError::Refused(why.to_owned()),
             Err(error) => {
                 DlqError::Refused(format!("{why}\nthis refusal was not audited: {error}"))
@@ -101,8 +109,17 @@ impl<'a> AuditLog<'a> {
         }
     }
 
-    /// Builds the audit record, for callers that write it together with other records.
+    /// Builds the record of a completed action, for callers that write it together with other records.
     pub(crate) fn record(
+        &self,
+        action: &AuditAction<'_>,
+        words: &str,
+        counts: Value,
+    ) -> OutgoingRecord<'a> {
+        self.entry(action, RequestStatus::Obeyed, words, counts)
+    }
+
+    fn entry(
         &self,
         action: &AuditAction<'_>,
         result: RequestStatus,
@@ -128,13 +145,5 @@ impl<'a> AuditLog<'a> {
 
     fn send(&self, line: OutgoingRecord<'_>) -> Result<(), DlqError> {
         Ok(OpsProducer::plain(&self.topology.kafka, self.pipeline)?.write(vec![line])?)
-    }
-}
-
-impl fmt::Debug for AuditLog<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("AuditLog")
-            .field("pipeline", &self.pipeline.name)
-            .finish_non_exhaustive()
     }
 }

@@ -22,6 +22,8 @@ mod recent_tenants;
 /// Why no request can be sent to a task.
 pub const TOO_FEW_PARTITIONS: &str = "the source has more partitions than redrive's own topics";
 
+const NOT_SENT: &str = "the task does not respond; check `redrive status`, then repeat the request";
+
 /// How far a control request has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ControlResult {
@@ -37,20 +39,6 @@ pub enum ControlResult {
 }
 
 impl ControlResult {
-    /// The result of a request, and its description.
-    pub(crate) fn of(state: RequestState) -> (Self, String) {
-        match state {
-            RequestState::Answered(answer) => (Self::Answered(answer.decision), answer.message),
-            RequestState::Unreadable(bad) => (Self::Unreadable, bad.to_string()),
-            RequestState::Queued(silence) => (Self::Queued, silence.to_string()),
-            RequestState::NotSent => (
-                Self::NotSent,
-                "the task does not respond; check `redrive status`, then repeat the request"
-                    .to_owned(),
-            ),
-        }
-    }
-
     pub fn is_applied(self) -> bool {
         matches!(self, Self::Answered(decision) if decision.status() == RequestStatus::Obeyed)
     }
@@ -92,22 +80,23 @@ pub struct RequestResult {
 
 impl RequestResult {
     pub fn of((id, state): (RequestId, RequestState)) -> Self {
-        let (at, writer) = if let RequestState::Answered(answer) = &state {
-            (
-                Some(answer.at.as_millis()),
-                Some(format!("{:016x}", answer.writer.0)),
-            )
-        } else {
-            (None, None)
+        let (result, words, answer) = match state {
+            RequestState::Answered(answer) => (
+                ControlResult::Answered(answer.decision),
+                answer.message,
+                Some((answer.at, answer.writer)),
+            ),
+            RequestState::Unreadable(bad) => (ControlResult::Unreadable, bad.to_string(), None),
+            RequestState::Queued(silence) => (ControlResult::Queued, silence.to_string(), None),
+            RequestState::NotSent => (ControlResult::NotSent, NOT_SENT.to_owned(), None),
         };
-        let (result, words) = ControlResult::of(state);
         Self {
             partition: id.asked().map(|(Partition(partition), _)| partition),
             request: id.to_string(),
             result,
             words,
-            at,
-            writer,
+            at: answer.map(|(at, _)| at.as_millis()),
+            writer: answer.map(|(_, writer)| format!("{:016x}", writer.0)),
         }
     }
 

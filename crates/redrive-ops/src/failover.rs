@@ -16,7 +16,6 @@ use crate::client::PipelineClient;
 use crate::doctor::ByText;
 use crate::error::DlqError;
 use redrive_core::operator::case::State;
-use redrive_core::operator::control::RequestStatus;
 use redrive_core::state::provenance::Provenance;
 use redrive_core::text::count::counted;
 use redrive_core::time::Timestamp;
@@ -230,7 +229,7 @@ pub fn run(client: &PipelineClient, request: &FailoverRequest) -> Result<Failove
     let (mut records, offsets) = changes.into_writes(&mirror, &group)?;
     let counts = serde_json::to_value(&report.counts).unwrap_or_default();
     let audit = AuditLog::new(client);
-    records.push(audit.record(&action(actor, request), RequestStatus::Obeyed, "", counts));
+    records.push(audit.record(&action(actor, request), "", counts));
     let mut groups = vec![(&group, offsets)];
     if let Some(copier) = &mut copier {
         groups.push(copier.writes(&pipeline.source, &mut records));
@@ -343,9 +342,8 @@ fn action<'a>(actor: &'a Actor, request: &FailoverRequest) -> AuditAction<'a> {
         request.accept_new_keys.then_some(" --accept-new-keys"),
         request.ignore_heartbeats.then_some(" --ignore-heartbeats"),
     ];
-    AuditAction {
+    AuditAction::without_filter(
         actor,
-        what: format!("failover{}", String::from_iter(flags.into_iter().flatten())),
-        filter: Vec::new(),
-    }
+        format!("failover{}", String::from_iter(flags.into_iter().flatten())),
+    )
 }

@@ -50,14 +50,6 @@ pub struct Sources {
     pub now: Stopwatch,
 }
 
-impl std::fmt::Debug for Sources {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Sources")
-            .field("health", &self.health)
-            .finish_non_exhaustive()
-    }
-}
-
 /// The listener could not bind: the address is in use or is not local.
 #[derive(Debug, thiserror::Error)]
 #[error(

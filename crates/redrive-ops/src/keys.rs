@@ -3,7 +3,7 @@
 //! They read the state topic directly, so no worker has to be running.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
+
 use std::time::Duration;
 
 use crate::error::DlqError;
@@ -186,13 +186,5 @@ impl<'a> KeyReader<'a> {
             .map(|_| self.pipeline.source.clone());
         self.log.read(|record| state.take(record))?;
         Ok(state)
-    }
-}
-
-impl fmt::Debug for KeyReader<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("KeyReader")
-            .field("pipeline", &self.pipeline.name)
-            .finish_non_exhaustive()
     }
 }

@@ -13,7 +13,6 @@ use crate::audit::{Actor, AuditAction, AuditLog};
 use crate::client::PipelineClient;
 use crate::error::DlqError;
 use redrive_core::operator::case::Step;
-use redrive_core::operator::control::RequestStatus;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Partition, TopicName};
 use redrive_core::state::Setting;
@@ -74,13 +73,9 @@ pub fn run(client: &PipelineClient, actor: Option<&Actor>) -> Result<RepairRepor
             if !is_still_torn(client, &stable, &tear, &committed)? {
                 continue;
             }
-            let action = AuditAction {
-                actor,
-                what: format!("repair {}", task.range),
-                filter: Vec::new(),
-            };
+            let action = AuditAction::without_filter(actor, format!("repair {}", task.range));
             let counts = json!({ "records": task.records });
-            records.push(AuditLog::new(client).record(&action, RequestStatus::Obeyed, "", counts));
+            records.push(AuditLog::new(client).record(&action, "", counts));
             FailoverClient::commit(producer, &mut records, &[(&group, offsets)], |_| false)?;
             report.applied = true;
         }

@@ -1,20 +1,18 @@
 //! Sends prepared control requests to the task owners, and collects their responses.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use serde::Serialize;
 use serde_json::json;
 use utoipa::ToSchema;
 
-use crate::audit::{Actor, AuditAction, AuditLog};
-use crate::client::{Clocks, PipelineClient};
+use crate::audit::{AuditAction, AuditLog};
+use crate::client::PipelineClient;
 use crate::control::{ControlResult, RequestResult};
 use crate::error::DlqError;
 use redrive_core::operator::control::Command;
 use redrive_core::record::position::Partition;
 use redrive_kafka::operator::control_client::ControlClient;
-use redrive_topology::model::{Pipeline, Topology};
 
 /// A control request that is ready to be sent.
 #[derive(Clone, Debug)]
@@ -96,117 +94,64 @@ pub struct RequestOutcome {
 }
 
 /// Sends control requests for cases and pending records, and audits the filter that selected them.
-#[derive(Clone, Copy)]
-pub struct RequestSender<'a> {
-    topology: &'a Topology,
-    pipeline: &'a Pipeline,
-    clocks: &'a Clocks,
-    audit: AuditLog<'a>,
-}
-
-impl<'a> RequestSender<'a> {
-    pub const fn new(client: &'a PipelineClient) -> Self {
-        Self {
-            topology: &client.topology,
-            pipeline: &client.pipeline,
-            clocks: &client.clocks,
-            audit: AuditLog::new(client),
-        }
+///
+/// It waits for as long as responses keep arriving, and refuses an empty list. Calls `progress` with
+/// the number of new responses, including those to version skips.
+pub fn send(
+    client: &PipelineClient,
+    action: &AuditAction<'_>,
+    requests: &[PreparedRequest],
+    mut progress: impl FnMut(usize),
+) -> Result<Vec<RequestOutcome>, DlqError> {
+    let audit = AuditLog::new(client);
+    if requests.is_empty() {
+        return Err(audit.refuse(action, "nothing matches in a state that allows this action"));
     }
-
-    /// Sends the requests and waits for as long as responses keep arriving. Refuses an empty list.
-    /// Calls `progress` with the number of new responses, including those to version skips.
-    pub fn ask(
-        &self,
-        action: &AuditAction<'_>,
-        requests: &[PreparedRequest],
-        mut progress: impl FnMut(usize),
-    ) -> Result<Vec<RequestOutcome>, DlqError> {
-        if requests.is_empty() {
-            return Err(self
-                .audit
-                .refuse(action, "nothing matches in a state that allows this action"));
-        }
-        let control_client = ControlClient::open(self.topology, self.pipeline)?;
-        let mut responses =
-            self.send_requests(&control_client, action.actor, requests, &mut progress)?;
-        let obeyed = requests
-            .iter()
-            .zip(&responses)
-            .filter(|(_, response)| response.is_applied());
-        let mut next: Vec<PreparedRequest> = obeyed
-            .filter_map(|(prepared, _)| {
-                Some(PreparedRequest {
-                    command: prepared.then.clone()?,
-                    ..prepared.clone()
-                })
-            })
-            .collect();
-        // Versions must be skipped in version order, which may differ from the dead letter order.
-        next.sort_by_key(|prepared| {
-            if let Command::SkipVersions { to, .. } = prepared.command {
-                Some(to)
-            } else {
-                None
-            }
-        });
-        let queued = requests
-            .iter()
-            .zip(&responses)
-            .filter(|(prepared, response)| prepared.skips() && response.is_queued());
-        let queued: Vec<_> = queued
-            .map(|(prepared, _)| RequestOutcome::not_skipped(prepared.subject.clone()))
-            .collect();
-        let skips = self.send_requests(&control_client, action.actor, &next, progress)?;
-        responses.extend(
-            skips
-                .into_iter()
-                .map(RequestOutcome::for_skip)
-                .chain(queued),
-        );
-        // Task owners audit each request but do not know the filter.
-        if action.filter.is_empty()
-            || action
-                .filter
-                .iter()
-                .any(|word| word.as_str().starts_with("--"))
-        {
-            self.audit.write(
-                action,
-                "by a filter; each request has a line of its own",
-                json!(tally(&responses)),
-            )?;
-        }
-        Ok(responses)
-    }
-
-    fn send_requests(
-        &self,
-        control_client: &ControlClient<'_>,
-        actor: &Actor,
-        requests: &[PreparedRequest],
-        progress: impl FnMut(usize),
-    ) -> Result<Vec<RequestOutcome>, DlqError> {
-        if requests.is_empty() {
-            return Ok(Vec::new());
-        }
+    let control = ControlClient::open(&client.topology, &client.pipeline)?;
+    let mut ask = |requests: &[PreparedRequest]| {
         let commands = requests
             .iter()
             .map(|prepared| (prepared.task, prepared.command.clone()));
-        let responses = control_client.ask(actor, (self.clocks)().wall, commands, progress)?;
+        let responses = control.ask(action.actor, client.now(), commands, &mut progress)?;
         let outcomes = requests.iter().zip(responses).map(|(prepared, response)| {
             RequestOutcome::of(prepared.subject.clone(), RequestResult::of(response))
         });
-        Ok(outcomes.collect())
+        Ok::<_, DlqError>(Vec::from_iter(outcomes))
+    };
+    let mut responses = ask(requests)?;
+    let mut skips = Vec::new();
+    let mut not_skipped = Vec::new();
+    for (prepared, response) in requests.iter().zip(&responses) {
+        match prepared.then.clone() {
+            Some(command) if response.is_applied() => skips.push(PreparedRequest {
+                command,
+                ..prepared.clone()
+            }),
+            Some(_) if response.is_queued() => {
+                not_skipped.push(RequestOutcome::not_skipped(prepared.subject.clone()))
+            }
+            Some(_) | None => {}
+        }
     }
-}
-
-impl fmt::Debug for RequestSender<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RequestSender")
-            .field("pipeline", &self.pipeline.name)
-            .finish_non_exhaustive()
+    // Versions must be skipped in version order, which may differ from the dead letter order.
+    skips.sort_by_key(|prepared| {
+        if let Command::SkipVersions { to, .. } = prepared.command {
+            Some(to)
+        } else {
+            None
+        }
+    });
+    if !skips.is_empty() {
+        responses.extend(ask(&skips)?.into_iter().map(RequestOutcome::for_skip));
     }
+    responses.append(&mut not_skipped);
+    // Task owners audit each request but do not know the filter.
+    let mut words = action.filter.iter();
+    if action.filter.is_empty() || words.any(|word| word.as_str().starts_with("--")) {
+        let words = "by a filter; each request has a line of its own";
+        audit.write(action, words, json!(tally(&responses)))?;
+    }
+    Ok(responses)
 }
 
 /// The batches of one command. None is sent after an unsent request: its requests would overtake that

@@ -22,8 +22,8 @@ use redrive_ops::dlq::filter::FilterArgs;
 use redrive_ops::dlq::select::DlqSource;
 use redrive_ops::error::DlqError;
 use redrive_ops::request::{
-    BatchSequence, PrepareError, PreparedRequest, ReleasedKeys, RequestOutcome, RequestPreview,
-    RequestSender, tally,
+    self, BatchSequence, PrepareError, PreparedRequest, ReleasedKeys, RequestOutcome,
+    RequestPreview, tally,
 };
 use redrive_topology::duration;
 
@@ -187,16 +187,18 @@ pub(in crate::cli) fn ask(
         };
     }
     let bar = progress_bar(action, total);
-    let sender = RequestSender::new(&context.client);
+    let client = &context.client;
     let mut results = BTreeMap::<&str, u64>::new();
     let mut listed = Vec::new();
     let mut queued = Vec::new();
     let mut sequence = BatchSequence::default();
-    // The sender refuses an empty batch, and audits that.
+    // An empty batch is refused, and that is audited.
     let first = batches.next().unwrap_or_default();
     for requests in std::iter::once(first).chain(batches) {
         let progress = |count| bar.inc(u64::try_from(count).unwrap_or_default());
-        let responses = sequence.send(&requests, || sender.ask(action, &requests, progress));
+        let responses = sequence.send(&requests, || {
+            request::send(client, action, &requests, progress)
+        });
         let responses = responses.inspect_err(|_| bar.finish_and_clear())?;
         if context.is_json() {
             bar.suspend(|| {

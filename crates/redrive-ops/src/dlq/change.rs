@@ -153,22 +153,11 @@ pub fn prepare_changes(
     if selection.terms.is_empty() && !selection.all {
         return Err(PrepareError::NoFilter);
     }
-    Ok(prepare(client, change, selection, actor)?)
-}
-
-fn prepare(
-    client: &PipelineClient,
-    CaseChange {
+    let CaseChange {
         change,
         later_versions,
-    }: &CaseChange,
-    CaseSelection {
-        terms,
-        claim_version,
-        ..
-    }: &CaseSelection<'_>,
-    actor: &Actor,
-) -> Result<Vec<PreparedRequest>, DlqError> {
+    } = change;
+    let terms = selection.terms;
     let now = client.now();
     let policy = &client.pipeline.policy;
     let filter = terms.read(default_states(change), now)?;
@@ -189,7 +178,7 @@ fn prepare(
             task,
             command: Command::Case {
                 id: id.clone(),
-                seen: claim_version.unwrap_or(case.version),
+                seen: selection.claim_version.unwrap_or(case.version),
                 opened: case.opened,
                 change: change.clone(),
             },
@@ -247,7 +236,7 @@ fn prepare(
         }
     }
     named.check()?;
-    apply_choice(*later_versions, requests, &versions, first)
+    Ok(apply_choice(*later_versions, requests, &versions, first)?)
 }
 
 /// The states that a change selects if the filter names none.

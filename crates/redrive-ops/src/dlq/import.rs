@@ -26,7 +26,6 @@ use crate::error::DlqError;
 use crate::record::{header, record};
 use redrive_core::ingest::read_replay_record;
 use redrive_core::operator::case::{CaseIndex, State};
-use redrive_core::operator::control::RequestStatus;
 use redrive_core::record::class::{Class, Reason};
 use redrive_core::record::headers::input::POSITION;
 use redrive_core::record::headers::{self, name};
@@ -158,12 +157,8 @@ impl<'a> Importer<'a> {
             &CaseReader::new(self.client).case_ends()?,
             None,
         )?;
-        let mut batch = vec![AuditLog::new(self.client).record(
-            action,
-            RequestStatus::Obeyed,
-            id.as_str(),
-            json!(preview),
-        )];
+        let mut batch =
+            vec![AuditLog::new(self.client).record(action, id.as_str(), json!(preview))];
         let mut bytes = 0;
         let mut counts = self.assign_tasks(source, |location, task, letter| {
             let line = self.copy_to_import(&id, task, letter);

@@ -5,10 +5,10 @@
 //! API, and `openapi` specifies it.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
-use std::{fmt, io};
 
 use axum::Router;
 use axum::body::{Body, Bytes};
@@ -167,14 +167,6 @@ impl Operations {
 impl Drop for Operations {
     fn drop(&mut self) {
         self.shared.executor.close();
-    }
-}
-
-impl fmt::Debug for Operations {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Operations")
-            .field("listener", &self.listener)
-            .finish_non_exhaustive()
     }
 }
 

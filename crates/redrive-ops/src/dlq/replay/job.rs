@@ -19,7 +19,6 @@ use crate::dlq::replay::results::ReplayResults;
 use crate::dlq::replay::{ReplaySpec, per_second};
 use crate::error::DlqError;
 use crate::record::record;
-use redrive_core::operator::control::RequestStatus;
 use redrive_core::operator::wording::Wording;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, OffsetRange, Partition};
@@ -285,11 +284,7 @@ impl<'a> JobStore<'a> {
         } else {
             what.to_owned()
         };
-        let action = AuditAction {
-            actor,
-            what: format!("job {id} {word}"),
-            filter: Vec::new(),
-        };
+        let action = AuditAction::without_filter(actor, format!("job {id} {word}"));
         let mut table = self.table_with_warning()?;
         // An open transaction may hide the job.
         if self.job_in(&table, id)?.is_none() {
@@ -328,7 +323,6 @@ impl<'a> JobStore<'a> {
         let producer = OpsProducer::plain(&self.client.topology.kafka, &self.client.pipeline)?;
         producer.write(vec![AuditLog::new(self.client).record(
             &action,
-            RequestStatus::Obeyed,
             "",
             Value::Null,
         )])?;

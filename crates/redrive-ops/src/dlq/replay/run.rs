@@ -19,7 +19,6 @@ use crate::dlq::replay::{
 use crate::dlq::select::CaseReader;
 use crate::error::DlqError;
 use redrive_core::config::policy::OrderPolicy;
-use redrive_core::operator::control::RequestStatus;
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::record::replay::{ReplayId, ReplayResult};
 use redrive_core::time::Monotonic;
@@ -128,7 +127,6 @@ impl<'a> Replayer<'a> {
         runner.table.apply_commands(&mut runner.job);
         runner.write(vec![AuditLog::new(self.client).record(
             &action,
-            RequestStatus::Obeyed,
             "",
             runner.counts(),
         )])?;
@@ -359,7 +357,6 @@ impl<'a> Runner<'a> {
             .chain(self.job.differences.clone());
         let line = AuditLog::new(self.client).record(
             &action,
-            RequestStatus::Obeyed,
             &words.collect::<Vec<_>>().join("; "),
             self.counts(),
         );

@@ -190,16 +190,8 @@ impl Executor {
                 by: UNAUTHENTICATED.to_owned(),
                 ticket: None,
             };
-            Ok(AuditLog::new(client)
-                .refuse(
-                    &AuditAction {
-                        actor: &actor,
-                        what,
-                        filter: Vec::new(),
-                    },
-                    &why,
-                )
-                .to_string())
+            let action = AuditAction::without_filter(&actor, what);
+            Ok(AuditLog::new(client).refuse(&action, &why).to_string())
         });
         // Do not reveal broker errors to an unauthenticated caller.
         if noted.await.is_ok_and(|message| message == words) {

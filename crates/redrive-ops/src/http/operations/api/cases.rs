@@ -14,7 +14,7 @@ use crate::dlq::filter::FilterArgs;
 use crate::http::operations::response::ApiError;
 use crate::http::operations::roles::Permission;
 use crate::http::operations::tokens::Role;
-use crate::request::{ReleasedKeys, RequestPreview, RequestSender};
+use crate::request::{self, ReleasedKeys, RequestPreview};
 use redrive_core::operator::case::State;
 use redrive_topology::duration;
 
@@ -191,7 +191,7 @@ impl ChangeRequest {
         // The preview listed these as refused, and a claim can expire before the worker reads the
         // request.
         requests.retain(|request| self.digest.is_none() || request.obstacle.is_none());
-        let responses = RequestSender::new(client).ask(action, &requests, |_| ())?;
+        let responses = request::send(client, action, &requests, |_| ())?;
         Ok(ChangeReply::Sent(Outcomes::of(responses)))
     }
 }

@@ -13,7 +13,7 @@ use crate::dlq::record_reader::RecordReader;
 use crate::dlq::view::BytesInput;
 use crate::http::operations::response::{ApiError, Reply};
 use crate::pending::{PendingAction, PendingRecords, PendingRetry, PendingSelection};
-use crate::request::{ReleasedKeys, RequestSender};
+use crate::request::{self, ReleasedKeys};
 use crate::search::{self, Trace, TraceRequest, TraceSubject};
 use crate::sources::parse_source_topic;
 use redrive_core::config::tenant::Tenant;
@@ -270,7 +270,7 @@ impl WithdrawRequest {
                 filter: selection.words(&client.redactor()),
                 ..context.action.clone()
             };
-            let responses = RequestSender::new(client).ask(&audited, &requests, |_| ())?;
+            let responses = request::send(client, &audited, &requests, |_| ())?;
             return Ok(WithdrawReply::Sent(
                 Outcomes::of(responses).leaving(remaining),
             ));
