@@ -14,6 +14,7 @@ pub mod cache;
 pub mod calls;
 mod cases;
 pub mod collector;
+pub(crate) mod consumer;
 pub mod dead_letters;
 mod deferred;
 mod exposition;

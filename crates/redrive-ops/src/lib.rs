@@ -6,7 +6,7 @@ pub mod audit;
 #[cfg(test)]
 mod baseline;
 pub mod client;
-mod consumer;
+
 pub mod control;
 pub mod dlq;
 pub mod doctor;

@@ -1,7 +1,7 @@
 //! The checks of the Kafka cluster.
 
 use super::{Check, Finding, topics};
-use crate::consumer::{self, Concern};
+use crate::lag::consumer::{self, Concern};
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::probe::{
     AclReport, ClusterProbe, MissingAcl, OffsetMetadata, Release, TransactionProbeError,

@@ -207,7 +207,7 @@ impl Refresh<'_> {
             .map(|error| error.to_string().replace("\nhint: ", "; "))
             .or_else(|| self.subscriber_error.clone());
         if read.is_ok() {
-            let check = || crate::consumer::concerns(self.kafka, gauge.pipeline(), now.wall);
+            let check = || crate::lag::consumer::concerns(self.kafka, gauge.pipeline(), now.wall);
             tracker.consumer.refresh(now.mono, check);
         }
         let is_refused = matches!(read, Err(AdminError::Authentication { .. }));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::consumer::Concern;
+use crate::lag::consumer::Concern;
 use redrive_core::time::Monotonic;
 
 /// The checks open connections and read topics.

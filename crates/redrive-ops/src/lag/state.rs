@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::consumer::Concern;
+use crate::lag::consumer::Concern;
 use crate::lag::place::{Place, lane_partitions, source_topics, worst, worst_of};
 use crate::lag::report::{Finding, LagNumbers, PipelineLag};
 use crate::lag::sources::SourceTopicLag;

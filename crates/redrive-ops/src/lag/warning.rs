@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::consumer::Concern;
+use crate::lag::consumer::Concern;
 use crate::lag::heartbeat::Heartbeat;
 use crate::lag::report::{HungCalls, PipelineLag, Warning};
 use crate::lag::state::{PipelineState, StateInputs, span};
