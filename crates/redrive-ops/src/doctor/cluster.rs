@@ -1,7 +1,8 @@
 //! The checks of the Kafka cluster.
 
 use super::{Check, Finding, topics};
-use crate::lag::consumer::{self, Concern};
+use crate::lag::consumer::{self};
+use crate::lag::warning::WarningKind;
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::probe::{
     AclReport, ClusterProbe, MissingAcl, OffsetMetadata, Release, TransactionProbeError,
@@ -200,11 +201,14 @@ fn own_consumer(kafka: &Kafka, pipeline: &Pipeline, now: Timestamp) -> Vec<Findi
             .as_ref()
             .is_some_and(|finding| finding.message == text)
     };
-    let concerns = concerns.into_iter().filter(|(_, text)| !is_known(text));
-    let findings = Vec::from_iter(concerns.map(|(concern, text)| match concern {
-        Concern::LiveSource => Check::Topics.failed(text),
-        Concern::ReturnsUnread | Concern::FailuresUnread | Concern::FailuresSkipped => {
-            Check::Topics.warning(text)
+    let concerns = concerns
+        .into_iter()
+        .filter(|concern| !is_known(&concern.reason));
+    let findings = Vec::from_iter(concerns.map(|concern| {
+        if concern.kind == WarningKind::LiveSource {
+            Check::Topics.failed(concern.reason)
+        } else {
+            Check::Topics.warning(concern.reason)
         }
     }));
     subscription.into_iter().chain(findings).collect()

@@ -303,10 +303,7 @@ async fn tenants(
         .lag
         .latest()
         .ok_or_else(ApiError::not_ready)?;
-    let own = lag
-        .pipelines
-        .iter()
-        .find(|candidate| candidate.pipeline == pipeline);
+    let own = lag.pipeline(&pipeline);
     let tenants = own
         .and_then(|lag| lag.tenants.as_ref())
         .map(Tenants::for_viewer);

@@ -44,19 +44,15 @@ async fn history(
 ) -> Result<Response, ApiError> {
     let Path(name) = pipeline?;
     let lag = feed.latest().ok_or_else(ApiError::not_ready)?;
-    let history = feed.history(&name).ok_or_else(|| {
-        let known = lag
-            .pipelines
-            .iter()
-            .map(|pipeline| pipeline.pipeline.as_str());
-        ApiError::no_pipeline(&name, &Vec::from_iter(known))
-    })?;
+    let history = feed
+        .history(&name)
+        .ok_or_else(|| ApiError::no_pipeline(&name, &lag.names()))?;
     Ok(respond(
         run_blocking(move || serde_json::to_vec(&history)).await,
     ))
 }
 
-fn respond(json: serde_json::Result<Vec<u8>>) -> Response {
+pub(super) fn respond(json: serde_json::Result<Vec<u8>>) -> Response {
     let headers = [
         (header::CONTENT_TYPE, "application/json"),
         (header::CACHE_CONTROL, "no-store"),

@@ -2,11 +2,12 @@
 
 use axum::Router;
 use axum::extract::{Path, State};
-use axum::http::{StatusCode, header};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use serde_json::json;
 
+use crate::http::report::respond;
 use crate::lag::Feed;
 use crate::lag::report::{LagNumbers, PipelineLag};
 use crate::lag::tenants::Tenants;
@@ -25,19 +26,10 @@ async fn scale(State(feed): State<Feed>, Path(name): Path<String>) -> Response {
     let Some(lag) = feed.latest() else {
         return unknown("the first lag report is not ready yet");
     };
-    let Some(pipeline) = lag
-        .pipelines
-        .iter()
-        .find(|pipeline| pipeline.pipeline == name)
-    else {
-        let known: Vec<_> = lag
-            .pipelines
-            .iter()
-            .map(|pipeline| pipeline.pipeline.as_str())
-            .collect();
+    let Some(pipeline) = lag.pipeline(&name) else {
         let text = format!(
             "there is no such pipeline\nhint: available pipelines: `{}`\n",
-            known.join("`, `")
+            lag.names().join("`, `")
         );
         return (StatusCode::NOT_FOUND, text).into_response();
     };
@@ -53,14 +45,7 @@ async fn scale(State(feed): State<Feed>, Path(name): Path<String>) -> Response {
         "due_lag_seconds": total.due_lag_seconds,
         "waiting": total.waiting,
     });
-    (
-        [
-            (header::CONTENT_TYPE, "application/json"),
-            (header::CACHE_CONTROL, "no-store"),
-        ],
-        format!("{numbers}\n"),
-    )
-        .into_response()
+    respond(Ok(format!("{numbers}\n").into_bytes()))
 }
 
 /// The due records without those that more workers would not help: of a tenant that is paused or

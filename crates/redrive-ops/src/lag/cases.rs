@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use crate::lag::calls;
 use crate::lag::heartbeat::CaseSummary;
 use crate::lag::report::Cases;
 use crate::lag::workers::LiveWorkers;
@@ -54,9 +55,7 @@ pub(super) fn of(
         };
         cases.states.insert(
             Wording::of(&pipeline.policy).shown(state.as_str()),
-            reported()
-                .map(|(count, _)| *count)
-                .fold(0, u64::saturating_add),
+            calls::sum(reported().map(|(count, _)| *count)),
         );
         if !state.is_finished()
             && let Some(oldest) = reported().map(|(_, opened)| *opened).min()

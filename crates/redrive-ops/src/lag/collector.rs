@@ -1,12 +1,12 @@
 //! Collects the inputs of the lag report: offsets from the brokers and heartbeats from the workers.
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 use std::{panic, thread};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 
+use crate::client::Clocks;
 use crate::lag::cache::HeartbeatCache;
 use crate::lag::heartbeat;
 use crate::lag::history::Histories;
@@ -14,7 +14,7 @@ use crate::lag::report::{Lag, PipelineLag, Upcoming};
 use crate::lag::retries;
 use crate::lag::tracker::{PipelineSample, Tracker, Waiting};
 use crate::lag::workers::LiveWorkers;
-use redrive_core::time::{Now, Timestamp};
+use redrive_core::time::Timestamp;
 use redrive_kafka::admin::AdminError;
 use redrive_kafka::admin::offsets::OffsetFetcher;
 use redrive_kafka::operator::heartbeat::HeartbeatConsumer;
@@ -34,9 +34,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The upper bounds of the timeline buckets in seconds, about as fine as retry schedules.
 const TIMELINE: [u64; 10] = [10, 30, 60, 120, 300, 600, 1200, 1800, 2700, 3600];
-
-/// Reads the wall clock and the monotonic clock.
-pub(crate) type Clocks = Arc<dyn Fn() -> Now + Send + Sync>;
 
 /// How much a report includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use crate::lag::report::Warning;
+use crate::lag::warning::WarningKind;
 use redrive_core::config::sources::Sources;
 use redrive_core::record::headers::report::FailureReport;
 use redrive_core::record::position::{Offset, OffsetRange, TopicName};
@@ -25,18 +27,6 @@ const UNREAD_WITH_MEMBERS: Duration = Duration::from_secs(300);
 const RECENT_OFFSETS: i64 = 200;
 const MOST_NAMED_GROUPS: usize = 3;
 
-/// What a check has found.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Concern {
-    ReturnsUnread,
-    /// The failures of returns go to a topic that is not in `sources`.
-    FailuresUnread,
-    /// A glob matches a topic that the consumer reads.
-    LiveSource,
-    /// Shared failure topics are normal, so this needs no attention.
-    FailuresSkipped,
-}
-
 struct Checks<'a> {
     pipeline: &'a Pipeline,
     sources: &'a Sources,
@@ -45,12 +35,8 @@ struct Checks<'a> {
     logs: RangeReader,
 }
 
-/// Each concern with a sentence for operators. Empty for other handlers.
-pub(crate) fn concerns(
-    kafka: &Kafka,
-    pipeline: &Pipeline,
-    now: Timestamp,
-) -> Vec<(Concern, String)> {
+/// Empty for other handlers.
+pub(crate) fn concerns(kafka: &Kafka, pipeline: &Pipeline, now: Timestamp) -> Vec<Warning> {
     let Some(checks) = Checks::open(kafka, pipeline) else {
         return Vec::new();
     };
@@ -70,20 +56,24 @@ pub(crate) fn concerns(
     };
     let found = [
         (
-            Concern::LiveSource,
+            WarningKind::LiveSource,
             group.and_then(|group| checks.live_source(group)),
         ),
-        (Concern::ReturnsUnread, unread),
-        (Concern::FailuresUnread, checks.unlisted_failures()),
+        (WarningKind::ReturnsUnread, unread),
+        (WarningKind::FailuresUnread, checks.unlisted_failures()),
         (
-            Concern::FailuresSkipped,
+            WarningKind::FailuresSkipped,
             checks.skipped_failures().ok().flatten(),
         ),
     ];
-    let found = found.into_iter();
-    found
-        .filter_map(|(concern, text)| Some((concern, text?)))
-        .collect()
+    let warning = |(kind, reason): (_, Option<String>)| {
+        Some(Warning {
+            kind,
+            reason: reason?,
+            next: "redrive doctor".to_owned(),
+        })
+    };
+    found.into_iter().filter_map(warning).collect()
 }
 
 impl<'a> Checks<'a> {

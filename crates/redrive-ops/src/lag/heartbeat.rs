@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize, Serializer};
 use utoipa::ToSchema;
 
+use crate::lag::calls::millis;
 use crate::lag::latency::LatencySummary;
 use crate::lag::memory::Memory;
 use crate::lag::parties::PartySummary;
@@ -401,7 +402,7 @@ impl Heartbeat {
     /// Updates how long tasks, heads and held records have not advanced, from the heartbeat sent
     /// `ago`. This lets a one-off reader detect a stall.
     pub fn follow(&mut self, before: &Self, ago: Duration) {
-        let ago = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
+        let ago = millis(ago);
         for (partition, task) in &mut self.tasks {
             let earlier = before.tasks.get(partition);
             let held_for = earlier.and_then(|earlier| task.held_for(earlier, ago, self.at));

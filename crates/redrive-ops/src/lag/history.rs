@@ -91,8 +91,8 @@ impl Histories {
         let Ok(other) = serde_json::from_slice::<History>(value) else {
             return false;
         };
-        recorder.history.hour.fill_from(&other.hour);
-        recorder.history.day.fill_from(&other.day);
+        recorder.history.hour.fill_from(other.hour);
+        recorder.history.day.fill_from(other.day);
         recorder.publish_at = now.plus(PUBLISH_INTERVAL);
         true
     }

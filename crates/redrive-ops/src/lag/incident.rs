@@ -6,11 +6,12 @@
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::lag::calls::WINDOW;
+use crate::lag::calls::{WINDOW, sum};
 use crate::lag::report::{Incident, PipelineLag, RecentCalls};
 use crate::lag::state::{PipelineState, span};
 use redrive_core::operator::case;
 use redrive_core::record::class::Class;
+use redrive_core::text::count::counted;
 use redrive_core::worker::forecast::approximate;
 
 /// This many failures in a row mean that nothing succeeds, however many calls succeeded before. The
@@ -64,7 +65,7 @@ pub(super) fn assess(lag: &mut PipelineLag) {
         reported.filter(|calls| calls.failed > 0 && calls.age_seconds < Some(IDLE_SECONDS))
         && lag.state >= PipelineState::Behind
     {
-        let failures = plural(calls.failed, "recent failure");
+        let failures = counted(calls.failed, "recent failure");
         lag.reason = format!("{}; the consumer has reported {failures}", lag.reason);
         if let Some(finding) = lag.findings.first_mut() {
             finding.reason.clone_from(&lag.reason);
@@ -93,7 +94,7 @@ pub(super) fn assess(lag: &mut PipelineLag) {
 
 fn find(lag: &PipelineLag, failing: Option<RecentCalls>, dead_letters: u64) -> Option<Incident> {
     let command = |words: &str| format!("redrive {words} --pipeline {}", lag.pipeline);
-    let open = (dead_letters > 0).then(|| plural(dead_letters, "open dead letter"));
+    let open = (dead_letters > 0).then(|| counted(dead_letters, "open dead letter"));
     if failing.is_none() && !lag.nothing_succeeds {
         return Some(Incident {
             kind: IncidentKind::DeadLetters,
@@ -175,10 +176,7 @@ pub(super) fn open_dead_letters(lag: &PipelineLag) -> u64 {
         case::State::EvidenceLost,
     ];
     let count = |state: case::State| lag.cases.as_ref()?.states.get(state.as_str()).copied();
-    states
-        .into_iter()
-        .filter_map(count)
-        .fold(0, u64::saturating_add)
+    sum(states.into_iter().filter_map(count))
 }
 
 fn failed_calls(calls: RecentCalls, noun: &str) -> String {
@@ -202,8 +200,4 @@ fn failed_calls(calls: RecentCalls, noun: &str) -> String {
         Some(age) => format!("{text}, {} ago", span(age)),
         None => text,
     }
-}
-
-pub(super) fn plural(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

@@ -41,6 +41,14 @@ impl Lag {
         }
     }
 
+    pub(crate) fn pipeline(&self, name: &str) -> Option<&PipelineLag> {
+        self.pipelines.iter().find(|lag| lag.pipeline == name)
+    }
+
+    pub(crate) fn names(&self) -> Vec<&str> {
+        self.pipelines.iter().map(|lag| &*lag.pipeline).collect()
+    }
+
     /// Removes what must not be served without a login: the handler's text and URL, and the names of
     /// tenants.
     pub(super) fn redacted(mut self) -> Self {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use crate::lag::calls::millis;
 use crate::lag::heartbeat::{DropSummary, StaleSummary};
 use crate::lag::report::{StaleDrops, StaleRecords};
 use redrive_core::time::Monotonic;
@@ -14,7 +15,7 @@ pub fn summary(log: &StaleLog, now: Monotonic) -> StaleSummary {
     let of = |kind| {
         log.total(kind).map(|(count, last)| DropSummary {
             count,
-            age: u64::try_from(now.since(last).as_millis()).unwrap_or(u64::MAX),
+            age: millis(now.since(last)),
         })
     };
     StaleSummary {

@@ -6,9 +6,9 @@ use std::time::Duration;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::lag::consumer::Concern;
+use crate::lag::calls::sum;
 use crate::lag::place::{Place, lane_partitions, source_topics, worst, worst_of};
-use crate::lag::report::{Finding, LagNumbers, PipelineLag};
+use crate::lag::report::{Finding, LagNumbers, PipelineLag, Warning};
 use crate::lag::sources::SourceTopicLag;
 use crate::lag::task_list::named;
 use crate::lag::tenants::{Tenants, resume_arguments};
@@ -109,7 +109,7 @@ pub(super) struct StateInputs {
     /// The seconds that a slow handler adds to the thresholds of `BEHIND` and `STALLED`.
     pub(super) long_call: f64,
     /// The warning that a team's own consumer does not read `return-to`.
-    pub(super) consumer_concerns: Vec<(Concern, String)>,
+    pub(super) consumer_concerns: Vec<Warning>,
 }
 
 /// Sets the findings of a report and the fields derived from the first.
@@ -469,9 +469,7 @@ fn behind(lag: &PipelineLag, threshold: f64) -> Option<String> {
 fn paused_backlog(lag: &PipelineLag) -> Option<String> {
     let paused = || lag.tenants.iter().flat_map(Tenants::paused);
     // Heartbeats are older than the offsets.
-    let records = paused()
-        .map(|tenant| tenant.deferred)
-        .fold(0, u64::saturating_add);
+    let records = sum(paused().map(|tenant| tenant.deferred));
     let records = records.min(lag.total?.deferred);
     let belong = if records == 1 { "belongs" } else { "belong" };
     let tenants = match paused().count() {

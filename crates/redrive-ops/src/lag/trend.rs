@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use crate::lag::calls::sum;
 use crate::lag::heartbeat::Progress;
 use crate::lag::report::Forecast;
 use crate::lag::workers::LiveWorkers;
@@ -186,12 +187,7 @@ impl Trend {
             writer: worker.writer,
             reported_at,
             progress,
-            worker_calls: worker
-                .calls
-                .shares
-                .values()
-                .map(|share| share.calls)
-                .fold(0, u64::saturating_add),
+            worker_calls: sum(worker.calls.shares.values().map(|share| share.calls)),
         };
         let past = self.tasks.entry(task).or_default();
         // The counters reset with every assignment.

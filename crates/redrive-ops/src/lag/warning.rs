@@ -9,7 +9,6 @@ use std::time::Duration;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::lag::consumer::Concern;
 use crate::lag::heartbeat::Heartbeat;
 use crate::lag::report::{HungCalls, PipelineLag, Warning};
 use crate::lag::state::{PipelineState, StateInputs, span};
@@ -111,7 +110,7 @@ pub(super) fn assess(lag: &mut PipelineLag, inputs: &StateInputs) {
         deferral_full(lag),
         source_trouble(lag),
     ];
-    let of_consumer = inputs.consumer_concerns.iter().map(about_consumer);
+    let of_consumer = inputs.consumer_concerns.iter().cloned();
     let warnings = of_consumer.chain(warnings.into_iter().flatten());
     let mut about_data = std::mem::replace(&mut lag.warnings, warnings.collect());
     if let Some(first) = lag
@@ -129,19 +128,6 @@ pub(super) fn assess(lag: &mut PipelineLag, inputs: &StateInputs) {
         warning.next.clone_from(&lag.next);
     }
     lag.warnings.append(&mut about_data);
-}
-
-fn about_consumer((concern, reason): &(Concern, String)) -> Warning {
-    Warning {
-        kind: match concern {
-            Concern::ReturnsUnread => WarningKind::ReturnsUnread,
-            Concern::FailuresUnread => WarningKind::FailuresUnread,
-            Concern::LiveSource => WarningKind::LiveSource,
-            Concern::FailuresSkipped => WarningKind::FailuresSkipped,
-        },
-        reason: reason.clone(),
-        next: "redrive doctor".to_owned(),
-    }
 }
 
 fn calls_hung(lag: &PipelineLag) -> Option<Warning> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::Histories;
 use super::refill::refill;
-use crate::lag::collector::Clocks;
+use crate::client::Clocks;
 use crate::lock::locked;
 use redrive_core::time::Monotonic;
 use redrive_kafka::operator::heartbeat::HeartbeatProducer;

@@ -63,7 +63,7 @@ impl Series {
             step_seconds,
             ..Self::default()
         };
-        for column in series.columns_mut() {
+        for column in series.columns() {
             column.resize(steps, None);
         }
         let earlier = i64::try_from(steps).unwrap_or(1) - 1;
@@ -81,7 +81,7 @@ impl Series {
             if interval.start != start {
                 let moved = Self::empty(self.step_seconds, steps, start);
                 let before = std::mem::replace(self, moved);
-                self.fill_from(&before);
+                self.fill_from(before);
                 *interval = Interval {
                     start,
                     ..Interval::default()
@@ -89,7 +89,7 @@ impl Series {
             }
             interval.add(sample);
             let mut cells = self
-                .columns_mut()
+                .columns()
                 .into_iter()
                 .filter_map(|column| column.last_mut());
             for (gauge, cell) in sample.gauges.into_iter().zip(&mut cells) {
@@ -111,8 +111,13 @@ impl Series {
         let steps = i64::try_from(self.due.len()).unwrap_or(1);
         let last = self.start + (steps - 1) * self.step();
         let earlier = usize::try_from((last - finer.start) / finer.step()).unwrap_or(0);
-        let columns = self.columns_mut().into_iter().zip(finer.columns());
-        for (own, finer) in columns.skip(GAUGES).take(RATES) {
+        let rates = [
+            &finer.succeeded,
+            &finer.retried,
+            &finer.dead,
+            &finer.dropped,
+        ];
+        for (own, finer) in self.columns().into_iter().skip(GAUGES).zip(rates) {
             let known = finer.iter().skip(earlier).flatten();
             let (sum, count) = known.fold((0.0, 0.0), |(sum, count), rate| {
                 (sum + f64::from(*rate), count + 1.0)
@@ -126,13 +131,13 @@ impl Series {
     }
 
     /// Takes the values that this series lacks, and higher peaks. `other` may have any shape.
-    pub(super) fn fill_from(&mut self, other: &Self) {
+    pub(super) fn fill_from(&mut self, mut other: Self) {
         if other.step_seconds != self.step_seconds {
             return;
         }
         let later = other.start.saturating_sub(self.start) / self.step();
         let [skipped, unused] = [later, -later].map(|steps| usize::try_from(steps).unwrap_or(0));
-        let columns = self.columns_mut().into_iter().zip(other.columns());
+        let columns = self.columns().into_iter().zip(other.columns());
         for (index, (own, others)) in columns.enumerate() {
             for (cell, value) in own.iter_mut().skip(skipped).zip(others.iter().skip(unused)) {
                 *cell = match cell.zip(*value) {
@@ -147,27 +152,8 @@ impl Series {
         i64::from(self.step_seconds) * 1000
     }
 
-    const fn columns(&self) -> [&Vec<Option<f32>>; COLUMNS] {
-        [
-            &self.due,
-            &self.due_lag_seconds,
-            &self.waiting,
-            &self.held,
-            &self.paused,
-            &self.breaker_open,
-            &self.replaying,
-            &self.worker_lost,
-            &self.succeeded,
-            &self.retried,
-            &self.dead,
-            &self.dropped,
-            &self.p50_seconds,
-            &self.p99_seconds,
-        ]
-    }
-
     /// The gauges of a sample, then the values of an interval.
-    const fn columns_mut(&mut self) -> [&mut Vec<Option<f32>>; COLUMNS] {
+    const fn columns(&mut self) -> [&mut Vec<Option<f32>>; COLUMNS] {
         [
             &mut self.due,
             &mut self.due_lag_seconds,

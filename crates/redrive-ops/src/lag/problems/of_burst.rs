@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use super::of_party::{actions, described, named, tenant};
 use super::{Action, ActionKind, Example, PartyKind, Problem, ProblemKind};
 use crate::lag::calls::sum;
-use crate::lag::incident::plural;
 use crate::lag::parties::Subject;
 use crate::lag::parties::burst::Burst;
 use crate::lag::report::PipelineLag;
+use redrive_core::text::count::counted;
 
 /// The times of a rejection and of its case can be this many milliseconds apart: a sample, a
 /// heartbeat, and clock skew.
@@ -49,7 +49,7 @@ pub(super) fn find(lag: &PipelineLag, open: u64, oldest: i64) -> Vec<Problem> {
         if !may_be_open || count < MIN_RECORDS.min(open) {
             return None;
         }
-        let records = plural(count, "record");
+        let records = counted(count, "record");
         let who = described(&party);
         let mut actions = actions(lag, &[ActionKind::DeadLetters], &party);
         actions.extend(Action::runbook(lag));

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::of_pipeline::rejection_since;
 use super::{Action, ActionKind, Example, Party, PartyKind, Problem, ProblemKind, before};
-use crate::lag::incident::plural;
 use crate::lag::parties::{self, PartySummary, Subject};
 use crate::lag::report::PipelineLag;
 use crate::lag::state::span;
@@ -12,6 +11,7 @@ use crate::lag::tenants::TenantReport;
 use crate::lag::warning::WarningKind;
 use redrive_core::config::tenant::TenantState;
 use redrive_core::record::class::{Class, Reason};
+use redrive_core::text::count::counted;
 
 /// A record that fails this often is unlikely to have met unrelated errors.
 const MANY_ATTEMPTS: u64 = 3;
@@ -76,7 +76,7 @@ fn failing(lag: &PipelineLag, summary: &PartySummary, since: i64) -> Option<Prob
     let hung = u64::try_from(summary.hung).unwrap_or(u64::MAX);
     let (title, explanation, example) = if is_hanging {
         let age = span(Duration::from_millis(summary.hung_for).as_secs_f64());
-        let calls = plural(hung, "call");
+        let calls = counted(hung, "call");
         // Until the first timeout, any failure of the party has another cause.
         let timeout = example.filter(|example| example.reason == Reason::Timeout.to_string());
         let example = timeout.unwrap_or_else(|| Example {
@@ -211,7 +211,7 @@ fn blocked_key(lag: &PipelineLag) -> Option<Problem> {
     let attempts = key.map(|key| {
         format!(
             "the record before them has failed {}",
-            plural(key.consecutive_failures, "time")
+            counted(key.consecutive_failures, "time")
         )
     });
     Some(Problem {

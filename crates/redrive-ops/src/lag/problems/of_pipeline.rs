@@ -6,12 +6,13 @@ use super::of_party::paused_by;
 use super::{Action, ActionKind, Example, Problem, ProblemKind, before, of_burst, of_instance};
 use crate::lag::calls::sum;
 use crate::lag::dead_letters;
-use crate::lag::incident::{open_dead_letters, plural};
+use crate::lag::incident::open_dead_letters;
 use crate::lag::latency;
 use crate::lag::report::{Finding, PipelineLag, Warning};
 use crate::lag::state::PipelineState;
 use crate::lag::warning::WarningKind;
 use crate::lag::workers::NO_WORKER;
+use redrive_core::text::count::counted;
 use redrive_core::worker::party::HUNG_AFTER;
 
 /// Tasks may have no worker for this many milliseconds in a restart: Kafka's default
@@ -303,7 +304,7 @@ fn dead_letters(lag: &PipelineLag) -> Option<Vec<Problem>> {
     let title = format!(
         "Pipeline `{}` has {}",
         lag.pipeline,
-        plural(open, "open dead letter")
+        counted(open, "open dead letter")
     );
     let since = oldest.map(|seconds| before(lag, seconds));
     let show = Action::new(lag, ActionKind::DeadLetters);

@@ -130,11 +130,7 @@ fn latest_report(context: &Context<'_>) -> Result<PipelineLag, ApiError> {
         .lag
         .latest()
         .ok_or_else(ApiError::not_ready)?;
-    let name = &context.client.pipeline().name;
-    let own = lag
-        .pipelines
-        .iter()
-        .find(|candidate| candidate.pipeline == *name);
+    let own = lag.pipeline(&context.client.pipeline().name);
     own.cloned().ok_or_else(ApiError::not_ready)
 }
 
