@@ -14,7 +14,7 @@ use crate::cli::output::{failure_if, print_json};
 use redrive_core::redact::{Redactor, masks_versions, shown_version};
 use redrive_core::state::guard::{KeyHash, Version};
 use redrive_ops::keys::key_format;
-use redrive_ops::keys::verify::{EntryPosition, KeyNames, StateCheck, StateProblem, StateReport};
+use redrive_ops::keys::verify::{self, EntryPosition, KeyNames, StateProblem, StateReport};
 use redrive_topology::model::{Pipeline, Topology};
 
 /// Check the state topic for keys on several partitions, unreadable entries and records held
@@ -44,9 +44,8 @@ pub(super) fn run(
         .or(&args.unmask)
         .redaction(topology, pipeline, Vec::new())?;
     let redactor = Redactor::without_record(&pipeline.policy.dead_letters.mask, redaction);
-    let check = StateCheck::open(topology, pipeline)?;
     super::warn_of_open_transactions(topology, pipeline);
-    let report = check.run(args.limit)?;
+    let report = verify::check(topology, pipeline, args.limit)?;
     print(&report, pipeline, &redactor, args.limit, common.output, out)?;
     Ok(failure_if(!report.problems.is_empty()))
 }

@@ -119,10 +119,7 @@ impl StateProblem {
 #[derive(Debug)]
 pub(super) struct StateVerifier {
     hasher: KeyHasher,
-    /// Whether the positions of held records are versions.
-    counts: bool,
-    /// Whether a sequence starts at the first version admitted.
-    begins_anywhere: bool,
+
     order: OrderPolicy,
     /// Each key's state on the first partition where it was seen.
     keys: HashMap<KeyHash, PartitionKeyState, RandomState>,
@@ -174,20 +171,8 @@ impl PartitionKeyState {
 
 impl StateVerifier {
     pub(super) fn new(hasher: KeyHasher, order: &OrderPolicy) -> Self {
-        let rules = match &order.guard {
-            Guard::Contiguous(rules) => Some(rules),
-            Guard::None | Guard::Latest(_) => None,
-        };
         Self {
             hasher,
-            counts: rules.is_some(),
-            begins_anywhere: matches!(
-                rules,
-                Some(Contiguous {
-                    first: First::Any,
-                    ..
-                })
-            ),
             order: order.clone(),
             keys: HashMap::default(),
             apart: BTreeMap::new(),
@@ -248,25 +233,8 @@ impl StateVerifier {
                 });
             }
             Ok(StateEntry::Stage) => found = value.map(|_| StateProblem::Growing { place: here }),
-            Ok(
-                StateEntry::Position { .. }
-                | StateEntry::Clock(_)
-                | StateEntry::Pause(_)
-                | StateEntry::Attempts(_)
-                | StateEntry::Late(_)
-                | StateEntry::OffsetBase
-                | StateEntry::Forgotten(_)
-                | StateEntry::Finished(_)
-                | StateEntry::VersionPrecision
-                | StateEntry::JobSlot(_)
-                | StateEntry::Withdrawn(..)
-                | StateEntry::Return(_)
-                | StateEntry::Deferred(_)
-                | StateEntry::PausedTenants
-                | StateEntry::Placed
-                | StateEntry::Setting(_)
-                | StateEntry::Unknown,
-            ) => {}
+            // `key_of` lists the other kinds, which belong to no key.
+            Ok(_) => {}
             // A tombstone with an unknown key is harmless.
             Err(BadStateEntry::Key) if value.is_none() => {}
             Err(BadStateEntry::Key) => self.foreign.push(here),
@@ -377,12 +345,10 @@ impl StateVerifier {
                 .iter()
                 .map(|place| (*place, StateProblem::Foreign { place: *place })),
         );
-        if self.counts {
-            problems.extend(
-                self.held
-                    .iter()
-                    .filter_map(|(held, offset)| self.held_problem(*held, *offset)),
-            );
+        // Only this guard has versions as the positions of held records.
+        if let Guard::Contiguous(rules) = &self.order.guard {
+            let problem = |(held, offset): (&_, &_)| self.held_problem(rules, *held, *offset);
+            problems.extend(self.held.iter().filter_map(problem));
         }
         problems.sort_by_key(|(place, _)| *place);
         problems.into_iter().map(|(_, problem)| problem).collect()
@@ -391,6 +357,7 @@ impl StateVerifier {
     /// Compares a held version with the applied version of its key.
     fn held_problem(
         &self,
+        rules: &Contiguous,
         (key, partition, version): (KeyHash, Partition, i64),
         offset: Offset,
     ) -> Option<(EntryPosition, StateProblem)> {
@@ -408,7 +375,7 @@ impl StateVerifier {
                 version,
                 applied,
             },
-            None if self.begins_anywhere => StateProblem::Uncounted {
+            None if rules.first == First::Any => StateProblem::Uncounted {
                 key,
                 place,
                 version,
