@@ -12,6 +12,7 @@ use crate::dlq::key_heads::KeyHeads;
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::view::DeadLetterView;
 use crate::error::DlqError;
+use crate::record::origin_of;
 use crate::request::{PrepareError, PreparedRequest};
 use redrive_core::config::policy::Guard;
 use redrive_core::config::tenant::Tenant;
@@ -337,12 +338,7 @@ impl<'a> PendingRecords<'a> {
                 .get(&range.partition)
                 .map_or(range.from, |progress| range.from.max(progress.next));
             if !names.is_empty() {
-                range.from = range
-                    .from
-                    .max(named(range.partition).min().unwrap_or(range.to));
-                range.to = range
-                    .to
-                    .min(named(range.partition).max().map_or(range.to, Offset::next));
+                narrow(range, named(range.partition));
             }
         }
         self.client.logs.read(&ranges, |task, record| {
@@ -367,11 +363,7 @@ impl<'a> PendingRecords<'a> {
                     .map_or(lane_due, Timestamp::from_millis)
                     .max(lane_due);
                 each(PendingRetry {
-                    name: Origin {
-                        topic: label.clone(),
-                        partition: task,
-                        offset,
-                    },
+                    name: origin_of(&label, task, &letter.record),
                     kind: PendingKind::InTier,
                     due,
                     letter,
@@ -482,6 +474,13 @@ fn state_ranges(
         mark.is_none_or(&is_wanted)
     });
     Ok(ranges)
+}
+
+/// Narrows a range to the span of these offsets. It is empty without any.
+fn narrow(range: &mut OffsetRange, offsets: impl Iterator<Item = Offset> + Clone) {
+    let first = offsets.clone().min().unwrap_or(range.to);
+    range.from = range.from.max(first);
+    range.to = range.to.min(offsets.max().map_or(range.to, Offset::next));
 }
 
 /// Fails if a lane is neither a tier nor one of those that have deferred records.

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 
-use redrive_core::record::position::Offset;
+use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::time::Timestamp;
 
@@ -48,4 +48,13 @@ pub(crate) fn text<'a>(record: &'a Record, name: &HeaderName) -> Option<&'a str>
 
 pub(crate) fn parsed<T: FromStr>(record: &Record, name: &HeaderName) -> Option<T> {
     text(record, name)?.parse().ok()
+}
+
+/// The place of a record that was read from this partition.
+pub(crate) fn origin_of(topic: &TopicName, partition: Partition, record: &Record) -> Origin {
+    Origin {
+        topic: topic.clone(),
+        partition,
+        offset: record.offset,
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use crate::record::{header, parsed, text};
+use crate::record::{header, origin_of, parsed, text};
 use redrive_core::failure::foreign::ForeignSystem;
 use redrive_core::operator::case::{Case, CaseId, State};
 use redrive_core::record::class::Reason;
@@ -40,11 +40,7 @@ pub struct DeadLetter {
 impl DeadLetter {
     /// Starts with an open case. A record without origin headers is its own origin.
     pub(crate) fn new(topic: &TopicName, partition: Partition, record: Record) -> Self {
-        let place = Origin {
-            topic: topic.clone(),
-            partition,
-            offset: record.offset,
-        };
+        let place = origin_of(topic, partition, &record);
         let origin = || {
             let topic = TopicName::new(text(&record, &name::ORIGIN_TOPIC)?);
             let partition = parsed(&record, &name::ORIGIN_PARTITION)?;
@@ -104,11 +100,7 @@ impl DeadLetter {
             return Self::outside(topic, partition, record);
         };
         let metadata = system.read(&record);
-        let here = || Origin {
-            topic: topic.clone(),
-            partition,
-            offset: record.offset,
-        };
+        let here = || origin_of(topic, partition, &record);
         let id = CaseId {
             origin: metadata.origin.unwrap_or_else(here),
             number: 1,

@@ -20,6 +20,7 @@ use redrive_core::record::headers::name;
 use redrive_core::record::history::{Entry, History};
 use redrive_core::record::position::Partition;
 use redrive_core::redact::{Redacted, Redaction};
+use redrive_core::time::Timestamp;
 
 #[derive(Debug, Serialize, ToSchema)]
 pub struct CaseDetails {
@@ -58,6 +59,17 @@ pub struct TimelineEntry {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub detail: Option<Redacted>,
+}
+
+impl TimelineEntry {
+    pub(crate) fn new(at: Timestamp, place: impl ToString, what: impl ToString) -> Self {
+        Self {
+            at: at.as_millis(),
+            place: place.to_string(),
+            what: what.to_string(),
+            detail: None,
+        }
+    }
 }
 
 impl CaseReader<'_> {
@@ -113,12 +125,7 @@ impl CaseReader<'_> {
         } else {
             "stopped its key"
         };
-        let first = TimelineEntry {
-            at: case.born.as_millis(),
-            place: id.origin.to_string(),
-            what: what.to_owned(),
-            detail: None,
-        };
+        let first = TimelineEntry::new(case.born, &id.origin, what);
         let timeline = self.case_timeline(first, letter.as_ref(), &steps)?;
         let is_guarded = self.client.pipeline.policy.order.is_guarded();
         let mut versions = if letter.is_some() && is_guarded {
@@ -231,12 +238,7 @@ impl CaseReader<'_> {
                 ""
             };
             let what = format!("{what}{replay}{by}{ticket} → {closed}{state}{note}");
-            TimelineEntry {
-                at: case.changed.as_millis(),
-                place: format!("case #{}", step.id.number),
-                what,
-                detail: None,
-            }
+            TimelineEntry::new(case.changed, format!("case #{}", step.id.number), what)
         };
         Ok(steps.map(entry).collect())
     }
@@ -257,16 +259,12 @@ fn failures(letter: &DeadLetter) -> Vec<TimelineEntry> {
         } else {
             String::new()
         };
-        TimelineEntry {
-            at: first.as_millis(),
-            place: lane.clone(),
-            detail: None,
-            what: if verdict.reason == Reason::Cancelled {
-                "cancelled while it waited".to_owned()
-            } else {
-                format!("failed{times}: {} {}", verdict.class, verdict.reason)
-            },
-        }
+        let what = if verdict.reason == Reason::Cancelled {
+            "cancelled while it waited".to_owned()
+        } else {
+            format!("failed{times}: {} {}", verdict.class, verdict.reason)
+        };
+        TimelineEntry::new(*first, lane, what)
     };
     history.entries().iter().map(entry).collect()
 }

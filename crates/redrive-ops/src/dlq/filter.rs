@@ -23,7 +23,7 @@ use redrive_core::record::HeaderName;
 use redrive_core::record::class::{Class, UnknownWord};
 use redrive_core::record::headers::name;
 use redrive_core::record::mask::Mask;
-use redrive_core::record::position::{Offset, OffsetRange, Origin, Partition};
+use redrive_core::record::position::{Offset, OffsetRange, Origin, Partition, TopicName};
 use redrive_core::record::unique_id;
 use redrive_core::redact::{Redacted, Redactor};
 use redrive_core::time::Timestamp;
@@ -472,31 +472,19 @@ impl Filter {
 
     /// Whether any condition needs the dead letter record itself.
     pub(super) fn needs_record(&self) -> bool {
-        let FilterArgs {
-            cases,
-            group,
-            origin,
-            source_topic,
-            since,
-            until,
-            state,
-            owner,
-            replayed_by,
-            ..
-        } = self.terms.clone();
-        self.terms
-            != FilterArgs {
-                cases,
-                group,
-                origin,
-                source_topic,
-                since,
-                until,
-                state,
-                owner,
-                replayed_by,
-                ..FilterArgs::default()
-            }
+        let of_record = FilterArgs {
+            cases: Vec::new(),
+            group: Vec::new(),
+            origin: None,
+            source_topic: None,
+            since: None,
+            until: None,
+            state: None,
+            owner: None,
+            replayed_by: None,
+            ..self.terms.clone()
+        };
+        of_record != FilterArgs::default()
             || self
                 .groups
                 .iter()
@@ -582,31 +570,20 @@ fn states(word: &str) -> Result<Vec<State>, DlqError> {
 }
 
 fn origins(text: &str) -> Option<Origins> {
-    let range = text.parse().ok().or_else(|| {
-        let Origin {
-            topic,
-            partition,
-            offset,
-        } = Origin::read(text)?;
-        Some(OffsetRange {
-            topic,
-            partition,
-            from: offset,
-            to: offset.next(),
-        })
-    });
-    if let Some(OffsetRange {
-        topic,
-        partition,
-        from,
-        to,
-    }) = range
-    {
-        return Some(Origins {
-            topic: topic.to_string(),
-            partition: Some(partition),
-            offsets: Some(from..to),
-        });
+    let within = |topic: TopicName, partition, offsets| Origins {
+        topic: topic.to_string(),
+        partition: Some(partition),
+        offsets: Some(offsets),
+    };
+    if let Ok(range) = text.parse::<OffsetRange>() {
+        return Some(within(range.topic, range.partition, range.from..range.to));
+    }
+    if let Some(one) = Origin::read(text) {
+        return Some(within(
+            one.topic,
+            one.partition,
+            one.offset..one.offset.next(),
+        ));
     }
     let (topic, partition) = match text.split_once('/') {
         Some((topic, partition)) => (topic, Some(Partition(partition.parse().ok()?))),

@@ -19,7 +19,7 @@ use crate::dlq::dead_letter::{DeadLetter, origin_headers};
 use crate::dlq::filter::{Filter, FilterArgs};
 use crate::dlq::fit;
 use crate::dlq::replay::results::ReplayResults;
-use crate::dlq::replay::{BATCH_BYTES, generate_id, transactional_id, weight};
+use crate::dlq::replay::{self, BATCH_BYTES, generate_id, weight};
 use crate::dlq::select::{CaseReader, DlqSource};
 use crate::dlq::versions::Versions;
 use crate::error::DlqError;
@@ -35,7 +35,7 @@ use redrive_core::state::repartition::Partitioner;
 use redrive_core::worker::copier;
 use redrive_kafka::admin::max_message_bytes;
 use redrive_kafka::operator::control_client::{OpsError, RESPONSE_TIMEOUT};
-use redrive_kafka::operator::producer::{OpsProducer, OutgoingRecord};
+use redrive_kafka::operator::producer::OutgoingRecord;
 
 pub mod file;
 
@@ -146,11 +146,7 @@ impl<'a> Importer<'a> {
             return Err(AuditLog::new(self.client).refuse(action, "nothing matches"));
         }
         let id = generate_id("import", self.client.now());
-        let producer = OpsProducer::transactional(
-            &self.client.topology.kafka,
-            &self.client.pipeline,
-            transactional_id(&self.client.topology, &id),
-        )?;
+        let producer = replay::producer(self.client, &id)?;
         let mut results = ReplayResults::follow(
             self.client,
             &id,

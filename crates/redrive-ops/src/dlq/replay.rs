@@ -12,6 +12,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
@@ -21,8 +22,9 @@ use redrive_core::operator::wording::Wording;
 use redrive_core::record::Record;
 use redrive_core::record::replay::{ReplayId, ReplayResult};
 use redrive_core::time::Timestamp;
-use redrive_kafka::operator::control_client::random;
-use redrive_topology::model::{Pipeline, Topology};
+use redrive_kafka::operator::control_client::{OpsError, random};
+use redrive_kafka::operator::producer::OpsProducer;
+use redrive_topology::model::Pipeline;
 use redrive_topology::rate;
 
 mod copy;
@@ -229,9 +231,10 @@ impl ReplayOptions {
     }
 }
 
-/// The `transactional.id` of a job. It fences any other process that runs the job.
-pub(super) fn transactional_id(topology: &Topology, id: &ReplayId) -> String {
-    format!("{}.replay.{id}", topology.app)
+/// The producer of a job. It fences any other process that runs the job.
+pub(super) fn producer(client: &PipelineClient, id: &ReplayId) -> Result<OpsProducer, OpsError> {
+    let id = format!("{}.replay.{id}", client.topology.app);
+    OpsProducer::transactional(&client.topology.kafka, &client.pipeline, id)
 }
 
 /// Generates an id from the kind and the time, like `replay-20260501-0312-9f3c`.

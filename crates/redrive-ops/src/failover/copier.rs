@@ -16,6 +16,7 @@ use super::source::SourceRecord;
 use super::{FailoverReport, FailoverRequest};
 use crate::dlq::versions::Versions;
 use crate::error::DlqError;
+use crate::record::origin_of;
 use redrive_core::config::sources::{Placement, Sources};
 use redrive_core::record::Record;
 use redrive_core::record::class::Reason;
@@ -497,14 +498,6 @@ fn new_partitions(logs: &[OffsetRange], mirrored: &TopicOffsets) -> BTreeSet<Par
         .map(|log| log.partition)
         .filter(is_new)
         .collect()
-}
-
-fn origin_of(topic: &TopicName, partition: Partition, record: &Record) -> Origin {
-    Origin {
-        topic: topic.clone(),
-        partition,
-        offset: record.offset,
-    }
 }
 
 /// Hashes what a source record and its copy have in common on any cluster.

@@ -10,8 +10,9 @@ use super::PendingRetry;
 use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::error::DlqError;
+use crate::record::origin_of;
 use redrive_core::record::headers::name;
-use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
+use redrive_core::record::position::{Origin, Partition, TopicName};
 use redrive_core::state::deferred::SOURCE_LANE;
 use redrive_topology::model::Tier;
 
@@ -52,17 +53,12 @@ impl MovedRecords {
             }
             let mut ranges = client.logs.ranges(topic)?;
             for range in &mut ranges {
-                let in_task = in_lane().filter(|name| name.partition == range.partition);
-                let offsets = in_task.map(|name| name.offset);
-                range.from = range.from.max(offsets.clone().min().unwrap_or(range.to));
-                range.to = range.to.min(offsets.max().map_or(range.to, Offset::next));
+                let task = range.partition;
+                let in_task = in_lane().filter(|name| name.partition == task);
+                super::narrow(range, in_task.map(|name| name.offset));
             }
             client.logs.read(&ranges, |task, record| {
-                let name = Origin {
-                    topic: label.clone(),
-                    partition: task,
-                    offset: record.offset,
-                };
+                let name = origin_of(&label, task, &record);
                 if names.contains(&name) {
                     let letter = match lane {
                         SOURCE_LANE => DeadLetter::of_source(&client.pipeline.policy, task, record),

@@ -79,11 +79,8 @@ impl<'a> DeferredSource<'a> {
             let task = range.partition;
             let log = range.from..range.to;
             let offsets = in_source(task).filter(move |at| log.contains(at));
-            let last = offsets.clone().last();
-            let mut offsets = offsets.peekable();
-            range.from = offsets.peek().copied().unwrap_or(range.to);
-            range.to = last.map_or(range.to, Offset::next);
-            left.insert(task, offsets);
+            super::narrow(range, offsets.clone());
+            left.insert(task, offsets.peekable());
         }
         let lane = TopicName::new(SOURCE_LANE);
         let mut versions = Versions::empty(client);

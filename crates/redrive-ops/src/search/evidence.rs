@@ -126,12 +126,8 @@ impl Evidence {
 
     pub(super) fn add_input(&mut self, position: &Origin, at: Timestamp) {
         self.task = Some(position.partition);
-        self.timeline.push(TimelineEntry {
-            at: at.as_millis(),
-            place: position.to_string(),
-            what: "copied to the input topic".to_owned(),
-            detail: None,
-        });
+        let entry = TimelineEntry::new(at, position, "copied to the input topic");
+        self.timeline.push(entry);
     }
 
     pub(super) fn add_copy(
@@ -277,12 +273,10 @@ impl Evidence {
         self.timeline
             .dedup_by(|next, first| next.what.starts_with(IN_PROGRESS) && next.what == first.what);
         // The source timestamp is arbitrary, so that entry comes first.
-        let written = id.origin.as_ref().map(|origin| TimelineEntry {
-            at: id.written.as_millis(),
-            place: origin.to_string(),
-            what: "written to the source".to_owned(),
-            detail: None,
-        });
+        let written = id
+            .origin
+            .as_ref()
+            .map(|origin| TimelineEntry::new(id.written, origin, "written to the source"));
         TracedRecord {
             source_topic: id
                 .origin
@@ -403,12 +397,9 @@ impl Evidence {
     pub(super) fn add_entry(&mut self, record: &DeadLetter, what: &str) {
         let replay = record.text(&name::REPLAY_ID);
         let replay = replay.map(|id| format!(" (replay {id})"));
-        self.timeline.push(TimelineEntry {
-            at: record.record.timestamp.as_millis(),
-            place: record.place.to_string(),
-            what: format!("{what}{}", replay.unwrap_or_default()),
-            detail: None,
-        });
+        let what = format!("{what}{}", replay.unwrap_or_default());
+        let entry = TimelineEntry::new(record.record.timestamp, &record.place, what);
+        self.timeline.push(entry);
     }
 }
 

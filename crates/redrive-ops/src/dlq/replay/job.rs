@@ -291,24 +291,18 @@ impl<'a> JobStore<'a> {
             self.client.logs.clear_hidden();
             table = self.job_table()?;
         }
-        match self.job_in(&table, id)?.map(|job| job.state) {
-            None => {
-                return Err(AuditLog::new(self.client).refuse(
-                    &action,
-                    &format!("there is no job `{id}`\nhint: redrive dlq jobs ls"),
-                ));
-            }
-            Some(JobState::Cancelled) if *job_command == JobCommand::Cancel => {}
-            Some(state) if state.has_ended() => {
-                return Err(AuditLog::new(self.client).refuse(
-                    &action,
-                    &format!(
-                        "job `{id}` is {}\nhint: start a new replay for the remaining records",
-                        state.as_str()
-                    ),
-                ));
-            }
-            Some(_) => {}
+        let refusal = match self.job_in(&table, id)?.map(|job| job.state) {
+            None => Some(format!("there is no job `{id}`\nhint: redrive dlq jobs ls")),
+            Some(JobState::Cancelled) if *job_command == JobCommand::Cancel => None,
+            Some(state) if state.has_ended() => Some(format!(
+                "job `{id}` is {}\nhint: start a new replay for the remaining records",
+                state.as_str()
+            )),
+            Some(_) => None,
+        };
+        let audit = AuditLog::new(self.client);
+        if let Some(why) = refusal {
+            return Err(audit.refuse(&action, &why));
         }
         let command = self.entry(
             kind,
@@ -321,11 +315,7 @@ impl<'a> JobStore<'a> {
         table.take(command.2.clone());
         // Audit first, so that no command takes effect unaudited.
         let producer = OpsProducer::plain(&self.client.topology.kafka, &self.client.pipeline)?;
-        producer.write(vec![AuditLog::new(self.client).record(
-            &action,
-            "",
-            Value::Null,
-        )])?;
+        producer.write(vec![audit.record(&action, "", Value::Null)])?;
         producer.write(vec![command])?;
         Ok(table
             .job(id.as_str(), self.client.now())

@@ -375,17 +375,23 @@ fn check(
         ..
     }: &ReplaySpec,
 ) -> Result<(), DlqError> {
-    let FilterArgs {
-        origin,
-        source_topic,
-        since,
-        until,
-        key,
-        header,
-        reason,
-        ..
-    } = filter.clone();
-    let has_offsets = origin
+    // The conditions that no source record can be selected by.
+    let of_dead_letters = FilterArgs {
+        origin: None,
+        source_topic: None,
+        since: None,
+        until: None,
+        key: None,
+        header: Vec::new(),
+        reason: filter
+            .reason
+            .clone()
+            .filter(|reason| *reason != OTHER_GROUP.to_string()),
+        ..filter.clone()
+    };
+    let has_topic = filter.origin.is_some() || filter.source_topic.is_some();
+    let has_offsets = filter
+        .origin
         .as_ref()
         .is_some_and(|origin| origin.split('/').count() > 2);
     let why = match kind {
@@ -394,25 +400,11 @@ fn check(
         }
         ReplayMode::Edit if filter.cases.len() != 1 => "an edit needs exactly one case",
         ReplayMode::Resend
-            if !has_offsets
-                && since.is_none()
-                && !(options.all && (origin.is_some() || source_topic.is_some())) =>
+            if !has_offsets && filter.since.is_none() && !(options.all && has_topic) =>
         {
             "no range with a start and an end was given\nhint: --since TIME [--until TIME], or --origin TOPIC/PARTITION/FROM-TO; for a whole topic or partition, --origin TOPIC[/PARTITION] --all"
         }
-        ReplayMode::Resend
-            if *filter
-                != (FilterArgs {
-                    origin,
-                    source_topic,
-                    since,
-                    until,
-                    key,
-                    header,
-                    reason: reason.filter(|reason| *reason == OTHER_GROUP.to_string()),
-                    ..FilterArgs::default()
-                }) =>
-        {
+        ReplayMode::Resend if of_dead_letters != FilterArgs::default() => {
             "source records can be selected only with --origin, --source-topic, --since, --until, --key, --header and --reason other-group"
         }
         ReplayMode::Replay | ReplayMode::Edit | ReplayMode::Resend => return Ok(()),
@@ -421,14 +413,21 @@ fn check(
 }
 
 impl<'a> Planner<'a, '_> {
-    fn take(&mut self, mut letter: DeadLetter) -> ControlFlow<()> {
+    /// Ends the scan at an error, which [`Self::finish`] returns.
+    fn take(&mut self, letter: DeadLetter) -> ControlFlow<()> {
+        self.failed = self.consider(letter);
+        if self.failed.is_ok() {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
+    }
+
+    fn consider(&mut self, mut letter: DeadLetter) -> Result<(), DlqError> {
         self.preview.matched += 1;
         self.has_closed |= letter.case.state.is_closed() && letter.case.replay().is_none();
         if let Some(edited) = &self.order.value {
-            self.failed = self.edit(&letter, edited);
-            if self.failed.is_err() {
-                return ControlFlow::Break(());
-            }
+            self.edit(&letter, edited)?;
             letter.record.value.clone_from(&self.value);
             let is_kept = self.client.pipeline.policy.order.uses_offsets();
             let headers = &mut letter.record.headers;
@@ -454,16 +453,7 @@ impl<'a> Planner<'a, '_> {
             Some(_) | None => None,
         };
         let is_unordered = by_offset == Some(OffsetOrder::Unknown) && self.committed.is_some();
-        let is_lost = match (self.order.kind != ReplayMode::Edit)
-            .then(|| self.payload_refs.is_gone(&letter))
-            .transpose()
-        {
-            Ok(is_gone) => is_gone == Some(true),
-            Err(error) => {
-                self.failed = Err(error);
-                return ControlFlow::Break(());
-            }
-        };
+        let is_lost = self.order.kind != ReplayMode::Edit && self.payload_refs.is_gone(&letter)?;
         let is_dead = self.is_dead(&letter);
         if let Some(why) = self
             .obstacle(&letter, is_dead)
@@ -473,7 +463,7 @@ impl<'a> Planner<'a, '_> {
         {
             self.preview
                 .leave_out(why, || self.order.kind.name_of(&letter));
-            return ControlFlow::Continue(());
+            return Ok(());
         }
         // A copy in the input topic has its origin on the old cluster.
         let is_source_record = self.committed.is_some() && letter.place == letter.id.origin;
@@ -514,7 +504,7 @@ impl<'a> Planner<'a, '_> {
             was_replayed: letter.replays() > 0,
             is_unknown: letter.parsed(&name::CLASS) == Some(Class::Unknown),
         });
-        ControlFlow::Continue(())
+        Ok(())
     }
 
     fn edit(&mut self, letter: &DeadLetter, edited: &[u8]) -> Result<(), DlqError> {

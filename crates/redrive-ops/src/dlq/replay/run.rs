@@ -13,9 +13,7 @@ use crate::dlq::replay::job::{HEARTBEAT_INTERVAL, Job, JobState, JobStore, JobTa
 use crate::dlq::replay::plan::{CHANGED, EVIDENCE_LOST, REFUSED, Replayer};
 use crate::dlq::replay::results::{MAX_LISTED, ReplayResults};
 use crate::dlq::replay::throttle::Throttle;
-use crate::dlq::replay::{
-    ParsedOptions, ReplayMode, ReplayOptions, ReplaySpec, copy, transactional_id,
-};
+use crate::dlq::replay::{ParsedOptions, ReplayMode, ReplayOptions, ReplaySpec, copy};
 use crate::dlq::select::CaseReader;
 use crate::error::DlqError;
 use redrive_core::config::policy::OrderPolicy;
@@ -73,23 +71,19 @@ impl<'a> Replayer<'a> {
         };
         order.options.read(&self.client.pipeline)?;
         let jobs = JobStore::new(self.client);
+        let allowed_job = |table: &JobTable| {
+            let found = jobs.job_in(table, id)?;
+            match refusal(id, found.as_ref(), order, actor) {
+                Some(why) => Err(AuditLog::new(self.client).refuse(&action, &why)),
+                None => Ok(found),
+            }
+        };
         // An invalid command must not fence a running job.
-        let found = jobs.job_in(&jobs.table_without_waiting()?, id)?;
-        if let Some(why) = refusal(id, found.as_ref(), order, actor) {
-            return Err(AuditLog::new(self.client).refuse(&action, &why));
-        }
+        allowed_job(&jobs.table_without_waiting()?)?;
         // Initialise the producer first. Only then is the progress of the previous process final.
-        let producer = OpsProducer::transactional(
-            &self.client.topology.kafka,
-            &self.client.pipeline,
-            transactional_id(&self.client.topology, id),
-        )?;
+        let producer = super::producer(self.client, id)?;
         let table = jobs.job_table()?;
-        let found = jobs.job_in(&table, id)?;
-        if let Some(why) = refusal(id, found.as_ref(), order, actor) {
-            return Err(AuditLog::new(self.client).refuse(&action, &why));
-        }
-        let (job, feed) = match found {
+        let (job, feed) = match allowed_job(&table)? {
             None => self.new_job(id, order, &action)?,
             Some(mut job) => {
                 action.what = format!("go-on {id}");

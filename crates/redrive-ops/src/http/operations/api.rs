@@ -117,10 +117,14 @@ fn not_prepared(error: PrepareError, hint: &str) -> ApiError {
 }
 
 fn rows(requested: Option<usize>) -> Result<usize, ApiError> {
+    rows_in("rows", requested)
+}
+
+fn rows_in(field: &str, requested: Option<usize>) -> Result<usize, ApiError> {
     match requested.unwrap_or(DEFAULT_ROWS) {
         rows @ 1..=MAX_ROWS => Ok(rows),
         rows => Err(ApiError::input(format!(
-            "`rows`: `{rows}` is not from 1 to {MAX_ROWS}"
+            "`{field}`: `{rows}` is not from 1 to {MAX_ROWS}"
         ))),
     }
 }

@@ -261,19 +261,12 @@ fn unhex(text: &str) -> Option<Hash> {
         .chars()
         .map(|digit| digit.to_digit(16))
         .collect::<Option<_>>()?;
-    let byte = |pair: &[u32]| {
-        if let [high, low] = pair {
-            u8::try_from(high * 16 + low).ok()
-        } else {
-            None
-        }
+    let (pairs, []) = digits.as_chunks() else {
+        return None;
     };
-    digits
-        .chunks(2)
-        .map(byte)
-        .collect::<Option<Vec<u8>>>()?
-        .try_into()
-        .ok()
+    let byte = |[high, low]: &[u32; 2]| u8::try_from(high * 16 + low).ok();
+    let bytes: Option<Vec<u8>> = pairs.iter().map(byte).collect();
+    bytes?.try_into().ok()
 }
 
 #[cfg(test)]

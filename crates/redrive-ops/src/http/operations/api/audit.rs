@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Context, DEFAULT_ROWS, MAX_ROWS, Request, keys};
+use super::{Context, Request, keys};
 use crate::audit::entries::{self, AuditEntry};
 use crate::dlq::filter::time_of;
 use crate::http::operations::response::{ApiError, Reply};
@@ -30,11 +30,7 @@ pub(in crate::http::operations) fn list(
     context: &Context<'_>,
 ) -> Result<AuditEntries, ApiError> {
     let client = context.client;
-    let limit = request.limit.unwrap_or(DEFAULT_ROWS);
-    if !(1..=MAX_ROWS).contains(&limit) {
-        let why = format!("`limit`: `{limit}` is not from 1 to {MAX_ROWS}");
-        return Err(ApiError::input(why));
-    }
+    let limit = super::rows_in("limit", request.limit)?;
     let since = request
         .since
         .as_deref()
