@@ -19,7 +19,7 @@ use redrive_core::record::position::TopicName;
 use redrive_core::redact::Redacted;
 use redrive_ops::audit::AuditAction;
 use redrive_ops::dlq::filter::{AWAITING, FilterArgs};
-use redrive_ops::dlq::import::{ImportSource, Importer, file};
+use redrive_ops::dlq::import::{self, ImportSource, file};
 use redrive_ops::dlq::select::DlqSource;
 use redrive_ops::error::DlqError;
 
@@ -126,9 +126,9 @@ fn import(
     };
     let yes = request_args.yes();
     let done = if yes {
-        Importer::new(client).import(source, &action)?
+        import::run(client, source, &action)?
     } else {
-        Importer::new(client).preview_import(source)?
+        import::preview(client, source)?
     };
     if done.read == 0 {
         return Err(

@@ -25,7 +25,7 @@ use crate::dlq::versions::Versions;
 use crate::error::DlqError;
 use crate::record::{header, record};
 use redrive_core::ingest::read_replay_record;
-use redrive_core::operator::case::{CaseIndex, State};
+use redrive_core::operator::case::{Case, CaseId, CaseIndex, State};
 use redrive_core::record::class::{Class, Reason};
 use redrive_core::record::headers::input::POSITION;
 use redrive_core::record::headers::{self, name};
@@ -88,259 +88,227 @@ struct TaskAssigner<'a> {
     counts: ImportSummary,
 }
 
-/// Imports dead letters from a file or from the topic of another system.
-#[derive(Clone, Copy, Debug)]
-pub struct Importer<'a> {
-    client: &'a PipelineClient,
+/// The dry run. Fails at the first dead letter that is incomplete, that a worker would reject, or that
+/// is too large for the replay topic.
+pub fn preview(
+    client: &PipelineClient,
+    source: &ImportSource<'_>,
+) -> Result<ImportSummary, DlqError> {
+    preview_within(client, source, replay_topic_limit(client)?)
 }
 
-impl<'a> Importer<'a> {
-    pub const fn new(client: &'a PipelineClient) -> Self {
-        Self { client }
-    }
+fn replay_topic_limit(client: &PipelineClient) -> Result<Option<usize>, OpsError> {
+    Ok(max_message_bytes(
+        &client.topology,
+        &client.pipeline.replay.name,
+    )?)
+}
 
-    /// The dry run. Fails at the first dead letter that is incomplete, that a worker would reject, or that
-    /// is too large for the replay topic.
-    pub fn preview_import(&self, source: &ImportSource<'_>) -> Result<ImportSummary, DlqError> {
-        self.preview_within(source, self.replay_topic_limit()?)
-    }
-
-    fn replay_topic_limit(&self) -> Result<Option<usize>, OpsError> {
-        Ok(max_message_bytes(
-            &self.client.topology,
-            &self.client.pipeline.replay.name,
-        )?)
-    }
-
-    fn preview_within(
-        &self,
-        source: &ImportSource<'_>,
-        limit: Option<usize>,
-    ) -> Result<ImportSummary, DlqError> {
-        let id = generate_id("import", self.client.now());
-        self.assign_tasks(source, |location, task, letter| {
-            let (topic, _, record) = self.copy_to_import(&id, task, letter);
-            read_replay_record(&record, &self.client.pipeline.policy).map_err(|bad| {
-                DlqError::Input(format!("{location} is not a complete dead letter: its {bad}"))
-            })?;
-            let Some(limit) = limit else { return Ok(()) };
-            fit::excess(&record, limit, &self.client.topology.kafka).map_or(Ok(()), |size| {
-                Err(DlqError::Input(format!(
-                    "{location} is too large: it takes at least {size} bytes, and `max.message.bytes` of `{topic}` is {limit}\n\
-                     hint: leave it out, or raise that setting for the replay, retry and dead letter topics"
-                )))
-            })
+fn preview_within(
+    client: &PipelineClient,
+    source: &ImportSource<'_>,
+    limit: Option<usize>,
+) -> Result<ImportSummary, DlqError> {
+    let id = generate_id("import", client.now());
+    assign_tasks(client, source, |location, task, letter| {
+        let (topic, _, record) = copy_to_import(client, &id, task, letter);
+        read_replay_record(&record, &client.pipeline.policy).map_err(|bad| {
+            DlqError::Input(format!(
+                "{location} is not a complete dead letter: its {bad}"
+            ))
+        })?;
+        let Some(limit) = limit else { return Ok(()) };
+        fit::excess(&record, limit, &client.topology.kafka).map_or(Ok(()), |size| {
+            Err(DlqError::Input(format!(
+                "{location} is too large: it takes at least {size} bytes, and `max.message.bytes` of `{topic}` is {limit}\n\
+                 hint: leave it out, or raise that setting for the replay, retry and dead letter topics"
+            )))
         })
-    }
+    })
+}
 
-    /// Imports, then waits for as long as results keep arriving.
-    pub fn import(
-        &self,
-        source: &ImportSource<'_>,
-        action: &AuditAction<'_>,
-    ) -> Result<ImportSummary, DlqError> {
-        // Validate the whole file before sending anything.
-        let limit = self.replay_topic_limit()?;
-        let preview = self.preview_within(source, limit)?;
-        if preview.read == 0 {
-            return Err(AuditLog::new(self.client).refuse(action, "nothing matches"));
-        }
-        let id = generate_id("import", self.client.now());
-        let producer = replay::producer(self.client, &id)?;
-        let mut results = ReplayResults::follow(
-            self.client,
-            &id,
-            &CaseReader::new(self.client).case_ends()?,
-            None,
-        )?;
-        let mut batch =
-            vec![AuditLog::new(self.client).record(action, id.as_str(), json!(preview))];
-        let mut bytes = 0;
-        let mut counts = self.assign_tasks(source, |location, task, letter| {
-            let line = self.copy_to_import(&id, task, letter);
-            let size = weight(&line.2);
-            if size > limit.unwrap_or(SENT_ALONE_ABOVE) {
-                if !batch.is_empty() {
-                    bytes = 0;
-                    producer.write(std::mem::take(&mut batch))?;
-                }
-                let mut written = producer.write(vec![line]);
-                if let Err(OpsError::Topic { detail, .. }) = &mut written {
-                    *detail = format!("{location} was not written: {detail}");
-                }
-                return Ok(written?);
-            }
-            bytes += size;
-            batch.push(line);
-            if bytes >= BATCH_BYTES {
+/// Imports, then waits for as long as results keep arriving.
+pub fn run(
+    client: &PipelineClient,
+    source: &ImportSource<'_>,
+    action: &AuditAction<'_>,
+) -> Result<ImportSummary, DlqError> {
+    // Validate the whole file before sending anything.
+    let limit = replay_topic_limit(client)?;
+    let preview = preview_within(client, source, limit)?;
+    if preview.read == 0 {
+        return Err(AuditLog::new(client).refuse(action, "nothing matches"));
+    }
+    let id = generate_id("import", client.now());
+    let producer = replay::producer(client, &id)?;
+    let mut results =
+        ReplayResults::follow(client, &id, &CaseReader::new(client).case_ends()?, None)?;
+    let mut batch = vec![AuditLog::new(client).record(action, id.as_str(), json!(preview))];
+    let mut bytes = 0;
+    let mut counts = assign_tasks(client, source, |location, task, letter| {
+        let line = copy_to_import(client, &id, task, letter);
+        let size = weight(&line.2);
+        if size > limit.unwrap_or(SENT_ALONE_ABOVE) {
+            if !batch.is_empty() {
                 bytes = 0;
                 producer.write(std::mem::take(&mut batch))?;
             }
-            Ok(())
-        })?;
-        if !batch.is_empty() {
-            producer.write(batch)?;
+            let mut written = producer.write(vec![line]);
+            if let Err(OpsError::Topic { detail, .. }) = &mut written {
+                *detail = format!("{location} was not written: {detail}");
+            }
+            return Ok(written?);
         }
-        let mut last_progress = self.client.monotonic();
-        while results.ended() < counts.sent
-            && self.client.monotonic().since(last_progress) < RESPONSE_TIMEOUT
-        {
-            if results.poll_receipts(Duration::from_millis(100))? {
-                last_progress = self.client.monotonic();
+        bytes += size;
+        batch.push(line);
+        if bytes >= BATCH_BYTES {
+            bytes = 0;
+            producer.write(std::mem::take(&mut batch))?;
+        }
+        Ok(())
+    })?;
+    if !batch.is_empty() {
+        producer.write(batch)?;
+    }
+    let mut last_progress = client.monotonic();
+    while results.ended() < counts.sent
+        && client.monotonic().since(last_progress) < RESPONSE_TIMEOUT
+    {
+        if results.poll_receipts(Duration::from_millis(100))? {
+            last_progress = client.monotonic();
+        }
+    }
+    counts.results = results
+        .counts
+        .iter()
+        .map(|(result, count)| (client.wording().shown(result.as_str()), *count))
+        .collect();
+    let queued = counts.sent.saturating_sub(results.ended());
+    if queued > 0 {
+        counts
+            .results
+            .insert(ControlResult::Queued.as_str(), queued);
+    }
+    counts.troubles = results.troubles;
+    Ok(counts)
+}
+
+/// Calls `send` with a description of the position, the task and each dead letter to import.
+fn assign_tasks(
+    client: &PipelineClient,
+    source: &ImportSource<'_>,
+    mut send: impl FnMut(&str, Partition, DeadLetter) -> Result<(), DlqError>,
+) -> Result<ImportSummary, DlqError> {
+    let reader = CaseReader::new(client);
+    let cases = reader.case_ranges()?;
+    let tasks = u32::try_from(cases.len())
+        .ok()
+        .and_then(NonZeroU32::new)
+        .unwrap_or(NonZeroU32::MIN);
+    let mut assigner = TaskAssigner {
+        client,
+        tasks,
+        versions: Versions::read(client)?,
+        indexes: BTreeMap::new(),
+        counts: ImportSummary::default(),
+    };
+    let mut know =
+        |task, id: &CaseId, case: &Case| assigner.indexes.entry(task).or_default().set(id, case);
+    reader.steps(&cases, |task, step| know(task, &step.id, &step.case))?;
+    // The cases topic has no entry for dead letters that predate cases.
+    let open = FilterArgs::default().read(&[State::Open], client.now())?;
+    reader.scan(&open, |letter| {
+        know(letter.place.partition, &letter.id, &letter.case);
+        ControlFlow::Continue(())
+    })?;
+    let mut take = |location: &str, mut letter: DeadLetter| {
+        let task = assigner.task_of(&mut letter);
+        assigner.versions.check_decoded()?;
+        task.map_or(Ok(()), |task| send(location, task, letter))
+    };
+    match source {
+        ImportSource::File(open) => {
+            let unreadable = |error| DlqError::Input(format!("the file cannot be read: {error}"));
+            for entry in file::entries(open().map_err(unreadable)?) {
+                let file::ImportLine { number, letter, .. } = entry?;
+                take(&format!("line {number}"), letter)?;
             }
         }
-        counts.results = results
-            .counts
-            .iter()
-            .map(|(result, count)| (self.client.wording().shown(result.as_str()), *count))
-            .collect();
-        counts.results.extend(
-            Some((
-                ControlResult::Queued.as_str(),
-                counts.sent.saturating_sub(results.ended()),
-            ))
-            .filter(|(_, count)| *count > 0),
-        );
-        counts.troubles = results.troubles;
-        Ok(counts)
-    }
-
-    /// Calls `send` with a description of the position, the task and each dead letter to import.
-    fn assign_tasks(
-        &self,
-        source: &ImportSource<'_>,
-        mut send: impl FnMut(&str, Partition, DeadLetter) -> Result<(), DlqError>,
-    ) -> Result<ImportSummary, DlqError> {
-        let cases = CaseReader::new(self.client).case_ranges()?;
-        let tasks = u32::try_from(cases.len())
-            .ok()
-            .and_then(NonZeroU32::new)
-            .unwrap_or(NonZeroU32::MIN);
-        let mut assigner = TaskAssigner {
-            client: self.client,
-            tasks,
-            versions: Versions::read(self.client)?,
-            indexes: BTreeMap::new(),
-            counts: ImportSummary::default(),
-        };
-        CaseReader::new(self.client).steps(&cases, |task, step| {
-            assigner
-                .indexes
-                .entry(task)
-                .or_default()
-                .set(&step.id, &step.case)
-        })?;
-        // The cases topic has no entry for dead letters that predate cases.
-        CaseReader::new(self.client).scan(
-            &FilterArgs::default().read(&[State::Open], self.client.now())?,
-            |DeadLetter {
-                 place, id, case, ..
-             }| {
-                assigner
-                    .indexes
-                    .entry(place.partition)
-                    .or_default()
-                    .set(&id, &case);
-                ControlFlow::Continue(())
-            },
-        )?;
-        let mut take = |location: &str, mut letter: DeadLetter| {
-            let task = assigner.task_of(&mut letter);
-            assigner.versions.check_decoded()?;
-            task.map_or(Ok(()), |task| send(location, task, letter))
-        };
-        match source {
-            ImportSource::File(open) => {
-                let unreadable =
-                    |error| DlqError::Input(format!("the file cannot be read: {error}"));
-                for entry in file::entries(open().map_err(unreadable)?) {
-                    let file::ImportLine { number, letter, .. } = entry?;
-                    take(&format!("line {number}"), letter)?;
+        ImportSource::Topic(dlq_source, filter) => {
+            let mut failed = Ok(());
+            CaseReader::of(client, dlq_source).scan(filter, |letter| {
+                failed = take(&format!("record `{}`", letter.place), letter);
+                if failed.is_ok() {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
                 }
-            }
-            ImportSource::Topic(dlq_source, filter) => {
-                let mut failed = Ok(());
-                CaseReader::of(self.client, dlq_source).scan(filter, |letter| {
-                    failed = take(&format!("record `{}`", letter.place), letter);
-                    if failed.is_ok() {
-                        ControlFlow::Continue(())
-                    } else {
-                        ControlFlow::Break(())
-                    }
-                })?;
-                failed?;
-            }
+            })?;
+            failed?;
         }
-        Ok(assigner.counts)
     }
+    Ok(assigner.counts)
+}
 
-    fn copy_to_import(
-        &self,
-        id: &ReplayId,
-        task: Partition,
-        letter: DeadLetter,
-    ) -> OutgoingRecord<'a> {
-        let replays = letter.replays();
-        let attempts = letter.parsed::<u32>(&name::ATTEMPT).unwrap_or(0);
-        let class = letter.parsed(&name::CLASS).unwrap_or(Class::Permanent);
-        let reason = letter
-            .parsed(&name::REASON)
-            .unwrap_or(Reason::BadControlHeader);
-        let mut own = vec![
-            header(name::CASE, &letter.id),
-            header(name::CLASS, class),
-            header(name::REASON, &reason),
-        ];
-        own.extend(origin_headers(&letter.id.origin, letter.case.born));
+fn copy_to_import<'a>(
+    client: &'a PipelineClient,
+    id: &ReplayId,
+    task: Partition,
+    letter: DeadLetter,
+) -> OutgoingRecord<'a> {
+    let replays = letter.replays();
+    let attempts = letter.parsed::<u32>(&name::ATTEMPT).unwrap_or(0);
+    let class = letter.parsed(&name::CLASS).unwrap_or(Class::Permanent);
+    let reason = letter
+        .parsed(&name::REASON)
+        .unwrap_or(Reason::BadControlHeader);
+    let mut own = vec![
+        header(name::CASE, &letter.id),
+        header(name::CLASS, class),
+        header(name::REASON, &reason),
+    ];
+    own.extend(origin_headers(&letter.id.origin, letter.case.born));
+    own.extend([
+        header(name::REPLAY_ID, id),
+        header(name::REPLAYS, replays),
+        header(name::ERRAND, ReplayKind::Import),
+    ]);
+    if attempts > 0 && letter.text(&name::EXECUTIONS).is_none() {
+        // Other systems record only the attempt count. A record with attempts needs these
+        // headers too.
+        let at = Some(letter.record.timestamp).filter(|at| at.as_millis() > 0);
+        let at = at.unwrap_or_else(|| client.now());
+        own.extend(
+            [
+                name::FIRST_ATTEMPT_AT,
+                name::FIRST_FAILED_AT,
+                name::DEADLINE_AT,
+            ]
+            .map(|name| header(name, at)),
+        );
         own.extend([
-            header(name::REPLAY_ID, id),
-            header(name::REPLAYS, replays),
-            header(name::ERRAND, ReplayKind::Import),
+            header(name::EXECUTIONS, attempts),
+            header(name::FIRST_CLASS, class),
+            header(name::FIRST_REASON, reason),
         ]);
-        if attempts > 0 && letter.text(&name::EXECUTIONS).is_none() {
-            // Other systems record only the attempt count. A record with attempts needs these
-            // headers too.
-            let at = Some(letter.record.timestamp).filter(|at| at.as_millis() > 0);
-            let at = at.unwrap_or_else(|| self.client.now());
-            own.extend(
-                [
-                    name::FIRST_ATTEMPT_AT,
-                    name::FIRST_FAILED_AT,
-                    name::DEADLINE_AT,
-                ]
-                .map(|name| header(name, at)),
-            );
-            own.extend([
-                header(name::EXECUTIONS, attempts),
-                header(name::FIRST_CLASS, class),
-                header(name::FIRST_REASON, reason),
-            ]);
-            own.push(header(name::FIRST_LANE, "source"));
-        }
-        let mask = &self.client.pipeline.policy.dead_letters.mask;
-        own.extend(letter.text(&name::DETAIL).map(|_| {
-            header(
-                name::DETAIL,
-                headers::cut_detail(letter.detail(mask).into()),
-            )
-        }));
-        let mut all = letter.record.headers;
-        // An exported position is that of another input topic.
-        all.retain(|header| {
-            header.name != POSITION && own.iter().all(|own| own.name != header.name)
-        });
-        all.extend(own);
-        (
-            &self.client.pipeline.replay.name,
-            task,
-            record(
-                self.client.now(),
-                letter.record.key,
-                letter.record.value,
-                all,
-            ),
-        )
+        own.push(header(name::FIRST_LANE, "source"));
     }
+    let mask = &client.pipeline.policy.dead_letters.mask;
+    own.extend(letter.text(&name::DETAIL).map(|_| {
+        header(
+            name::DETAIL,
+            headers::cut_detail(letter.detail(mask).into()),
+        )
+    }));
+    let mut all = letter.record.headers;
+    // An exported position is that of another input topic.
+    all.retain(|header| header.name != POSITION && own.iter().all(|own| own.name != header.name));
+    all.extend(own);
+    (
+        &client.pipeline.replay.name,
+        task,
+        record(client.now(), letter.record.key, letter.record.value, all),
+    )
 }
 
 impl TaskAssigner<'_> {
