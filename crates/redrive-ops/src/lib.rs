@@ -19,6 +19,7 @@ pub mod keys;
 pub mod lag;
 mod lock;
 pub mod pending;
+mod ranges;
 mod record;
 pub mod repair;
 pub mod repartition;

@@ -25,6 +25,7 @@ use crate::dlq::stored_origin::LastFailover;
 use crate::dlq::versions::Versions;
 use crate::error::DlqError;
 use crate::keys::record_ref::RecordRef;
+use crate::ranges;
 use crate::record::{parsed, text};
 use redrive_core::config::options::DefaultId;
 use redrive_core::config::sources::TopicPattern;
@@ -264,10 +265,7 @@ fn each_record(
     since: Option<Timestamp>,
     mut each: impl FnMut(Partition, Record),
 ) -> Result<(), DlqError> {
-    let mut ranges = client.logs.ranges(topic)?;
-    if let Some(since) = since {
-        ranges = client.logs.since(ranges, |_| since)?;
-    }
+    let ranges = ranges::since(&client.logs, client.logs.ranges(topic)?, since)?;
     Ok(client.logs.read(&ranges, |partition, record| {
         each(partition, record);
         ControlFlow::Continue(())

@@ -8,12 +8,12 @@ use utoipa::ToSchema;
 
 use crate::client::PipelineClient;
 use crate::error::DlqError;
-use redrive_core::record::position::{Offset, OffsetRange};
+use crate::ranges;
 use redrive_core::redact::Redactor;
 use redrive_core::time::Timestamp;
 
 /// The topic is read backwards, this many offsets at a time.
-const WINDOW: i64 = 10_000;
+const WINDOW: u64 = 10_000;
 
 /// The commands that go to every task, each of which writes an audit record.
 const TO_EVERY_TASK: [&str; 4] = ["pause", "resume", "pause-tenant", "resume-tenant"];
@@ -56,19 +56,12 @@ pub(crate) fn newest(
     limit: usize,
     redactor: &Redactor,
 ) -> Result<Vec<AuditEntry>, DlqError> {
-    let mut ranges = client.logs.ranges(&client.topology.audit.name)?;
-    if let Some(since) = since {
-        ranges = client.logs.since(ranges, |_| since)?;
-    }
+    let all = client.logs.ranges(&client.topology.audit.name)?;
     let mut entries = Vec::new();
     let mut seen = BTreeSet::new();
-    for mut range in ranges {
+    for mut range in ranges::since(&client.logs, all, since)? {
         while range.from < range.to && entries.len() < limit {
-            let from = range.from.max(Offset(range.to.0.saturating_sub(WINDOW)));
-            let window = OffsetRange {
-                from,
-                ..range.clone()
-            };
+            let window = ranges::split_tail(&mut range, WINDOW);
             let mut stored = Vec::<StoredEntry>::new();
             client.logs.read(&[window], |_, record| {
                 stored.extend(
@@ -86,7 +79,6 @@ pub(crate) fn newest(
                     .is_none_or(|request| seen.insert(request))
             });
             entries.extend(stored.into_iter().map(|entry| entry.shown(redactor)));
-            range.to = from;
         }
     }
     entries.sort_by_key(|entry| std::cmp::Reverse(entry.at));

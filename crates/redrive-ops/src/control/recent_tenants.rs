@@ -4,24 +4,20 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use crate::client::PipelineClient;
+use crate::ranges;
 use crate::warning::Warning;
 use redrive_core::config::tenant::Tenant;
-use redrive_core::record::position::Offset;
 use redrive_core::redact::{Redaction, Redactor};
 use redrive_topology::suggest;
 
 /// How many offsets are read, over all partitions.
-const RECENT_OFFSETS: i64 = 10_000;
+const RECENT_OFFSETS: u64 = 10_000;
 
 /// `None` if a recent record has this tenant, or if the records cannot be read or decoded.
 pub(super) fn warning(client: &PipelineClient, wanted: &Tenant) -> Option<Warning> {
-    let mut ranges = client.logs.bounds(&client.pipeline.source).ok()?;
-    let each = RECENT_OFFSETS.checked_div(i64::try_from(ranges.len()).ok()?)?;
-    for range in &mut ranges {
-        range.from = range
-            .from
-            .max(Offset(range.to.0.saturating_sub(each.max(1))));
-    }
+    let whole = client.logs.bounds(&client.pipeline.source).ok()?;
+    let each = RECENT_OFFSETS.checked_div(u64::try_from(whole.len()).ok()?)?;
+    let ranges = Vec::from_iter(whole.iter().map(|range| ranges::tail(range, each.max(1))));
     let mut others = BTreeSet::new();
     let mut may_exist = false;
     let read = client.logs.read(&ranges, |_, record| {

@@ -9,6 +9,7 @@ use crate::dlq::record_reader::RecordReader;
 use crate::dlq::stored_origin::LastFailover;
 use crate::dlq::versions::Versions;
 use crate::error::DlqError;
+use crate::ranges;
 use crate::record::header;
 use redrive_core::record::Record;
 use redrive_core::record::class::{RETRY_LOST, Reason};
@@ -48,13 +49,8 @@ impl<'a> PayloadRefChecker<'a> {
             offset,
         } = &letter.id.origin;
         if !self.starts.contains_key(topic) {
-            let logs = &self.client.logs;
             let starts = self.starts.entry(topic.clone()).or_default();
-            let ranges = if logs.partitions(topic)?.is_some() {
-                logs.bounds(topic)?
-            } else {
-                Vec::new()
-            };
+            let ranges = ranges::existing(&self.client.logs, topic)?;
             *starts = Some(
                 ranges
                     .iter()
@@ -87,7 +83,7 @@ impl RecordReader<'_> {
         if letter.text(&name::PAYLOAD_REF).is_none() {
             return Ok(Some(letter));
         }
-        let found = self.record_at(&letter.id.origin)?;
+        let found = ranges::record_at(&self.client.logs, &letter.id.origin)?;
         let policy = &self.client.pipeline.policy;
         if letter.is_lost_retry() {
             let is_old =
@@ -110,19 +106,6 @@ impl RecordReader<'_> {
         Ok(Some(with_content(letter, found)))
     }
 
-    fn record_at(&self, origin: &Origin) -> Result<Option<Record>, DlqError> {
-        let logs = &self.client.logs;
-        let number = usize::try_from(origin.partition.0).unwrap_or(usize::MAX);
-        if logs
-            .partitions(&origin.topic)?
-            .is_none_or(|count| number >= count)
-        {
-            return Ok(None);
-        }
-        let found = logs.record(&origin.topic, origin.partition, origin.offset)?;
-        Ok(found.filter(|record| record.offset == origin.offset))
-    }
-
     /// With `handler.consumer`, a source record is a failure. Returns the record that has failed, or
     /// `None` if it cannot be had whole.
     fn original_of(&self, letter: &DeadLetter, source: Record) -> Result<Option<Record>, DlqError> {
@@ -134,7 +117,7 @@ impl RecordReader<'_> {
             failure.distrust_origin();
         }
         if let Some(origin) = failure.wanted()
-            && let Some(found) = self.record_at(origin)?
+            && let Some(found) = ranges::record_at(&self.client.logs, origin)?
         {
             failure.complete(Ok(found));
         }

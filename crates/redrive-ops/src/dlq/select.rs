@@ -9,6 +9,7 @@ use crate::dlq::filter::{Filter, FilterArgs};
 use crate::dlq::payload_ref::PayloadRefChecker;
 use crate::dlq::record_reader::RecordReader;
 use crate::error::DlqError;
+use crate::ranges;
 use redrive_core::failure::foreign::ForeignSystem;
 use redrive_core::operator::case::{Case, CaseId, CaseIndex, State, Step};
 use redrive_core::record::position::{Offset, OffsetRange, Origin, Partition, TopicName};
@@ -235,10 +236,7 @@ impl<'a> CaseReader<'a> {
         mut each: impl FnMut(DeadLetter) -> ControlFlow<()>,
     ) -> Result<(), DlqError> {
         ranges.retain(|range| length(range) > 0);
-        let mut cases = self.case_ranges()?;
-        if let Some(since) = filter.since {
-            cases = self.client.logs.since(cases, |_| since)?;
-        }
+        let cases = ranges::since(&self.client.logs, self.case_ranges()?, filter.since)?;
         let cases: BTreeMap<Partition, OffsetRange> = cases
             .into_iter()
             .map(|range| (range.partition, range))
@@ -290,10 +288,8 @@ impl<'a> CaseReader<'a> {
             DlqSource::Own => &self.client.pipeline.dead_letter.name,
             DlqSource::Foreign(topic, _) => topic,
         };
-        let mut ranges = self.client.logs.ranges(topic)?;
-        if let Some(since) = filter.since {
-            ranges = self.client.logs.since(ranges, |_| since)?;
-        }
+        let logs = &self.client.logs;
+        let mut ranges = ranges::since(logs, logs.ranges(topic)?, filter.since)?;
         if history.is_empty() {
             return Ok(ranges);
         }

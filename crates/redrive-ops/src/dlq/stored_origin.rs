@@ -10,6 +10,7 @@ use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::versions::Versions;
 use crate::error::DlqError;
+use crate::ranges;
 use crate::record::{parsed, text};
 use redrive_core::config::options::DefaultId;
 use redrive_core::operator::case::{CaseFloor, CaseId};
@@ -58,10 +59,7 @@ impl<'a> LastFailover<'a> {
         if client.case_floor.get().is_none() {
             let mut floor = None;
             // Every partition has the entry.
-            let ranges = match client.logs.partitions(&client.pipeline.cases.name)? {
-                Some(_) => client.logs.bounds(&client.pipeline.cases.name)?,
-                None => Vec::new(),
-            };
+            let ranges = ranges::existing(&client.logs, &client.pipeline.cases.name)?;
             client
                 .logs
                 .read(ranges.get(..1).unwrap_or_default(), |_, record| {

@@ -9,13 +9,14 @@ use std::mem;
 use std::num::NonZeroU32;
 use std::ops::ControlFlow;
 
-use super::mirror::{Mirror, log_of, offsets_of};
+use super::mirror::{Mirror, offsets_of};
 use super::refusals::SINCE_HINT;
 use super::results::hash;
 use super::source::SourceRecord;
 use super::{FailoverReport, FailoverRequest};
 use crate::dlq::versions::Versions;
 use crate::error::DlqError;
+use crate::ranges;
 use crate::record::origin_of;
 use redrive_core::config::sources::{Placement, Sources};
 use redrive_core::record::Record;
@@ -241,7 +242,7 @@ impl<'a> Copier<'a> {
         let names = mirror.topic_names.iter();
         for name in names.filter(|name| sources.matches(name) && !mirror.is_copied(name)) {
             let topic = TopicName::new(name);
-            let logs = log_of(mirror.client, &topic)?;
+            let logs = ranges::existing(&mirror.client.logs, &topic)?;
             let mark = CopyMark {
                 topic: self.group.topic_id(&topic)?,
                 first_count: input.first_count(&topic, logs.len(), &TopicOffsets::new()),

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use super::mirror::{Mirror, log_of, outputs_of};
+use super::mirror::{Mirror, outputs_of};
+use crate::ranges;
 use redrive_core::record::position::{Partition, TopicName};
 use redrive_core::state::failover::CLOCK_SKEW;
 use redrive_core::state::write_log::{
@@ -51,7 +52,8 @@ pub(super) fn next_logs(
     now: Timestamp,
 ) -> Result<BTreeMap<Partition, WriteLog>, OpsError> {
     let pipeline = &mirror.client.pipeline;
-    let last_in = |topic: &TopicName| mirror.last_records(log_of(mirror.client, topic)?);
+    let last_in =
+        |topic: &TopicName| mirror.last_records(ranges::existing(&mirror.client.logs, topic)?);
     let mut writes: BTreeMap<Partition, Vec<(LastWrite, Timestamp)>> = BTreeMap::new();
     for topic in logged_topics(pipeline).map(|topic| &topic.name) {
         let stored = last_in(topic)?;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::FailoverRequest;
 use crate::client::PipelineClient;
+use crate::ranges;
 use redrive_core::config::policy::Policy;
 use redrive_core::record::Record;
 use redrive_core::record::headers::name;
@@ -27,7 +28,7 @@ use redrive_topology::model::Pipeline;
 const EARLIEST: Timestamp = Timestamp::from_millis(0);
 
 /// The offsets that are read at first to find the last record of a partition.
-const TAIL_OFFSETS: i64 = 64;
+const TAIL_OFFSETS: u64 = 64;
 
 /// The topic of a lane, which may be a tier that the topology no longer has.
 pub(super) struct MirroredLane {
@@ -88,7 +89,7 @@ impl<'a> Mirror<'a> {
         for step in topics.steps() {
             if let Some(lane) = step.lane(&pipeline.source) {
                 let topic = TopicName::new(&step.topic);
-                let log = log_of(client, &topic)?;
+                let log = ranges::existing(&client.logs, &topic)?;
                 mirror.lanes.push(MirroredLane {
                     name: lane.to_owned(),
                     id: group.topic_id(&topic)?,
@@ -99,7 +100,7 @@ impl<'a> Mirror<'a> {
             }
         }
         for topic in [&pipeline.state, &pipeline.cases, &pipeline.dead_letter] {
-            let log = log_of(client, &topic.name)?;
+            let log = ranges::existing(&client.logs, &topic.name)?;
             mirror.logs.insert(topic.name.clone(), log);
         }
         mirror.assume_finished_before(request.since);
@@ -114,7 +115,7 @@ impl<'a> Mirror<'a> {
         for name in &mirror.topic_names {
             if is_heartbeat(name) && !request.ignore_heartbeats || mirror.is_copied(name) {
                 let topic = TopicName::new(name);
-                let log = log_of(client, &topic)?;
+                let log = ranges::existing(&client.logs, &topic)?;
                 mirror.logs.insert(topic, log);
             }
         }
@@ -122,7 +123,7 @@ impl<'a> Mirror<'a> {
             let prefixed = format!("{}{topic}", mirror.prefix);
             let mirrored = mirror.topic_names.get(&prefixed);
             let topic = mirrored.map_or_else(|| topic.clone(), |name| TopicName::new(name));
-            let log = log_of(client, &topic)?;
+            let log = ranges::existing(&client.logs, &topic)?;
             mirror.outputs.insert(topic, log);
         }
         Ok(mirror)
@@ -327,10 +328,7 @@ impl<'a> Mirror<'a> {
         since: Option<Timestamp>,
         mut take: impl FnMut(Partition, Record),
     ) -> Result<(), OpsError> {
-        let mut ranges = self.log(topic).to_vec();
-        if let Some(since) = since {
-            ranges = self.client.logs.since(ranges, |_| since)?;
-        }
+        let ranges = ranges::since(&self.client.logs, self.log(topic).to_vec(), since)?;
         self.client.logs.read(&ranges, |partition, record| {
             take(partition, record);
             ControlFlow::Continue(())
@@ -346,10 +344,7 @@ impl<'a> Mirror<'a> {
         let mut length = TAIL_OFFSETS;
         ranges.retain(|range| range.from < range.to);
         while !ranges.is_empty() {
-            let tail = |range: &OffsetRange| OffsetRange {
-                from: range.from.max(Offset(range.to.0.saturating_sub(length))),
-                ..range.clone()
-            };
+            let tail = |range: &OffsetRange| ranges::tail(range, length);
             let tails = Vec::from_iter(ranges.iter().map(tail));
             self.client.logs.read(&tails, |partition, record| {
                 last.insert(partition, record);
@@ -465,7 +460,7 @@ impl<'a> Mirror<'a> {
         for (topic, log) in
             watched.filter(|(topic, _)| request.keep_origin_ids || !is_source(topic))
         {
-            if ends(&log_of(self.client, topic)?) != ends(log) {
+            if ends(&ranges::existing(&self.client.logs, topic)?) != ends(log) {
                 return Ok(Some(topic));
             }
         }
@@ -495,17 +490,6 @@ pub(super) fn outputs_of(pipeline: &Pipeline) -> BTreeSet<&TopicName> {
 /// Whether MirrorMaker 2 writes to this topic, which it does even if it has no record to copy.
 pub(super) fn is_heartbeat(topic: &str) -> bool {
     topic == "heartbeats" || topic.ends_with(".checkpoints.internal")
-}
-
-/// The range of each partition. Empty if the topic is missing.
-pub(super) fn log_of(
-    client: &PipelineClient,
-    topic: &TopicName,
-) -> Result<Vec<OffsetRange>, OpsError> {
-    match client.logs.partitions(topic)? {
-        Some(_) => client.logs.bounds(topic),
-        None => Ok(Vec::new()),
-    }
 }
 
 pub(super) fn offsets_of(

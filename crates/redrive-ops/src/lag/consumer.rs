@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use crate::lag::report::Warning;
 use crate::lag::warning::WarningKind;
+use crate::ranges;
 use redrive_core::config::sources::Sources;
 use redrive_core::record::headers::report::FailureReport;
-use redrive_core::record::position::{Offset, OffsetRange, TopicName};
+use redrive_core::record::position::TopicName;
 use redrive_core::time::{Timestamp, format_duration};
 use redrive_core::worker::data_warning::Name;
 use redrive_kafka::admin::offsets::Isolation;
@@ -24,7 +25,7 @@ const UNREAD_WITHOUT_MEMBERS: Duration = Duration::from_secs(15);
 /// The default `max.poll.interval.ms`.
 const UNREAD_WITH_MEMBERS: Duration = Duration::from_secs(300);
 /// The offsets at the end of each input partition in which skipped failures are counted.
-const RECENT_OFFSETS: i64 = 200;
+const RECENT_OFFSETS: u64 = 200;
 const MOST_NAMED_GROUPS: usize = 3;
 
 struct Checks<'a> {
@@ -150,17 +151,11 @@ impl<'a> Checks<'a> {
     }
 
     fn skipped_failures(&self) -> Result<Option<String>, OpsError> {
-        let recent = |range: OffsetRange| OffsetRange {
-            from: range
-                .from
-                .max(Offset(range.to.0.saturating_sub(RECENT_OFFSETS))),
-            ..range
-        };
+        let recent = |range| ranges::tail(range, RECENT_OFFSETS);
         let ranges = self.logs.ranges(&self.pipeline.source)?;
         let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-        self.logs.read(
-            &Vec::from_iter(ranges.into_iter().map(recent)),
-            |_, record| {
+        self.logs
+            .read(&Vec::from_iter(ranges.iter().map(recent)), |_, record| {
                 let report = FailureReport::read(&record.headers).ok();
                 if let Some(group) = report
                     .and_then(|report| report.other_group)
@@ -169,8 +164,7 @@ impl<'a> Checks<'a> {
                     *counts.entry(group).or_default() += 1;
                 }
                 ControlFlow::Continue(())
-            },
-        )?;
+            })?;
         let mut groups = Vec::from_iter(counts);
         groups.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
         let named = groups.iter().take(MOST_NAMED_GROUPS);

@@ -12,6 +12,7 @@ use super::snapshot::Progress;
 use super::{Search, each_record};
 use crate::dlq::dead_letter::DeadLetter;
 use crate::error::DlqError;
+use crate::ranges;
 use crate::sources::{CopierOffsets, SourceTopics};
 use redrive_core::config::sources::Sources;
 use redrive_core::record::content_id::is_content_id;
@@ -41,8 +42,8 @@ impl Search<'_> {
         let copier: Vec<_> = names.iter().map(|name| topics.offsets(name)).collect();
         let mut original = None;
         if let Some(origin) = &named {
-            self.cover(&origin.topic, |search| {
-                let record = search.record_at(origin)?;
+            self.cover(&origin.topic, |_| {
+                let record = ranges::record_at(&client.logs, origin)?;
                 original = record.map(|record| {
                     DeadLetter::at_origin(
                         &self.client.pipeline.policy,
@@ -90,7 +91,7 @@ impl Search<'_> {
     fn read_source(&mut self, progress: &Progress) -> Result<(), DlqError> {
         let named = self.named_origin();
         if let Some(origin) = named.filter(|origin| origin.topic == self.client.pipeline.source)
-            && let Some(record) = self.record_at(&origin)?
+            && let Some(record) = ranges::record_at(&self.client.logs, &origin)?
         {
             self.take_source(origin.partition, record, progress);
         }
@@ -102,7 +103,7 @@ impl Search<'_> {
 
     /// Continues the search with the origin of the copy at this position.
     fn read_position(&mut self, position: &Origin, progress: &Progress) -> Result<(), DlqError> {
-        if let Some(record) = self.record_at(position)? {
+        if let Some(record) = ranges::record_at(&self.client.logs, position)? {
             if let Ok(copied) = Copied::read(&record.headers) {
                 self.origin = Some(copied.origin);
             }
@@ -131,15 +132,6 @@ impl Search<'_> {
 
     fn needs_scan(&self) -> bool {
         self.compares_ids() || self.key.is_some()
-    }
-
-    fn record_at(&self, origin: &Origin) -> Result<Option<Record>, DlqError> {
-        let logs = &self.client.logs;
-        let partitions = logs.partitions(&origin.topic)?.unwrap_or(0);
-        if !usize::try_from(origin.partition.0).is_ok_and(|number| number < partitions) {
-            return Ok(None);
-        }
-        Ok(logs.record(&origin.topic, origin.partition, origin.offset)?)
     }
 
     /// Reads the topic that the tasks read. `named` is the origin of a wanted copy.
@@ -193,10 +185,7 @@ impl Search<'_> {
     ) -> Result<(), DlqError> {
         let logs = &self.client.logs;
         let compares_ids = self.compares_ids();
-        let mut ranges = logs.bounds(topic)?;
-        if let Some(since) = self.since {
-            ranges = logs.since(ranges, |_| since)?;
-        }
+        let ranges = ranges::since(logs, logs.bounds(topic)?, self.since)?;
         Ok(logs.read(&ranges, |partition, record| {
             let letter =
                 DeadLetter::at_origin(&self.client.pipeline.policy, topic, partition, record);

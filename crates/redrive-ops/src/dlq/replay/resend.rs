@@ -12,6 +12,7 @@ use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::{Filter, Origins};
 use crate::dlq::record_reader::RecordReader;
 use crate::error::DlqError;
+use crate::ranges;
 use crate::sources::SourceTopics;
 use redrive_core::config::policy::Policy;
 use redrive_core::config::sources::Sources;
@@ -213,10 +214,7 @@ fn narrow(
 ) -> Result<(Vec<OffsetRange>, Option<String>), DlqError> {
     let partition = origin.and_then(|origin| origin.partition);
     ranges.retain(|range| partition.is_none_or(|partition| partition == range.partition));
-    let mut later = match since {
-        Some(since) => client.logs.since(ranges.clone(), |_| since)?,
-        None => ranges.clone(),
-    };
+    let mut later = ranges::since(&client.logs, ranges.clone(), since)?;
     let mut refusal = None;
     for (kept, range) in ranges.iter().zip(&mut later) {
         let is_cut = match origin.and_then(|origin| origin.offsets.as_ref()) {

@@ -16,6 +16,7 @@ use crate::dlq::payload_ref::PayloadRefChecker;
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::select::CaseReader;
 use crate::error::DlqError;
+use crate::ranges::split_tail;
 use redrive_core::record::position::{Offset, OffsetRange, Partition};
 use redrive_core::time::Timestamp;
 
@@ -332,16 +333,6 @@ fn keep_oldest(times: &mut BTreeMap<Partition, Timestamp>, letter: &DeadLetter) 
     let at = letter.record.timestamp;
     let oldest = times.entry(letter.place.partition).or_insert(at);
     *oldest = at.min(*oldest);
-}
-
-/// Takes the last `most` offsets off a range.
-fn split_tail(range: &mut OffsetRange, most: u64) -> OffsetRange {
-    let from = Offset(range.to.0.saturating_sub_unsigned(most)).max(range.from);
-    OffsetRange {
-        from,
-        to: std::mem::replace(&mut range.to, from),
-        ..range.clone()
-    }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use super::{Histories, pipeline_of};
-use redrive_core::record::position::{Offset, OffsetRange};
+use crate::ranges;
 use redrive_core::time::Monotonic;
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::operator::control_client::OpsError;
@@ -17,8 +17,8 @@ use redrive_topology::model::Topology;
 const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 /// The first window holds a minute of heartbeats of a few workers. Each further one is larger.
-const FIRST_WINDOW: i64 = 500;
-const GROWTH: i64 = 4;
+const FIRST_WINDOW: u64 = 500;
+const GROWTH: u64 = 4;
 
 /// Reads backwards from the end of the topic, until every pipeline has a history or the topic or
 /// the time ends.
@@ -43,11 +43,7 @@ pub(super) fn refill(
         .collect();
     let mut size = FIRST_WINDOW;
     while unread.from < unread.to && !missing.is_empty() {
-        let window = OffsetRange {
-            from: Offset(unread.to.0.saturating_sub(size)).max(unread.from),
-            ..unread.clone()
-        };
-        unread.to = window.from;
+        let window = ranges::split_tail(&mut unread, size);
         size = size.saturating_mul(GROWTH);
         // An earlier history has incomplete rates for its last steps.
         let mut latest = BTreeMap::new();
