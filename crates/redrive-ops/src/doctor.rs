@@ -2,6 +2,8 @@
 
 use std::fmt::Display;
 
+use strum::IntoStaticStr;
+
 use crate::failure::FailureKind;
 
 mod cluster;
@@ -12,7 +14,8 @@ pub(crate) use topics::ByText;
 pub use cluster::check_cluster;
 
 /// The checks, in the order of the output.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Check {
     Connection,
     Tls,
@@ -79,19 +82,8 @@ impl Check {
         }
     }
 
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Connection => "connection",
-            Self::Tls => "tls",
-            Self::Login => "login",
-            Self::Version => "version",
-            Self::Acls => "acls",
-            Self::Topics => "topics",
-            Self::Transaction => "transaction",
-            Self::Registry => "registry",
-            Self::Handler => "handler",
-            Self::Oidc => "oidc",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 

@@ -299,7 +299,8 @@ pub(super) fn groups(
             .get(GroupKind::SourceTopic.as_str())
             .is_some_and(|all| all.len() > 1);
     for (kind, all) in GroupKind::ALL
-        .into_iter()
+        .iter()
+        .copied()
         .filter(|kind| has_topics || *kind != GroupKind::SourceTopic)
         .map(GroupKind::as_str)
         .filter_map(|kind| Some((kind, groups.by.get(kind).filter(|all| !all.is_empty())?)))

@@ -10,6 +10,7 @@ use std::fmt;
 use std::ops::ControlFlow;
 
 use serde::Serialize;
+use strum::{IntoStaticStr, VariantArray};
 use utoipa::ToSchema;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -31,7 +32,8 @@ const OTHERS: &str = "(others)";
 const LONGEST_FINGERPRINT: usize = 160;
 
 /// What dead letters are grouped by.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, IntoStaticStr, VariantArray)]
+#[strum(serialize_all = "kebab-case")]
 pub enum GroupKind {
     State,
     Class,
@@ -119,30 +121,10 @@ impl CaseReader<'_> {
 
 impl GroupKind {
     /// In the order in which they are printed.
-    pub const ALL: [Self; 9] = [
-        Self::State,
-        Self::Class,
-        Self::Reason,
-        Self::LastFailure,
-        Self::Detail,
-        Self::Tenant,
-        Self::SourceTopic,
-        Self::Origin,
-        Self::SchemaId,
-    ];
+    pub const ALL: &[Self] = Self::VARIANTS;
 
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::State => "state",
-            Self::Class => "class",
-            Self::Reason => "reason",
-            Self::LastFailure => "last-failure",
-            Self::Detail => "detail",
-            Self::Tenant => "tenant",
-            Self::SourceTopic => "source-topic",
-            Self::Origin => "origin",
-            Self::SchemaId => "schema-id",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 
     /// The name of the group of this kind that a dead letter belongs to, if any.
@@ -191,7 +173,8 @@ impl GroupId {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (kind, hash) = text.rsplit_once('-').filter(|(_, hash)| hash.len() == 16)?;
         let kind = GroupKind::ALL
-            .into_iter()
+            .iter()
+            .copied()
             .find(|known| known.as_str().eq_ignore_ascii_case(kind))?;
         Some(Self {
             kind,
@@ -215,7 +198,7 @@ impl fmt::Display for GroupId {
 impl Counts {
     fn add(&mut self, letter: &DeadLetter, mask: &Mask, now: Timestamp) {
         self.total += 1;
-        for kind in GroupKind::ALL {
+        for &kind in GroupKind::ALL {
             if let Some(name) = kind.name_of(letter, mask, now) {
                 self.add_to(kind, &name, &letter.id, letter.failed_at);
             }
@@ -252,7 +235,7 @@ impl Counts {
             (kind.as_str(), groups)
         };
         Groups {
-            by: GroupKind::ALL.into_iter().map(sorted).collect(),
+            by: GroupKind::ALL.iter().copied().map(sorted).collect(),
             total: self.total,
         }
     }

@@ -9,6 +9,7 @@ use std::fmt;
 
 use prometheus::TextEncoder;
 use prometheus::proto::{Gauge, LabelPair, Metric, MetricFamily, MetricType};
+use strum::VariantArray;
 
 use crate::lag::cache::HeartbeatCache;
 use crate::lag::incident::IncidentKind;
@@ -425,7 +426,7 @@ impl<'a> Series<'a> {
 
     /// Every state and every kind of incident has a series, whether or not it applies.
     fn add_states(&mut self, scope: &Scope, pipeline: &PipelineLag) {
-        for state in PipelineState::ALL {
+        for &state in PipelineState::VARIANTS {
             let place = pipeline
                 .findings
                 .iter()

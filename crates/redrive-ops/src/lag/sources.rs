@@ -7,6 +7,7 @@
 use std::cmp::Ordering;
 
 use serde::Serialize;
+use strum::IntoStaticStr;
 use utoipa::ToSchema;
 
 use crate::lag::report::LagNumbers;
@@ -76,8 +77,11 @@ impl SourceTopicLag {
 }
 
 /// The first that applies is the trouble of a source topic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema, IntoStaticStr,
+)]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
 pub enum SourceTrouble {
     RecordsDeleted,
     Forbidden,
@@ -88,15 +92,8 @@ pub enum SourceTrouble {
 }
 
 impl SourceTrouble {
-    pub(super) const fn as_str(self) -> &'static str {
-        match self {
-            Self::RecordsDeleted => "records-deleted",
-            Self::Forbidden => "forbidden",
-            Self::Missing => "missing",
-            Self::Deleted => "deleted",
-            Self::Unavailable => "unavailable",
-            Self::NoOffsets => "no-offsets",
-        }
+    pub(super) fn as_str(self) -> &'static str {
+        self.into()
     }
 
     /// The words that follow the topic's name.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::Serialize;
+use strum::{IntoStaticStr, VariantArray};
 use utoipa::ToSchema;
 
 use crate::lag::calls::sum;
@@ -29,8 +30,22 @@ const PINNED: f64 = 60.0;
 const SAFETY: f64 = 300.0;
 
 /// The first variant that applies is the state of a pipeline.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    ToSchema,
+    IntoStaticStr,
+    VariantArray,
+)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+#[strum(serialize_all = "SCREAMING_SNAKE_CASE")]
 pub enum PipelineState {
     Lost,
     #[default]
@@ -47,34 +62,8 @@ pub enum PipelineState {
 }
 
 impl PipelineState {
-    pub(super) const ALL: [Self; 11] = [
-        Self::Lost,
-        Self::Unknown,
-        Self::Stopped,
-        Self::Blocked,
-        Self::LsoStuck,
-        Self::Paused,
-        Self::Stalled,
-        Self::RetentionRisk,
-        Self::Behind,
-        Self::Waiting,
-        Self::Ok,
-    ];
-
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Lost => "LOST",
-            Self::Unknown => "UNKNOWN",
-            Self::Stopped => "STOPPED",
-            Self::Blocked => "BLOCKED",
-            Self::LsoStuck => "LSO_STUCK",
-            Self::Paused => "PAUSED",
-            Self::Stalled => "STALLED",
-            Self::RetentionRisk => "RETENTION_RISK",
-            Self::Behind => "BEHIND",
-            Self::Waiting => "WAITING",
-            Self::Ok => "OK",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 
     /// `next` holds the arguments of the suggested `redrive` command.

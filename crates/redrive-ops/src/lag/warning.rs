@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::Serialize;
+use strum::IntoStaticStr;
 use utoipa::ToSchema;
 
 use crate::lag::heartbeat::Heartbeat;
@@ -28,8 +29,9 @@ const MAX_DATA_WARNINGS: usize = 200;
 const MAX_NAMED_TOPICS: usize = 3;
 
 /// What a warning is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema, IntoStaticStr)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+#[strum(serialize_all = "SCREAMING_SNAKE_CASE")]
 pub enum WarningKind {
     CallsHung,
     KeyBlocked,
@@ -50,18 +52,8 @@ pub enum WarningKind {
 }
 
 impl WarningKind {
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::CallsHung => "CALLS_HUNG",
-            Self::KeyBlocked => "KEY_BLOCKED",
-            Self::DeferralFull => "DEFERRAL_FULL",
-            Self::DataAtRisk => "DATA_AT_RISK",
-            Self::SourceTrouble => "SOURCE_TROUBLE",
-            Self::ReturnsUnread => "RETURNS_UNREAD",
-            Self::FailuresUnread => "FAILURES_UNREAD",
-            Self::LiveSource => "LIVE_SOURCE",
-            Self::FailuresSkipped => "FAILURES_SKIPPED",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 }
 

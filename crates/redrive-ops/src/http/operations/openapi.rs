@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::http::{Method, StatusCode};
 use serde_json::{Value, json};
+use strum::VariantArray;
 use utoipa::ToSchema;
 
 use crate::http::operations::response::{ErrorBody, ErrorCode};
@@ -82,7 +83,7 @@ pub(super) fn document() -> Value {
     }
     add_gauges(&mut schemas);
     let mut errors = BTreeMap::<_, Vec<_>>::new();
-    for code in ErrorCode::ALL {
+    for code in ErrorCode::VARIANTS {
         errors
             .entry(code.status().as_u16())
             .or_default()
@@ -191,7 +192,7 @@ fn operation(
             json!({ "description": description, "content": content }),
         )
     });
-    let errors = ErrorCode::ALL.map(|code| {
+    let errors = ErrorCode::VARIANTS.iter().map(|code| {
         let status = code.status().as_u16();
         (
             status.to_string(),

@@ -5,6 +5,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::{Value, json};
+use strum::VariantArray;
 use utoipa::ToSchema;
 
 use crate::error::DlqError;
@@ -32,7 +33,7 @@ pub(in crate::http) struct ApiError {
 }
 
 /// The kind of an error. Unlike its message, it does not change between versions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema, VariantArray)]
 #[serde(rename_all = "kebab-case")]
 pub(in crate::http) enum ErrorCode {
     InvalidRequest,
@@ -66,27 +67,6 @@ pub(super) struct ErrorBody {
 }
 
 impl ErrorCode {
-    pub(super) const ALL: [Self; 18] = [
-        Self::InvalidRequest,
-        Self::LaterVersionsWait,
-        Self::Unauthenticated,
-        Self::SignInRequired,
-        Self::Forbidden,
-        Self::CrossSite,
-        Self::NotFound,
-        Self::MethodNotAllowed,
-        Self::BodyTimeout,
-        Self::Refused,
-        Self::SelectionChanged,
-        Self::BodyTooLarge,
-        Self::NotJson,
-        Self::TooManyScans,
-        Self::Kafka,
-        Self::NotReady,
-        Self::NotSent,
-        Self::ScanTimeout,
-    ];
-
     pub(super) const fn status(self) -> StatusCode {
         match self {
             Self::InvalidRequest | Self::LaterVersionsWait => StatusCode::BAD_REQUEST,
