@@ -10,13 +10,13 @@ use redrive_core::worker::event::{Part, Report, StopReason};
 use redrive_core::worker::invariant::Breach;
 use redrive_core::worker::read::TaskRestore;
 
-use crate::Output;
 use crate::commit::{Committer, checkpoint};
 use crate::context::Context;
 use crate::dispatch::{Dispatcher, recovery};
 use crate::lane::LaneState;
 use crate::ordering::{gap, release};
 use crate::outbox::Timer;
+use crate::output::Output;
 use crate::task::{Task, TaskPhase, WindDown};
 use crate::tasks::Tasks;
 

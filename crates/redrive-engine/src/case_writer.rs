@@ -3,7 +3,6 @@
 //! Case numbers and claim versions are assigned when the transaction is built. Only one is open at
 //! a time, so neither an abort nor a changed fate leaves anything to undo here.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,86 +18,52 @@ use redrive_core::record::headers::Payload;
 use redrive_core::record::position::{Lane, Origin, Partition};
 use redrive_core::record::replay::{Replay, ReplayKind, ReplayResult};
 use redrive_core::time::Timestamp;
-use redrive_core::worker::event::{Dropped, Report, Target, Write};
+use redrive_core::worker::event::{Dropped, Target, Write};
 
 use crate::context::Context;
 use crate::delivery::{Disposition, Settled};
-use crate::outbox::Outbox;
-use crate::state::ordering::stops::StopChanges;
+use crate::state::control::cases::StagedCases;
 use crate::{returns, write};
 
-/// The changes of one transaction to the cases of one task.
-#[derive(Debug, Default)]
-pub(crate) struct StagedCases {
-    cases: BTreeMap<CaseId, Case>,
-    /// How many receipts of each result it writes.
-    results: BTreeMap<ReplayResult, u64>,
-    /// The keys that those changes stop or release.
-    pub(crate) stops: StopChanges,
-}
-
-impl StagedCases {
-    /// Adds the case changes and the receipt of a settled record. Returns the number of the case
-    /// that it opens, or 0.
-    pub(crate) fn write(
-        &mut self,
-        index: &CaseIndex,
-        settled: &Settled,
-        cx: &Context<'_>,
-        writes: &mut Vec<Write>,
-    ) -> u32 {
-        let partition = settled.id.partition;
-        let mut writer = CaseWriter {
-            index,
-            staged: self,
+/// Adds the case changes and the receipt of a settled record. Returns the number of the case
+/// that it opens, or 0.
+pub(crate) fn write(
+    staged: &mut StagedCases,
+    index: &CaseIndex,
+    settled: &Settled,
+    cx: &Context<'_>,
+    writes: &mut Vec<Write>,
+) -> u32 {
+    let partition = settled.id.partition;
+    let mut writer = CaseWriter {
+        index,
+        staged,
+        partition,
+        wording: Wording::of(cx.policy),
+        now: cx.now.wall,
+        writes,
+    };
+    // A replay that was presumed lost may have ended since the request was decided.
+    if let Disposition::Answered(reply) = &settled.fate
+        && let Trace::Case(step) = &reply.trace
+        && writer.case(&step.id).map_or(0, |case| case.version) < step.case.version
+    {
+        writer.write_step(step);
+    }
+    let opened = if let Disposition::DeadLetter(verdict) = &settled.fate {
+        Some(writer.open_case(settled, verdict))
+    } else {
+        None
+    };
+    if let Some(replay) = &settled.envelope.life.replay {
+        let copy = Origin {
+            topic: cx.policy.topic_of(settled.id.lane).clone(),
             partition,
-            wording: Wording::of(cx.policy),
-            now: cx.now.wall,
-            writes,
+            offset: settled.id.offset,
         };
-        // A replay that was presumed lost may have ended since the request was decided.
-        if let Disposition::Answered(reply) = &settled.fate
-            && let Trace::Case(step) = &reply.trace
-            && writer.case(&step.id).map_or(0, |case| case.version) < step.case.version
-        {
-            writer.write_step(step);
-        }
-        let opened = if let Disposition::DeadLetter(verdict) = &settled.fate {
-            Some(writer.open_case(settled, verdict))
-        } else {
-            None
-        };
-        if let Some(replay) = &settled.envelope.life.replay {
-            let copy = Origin {
-                topic: cx.policy.topic_of(settled.id.lane).clone(),
-                partition,
-                offset: settled.id.offset,
-            };
-            writer.write_replay_result(settled, replay, opened.as_ref(), &copy);
-        }
-        opened.map_or(0, |id| id.number)
+        writer.write_replay_result(settled, replay, opened.as_ref(), &copy);
     }
-
-    pub(crate) fn contains(&self, id: &CaseId) -> bool {
-        self.cases.contains_key(id)
-    }
-
-    /// Whether the transaction leaves this case closed or recovered.
-    pub(crate) fn is_finished(&self, id: &CaseId) -> bool {
-        self.cases
-            .get(id)
-            .is_some_and(|case| case.state.is_finished())
-    }
-
-    /// The transaction is committed.
-    pub(crate) fn apply(&self, index: &mut CaseIndex, outbox: &mut Outbox) {
-        for (id, case) in &self.cases {
-            index.set(id, case);
-        }
-        for (result, count) in &self.results {
-            outbox.report(Report::Replayed(*result, *count));
-        }
-    }
+    opened.map_or(0, |id| id.number)
 }
 
 struct CaseWriter<'a> {

@@ -14,11 +14,9 @@ use crate::lane::ReadAhead;
 use crate::task::Task;
 use crate::tasks::Tasks;
 use crate::write;
+use crate::write::MAX_RECORDS;
 
 pub(crate) mod bisect;
-
-/// Larger transactions gain nothing and make an abort expensive.
-pub(crate) const MAX_RECORDS: usize = 10_000;
 
 /// A transaction of this size is large enough: its fixed cost no longer matters.
 const ENOUGH_BYTES: usize = 8 << 20;

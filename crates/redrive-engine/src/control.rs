@@ -4,8 +4,8 @@
 use redrive_core::record::position::Lane;
 use redrive_core::state::commit_mark::CommitMark;
 
-use crate::case_writer::StagedCases;
 use crate::context::Context;
+use crate::state::control::cases::StagedCases;
 use crate::task::Task;
 
 pub(crate) mod cases;

@@ -22,7 +22,9 @@ use redrive_core::worker::fate::Fate;
 use crate::call::{
     ConcurrencyPermit, DestinationId, DestinationTicket, RetryIsolation, TenantSlots,
 };
-use crate::prefix::LaneOffset;
+
+/// Identifies a record within its task.
+pub(crate) type LaneOffset = (Lane, Offset);
 
 /// The fate of a record, with everything that its transaction writes.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -17,15 +17,18 @@ use crate::assignment::Assignment;
 use crate::commit::resolve::Resolution;
 use crate::commit::{Committer, checkpoint};
 use crate::commit_queue::CommitQueue;
-use crate::context::{Context, LaneNames, WorkerState};
+use crate::context::{Context, EngineConfig, LaneNames, WorkerState};
 use crate::control::{cases, loss, lost_offsets, withdrawal};
+use crate::dispatch::destination::Router;
 use crate::dispatch::{Dispatcher, job_slots};
+use crate::input::Input;
 use crate::lane::LaneTopicState;
 use crate::memory::MemoryBudget;
 use crate::ordering::{expiry, gap, orphan_check, release};
 use crate::outbox::{Outbox, Timer};
+use crate::output::Output;
 use crate::tasks::Tasks;
-use crate::{EngineConfig, Input, Output, Router, commit, intake, ordering, restore};
+use crate::{commit, intake, ordering, restore};
 
 mod stats;
 

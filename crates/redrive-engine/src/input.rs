@@ -21,7 +21,7 @@ use redrive_core::worker::read::{
 };
 
 #[cfg(doc)]
-use crate::Output;
+use crate::output::Output;
 
 /// One input of a worker's engine. A response carries the epoch of its request, and is ignored if
 /// the task was removed or assigned again since.

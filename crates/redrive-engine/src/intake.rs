@@ -14,8 +14,7 @@ use redrive_core::worker::event::Part;
 use redrive_core::worker::invariant::Invariant;
 
 use self::decode::Admission;
-use crate::Output;
-use crate::case_writer::{self, StagedCases};
+use crate::case_writer;
 use crate::context::Context;
 use crate::control::pause;
 use crate::delivery::{ActiveDelivery, Disposition, ReadFrom, scheduled_as};
@@ -23,6 +22,8 @@ use crate::dispatch::{self, Completion, Dispatcher};
 use crate::lane::{Buffered, LaneState, LaneTopicState, ReadAhead};
 use crate::ordering::{self, release, strict};
 use crate::outbox::{Outbox, Timer};
+use crate::output::Output;
+use crate::state::control::cases::StagedCases;
 use crate::state::control::withdrawal::WithdrawalState;
 use crate::task::Task;
 use crate::tasks::Tasks;

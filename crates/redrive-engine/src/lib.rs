@@ -23,6 +23,7 @@
 //! `ordering`, `dispatch`. The shared modules, such as `task` and `delivery`, import no component.
 
 mod assignment;
+mod backpressure;
 mod call;
 mod case_writer;
 mod commit;
@@ -56,5 +57,4 @@ pub use delivery::{Disposition, WaitsFor};
 pub use dispatch::destination::Router;
 pub use engine::Engine;
 pub use input::Input;
-pub use output::{Committed, Output};
-pub use state::source_limit::SourceWait;
+pub use output::{Committed, Output, SourceWait};

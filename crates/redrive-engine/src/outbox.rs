@@ -1,6 +1,5 @@
 //! Collects what components leave for later: outputs for the runtime, timers, and dirty tasks.
 
-use crate::Output;
 use std::collections::{BTreeSet, VecDeque};
 
 use redrive_core::record::envelope::DeliveryId;
@@ -9,6 +8,8 @@ use redrive_core::worker::event::{Report, StopReason};
 use redrive_core::record::position::{Epoch, Lane, Partition};
 use redrive_core::time::Monotonic;
 use redrive_core::worker::invariant::{Breach, InvariantId};
+
+use crate::output::Output;
 
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {

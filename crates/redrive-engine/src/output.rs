@@ -16,7 +16,6 @@ use redrive_core::worker::fate::FateCounts;
 use redrive_core::worker::read::{CaseLoad, EndLookup, HeldLoad, TaskRestore};
 
 use crate::delivery::Disposition;
-use crate::state::source_limit::SourceWait;
 
 /// One output of a worker's engine. The runtime executes outputs in the order in which it polls them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -128,4 +127,15 @@ pub struct Committed {
     pub stored: FateCounts,
     /// By task and lane. Empty without [`reports_records`](crate::EngineConfig::reports_records).
     pub records: Vec<(DeliveryId, Arc<Envelope>, Disposition)>,
+}
+
+/// Why the next source record of a task waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SourceWait {
+    /// The source has gained partitions, and the record's key may be in another task.
+    Grown,
+    /// The record at this offset is not where the producers' partitioner puts it.
+    Misplaced(Offset),
+    /// Retries from before the order settings have not had their next attempt.
+    UnorderedRetries,
 }

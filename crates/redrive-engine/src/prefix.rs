@@ -11,11 +11,8 @@
 //! So the prefixes must contain every record that one of their records depends on. After a
 //! re-evaluation, that may be a later record of the same lane.
 
+use crate::delivery::LaneOffset;
 use crate::lane::{LaneState, LaneTopicState};
-use redrive_core::record::position::{Lane, Offset};
-
-/// Identifies a record within its task.
-pub(crate) type LaneOffset = (Lane, Offset);
 
 /// Shortens the prefixes of `counts` records, by [`Lane::index`], until they contain all their
 /// dependencies.
@@ -109,7 +106,9 @@ mod tests {
     use redrive_core::ingest::from_source;
     use redrive_core::record::Record;
     use redrive_core::record::envelope::{DeliveryId, Envelope};
-    use redrive_core::record::position::{Epoch, Origin, Partition, TierIndex, TopicName};
+    use redrive_core::record::position::{
+        Epoch, Lane, Offset, Origin, Partition, TierIndex, TopicName,
+    };
     use redrive_core::time::{Monotonic, Timestamp};
 
     const SOURCE: Lane = Lane::Source;

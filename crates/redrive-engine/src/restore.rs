@@ -8,7 +8,6 @@ use redrive_core::worker::event::{LaneStart, Report, Restored};
 use redrive_core::worker::invariant::Invariant;
 use redrive_core::worker::read::CaseLoad;
 
-use crate::Output;
 use crate::commit;
 use crate::commit::{checkpoint, finished};
 use crate::context::Context;
@@ -18,6 +17,7 @@ use crate::dispatch::Dispatcher;
 use crate::intake::source_limit;
 use crate::lane::{CrashSuspects, LaneState};
 use crate::ordering::{expiry, gap, orphan_check};
+use crate::output::Output;
 use crate::state::tier_tally::TierTally;
 use crate::task::{Task, TaskPhase};
 use crate::tasks::Tasks;

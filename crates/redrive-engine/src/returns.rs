@@ -22,10 +22,10 @@ use redrive_core::time::Timestamp;
 use redrive_core::worker::event::Write;
 
 use self::table::Table;
-use crate::commit_queue::MAX_RECORDS;
 use crate::context::Context;
 use crate::delivery::Disposition;
 use crate::write;
+use crate::write::MAX_RECORDS;
 
 mod table;
 

@@ -15,9 +15,9 @@ use redrive_core::worker::event::{Part, Target, TaskCommit, Transaction, Transac
 use super::finished::FinishedPlan;
 use super::write_backoff::Scope;
 use super::{Committer, OpenTask, OpenTransaction, Purpose, checkpoint, offset_check, tier_counts};
-use crate::Output;
+use crate::case_writer;
+use crate::commit_queue::CommitQueue;
 use crate::commit_queue::bisect::Bisection;
-use crate::commit_queue::{CommitQueue, MAX_RECORDS};
 use crate::context::Context;
 use crate::control::{loss, lost_offsets, pause, withdrawal};
 use crate::deferral::DeferralChanges;
@@ -28,10 +28,12 @@ use crate::lane::{self, LaneState, LaneTopicState};
 use crate::ordering::state_write::{KeyWrites, NewestEffects};
 use crate::ordering::stop_write;
 use crate::ordering::{expiry, state_write};
+use crate::output::Output;
 use crate::prefix;
 use crate::task::{Task, TaskPhase};
 use crate::tasks::Tasks;
 use crate::write;
+use crate::write::MAX_RECORDS;
 
 /// What a broker accepts within a fraction of the shortest transaction timeout.
 pub(super) const MAX_BYTES: usize = 32 << 20;
@@ -229,7 +231,7 @@ impl Committer {
                 && let Some(index) = task.control.cases()
             {
                 let staged = open.cases.entry(partition).or_default();
-                case = staged.write(index, settled, cx, &mut case_writes);
+                case = case_writer::write(staged, index, settled, cx, &mut case_writes);
                 case_writes.extend(stop_write::write(&task.order, staged, settled, case, cx));
             }
             write::write_fate(

@@ -19,9 +19,9 @@ use crate::control;
 use crate::delivery::{DeliveryStage, Disposition, Settled};
 use crate::dispatch::Dispatcher;
 use crate::ordering::{expiry, gap, source_index, state_write, stop_write, write_ahead};
+use crate::output::{Committed, Output};
 use crate::task::{Task, TaskPhase};
 use crate::tasks::Tasks;
-use crate::{Committed, Output};
 
 /// What the engine passes on after a transaction has ended.
 #[derive(Default)]

@@ -8,9 +8,8 @@ use redrive_core::state::withdrawn_key;
 use redrive_core::worker::event::Dropped;
 
 use crate::context::Context;
-use crate::delivery::{Disposition, Settled};
+use crate::delivery::{Disposition, LaneOffset, Settled};
 use crate::lane::{self, LaneTopicState};
-use crate::prefix::LaneOffset;
 use crate::state::tier_tally::{Counts, TierRecord};
 use crate::task::Task;
 

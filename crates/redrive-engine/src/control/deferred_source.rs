@@ -15,10 +15,10 @@ use redrive_core::record::replay::ReplayKind;
 use redrive_core::state::deferred::{DeferredLoad, body_key};
 
 use super::withdrawal::present;
-use crate::Output;
 use crate::context::Context;
 use crate::deferral::Found;
 use crate::ordering::{self, Skip, write_ahead};
+use crate::output::Output;
 use crate::task::Task;
 
 /// The size at which a lookup ends, as for one in a tier.

@@ -12,14 +12,13 @@ use redrive_core::state::Pause;
 use redrive_core::state::deferred::{DEFERRED_LANE, SOURCE_LANE};
 
 use super::{deferred_source, loss, lost_offsets, pause, withdrawal};
-use crate::Output;
-use crate::case_writer::StagedCases;
 use crate::context::Context;
 use crate::delivery::Disposition;
 use crate::dispatch::Dispatcher;
 use crate::ordering::{self, Skip, gap};
+use crate::output::Output;
 use crate::state::control::Closing;
-use crate::state::control::cases::SeenCase;
+use crate::state::control::cases::{SeenCase, StagedCases};
 use crate::task::Task;
 
 pub(crate) struct ControlResponse {

@@ -18,11 +18,11 @@ use redrive_core::state::deferred::{DEFERRED_LANE, body_key, read_body};
 use redrive_core::state::{Withdrawn, withdrawn_key};
 use redrive_core::worker::event::Write;
 
-use crate::Output;
 use crate::context::Context;
 use crate::deferral::Deferral;
+use crate::delivery::LaneOffset;
 use crate::lane::{LaneState, LaneTopicState};
-use crate::prefix::LaneOffset;
+use crate::output::Output;
 use crate::state::control::Control;
 use crate::task::Task;
 use crate::write;

@@ -14,11 +14,11 @@ use super::batch::{Contents, DESTINATION, Readiness, largest_batch};
 use super::concurrency::NextCall;
 use super::queue::{self, QueuePosition, share_of};
 use super::{Completion, Dispatcher, Wakeup, handler_crash, recovery, skip, turns};
-use crate::Output;
 use crate::call::DestinationId;
 use crate::context::Context;
 use crate::delivery::DeliveryStage;
 use crate::invariant;
+use crate::output::Output;
 use crate::task::Task;
 use crate::tasks::Tasks;
 

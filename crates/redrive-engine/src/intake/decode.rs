@@ -24,13 +24,13 @@ use redrive_core::time::Timestamp;
 use redrive_core::worker::event::Dropped;
 
 use super::{consumer, replay};
-use crate::case_writer::StagedCases;
 use crate::context::Context;
 use crate::control::request::{self, ControlResponse};
 use crate::delivery::{Disposition, ReadFrom};
 use crate::dispatch::{self, Dispatcher};
 use crate::failure;
 use crate::ordering::offsets;
+use crate::state::control::cases::StagedCases;
 use crate::state::control::withdrawal::WithdrawalState;
 use crate::state::ordering::KeyOrder;
 use crate::task::Task;

@@ -16,13 +16,13 @@ use redrive_core::time::Timestamp;
 
 use super::decode::{self, Admission};
 use super::{Arrival, key_queues};
-use crate::Output;
 use crate::context::Context;
 use crate::deferral::{END, Found, LoadBudget, Loaded};
 use crate::delivery::{Disposition, ReadFrom};
 use crate::dispatch::Dispatcher;
 use crate::lane::LaneState;
 use crate::ordering::slot_holders;
+use crate::output::Output;
 use crate::task::Task;
 
 /// Replaces the admission of a source record that must wait for its key or its tenant.

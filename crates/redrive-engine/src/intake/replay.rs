@@ -19,14 +19,13 @@ use redrive_core::worker::event::Dropped;
 use super::decode::{
     Admission, Inspection, bad_control_header, check_before_delivery, dead_letter, order_key_in,
 };
-use crate::case_writer::StagedCases;
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition};
 use crate::failure;
 use crate::ordering::offsets::{self, ReplayOrder};
 use crate::ordering::strict;
 use crate::ordering::write_ahead::{self, ReplayWait};
-use crate::state::control::cases::Reservation;
+use crate::state::control::cases::{Reservation, StagedCases};
 use crate::state::ordering::KeyOrder;
 use crate::task::Task;
 

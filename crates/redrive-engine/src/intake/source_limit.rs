@@ -12,11 +12,11 @@ use redrive_core::worker::event::Restored;
 use redrive_core::worker::read::TaskRestore;
 
 use super::decode::Admission;
-use crate::Output;
 use crate::context::Context;
 use crate::delivery::{Disposition, WaitsFor};
 use crate::ordering::{gap, offsets};
-use crate::state::source_limit::{SourceWait, UnorderedRetries};
+use crate::output::{Output, SourceWait};
+use crate::state::source_limit::UnorderedRetries;
 use crate::task::Task;
 use crate::tasks::Tasks;
 

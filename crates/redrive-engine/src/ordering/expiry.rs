@@ -14,11 +14,11 @@ use redrive_core::state::expiry::{ExpiryScan, ExpiryScanResult};
 use redrive_core::time::Timestamp;
 use redrive_core::worker::event::Report;
 
-use crate::Output;
 use crate::commit_queue::CommitOutcome;
 use crate::context::Context;
 use crate::lane::LaneTopicState;
 use crate::outbox::Timer;
+use crate::output::Output;
 use crate::state::ordering::expiry::ExpiryPass;
 use crate::task::Task;
 

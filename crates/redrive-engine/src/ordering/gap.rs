@@ -5,10 +5,10 @@ use redrive_core::record::position::{Lane, Offset};
 use redrive_core::state::guard::Version;
 use redrive_core::worker::read::EndLookup;
 
-use crate::Output;
 use crate::context::Context;
 use crate::lane::CHECKPOINT_INTERVAL;
 use crate::outbox::Timer;
+use crate::output::Output;
 use crate::state::ordering::store::OrderMode;
 use crate::task::Task;
 use crate::tasks::Tasks;

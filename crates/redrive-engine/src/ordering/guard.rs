@@ -28,10 +28,11 @@ use super::tombstone::{self, InferredVersion};
 use super::{strict, write_ahead};
 use crate::context::Context;
 use crate::deferral::Deferral;
-use crate::delivery::{ActiveDelivery, DeliveryStage, Disposition, EffectStatus, Settled};
+use crate::delivery::{
+    ActiveDelivery, DeliveryStage, Disposition, EffectStatus, LaneOffset, Settled,
+};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::failure;
-use crate::prefix::LaneOffset;
 use crate::state::ordering::KeyOrder;
 use crate::state::ordering::held::gaps::HeldAt;
 use crate::state::ordering::held::{HeldStage, KeyState};

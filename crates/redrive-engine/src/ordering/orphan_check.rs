@@ -8,10 +8,10 @@ use redrive_core::state::deferred::Section;
 use redrive_core::worker::event::Report;
 use redrive_core::worker::read::EndLookup;
 
-use crate::Output;
 use crate::context::Context;
 use crate::lane::{self, LaneState, LaneTopicState};
 use crate::outbox::Timer;
+use crate::output::Output;
 use crate::task::Task;
 
 /// The shortest time between two checks. Each goes over all blocked keys, and makes one request for

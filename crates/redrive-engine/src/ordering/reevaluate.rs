@@ -11,10 +11,9 @@ use redrive_core::state::guard::{Entry, KeyHash};
 use super::{guard, strict, write_ahead};
 use crate::context::Context;
 use crate::deferral::digest;
-use crate::delivery::{ActiveDelivery, DeliveryStage, Disposition, Effect, Settled};
+use crate::delivery::{ActiveDelivery, DeliveryStage, Disposition, Effect, LaneOffset, Settled};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::lane::LaneState;
-use crate::prefix::LaneOffset;
 use crate::state::ordering::store::{KeyStore, OrderMode, Staged};
 use crate::task::Task;
 

@@ -22,11 +22,11 @@ use redrive_core::worker::event::Report;
 use redrive_core::worker::read::HeldLoad;
 
 use super::{gap, orphan_check, strict};
-use crate::Output;
 use crate::context::Context;
 use crate::delivery::{ActiveDelivery, Disposition, ReadFrom, scheduled_as};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::failure;
+use crate::output::Output;
 
 use crate::outbox::Timer;
 use crate::state::ordering::held::NextRelease;

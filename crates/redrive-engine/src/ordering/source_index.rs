@@ -17,9 +17,9 @@ use redrive_core::record::position::{Lane, Offset};
 use redrive_core::state::source_scan::{LastRecord, SourceRank, SourceScan};
 use redrive_core::time::Monotonic;
 
-use crate::Output;
 use crate::context::Context;
 use crate::lane::LaneState;
+use crate::output::Output;
 use crate::state::ordering::KeyOrder;
 use crate::state::ordering::source_index::SourceIndex;
 use crate::task::Task;

@@ -6,9 +6,9 @@ use redrive_core::operator::control::Trace;
 use redrive_core::state::{Stop, stop_key};
 use redrive_core::worker::event::Write;
 
-use crate::case_writer::StagedCases;
 use crate::context::Context;
 use crate::delivery::{Disposition, Settled};
+use crate::state::control::cases::StagedCases;
 use crate::state::ordering::KeyOrder;
 use crate::state::ordering::stops::replayed_case;
 use crate::write;

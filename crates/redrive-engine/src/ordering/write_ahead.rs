@@ -28,17 +28,18 @@ use redrive_core::state::deferred::Section;
 use redrive_core::state::guard::extract::version_of;
 use redrive_core::state::guard::{KeyHash, Version};
 
-use crate::commit_queue::MAX_RECORDS;
 use crate::context::Context;
-use crate::delivery::{DeliveryStage, Disposition, Effect, EffectStatus, Settled, WaitsFor};
+use crate::delivery::{
+    DeliveryStage, Disposition, Effect, EffectStatus, LaneOffset, Settled, WaitsFor,
+};
 use crate::dispatch::Dispatcher;
 use crate::lane::{self, LaneState};
-use crate::prefix::LaneOffset;
 use crate::state::ordering::KeyOrder;
 use crate::state::ordering::attempts::Unapplied;
 use crate::state::ordering::offsets::{OffsetVersions, is_current, is_first_delivery};
 use crate::state::ordering::store::{KeyStore, OrderMode, is_forced};
 use crate::task::Task;
+use crate::write::MAX_RECORDS;
 
 /// A record has passed the guard. Stages its version if that must be committed before the call.
 pub(super) fn on_admitted(

@@ -6,12 +6,11 @@ use redrive_core::state::Pause;
 use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::state::loss::Lost;
 
-use self::cases::CaseState;
+use self::cases::{CaseState, StagedCases};
 use self::withdrawal::Withdrawals;
-use crate::case_writer::StagedCases;
+use crate::delivery::LaneOffset;
 use crate::lane::LaneState;
 use crate::outbox::Outbox;
-use crate::prefix::LaneOffset;
 
 pub(crate) mod cases;
 pub(crate) mod withdrawal;

@@ -18,9 +18,8 @@ use redrive_core::worker::status::KeyStatus;
 
 use self::offsets::OffsetVersions;
 use self::store::{KeyStore, OrderMode};
-use crate::delivery::Settled;
-use crate::prefix::LaneOffset;
-use crate::state::source_limit::SourceWait;
+use crate::delivery::{LaneOffset, Settled};
+use crate::output::SourceWait;
 
 pub(crate) mod attempts;
 pub(crate) mod clock;

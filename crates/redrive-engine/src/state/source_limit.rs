@@ -9,17 +9,7 @@ use redrive_core::state::repartition::PlacementCheck;
 
 use crate::delivery::{Disposition, Settled};
 use crate::lane::LaneState;
-
-/// Why the next source record of a task waits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SourceWait {
-    /// The source has gained partitions, and the record's key may be in another task.
-    Grown,
-    /// The record at this offset is not where the producers' partitioner puts it.
-    Misplaced(Offset),
-    /// Retries from before the order settings have not had their next attempt.
-    UnorderedRetries,
-}
+use crate::output::SourceWait;
 
 #[derive(Debug, Default)]
 pub(crate) struct SourceLimit {

@@ -7,7 +7,7 @@ use redrive_core::record::headers::{job, name};
 use redrive_core::record::position::{Lane, Offset};
 use redrive_core::state::tier_counts::TierCount;
 
-use crate::prefix::LaneOffset;
+use crate::delivery::LaneOffset;
 
 /// The count of each tier that has one.
 pub(crate) type Counts = BTreeMap<Lane, TierCount>;

@@ -17,14 +17,15 @@ use redrive_core::operator::case::{
 use redrive_core::operator::control::Head;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::position::{Lane, Offset};
-use redrive_core::record::replay::ReplayKind;
+use redrive_core::record::replay::{ReplayKind, ReplayResult};
 use redrive_core::time::Timestamp;
+use redrive_core::worker::event::Report;
 
 use super::Control;
-use crate::case_writer::StagedCases;
 use crate::context::Context;
+use crate::delivery::LaneOffset;
 use crate::outbox::Outbox;
-use crate::prefix::LaneOffset;
+use crate::state::ordering::stops::StopChanges;
 
 #[derive(Debug, Default)]
 pub(super) struct CaseState {
@@ -57,6 +58,39 @@ pub(crate) enum Reservation {
     /// Another replay of the case has not ended.
     InProgress,
     Denied,
+}
+
+/// The changes of one transaction to the cases of one task.
+#[derive(Debug, Default)]
+pub(crate) struct StagedCases {
+    pub(crate) cases: BTreeMap<CaseId, Case>,
+    /// How many receipts of each result it writes.
+    pub(crate) results: BTreeMap<ReplayResult, u64>,
+    /// The keys that those changes stop or release.
+    pub(crate) stops: StopChanges,
+}
+
+impl StagedCases {
+    pub(crate) fn contains(&self, id: &CaseId) -> bool {
+        self.cases.contains_key(id)
+    }
+
+    /// Whether the transaction leaves this case closed or recovered.
+    pub(crate) fn is_finished(&self, id: &CaseId) -> bool {
+        self.cases
+            .get(id)
+            .is_some_and(|case| case.state.is_finished())
+    }
+
+    /// The transaction is committed.
+    fn apply(&self, index: &mut CaseIndex, outbox: &mut Outbox) {
+        for (id, case) in &self.cases {
+            index.set(id, case);
+        }
+        for (result, count) in &self.results {
+            outbox.report(Report::Replayed(*result, *count));
+        }
+    }
 }
 
 impl CaseState {

@@ -8,8 +8,8 @@ use redrive_core::record::headers;
 use redrive_core::record::position::{Lane, Offset, Origin};
 
 use super::Control;
+use crate::delivery::LaneOffset;
 use crate::lane::LaneState;
-use crate::prefix::LaneOffset;
 
 #[derive(Debug, Default)]
 pub(crate) struct Withdrawals {

@@ -11,8 +11,7 @@ use redrive_core::record::envelope::Envelope;
 use redrive_core::state::Stop;
 use redrive_core::state::guard::KeyHash;
 
-use crate::delivery::Settled;
-use crate::prefix::LaneOffset;
+use crate::delivery::{LaneOffset, Settled};
 
 #[derive(Debug, Default)]
 pub(crate) struct Stops {

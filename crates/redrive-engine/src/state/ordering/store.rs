@@ -19,8 +19,7 @@ use super::held::{HeldRecords, KeyState};
 use super::offsets::{OffsetVersions, is_current};
 use super::stops::Stops;
 use super::waiting::WaitingCalls;
-use crate::delivery::{Disposition, Effect, Settled};
-use crate::prefix::LaneOffset;
+use crate::delivery::{Disposition, Effect, LaneOffset, Settled};
 
 #[derive(Debug)]
 pub(crate) struct KeyStore {

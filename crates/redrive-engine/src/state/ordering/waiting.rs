@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::state::guard::KeyHash;
 
-use crate::prefix::LaneOffset;
+use crate::delivery::LaneOffset;
 
 #[derive(Debug, Default)]
 pub(crate) struct WaitingCalls {
