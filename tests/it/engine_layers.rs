@@ -1,11 +1,14 @@
-//! The components of the engine call each other in one direction.
+//! The modules of `redrive-engine` depend on each other in one direction.
 
 use std::fs;
 use std::path::Path;
 
-/// A module may use only those after it, and the modules that are not listed.
-const LAYERS: [&str; 8] = [
+/// A module may use only those after it.
+const LAYERS: [&str; 30] = [
+    "lib",
     "engine",
+    "input",
+    // The components.
     "assignment",
     "restore",
     "intake",
@@ -13,10 +16,28 @@ const LAYERS: [&str; 8] = [
     "control",
     "ordering",
     "dispatch",
+    // What they share.
+    "backpressure",
+    "case_writer",
+    "failure",
+    "invariant",
+    "context",
+    "commit_queue",
+    "tasks",
+    "task",
+    "returns",
+    "state",
+    "write",
+    "deferral",
+    "memory",
+    "outbox",
+    "output",
+    "prefix",
+    "lane",
+    "window",
+    "delivery",
+    "call",
 ];
-
-/// `lib` exports the types of the components.
-const EXEMPT: [&str; 1] = ["lib"];
 
 /// The code of a file or directory, without tests.
 fn code(path: &Path) -> String {
@@ -30,7 +51,7 @@ fn code(path: &Path) -> String {
 }
 
 /// The name and the code of each top-level file and directory of a crate.
-pub(crate) fn modules(package: &str) -> impl Iterator<Item = (String, String)> {
+fn modules(package: &str) -> impl Iterator<Item = (String, String)> {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("crates/{package}/src"));
     fs::read_dir(source).unwrap().map(|entry| {
         let path = entry.unwrap().path();
@@ -40,7 +61,7 @@ pub(crate) fn modules(package: &str) -> impl Iterator<Item = (String, String)> {
 }
 
 /// The `layers` that `code` names in paths from the root of its crate.
-pub(crate) fn used_layers<'a>(code: &'a str, layers: &[&str]) -> Vec<&'a str> {
+fn used_layers<'a>(code: &'a str, layers: &[&str]) -> Vec<&'a str> {
     let paths = code
         .split("crate::")
         .skip(1)
@@ -58,21 +79,60 @@ pub(crate) fn used_layers<'a>(code: &'a str, layers: &[&str]) -> Vec<&'a str> {
         .collect()
 }
 
-#[test]
-fn no_module_uses_a_component_above_it() {
-    let sample = "use crate::commit_queue::A; use crate::{lane, commit}; crate::intake::b();";
-    assert_eq!(used_layers(sample, &LAYERS), ["commit", "intake"]);
+/// Drops the comments, which may link to any module, and the tests at the end of each file.
+fn without_comments_and_tests(code: &str) -> String {
+    let mut is_test = false;
+    let mut kept = String::new();
+    for line in code.lines() {
+        is_test |= line == "mod tests {";
+        if !is_test && !line.trim_start().starts_with("//") {
+            kept.extend([line, "\n"]);
+        }
+        is_test &= line != "}";
+    }
+    kept
+}
 
-    let rank = |module: &str| LAYERS.iter().take_while(|layer| **layer != module).count();
-    for (module, code) in modules("redrive-engine") {
-        let module = module.as_str();
-        for used in used_layers(&code, &LAYERS) {
+/// Asserts that `layers` lists every top-level module of a crate, and that each uses only later ones.
+pub(crate) fn assert_layers(package: &str, layers: &[&str]) {
+    let rank = |module: &str| layers.iter().position(|layer| *layer == module);
+    for (module, code) in modules(package) {
+        assert!(rank(&module).is_some(), "add `{module}` to `LAYERS`");
+        let code = without_comments_and_tests(&code);
+        assert!(
+            !uses_an_export(&code),
+            "`{module}` uses an export of `lib`: name the module that defines it"
+        );
+        for used in used_layers(&code, layers) {
             assert!(
-                EXEMPT.contains(&module) || rank(used) >= rank(module),
-                "`{module}` uses `{used}`: return the result to the engine instead"
+                rank(used) >= rank(&module),
+                "`{module}` uses `{used}`: move the type down, or the code that needs it up"
             );
         }
     }
+}
+
+/// Whether `code` names a type through the root of its crate, which hides the module.
+fn uses_an_export(code: &str) -> bool {
+    code.split("crate::")
+        .skip(1)
+        .any(|path| path.trim_start_matches('{').starts_with(char::is_uppercase))
+}
+
+#[test]
+fn paths_count_outside_comments_and_tests() {
+    let sample = "use crate::a_b::A; use crate::{b, a}; crate::c::d();";
+    assert_eq!(used_layers(sample, &["a", "c"]), ["a", "c"]);
+    assert!(!uses_an_export(sample) && uses_an_export("use crate::{A, b};"));
+
+    let sample = "/// [`crate::a`]\nmod tests {\n    use crate::b;\n}\nuse crate::c;";
+    let sample = without_comments_and_tests(sample);
+    assert_eq!(used_layers(&sample, &["a", "b", "c"]), ["c"]);
+}
+
+#[test]
+fn no_module_uses_one_above_it() {
+    assert_layers("redrive-engine", &LAYERS);
 }
 
 /// Whether `code` accesses a field of `task.STATE`, instead of calling its methods.

@@ -17,10 +17,11 @@
 //! `assignment` adds and removes tasks, `restore` starts them, `control` applies operator requests,
 //! and `outbox` collects outputs and timers.
 //!
-//! A component with per-task state has one field in `Task`, whose type is in `state`, and its
-//! functions receive the `&mut Task`. A component calls only those after it in this list, and
-//! returns anything else to the engine: `assignment`, `restore`, `intake`, `commit`, `control`,
-//! `ordering`, `dispatch`. The shared modules, such as `task` and `delivery`, import no component.
+//! A component with per-task state has one field in `Task`, whose type is in `state`. A function
+//! receives the `Task` if it coordinates several parts of it, and otherwise those parts. A component
+//! calls only those after it in this list, and returns anything else to the engine: `assignment`,
+//! `restore`, `intake`, `commit`, `control`, `ordering`, `dispatch`. The shared modules, such as
+//! `task` and `delivery`, import no component, and also depend on each other in one direction.
 
 mod assignment;
 mod backpressure;

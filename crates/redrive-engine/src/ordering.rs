@@ -338,7 +338,9 @@ fn settle(
     cx: &mut Context<'_>,
 ) {
     dispatcher.turns_mut().end_turn(&mut pending, cx.now.mono);
-    let fate = task.returns.on_settled(id, &pending.envelope, fate, cx);
+    let fate = task
+        .returns
+        .on_settled(id, &pending.envelope, fate, cx.policy, cx.now.wall);
     if let Some(position) = fate.deferred_at(pending.read_from, &pending.envelope) {
         let key = digest(&pending.envelope, &cx.policy.order);
         task.deferral.on_deferred(position, pending.read_from, key);

@@ -22,7 +22,6 @@ use redrive_core::time::Timestamp;
 use redrive_core::worker::event::Write;
 
 use self::table::Table;
-use crate::context::Context;
 use crate::delivery::Disposition;
 use crate::write;
 use crate::write::MAX_RECORDS;
@@ -159,10 +158,11 @@ impl Returns {
         &self,
         envelope: &Envelope,
         named: &Origin,
-        cx: &Context<'_>,
+        policy: &Policy,
+        now: Timestamp,
     ) -> Change {
-        let (id, mut entry) = self.entry_of(envelope, cx);
-        entry.identity = identity_of(envelope, Some(named), cx.policy);
+        let (id, mut entry) = self.entry_of(envelope, policy, now);
+        entry.identity = identity_of(envelope, Some(named), policy);
         (id, entry)
     }
 
@@ -173,12 +173,13 @@ impl Returns {
         delivery: DeliveryId,
         envelope: &Envelope,
         fate: Disposition,
-        cx: &Context<'_>,
+        policy: &Policy,
+        now: Timestamp,
     ) -> Disposition {
-        let (Some(return_to), Disposition::Emit(_)) = (cx.policy.return_to(), &fate) else {
+        let (Some(return_to), Disposition::Emit(_)) = (policy.return_to(), &fate) else {
             return fate;
         };
-        let (id, mut entry) = self.entry_of(envelope, cx);
+        let (id, mut entry) = self.entry_of(envelope, policy, now);
         entry.returns = entry.returns.saturating_add(1);
         entry.is_open = true;
         entry.history = history::encode(envelope);
@@ -250,16 +251,16 @@ impl Returns {
     }
 
     /// Forgets the entries that are older than the deadline.
-    pub(crate) fn expire(&mut self, cx: &Context<'_>) {
-        let before = cx.now.wall.minus(cx.policy.deadline);
+    pub(crate) fn expire(&mut self, policy: &Policy, now: Timestamp) {
+        let before = now.minus(policy.deadline);
         while let Some(id) = self.table.pop_oldest_if(|at| at < before) {
             self.expired.insert(id);
         }
     }
 
     /// Expires entries, reduces the rest to `limit` bytes, and chooses what the next transaction deletes.
-    pub(crate) fn choose_tombstones(&mut self, limit: usize, cx: &Context<'_>) {
-        self.expire(cx);
+    pub(crate) fn choose_tombstones(&mut self, limit: usize, policy: &Policy, now: Timestamp) {
+        self.expire(policy, now);
         self.table.drop_histories(limit);
         while self.table.bytes() > limit
             && let Some(id) = self.table.pop_oldest_if(|_| true)
@@ -305,9 +306,8 @@ impl Returns {
     }
 
     /// A closed entry with the current state of a record.
-    fn entry_of(&self, envelope: &Envelope, cx: &Context<'_>) -> Change {
+    fn entry_of(&self, envelope: &Envelope, policy: &Policy, now: Timestamp) -> Change {
         let id = HistoryId::of(envelope);
-        let now = cx.now.wall;
         let earlier = self.table.get(id);
         let entry = ReturnEntry {
             secret: earlier.map_or_else(|| id.secret(self.seed, now), |earlier| earlier.secret),
@@ -316,7 +316,7 @@ impl Returns {
             is_open: false,
             fingerprint: content_hash(envelope),
             identity: earlier.map_or_else(
-                || identity_of(envelope, None, cx.policy),
+                || identity_of(envelope, None, policy),
                 |earlier| earlier.identity,
             ),
             placement: PlacementHash::of(envelope.key.as_deref(), envelope.value.as_deref()),
@@ -325,7 +325,7 @@ impl Returns {
             deadline_at: envelope
                 .life
                 .deadline_at
-                .unwrap_or(now.plus(cx.policy.deadline)),
+                .unwrap_or(now.plus(policy.deadline)),
             history: None,
         };
         (id, entry)

@@ -93,7 +93,8 @@ impl Committer {
             task.commit.advance_sequence();
             if matches!(purpose, Purpose::Regular) {
                 expiry::choose_tombstones(task, cx);
-                task.returns.choose_tombstones(returns_limit, cx);
+                task.returns
+                    .choose_tombstones(returns_limit, cx.policy, cx.now.wall);
             }
             let scope = Scope::of(task, purpose);
             let bisection = cx.commit_queue.bisection();

@@ -132,7 +132,14 @@ fn apply(
                 version: *seen,
                 opened: *opened,
             };
-            let step = task.control.change_case(request, head, seen, change, cx)?;
+            let step = task.control.change_case(
+                request,
+                head,
+                seen,
+                change,
+                cx.policy.deadline,
+                cx.now.wall,
+            )?;
             let message = format!("case `{id}` is {}", step.case.in_words(cx.now.wall));
             (message, Trace::Case(step))
         }

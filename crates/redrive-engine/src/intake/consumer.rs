@@ -97,7 +97,7 @@ fn match_failure(
     report: &FailureReport,
     cx: &Context<'_>,
 ) -> (Admission, Option<Change>) {
-    returns.expire(cx);
+    returns.expire(cx.policy, cx.now.wall);
     let (earlier, change) = match returns.find(report, &envelope, cx.policy) {
         Match::New => (None, None),
         Match::Earlier(entry, change) => (Some(entry), change),
@@ -129,7 +129,9 @@ fn match_failure(
     } else {
         None
     };
-    let change = change.or_else(|| named.map(|origin| returns.first_entry(&envelope, origin, cx)));
+    let change = change.or_else(|| {
+        named.map(|origin| returns.first_entry(&envelope, origin, cx.policy, cx.now.wall))
+    });
     (Admission::Settle { envelope, fate }, change)
 }
 

@@ -9,6 +9,7 @@
 //!    lost.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use redrive_core::config::policy::Policy;
 use redrive_core::operator::case::{
@@ -22,7 +23,6 @@ use redrive_core::time::Timestamp;
 use redrive_core::worker::event::Report;
 
 use super::Control;
-use crate::context::Context;
 use crate::delivery::LaneOffset;
 use crate::outbox::Outbox;
 use crate::state::ordering::stops::StopChanges;
@@ -203,7 +203,8 @@ impl Control {
         head: &Head,
         seen: SeenCase<'_>,
         change: &Change,
-        cx: &Context<'_>,
+        deadline: Duration,
+        now: Timestamp,
     ) -> Result<Step, String> {
         let SeenCase {
             id,
@@ -211,7 +212,7 @@ impl Control {
             opened,
         } = seen;
         let cases = &mut self.cases;
-        let now = cx.now.wall;
+
         if cases.replaying.contains_key(id) {
             return Err(format!("case `{id}` is being replayed"));
         }
@@ -229,7 +230,7 @@ impl Control {
         }
         let by = head.by.as_deref().unwrap_or_default();
         let case = change
-            .of(&case, by, cx.policy.deadline, now)
+            .of(&case, by, deadline, now)
             .map_err(|why| format!("case `{id}` {why}"))?;
         cases.requested.insert(id.clone(), (case.clone(), request));
         let note = if let Change::Close(_, note) = change {
