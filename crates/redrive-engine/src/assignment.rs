@@ -20,9 +20,12 @@ use crate::output::Output;
 use crate::task::{Task, TaskPhase, WindDown};
 use crate::tasks::Tasks;
 
+/// The tasks of a worker, with the components that serve all of them.
 #[derive(Debug)]
 pub(crate) struct Assignment {
-    tasks: Tasks,
+    pub(crate) tasks: Tasks,
+    pub(crate) dispatcher: Dispatcher,
+    pub(crate) committer: Committer,
     last_epoch: Epoch,
     seed: u64,
     drain: Option<Drain>,
@@ -38,21 +41,15 @@ struct Drain {
 }
 
 impl Assignment {
-    pub(crate) fn new(seed: u64) -> Self {
+    pub(crate) fn new(dispatcher: Dispatcher, committer: Committer, seed: u64) -> Self {
         Self {
             tasks: Tasks::default(),
+            dispatcher,
+            committer,
             last_epoch: Epoch(0),
             seed,
             drain: None,
         }
-    }
-
-    pub(crate) const fn tasks(&self) -> &Tasks {
-        &self.tasks
-    }
-
-    pub(crate) const fn tasks_mut(&mut self) -> &mut Tasks {
-        &mut self.tasks
     }
 
     #[cfg(test)]
@@ -64,18 +61,12 @@ impl Assignment {
         self.drain.as_ref().map(|drain| drain.deadline)
     }
 
-    pub(crate) fn assign(
-        &mut self,
-        partitions: &[Partition],
-        dispatcher: &mut Dispatcher,
-        committer: &mut Committer,
-        cx: &mut Context<'_>,
-    ) {
+    pub(crate) fn assign(&mut self, partitions: &[Partition], cx: &mut Context<'_>) {
         if self.drain.is_some() {
             return;
         }
         // A task that is assigned again without a revocation was lost in between.
-        self.lose(partitions, dispatcher, committer, cx);
+        self.lose(partitions, cx);
         for &partition in partitions {
             self.last_epoch = self.last_epoch.next();
             let epoch = self.last_epoch;
@@ -92,20 +83,14 @@ impl Assignment {
 
     /// Starts to revoke tasks. Within a deadline, their calls complete and their settled records
     /// are committed.
-    pub(crate) fn revoke(
-        &mut self,
-        partitions: &[Partition],
-        dispatcher: &mut Dispatcher,
-        committer: &Committer,
-        cx: &mut Context<'_>,
-    ) {
+    pub(crate) fn revoke(&mut self, partitions: &[Partition], cx: &mut Context<'_>) {
         let Flow { revoke, drain, .. } = cx.policy.flow;
         for &partition in partitions {
             if self.tasks.get(partition).is_some() {
                 // An abandoned call would still be running when the next owner calls for the same
                 // key.
                 let within = drain.max(revoke);
-                self.start_revoking(partition, revoke / 2, within, dispatcher, committer, cx);
+                self.start_revoking(partition, revoke / 2, within, cx);
             } else {
                 // It was released while draining, or never accepted. The rebalance still waits for
                 // this action.
@@ -118,70 +103,45 @@ impl Assignment {
     }
 
     /// Removes tasks that the group has already assigned to another member.
-    pub(crate) fn lose(
-        &mut self,
-        partitions: &[Partition],
-        dispatcher: &mut Dispatcher,
-        committer: &mut Committer,
-        cx: &mut Context<'_>,
-    ) {
+    pub(crate) fn lose(&mut self, partitions: &[Partition], cx: &mut Context<'_>) {
         for &partition in partitions {
             if let Some(task) = self.tasks.get(partition) {
-                committer.mark_lost(task);
+                self.committer.mark_lost(task);
             }
-            self.remove(partition, dispatcher, committer, cx);
+            self.remove(partition, cx);
         }
     }
 
     /// Discards the state of a task that has failed a check. The task then waits like one that cannot
     /// be restored. Restoring it at once could repeat the bug, and its calls, without end.
-    pub(crate) fn block(
-        &mut self,
-        partition: Partition,
-        breach: Breach,
-        dispatcher: &mut Dispatcher,
-        committer: &mut Committer,
-        cx: &mut Context<'_>,
-    ) {
+    pub(crate) fn block(&mut self, partition: Partition, breach: Breach, cx: &mut Context<'_>) {
         let detail = format!("{breach}; this is a bug: save the log and restart the process");
         cx.outbox.report(Report::InvariantViolated(breach));
         let then = Output::Block { partition, detail };
-        self.discard(partition, then, dispatcher, committer, cx);
+        self.discard(partition, then, cx);
     }
 
     /// Drops the state of a task, which commits nothing more. Emits `then`, unless the task is leaving.
-    pub(crate) fn discard(
-        &mut self,
-        partition: Partition,
-        then: Output,
-        dispatcher: &mut Dispatcher,
-        committer: &mut Committer,
-        cx: &mut Context<'_>,
-    ) {
+    pub(crate) fn discard(&mut self, partition: Partition, then: Output, cx: &mut Context<'_>) {
         let Some(task) = self.tasks.get(partition) else {
             return;
         };
         let epoch = task.epoch;
         if task.is_revoking() || task.wind_down.is_some() {
-            self.release(partition, epoch, dispatcher, committer, cx);
+            self.release(partition, epoch, cx);
         } else {
-            self.remove(partition, dispatcher, committer, cx);
+            self.remove(partition, cx);
             self.tasks.insert(Task {
                 is_discarded: true,
                 ..Task::new(partition, epoch, self.seed, cx.policy.commit_order)
             });
             cx.outbox.push(then);
         }
-        dispatcher.rescale_limits(&self.tasks, cx.now.mono);
+        self.dispatcher.rescale_limits(&self.tasks, cx.now.mono);
     }
 
     /// Starts a graceful shutdown.
-    pub(crate) fn drain(
-        &mut self,
-        dispatcher: &mut Dispatcher,
-        committer: &mut Committer,
-        cx: &mut Context<'_>,
-    ) {
+    pub(crate) fn drain(&mut self, cx: &mut Context<'_>) {
         if self.drain.is_some() {
             return;
         }
@@ -194,13 +154,13 @@ impl Assignment {
             deadline: cx.now.mono.plus(drain.saturating_add(transaction_timeout)),
             uncommitted: 0,
         });
-        committer.start_draining();
+        self.committer.start_draining();
         self.tasks
             .iter_mut()
             .for_each(|task| task.is_worker_shutting_down = true);
         let partitions: Vec<Partition> = self.tasks.iter().map(|task| task.partition).collect();
         for partition in partitions {
-            self.start_revoking(partition, drain / 2, drain, dispatcher, committer, cx);
+            self.start_revoking(partition, drain / 2, drain, cx);
         }
     }
 
@@ -215,13 +175,7 @@ impl Assignment {
     ///
     /// With [`CommitOrder::Key`] the third is committed anyway. Only a shutdown continues then, so
     /// that it usually leaves plain offsets, which tools understand.
-    pub(crate) fn wind_down(
-        &mut self,
-        partition: Partition,
-        dispatcher: &mut Dispatcher,
-        committer: &Committer,
-        cx: &mut Context<'_>,
-    ) {
+    pub(crate) fn wind_down(&mut self, partition: Partition, cx: &mut Context<'_>) {
         let Some(task) = self.tasks.get_mut(partition) else {
             return;
         };
@@ -233,37 +187,32 @@ impl Assignment {
             && task.can_call()
             && task.commit.backoff(Part::Records).is_none()
             && !task.dispatch.awaits_job_slot()
-            && !dispatcher.is_breaker_open();
+            && !self.dispatcher.is_breaker_open();
         if can_call && task.lanes.iter().any(|lane| lane.has_hole(cx.policy)) {
             return;
         }
         task.wind_down = None;
         self.stop_calls(partition, until, cx);
-        dispatcher.rescale_limits(&self.tasks, cx.now.mono);
-        committer.checkpoint_revoking(&mut self.tasks, cx);
+        self.dispatcher.rescale_limits(&self.tasks, cx.now.mono);
+        self.committer.checkpoint_revoking(&mut self.tasks, cx);
     }
 
     /// Releases the revoked tasks that are finished or out of time, and ends a drain after the
     /// last.
-    pub(crate) fn finish_revocations(
-        &mut self,
-        dispatcher: &mut Dispatcher,
-        committer: &mut Committer,
-        cx: &mut Context<'_>,
-    ) {
+    pub(crate) fn finish_revocations(&mut self, cx: &mut Context<'_>) {
         let releasable = self
             .tasks
             .revoking()
-            .filter(|task| !committer.includes(task) && can_release(task, cx));
+            .filter(|task| !self.committer.includes(task) && can_release(task, cx));
         let releasable: Vec<_> = releasable
             .map(|task| (task.partition, task.epoch))
             .collect();
         for (partition, epoch) in releasable {
-            self.release(partition, epoch, dispatcher, committer, cx);
+            self.release(partition, epoch, cx);
         }
 
         let Some(drain) = &self.drain else { return };
-        if self.tasks.len() == 0 && committer.is_idle() {
+        if self.tasks.len() == 0 && self.committer.is_idle() {
             cx.outbox.stop(match drain.uncommitted {
                 0 => StopReason::Drained,
                 records => StopReason::CutOff { records },
@@ -279,14 +228,7 @@ impl Assignment {
         }
     }
 
-    fn release(
-        &mut self,
-        partition: Partition,
-        epoch: Epoch,
-        dispatcher: &mut Dispatcher,
-        committer: &mut Committer,
-        cx: &mut Context<'_>,
-    ) {
+    fn release(&mut self, partition: Partition, epoch: Epoch, cx: &mut Context<'_>) {
         if let Some(drain) = &mut self.drain {
             let left = self
                 .tasks
@@ -294,7 +236,7 @@ impl Assignment {
                 .map_or(0, Task::ready_count_ignoring_backoff);
             drain.uncommitted = drain.uncommitted.saturating_add(left);
         }
-        self.remove(partition, dispatcher, committer, cx);
+        self.remove(partition, cx);
         cx.outbox.push(Output::Release { partition, epoch });
     }
 
@@ -304,8 +246,6 @@ impl Assignment {
         partition: Partition,
         calls_for: Duration,
         within: Duration,
-        dispatcher: &mut Dispatcher,
-        committer: &Committer,
         cx: &mut Context<'_>,
     ) {
         let Some(task) = self.tasks.get_mut(partition) else {
@@ -327,7 +267,7 @@ impl Assignment {
         deadlines.until = deadlines.until.min(until);
         cx.outbox
             .set_timer(calls_until, Timer::Revoke(partition, task.epoch));
-        self.wind_down(partition, dispatcher, committer, cx);
+        self.wind_down(partition, cx);
     }
 
     fn stop_calls(&mut self, partition: Partition, until: Monotonic, cx: &mut Context<'_>) {
@@ -343,21 +283,15 @@ impl Assignment {
     }
 
     /// Drops a task and everything that the components keep for it.
-    pub(crate) fn remove(
-        &mut self,
-        partition: Partition,
-        dispatcher: &mut Dispatcher,
-        committer: &mut Committer,
-        cx: &mut Context<'_>,
-    ) {
+    pub(crate) fn remove(&mut self, partition: Partition, cx: &mut Context<'_>) {
         let Some(mut task) = self.tasks.remove(partition) else {
             return;
         };
         let admitted = task.lanes.iter().flat_map(|lane| lane.window.iter());
         cx.memory.release(admitted.map(|entry| entry.bytes).sum());
         cx.memory.resize_deferred(task.deferral.bytes(), 0);
-        dispatcher.remove_task(&mut task, cx.now.mono);
-        committer.remove_task(partition);
+        self.dispatcher.remove_task(&mut task, cx.now.mono);
+        self.committer.remove_task(partition);
         cx.outbox.remove_task(partition, task.epoch);
         release::wake_full_tasks(&self.tasks, cx);
         cx.commit_queue.remove_task(partition);

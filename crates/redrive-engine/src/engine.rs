@@ -38,8 +38,6 @@ mod stats;
 pub struct Engine {
     pub(crate) config: EngineConfig,
     pub(crate) assignment: Assignment,
-    pub(crate) dispatcher: Dispatcher,
-    pub(crate) committer: Committer,
     pub(crate) shared: WorkerState,
 }
 
@@ -60,10 +58,10 @@ impl Engine {
         } else {
             routing
         };
+        let dispatcher = Dispatcher::new(&config.policy, routing, seed);
+        let committer = Committer::new(config.reports_records);
         Self {
-            assignment: Assignment::new(seed),
-            dispatcher: Dispatcher::new(&config.policy, routing, seed),
-            committer: Committer::new(config.reports_records),
+            assignment: Assignment::new(dispatcher, committer, seed),
             shared: WorkerState {
                 writer,
                 is_blocked_by_breaker: false,
@@ -104,35 +102,35 @@ impl Engine {
     /// Returns the next output. The runtime executes all of them before it passes the next input.
     pub fn poll(&mut self) -> Option<Output> {
         self.shared.outbox.pop().or_else(|| {
-            self.committer.free_committed();
-            self.dispatcher.pop_batch().map(Output::Batch)
+            self.assignment.committer.free_committed();
+            self.assignment.dispatcher.pop_batch().map(Output::Batch)
         })
     }
 
     /// Returns how long the runtime may wait before it sends [`Input::Tick`]. `None` means that no
     /// timer is set.
     pub fn poll_timeout(&self, now: Now) -> Option<Duration> {
-        let tasks = self.assignment.tasks();
+        let assignment = &self.assignment;
         let policy = &self.config.policy;
         let deadlines = [
             self.shared.outbox.next_timer_at(),
             // A released task has left its memory to others.
             self.shared.memory.can_wake().then_some(now.mono),
-            self.committer.next_deadline(
-                tasks,
-                self.dispatcher.is_idle(),
+            assignment.committer.next_deadline(
+                &assignment.tasks,
+                assignment.dispatcher.is_idle(),
                 &self.shared.commit_queue,
                 policy,
             ),
-            self.dispatcher.next_deadline(),
-            self.assignment.drain_deadline(),
+            assignment.dispatcher.next_deadline(),
+            assignment.drain_deadline(),
         ];
         Some(deadlines.into_iter().flatten().min()?.since(now.mono))
     }
 
     /// Returns how many of these offsets of a lane are not committed, in or out of order.
     pub fn unfinished_in(&self, partition: Partition, lane: Lane, offsets: Range<Offset>) -> u64 {
-        let task = self.assignment.tasks().get(partition);
+        let task = self.assignment.tasks.get(partition);
         task.and_then(|task| task.lane(lane))
             .map_or(0, |lane| lane.unfinished_in(offsets))
     }
@@ -151,271 +149,264 @@ impl Engine {
                 | Input::PartitionCounts(_)
                 | Input::Shutdown(_)
         );
-        self.handle_input(input, now);
-        if self.shared.outbox.is_stopped() {
+        let assignment = &mut self.assignment;
+        let cx = &mut Context::new(&self.config, &mut self.shared, now);
+        handle_input(assignment, input, cx);
+        if cx.outbox.is_stopped() {
             return;
         }
         if changes_limits {
-            self.dispatcher
-                .rescale_limits(self.assignment.tasks(), now.mono);
+            assignment
+                .dispatcher
+                .rescale_limits(&assignment.tasks, now.mono);
         }
-        while let Some(timer) = self.shared.outbox.pop_due_timer(now.mono) {
-            self.handle_timer(timer, now);
+        while let Some(timer) = cx.outbox.pop_due_timer(now.mono) {
+            handle_timer(assignment, timer, cx);
         }
-        self.advance(now);
+        advance(assignment, cx);
     }
+}
 
-    /// Ends early with `None` if the input needs nothing more, such as one for a removed task.
-    fn handle_input(&mut self, input: Input, now: Now) -> Option<()> {
-        let Self {
-            assignment,
-            dispatcher,
-            committer,
-            ..
-        } = self;
-        let cx = &mut Context::new(&self.config, &mut self.shared, now);
-        let tasks = assignment.tasks_mut();
-        match input {
-            Input::Assigned(partitions) => {
-                assignment.assign(&partitions, dispatcher, committer, cx)
-            }
-            Input::Revoked(partitions) => assignment.revoke(&partitions, dispatcher, committer, cx),
-            Input::Lost(partitions) => assignment.lose(&partitions, dispatcher, committer, cx),
-            Input::Shutdown(_) => assignment.drain(dispatcher, committer, cx),
-            Input::Restored(RestoredTask {
-                partition,
-                epoch,
-                found,
-            }) => restore::start(tasks, partition, epoch, *found, dispatcher, cx)?,
+/// Ends early with `None` if the input needs nothing more, such as one for a removed task.
+fn handle_input(assignment: &mut Assignment, input: Input, cx: &mut Context<'_>) -> Option<()> {
+    let Assignment {
+        tasks,
+        dispatcher,
+        committer,
+        ..
+    } = assignment;
+    match input {
+        Input::Assigned(partitions) => assignment.assign(&partitions, cx),
+        Input::Revoked(partitions) => assignment.revoke(&partitions, cx),
+        Input::Lost(partitions) => assignment.lose(&partitions, cx),
+        Input::Shutdown(_) => assignment.drain(cx),
+        Input::Restored(RestoredTask {
+            partition,
+            epoch,
+            found,
+        }) => restore::start(tasks, partition, epoch, *found, dispatcher, cx)?,
 
-            Input::Fetched {
-                partition,
-                epoch,
-                lane,
-                records,
-                filtered,
-            } => intake::on_fetched(
-                tasks.current(partition, epoch)?,
-                lane,
-                records,
-                filtered,
-                cx,
-            ),
-            Input::Passed {
-                partition,
-                epoch,
-                lane,
-                next,
-            } => intake::on_passed(tasks.current(partition, epoch)?, lane, next, cx),
-            Input::Deleted {
-                partition,
-                epoch,
-                lane,
-                offsets,
-            } => intake::on_deleted(tasks.current(partition, epoch)?, lane, offsets, cx),
-            Input::LostUncopied { partition, records } => {
-                loss::on_uncopied(tasks.get_mut(partition)?, records, cx);
-            }
-            Input::DeferredLoaded(load) => {
-                let task = tasks.current(load.partition, load.epoch)?;
-                intake::deferred::on_loaded(task, *load, dispatcher, cx);
-            }
-            Input::SourcePartitions { count, asked_by } => {
-                intake::source_limit::on_count(tasks, count, asked_by, cx);
-            }
-            Input::TopicRecreated => intake::restart_all(tasks, cx.outbox),
-            Input::TopicDeleted { lane } => {
-                intake::set_presence(tasks, lane, LaneTopicState::Absent, cx);
-            }
-            Input::TopicAvailable { lane } => {
-                intake::set_presence(tasks, lane, LaneTopicState::Present, cx);
-            }
+        Input::Fetched {
+            partition,
+            epoch,
+            lane,
+            records,
+            filtered,
+        } => intake::on_fetched(
+            tasks.current(partition, epoch)?,
+            lane,
+            records,
+            filtered,
+            cx,
+        ),
+        Input::Passed {
+            partition,
+            epoch,
+            lane,
+            next,
+        } => intake::on_passed(tasks.current(partition, epoch)?, lane, next, cx),
+        Input::Deleted {
+            partition,
+            epoch,
+            lane,
+            offsets,
+        } => intake::on_deleted(tasks.current(partition, epoch)?, lane, offsets, cx),
+        Input::LostUncopied { partition, records } => {
+            loss::on_uncopied(tasks.get_mut(partition)?, records, cx);
+        }
+        Input::DeferredLoaded(load) => {
+            let task = tasks.current(load.partition, load.epoch)?;
+            intake::deferred::on_loaded(task, *load, dispatcher, cx);
+        }
+        Input::SourcePartitions { count, asked_by } => {
+            intake::source_limit::on_count(tasks, count, asked_by, cx);
+        }
+        Input::TopicRecreated => intake::restart_all(tasks, cx.outbox),
+        Input::TopicDeleted { lane } => {
+            intake::set_presence(tasks, lane, LaneTopicState::Absent, cx);
+        }
+        Input::TopicAvailable { lane } => {
+            intake::set_presence(tasks, lane, LaneTopicState::Present, cx);
+        }
 
-            Input::EndOffset(FoundEnd {
-                partition,
-                epoch,
-                lane,
-                end,
-            }) => ordering::on_end_offset(tasks.current(partition, epoch)?, lane, end, cx),
-            Input::HeldLoaded(LoadedHeld {
-                partition,
-                epoch,
-                mut entries,
-            }) => {
-                for entry in &mut entries {
-                    intake::held::decode_again(entry, cx);
-                }
-                release::on_reloaded(tasks.current(partition, epoch)?, entries, cx);
+        Input::EndOffset(FoundEnd {
+            partition,
+            epoch,
+            lane,
+            end,
+        }) => ordering::on_end_offset(tasks.current(partition, epoch)?, lane, end, cx),
+        Input::HeldLoaded(LoadedHeld {
+            partition,
+            epoch,
+            mut entries,
+        }) => {
+            for entry in &mut entries {
+                intake::held::decode_again(entry, cx);
             }
-            Input::ExpiryScanned(ExpiredKeys {
-                partition,
-                epoch,
-                found,
-            }) => expiry::on_scanned(tasks.current(partition, epoch)?, found, cx),
-            Input::SourceScanned(scan) => {
-                let task = tasks.current(scan.partition, scan.epoch)?;
-                ordering::source_index::on_scanned(task, *scan, cx)?;
-            }
+            release::on_reloaded(tasks.current(partition, epoch)?, entries, cx);
+        }
+        Input::ExpiryScanned(ExpiredKeys {
+            partition,
+            epoch,
+            found,
+        }) => expiry::on_scanned(tasks.current(partition, epoch)?, found, cx),
+        Input::SourceScanned(scan) => {
+            let task = tasks.current(scan.partition, scan.epoch)?;
+            ordering::source_index::on_scanned(task, *scan, cx)?;
+        }
 
-            Input::CasesLoaded(LoadedCases {
-                partition,
-                epoch,
-                cases,
-            }) => cases::on_loaded(tasks.current(partition, epoch)?, cases, cx),
-            Input::RecordRead(FoundRecord { at, record }) => {
-                let task = tasks.current(at.partition, at.epoch)?;
-                withdrawal::on_lookup(task, (at.lane, at.offset), record.map(|record| *record), cx);
-            }
+        Input::CasesLoaded(LoadedCases {
+            partition,
+            epoch,
+            cases,
+        }) => cases::on_loaded(tasks.current(partition, epoch)?, cases, cx),
+        Input::RecordRead(FoundRecord { at, record }) => {
+            let task = tasks.current(at.partition, at.epoch)?;
+            withdrawal::on_lookup(task, (at.lane, at.offset), record.map(|record| *record), cx);
+        }
 
-            Input::Handled(outcomes) => {
-                for (id, outcome) in outcomes {
-                    if let Some(task) = tasks.current(id.partition, id.epoch)
-                        && let Some(completion) = dispatcher.on_handled(task, id, outcome, cx)
-                    {
-                        ordering::complete(task, completion, dispatcher, cx);
-                    }
-                }
-            }
-            Input::BatchEnded(mut result) => {
-                let outcomes = dispatcher.on_batch_ended(tasks, &mut result, cx);
-                for id in result.excluded {
-                    self.handle_input(Input::ExecutionExcluded(id), now);
-                }
-                self.handle_input(Input::Handled(outcomes), now);
-            }
-            Input::Verified { delivery, finding } => {
-                let task = tasks.current(delivery.partition, delivery.epoch)?;
-                if let Some(completion) = dispatcher.on_verified(task, delivery, finding, cx) {
+        Input::Handled(outcomes) => {
+            for (id, outcome) in outcomes {
+                if let Some(task) = tasks.current(id.partition, id.epoch)
+                    && let Some(completion) = dispatcher.on_handled(task, id, outcome, cx)
+                {
                     ordering::complete(task, completion, dispatcher, cx);
                 }
             }
-            Input::JobAnswered { delivery, status } => {
-                let task = tasks.current(delivery.partition, delivery.epoch)?;
-                let completion = dispatcher.on_job_status(task, delivery, status, cx)?;
-                ordering::complete(task, completion, dispatcher, cx);
-            }
-            Input::ExecutionExcluded(id) => {
-                let task = tasks.current(id.partition, id.epoch)?;
-                let completion = dispatcher.on_execution_excluded(task, id, cx)?;
-                ordering::complete(task, completion, dispatcher, cx);
-            }
-            Input::VerificationExcluded(id) => {
-                let task = tasks.current(id.partition, id.epoch)?;
-                let completion = dispatcher.on_verification_excluded(task, id, cx)?;
-                ordering::complete(task, completion, dispatcher, cx);
-            }
-            Input::Limits(limits) => dispatcher.set_limits(*limits),
-            Input::TenantLimits(limits) => dispatcher.turns_mut().set_limits(limits),
-            Input::PartitionCounts(counts) => dispatcher.set_partition_counts(counts),
-            Input::Isolation(grant) => dispatcher.set_isolation_grant(grant),
-
-            Input::Stored {
-                transaction,
-                offsets,
-            } => committer.on_stored(transaction, offsets),
-            Input::Transacted {
-                transaction,
-                result,
-            } => {
-                let resolution = committer.on_result(transaction, result, tasks, dispatcher, cx)?;
-                handle_resolution(resolution, tasks, dispatcher, cx);
-            }
-            Input::ReadBack { transaction, marks } => {
-                let resolution =
-                    committer.on_read_back(transaction, &marks, tasks, dispatcher, cx)?;
-                handle_resolution(resolution, tasks, dispatcher, cx);
-            }
-
-            Input::Tick => {}
         }
-        Some(())
-    }
+        Input::BatchEnded(mut result) => {
+            let outcomes = dispatcher.on_batch_ended(tasks, &mut result, cx);
+            for id in result.excluded {
+                handle_input(assignment, Input::ExecutionExcluded(id), cx);
+            }
+            handle_input(assignment, Input::Handled(outcomes), cx);
+        }
+        Input::Verified { delivery, finding } => {
+            let task = tasks.current(delivery.partition, delivery.epoch)?;
+            let completion = dispatcher.on_verified(task, delivery, finding, cx)?;
+            ordering::complete(task, completion, dispatcher, cx);
+        }
+        Input::JobAnswered { delivery, status } => {
+            let task = tasks.current(delivery.partition, delivery.epoch)?;
+            let completion = dispatcher.on_job_status(task, delivery, status, cx)?;
+            ordering::complete(task, completion, dispatcher, cx);
+        }
+        Input::ExecutionExcluded(id) => {
+            let task = tasks.current(id.partition, id.epoch)?;
+            let completion = dispatcher.on_execution_excluded(task, id, cx)?;
+            ordering::complete(task, completion, dispatcher, cx);
+        }
+        Input::VerificationExcluded(id) => {
+            let task = tasks.current(id.partition, id.epoch)?;
+            let completion = dispatcher.on_verification_excluded(task, id, cx)?;
+            ordering::complete(task, completion, dispatcher, cx);
+        }
+        Input::Limits(limits) => dispatcher.set_limits(*limits),
+        Input::TenantLimits(limits) => dispatcher.turns_mut().set_limits(limits),
+        Input::PartitionCounts(counts) => dispatcher.set_partition_counts(counts),
+        Input::Isolation(grant) => dispatcher.set_isolation_grant(grant),
 
-    fn handle_timer(&mut self, timer: Timer, now: Now) {
-        let Self {
-            assignment,
+        Input::Stored {
+            transaction,
+            offsets,
+        } => committer.on_stored(transaction, offsets),
+        Input::Transacted {
+            transaction,
+            result,
+        } => {
+            let resolution = committer.on_result(transaction, result, tasks, dispatcher, cx)?;
+            handle_resolution(resolution, tasks, dispatcher, cx);
+        }
+        Input::ReadBack { transaction, marks } => {
+            let resolution = committer.on_read_back(transaction, &marks, tasks, dispatcher, cx)?;
+            handle_resolution(resolution, tasks, dispatcher, cx);
+        }
+
+        Input::Tick => {}
+    }
+    Some(())
+}
+
+fn handle_timer(assignment: &mut Assignment, timer: Timer, cx: &mut Context<'_>) {
+    let (partition, epoch) = timer.task();
+    let Some(task) = assignment.tasks.current(partition, epoch) else {
+        return;
+    };
+    match timer {
+        Timer::LaneDue(_, _, lane) => intake::on_lane_due(task, lane, cx),
+        Timer::Execution(id) => assignment.dispatcher.dispatch(task, id, cx),
+        Timer::Revoke(..) => assignment.wind_down(partition, cx),
+        Timer::Recommit(..) => {
+            task.control.expire_cases(cx.policy, cx.now.wall);
+            commit::on_recommit_timer(task, cx);
+        }
+        Timer::Checkpoint(..) => checkpoint::on_timer(task, cx),
+        Timer::Gap(..) => gap::on_timer(task, cx),
+        Timer::SaveClock(..) => gap::on_save_timer(task, cx),
+        Timer::OrphanCheck(..) => orphan_check::start(task, cx),
+        Timer::ExpiryScan(..) => expiry::on_timer(task, cx),
+        Timer::JobSlots(..) => job_slots::on_expiry_timer(task, cx),
+    }
+}
+
+/// Admits, dispatches and commits until no task can make progress.
+fn advance(assignment: &mut Assignment, cx: &mut Context<'_>) {
+    assignment
+        .committer
+        .checkpoint_revoking(&mut assignment.tasks, cx);
+    loop {
+        while let Some((partition, breach)) = assignment.committer.pop_breach() {
+            assignment.block(partition, breach, cx);
+        }
+        while let Some(partition) = assignment.committer.pop_closed() {
+            assignment.discard(partition, Output::Restart(partition), cx);
+        }
+        cx.memory.wake(cx.outbox);
+        while let Some(partition) = cx.outbox.pop_dirty() {
+            advance_task(assignment, partition, cx);
+        }
+
+        let Assignment {
+            tasks,
             dispatcher,
             committer,
             ..
-        } = self;
-        let cx = &mut Context::new(&self.config, &mut self.shared, now);
-        let (partition, epoch) = timer.task();
-        let Some(task) = assignment.tasks_mut().current(partition, epoch) else {
-            return;
-        };
-        match timer {
-            Timer::LaneDue(_, _, lane) => intake::on_lane_due(task, lane, cx),
-            Timer::Execution(id) => dispatcher.dispatch(task, id, cx),
-            Timer::Revoke(..) => assignment.wind_down(partition, dispatcher, committer, cx),
-            Timer::Recommit(..) => {
-                task.control.expire_cases(cx.policy, now.wall);
-                commit::on_recommit_timer(task, cx);
-            }
-            Timer::Checkpoint(..) => checkpoint::on_timer(task, cx),
-            Timer::Gap(..) => gap::on_timer(task, cx),
-            Timer::SaveClock(..) => gap::on_save_timer(task, cx),
-            Timer::OrphanCheck(..) => orphan_check::start(task, cx),
-            Timer::ExpiryScan(..) => expiry::on_timer(task, cx),
-            Timer::JobSlots(..) => job_slots::on_expiry_timer(task, cx),
+        } = assignment;
+        if dispatcher.refresh_breaker(cx) {
+            gap::update_all_clocks(tasks, cx);
+        }
+        if let Some(completion) =
+            dispatcher.dispatch_next(tasks, |task| committer.open_mark(task), cx)
+            && let Some(task) = tasks.get_mut(completion.id.partition)
+        {
+            ordering::complete(task, completion, dispatcher, cx);
+        }
+
+        if !cx.outbox.has_dirty() {
+            // A new transaction frees room in the windows of its tasks, and marks them dirty.
+            committer.begin_if_due(tasks, dispatcher.is_idle(), cx);
+        }
+        if !cx.outbox.has_dirty() {
+            break;
         }
     }
+    assignment.finish_revocations(cx);
+}
 
-    /// Admits, dispatches and commits until no task can make progress.
-    fn advance(&mut self, now: Now) {
-        let Self {
-            assignment,
-            dispatcher,
-            committer,
-            ..
-        } = self;
-        let cx = &mut Context::new(&self.config, &mut self.shared, now);
-        committer.checkpoint_revoking(assignment.tasks_mut(), cx);
-        loop {
-            while let Some((partition, breach)) = committer.pop_breach() {
-                assignment.block(partition, breach, dispatcher, committer, cx);
-            }
-            while let Some(partition) = committer.pop_closed() {
-                let restart = Output::Restart(partition);
-                assignment.discard(partition, restart, dispatcher, committer, cx);
-            }
-            cx.memory.wake(cx.outbox);
-            while let Some(partition) = cx.outbox.pop_dirty() {
-                let tasks = assignment.tasks_mut();
-                release::enforce_limits(tasks, cx);
-                let held_bytes = release::bytes_per_task(tasks, cx);
-                if let Some(task) = tasks.get_mut(partition) {
-                    let staged = committer.staged_cases(partition);
-                    intake::admit(task, staged, held_bytes, dispatcher, cx);
-                    if task.dispatch.awaits_job_slot() && task.is_running() {
-                        ordering::slot_holders::unblock(task, dispatcher, cx);
-                    }
-                }
-                assignment.wind_down(partition, dispatcher, committer, cx);
-                if let Some(task) = assignment.tasks_mut().get_mut(partition) {
-                    dispatcher.refresh_task(task, cx);
-                }
-            }
-
-            let tasks = assignment.tasks_mut();
-            if dispatcher.refresh_breaker(cx) {
-                gap::update_all_clocks(tasks, cx);
-            }
-            if let Some(completion) =
-                dispatcher.dispatch_next(tasks, |task| committer.open_mark(task), cx)
-                && let Some(task) = tasks.get_mut(completion.id.partition)
-            {
-                ordering::complete(task, completion, dispatcher, cx);
-            }
-
-            if !cx.outbox.has_dirty() {
-                // A new transaction frees room in the windows of its tasks, and marks them dirty.
-                committer.begin_if_due(tasks, dispatcher.is_idle(), cx);
-            }
-            if !cx.outbox.has_dirty() {
-                break;
-            }
+/// Admits the records that a changed task has room for, and updates its place in the scheduler.
+fn advance_task(assignment: &mut Assignment, partition: Partition, cx: &mut Context<'_>) {
+    release::enforce_limits(&mut assignment.tasks, cx);
+    let held_bytes = release::bytes_per_task(&assignment.tasks, cx);
+    if let Some(task) = assignment.tasks.get_mut(partition) {
+        let staged = assignment.committer.staged_cases(partition);
+        intake::admit(task, staged, held_bytes, &mut assignment.dispatcher, cx);
+        if task.dispatch.awaits_job_slot() && task.is_running() {
+            ordering::slot_holders::unblock(task, &mut assignment.dispatcher, cx);
         }
-        assignment.finish_revocations(dispatcher, committer, cx);
+    }
+    assignment.wind_down(partition, cx);
+    if let Some(task) = assignment.tasks.get_mut(partition) {
+        assignment.dispatcher.refresh_task(task, cx);
     }
 }
 

@@ -28,7 +28,7 @@ impl Engine {
     /// admitted or held records. It visits the stopped keys, and counts the deferred records of
     /// parked keys.
     pub fn stats(&mut self, now: Now) -> Stats {
-        let withdrawn = self.assignment.tasks().iter().flat_map(|task| {
+        let withdrawn = self.assignment.tasks.iter().flat_map(|task| {
             task.lanes().filter_map(|(lane, state)| {
                 let count = task
                     .control
@@ -40,22 +40,26 @@ impl Engine {
         Stats {
             worker: self.worker_status(now),
             gauges: Gauges {
-                concurrency_limit: self.dispatcher.concurrency_limit(&self.config.policy),
-                breaker_configured: Some(usize::from(self.dispatcher.has_breaker())),
+                concurrency_limit: self
+                    .assignment
+                    .dispatcher
+                    .concurrency_limit(&self.config.policy),
+                breaker_configured: Some(usize::from(self.assignment.dispatcher.has_breaker())),
             },
             memory: self.memory_use(),
-            calls: self.dispatcher.take_call_counts(),
+            calls: self.assignment.dispatcher.take_call_counts(),
             tasks: self.task_statuses(now).collect(),
             withdrawn: withdrawn.collect(),
             tenants: self
+                .assignment
                 .dispatcher
                 .turns()
-                .top_tenants(self.assignment.tasks(), now.mono),
+                .top_tenants(&self.assignment.tasks, now.mono),
             is_deferral_full: !self.shared.memory.has_room_for_deferred(),
             waiting: self.count_waiting(now.mono),
             tenant_pauses: self
                 .assignment
-                .tasks()
+                .tasks
                 .iter()
                 .flat_map(|task| task.deferral.pause_requests.clone())
                 .collect(),
@@ -66,7 +70,7 @@ impl Engine {
     /// The parties of each call that has run for [`HUNG_AFTER`] or more, with its age. It visits
     /// every open record.
     pub fn slow_calls(&self, now: Monotonic) -> Vec<(Party, Duration)> {
-        let lanes = self.assignment.tasks().iter().flat_map(|task| &task.lanes);
+        let lanes = self.assignment.tasks.iter().flat_map(|task| &task.lanes);
         let mut calls = Vec::new();
         for entry in lanes.flat_map(|lane| lane.window.open()) {
             if let DeliveryStage::Running(pending) = &entry.stage
@@ -79,7 +83,10 @@ impl Engine {
                         .max(pending.turn.called_at),
                 );
                 if age >= HUNG_AFTER {
-                    let parties = self.dispatcher.parties_of(pending, &self.config.policy);
+                    let parties = self
+                        .assignment
+                        .dispatcher
+                        .parties_of(pending, &self.config.policy);
                     calls.extend(parties.map(|party| (party, age)));
                 }
             }
@@ -89,18 +96,18 @@ impl Engine {
 
     /// The number of records that are held behind a key.
     pub fn held_behind(&self, key: KeyHash) -> usize {
-        let tasks = self.assignment.tasks().iter();
+        let tasks = self.assignment.tasks.iter();
         tasks.map(|task| task.order.held_behind(key)).sum()
     }
 
     pub(crate) fn worker_status(&self, now: Now) -> WorkerStatus {
-        let tasks = self.assignment.tasks().iter();
+        let tasks = self.assignment.tasks.iter();
         let paused = tasks.filter(|task| task.control.pause().is_some()).count();
-        self.dispatcher.status(paused, now.mono)
+        self.assignment.dispatcher.status(paused, now.mono)
     }
 
     pub(crate) fn task_statuses(&self, now: Now) -> impl Iterator<Item = (Partition, TaskStatus)> {
-        let tasks = self.assignment.tasks().iter();
+        let tasks = self.assignment.tasks.iter();
         tasks.map(move |task| (task.partition, task_status(task, &self.config.policy, now)))
     }
 
@@ -112,11 +119,11 @@ impl Engine {
 
     /// Returns the partitions of the tasks, in any phase.
     pub fn tasks(&self) -> impl Iterator<Item = Partition> + '_ {
-        self.assignment.tasks().iter().map(|task| task.partition)
+        self.assignment.tasks.iter().map(|task| task.partition)
     }
 
     pub fn memory_use(&self) -> MemoryUse {
-        let tasks = || self.assignment.tasks().iter();
+        let tasks = || self.assignment.tasks.iter();
         let lanes = tasks().flat_map(|task| &task.lanes);
         let held = |task: &Task| {
             let deferral = &task.deferral;
@@ -132,12 +139,12 @@ impl Engine {
     /// Returns this worker's request to the
     /// [`IsolationLock`](redrive_core::worker::isolation::IsolationLock) of its process.
     pub fn isolation_request(&self) -> IsolationRequest {
-        self.dispatcher.isolation_request()
+        self.assignment.dispatcher.isolation_request()
     }
 
     fn stopped_keys(&self) -> StoppedKeys {
         let mut stopped = StoppedKeys::default();
-        for task in self.assignment.tasks().iter() {
+        for task in self.assignment.tasks.iter() {
             for (key, stop, held) in task.order.stopped_keys() {
                 let held = u64::try_from(held).unwrap_or(u64::MAX);
                 let waiting = held.saturating_add(task.deferral.count_of_key(key));
@@ -164,7 +171,7 @@ impl Engine {
     fn count_waiting(&self, now: Monotonic) -> WaitCounts {
         let mut counts = WaitCounts::default();
         let records = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
-        let turns = self.dispatcher.turns();
+        let turns = self.assignment.dispatcher.turns();
         let outage = self
             .shared
             .is_blocked_by_breaker
@@ -174,7 +181,7 @@ impl Engine {
             outage.unwrap_or(WaitReason::Capacity),
             records(turns.waiting()),
         );
-        for task in self.assignment.tasks().iter() {
+        for task in self.assignment.tasks.iter() {
             let stopped_by = task.control.pause().map(|_| WaitReason::Pause).or(outage);
             let uncalled = stopped_by.unwrap_or(WaitReason::Capacity);
             let suspended = task.dispatch.suspended_count();

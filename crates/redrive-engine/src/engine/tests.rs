@@ -250,7 +250,7 @@ impl Worker {
     }
 
     fn epoch(&self) -> Epoch {
-        self.engine.assignment.tasks().get(P).unwrap().epoch
+        self.engine.assignment.tasks.get(P).unwrap().epoch
     }
 
     fn fetch(&mut self, lane: Lane, records: Vec<Record>) {

@@ -235,7 +235,7 @@ fn a_dead_letter_that_is_imported_during_the_call_for_a_newer_version_is_stale()
 #[test]
 fn a_source_record_is_stale_after_a_crash_if_only_the_next_attempt_was_committed() {
     let mut fixture = fixture();
-    *fixture.worker.engine.committer.max_bytes_mut() = 1;
+    *fixture.worker.engine.assignment.committer.max_bytes_mut() = 1;
     let other = |offset, key: &'static str| Record {
         key: Some(key.into()),
         ..versioned(offset, 1, Some("other"))

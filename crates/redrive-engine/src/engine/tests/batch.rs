@@ -33,13 +33,7 @@ fn add_task(worker: &mut Worker, policy: &Policy, partition: Partition) -> Epoch
         ..Restored::default()
     });
     worker.handle(Input::Assigned(vec![partition]));
-    let epoch = worker
-        .engine
-        .assignment
-        .tasks()
-        .get(partition)
-        .unwrap()
-        .epoch;
+    let epoch = worker.engine.assignment.tasks.get(partition).unwrap().epoch;
     worker.handle(Input::Restored(RestoredTask {
         partition,
         epoch,
@@ -200,7 +194,15 @@ fn a_refused_batch_is_halved_until_the_bad_record_is_alone() {
         worker.commit_writes(),
         [(Target::Output, 7), (Target::DeadLetter, 1)].into()
     );
-    assert_eq!(worker.engine.dispatcher.take_call_counts().splits, 3);
+    assert_eq!(
+        worker
+            .engine
+            .assignment
+            .dispatcher
+            .take_call_counts()
+            .splits,
+        3
+    );
 }
 
 #[test]

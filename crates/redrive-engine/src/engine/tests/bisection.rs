@@ -192,9 +192,9 @@ fn a_refusal_does_not_shrink_transactions() {
     let mut worker = Worker::running(wide());
     worker.fetch(Lane::Source, all("k", 64));
     answer_all(&mut worker);
-    let before = *worker.engine.committer.max_bytes_mut();
+    let before = *worker.engine.assignment.committer.max_bytes_mut();
     settle_all(&mut worker, is_13);
-    assert_eq!(*worker.engine.committer.max_bytes_mut(), before);
+    assert_eq!(*worker.engine.assignment.committer.max_bytes_mut(), before);
 }
 
 /// Task 0 and another one.
@@ -202,7 +202,7 @@ fn two_tasks() -> (Worker, Partition, Epoch) {
     let mut worker = Worker::running(wide());
     let other = Partition(1);
     worker.handle(Input::Assigned(vec![other]));
-    let epoch = worker.engine.assignment.tasks().get(other).unwrap().epoch;
+    let epoch = worker.engine.assignment.tasks.get(other).unwrap().epoch;
     let lanes = worker
         .engine
         .config

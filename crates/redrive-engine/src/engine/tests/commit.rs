@@ -89,7 +89,7 @@ fn a_task_with_large_records_does_not_starve_the_others() {
     let epochs: Vec<Epoch> = worker
         .engine
         .assignment
-        .tasks()
+        .tasks
         .iter()
         .map(|task| task.epoch)
         .collect();
@@ -227,11 +227,11 @@ fn a_blocked_task_commits_its_offsets_again_and_stays_blocked() {
     ];
     assert_eq!(again.tasks[0].offsets, start);
     assert!(
-        worker.engine.committer.blocked().contains(&P)
+        worker.engine.assignment.committer.blocked().contains(&P)
             && worker
                 .engine
                 .assignment
-                .tasks()
+                .tasks
                 .get(P)
                 .unwrap()
                 .commit
@@ -245,7 +245,7 @@ fn a_blocked_task_commits_its_offsets_again_and_stays_blocked() {
         (settled.probe, settled.writes.len(), source_offset(&settled)),
         (Some(target), 2, Offset(1))
     );
-    assert!(worker.engine.committer.blocked().is_empty());
+    assert!(worker.engine.assignment.committer.blocked().is_empty());
     assert!(worker.breaches().is_empty());
 }
 
@@ -336,7 +336,7 @@ fn a_reassigned_task_is_not_blocked_by_a_transaction_of_its_previous_epoch() {
         detail,
     };
     worker.end(TransactionResult::Aborted(cause));
-    assert!(worker.engine.committer.blocked().is_empty());
+    assert!(worker.engine.assignment.committer.blocked().is_empty());
 }
 
 #[test]
@@ -344,7 +344,7 @@ fn a_refused_write_that_belongs_to_no_record_blocks_only_its_task() {
     let mut worker = Worker::running(once(policy(&[])));
     let other = Partition(1);
     worker.handle(Input::Assigned(vec![other]));
-    let epoch = worker.engine.assignment.tasks().get(other).unwrap().epoch;
+    let epoch = worker.engine.assignment.tasks.get(other).unwrap().epoch;
     let found = Restored {
         mark: None,
         initial_partitions: InitialPartitionCount(2),

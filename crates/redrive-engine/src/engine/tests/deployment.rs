@@ -377,7 +377,7 @@ impl Deployment {
         }
         let engine = &self.worker.engine;
         let floor = (engine.isolation_request().wants
-            && engine.dispatcher.isolation_grant() == IsolationGrant::Shared)
+            && engine.assignment.dispatcher.isolation_grant() == IsolationGrant::Shared)
             .then_some(Input::Isolation(IsolationGrant::Ours));
         let event = floor.or_else(|| self.commit()).or_else(|| self.fetch());
         event.map(|event| self.worker.handle(event)).is_some()
@@ -393,7 +393,7 @@ impl Deployment {
         } = self.worker.transactions.pop()?;
         if self.aborts {
             // Halving the transaction size would hide how much is in flight.
-            *self.worker.engine.committer.max_bytes_mut() = usize::MAX;
+            *self.worker.engine.assignment.committer.max_bytes_mut() = usize::MAX;
             return Some(Input::Transacted {
                 transaction: id,
                 result: passing(),
@@ -434,7 +434,7 @@ impl Deployment {
                 .worker
                 .engine
                 .assignment
-                .tasks()
+                .tasks
                 .get(partition)
                 .filter(|task| task.is_running())?;
             let state = task

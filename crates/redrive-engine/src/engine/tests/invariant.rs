@@ -19,7 +19,7 @@ impl Worker {
     }
 
     fn task(&mut self) -> &mut Task {
-        self.engine.assignment.tasks_mut().get_mut(P).unwrap()
+        self.engine.assignment.tasks.get_mut(P).unwrap()
     }
 
     /// With two settled records in its open transaction.
@@ -58,9 +58,7 @@ fn r2_a_task_released_during_its_transaction_is_reported() {
         let now = worker.now();
         let engine = &mut worker.engine;
         let cx = &mut Context::new(&engine.config, &mut engine.shared, now);
-        engine
-            .assignment
-            .remove(P, &mut engine.dispatcher, &mut engine.committer, cx);
+        engine.assignment.remove(P, cx);
         if epochs == 2 {
             worker.handle(Input::Assigned(vec![P]));
         }
@@ -134,9 +132,9 @@ fn r4_a_retry_after_the_last_attempt_is_reported() {
     let now = worker.now();
     let engine = &mut worker.engine;
     let cx = &mut Context::new(&engine.config, &mut engine.shared, now);
-    let task = engine.assignment.tasks_mut().get_mut(P).unwrap();
+    let task = engine.assignment.tasks.get_mut(P).unwrap();
     let completion = Completion { id, pending, fate };
-    ordering::complete(task, completion, &mut engine.dispatcher, cx);
+    ordering::complete(task, completion, &mut engine.assignment.dispatcher, cx);
     worker.wait(50);
     assert_eq!(worker.broken(), [Invariant::ATTEMPTS_WITHIN_LIMIT]);
 }

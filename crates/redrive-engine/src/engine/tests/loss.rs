@@ -53,7 +53,7 @@ fn a_loss_and_its_acknowledgement_survive_restarts() {
                 .worker
                 .engine
                 .assignment
-                .tasks()
+                .tasks
                 .get(P)
                 .unwrap()
                 .control

@@ -26,13 +26,7 @@ fn blocked() -> Worker {
 }
 
 fn source(worker: &mut Worker) -> &mut LaneState {
-    &mut worker
-        .engine
-        .assignment
-        .tasks_mut()
-        .get_mut(P)
-        .unwrap()
-        .lanes[0]
+    &mut worker.engine.assignment.tasks.get_mut(P).unwrap().lanes[0]
 }
 
 fn block_detail(worker: &Worker) -> Option<&str> {

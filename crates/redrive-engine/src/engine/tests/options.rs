@@ -267,6 +267,7 @@ fn the_limit_starts_low_reaches_the_ceiling_and_falls_on_503() {
         deployment
             .worker
             .engine
+            .assignment
             .dispatcher
             .concurrency_limit(&deployment.worker.engine.config.policy),
         Some(1)
@@ -371,6 +372,7 @@ fn equal_records_share_a_content_id_but_not_a_case() {
     let equal = deployment
         .worker
         .engine
+        .assignment
         .dispatcher
         .take_call_counts()
         .equal_ids;
@@ -384,7 +386,7 @@ fn an_equal_id_is_counted_once_and_only_among_recent_records() {
     deployment.send(1);
     deployment.run(1_000);
     let first = Arc::clone(&deployment.calls[0].delivery.envelope);
-    let dispatcher = &mut deployment.worker.engine.dispatcher;
+    let dispatcher = &mut deployment.worker.engine.assignment.dispatcher;
     let mut read = |offset, id: i64| {
         let mut record = (*first).clone();
         record.origin.offset = Offset(offset);
@@ -446,7 +448,12 @@ fn calls_are_counted_by_kind_until_they_are_taken() {
     });
     deployment.send(5);
     deployment.run(100);
-    let counts = deployment.worker.engine.dispatcher.take_call_counts();
+    let counts = deployment
+        .worker
+        .engine
+        .assignment
+        .dispatcher
+        .take_call_counts();
     let kind = FailureKind {
         class: Class::Permanent,
         reason: Reason::Http(422),
@@ -461,7 +468,12 @@ fn calls_are_counted_by_kind_until_they_are_taken() {
         (2, 1, 3)
     );
     assert_eq!(
-        deployment.worker.engine.dispatcher.take_call_counts(),
+        deployment
+            .worker
+            .engine
+            .assignment
+            .dispatcher
+            .take_call_counts(),
         CallCounts::default()
     );
 }

@@ -167,7 +167,7 @@ fn a_revocation_starts_no_call_in_the_second_half_of_its_time() {
     assert_eq!(
         (
             deployment.run(3_000).len(),
-            deployment.worker.engine.assignment.tasks().iter().count()
+            deployment.worker.engine.assignment.tasks.iter().count()
         ),
         (2, 0)
     );

@@ -180,7 +180,7 @@ fn large_records_without_output_limit_a_transaction_by_bytes() {
 /// Whether one of the next transactions commits the first record of a lane.
 fn soon_commits(worker: &mut Worker, lane: Lane, max_bytes: usize) -> bool {
     (0..40).any(|_| {
-        *worker.engine.committer.max_bytes_mut() = max_bytes;
+        *worker.engine.assignment.committer.max_bytes_mut() = max_bytes;
         while !worker.deliveries.is_empty() {
             worker.answer(done());
         }

@@ -59,12 +59,12 @@ fn a_refused_dead_letter_loses_its_details_then_its_value_and_then_blocks_its_ta
     );
 
     assert!(worker.transactions.is_empty());
-    assert!(worker.engine.committer.blocked().contains(&P));
+    assert!(worker.engine.assignment.committer.blocked().contains(&P));
     worker.wait(1_000);
     assert_eq!(next(&worker).headers, reference.headers);
     worker.end(TransactionResult::Committed);
     assert!(
-        worker.engine.committer.blocked().is_empty()
+        worker.engine.assignment.committer.blocked().is_empty()
             && !worker.engine.shared.commit_queue.is_bisecting()
     );
 }
@@ -178,8 +178,8 @@ fn records_before_one_that_blocks_its_task_are_written() {
         refuse(&mut worker, RecordDefect::TooLarge);
     }
     assert_eq!(
-        worker.engine.assignment.tasks().get(P).unwrap().lanes[0].committed,
+        worker.engine.assignment.tasks.get(P).unwrap().lanes[0].committed,
         Offset(1)
     );
-    assert!(worker.engine.committer.blocked().contains(&P));
+    assert!(worker.engine.assignment.committer.blocked().contains(&P));
 }

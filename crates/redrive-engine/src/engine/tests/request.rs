@@ -172,7 +172,7 @@ fn a_blocked_task_answers_and_stays_blocked() {
         worker
             .engine
             .assignment
-            .tasks()
+            .tasks
             .get(P)
             .unwrap()
             .commit
@@ -200,7 +200,9 @@ fn a_blocked_task_answers_and_stays_blocked() {
         (probe.probe, written(&probe, Target::DeadLetter)),
         (Some(Target::DeadLetter), 1)
     );
-    assert!(worker.engine.committer.blocked().is_empty() && worker.breaches().is_empty());
+    assert!(
+        worker.engine.assignment.committer.blocked().is_empty() && worker.breaches().is_empty()
+    );
 }
 
 #[test]
@@ -241,7 +243,7 @@ fn unwritable_responses_block_no_records() {
         assert_eq!(
             (
                 source_offset(&second),
-                worker.engine.committer.blocked().len()
+                worker.engine.assignment.committer.blocked().len()
             ),
             (Offset(2), 0)
         );
@@ -261,7 +263,9 @@ fn a_task_with_both_parts_blocked_probes_each_alone() {
     probes.sort();
     assert_eq!(probes, [Some(Target::DeadLetter), Some(Target::Audit)]);
     assert_eq!((first.writes.len(), second.writes.len()), (2, 2));
-    assert!(worker.engine.committer.blocked().is_empty() && worker.breaches().is_empty());
+    assert!(
+        worker.engine.assignment.committer.blocked().is_empty() && worker.breaches().is_empty()
+    );
 }
 
 #[test]

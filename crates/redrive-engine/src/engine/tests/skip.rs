@@ -308,7 +308,15 @@ fn a_skip_releases_nothing_until_its_response_can_be_written() {
     fixture.worker.wait(1_000);
     fixture.run(echo);
     assert_eq!((fixture.effects(), fixture.held()), (vec![12, 13], vec![]));
-    assert!(fixture.worker.engine.committer.blocked().is_empty());
+    assert!(
+        fixture
+            .worker
+            .engine
+            .assignment
+            .committer
+            .blocked()
+            .is_empty()
+    );
 }
 
 fn echo_of(version: i64) -> Outcome {

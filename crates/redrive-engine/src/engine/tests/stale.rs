@@ -54,7 +54,7 @@ fn accept(worker: &mut Worker, ranges: &[OffsetRange]) -> Result<(), NotAccepted
     let now = worker.now();
     let engine = &mut worker.engine;
     let cx = &mut Context::new(&engine.config, &mut engine.shared, now);
-    let task = engine.assignment.tasks_mut().get_mut(P).unwrap();
+    let task = engine.assignment.tasks.get_mut(P).unwrap();
     let accepted = crate::control::lost_offsets::accept_repeats(task, ranges, cx);
     worker.handle(Input::Tick);
     accepted

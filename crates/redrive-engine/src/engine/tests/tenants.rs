@@ -4,7 +4,7 @@ use super::*;
 use redrive_core::config::tenant::Tenant;
 
 pub(super) fn task(worker: &mut Worker) -> &mut Task {
-    worker.engine.assignment.tasks_mut().get_mut(P).unwrap()
+    worker.engine.assignment.tasks.get_mut(P).unwrap()
 }
 
 pub(super) fn answer_loads(worker: &mut Worker) {
