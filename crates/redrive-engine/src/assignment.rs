@@ -106,7 +106,7 @@ impl Assignment {
     pub(crate) fn lose(&mut self, partitions: &[Partition], cx: &mut Context<'_>) {
         for &partition in partitions {
             if let Some(task) = self.tasks.get(partition) {
-                self.committer.mark_lost(task);
+                self.committer.mark_lost(task.id());
             }
             self.remove(partition, cx);
         }
@@ -203,7 +203,7 @@ impl Assignment {
         let releasable = self
             .tasks
             .revoking()
-            .filter(|task| !self.committer.includes(task) && can_release(task, cx));
+            .filter(|task| !self.committer.includes(task.id()) && can_release(task, cx));
         let releasable: Vec<_> = releasable
             .map(|task| (task.partition, task.epoch))
             .collect();
@@ -265,8 +265,7 @@ impl Assignment {
             .get_or_insert(WindDown { calls_until, until });
         deadlines.calls_until = deadlines.calls_until.min(calls_until);
         deadlines.until = deadlines.until.min(until);
-        cx.outbox
-            .set_timer(calls_until, Timer::Revoke(partition, task.epoch));
+        cx.outbox.set_timer(calls_until, Timer::Revoke(task.id()));
         self.wind_down(partition, cx);
     }
 
@@ -277,8 +276,7 @@ impl Assignment {
         task.lanes.iter_mut().for_each(LaneState::clear_buffer);
         cx.commit_queue.cancel_requests(partition);
         cx.outbox.mark_dirty(partition);
-        cx.outbox
-            .set_timer(until, Timer::Revoke(partition, task.epoch));
+        cx.outbox.set_timer(until, Timer::Revoke(task.id()));
         gap::update_clock(task, cx);
     }
 
@@ -292,7 +290,7 @@ impl Assignment {
         cx.memory.resize_deferred(task.deferral.bytes(), 0);
         self.dispatcher.remove_task(&mut task, cx.now.mono);
         self.committer.remove_task(partition);
-        cx.outbox.remove_task(partition, task.epoch);
+        cx.outbox.remove_task(task.id());
         release::wake_full_tasks(&self.tasks, cx);
         cx.commit_queue.remove_task(partition);
         cx.commit_queue.recount(&self.tasks);

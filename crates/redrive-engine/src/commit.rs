@@ -25,13 +25,12 @@ use crate::commit_queue::CommitQueue;
 use crate::commit_queue::bisect::WriteIndex;
 use crate::context::Context;
 use crate::deferral::DeferralChanges;
-use crate::delivery::Settled;
+use crate::delivery::{Settled, TaskId};
 use crate::dispatch::job_slots::SlotChanges;
 use crate::ordering::state_write::KeyWrites;
 use crate::outbox::Timer;
 use crate::state::control::cases::StagedCases;
 use crate::state::tier_tally::Counts;
-use crate::task::Task;
 use crate::tasks::Tasks;
 
 mod abort;
@@ -96,8 +95,7 @@ struct WriteSources {
 /// One task's part of the open transaction.
 #[derive(Debug)]
 struct OpenTask {
-    partition: Partition,
-    epoch: Epoch,
+    id: TaskId,
     mark: CommitMark,
     offsets: Vec<(Lane, Offset)>,
     finished: FinishedPlan,
@@ -169,7 +167,7 @@ impl Committer {
         // No transaction has begun if all ready records are behind a suspect.
         if self.open.is_none()
             && self.breaches.is_empty()
-            && cx.commit_queue.bisection().can_proceed(tasks)
+            && cx.commit_queue.bisection.can_proceed(tasks)
         {
             self.begin(Purpose::Bisect, tasks, cx);
         }
@@ -186,8 +184,8 @@ impl Committer {
         if self.open.is_some() {
             return None;
         }
-        let at_once = (queue.has_requests() || queue.bisection().can_proceed(tasks))
-            .then_some(self.not_before);
+        let at_once =
+            (queue.has_requests() || queue.bisection.can_proceed(tasks)).then_some(self.not_before);
         let ready = queue.commit_deadline(policy).map(|at| {
             if calls_are_idle || revocation_awaits_commit(tasks) {
                 self.not_before
@@ -219,7 +217,7 @@ impl Committer {
         tasks.for_each_revoking(|task| {
             if task.dispatch.in_flight() == 0 && checkpoint::is_needed(task) {
                 task.commit.request_checkpoint();
-                if !self.includes(task) {
+                if !self.includes(task.id()) {
                     cx.commit_queue.request_if_changed(task.partition);
                 }
             }
@@ -241,13 +239,15 @@ impl Committer {
     }
 
     /// Whether the task is part of the open transaction.
-    pub(crate) fn includes(&self, task: &Task) -> bool {
-        self.open_tasks().any(|open| open.is_of(task))
+    pub(crate) fn includes(&self, task: TaskId) -> bool {
+        self.open_tasks().any(|open| open.id == task)
     }
 
     pub(crate) fn open_mark(&self, partition: Partition) -> Option<(Epoch, CommitMark)> {
-        let open = self.open_tasks().find(|open| open.partition == partition)?;
-        Some((open.epoch, open.mark))
+        let open = self
+            .open_tasks()
+            .find(|open| open.id.partition == partition)?;
+        Some((open.id.epoch, open.mark))
     }
 
     pub(crate) fn staged_cases(&self, partition: Partition) -> Option<&StagedCases> {
@@ -255,9 +255,9 @@ impl Committer {
     }
 
     /// The group has assigned the task to another member.
-    pub(crate) fn mark_lost(&mut self, task: &Task) {
+    pub(crate) fn mark_lost(&mut self, task: TaskId) {
         for open in self.open.iter_mut().flat_map(|open| &mut open.tasks) {
-            open.lost |= open.is_of(task);
+            open.lost |= open.id == task;
         }
     }
 
@@ -302,7 +302,7 @@ impl Committer {
         {
             return Some(Purpose::Probe(partition, part, backoff.target));
         }
-        let bisects = queue.bisection().can_proceed(tasks);
+        let bisects = queue.bisection.can_proceed(tasks);
         let regular = queue.has_requests()
             || queue.is_saturated(cx.policy)
             || (queue.has_ready()
@@ -311,27 +311,20 @@ impl Committer {
                     || cx.memory.is_exhausted()
                     || revocation_awaits_commit(tasks)
                     || queue.is_overdue(cx.policy, now)));
-        if bisects && (queue.bisection().goes_next() || !regular) {
+        if bisects && (queue.bisection.goes_next() || !regular) {
             return Some(Purpose::Bisect);
         }
         regular.then_some(Purpose::Regular)
     }
 }
 
-impl OpenTask {
-    fn is_of(&self, task: &Task) -> bool {
-        self.partition == task.partition && self.epoch == task.epoch
-    }
-}
-
-pub(crate) fn schedule_recommit(task: &Task, cx: &mut Context<'_>) {
+pub(crate) fn schedule_recommit(task: TaskId, cx: &mut Context<'_>) {
     let at = cx.now.mono.plus(cx.policy.flow.recommit);
-    cx.outbox
-        .set_timer(at, Timer::Recommit(task.partition, task.epoch));
+    cx.outbox.set_timer(at, Timer::Recommit(task));
 }
 
 /// Commits the offsets of a task again, so that those of idle lanes do not expire.
-pub(crate) fn on_recommit_timer(task: &Task, cx: &mut Context<'_>) {
+pub(crate) fn on_recommit_timer(task: TaskId, cx: &mut Context<'_>) {
     cx.commit_queue.require(task.partition);
     schedule_recommit(task, cx);
 }

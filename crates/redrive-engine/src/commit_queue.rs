@@ -38,8 +38,8 @@ pub(crate) struct CommitQueue {
     settled_bytes: usize,
     /// Counts settled records, so that their writes keep that order.
     last_settle_seq: u64,
-    consecutive_aborts: u32,
-    bisection: Bisection,
+    pub(crate) consecutive_aborts: u32,
+    pub(crate) bisection: Bisection,
 }
 
 /// How a transaction has ended for one of its tasks.
@@ -204,22 +204,6 @@ impl CommitQueue {
         // The remaining records may be behind a bisected record.
         self.bisection.advance();
     }
-
-    pub(crate) const fn consecutive_aborts(&self) -> u32 {
-        self.consecutive_aborts
-    }
-
-    pub(crate) const fn set_consecutive_aborts(&mut self, aborts: u32) {
-        self.consecutive_aborts = aborts;
-    }
-
-    pub(crate) const fn bisection(&self) -> &Bisection {
-        &self.bisection
-    }
-
-    pub(crate) const fn bisection_mut(&mut self) -> &mut Bisection {
-        &mut self.bisection
-    }
 }
 
 #[cfg(test)]
@@ -254,7 +238,7 @@ mod tests {
         assert_eq!(queue.read_ahead(&policy, start), ReadAhead::Allowed);
         let overdue = start.plus(policy.flow.commit_interval);
         assert_eq!(queue.read_ahead(&policy, overdue), ReadAhead::Denied);
-        queue.set_consecutive_aborts(1);
+        queue.consecutive_aborts = 1;
         assert_eq!(queue.read_ahead(&policy, start), ReadAhead::Denied);
     }
 }

@@ -11,7 +11,7 @@ use redrive_core::operator::control::{Reply, Trace};
 use redrive_core::record::class::{Reason, Verdict};
 use redrive_core::record::envelope::{DeliveryId, Envelope, RetryState};
 use redrive_core::record::headers::{input, job};
-use redrive_core::record::position::{Lane, Offset, TierIndex};
+use redrive_core::record::position::{Epoch, Lane, Offset, Partition, TierIndex};
 use redrive_core::state::DeadPredecessor;
 use redrive_core::state::deferred::{Section, body_position};
 use redrive_core::state::guard::{Entry as Newest, KeyHash};
@@ -22,6 +22,13 @@ use redrive_core::worker::fate::Fate;
 use crate::call::{
     ConcurrencyPermit, DestinationId, DestinationTicket, RetryIsolation, TenantSlots,
 };
+
+/// One assignment of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct TaskId {
+    pub(crate) partition: Partition,
+    pub(crate) epoch: Epoch,
+}
 
 /// Identifies a record within its task.
 pub(crate) type LaneOffset = (Lane, Offset);

@@ -81,7 +81,7 @@ pub(crate) struct Dispatcher {
     /// The destination of the last queued call. They take turns.
     last_served: DestinationId,
     breaker_report: BreakerReport,
-    turns: Turns,
+    pub(crate) turns: Turns,
     /// `None` if each call carries one record.
     batches: Option<Batches>,
     lookahead: LookaheadSelector,
@@ -189,7 +189,9 @@ impl Dispatcher {
         self.postponements.recall(&self.destinations, tasks, cx);
         while let Some(id) = self.without_slot.pop_front() {
             let task = tasks.current(id.partition, id.epoch);
-            if let Some(completion) = task.and_then(|task| job_slots::leave(task, id, cx)) {
+            if let Some(completion) =
+                task.and_then(|task| job_slots::leave(task.stage_mut(id)?, id, cx))
+            {
                 return Some(completion);
             }
         }
@@ -320,14 +322,6 @@ impl Dispatcher {
 
     pub(crate) fn set_limits(&mut self, limits: Limits) {
         self.limits.set(limits);
-    }
-
-    pub(crate) const fn turns(&self) -> &Turns {
-        &self.turns
-    }
-
-    pub(crate) const fn turns_mut(&mut self) -> &mut Turns {
-        &mut self.turns
     }
 
     pub(crate) const fn set_partition_counts(&mut self, counts: PartitionCounts) {

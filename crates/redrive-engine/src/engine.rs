@@ -19,6 +19,7 @@ use crate::commit::{Committer, checkpoint};
 use crate::commit_queue::CommitQueue;
 use crate::context::{Context, EngineConfig, LaneNames, WorkerState};
 use crate::control::{cases, loss, lost_offsets, withdrawal};
+use crate::delivery::TaskId;
 use crate::dispatch::destination::Router;
 use crate::dispatch::{Dispatcher, job_slots};
 use crate::input::Input;
@@ -302,7 +303,7 @@ fn handle_input(assignment: &mut Assignment, input: Input, cx: &mut Context<'_>)
             ordering::complete(task, completion, dispatcher, cx);
         }
         Input::Limits(limits) => dispatcher.set_limits(*limits),
-        Input::TenantLimits(limits) => dispatcher.turns_mut().set_limits(limits),
+        Input::TenantLimits(limits) => dispatcher.turns.set_limits(limits),
         Input::PartitionCounts(counts) => dispatcher.set_partition_counts(counts),
         Input::Isolation(grant) => dispatcher.set_isolation_grant(grant),
 
@@ -328,24 +329,24 @@ fn handle_input(assignment: &mut Assignment, input: Input, cx: &mut Context<'_>)
 }
 
 fn handle_timer(assignment: &mut Assignment, timer: Timer, cx: &mut Context<'_>) {
-    let (partition, epoch) = timer.task();
+    let TaskId { partition, epoch } = timer.task();
     let Some(task) = assignment.tasks.current(partition, epoch) else {
         return;
     };
     match timer {
-        Timer::LaneDue(_, _, lane) => intake::on_lane_due(task, lane, cx),
+        Timer::LaneDue(_, lane) => intake::on_lane_due(task, lane, cx),
         Timer::Execution(id) => assignment.dispatcher.dispatch(task, id, cx),
-        Timer::Revoke(..) => assignment.wind_down(partition, cx),
-        Timer::Recommit(..) => {
+        Timer::Revoke(_) => assignment.wind_down(partition, cx),
+        Timer::Recommit(_) => {
             task.control.expire_cases(cx.policy, cx.now.wall);
-            commit::on_recommit_timer(task, cx);
+            commit::on_recommit_timer(task.id(), cx);
         }
-        Timer::Checkpoint(..) => checkpoint::on_timer(task, cx),
-        Timer::Gap(..) => gap::on_timer(task, cx),
-        Timer::SaveClock(..) => gap::on_save_timer(task, cx),
-        Timer::OrphanCheck(..) => orphan_check::start(task, cx),
-        Timer::ExpiryScan(..) => expiry::on_timer(task, cx),
-        Timer::JobSlots(..) => job_slots::on_expiry_timer(task, cx),
+        Timer::Checkpoint(_) => checkpoint::on_timer(task, cx),
+        Timer::Gap(_) => gap::on_timer(task, cx),
+        Timer::SaveClock(_) => gap::on_save_timer(task, cx),
+        Timer::OrphanCheck(_) => orphan_check::start(task, cx),
+        Timer::ExpiryScan(_) => expiry::on_timer(task, cx),
+        Timer::JobSlots(_) => job_slots::on_expiry_timer(task, cx),
     }
 }
 

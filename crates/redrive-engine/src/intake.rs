@@ -296,7 +296,7 @@ fn pop_due(task: &mut Task, lane: Lane, cx: &mut Context<'_>) -> Option<Buffered
     if lane == Lane::Source && !source_limit::allows_next(task, cx) {
         return None;
     }
-    let timer = Timer::LaneDue(task.partition, task.epoch, lane);
+    let timer = Timer::LaneDue(task.id(), lane);
     let queues_until = if lane == Lane::Source {
         key_queues::source_waits_until(task, cx)
     } else {

@@ -429,6 +429,17 @@ pub(crate) fn all_taken<'a>(
     lanes.flat_map(|(lane, count)| lane.window.ready_records().take(*count))
 }
 
+/// The records of one lane in a transaction that takes `counts` records of the lanes.
+pub(crate) fn taken<'a>(
+    lanes: &'a [LaneState],
+    lane: Lane,
+    counts: &[usize],
+) -> impl Iterator<Item = &'a Settled> {
+    let lane = lanes.get(lane.index()).zip(counts.get(lane.index()));
+    lane.into_iter()
+        .flat_map(|(state, count)| state.window.ready_records().take(*count))
+}
+
 /// Estimates the memory that a record takes, in bytes.
 fn weight(record: &Record) -> usize {
     let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);

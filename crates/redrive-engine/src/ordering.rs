@@ -120,7 +120,7 @@ pub(crate) fn complete(
     let Some(key) = completion.pending.key else {
         return settle(task, completion, dispatcher, cx);
     };
-    if cx.policy.order.is_strict && strict::has_lost_its_turn(task, key, &completion) {
+    if cx.policy.order.is_strict && strict::has_lost_its_turn(&task.order, key, &completion) {
         strict::take_back(task, key, completion, dispatcher, cx);
         return start_next_for_key(task, key, id, dispatcher, cx);
     }
@@ -269,7 +269,7 @@ fn is_deferred_instead_of_parked(
                     .overfull_key(&pending.envelope, cx.policy)
                     .is_some()
                 && dispatcher
-                    .turns()
+                    .turns
                     .defers(&task.deferral, &pending.tenant, || true, cx)
         })
 }
@@ -337,7 +337,7 @@ fn settle(
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) {
-    dispatcher.turns_mut().end_turn(&mut pending, cx.now.mono);
+    dispatcher.turns.end_turn(&mut pending, cx.now.mono);
     let fate = task
         .returns
         .on_settled(id, &pending.envelope, fate, cx.policy, cx.now.wall);

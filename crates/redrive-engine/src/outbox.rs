@@ -5,10 +5,11 @@ use std::collections::{BTreeSet, VecDeque};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::worker::event::{Report, StopReason};
 
-use redrive_core::record::position::{Epoch, Lane, Partition};
+use redrive_core::record::position::{Lane, Partition};
 use redrive_core::time::Monotonic;
 use redrive_core::worker::invariant::{Breach, InvariantId};
 
+use crate::delivery::TaskId;
 use crate::output::Output;
 
 #[derive(Debug, Default)]
@@ -25,40 +26,40 @@ pub(crate) struct Outbox {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
     /// The wait of the first buffered record of a lane may have ended.
-    LaneDue(Partition, Epoch, Lane),
+    LaneDue(TaskId, Lane),
     /// The backoff of an in-place retry has ended.
     Execution(DeliveryId),
     /// A deadline of a revocation has passed.
-    Revoke(Partition, Epoch),
+    Revoke(TaskId),
     /// The offsets of idle lanes are committed again, so that they do not expire.
-    Recommit(Partition, Epoch),
+    Recommit(TaskId),
     /// The lane positions in the state topic may be out of date.
-    Checkpoint(Partition, Epoch),
+    Checkpoint(TaskId),
     /// A version gap may have timed out.
-    Gap(Partition, Epoch),
+    Gap(TaskId),
     /// The gap clock is saved.
-    SaveClock(Partition, Epoch),
-    OrphanCheck(Partition, Epoch),
-    ExpiryScan(Partition, Epoch),
+    SaveClock(TaskId),
+    OrphanCheck(TaskId),
+    ExpiryScan(TaskId),
     /// The slots of jobs may have expired.
-    JobSlots(Partition, Epoch),
+    JobSlots(TaskId),
 }
 
 impl Timer {
-    pub(crate) const fn task(&self) -> (Partition, Epoch) {
+    pub(crate) const fn task(&self) -> TaskId {
         match *self {
-            Self::LaneDue(partition, epoch, _)
-            | Self::Execution(DeliveryId {
+            Self::Execution(DeliveryId {
                 partition, epoch, ..
-            })
-            | Self::Revoke(partition, epoch)
-            | Self::Recommit(partition, epoch)
-            | Self::Checkpoint(partition, epoch)
-            | Self::Gap(partition, epoch)
-            | Self::SaveClock(partition, epoch)
-            | Self::OrphanCheck(partition, epoch)
-            | Self::JobSlots(partition, epoch)
-            | Self::ExpiryScan(partition, epoch) => (partition, epoch),
+            }) => TaskId { partition, epoch },
+            Self::LaneDue(task, _)
+            | Self::Revoke(task)
+            | Self::Recommit(task)
+            | Self::Checkpoint(task)
+            | Self::Gap(task)
+            | Self::SaveClock(task)
+            | Self::OrphanCheck(task)
+            | Self::JobSlots(task)
+            | Self::ExpiryScan(task) => task,
         }
     }
 }
@@ -121,16 +122,24 @@ impl Outbox {
     }
 
     /// Cancels the timers of a task. Its queued outputs stay.
-    pub(crate) fn remove_task(&mut self, partition: Partition, epoch: Epoch) {
-        self.dirty.retain(|dirty| *dirty != partition);
-        self.timers
-            .retain(|(_, timer)| timer.task() != (partition, epoch));
+    pub(crate) fn remove_task(&mut self, task: TaskId) {
+        self.dirty.retain(|dirty| *dirty != task.partition);
+        self.timers.retain(|(_, timer)| timer.task() != task);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use redrive_core::record::position::Epoch;
+
     use super::*;
+
+    fn task(partition: i32, epoch: u64) -> TaskId {
+        TaskId {
+            partition: Partition(partition),
+            epoch: Epoch(epoch),
+        }
+    }
 
     fn at(seconds: u64) -> Monotonic {
         Monotonic::from_start(std::time::Duration::from_secs(seconds))
@@ -139,7 +148,7 @@ mod tests {
     #[test]
     fn timers_fire_in_order_and_never_early() {
         let mut outbox = Outbox::default();
-        let [first, second] = [1, 0].map(|partition| Timer::Gap(Partition(partition), Epoch(1)));
+        let [first, second] = [1, 0].map(|partition| Timer::Gap(task(partition, 1)));
         outbox.set_timer(at(2), second);
         outbox.set_timer(at(1), first);
         assert_eq!(outbox.pop_due_timer(at(0)), None);
@@ -151,10 +160,10 @@ mod tests {
     #[test]
     fn removing_a_task_cancels_only_its_own_timers() {
         let mut outbox = Outbox::default();
-        outbox.set_timer(at(1), Timer::Gap(Partition(0), Epoch(1)));
-        outbox.set_timer(at(2), Timer::Gap(Partition(1), Epoch(2)));
+        outbox.set_timer(at(1), Timer::Gap(task(0, 1)));
+        outbox.set_timer(at(2), Timer::Gap(task(1, 2)));
         outbox.mark_dirty(Partition(0));
-        outbox.remove_task(Partition(0), Epoch(1));
+        outbox.remove_task(task(0, 1));
         assert_eq!(outbox.next_timer_at(), Some(at(2)));
         assert!(!outbox.has_dirty());
     }

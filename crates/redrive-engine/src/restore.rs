@@ -19,7 +19,7 @@ use crate::lane::{CrashSuspects, LaneState};
 use crate::ordering::{expiry, gap, orphan_check};
 use crate::output::Output;
 use crate::state::tier_tally::TierTally;
-use crate::task::{Task, TaskPhase};
+use crate::task::TaskPhase;
 use crate::tasks::Tasks;
 
 /// Passes the restored state to the components. Returns `None` if the task cannot start from it.
@@ -50,7 +50,7 @@ pub(crate) fn start(
         task.commit.invalidate_mark();
         cx.commit_queue.require(partition);
     }
-    restore_deferrals(task, deferrals, cx);
+    task.deferral = restore_deferrals(partition, deferrals, cx);
     for tenant in std::mem::take(&mut found.inherited_tenant_pauses) {
         task.deferral.pause(tenant);
     }
@@ -77,14 +77,14 @@ pub(crate) fn start(
     task.tiers = TierTally::restore(std::mem::take(&mut found.tier_counts));
     finished::restore(task, std::mem::take(&mut found.finished), cx);
     source_limit::restore(task, &mut found);
-    commit::schedule_recommit(task, cx);
+    commit::schedule_recommit(task.id(), cx);
     pause::restore(task, &mut found, cx);
     dispatcher.restore_task(task, &mut found, cx);
     withdrawal::restore(&mut task.control, std::mem::take(&mut found.withdrawn), cx);
     cx.outbox
         .push(Output::LoadCases(CaseLoad { partition, epoch }));
 
-    let ranges = lost_offsets::restore(task, &found.lanes, cx.policy);
+    let ranges = lost_offsets::restore(&mut task.control, partition, &found.lanes, cx.policy);
     let is_committed =
         |lane: &LaneStart| matches!(lane, LaneStart::Committed(_) | LaneStart::Absent);
     if !ranges.is_empty() {
@@ -126,24 +126,29 @@ pub(crate) fn open(
         lanes,
     });
     cx.outbox.mark_dirty(partition);
-    expiry::schedule_first_scan(task, cx);
+    expiry::schedule_first_scan(task.id(), cx);
     gap::update_clock(task, cx);
     orphan_check::start(task, cx);
     checkpoint::schedule(task, cx);
     dispatcher.rescale_limits(tasks, cx.now.mono);
 }
 
-fn restore_deferrals(task: &mut Task, found: RestoredDeferrals, cx: &mut Context<'_>) {
+fn restore_deferrals(
+    partition: Partition,
+    found: RestoredDeferrals,
+    cx: &mut Context<'_>,
+) -> Deferral {
     cx.memory.resize_deferred(0, found.records.bytes());
     // Without `tenants`, the deferred records are handled and nothing stays paused.
     let resumed = cx.policy.tenants.is_none().then(|| found.paused.clone());
-    task.deferral = Deferral::restore(found, cx.now.wall);
+    let mut deferral = Deferral::restore(found, cx.now.wall);
     for tenant in resumed.iter().flatten() {
-        task.deferral.resume(tenant);
+        deferral.resume(tenant);
     }
-    if task.deferral.needs_commit() || !task.deferral.reported_topics.is_empty() {
-        cx.commit_queue.request_if_changed(task.partition);
+    if deferral.needs_commit() || !deferral.reported_topics.is_empty() {
+        cx.commit_queue.request_if_changed(partition);
     }
+    deferral
 }
 
 fn lanes_of(found: &Restored, order: CommitOrder, now: Monotonic) -> Vec<LaneState> {

@@ -14,7 +14,7 @@ use redrive_core::record::class::Reason;
 use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::headers::report::{FailureReport, HistoryId, ReturnToken, Returned};
 use redrive_core::record::headers::{self, first_origin};
-use redrive_core::record::position::{Origin, Partition};
+use redrive_core::record::position::Origin;
 use redrive_core::state::returns::{
     PlacementHash, ReturnEntry, StoredReturns, content_hash, history, identity_hash, origin_hash,
 };
@@ -24,7 +24,7 @@ use redrive_core::worker::event::Write;
 use self::table::Table;
 use crate::delivery::Disposition;
 use crate::write;
-use crate::write::MAX_RECORDS;
+use crate::write::{KeyValue, MAX_RECORDS};
 
 mod table;
 
@@ -274,14 +274,8 @@ impl Returns {
         }
     }
 
-    pub(crate) fn tombstones(
-        &self,
-        task: Partition,
-        now: Timestamp,
-    ) -> impl Iterator<Item = Write> {
-        self.deleting
-            .iter()
-            .map(move |id| write::state_entry(task, id.key(), None, now))
+    pub(crate) fn tombstones(&self) -> impl Iterator<Item = KeyValue> {
+        self.deleting.iter().map(|id| (id.key(), None))
     }
 
     pub(crate) fn on_committed(&mut self, records: impl Iterator<Item = DeliveryId>) {

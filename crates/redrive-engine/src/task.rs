@@ -11,7 +11,7 @@ use redrive_core::time::Monotonic;
 use redrive_core::worker::event::Part;
 
 use crate::deferral::{Deferral, END};
-use crate::delivery::{ActiveDelivery, DeliveryStage, LaneOffset, Settled};
+use crate::delivery::{ActiveDelivery, DeliveryStage, LaneOffset, Settled, TaskId};
 use crate::lane::{self, LaneState, LaneTopicState};
 use crate::prefix;
 use crate::returns::Returns;
@@ -98,6 +98,13 @@ impl Task {
         }
     }
 
+    pub(crate) const fn id(&self) -> TaskId {
+        TaskId {
+            partition: self.partition,
+            epoch: self.epoch,
+        }
+    }
+
     pub(crate) const fn delivery_id(&self, lane: Lane, offset: Offset) -> DeliveryId {
         DeliveryId {
             partition: self.partition,
@@ -134,6 +141,12 @@ impl Task {
     pub(crate) fn waiting(&self, id: DeliveryId) -> Option<&ActiveDelivery> {
         let lane = self.lane(id.lane)?;
         lane.window.open_entry(id.offset)?.stage.waiting()
+    }
+
+    /// The lane that a waiting record [acts as](crate::delivery::ReadFrom::acts_as).
+    pub(crate) fn acts_as(&self, id: DeliveryId) -> Lane {
+        self.waiting(id)
+            .map_or(id.lane, |pending| pending.read_from.acts_as(id.lane))
     }
 
     pub(crate) fn settled_mut(&mut self, id: DeliveryId) -> Option<&mut Settled> {
@@ -273,13 +286,6 @@ impl Task {
             .iter()
             .zip(counts)
             .map(|(state, count)| (state, count.saturating_sub(state.window.in_transaction())))
-    }
-
-    /// The records of one lane in a transaction that takes `counts` records of the lanes.
-    pub(crate) fn taken(&self, lane: Lane, counts: &[usize]) -> impl Iterator<Item = &Settled> {
-        let lane = self.lane(lane).zip(counts.get(lane.index()).copied());
-        lane.into_iter()
-            .flat_map(|(state, count)| state.window.ready_records().take(count))
     }
 
     /// Whether a record is settled, together with everything that must be committed with it.

@@ -18,6 +18,9 @@ use redrive_core::worker::event::{Dropped, Target, Write};
 /// The most records in a transaction. Larger ones gain nothing and make an abort expensive.
 pub(crate) const MAX_RECORDS: usize = 10_000;
 
+/// The key and the value of an entry of the state topic. `None` deletes the entry.
+pub(crate) type KeyValue = (Bytes, Option<Bytes>);
+
 /// Writes keep the order in which their records were settled, across lanes and tasks.
 pub(crate) fn in_settled_order(taken: Vec<&Settled>) -> Vec<&Settled> {
     // Copying the sort keys lets the sort compare them without touching the records.

@@ -52,9 +52,9 @@ impl Committer {
             .unwrap_or_default();
         let epochs: BTreeMap<Partition, Epoch> = self
             .open_tasks()
-            .map(|task| (task.partition, task.epoch))
+            .map(|task| (task.id.partition, task.id.epoch))
             .collect();
-        let aborts = cx.commit_queue.consecutive_aborts().saturating_add(1);
+        let aborts = cx.commit_queue.consecutive_aborts.saturating_add(1);
         match cause {
             AbortCause::Transient { .. } => self.halve_failed_size(),
             // The target is the likely cause, and the other tasks share the limit.
@@ -156,7 +156,7 @@ impl Committer {
 
     /// Delays the next transaction after this many consecutive aborts.
     pub(super) fn back_off(&mut self, aborts: u32, cx: &mut Context<'_>) {
-        cx.commit_queue.set_consecutive_aborts(aborts);
+        cx.commit_queue.consecutive_aborts = aborts;
         self.not_before =
             cx.now
                 .mono
@@ -183,11 +183,11 @@ fn blame(
     }
     if matches!(suspects, Suspects::OneOf(_)) && named.len() > 1 {
         cx.commit_queue
-            .bisection_mut()
+            .bisection
             .on_batch_refused(&sources.tried, &named);
         return Blame::Handled;
     }
-    cx.commit_queue.bisection_mut().on_found(&named, tasks);
+    cx.commit_queue.bisection.on_found(&named, tasks);
 
     // Records with an effect go first. Those that depend on them are evaluated again, and may not
     // be written at all.

@@ -10,7 +10,7 @@ use redrive_core::state::commit_mark::{CommitMark, ResumeState};
 use redrive_core::state::deferred::SourceId;
 use redrive_core::state::loss::Lost;
 use redrive_core::state::write_log::CommitSummary;
-use redrive_core::worker::event::{Part, Target, TaskCommit, Transaction, TransactionId, Write};
+use redrive_core::worker::event::{Part, Target, TaskCommit, Transaction, TransactionId};
 
 use super::finished::FinishedPlan;
 use super::write_backoff::Scope;
@@ -20,7 +20,7 @@ use crate::commit_queue::CommitQueue;
 use crate::commit_queue::bisect::Bisection;
 use crate::context::Context;
 use crate::control::{loss, lost_offsets, pause, withdrawal};
-use crate::deferral::DeferralChanges;
+use crate::deferral::{Deferral, DeferralChanges};
 use crate::delivery::Settled;
 use crate::dispatch::job_slots::SlotChanges;
 use crate::dispatch::recovery;
@@ -33,7 +33,7 @@ use crate::prefix;
 use crate::task::{Task, TaskPhase};
 use crate::tasks::Tasks;
 use crate::write;
-use crate::write::MAX_RECORDS;
+use crate::write::{KeyValue, MAX_RECORDS};
 
 /// What a broker accepts within a fraction of the shortest transaction timeout.
 pub(super) const MAX_BYTES: usize = 32 << 20;
@@ -68,11 +68,11 @@ impl Committer {
             Purpose::Probe(partition, part, target) => {
                 open.sources
                     .tried
-                    .extend(cx.commit_queue.bisection().first_of(partition, part));
+                    .extend(cx.commit_queue.bisection.first_of(partition, part));
                 (vec![partition], Some(target))
             }
             Purpose::Bisect => {
-                open.sources.tried = cx.commit_queue.bisection().next_batch(tasks);
+                open.sources.tried = cx.commit_queue.bisection.next_batch(tasks);
                 let mut partitions: Vec<_> =
                     open.sources.tried.iter().map(|id| id.partition).collect();
                 partitions.dedup();
@@ -90,14 +90,14 @@ impl Committer {
             let Some(task) = tasks.get_mut(partition) else {
                 continue;
             };
-            task.commit.advance_sequence();
+            task.commit.sequence = task.commit.sequence.next();
             if matches!(purpose, Purpose::Regular) {
                 expiry::choose_tombstones(task, cx);
                 task.returns
                     .choose_tombstones(returns_limit, cx.policy, cx.now.wall);
             }
             let scope = Scope::of(task, purpose);
-            let bisection = cx.commit_queue.bisection();
+            let bisection = &cx.commit_queue.bisection;
             let tried = &mut open.sources.tried;
             let mut counts = choose_records(task, purpose, scope, tried, bisection, &mut budget);
             if task.order.has_cross_lane_dependencies() {
@@ -114,7 +114,7 @@ impl Committer {
                 last_with_records = Some(partition);
             }
             if let Some(plan) = plan_task(task, counts, scope, probe, cx) {
-                if let Some(breach) = offset_check::before(task, &plan) {
+                if let Some(breach) = offset_check::before(&task.lanes, &plan) {
                     self.breaches.insert(partition, breach);
                     cx.outbox.mark_dirty(partition);
                     continue;
@@ -154,18 +154,18 @@ impl Committer {
         cx: &mut Context<'_>,
     ) {
         for plan in &open.tasks {
-            if let Some(task) = tasks.get_mut(plan.partition) {
+            if let Some(task) = tasks.get_mut(plan.id.partition) {
                 task.dispatch.on_commit_begun(plan.mark.recovery);
-                plan.job_slots.on_begun(task);
+                plan.job_slots.on_begun(&mut task.dispatch);
                 for (lane, count) in task.lanes.iter_mut().zip(&plan.counts) {
                     lane.window.begin(*count);
                 }
             }
-            cx.outbox.mark_dirty(plan.partition);
+            cx.outbox.mark_dirty(plan.id.partition);
         }
         match purpose {
-            Purpose::Regular => cx.commit_queue.bisection_mut().advance(),
-            Purpose::Bisect => cx.commit_queue.bisection_mut().yield_turn(),
+            Purpose::Regular => cx.commit_queue.bisection.advance(),
+            Purpose::Bisect => cx.commit_queue.bisection.yield_turn(),
             Purpose::Probe(partition, part, _) => {
                 if let Some(task) = tasks.get_mut(partition) {
                     task.commit.backoffs.postpone(part, cx.now.mono);
@@ -173,7 +173,7 @@ impl Committer {
             }
         }
         cx.commit_queue
-            .on_begun(open.tasks.iter().map(|task| task.partition), tasks);
+            .on_begun(open.tasks.iter().map(|task| task.id.partition), tasks);
         self.next_id = TransactionId(open.id.0.saturating_add(1));
         self.open = Some(open);
     }
@@ -213,7 +213,7 @@ impl Committer {
         let planned = || {
             open.tasks
                 .iter()
-                .filter_map(|plan| Some((tasks.get(plan.partition)?, plan)))
+                .filter_map(|plan| Some((tasks.get(plan.id.partition)?, plan)))
         };
         let taken = planned().flat_map(|(task, plan)| lane::all_taken(&task.lanes, &plan.counts));
         let taken = write::in_settled_order(taken.collect());
@@ -264,10 +264,17 @@ impl Committer {
         let key_writes = open
             .tasks
             .iter()
-            .map(|plan| (plan.partition, plan.key_writes));
+            .map(|plan| (plan.id.partition, plan.key_writes));
         state_write::write_blockers(tasks, key_writes, &taken, cx, &mut writes);
         for (task, plan) in planned() {
-            write_task_state(task, plan, cx, &mut writes);
+            for (key, value) in state_entries(task, plan, cx) {
+                writes.push(write::state_entry(
+                    plan.id.partition,
+                    key,
+                    value,
+                    cx.now.wall,
+                ));
+            }
         }
         let targets = writes
             .iter()
@@ -283,11 +290,11 @@ impl Committer {
                 .copied()
                 .filter(|(lane, _)| *lane != Lane::Held);
             TaskCommit {
-                partition: plan.partition,
-                epoch: plan.epoch,
+                partition: plan.id.partition,
+                epoch: plan.id.epoch,
                 offsets: offsets.collect(),
                 mark: plan.mark,
-                topics: task.commit.topic_ids().to_vec(),
+                topics: task.commit.topic_ids.clone(),
                 finished: plan.finished.fields().clone(),
                 backlogged: plan.backlogged.clone(),
                 tier_counts: plan.stored_tiers.clone(),
@@ -305,21 +312,24 @@ impl Committer {
 }
 
 /// Writes the state entries of a task that belong to no single record.
-fn write_task_state(task: &Task, plan: &OpenTask, cx: &Context<'_>, writes: &mut Vec<Write>) {
-    state_write::write_task(task, plan.key_writes, cx.now, writes);
-    withdrawal::write_tombstones(task, &plan.counts, cx, writes);
-    checkpoint::write(task, &plan.checkpoints, &plan.counts, cx, writes);
-    plan.finished.write(task.partition, cx, writes);
+fn state_entries(task: &Task, plan: &OpenTask, cx: &Context<'_>) -> Vec<KeyValue> {
+    let mut entries = state_write::task_entries(&task.order, plan.key_writes, cx.now);
     if task.can_write_state() {
-        writes.extend(task.returns.tombstones(task.partition, cx.now.wall));
+        withdrawal::add_tombstones(&task.control, &task.lanes, &plan.counts, cx, &mut entries);
     }
-    writes.extend(loss::write(task, plan.stored_loss, cx.now.wall));
-    plan.job_slots.write(task, cx.now.wall, writes);
+    let checkpoints = plan.checkpoints.iter();
+    entries.extend(checkpoints.map(|checkpoint| checkpoint.entry(&task.commit, cx)));
+    entries.extend(plan.finished.entries(cx.policy));
+    if task.can_write_state() {
+        entries.extend(task.returns.tombstones());
+    }
+    entries.extend(loss::entry(&task.control, plan.stored_loss));
+    entries.extend(plan.job_slots.entries());
     if !plan.deferrals.is_empty() {
         let source = SourceId::new(&cx.policy.source, task.commit.topic_id(Lane::Source));
-        let entry = |(key, value)| write::state_entry(task.partition, key, value, cx.now.wall);
-        writes.extend(task.deferral.entries(&plan.deferrals, source).map(entry));
+        entries.extend(task.deferral.entries(&plan.deferrals, source));
     }
+    entries
 }
 
 /// How many ready records of each lane fit into the budget and stay clear of untried suspects. The
@@ -414,7 +424,7 @@ fn plan_task(
 ) -> Option<OpenTask> {
     let checkpoints = checkpoint::plan(task, &counts, probe, cx.now.mono);
     let key_writes = KeyWrites::plan(task, &counts);
-    let deferrals = plan_deferrals(task, &counts, cx);
+    let deferrals = plan_deferrals(&task.deferral, &task.lanes, &counts, cx);
     let taken = scope
         .includes(Part::Records)
         .then(|| lane::all_taken(&task.lanes, &counts));
@@ -437,8 +447,8 @@ fn plan_task(
         return None;
     }
     let room = FINISHED_BYTES.saturating_sub(backlogged.to_string().len());
-    let tiers = tier_counts::after(task, &counts, cx);
-    let stored_tiers = tier_counts::positioned(task, &counts, &tiers, room, cx);
+    let tiers = tier_counts::after(&task.tiers, &task.lanes, &counts, cx);
+    let stored_tiers = tier_counts::positioned(&task.lanes, &counts, &tiers, room, cx);
     let room = room.saturating_sub(stored_tiers.encoded_len());
     let finished = FinishedPlan::new(task, &counts, &checkpoints, room, cx);
     let mut mark = mark_after(task, &counts, &finished, &deferrals, &job_slots, cx);
@@ -452,8 +462,7 @@ fn plan_task(
     // The next owner must find the copy of an acknowledged loss, to delete it.
     mark.has_entries |= stored_loss.is_some() && mark.lost.is_none();
     Some(OpenTask {
-        partition: task.partition,
-        epoch: task.epoch,
+        id: task.id(),
         mark,
         deferrals,
         job_slots,
@@ -474,11 +483,16 @@ fn plan_task(
     })
 }
 
-fn plan_deferrals(task: &Task, counts: &[usize], cx: &Context<'_>) -> DeferralChanges {
-    let source = task.lanes.iter().zip(counts).next();
+fn plan_deferrals(
+    deferral: &Deferral,
+    lanes: &[LaneState],
+    counts: &[usize],
+    cx: &Context<'_>,
+) -> DeferralChanges {
+    let source = lanes.iter().zip(counts).next();
     let committed = source.map_or(Offset(0), |(lane, count)| lane.offset_after(*count));
-    let taken = lane::all_taken(&task.lanes, counts);
-    task.deferral.plan(taken, committed, &cx.policy.order)
+    let taken = lane::all_taken(lanes, counts);
+    deferral.plan(taken, committed, &cx.policy.order)
 }
 
 /// The offsets to commit: those that have moved, those that could expire, and always the source's.
@@ -515,14 +529,14 @@ fn mark_after(
         ResumeState::On
     };
     CommitMark {
-        sequence: task.commit.sequence(),
+        sequence: task.commit.sequence,
         writer: cx.writer,
-        initial_partitions: task.commit.initial_partitions(),
+        initial_partitions: task.commit.initial_partitions,
         topic: task.commit.topic_id(Lane::Source),
-        paused: pause::is_paused_after(task, counts),
+        paused: pause::is_paused_after(&task.control, &task.lanes, counts),
         has_withdrawals: task.control.has_withdrawals(),
         has_unordered_retries: task.source_limit.unordered.is_some(),
-        lost: loss::lost_after(task, counts),
+        lost: loss::lost_after(&task.control, &task.lanes, counts),
         recovery: recovery::info_after(task, counts, cx),
         resume,
         has_entries: finished.has_entries()

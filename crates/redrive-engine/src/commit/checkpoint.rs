@@ -8,11 +8,11 @@
 //! 2. the owner is killed, and the group's offsets expire;
 //! 3. the next owner silently starts at 100 again.
 
-use redrive_core::record::position::Lane;
+use redrive_core::record::position::{Lane, Offset};
 use redrive_core::state::PositionAccuracy;
 use redrive_core::state::{LanePosition, position_key};
 use redrive_core::time::Monotonic;
-use redrive_core::worker::event::{Part, Target, Write};
+use redrive_core::worker::event::{Part, Target};
 
 use crate::context::Context;
 use crate::control::lost_offsets;
@@ -20,13 +20,29 @@ use crate::lane::{self, CHECKPOINT_INTERVAL, Checkpointed, LaneState, LaneTopicS
 use crate::outbox::Timer;
 use crate::state::commit::CommitState;
 use crate::task::Task;
-use crate::write;
+use crate::write::KeyValue;
 
 /// The checkpoint of one lane in a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Checkpoint {
     pub(super) lane: Lane,
-    standing: PositionAccuracy,
+    offset: Offset,
+    accuracy: PositionAccuracy,
+}
+
+impl Checkpoint {
+    pub(super) fn entry(self, commit: &CommitState, cx: &Context<'_>) -> KeyValue {
+        let position = LanePosition {
+            offset: self.offset,
+            standing: self.accuracy,
+            at: cx.now.wall,
+            founding: commit.initial_partitions,
+            topic: cx.policy.topic_of(self.lane).clone(),
+            id: commit.topic_id(self.lane),
+        };
+        let key = position_key(&cx.policy.name_of(self.lane));
+        (key, Some(position.to_bytes()))
+    }
 }
 
 /// Whether a task has something to checkpoint, and can.
@@ -38,16 +54,16 @@ pub(crate) fn is_needed(task: &Task) -> bool {
 
 /// Sets the timer of a task whose checkpoints are not exact.
 pub(crate) fn schedule(task: &mut Task, cx: &mut Context<'_>) {
-    if task.commit.has_started() && !task.commit.has_checkpoint_timer() && !all_exact(&task.lanes) {
-        task.commit.on_checkpoint_timer_set();
-        let timer = Timer::Checkpoint(task.partition, task.epoch);
+    if task.commit.has_started() && !task.commit.checkpoint_timer_set && !all_exact(&task.lanes) {
+        task.commit.checkpoint_timer_set = true;
+        let timer = Timer::Checkpoint(task.id());
         cx.outbox
             .set_timer(cx.now.mono.plus(CHECKPOINT_INTERVAL), timer);
     }
 }
 
 pub(crate) fn on_timer(task: &mut Task, cx: &mut Context<'_>) {
-    task.commit.on_checkpoint_timer_fired();
+    task.commit.checkpoint_timer_set = false;
     if is_needed(task) {
         task.commit.request_checkpoint();
         cx.commit_queue.request_if_changed(task.partition);
@@ -79,7 +95,7 @@ pub(super) fn plan(
                 Checkpointed::Unknown | Checkpointed::Exact
             )
     });
-    let is_due = probes || task.commit.is_checkpoint_due();
+    let is_due = probes || task.commit.checkpoint_due;
     if !is_due && !moves_exact_lane {
         return Vec::new();
     }
@@ -90,52 +106,26 @@ pub(super) fn plan(
         .filter(|((_, state), _)| state.presence == LaneTopicState::Present)
         .filter_map(|((lane, state), count)| {
             let is_exact = is_due && (is_last || state.is_idle_after(count, now));
-            let standing = if is_exact {
+            let accuracy = if is_exact {
                 PositionAccuracy::Exact
             } else {
                 PositionAccuracy::AtLeast
             };
             let has_changed =
-                match (state.checkpointed, standing) {
+                match (state.checkpointed, accuracy) {
                     (Checkpointed::Unknown, _) => is_due || count > 0,
                     (Checkpointed::Exact, _)
                     | (Checkpointed::AtLeast, PositionAccuracy::AtLeast) => count > 0,
                     (Checkpointed::AtLeast, PositionAccuracy::Exact)
                     | (Checkpointed::Behind, _) => true,
                 };
-            has_changed.then_some(Checkpoint { lane, standing })
+            has_changed.then(|| Checkpoint {
+                lane,
+                offset: state.offset_after(count),
+                accuracy,
+            })
         })
         .collect()
-}
-
-pub(super) fn write(
-    task: &Task,
-    checkpoints: &[Checkpoint],
-    counts: &[usize],
-    cx: &Context<'_>,
-    writes: &mut Vec<Write>,
-) {
-    for &Checkpoint { lane, standing } in checkpoints {
-        let Some((state, count)) = task.lane(lane).zip(counts.get(lane.index())) else {
-            continue;
-        };
-        let position = LanePosition {
-            offset: state.offset_after(*count),
-            standing,
-            at: cx.now.wall,
-            founding: task.commit.initial_partitions(),
-            topic: cx.policy.topic_of(lane).clone(),
-            id: task.commit.topic_id(lane),
-        };
-        let key = position_key(&cx.policy.name_of(lane));
-        let value = position.to_bytes();
-        writes.push(write::state_entry(
-            task.partition,
-            key,
-            Some(value),
-            cx.now.wall,
-        ));
-    }
 }
 
 pub(super) fn on_committed(
@@ -145,13 +135,13 @@ pub(super) fn on_committed(
     checkpoints: &[Checkpoint],
 ) {
     if !checkpoints.is_empty() {
-        commit.on_checkpoint_committed();
+        commit.checkpoint_due = false;
     }
     for (index, (lane, count)) in lanes.iter_mut().zip(counts).enumerate() {
         let written = checkpoints
             .iter()
             .find(|written| written.lane.index() == index);
-        lane.checkpointed = match (written.map(|written| written.standing), lane.checkpointed) {
+        lane.checkpointed = match (written.map(|written| written.accuracy), lane.checkpointed) {
             (Some(PositionAccuracy::Exact), _) => Checkpointed::Exact,
             (Some(PositionAccuracy::AtLeast), _) => Checkpointed::AtLeast,
             (None, Checkpointed::AtLeast) if *count > 0 => Checkpointed::Behind,

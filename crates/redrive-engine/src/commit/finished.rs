@@ -5,18 +5,18 @@
 
 use std::collections::BTreeMap;
 
-use redrive_core::record::position::{Lane, Partition};
+use redrive_core::config::policy::Policy;
+use redrive_core::record::position::Lane;
 use redrive_core::state::finished::{
     FinishedField, FinishedOffsets, RestoredFinished, TaskFinished, finished_entry,
 };
-use redrive_core::worker::event::Write;
 
 use super::checkpoint::Checkpoint;
 use crate::context::Context;
 use crate::lane::{Checkpointed, LaneState, LaneTopicState};
 use crate::state::commit::{CommitState, StoredEntries};
 use crate::task::Task;
-use crate::write;
+use crate::write::KeyValue;
 
 /// The finished offsets of one task in a transaction.
 #[derive(Debug, Default)]
@@ -87,13 +87,11 @@ impl FinishedPlan {
         self.keeps_entry || !self.fields.is_empty()
     }
 
-    pub(super) fn write(&self, partition: Partition, cx: &Context<'_>, writes: &mut Vec<Write>) {
+    pub(super) fn entries(&self, policy: &Policy) -> impl Iterator<Item = KeyValue> {
         let none = FinishedOffsets::default();
-        for lane in &self.entries {
-            let offsets = self.of(*lane).unwrap_or(&none);
-            let (key, value) = finished_entry(&cx.policy.name_of(*lane), offsets);
-            writes.push(write::state_entry(partition, key, value, cx.now.wall));
-        }
+        self.entries.iter().map(move |lane| {
+            finished_entry(&policy.name_of(*lane), self.of(*lane).unwrap_or(&none))
+        })
     }
 
     pub(super) fn on_committed(&self, commit: &mut CommitState, lanes: &mut [LaneState]) {

@@ -9,12 +9,11 @@ use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::OpenTask;
 use crate::commit_queue::CommitOutcome;
-use crate::lane::LaneState;
-use crate::task::Task;
+use crate::lane::{self, LaneState};
 
 /// R1: the planned offsets cover the records of the transaction, and none without a fate.
-pub(super) fn before(task: &Task, plan: &OpenTask) -> Option<Breach> {
-    task.lanes()
+pub(super) fn before(lanes: &[LaneState], plan: &OpenTask) -> Option<Breach> {
+    lane::enumerate(lanes)
         .zip(&plan.counts)
         .find_map(|((lane, state), count)| {
             let defect = check_lane(lane, state, *count, plan).err()?;
@@ -22,7 +21,7 @@ pub(super) fn before(task: &Task, plan: &OpenTask) -> Option<Breach> {
                 id: Invariant::ONE_FATE_PER_RECORD,
                 detail: format!(
                     "{lane:?} of task {} was not committed: {defect}",
-                    task.partition
+                    plan.id.partition
                 ),
             })
         })
@@ -30,8 +29,8 @@ pub(super) fn before(task: &Task, plan: &OpenTask) -> Option<Breach> {
 
 /// R1 after a commit, R6 after an abort: the records of the transaction are still settled in their
 /// window, and its offsets cover them and no other record.
-pub(super) fn after(task: &Task, plan: &OpenTask, ended: CommitOutcome) -> Option<Breach> {
-    let partition = plan.partition;
+pub(super) fn after(lanes: &[LaneState], plan: &OpenTask, ended: CommitOutcome) -> Option<Breach> {
+    let partition = plan.id.partition;
     let id = match ended {
         CommitOutcome::Committed => Invariant::ONE_FATE_PER_RECORD,
         CommitOutcome::Aborted => Invariant::ABORT_KEEPS_RESULTS,
@@ -47,7 +46,7 @@ pub(super) fn after(task: &Task, plan: &OpenTask, ended: CommitOutcome) -> Optio
         return Some(Breach { id, detail });
     }
     plan.offsets.iter().find_map(|(lane, offset)| {
-        let state = task.lane(*lane)?;
+        let state = lanes.get(lane.index())?;
         let count = plan.counts.get(lane.index()).copied().unwrap_or(0);
         let end = state.end_of(count);
         let settled = state.window.all_ready();

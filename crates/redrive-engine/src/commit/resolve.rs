@@ -20,6 +20,7 @@ use crate::delivery::{DeliveryStage, Disposition, Settled};
 use crate::dispatch::Dispatcher;
 use crate::ordering::{expiry, gap, source_index, state_write, stop_write, write_ahead};
 use crate::output::{Committed, Output};
+use crate::state::commit::CommitState;
 use crate::task::{Task, TaskPhase};
 use crate::tasks::Tasks;
 
@@ -78,7 +79,7 @@ impl Committer {
             }
             TransactionResult::Unknown => cx.outbox.push(Output::ReadBack {
                 transaction: id,
-                partitions: self.open_tasks().map(|task| task.partition).collect(),
+                partitions: self.open_tasks().map(|task| task.id.partition).collect(),
             }),
         }
         None
@@ -101,16 +102,16 @@ impl Committer {
         let is_committed = |task: &&OpenTask| {
             let mark = marks
                 .iter()
-                .find(|(partition, _)| *partition == task.partition)
+                .find(|(partition, _)| *partition == task.id.partition)
                 .and_then(|(_, mark)| *mark);
             mark.is_some_and(|mark| mark.writer == cx.writer && mark.sequence >= task.mark.sequence)
         };
         let committed: BTreeSet<Partition> = self
             .open_tasks()
             .filter(is_committed)
-            .map(|task| task.partition)
+            .map(|task| task.id.partition)
             .collect();
-        let aborts = cx.commit_queue.consecutive_aborts().saturating_add(1);
+        let aborts = cx.commit_queue.consecutive_aborts.saturating_add(1);
         if committed.is_empty() {
             self.halve_failed_size();
         }
@@ -142,8 +143,8 @@ impl Committer {
         let mut accepted = Vec::new();
         let mut any_committed = false;
         for plan in &open.tasks {
-            let partition = plan.partition;
-            let Some(task) = tasks.current(partition, plan.epoch) else {
+            let partition = plan.id.partition;
+            let Some(task) = tasks.current(partition, plan.id.epoch) else {
                 breaches.extend(check_ownership(plan));
                 continue;
             };
@@ -153,8 +154,8 @@ impl Committer {
                 CommitOutcome::Aborted
             };
             expiry::on_transaction_end(task, ended, cx);
-            plan.job_slots.on_ended(task, ended);
-            if let Some(breach) = offset_check::after(task, plan, ended) {
+            plan.job_slots.on_ended(&mut task.dispatch, ended);
+            if let Some(breach) = offset_check::after(&task.lanes, plan, ended) {
                 self.breaches.insert(partition, breach);
             }
             cx.outbox.mark_dirty(partition);
@@ -171,13 +172,17 @@ impl Committer {
             if plan.accepts_repeats {
                 accepted.push(partition);
             }
-            writable.extend(self.blocked.unblock(task, plan.scope, cx.outbox));
+            let backoffs = &mut task.commit.backoffs;
+            writable.extend(
+                self.blocked
+                    .unblock(partition, backoffs, plan.scope, cx.outbox),
+            );
             gap::update_clock(task, cx);
             write_ahead::resume(task, dispatcher, cx);
         }
         if any_committed && !open.sources.tried.is_empty() {
             cx.commit_queue
-                .bisection_mut()
+                .bisection
                 .on_batch_committed(&open.sources.tried);
         }
 
@@ -189,7 +194,7 @@ impl Committer {
             task.commit.backoffs.retry_now(&writable, cx.now.mono);
         }
         self.not_before = cx.now.mono;
-        cx.commit_queue.set_consecutive_aborts(0);
+        cx.commit_queue.consecutive_aborts = 0;
         cx.commit_queue.recount(tasks);
         Some(Resolution {
             started,
@@ -220,7 +225,7 @@ impl Committer {
         );
         plan.finished
             .on_committed(&mut task.commit, &mut task.lanes);
-        task.commit.on_mark_committed();
+        task.commit.mark_outdated = false;
         task.tiers.on_committed(&plan.tiers, &plan.offsets);
         task.control.on_uncopied_loss_marked(plan.lost_uncopied);
         task.control.set_stored_loss(plan.stored_loss);
@@ -243,11 +248,11 @@ impl Committer {
             }
             state.shrink();
             cx.commit_queue
-                .bisection_mut()
+                .bisection
                 .on_committed(partition, lane, state);
         }
         for settled in &committed {
-            self.report_fate(task, settled, fates, cx);
+            self.report_fate(&mut task.commit, settled, fates, cx);
         }
         task.source_limit.on_committed(&committed, &task.lanes);
         task.returns
@@ -260,7 +265,7 @@ impl Committer {
             stop_write::on_committed(&mut task.order, staged);
         }
         let breaches = state_write::on_committed(
-            task,
+            &mut task.order,
             plan.key_writes,
             &committed,
             &open.stored,
@@ -284,12 +289,12 @@ impl Committer {
     /// Reports and counts the fate of a committed record.
     fn report_fate(
         &mut self,
-        task: &mut Task,
+        commit: &mut CommitState,
         settled: &Settled,
         fates: &mut Committed,
         cx: &mut Context<'_>,
     ) {
-        let partition = task.partition;
+        let partition = settled.id.partition;
         if let Disposition::Answered(reply) = &settled.fate {
             if reply.closes_task {
                 self.closed.push(partition);
@@ -303,7 +308,7 @@ impl Committer {
         if cx.policy.consumer.is_some() && fate == Fate::Emit {
             fate = Fate::Returned;
         }
-        task.commit.count_committed(&settled.fate);
+        commit.count_committed(&settled.fate);
         let key = (partition, settled.id.lane, fate);
         if settled.read_from.is_stored() {
             *fates.stored.entry(key.clone()).or_default() += 1;
@@ -327,10 +332,10 @@ fn roll_back(task: &mut Task, plan: &OpenTask, queue: &mut CommitQueue) {
     if task.phase == TaskPhase::Starting
         || plan.accepts_repeats
         || plan.lost_uncopied > 0
-        || task.commit.is_mark_outdated()
+        || task.commit.mark_outdated
     {
         queue.require(task.partition);
-    } else if task.commit.is_checkpoint_due()
+    } else if task.commit.checkpoint_due
         || plan.key_writes.saves_clock()
         || task.deferral.needs_commit()
         || plan.backlogged != task.deferral.reported_topics
@@ -342,7 +347,7 @@ fn roll_back(task: &mut Task, plan: &OpenTask, queue: &mut CommitQueue) {
 
 /// R2: a task is not released while its transaction is open.
 fn check_ownership(plan: &OpenTask) -> Option<Breach> {
-    let partition = plan.partition;
+    let partition = plan.id.partition;
     (!plan.lost).then(|| Breach {
         id: Invariant::COMMIT_ONLY_IN_CURRENT_EPOCH,
         detail: format!("task {partition} was given back while its transaction was open"),

@@ -9,15 +9,19 @@ use redrive_core::worker::event::Dropped;
 
 use crate::context::Context;
 use crate::delivery::{Disposition, LaneOffset, Settled};
-use crate::lane::{self, LaneTopicState};
-use crate::state::tier_tally::{Counts, TierRecord};
-use crate::task::Task;
+use crate::lane::{self, LaneState, LaneTopicState};
+use crate::state::tier_tally::{Counts, TierRecord, TierTally};
 
 /// The counts after a transaction that takes `taken` records of the lanes.
-pub(super) fn after(task: &Task, taken: &[usize], cx: &Context<'_>) -> Counts {
-    let mut counts = task.tiers.counts().clone();
-    for settled in lane::all_taken(&task.lanes, taken) {
-        if let Some((at, kind)) = leaving(task, settled, cx) {
+pub(super) fn after(
+    tiers: &TierTally,
+    lanes: &[LaneState],
+    taken: &[usize],
+    cx: &Context<'_>,
+) -> Counts {
+    let mut counts = tiers.counts().clone();
+    for settled in lane::all_taken(lanes, taken) {
+        if let Some((at, kind)) = leaving(tiers, settled, cx) {
             subtract(&mut counts, at, kind);
         }
         if let Some((lane, kind)) = entering(settled)
@@ -28,7 +32,7 @@ pub(super) fn after(task: &Task, taken: &[usize], cx: &Context<'_>) -> Counts {
             *part = part.saturating_add(1);
         }
     }
-    for ((lane, state), taken) in task.lanes().zip(taken) {
+    for ((lane, state), taken) in lane::enumerate(lanes).zip(taken) {
         if let Some(count) = counts.get_mut(&lane) {
             let passed = |from: &mut _| *from <= state.offset_after(*taken);
             count.counted_from.take_if(passed);
@@ -39,13 +43,13 @@ pub(super) fn after(task: &Task, taken: &[usize], cx: &Context<'_>) -> Counts {
 
 /// The form for the offset metadata, in which each count has the position of its tier.
 pub(super) fn positioned(
-    task: &Task,
+    lanes: &[LaneState],
     taken: &[usize],
     counts: &Counts,
     max_bytes: usize,
     cx: &Context<'_>,
 ) -> TierCounts {
-    let lanes = task.lanes().zip(taken);
+    let lanes = lane::enumerate(lanes).zip(taken);
     let positioned = lanes.filter_map(|((lane, state), taken)| {
         let count = counts.get(&lane)?;
         // The offset of a missing topic is not committed.
@@ -78,20 +82,24 @@ fn entering(settled: &Settled) -> Option<(Lane, TierRecord)> {
 }
 
 /// The tier record that a fate ends. A withdrawn one ends with the request, and not when it is skipped.
-fn leaving(task: &Task, settled: &Settled, cx: &Context<'_>) -> Option<(LaneOffset, TierRecord)> {
+fn leaving(
+    tiers: &TierTally,
+    settled: &Settled,
+    cx: &Context<'_>,
+) -> Option<(LaneOffset, TierRecord)> {
     if let Disposition::Answered(reply) = &settled.fate
         && let Trace::Withdrawn(withdrawal) = &reply.trace
     {
         let offset = withdrawal.copy.offset;
         let is_named =
             |lane: &Lane| withdrawn_key(&cx.policy.name_of(*lane), offset) == withdrawal.note;
-        let lane = task.tiers.counts().keys().copied().find(is_named)?;
+        let lane = tiers.counts().keys().copied().find(is_named)?;
         return Some(((lane, offset), TierRecord::with(&withdrawal.copy.headers)));
     }
     let at = (settled.id.lane, settled.id.offset);
     let ends = matches!(settled.id.lane, Lane::Tier(_))
         && settled.fate != Disposition::Drop(Dropped::Withdrawn);
-    ends.then(|| (at, task.tiers.kind_of(at)))
+    ends.then(|| (at, tiers.kind_of(at)))
 }
 
 fn subtract(counts: &mut Counts, (lane, offset): LaneOffset, kind: TierRecord) {

@@ -11,7 +11,7 @@ use redrive_core::worker::event::{Part, Report, Target};
 
 use super::Purpose;
 use crate::outbox::Outbox;
-use crate::state::commit::backoff::WriteBackoff;
+use crate::state::commit::backoff::{Backoffs, WriteBackoff};
 use crate::task::Task;
 use crate::tasks::Tasks;
 
@@ -71,11 +71,11 @@ impl UnwritableTasks {
     /// now.
     pub(super) fn unblock(
         &mut self,
-        task: &mut Task,
+        partition: Partition,
+        backoffs: &mut Backoffs,
         scope: Scope,
         outbox: &mut Outbox,
     ) -> Vec<Target> {
-        let backoffs = &mut task.commit.backoffs;
         let mut targets = Vec::new();
         for part in Part::ALL {
             if scope.includes(part)
@@ -84,13 +84,13 @@ impl UnwritableTasks {
                 targets.push(target);
                 outbox.report(Report::Unblocked {
                     part,
-                    partitions: vec![task.partition],
+                    partitions: vec![partition],
                     target,
                 });
             }
         }
         if backoffs.is_empty() {
-            self.remove(task.partition);
+            self.remove(partition);
         }
         targets
     }
@@ -137,7 +137,9 @@ mod tests {
     #[test]
     fn a_commit_unblocks_only_the_part_that_it_included() {
         let (mut blocked, mut task) = blocked_on(Target::Output);
-        let mut unblock = |scope| blocked.unblock(&mut task, scope, &mut Outbox::default());
+        let backoffs = &mut task.commit.backoffs;
+        let mut unblock =
+            |scope| blocked.unblock(task.partition, backoffs, scope, &mut Outbox::default());
         assert_eq!(unblock(Scope::Only(Part::Requests)), []);
         assert_eq!(unblock(Scope::Only(Part::Records)), [Target::Output]);
         assert!(blocked.partitions().is_empty());

@@ -4,13 +4,14 @@
 use redrive_core::operator::control::Trace;
 use redrive_core::state::loss::{self, Lost};
 use redrive_core::time::Timestamp;
-use redrive_core::worker::event::{Report, Restored, Write};
+use redrive_core::worker::event::{Report, Restored};
 
 use super::request;
 use crate::context::Context;
-use crate::lane::LaneTopicState;
+use crate::lane::{LaneState, LaneTopicState};
+use crate::state::control::Control;
 use crate::task::Task;
-use crate::write;
+use crate::write::KeyValue;
 
 /// Adds up the loss in the commit mark or else in the state topic, the offsets deleted since, the
 /// held records that the state topic lacks, and the `deferred` records that are lost.
@@ -29,7 +30,7 @@ pub(crate) fn restore(task: &mut Task, found: &Restored, deferred: u64, cx: &mut
     {
         lost = Some(Lost::after(lost, records, cx.now.wall));
     }
-    task.control.restore_loss(lost);
+    task.control.lost = lost;
     task.control.set_stored_loss(found.stored_loss);
     if held > 0 {
         cx.outbox.report(Report::HeldLost {
@@ -53,16 +54,15 @@ pub(crate) fn on_uncopied(task: &mut Task, records: u64, cx: &mut Context<'_>) {
 }
 
 /// The loss of a task after a transaction that takes `counts` records of its lanes.
-pub(crate) fn lost_after(task: &Task, counts: &[usize]) -> Option<Lost> {
+pub(crate) fn lost_after(control: &Control, lanes: &[LaneState], counts: &[usize]) -> Option<Lost> {
     let is_acknowledged = |lost: &Lost| {
-        request::traces(task, counts)
+        request::traces(lanes, counts)
             .any(|trace| matches!(trace, Trace::Acknowledged(seen) if lost.at <= *seen))
     };
-    let left = task.control.lost().filter(|lost| !is_acknowledged(lost));
+    let left = control.lost.filter(|lost| !is_acknowledged(lost));
     // Only deletions that this commit passes count. The next owner would find the others and count
     // them again.
-    let lanes = task
-        .lanes
+    let lanes = lanes
         .iter()
         .zip(counts)
         .filter(|(lane, _)| lane.presence == LaneTopicState::Present);
@@ -81,16 +81,13 @@ pub(crate) fn stored_after(task: &Task, lost: Option<Lost>) -> Option<Lost> {
     if task.can_write_state() {
         lost
     } else {
-        task.control.stored_loss()
+        task.control.stored_loss
     }
 }
 
 /// The write that makes `lost` the copy in the state topic, unless it already is.
-pub(crate) fn write(task: &Task, lost: Option<Lost>, now: Timestamp) -> Option<Write> {
-    (lost != task.control.stored_loss()).then(|| {
-        let (key, value) = loss::state_entry(lost);
-        write::state_entry(task.partition, key, value, now)
-    })
+pub(crate) fn entry(control: &Control, lost: Option<Lost>) -> Option<KeyValue> {
+    (lost != control.stored_loss).then(|| loss::state_entry(lost))
 }
 
 /// Checks an acknowledgement of the loss as it was at `seen`. Returns the text of the response.

@@ -6,7 +6,7 @@ use redrive_core::worker::event::{LaneStart, Report};
 
 use crate::context::Context;
 use crate::ordering::gap;
-use crate::state::control::LostOffsets;
+use crate::state::control::{Control, LostOffsets};
 use crate::task::Task;
 
 /// Why repeats were not accepted.
@@ -37,19 +37,24 @@ pub(crate) enum NotAccepted {
 
 /// Returns the ranges that the task may repeat. Unless they are empty, the task's offsets count as
 /// lost.
-pub(crate) fn restore(task: &mut Task, lanes: &[LaneStart], policy: &Policy) -> Vec<OffsetRange> {
+pub(crate) fn restore(
+    control: &mut Control,
+    partition: Partition,
+    lanes: &[LaneStart],
+    policy: &Policy,
+) -> Vec<OffsetRange> {
     let range = |(lane, start): (Lane, &LaneStart)| match *start {
         LaneStart::Committed(_) | LaneStart::Fresh(_) | LaneStart::Absent => None,
         LaneStart::Stale { from, to } => (from < to).then(|| OffsetRange {
             topic: policy.topic_of(lane).clone(),
-            partition: task.partition,
+            partition,
             from,
             to,
         }),
     };
     let ranges: Vec<OffsetRange> = policy.topic_lanes().zip(lanes).filter_map(range).collect();
     if !ranges.is_empty() {
-        task.control.lost_offsets = Some(LostOffsets::Unaccepted(ranges.clone()));
+        control.lost_offsets = Some(LostOffsets::Unaccepted(ranges.clone()));
     }
     ranges
 }

@@ -12,7 +12,9 @@ use redrive_core::worker::event::{Report, Restored};
 use super::request;
 use crate::context::Context;
 use crate::dispatch::Dispatcher;
+use crate::lane::LaneState;
 use crate::ordering::gap;
+use crate::state::control::Control;
 use crate::task::Task;
 
 /// Restores the pause of a task whose lanes are set up.
@@ -21,7 +23,7 @@ pub(crate) fn restore(task: &mut Task, found: &mut Restored, cx: &mut Context<'_
         .lane(Lane::Control)
         .is_some_and(|lane| !lane.has_caught_up(0))
     {
-        task.control.start_catch_up();
+        task.control.catching_up = true;
     }
     // A pause survives the loss of either the state topic or the group's offsets.
     let in_mark = found
@@ -30,7 +32,7 @@ pub(crate) fn restore(task: &mut Task, found: &mut Restored, cx: &mut Context<'_
         .map(|_| Pause::default());
     let pause = found.pause.take().or(in_mark);
     if pause.is_some() {
-        task.control.mark_pause_committed();
+        task.control.pause_is_committed = true;
     }
     set(task, pause, cx);
 }
@@ -42,15 +44,15 @@ pub(crate) fn finish_catch_up(task: &mut Task, cx: &mut Context<'_>) {
             .lane(Lane::Control)
             .is_some_and(|lane| lane.has_caught_up(lane.window.all_ready()))
     {
-        task.control.finish_catch_up();
+        task.control.catching_up = false;
         gap::update_clock(task, cx);
     }
 }
 
 /// Whether the state topic has a pause after a transaction that takes `counts` records of the
 /// lanes.
-pub(crate) fn is_paused_after(task: &Task, counts: &[usize]) -> bool {
-    request::traces(task, counts).fold(task.control.is_pause_committed(), |paused, trace| {
+pub(crate) fn is_paused_after(control: &Control, lanes: &[LaneState], counts: &[usize]) -> bool {
+    request::traces(lanes, counts).fold(control.pause_is_committed, |paused, trace| {
         if let Trace::Pause(pause) = trace {
             pause.is_some()
         } else {
@@ -60,9 +62,10 @@ pub(crate) fn is_paused_after(task: &Task, counts: &[usize]) -> bool {
 }
 
 pub(super) fn set(task: &mut Task, pause: Option<Pause>, cx: &mut Context<'_>) {
-    if !task.control.set_pause(pause.as_ref()) {
+    if task.control.pause == pause {
         return;
     }
+    task.control.pause.clone_from(&pause);
 
     cx.outbox.report(Report::Pause {
         partition: task.partition,
@@ -89,7 +92,7 @@ pub(super) fn pause_tenant(
     }
     task.deferral.pause_requests.insert(tenant.clone(), request);
     dispatcher
-        .turns_mut()
+        .turns
         .pause_tenant(task.partition, tenant, cx.now.mono);
     Ok(format!("the tenant is paused in task `{partition}`"))
 }
@@ -109,7 +112,7 @@ pub(super) fn resume_tenant(
         Applied::TenantNotPaused(partition)
     };
     task.deferral.resume(tenant);
-    dispatcher.turns_mut().resume_tenant(tenant, cx.now.mono);
+    dispatcher.turns.resume_tenant(tenant, cx.now.mono);
     Ok(applied)
 }
 

@@ -15,6 +15,7 @@ use super::{deferred_source, loss, lost_offsets, pause, withdrawal};
 use crate::context::Context;
 use crate::delivery::Disposition;
 use crate::dispatch::Dispatcher;
+use crate::lane::{self, LaneState};
 use crate::ordering::{self, Skip, gap};
 use crate::output::Output;
 use crate::state::control::Closing;
@@ -67,8 +68,11 @@ pub(crate) fn handle(
 }
 
 /// The changes of the requests in a transaction that takes `counts` records of the lanes.
-pub(super) fn traces<'a>(task: &'a Task, counts: &'a [usize]) -> impl Iterator<Item = &'a Trace> {
-    task.taken(Lane::Control, counts).filter_map(|settled| {
+pub(super) fn traces<'a>(
+    lanes: &'a [LaneState],
+    counts: &'a [usize],
+) -> impl Iterator<Item = &'a Trace> {
+    lane::taken(lanes, Lane::Control, counts).filter_map(|settled| {
         if let Disposition::Answered(reply) = &settled.fate {
             Some(&reply.trace)
         } else {
@@ -179,7 +183,7 @@ fn apply(
             return Ok((applied, Trace::Audit, None));
         }
         Command::AcknowledgeLoss(seen) => (
-            loss::acknowledge(task.control.lost(), *seen)?,
+            loss::acknowledge(task.control.lost, *seen)?,
             Trace::Acknowledged(*seen),
         ),
         Command::AcceptRepeats(ranges) => {

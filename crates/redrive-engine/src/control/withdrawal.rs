@@ -16,16 +16,15 @@ use redrive_core::record::replay::ReplayKind;
 use redrive_core::record::{Header, Record};
 use redrive_core::state::deferred::{DEFERRED_LANE, body_key, read_body};
 use redrive_core::state::{Withdrawn, withdrawn_key};
-use redrive_core::worker::event::Write;
 
 use crate::context::Context;
 use crate::deferral::Deferral;
 use crate::delivery::LaneOffset;
-use crate::lane::{LaneState, LaneTopicState};
+use crate::lane::{self, LaneState, LaneTopicState};
 use crate::output::Output;
 use crate::state::control::Control;
 use crate::task::Task;
-use crate::write;
+use crate::write::KeyValue;
 
 pub(crate) fn restore(control: &mut Control, Withdrawn(entries): Withdrawn, cx: &Context<'_>) {
     let withdrawals = &mut control.withdrawals;
@@ -55,20 +54,17 @@ pub(crate) fn on_lookup(
 
 /// Adds tombstones for the withdrawals that a transaction passes, if it takes `counts` records of
 /// the lanes.
-pub(crate) fn write_tombstones(
-    task: &Task,
+pub(crate) fn add_tombstones(
+    control: &Control,
+    lanes: &[LaneState],
     counts: &[usize],
     cx: &Context<'_>,
-    writes: &mut Vec<Write>,
+    entries: &mut Vec<KeyValue>,
 ) {
-    if !task.can_write_state() {
-        return;
-    }
-    for ((lane, state), count) in task.lanes().zip(counts) {
+    for ((lane, state), count) in lane::enumerate(lanes).zip(counts) {
         let end = state.offset_after(*count);
-        for offset in task.control.withdrawals.committed_before(lane, end) {
-            let key = withdrawn_key(&cx.policy.name_of(lane), offset);
-            writes.push(write::state_entry(task.partition, key, None, cx.now.wall));
+        for offset in control.withdrawals.committed_before(lane, end) {
+            entries.push((withdrawn_key(&cx.policy.name_of(lane), offset), None));
         }
     }
 }

@@ -119,13 +119,13 @@ impl HandlerCrashTracker {
 
 /// Dispatches a record again after a random time.
 pub(super) fn delay(
-    task: &mut Task,
+    stage: &mut DeliveryStage,
     id: DeliveryId,
     random: &mut Random,
     cx: &mut Context<'_>,
 ) -> Option<()> {
     let wait = random.up_to(cx.policy.delay_of(id.lane).unwrap_or(SPREAD).min(SPREAD));
-    let stage = task.stage_mut(id)?;
+
     *stage = DeliveryStage::Backoff(Box::new(ActiveDelivery {
         retry_isolation: RetryIsolation::Spread,
         ..*stage.take_waiting()?

@@ -17,16 +17,17 @@ use redrive_core::record::headers::job;
 use redrive_core::record::position::{Lane, TierIndex};
 use redrive_core::state::job_slots::{JobSlotId, JobSummary};
 use redrive_core::time::Timestamp;
-use redrive_core::worker::event::{Dropped, Write};
+use redrive_core::worker::event::Dropped;
 
 use super::Completion;
 use crate::commit_queue::CommitOutcome;
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition, Settled, WaitsFor};
 use crate::outbox::Timer;
+use crate::state::dispatch::DispatchState;
 use crate::state::job_slots::{InheritedSlots, JobSlots, SlotRequest, SlotWrites};
 use crate::task::Task;
-use crate::write;
+use crate::write::KeyValue;
 
 /// How often expired slots are looked for. A slot lasts this much longer than its job can, so that
 /// it needs no renewal if the job starts a little after the reservation.
@@ -107,14 +108,18 @@ pub(crate) fn stop_waiting(task: &mut Task, id: DeliveryId) {
 }
 
 /// Sends a record for which no slot is free to the first tier.
-pub(crate) fn leave(task: &mut Task, id: DeliveryId, cx: &mut Context<'_>) -> Option<Completion> {
+pub(crate) fn leave(
+    stage: &mut DeliveryStage,
+    id: DeliveryId,
+    cx: &mut Context<'_>,
+) -> Option<Completion> {
     let tier = TierIndex(0);
     let fate = Disposition::Wait {
         tier,
         due: cx.now.wall.plus(cx.policy.schedule.delay(tier)?),
         waits_for: WaitsFor::Slot,
     };
-    let pending = task.stage_mut(id)?.take_waiting()?;
+    let pending = stage.take_waiting()?;
     cx.outbox.mark_dirty(id.partition);
     Some(Completion { id, pending, fate })
 }
@@ -122,6 +127,7 @@ pub(crate) fn leave(task: &mut Task, id: DeliveryId, cx: &mut Context<'_>) -> Op
 /// Gives the free slots to waiting records, and asks for their commit. Returns the records whose
 /// slots were committed.
 pub(super) fn update(task: &mut Task, limit: usize, cx: &mut Context<'_>) -> Vec<DeliveryId> {
+    let task_id = task.id();
     let can_call = task.can_call();
     let is_running = task.is_running();
     let slots = &mut task.dispatch.job_slots;
@@ -152,7 +158,7 @@ pub(super) fn update(task: &mut Task, limit: usize, cx: &mut Context<'_>) -> Vec
         cx.commit_queue.request_if_changed(task.partition);
     }
     if !slots.is_empty() && !std::mem::replace(&mut slots.has_expiry_timer, true) {
-        let timer = Timer::JobSlots(task.partition, task.epoch);
+        let timer = Timer::JobSlots(task_id);
         cx.outbox
             .set_timer(cx.now.mono.plus(EXPIRY_INTERVAL), timer);
     }
@@ -226,22 +232,19 @@ impl SlotChanges {
         self.writes.is_empty()
     }
 
-    pub(crate) fn write(&self, task: &Task, now: Timestamp, writes: &mut Vec<Write>) {
-        let entries = self.writes.iter().map(|(id, at)| id.entry(*at));
-        writes.extend(
-            entries.map(|(key, value)| write::state_entry(task.partition, key, value, now)),
-        );
+    pub(crate) fn entries(&self) -> impl Iterator<Item = KeyValue> {
+        self.writes.iter().map(|(id, at)| id.entry(*at))
     }
 
-    pub(crate) fn on_begun(&self, task: &mut Task) {
-        task.dispatch.job_slots.on_commit_begun(&self.writes);
+    pub(crate) fn on_begun(&self, dispatch: &mut DispatchState) {
+        dispatch.job_slots.on_commit_begun(&self.writes);
     }
 
-    pub(crate) fn on_ended(&self, task: &mut Task, ended: CommitOutcome) {
+    pub(crate) fn on_ended(&self, dispatch: &mut DispatchState, ended: CommitOutcome) {
         if ended == CommitOutcome::Committed {
-            task.dispatch.job_slots.on_committed(&self.writes);
+            dispatch.job_slots.on_committed(&self.writes);
         }
-        task.dispatch.job_slots.on_transaction_end();
+        dispatch.job_slots.on_transaction_end();
     }
 }
 

@@ -48,7 +48,7 @@ pub(super) fn push(
         return None;
     }
     task.lane_mut(id.lane)?.queued_calls += 1;
-    let share = share_of_waiting(task, id);
+    let share = share_of(task.acts_as(id));
     let queue = task.dispatch.queued.of_mut(destination, share)?;
     match end {
         End::Front => queue.push_front(id),
@@ -64,12 +64,6 @@ pub(super) fn remove(task: &mut Task, at: QueuePosition) -> Option<DeliveryId> {
         .remove(at.destination, at.share, at.index)?;
     task.lane_mut(id.lane)?.queued_calls -= 1;
     Some(id)
-}
-
-/// A stored retry or replay is in `Lane::Held`, but is no new record.
-pub(super) fn share_of_waiting(task: &Task, id: DeliveryId) -> Share {
-    let pending = task.waiting(id);
-    share_of(pending.map_or(id.lane, |pending| pending.read_from.acts_as(id.lane)))
 }
 
 pub(super) const fn share_of(lane: Lane) -> Share {

@@ -169,7 +169,7 @@ impl Dispatcher {
         if self.handler_crashes.must_wait(task, id, cx)
             && !self.destinations.breaker(at.destination).state().is_open()
         {
-            handler_crash::delay(task, id, &mut self.jitter, cx);
+            handler_crash::delay(task.stage_mut(id)?, id, &mut self.jitter, cx);
         } else {
             self.start_call(task, id, cx);
         }

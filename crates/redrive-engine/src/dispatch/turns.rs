@@ -100,11 +100,17 @@ impl Turns {
                 && !task.dispatch.passes_slot_waiters(envelope, tenant)
     }
 
-    pub(crate) fn demand(&self, task: &Task, tenant: &Tenant, cx: &Context<'_>) -> Demand {
+    pub(crate) fn demand(
+        &self,
+        deferral: &Deferral,
+        partition: Partition,
+        tenant: &Tenant,
+        cx: &Context<'_>,
+    ) -> Demand {
         match &self.tenants {
             None => Demand::up_to(cx.policy.deferral.load_size),
-            Some(_) if task.deferral.paused().contains(tenant) => Demand::NONE,
-            Some(tenants) => tenants.demand(tenant, task.partition, self.capacity(cx), cx.now.mono),
+            Some(_) if deferral.paused().contains(tenant) => Demand::NONE,
+            Some(tenants) => tenants.demand(tenant, partition, self.capacity(cx), cx.now.mono),
         }
     }
 
@@ -282,7 +288,7 @@ impl Turns {
                 let to = pending.destination;
                 queue::push(task, id, to, End::Back);
                 queued += 1;
-                has_new |= queue::share_of_waiting(task, id) == Share::New;
+                has_new |= queue::share_of(task.acts_as(id)) == Share::New;
             }
         }
         Some(())

@@ -53,7 +53,7 @@ impl Engine {
             tenants: self
                 .assignment
                 .dispatcher
-                .turns()
+                .turns
                 .top_tenants(&self.assignment.tasks, now.mono),
             is_deferral_full: !self.shared.memory.has_room_for_deferred(),
             waiting: self.count_waiting(now.mono),
@@ -171,7 +171,7 @@ impl Engine {
     fn count_waiting(&self, now: Monotonic) -> WaitCounts {
         let mut counts = WaitCounts::default();
         let records = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
-        let turns = self.assignment.dispatcher.turns();
+        let turns = &self.assignment.dispatcher.turns;
         let outage = self
             .shared
             .is_blocked_by_breaker

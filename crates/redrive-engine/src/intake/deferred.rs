@@ -17,8 +17,8 @@ use redrive_core::time::Timestamp;
 use super::decode::{self, Admission};
 use super::{Arrival, key_queues};
 use crate::context::Context;
-use crate::deferral::{END, Found, LoadBudget, Loaded};
-use crate::delivery::{Disposition, ReadFrom};
+use crate::deferral::{Deferral, END, Found, LoadBudget, Loaded};
+use crate::delivery::{Disposition, ReadFrom, TaskId};
 use crate::dispatch::Dispatcher;
 use crate::lane::LaneState;
 use crate::ordering::slot_holders;
@@ -40,7 +40,7 @@ pub(super) fn check_source_record(
     let deferral = &task.deferral;
     let offset = input::offset(envelope);
     let follows = |key| deferral.last_deferred_before(key, offset).is_some();
-    let turns = dispatcher.turns();
+    let turns = &dispatcher.turns;
     // In this order, a record that waits for its turn keeps the lane from reaching other topics.
     let delays_commits = || {
         task.commit_order == CommitOrder::Partition
@@ -77,7 +77,7 @@ pub(super) fn check_redelivery(
         return admission;
     };
     let order = &cx.policy.order;
-    let turns = dispatcher.turns();
+    let turns = &dispatcher.turns;
     let follows = |key| task.deferral.has_key_in(key, Section::Front);
     let must_wait = order.key_of(&envelope).is_some_and(follows)
         || turns.defers(&task.deferral, tenant, || false, cx);
@@ -87,21 +87,21 @@ pub(super) fn check_redelivery(
         && !task.order.is_owned(&envelope, order)
         && !task.order.is_set_aside(&envelope, order)
     {
-        return store(task, Section::Front, envelope, due, cx);
+        return store(&mut task.deferral, Section::Front, envelope, due, cx);
     }
     Admission::Deliver { envelope, due }
 }
 
 /// Stores a record that has not passed the guard at the end of a section.
 pub(super) fn store(
-    task: &mut Task,
+    deferral: &mut Deferral,
     section: Section,
     envelope: Arc<Envelope>,
     due: Option<Timestamp>,
     cx: &Context<'_>,
 ) -> Admission {
     let fate = Disposition::Store {
-        position: task.deferral.new_position(section),
+        position: deferral.new_position(section),
         due: due.unwrap_or(cx.now.wall),
         blocks_key: false,
     };
@@ -117,7 +117,7 @@ pub(super) fn release(
     cx: &mut Context<'_>,
 ) {
     if task.is_running() && task.deferral.start_retention_check(cx.now.mono) {
-        request_load(task, Some((LoadFrom::Source, Vec::new())), 0, cx);
+        request_load(task.id(), Some((LoadFrom::Source, Vec::new())), 0, cx);
     }
     task.deferral
         .recall_displaced(|key| task.order.has_owner(key));
@@ -128,7 +128,9 @@ pub(super) fn release(
     let mut offsets = Vec::new();
     let mut turns = Vec::new();
     for (tenant, may_pick) in task.deferral.take_tenants_to_check(&cx.policy.deferral) {
-        let demand = dispatcher.turns().demand(task, &tenant, cx);
+        let demand = dispatcher
+            .turns
+            .demand(&task.deferral, task.partition, &tenant, cx);
         if cx.policy.order.parks().is_some() {
             let key = |envelope: &Envelope| task.order.overfull_key(envelope, cx.policy);
             task.deferral.park(&tenant, key);
@@ -164,7 +166,7 @@ pub(super) fn release(
     }
     if !offsets.is_empty() {
         let load = task.deferral.start_load(offsets);
-        request_load(task, load, max_bytes / 2, cx);
+        request_load(task.id(), load, max_bytes / 2, cx);
     }
     // The window may have room for only one record at a time, so the first tenant changes.
     let admitted = task.lane(Lane::Held).map_or(0, |lane| lane.next_read.0);
@@ -190,7 +192,7 @@ fn loadable_end(task: &Task) -> Offset {
 }
 
 fn request_load(
-    task: &Task,
+    task: TaskId,
     offsets: Option<(LoadFrom, Vec<Offset>)>,
     max_bytes: usize,
     cx: &mut Context<'_>,
@@ -260,7 +262,7 @@ pub(crate) fn on_loaded(
         // A lookup goes before the next load, or a draining backlog would keep it waiting.
         requests.release_first();
     }
-    let is_stopped = |tenant: &Tenant| dispatcher.turns().is_stopped(tenant, cx.now.mono);
+    let is_stopped = |tenant: &Tenant| dispatcher.turns.is_stopped(tenant, cx.now.mono);
     let source = task.lanes.get(Lane::Source.index());
     let is_committed = |offset: Offset| source.is_some_and(|source| source.is_committed(offset));
     let lost = if load.from == LoadFrom::Source
@@ -278,7 +280,7 @@ pub(crate) fn on_loaded(
         });
     }
     let next = task.deferral.start_next_load();
-    request_load(task, next, load.max_bytes, cx);
+    request_load(task.id(), next, load.max_bytes, cx);
     if task.deferral.needs_commit() {
         cx.commit_queue.request_if_changed(task.partition);
     }

@@ -236,7 +236,7 @@ fn drop_or_delay(
     } else {
         wait.map(|wait| cx.now.wall.plus(wait))
     };
-    super::deferred::store(task, Section::Back, envelope, due, cx)
+    super::deferred::store(&mut task.deferral, Section::Back, envelope, due, cx)
 }
 
 /// Sends a replay that would be delivered to a tier, if `wait` is set.

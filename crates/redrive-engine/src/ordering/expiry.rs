@@ -16,6 +16,7 @@ use redrive_core::worker::event::Report;
 
 use crate::commit_queue::CommitOutcome;
 use crate::context::Context;
+use crate::delivery::TaskId;
 use crate::lane::LaneTopicState;
 use crate::outbox::Timer;
 use crate::output::Output;
@@ -35,7 +36,7 @@ const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(6 * 60 * 60);
 /// Tombstones per task and transaction. The task's records wait for them, about 25 ms.
 const MAX_TOMBSTONES: usize = 1_000;
 
-pub(crate) fn schedule_first_scan(task: &Task, cx: &mut Context<'_>) {
+pub(crate) fn schedule_first_scan(task: TaskId, cx: &mut Context<'_>) {
     if cx.policy.order.forget_after.is_some() {
         schedule(task, FIRST_SCAN_DELAY, cx);
     }
@@ -47,7 +48,7 @@ pub(crate) fn on_timer(task: &mut Task, cx: &mut Context<'_>) {
         return;
     };
     schedule(
-        task,
+        task.id(),
         (age / SCANS_PER_AGE).clamp(FIRST_SCAN_DELAY, MAX_SCAN_INTERVAL),
         cx,
     );
@@ -138,8 +139,8 @@ pub(crate) fn on_transaction_end(task: &mut Task, ended: CommitOutcome, cx: &mut
     advance(task, cx);
 }
 
-fn schedule(task: &Task, delay: Duration, cx: &mut Context<'_>) {
-    let timer = Timer::ExpiryScan(task.partition, task.epoch);
+fn schedule(task: TaskId, delay: Duration, cx: &mut Context<'_>) {
+    let timer = Timer::ExpiryScan(task);
     cx.outbox.set_timer(cx.now.mono.plus(delay), timer);
 }
 

@@ -6,10 +6,11 @@ use redrive_core::state::guard::Version;
 use redrive_core::worker::read::EndLookup;
 
 use crate::context::Context;
+use crate::delivery::TaskId;
 use crate::lane::CHECKPOINT_INTERVAL;
 use crate::outbox::Timer;
 use crate::output::Output;
-use crate::state::ordering::store::OrderMode;
+use crate::state::ordering::store::{KeyStore, OrderMode};
 use crate::task::Task;
 use crate::tasks::Tasks;
 
@@ -21,6 +22,7 @@ pub(crate) fn update_clock(task: &mut Task, cx: &mut Context<'_>) {
         && !task.has_buffered_retry();
     let runs = task.is_active(Lane::Held) && !*cx.is_blocked_by_breaker && !awaits_keys;
     let can_save = task.can_write_state();
+    let id = task.id();
     if let Some(store) = task.order.store.as_deref_mut()
         && store.clock.set_running(runs, cx.now.mono)
     {
@@ -29,7 +31,7 @@ pub(crate) fn update_clock(task: &mut Task, cx: &mut Context<'_>) {
         if store.needs_clock_save {
             cx.commit_queue.request_if_changed(task.partition);
         }
-        set_timers(task, cx);
+        set_timers(store, id, cx);
     }
 }
 
@@ -50,6 +52,7 @@ pub(crate) fn on_timer(task: &mut Task, cx: &mut Context<'_>) {
 
 /// Requests a commit of the gap clock if a version gap is open.
 pub(crate) fn on_save_timer(task: &mut Task, cx: &mut Context<'_>) {
+    let id = task.id();
     let Some(store) = task.order.store.as_deref_mut() else {
         return;
     };
@@ -58,7 +61,7 @@ pub(crate) fn on_save_timer(task: &mut Task, cx: &mut Context<'_>) {
         store.needs_clock_save = true;
         cx.commit_queue.request_if_changed(task.partition);
     }
-    set_timers(task, cx);
+    set_timers(store, id, cx);
 }
 
 /// Expires the gaps that have timed out. A gap expires only once no tier holds a record that could
@@ -67,6 +70,7 @@ pub(super) fn expire(task: &mut Task, cx: &mut Context<'_>) {
     let Guard::Contiguous(rules) = &cx.policy.order.guard else {
         return;
     };
+    let id = task.id();
     let source = task.lane(Lane::Source);
     let read_to = source.map_or(Offset(0), |source| {
         source.offset_after(source.window.all_ready())
@@ -97,21 +101,14 @@ pub(super) fn expire(task: &mut Task, cx: &mut Context<'_>) {
             lane: Lane::Source,
         }));
     }
-    set_timers(task, cx);
+    set_timers(store, id, cx);
 }
 
 /// Sets the timers for the first gap timeout and for saving the clock.
-fn set_timers(task: &mut Task, cx: &mut Context<'_>) {
-    let partition = task.partition;
-    let epoch = task.epoch;
-    let Some(store) = task
-        .order
-        .store
-        .as_deref_mut()
-        .filter(|store| store.mode == OrderMode::Contiguous)
-    else {
+fn set_timers(store: &mut KeyStore, task: TaskId, cx: &mut Context<'_>) {
+    if store.mode != OrderMode::Contiguous {
         return;
-    };
+    }
     let Some(at) = store
         .held
         .gaps
@@ -123,11 +120,10 @@ fn set_timers(task: &mut Task, cx: &mut Context<'_>) {
     if !store.clock_timer_set {
         store.clock_timer_set = true;
         let save_at = cx.now.mono.plus(CHECKPOINT_INTERVAL);
-        cx.outbox
-            .set_timer(save_at, Timer::SaveClock(partition, epoch));
+        cx.outbox.set_timer(save_at, Timer::SaveClock(task));
     }
     if store.gap_timer_at.is_none_or(|earlier| at < earlier) {
         store.gap_timer_at = Some(at);
-        cx.outbox.set_timer(at, Timer::Gap(partition, epoch));
+        cx.outbox.set_timer(at, Timer::Gap(task));
     }
 }

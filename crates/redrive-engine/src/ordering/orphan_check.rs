@@ -85,10 +85,8 @@ pub(super) fn advance(task: &mut Task, cx: &mut Context<'_>) {
     }
     if !store.orphan_timer_set && store.held.has_keys() {
         store.orphan_timer_set = true;
-        cx.outbox.set_timer(
-            cx.now.mono.plus(INTERVAL),
-            Timer::OrphanCheck(partition, task.epoch),
-        );
+        cx.outbox
+            .set_timer(cx.now.mono.plus(INTERVAL), Timer::OrphanCheck(task.id()));
     }
 }
 

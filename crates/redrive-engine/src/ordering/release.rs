@@ -125,7 +125,7 @@ pub(crate) fn wake_full_tasks(tasks: &Tasks, cx: &mut Context<'_>) {
             .as_ref()
             .is_some_and(|store| store.worker_is_full)
         {
-            let timer = Timer::LaneDue(task.partition, task.epoch, Lane::Held);
+            let timer = Timer::LaneDue(task.id(), Lane::Held);
             cx.outbox.set_timer(Monotonic::default(), timer);
         }
     }

@@ -16,10 +16,12 @@ use crate::task::Task;
 pub(crate) fn unblock(task: &mut Task, dispatcher: &mut Dispatcher, cx: &mut Context<'_>) {
     let parks = cx.policy.order.parks().is_some();
     while let Some((owner, key, holder, holder_lane)) = find_blocked(task, cx) {
-        let owner_lane = acts_as(task, owner);
+        let owner_lane = task.acts_as(owner);
         job_slots::stop_waiting(task, owner);
         if !may_pass(holder_lane, owner_lane, parks) {
-            if let Some(completion) = job_slots::leave(task, owner, cx) {
+            if let Some(stage) = task.stage_mut(owner)
+                && let Some(completion) = job_slots::leave(stage, owner, cx)
+            {
                 complete(task, completion, dispatcher, cx);
             }
             continue;
@@ -49,13 +51,8 @@ pub(crate) fn takes_key(task: &Task, envelope: &Envelope, key: KeyHash) -> bool 
         && task.dispatch.awaiting_job_slot().any(|owner| {
             task.waiting(owner)
                 .is_some_and(|pending| pending.key == Some(key))
-                && is_redelivery(acts_as(task, owner))
+                && is_redelivery(task.acts_as(owner))
         })
-}
-
-fn acts_as(task: &Task, id: DeliveryId) -> Lane {
-    task.waiting(id)
-        .map_or(id.lane, |pending| pending.read_from.acts_as(id.lane))
 }
 
 /// An owner that waits for a slot, its key, and the index in the key's queue and the lane of a
@@ -63,7 +60,7 @@ fn acts_as(task: &Task, id: DeliveryId) -> Lane {
 fn find_blocked(task: &Task, cx: &Context<'_>) -> Option<(DeliveryId, KeyHash, usize, Lane)> {
     let parks = cx.policy.order.parks().is_some();
     task.dispatch.awaiting_job_slot().find_map(|owner| {
-        let owner_lane = acts_as(task, owner);
+        let owner_lane = task.acts_as(owner);
         let can_leave = is_redelivery(owner_lane) && !cx.policy.schedule.delays.is_empty();
         let key = task.waiting(owner)?.key?;
         let mut queue = task.order.active_keys.get(&key)?.iter().enumerate();

@@ -27,6 +27,7 @@ use crate::state::ordering::held::HeldRecords;
 use crate::task::Task;
 use crate::tasks::Tasks;
 use crate::write;
+use crate::write::KeyValue;
 
 /// What a transaction writes for the keys of a task, apart from its records and tombstones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,9 +54,7 @@ impl KeyWrites {
         let mut lanes = task.lanes().zip(counts);
         let saves_attempts = !is_blocked
             || lanes.any(|((lane, _), count)| *count > 0 && lane.part() == Part::Records)
-            || task
-                .taken(Lane::Control, counts)
-                .any(Settled::cancels_source_record);
+            || lane::taken(&task.lanes, Lane::Control, counts).any(Settled::cancels_source_record);
         Self {
             saves_attempts,
             saves_base: task.order.has_new_base() && (saves_attempts || task.can_write_state()),
@@ -121,33 +120,24 @@ impl NewestEffects {
         writes: &mut Vec<Write>,
     ) {
         let partition = settled.id.partition;
+        let mut put = |key, value| writes.push(write::state_entry(partition, key, value, now));
         let name = || order.key_of(&settled.envelope).unwrap_or_default();
         if let Some(effect) = &settled.effect
             && self.0.get(&(partition, effect.key)) == Some(&settled.settle_seq)
         {
             let value = applied_value(settled, effect, order, now);
-            writes.push(write::state_entry(
-                partition,
-                applied_key(name()),
-                Some(value),
-                now,
-            ));
+            put(applied_key(name()), Some(value));
         }
         if let Some(arrival) = settled.arrival {
             let key = GuardKey::Late(name()).to_bytes();
             let value =
                 (arrival == Arrival::Late).then(|| late_value(input::offset(&settled.envelope)));
-            writes.push(write::state_entry(partition, key, value, now));
+            put(key, value);
         }
         if let Some(position) = settled.read_from.held_position()
             && settled.fate.hold_position().is_none()
         {
-            writes.push(write::state_entry(
-                partition,
-                held_key(name(), position),
-                None,
-                now,
-            ));
+            put(held_key(name(), position), None);
         }
     }
 }
@@ -232,48 +222,47 @@ pub(crate) fn write_blockers(
 }
 
 /// Adds the gap clock, the offset base, the attempted versions and the tombstones of expired keys.
-pub(crate) fn write_task(task: &Task, plan: KeyWrites, now: Now, writes: &mut Vec<Write>) {
-    let Some(store) = task.order.store.as_deref() else {
-        return;
+pub(crate) fn task_entries(keys: &KeyOrder, plan: KeyWrites, now: Now) -> Vec<KeyValue> {
+    let mut entries = Vec::new();
+    let Some(store) = keys.store.as_deref() else {
+        return entries;
     };
-    let entry = |key, value| write::state_entry(task.partition, key, value, now.wall);
     if plan.saves_clock {
         let clock = TaskClock(store.clock.elapsed(now.mono));
-        writes.push(entry(clock_key(), Some(clock.to_bytes())));
+        entries.push((clock_key(), Some(clock.to_bytes())));
     }
     if let Some(offsets) = store.offsets.as_ref()
         && plan.saves_base
     {
-        writes.push(entry(OFFSET_BASE_KEY.into(), Some(offsets.base.to_bytes())));
+        entries.push((OFFSET_BASE_KEY.into(), Some(offsets.base.to_bytes())));
         if let Some(earlier) = &offsets.earlier {
-            writes.push(entry(EARLIER_BASES_KEY.into(), Some(earlier.to_bytes())));
+            entries.push((EARLIER_BASES_KEY.into(), Some(earlier.to_bytes())));
         }
     }
-    let attempts = store.attempts.entries(now.wall);
-    writes.extend(attempts.map(|(key, value)| entry(key, value)));
+    entries.extend(store.attempts.entries(now.wall));
     if let Some(offsets) = store.offsets.as_ref()
-        && task.order.has_tombstones()
+        && keys.has_tombstones()
     {
-        writes.push(entry(FORGOTTEN_KEY.into(), offsets.forgotten.to_bytes()));
+        entries.push((FORGOTTEN_KEY.into(), offsets.forgotten.to_bytes()));
     }
-    for name in task.order.tombstones() {
-        writes.extend(store.entry_keys(name).map(|key| entry(key, None)));
+    for name in keys.tombstones() {
+        entries.extend(store.entry_keys(name).map(|key| (key, None)));
     }
+    entries
 }
 
 /// Applies a committed transaction to the keys of a task. `stored` has the offsets of the held
 /// entries that it wrote. Returns the breaches of R5: no record moves its key back to an older
 /// version.
 pub(crate) fn on_committed(
-    task: &mut Task,
+    keys: &mut KeyOrder,
     plan: KeyWrites,
     committed: &[Box<Settled>],
     stored: &BTreeMap<DeliveryId, Offset>,
     order: &OrderPolicy,
 ) -> Vec<Breach> {
-    let partition = task.partition;
     let mut breaches = Vec::new();
-    let Some(store) = task.order.store.as_deref_mut() else {
+    let Some(store) = keys.store.as_deref_mut() else {
         return breaches;
     };
     store.needs_clock_save &= !plan.saves_clock;
@@ -297,6 +286,7 @@ pub(crate) fn on_committed(
             && let Some(before) = store.apply((lane, offset), record, effect)
             && before.version > effect.newest.version
         {
+            let partition = settled.id.partition;
             let before = before.version;
             let after = effect.newest.version;
             let detail = format!(

@@ -22,6 +22,7 @@ use crate::context::Context;
 use crate::delivery::{ActiveDelivery, Disposition, WaitsFor};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::failure;
+use crate::state::ordering::KeyOrder;
 use crate::state::ordering::held::KeyState;
 use crate::state::ordering::store::KeyStore;
 use crate::task::Task;
@@ -170,7 +171,7 @@ pub(super) fn take_back(
     let Some(store) = task.order.store.as_deref() else {
         return;
     };
-    dispatcher.turns_mut().end_turn(&mut pending, cx.now.mono);
+    dispatcher.turns.end_turn(&mut pending, cx.now.mono);
     if let Some(position) = pending.read_from.held_position() {
         return guard::hold_again(task, id, (key, position), &pending.envelope, cx);
     }
@@ -211,9 +212,9 @@ pub(super) fn needs_turn(fate: &Disposition) -> bool {
 }
 
 /// Whether a record whose delivery has ended must be [taken back](take_back).
-pub(super) fn has_lost_its_turn(task: &Task, key: KeyHash, completion: &Completion) -> bool {
+pub(super) fn has_lost_its_turn(keys: &KeyOrder, key: KeyHash, completion: &Completion) -> bool {
     let Completion { id, pending, fate } = completion;
-    let store = task.order.store.as_deref();
+    let store = keys.store.as_deref();
     needs_turn(fate) && store.is_some_and(|store| !is_head(store, key, id.lane, pending))
 }
 

@@ -29,6 +29,7 @@ use redrive_core::state::guard::extract::version_of;
 use redrive_core::state::guard::{KeyHash, Version};
 
 use crate::context::Context;
+use crate::deferral::Deferral;
 use crate::delivery::{
     DeliveryStage, Disposition, Effect, EffectStatus, LaneOffset, Settled, WaitsFor,
 };
@@ -388,16 +389,14 @@ fn may_pass_source_record(task: &Task, key: &[u8], envelope: &Envelope, policy: 
     // The back would put it behind a later source record too.
     let follows_replay = task.deferral.has_key_in(key, Section::Back)
         && !task.deferral.has_key_in(key, Section::Source);
-    has_earlier_deferred(task, key, envelope)
+    has_earlier_deferred(&task.deferral, key, envelope)
         || follows_replay
         || policy.defers_overflow() && task.lane(Lane::Source).is_some_and(is_unread)
 }
 
 /// Whether a source record of this key is deferred before the position of a replay.
-fn has_earlier_deferred(task: &Task, key: &[u8], envelope: &Envelope) -> bool {
-    let earlier = task
-        .deferral
-        .last_deferred_before(key, position_of(envelope));
+fn has_earlier_deferred(deferral: &Deferral, key: &[u8], envelope: &Envelope) -> bool {
+    let earlier = deferral.last_deferred_before(key, position_of(envelope));
     earlier.map(Section::of) == Some(Section::Source)
 }
 
@@ -423,7 +422,7 @@ pub(crate) fn replay_wait(
         // It waits only for a hole, and would be stale behind these later records.
         let precedes = |key| {
             task.deferral.has_key_in(key, Section::Source)
-                && !has_earlier_deferred(task, key, envelope)
+                && !has_earlier_deferred(&task.deferral, key, envelope)
         };
         if !order.is_strict && key.is_some_and(precedes) && limit.unordered.is_none() {
             return Some(ReplayWait::Unread);

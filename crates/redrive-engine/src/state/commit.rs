@@ -15,17 +15,17 @@ pub(crate) mod backoff;
 #[derive(Debug, Default)]
 pub(crate) struct CommitState {
     /// The highest sequence number that a transaction of this task has used.
-    sequence: Sequence,
-    initial_partitions: InitialPartitionCount,
+    pub(crate) sequence: Sequence,
+    pub(crate) initial_partitions: InitialPartitionCount,
     /// The topic id of each lane, by [`Lane::index`], if the broker reported one.
-    topic_ids: Vec<Option<TopicId>>,
+    pub(crate) topic_ids: Vec<Option<TopicId>>,
     /// The start of the task is committed, so there are positions to checkpoint.
     started: bool,
     /// The next transaction writes a checkpoint.
-    checkpoint_due: bool,
-    checkpoint_timer_set: bool,
+    pub(crate) checkpoint_due: bool,
+    pub(crate) checkpoint_timer_set: bool,
     /// The commit mark lacks a count that the restore has found.
-    mark_outdated: bool,
+    pub(crate) mark_outdated: bool,
     pub(crate) finished_entries: StoredEntries,
     pub(crate) backoffs: Backoffs,
     /// Successes that this owner has committed.
@@ -63,14 +63,6 @@ impl CommitState {
         self.mark_outdated = true;
     }
 
-    pub(crate) const fn is_mark_outdated(&self) -> bool {
-        self.mark_outdated
-    }
-
-    pub(crate) const fn on_mark_committed(&mut self) {
-        self.mark_outdated = false;
-    }
-
     /// The unwritable target that blocks a part of the task.
     pub(crate) fn backoff(&self, part: Part) -> Option<WriteBackoff> {
         self.backoffs.effective(part)
@@ -92,45 +84,9 @@ impl CommitState {
         self.topic_ids.get(lane.index()).copied().flatten()
     }
 
-    pub(crate) fn topic_ids(&self) -> &[Option<TopicId>] {
-        &self.topic_ids
-    }
-
-    pub(crate) const fn initial_partitions(&self) -> InitialPartitionCount {
-        self.initial_partitions
-    }
-
-    pub(crate) const fn sequence(&self) -> Sequence {
-        self.sequence
-    }
-
-    pub(crate) fn advance_sequence(&mut self) {
-        self.sequence = self.sequence.next();
-    }
-
     pub(crate) fn count_committed(&mut self, fate: &Disposition) {
         self.completed += u64::from(fate.is_success());
         self.dead_letters += u64::from(matches!(fate, Disposition::DeadLetter(_)));
-    }
-
-    pub(crate) const fn is_checkpoint_due(&self) -> bool {
-        self.checkpoint_due
-    }
-
-    pub(crate) const fn on_checkpoint_committed(&mut self) {
-        self.checkpoint_due = false;
-    }
-
-    pub(crate) const fn has_checkpoint_timer(&self) -> bool {
-        self.checkpoint_timer_set
-    }
-
-    pub(crate) const fn on_checkpoint_timer_set(&mut self) {
-        self.checkpoint_timer_set = true;
-    }
-
-    pub(crate) const fn on_checkpoint_timer_fired(&mut self) {
-        self.checkpoint_timer_set = false;
     }
 }
 

@@ -19,17 +19,17 @@ pub(crate) mod withdrawal;
 #[derive(Debug, Default)]
 pub(crate) struct Control {
     /// The pause according to the requests that were read.
-    pause: Option<Pause>,
+    pub(crate) pause: Option<Pause>,
     /// Whether the task is paused according to the requests that are committed.
-    pause_is_committed: bool,
+    pub(crate) pause_is_committed: bool,
     /// Requests from before the assignment are still to be read, and one may be a pause.
-    catching_up: bool,
+    pub(crate) catching_up: bool,
     pub(crate) lost_offsets: Option<LostOffsets>,
     pub(crate) closing: Option<Closing>,
     /// What the task has lost, until an acknowledgement is committed.
-    lost: Option<Lost>,
+    pub(crate) lost: Option<Lost>,
     /// Its copy in the state topic.
-    stored_loss: Option<Lost>,
+    pub(crate) stored_loss: Option<Lost>,
     /// The offsets that the copier has lost, and that no committed mark includes.
     pub(crate) lost_uncopied: u64,
     cases: CaseState,
@@ -59,10 +59,6 @@ impl Control {
         self.closing.is_some()
     }
 
-    pub(crate) const fn lost(&self) -> Option<Lost> {
-        self.lost
-    }
-
     pub(crate) const fn lost_uncopied(&self) -> u64 {
         self.lost_uncopied
     }
@@ -85,40 +81,6 @@ impl Control {
 
     pub(crate) const fn awaits_acceptance(&self) -> bool {
         matches!(self.lost_offsets, Some(LostOffsets::Unaccepted(_)))
-    }
-
-    /// Returns whether the pause has changed.
-    pub(crate) fn set_pause(&mut self, pause: Option<&Pause>) -> bool {
-        let has_changed = self.pause.as_ref() != pause;
-        if has_changed {
-            self.pause = pause.cloned();
-        }
-        has_changed
-    }
-
-    pub(crate) const fn is_pause_committed(&self) -> bool {
-        self.pause_is_committed
-    }
-
-    /// An earlier owner has committed a pause.
-    pub(crate) const fn mark_pause_committed(&mut self) {
-        self.pause_is_committed = true;
-    }
-
-    pub(crate) const fn start_catch_up(&mut self) {
-        self.catching_up = true;
-    }
-
-    pub(crate) const fn finish_catch_up(&mut self) {
-        self.catching_up = false;
-    }
-
-    pub(crate) const fn restore_loss(&mut self, lost: Option<Lost>) {
-        self.lost = lost;
-    }
-
-    pub(crate) const fn stored_loss(&self) -> Option<Lost> {
-        self.stored_loss
     }
 
     pub(crate) const fn set_stored_loss(&mut self, lost: Option<Lost>) {

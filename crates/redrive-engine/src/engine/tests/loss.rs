@@ -57,7 +57,7 @@ fn a_loss_and_its_acknowledgement_survive_restarts() {
                 .get(P)
                 .unwrap()
                 .control
-                .lost()
+                .lost
                 .map(|lost| lost.records),
             lost
         );

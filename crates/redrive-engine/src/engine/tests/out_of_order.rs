@@ -176,7 +176,7 @@ fn a_loss_is_committed_only_when_the_next_owner_cannot_count_it_again() {
         worker.complete(offset);
         worker.commit_next();
         let task = worker.engine.assignment.tasks.get(P).unwrap();
-        task.control.lost().map(|lost| lost.records)
+        task.control.lost.map(|lost| lost.records)
     };
     assert_eq!([lost_after(1), lost_after(0)], [None, Some(2)]);
 }
