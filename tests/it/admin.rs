@@ -14,7 +14,7 @@ use redrive_core::worker::event::{
     AbortCause, Generation, Part, Report, Slot, Target, TransactionResult,
 };
 use redrive_core::worker::fate::{Fate, FateCounts};
-use redrive_core::worker::invariant::{Breach, InvariantId};
+use redrive_core::worker::invariant::{Breach, Invariant};
 use redrive_ops::http::health::Health;
 use redrive_ops::http::operations::Operations;
 use redrive_ops::http::{Listener, Sources, listen};
@@ -430,7 +430,7 @@ fn task_lifecycle_events_and_blocks_are_counted() {
     event::report::reported(&telemetry, &report, at(20));
     event::worker::time_passed(&telemetry, at(99));
     let breach = Breach {
-        id: InvariantId::R3,
+        id: Invariant::NOT_HANDLED_BEFORE_DUE,
         detail: "1 ms early".into(),
     };
     event::report::reported(&telemetry, &Report::InvariantViolated(breach), at(99));

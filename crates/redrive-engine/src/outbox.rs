@@ -7,7 +7,7 @@ use redrive_core::worker::event::{Report, StopReason};
 
 use redrive_core::record::position::{Lane, Partition};
 use redrive_core::time::Monotonic;
-use redrive_core::worker::invariant::{Breach, InvariantId};
+use redrive_core::worker::invariant::{Breach, Invariant};
 
 use crate::delivery::TaskId;
 use crate::output::Output;
@@ -74,7 +74,7 @@ impl Outbox {
     }
 
     /// Reports a violated invariant.
-    pub(crate) fn breach(&mut self, id: InvariantId, detail: String) {
+    pub(crate) fn breach(&mut self, id: Invariant, detail: String) {
         self.report(Report::InvariantViolated(Breach { id, detail }));
     }
 

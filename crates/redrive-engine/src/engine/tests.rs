@@ -15,7 +15,6 @@ use redrive_core::state::finished::RestoredFinished;
 use redrive_core::worker::batch::{Batch, BatchResult};
 use redrive_core::worker::event::{LaneStart, Report, Restored, StopReason};
 use redrive_core::worker::fate::Fate;
-use redrive_core::worker::invariant::InvariantId;
 use redrive_core::worker::read::{CaseLoad, LoadedCases, RestoredTask};
 use std::sync::Arc;
 

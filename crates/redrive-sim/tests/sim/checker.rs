@@ -42,7 +42,7 @@ use redrive_core::state::guard::Version;
 use redrive_core::state::job_slots::JobSlotId;
 use redrive_core::state::recovery::RecoveryInfo;
 use redrive_core::worker::event::{Target, Transaction};
-use redrive_core::worker::invariant::{Breach, Invariant, InvariantId};
+use redrive_core::worker::invariant::{Breach, Invariant};
 
 use self::calls::{Call, CallKey};
 use self::cases::Cases;
@@ -231,7 +231,7 @@ pub(crate) struct Checker {
     backlogged: BTreeMap<Ownership, BackloggedTopics>,
 }
 
-pub(super) fn broken<T>(id: InvariantId, detail: String) -> Result<T, Breach> {
+pub(super) fn broken<T>(id: Invariant, detail: String) -> Result<T, Breach> {
     Err(Breach { id, detail })
 }
 

@@ -2,9 +2,7 @@
 
 use redrive_core::operator::control::Answer;
 use redrive_core::worker::event::{Target, Write};
-use redrive_core::worker::invariant::InvariantId::{
-    self, R1, R2, R3, R4, R5, R6, R7, R8, R9, R10, R11, R12, R13, R14, R15,
-};
+use redrive_core::worker::invariant::Invariant;
 use redrive_sim::swarm::burst::Burst;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -224,72 +222,184 @@ pub(crate) enum Bug {
 impl Bug {
     /// Each bug with the invariants of which one must be reported. The list is empty if only a
     /// stall reveals the bug.
-    pub(crate) const ALL: [(Self, &'static [InvariantId]); 65] = [
-        (Self::LaneMetadata, &[R2]),
-        (Self::MetadataRefreshed, &[R2]),
-        (Self::CommitBeforeProduce, &[R1]),
-        (Self::EpochUnchecked, &[R2]),
-        (Self::UnstableRestore, &[R1]),
-        (Self::ReadBackBeforeInit, &[R1]),
-        (Self::MarkOffByOne, &[R1]),
-        (Self::NoWaitForGiveBack, &[R2]),
-        (Self::HeaderDropped, &[R7]),
-        (Self::RecordSkippedAtOpen, &[R1]),
-        (Self::SendErrorSwallowed, &[R1]),
-        (Self::ReadUncommitted, &[R1, R3]),
-        (Self::UnknownAsAborted, &[R1, R8]),
-        (Self::CommittedTooEarly, &[R1, R8]),
-        (Self::AbortedVisible, &[R10]),
-        (Self::OutputOutside, &[R1, R10]),
-        (Self::AnswerBeforeEnd, &[R9]),
-        (Self::DueFromWrongTier, &[R3]),
-        (Self::OffsetTooHigh, &[R1]),
-        (Self::OffsetTooLow, &[R1, R8]),
-        (Self::WriteDropped, &[R1]),
-        (Self::WriteDoubled, &[R1]),
-        (Self::HopCountsAsAttempt, &[R4]),
-        (Self::AttemptNotCounted, &[R4]),
-        (Self::SequenceNotRaised, &[R1]),
-        (Self::OriginChanged, &[R1, R7]),
-        (Self::DeadlineMoved, &[R7]),
-        (Self::GiveBackTooEarly, &[R2]),
-        (Self::ResultsForgotten, &[R6]),
-        (Self::AnswerOutside, &[R1, R10]),
-        (Self::AnsweredTwice, &[R1]),
+    pub(crate) const ALL: [(Self, &'static [Invariant]); 65] = [
+        (
+            Self::LaneMetadata,
+            &[Invariant::COMMIT_ONLY_IN_CURRENT_EPOCH],
+        ),
+        (
+            Self::MetadataRefreshed,
+            &[Invariant::COMMIT_ONLY_IN_CURRENT_EPOCH],
+        ),
+        (Self::CommitBeforeProduce, &[Invariant::ONE_FATE_PER_RECORD]),
+        (
+            Self::EpochUnchecked,
+            &[Invariant::COMMIT_ONLY_IN_CURRENT_EPOCH],
+        ),
+        (Self::UnstableRestore, &[Invariant::ONE_FATE_PER_RECORD]),
+        (Self::ReadBackBeforeInit, &[Invariant::ONE_FATE_PER_RECORD]),
+        (Self::MarkOffByOne, &[Invariant::ONE_FATE_PER_RECORD]),
+        (
+            Self::NoWaitForGiveBack,
+            &[Invariant::COMMIT_ONLY_IN_CURRENT_EPOCH],
+        ),
+        (Self::HeaderDropped, &[Invariant::COPIES_PRESERVE_RECORD]),
+        (Self::RecordSkippedAtOpen, &[Invariant::ONE_FATE_PER_RECORD]),
+        (Self::SendErrorSwallowed, &[Invariant::ONE_FATE_PER_RECORD]),
+        (
+            Self::ReadUncommitted,
+            &[
+                Invariant::ONE_FATE_PER_RECORD,
+                Invariant::NOT_HANDLED_BEFORE_DUE,
+            ],
+        ),
+        (
+            Self::UnknownAsAborted,
+            &[
+                Invariant::ONE_FATE_PER_RECORD,
+                Invariant::ONE_OPEN_TRANSACTION,
+            ],
+        ),
+        (
+            Self::CommittedTooEarly,
+            &[
+                Invariant::ONE_FATE_PER_RECORD,
+                Invariant::ONE_OPEN_TRANSACTION,
+            ],
+        ),
+        (
+            Self::AbortedVisible,
+            &[Invariant::EVERY_RECORD_ACCOUNTED_FOR],
+        ),
+        (
+            Self::OutputOutside,
+            &[
+                Invariant::ONE_FATE_PER_RECORD,
+                Invariant::EVERY_RECORD_ACCOUNTED_FOR,
+            ],
+        ),
+        (Self::AnswerBeforeEnd, &[Invariant::ONE_CALL_PER_KEY]),
+        (Self::DueFromWrongTier, &[Invariant::NOT_HANDLED_BEFORE_DUE]),
+        (Self::OffsetTooHigh, &[Invariant::ONE_FATE_PER_RECORD]),
+        (
+            Self::OffsetTooLow,
+            &[
+                Invariant::ONE_FATE_PER_RECORD,
+                Invariant::ONE_OPEN_TRANSACTION,
+            ],
+        ),
+        (Self::WriteDropped, &[Invariant::ONE_FATE_PER_RECORD]),
+        (Self::WriteDoubled, &[Invariant::ONE_FATE_PER_RECORD]),
+        (
+            Self::HopCountsAsAttempt,
+            &[Invariant::ATTEMPTS_WITHIN_LIMIT],
+        ),
+        (Self::AttemptNotCounted, &[Invariant::ATTEMPTS_WITHIN_LIMIT]),
+        (Self::SequenceNotRaised, &[Invariant::ONE_FATE_PER_RECORD]),
+        (
+            Self::OriginChanged,
+            &[
+                Invariant::ONE_FATE_PER_RECORD,
+                Invariant::COPIES_PRESERVE_RECORD,
+            ],
+        ),
+        (Self::DeadlineMoved, &[Invariant::COPIES_PRESERVE_RECORD]),
+        (
+            Self::GiveBackTooEarly,
+            &[Invariant::COMMIT_ONLY_IN_CURRENT_EPOCH],
+        ),
+        (Self::ResultsForgotten, &[Invariant::ABORT_KEEPS_RESULTS]),
+        (
+            Self::AnswerOutside,
+            &[
+                Invariant::ONE_FATE_PER_RECORD,
+                Invariant::EVERY_RECORD_ACCOUNTED_FOR,
+            ],
+        ),
+        (Self::AnsweredTwice, &[Invariant::ONE_FATE_PER_RECORD]),
         (Self::DeafWhileBlocked, &[]),
-        (Self::IdleTransaction, &[R8]),
-        (Self::GroupErrorAccuses, &[R1, R7]),
-        (Self::MateAccused, &[R1, R7]),
-        (Self::RefusedHandledAgain, &[R6]),
-        (Self::ValueLeftBehind, &[R7]),
-        (Self::EndAsked, &[R1]),
-        (Self::NoteKept, &[R1]),
-        (Self::NoteTooHigh, &[R1]),
-        (Self::StateReadToLastStable, &[R1, R5]),
-        (Self::VersionsKept, &[R5]),
-        (Self::UncommittedVersions, &[R1]),
-        (Self::FailedVersions, &[R1]),
-        (Self::AttemptsForgotten, &[R5]),
-        (Self::FollowerFirst, &[R5]),
-        (Self::BlockerForgotten, &[R1, R5, R9]),
-        (Self::ClockWhileStopped, &[R1]),
-        (Self::HoldLostOnAbort, &[R1, R10]),
-        (Self::DoubtForgotten, &[R11]),
-        (Self::RateNotSplit, &[R12]),
-        (Self::PauseForgotten, &[R13]),
-        (Self::CondemnedAtOnce, &[R14]),
-        (Self::CaseLostOnAbort, &[R15]),
-        (Self::ChangesForgotten, &[R15]),
-        (Self::WithdrawnForgotten, &[R1]),
-        (Self::FinishedDropped, &[R1]),
-        (Self::FinishedIgnored, &[R1]),
-        (Self::FinishedCoversHole, &[R1, R9]),
-        (Self::FinishedInFormatOne, &[R1]),
-        (Self::EntryNotWritten, &[R1]),
-        (Self::EntryNotReplaced, &[R1]),
-        (Self::CheckpointWithoutEntry, &[R1]),
-        (Self::EntryKept, &[R1]),
-        (Self::StaleEntryRestored, &[R1]),
+        (Self::IdleTransaction, &[Invariant::ONE_OPEN_TRANSACTION]),
+        (
+            Self::GroupErrorAccuses,
+            &[
+                Invariant::ONE_FATE_PER_RECORD,
+                Invariant::COPIES_PRESERVE_RECORD,
+            ],
+        ),
+        (
+            Self::MateAccused,
+            &[
+                Invariant::ONE_FATE_PER_RECORD,
+                Invariant::COPIES_PRESERVE_RECORD,
+            ],
+        ),
+        (Self::RefusedHandledAgain, &[Invariant::ABORT_KEEPS_RESULTS]),
+        (Self::ValueLeftBehind, &[Invariant::COPIES_PRESERVE_RECORD]),
+        (Self::EndAsked, &[Invariant::ONE_FATE_PER_RECORD]),
+        (Self::NoteKept, &[Invariant::ONE_FATE_PER_RECORD]),
+        (Self::NoteTooHigh, &[Invariant::ONE_FATE_PER_RECORD]),
+        (
+            Self::StateReadToLastStable,
+            &[
+                Invariant::ONE_FATE_PER_RECORD,
+                Invariant::VERSION_NEVER_DECREASES,
+            ],
+        ),
+        (Self::VersionsKept, &[Invariant::VERSION_NEVER_DECREASES]),
+        (Self::UncommittedVersions, &[Invariant::ONE_FATE_PER_RECORD]),
+        (Self::FailedVersions, &[Invariant::ONE_FATE_PER_RECORD]),
+        (
+            Self::AttemptsForgotten,
+            &[Invariant::VERSION_NEVER_DECREASES],
+        ),
+        (Self::FollowerFirst, &[Invariant::VERSION_NEVER_DECREASES]),
+        (
+            Self::BlockerForgotten,
+            &[
+                Invariant::ONE_FATE_PER_RECORD,
+                Invariant::VERSION_NEVER_DECREASES,
+                Invariant::ONE_CALL_PER_KEY,
+            ],
+        ),
+        (Self::ClockWhileStopped, &[Invariant::ONE_FATE_PER_RECORD]),
+        (
+            Self::HoldLostOnAbort,
+            &[
+                Invariant::ONE_FATE_PER_RECORD,
+                Invariant::EVERY_RECORD_ACCOUNTED_FOR,
+            ],
+        ),
+        (Self::DoubtForgotten, &[Invariant::NO_REPEAT_WITH_VERIFY]),
+        (Self::RateNotSplit, &[Invariant::WITHIN_RATE_LIMIT]),
+        (Self::PauseForgotten, &[Invariant::NO_CALL_WHILE_PAUSED]),
+        (
+            Self::CondemnedAtOnce,
+            &[Invariant::LETHAL_ONLY_AFTER_TWO_CRASHES],
+        ),
+        (
+            Self::CaseLostOnAbort,
+            &[Invariant::ONE_CASE_PER_DEAD_LETTER],
+        ),
+        (
+            Self::ChangesForgotten,
+            &[Invariant::ONE_CASE_PER_DEAD_LETTER],
+        ),
+        (Self::WithdrawnForgotten, &[Invariant::ONE_FATE_PER_RECORD]),
+        (Self::FinishedDropped, &[Invariant::ONE_FATE_PER_RECORD]),
+        (Self::FinishedIgnored, &[Invariant::ONE_FATE_PER_RECORD]),
+        (
+            Self::FinishedCoversHole,
+            &[Invariant::ONE_FATE_PER_RECORD, Invariant::ONE_CALL_PER_KEY],
+        ),
+        (Self::FinishedInFormatOne, &[Invariant::ONE_FATE_PER_RECORD]),
+        (Self::EntryNotWritten, &[Invariant::ONE_FATE_PER_RECORD]),
+        (Self::EntryNotReplaced, &[Invariant::ONE_FATE_PER_RECORD]),
+        (
+            Self::CheckpointWithoutEntry,
+            &[Invariant::ONE_FATE_PER_RECORD],
+        ),
+        (Self::EntryKept, &[Invariant::ONE_FATE_PER_RECORD]),
+        (Self::StaleEntryRestored, &[Invariant::ONE_FATE_PER_RECORD]),
     ];
 
     /// The bugs that need a swarm seed, each with the check that must fail.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use redrive_core::config::policy::Guard;
 use redrive_core::operator::control::Command;
-use redrive_core::worker::invariant::{Breach, InvariantId};
+use redrive_core::worker::invariant::{Breach, Invariant};
 use redrive_sim::swarm::interruption::Interruption;
 
 use super::coverage::{Reached, Situation};
@@ -29,7 +29,7 @@ const MAX_STEPS: u64 = 300_000;
 /// How a run failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FailureKind {
-    Broken(InvariantId),
+    Broken(Invariant),
     /// A record did not get its fate, or the workers did not shut down gracefully.
     Stalled,
     /// A source record was committed later than the plan allows.

@@ -10,7 +10,7 @@ use crate::state::ordering::KeyOrder;
 
 impl Worker {
     /// The ids of the breaches reported so far.
-    fn broken(&self) -> Vec<InvariantId> {
+    fn broken(&self) -> Vec<Invariant> {
         let breach = |action: &Output| match action {
             Output::Report(Report::InvariantViolated(breach)) => Some(breach.id),
             _ => None,
