@@ -14,7 +14,7 @@ pub use forgotten::{FORGOTTEN_KEY, Forgotten};
 pub use held::{Held, TaskClock, clock_key, held_key, is_held_key};
 pub use keys::{HeldEntry, Keys};
 pub use latest::{LatestState, SourceOrder};
-pub use offset_base::{OFFSET_BASE_KEY, OffsetBase, OffsetState, base_on_mirror, note_history};
+pub use offset_base::{OFFSET_BASE_KEY, OffsetBase, OffsetState, base_on_mirror};
 pub use pause::{PAUSE_KEY, Pause};
 pub use restored::{OrderStart, has_unordered_retries};
 pub use setting::Setting;
@@ -175,16 +175,6 @@ pub enum PositionAccuracy {
     AtLeast,
 }
 
-/// The order key that the message of `bad` quotes. Empty if it quotes none.
-pub fn quoted_key(bad: &BadStateEntry) -> &[u8] {
-    match bad {
-        BadStateEntry::Applied { key, .. }
-        | BadStateEntry::Held { key, .. }
-        | BadStateEntry::Blockers { key, .. } => key,
-        BadStateEntry::Key | BadStateEntry::Position { .. } | BadStateEntry::Clock { .. } => &[],
-    }
-}
-
 /// The error for a state entry that is corrupt or in an unknown format.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadStateEntry {
@@ -243,6 +233,16 @@ pub enum BadStateEntry {
         /// The length of the value.
         length: usize,
     },
+}
+
+impl BadStateEntry {
+    /// The order key that the message quotes. Empty if it quotes none.
+    pub fn quoted_key(&self) -> &[u8] {
+        match self {
+            Self::Applied { key, .. } | Self::Held { key, .. } | Self::Blockers { key, .. } => key,
+            Self::Key | Self::Position { .. } | Self::Clock { .. } => &[],
+        }
+    }
 }
 
 impl<'a> StateEntry<'a> {

@@ -3,7 +3,7 @@
 use crate::cli::check::handler::conditions;
 use redrive_core::config::policy::{Guard, Source};
 use redrive_core::record::cdc::{self, SOURCE_FIELD};
-use redrive_core::record::filter::{Filter, RecordPart, RecordView, ValueView, parts};
+use redrive_core::record::filter::{Filter, RecordPart, RecordView, TopicRecord, ValueView, parts};
 use redrive_core::record::pointer::Pointer;
 use redrive_core::record::{Header, HeaderName};
 use redrive_topology::model::{Format, Pipeline, Placeholder, Route, Unwrap};
@@ -125,7 +125,7 @@ fn of_part(part: &RecordPart, unwrap: Unwrap) -> Option<String> {
 
 /// A filter that excludes deletes whatever their columns are does so on purpose.
 fn drops_deletes_by_column(filter: &Filter) -> bool {
-    let delete = RecordView {
+    let view = RecordView {
         key: None,
         headers: &[Header {
             name: cdc::OP,
@@ -133,10 +133,11 @@ fn drops_deletes_by_column(filter: &Filter) -> bool {
         }],
         value: ValueView::Tombstone,
     };
+    let delete = TopicRecord { topic: "", view };
     let is_op = |part: &RecordPart| *part == RecordPart::Header(cdc::OP);
     let is_op_or_column = |part: &RecordPart| is_op(part) || matches!(part, RecordPart::Field(_));
-    filter.matches_known(&delete, &is_op_or_column) == Some(false)
-        && filter.matches_known(&delete, &is_op).is_none()
+    delete.matches_known(filter, &is_op_or_column) == Some(false)
+        && delete.matches_known(filter, &is_op).is_none()
 }
 
 fn names(pointer: &Pointer) -> Vec<&str> {

@@ -9,9 +9,7 @@ use redrive_core::record::headers::held_fate::HeldFate;
 use redrive_core::record::headers::read_held;
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::state::commit_mark::{CommitMark, ResumeState};
-use redrive_core::state::repartition::{
-    KEYS_MOVED_KEY, Partitioner, Placed, Reads, StateSnapshot, has_closed_itself,
-};
+use redrive_core::state::repartition::{KEYS_MOVED_KEY, Partitioner, Placed, Reads, StateSnapshot};
 use redrive_core::state::tier_counts::{TierCounts, TierPosition};
 use redrive_core::state::{Held, Setting, StateEntry, loss};
 use redrive_core::time::Timestamp;
@@ -101,7 +99,7 @@ fn released_stages_of_a_growth_close_the_old_tasks_and_open_all() {
     for entry in RELEASED.topic("shop.accounts.state") {
         let task = Partition(entry.partition);
         snapshot.take(task, &entry.key.unwrap(), entry.value.as_deref(), Vec::new);
-        closed.extend(has_closed_itself(&snapshot, task).then_some(task.0));
+        closed.extend(snapshot.has_closed_itself(task).then_some(task.0));
     }
     closed.dedup();
     assert_eq!(closed, [0, 1]);

@@ -18,7 +18,7 @@ mod index;
 
 pub use change::Change;
 pub use entry::{CaseChangeInfo, Receipt, Step};
-pub use index::{CaseIndex, Count, Tally, raise_floor};
+pub use index::{CaseIndex, Count, Tally};
 
 pub use crate::record::case_id::CaseId;
 pub use crate::state::case_floor::CaseFloor;

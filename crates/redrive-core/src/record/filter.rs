@@ -83,16 +83,6 @@ pub enum ValueView<'a> {
 }
 
 impl Filter {
-    /// Returns `None` if the result depends on a field of a value that is not decoded.
-    pub fn matches(&self, record: &RecordView<'_>) -> Option<bool> {
-        self.matches_known(record, &|_| true)
-    }
-
-    /// Like [`Self::matches`], but also returns `None` if the result depends on a field of the key.
-    pub fn matches_undecoded_key(&self, record: &RecordView<'_>) -> Option<bool> {
-        self.matches_known(record, &|part| !matches!(part, RecordPart::KeyField(_)))
-    }
-
     /// Whether any comparison needs the decoded key.
     pub fn reads_key_field(&self) -> bool {
         match self {
@@ -100,39 +90,6 @@ impl Filter {
             Self::Tombstone(_) => false,
             Self::All(filters) | Self::Any(filters) => filters.iter().any(Self::reads_key_field),
             Self::Not(filter) => filter.reads_key_field(),
-        }
-    }
-
-    /// Like [`Self::matches`], but also returns `None` if the result depends on a part that is not
-    /// known.
-    pub fn matches_known(
-        &self,
-        record: &RecordView<'_>,
-        is_known: &impl Fn(&RecordPart) -> bool,
-    ) -> Option<bool> {
-        self.evaluate(record.value, &|part| part.read(record), is_known)
-    }
-
-    fn evaluate<'a>(
-        &self,
-        value: ValueView<'_>,
-        read: &impl Fn(&RecordPart) -> Option<Cow<'a, [u8]>>,
-        is_known: &impl Fn(&RecordPart) -> bool,
-    ) -> Option<bool> {
-        let evaluate = |filter: &Self| filter.evaluate(value, read, is_known);
-        match self {
-            Self::Compare(part, ..) if !is_known(part) => None,
-            Self::Compare(RecordPart::Field(_), ..) if matches!(value, ValueView::Undecoded) => {
-                None
-            }
-            Self::Compare(part, comparison, wanted) => {
-                let found = read(part);
-                Some(found.is_some_and(|found| comparison.holds(&found, wanted.as_bytes())))
-            }
-            Self::Tombstone(wanted) => Some(matches!(value, ValueView::Tombstone) == *wanted),
-            Self::All(filters) => short_circuit(false, filters.iter().map(evaluate)),
-            Self::Any(filters) => short_circuit(true, filters.iter().map(evaluate)),
-            Self::Not(filter) => evaluate(filter).map(|matches| !matches),
         }
     }
 }
@@ -146,23 +103,39 @@ impl<'a> TopicRecord<'a> {
         part.read(&self.view)
     }
 
-    /// See [`Filter::matches`].
+    /// Returns `None` if the result depends on a field of a value that is not decoded.
     pub fn matches(&self, filter: &Filter) -> Option<bool> {
         self.matches_known(filter, &|_| true)
     }
 
-    /// See [`Filter::matches_undecoded_key`].
+    /// Like [`Self::matches`], but also returns `None` if the result depends on a field of the key.
     pub fn matches_undecoded_key(&self, filter: &Filter) -> Option<bool> {
         self.matches_known(filter, &|part| !matches!(part, RecordPart::KeyField(_)))
     }
 
-    /// See [`Filter::matches_known`].
+    /// Like [`Self::matches`], but also returns `None` if the result depends on a part that is not
+    /// known.
     pub fn matches_known(
         &self,
         filter: &Filter,
         is_known: &impl Fn(&RecordPart) -> bool,
     ) -> Option<bool> {
-        filter.evaluate(self.view.value, &|part| self.read(part), is_known)
+        let value = self.view.value;
+        let evaluate = |filter: &Filter| self.matches_known(filter, is_known);
+        match filter {
+            Filter::Compare(part, ..) if !is_known(part) => None,
+            Filter::Compare(RecordPart::Field(_), ..) if matches!(value, ValueView::Undecoded) => {
+                None
+            }
+            Filter::Compare(part, comparison, wanted) => {
+                let found = self.read(part);
+                Some(found.is_some_and(|found| comparison.holds(&found, wanted.as_bytes())))
+            }
+            Filter::Tombstone(wanted) => Some(matches!(value, ValueView::Tombstone) == *wanted),
+            Filter::All(filters) => short_circuit(false, filters.iter().map(evaluate)),
+            Filter::Any(filters) => short_circuit(true, filters.iter().map(evaluate)),
+            Filter::Not(filter) => evaluate(filter).map(|matches| !matches),
+        }
     }
 
     /// Like [`Self::matches_known`], but it is also unknown whether the record is a tombstone.
@@ -340,6 +313,13 @@ mod tests {
         }
     }
 
+    fn record(value: ValueView<'_>) -> TopicRecord<'_> {
+        TopicRecord {
+            topic: "orders",
+            view: view(value),
+        }
+    }
+
     fn field(pointer: &str) -> RecordPart {
         RecordPart::Field(pointer.parse().unwrap())
     }
@@ -369,8 +349,8 @@ mod tests {
             r#"{"title": "sale \ud83d"}"#,
             r#"{"title": "sale", "\ud83d": 1}"#,
         ] {
-            let record = view(ValueView::Json(json.as_bytes()));
-            assert_eq!(filter.matches(&record), Some(true), "{json}");
+            let record = record(ValueView::Json(json.as_bytes()));
+            assert_eq!(record.matches(&filter), Some(true), "{json}");
         }
     }
 
@@ -385,8 +365,8 @@ mod tests {
             Filter::Any(vec![paid(), key("eu-")]),
             Filter::Not(Box::new(Filter::Any(vec![paid(), key("us-")]))),
         ]
-        .map(|filter| filter.matches(&view(ValueView::Undecoded)));
+        .map(|filter| record(ValueView::Undecoded).matches(&filter));
         assert_eq!(results, [Some(false), None, Some(true), None]);
-        assert_eq!(paid().matches(&view(ValueView::Tombstone)), Some(false));
+        assert_eq!(record(ValueView::Tombstone).matches(&paid()), Some(false));
     }
 }

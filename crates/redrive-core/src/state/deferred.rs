@@ -212,14 +212,9 @@ impl DeferredRecords {
         }
     }
 
-    /// The summary once these chunks are replaced.
-    pub fn summary_after(&self, changed: &BTreeMap<ChunkId, Chunk>) -> Option<DeferredSummary> {
-        self.summary_with(changed, &BTreeMap::new(), Offset(0))
-    }
-
     /// The same, once bodies with these due times are `written` for records in those chunks, and the
     /// source is committed up to `committed`.
-    pub fn summary_with(
+    pub fn summary_after(
         &self,
         changed: &BTreeMap<ChunkId, Chunk>,
         written: &BTreeMap<Offset, Timestamp>,

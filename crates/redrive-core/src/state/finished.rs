@@ -12,7 +12,7 @@ use std::str::FromStr;
 use crate::record::position::Offset;
 
 pub(crate) use entry::lane_in;
-pub use entry::{FinishedEntries, RestoredFinished, finished_entry, is_finished_key};
+pub use entry::{FinishedEntries, RestoredFinished, finished_entry};
 pub use metadata::{FinishedField, TaskFinished};
 
 mod entry;

@@ -6,8 +6,8 @@
 
 use bytes::Bytes;
 
+use super::Attempts;
 use super::offset_base::is_pending;
-use super::{Attempts, OffsetState};
 use crate::record::envelope::Envelope;
 use crate::time::Timestamp;
 
@@ -19,10 +19,6 @@ const FORMAT: u8 = 1;
 pub struct Forgotten(Option<Timestamp>);
 
 impl Forgotten {
-    pub const fn of(state: &OffsetState) -> Self {
-        state.forgotten
-    }
-
     pub fn extend_to(&mut self, until: Timestamp) {
         self.0 = self.0.max(Some(until));
     }

@@ -31,11 +31,6 @@ impl Lost {
         })
     }
 
-    /// Always true: a loss is reported until it is acknowledged.
-    pub const fn is_shown(self, _now: Timestamp) -> bool {
-        true
-    }
-
     pub(crate) fn read(text: &str) -> Option<Self> {
         let (records, at) = text.split_once('@')?;
         Some(Self {

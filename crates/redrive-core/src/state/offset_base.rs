@@ -58,15 +58,10 @@ pub struct OffsetState {
     pub(super) checkpoint: Option<LanePosition>,
     /// The highest version in any entry.
     pub(super) highest: Option<Version>,
-    pub(super) forgotten: super::Forgotten,
+    pub forgotten: super::Forgotten,
     pub(super) earlier: Option<super::EarlierBases>,
     /// Whether the handler may have versions even if no base is stored.
-    pub(super) has_history: bool,
-}
-
-/// Notes that a task continues earlier work. If it has no stored base, it takes one from the clock.
-pub const fn note_history(state: &mut OffsetState) {
-    state.has_history = true;
+    pub has_history: bool,
 }
 
 /// Rewrites the value of a raised base for a mirror whose source ends at `end`. Its state covers no

@@ -16,7 +16,7 @@ pub use partitioner::Partitioner;
 pub use placed::{BETWEEN_ROUNDS, CLOSED_BY_TASK, Placed, Reads};
 pub use placement_check::{PlacementCheck, PlacementVerdict};
 pub use returns::return_copies;
-pub use round::{has_closed_itself, opening_entries, placement_of, reopening_entry};
+pub use round::{opening_entries, reopening_entry};
 
 mod backlog;
 mod barrier;
@@ -288,22 +288,6 @@ impl Destinations {
     }
 }
 
-/// Like [`StateSnapshot::plan_moves`], but the keys with [`Backlog::homes`] go there.
-pub fn plan_round<'a>(
-    snapshot: &'a StateSnapshot,
-    order: &OrderPolicy,
-    layout: Layout,
-    placement: Option<Placement>,
-    homes: BTreeMap<Bytes, Partition>,
-) -> impl Iterator<Item = Move<'a>> + use<'a> {
-    let destinations = Destinations {
-        layout,
-        placement,
-        homes,
-    };
-    snapshot.moves_to(order.clone(), destinations)
-}
-
 /// The deferred records of `source` and the paused tenants, for each task.
 pub fn deferrals_in<'a>(
     snapshot: &'a StateSnapshot,
@@ -428,6 +412,16 @@ impl StateSnapshot {
         tasks.find_map(|(task, stored)| (!stored.is_empty()).then_some(*task))
     }
 
+    /// What the last round has stored for a task.
+    pub fn placement_of(&self, task: Partition) -> Option<Placed> {
+        self.placements.get(&task).copied()
+    }
+
+    /// Whether a task has committed that it is closed, so that it commits nothing more.
+    pub fn has_closed_itself(&self, task: Partition) -> bool {
+        self.closed_by_task.contains(&task)
+    }
+
     /// Returns the partitioner and partition count of an interrupted run.
     pub fn unfinished(&self) -> Option<(Partitioner, NonZeroU32)> {
         self.stages.values().find_map(|stage| match *stage {
@@ -476,22 +470,22 @@ impl StateSnapshot {
         layout.all().filter(is_new).flat_map(puts).collect()
     }
 
-    /// Plans the move of each key. With a `placement`, the keys are those of a pipeline with `sources`,
-    /// and a key is unexplained if its state does not show where the copier puts it.
+    /// Plans the move of each key. The keys with [`Backlog::homes`] go there. With a `placement`, the
+    /// keys are those of a pipeline with `sources`, and a key is unexplained if its state does not show
+    /// where the copier puts it.
     pub fn plan_moves<'a>(
         &'a self,
         order: &OrderPolicy,
         layout: Layout,
         placement: Option<Placement>,
+        homes: BTreeMap<Bytes, Partition>,
     ) -> impl Iterator<Item = Move<'a>> + use<'a> {
-        plan_round(self, order, layout, placement, BTreeMap::new())
-    }
-
-    fn moves_to<'a>(
-        &'a self,
-        order: OrderPolicy,
-        destinations: Destinations,
-    ) -> impl Iterator<Item = Move<'a>> + use<'a> {
+        let order = order.clone();
+        let destinations = Destinations {
+            layout,
+            placement,
+            homes,
+        };
         let mut entries = self.entries.iter().peekable();
         std::iter::from_fn(move || {
             let ((key, ..), _) = *entries.peek()?;

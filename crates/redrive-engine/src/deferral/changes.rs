@@ -151,7 +151,7 @@ impl Deferral {
         let written = changes.bodies.iter().map(|(at, (_, due))| (*at, *due));
         changes.summary = self
             .stored
-            .summary_with(chunks, &written.collect(), committed);
+            .summary_after(chunks, &written.collect(), committed);
         changes.has_entries = changes.summary.is_some() || !self.paused.is_empty();
         changes
     }

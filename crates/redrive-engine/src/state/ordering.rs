@@ -10,8 +10,7 @@ use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::{input, job};
 use redrive_core::record::position::Offset;
 use redrive_core::state::guard::{KeyHash, KeyHasher};
-use redrive_core::state::note_history;
-use redrive_core::state::{EarlierBases, Forgotten, Keys, Stop};
+use redrive_core::state::{EarlierBases, Keys, Stop};
 use redrive_core::time::Timestamp;
 use redrive_core::worker::event::Restored;
 use redrive_core::worker::status::KeyStatus;
@@ -64,7 +63,7 @@ impl KeyOrder {
         if let Some(state) = keys.offsets.as_mut()
             && policy.sources.is_some()
         {
-            note_history(state);
+            state.has_history = true;
         }
         let offsets = keys.offsets.as_ref().map(|state| {
             let base = found.offset_base(state, &policy.source, Some(now));
@@ -72,7 +71,7 @@ impl KeyOrder {
                 base,
                 earlier: EarlierBases::resume(found, state, &policy.source, base, first_deferred),
                 is_saved: state.stored == Some(base),
-                forgotten: Forgotten::of(state),
+                forgotten: state.forgotten,
                 index: None,
             }
         });

@@ -23,7 +23,7 @@ use crate::restore::stored_topology::StoredTopology;
 use redrive_core::record::position::{Lane, Partition};
 use redrive_core::state::guard::KeyHasher;
 use redrive_core::state::repartition::Placed;
-use redrive_core::state::{OrderStart, Setting, note_history};
+use redrive_core::state::{OrderStart, Setting};
 use redrive_topology::model::{Pipeline, Topology};
 
 mod leftovers;
@@ -243,7 +243,7 @@ impl Findings {
         if let Some(offsets) = offsets
             && !state.positions.is_empty()
         {
-            note_history(offsets);
+            offsets.has_history = true;
         }
         let keys = state.keys.as_deref();
         let had_offset_guard = committed.had_offset_guard();

@@ -22,7 +22,7 @@ use redrive_core::state::loss::{self, Lost};
 use redrive_core::state::repartition::{BETWEEN_ROUNDS, Barrier, Placed};
 use redrive_core::state::returns::StoredReturns;
 use redrive_core::state::{
-    BadStateEntry, Keys, LanePosition, Pause, Setting, StateEntry, Withdrawn, quoted_key,
+    BadStateEntry, Keys, LanePosition, Pause, Setting, StateEntry, Withdrawn,
 };
 use redrive_core::text::count::agreeing;
 
@@ -130,7 +130,7 @@ impl Entries {
         // version, a key would accept any record.
         if let Some(bad) = positions.next().or(self.keys.unreadable()) {
             let bad = Redactor::without_record(mask, Redaction::Masked)
-                .quoting_key(&bad.to_string(), quoted_key(bad));
+                .quoting_key(&bad.to_string(), bad.quoted_key());
             return Some(format!(
                 "{bad}; a newer redrive may have written it: run that version, or rewrite the entry for this key"
             ));

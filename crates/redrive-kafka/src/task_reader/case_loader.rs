@@ -19,7 +19,7 @@ use crate::consumer::epochs::Epochs;
 use crate::operator::control_client::OpsError;
 use crate::operator::range_reader::RangeReader;
 use crate::restore::restorer::{BackgroundResult, LONG, TRY};
-use redrive_core::operator::case::{CaseFloor, CaseIndex, Step, raise_floor};
+use redrive_core::operator::case::{CaseFloor, CaseIndex, Step};
 use redrive_core::record::Record;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
@@ -202,7 +202,7 @@ impl CaseLoaderLoop {
             logs.read(&ranges, |partition, record| {
                 if let Some(floor) = CaseFloor::read(record.key.as_deref(), record.value.as_deref())
                 {
-                    raise_floor(indexes.entry(partition).or_default(), floor);
+                    indexes.entry(partition).or_default().raise_floor(floor);
                 }
                 if let Some(step) = record
                     .key

@@ -30,7 +30,7 @@ use redrive_core::state::guard::{
     Entry, KeyHash, KeyHasher, Precision, SourcePosition, Version, fingerprint,
 };
 use redrive_core::state::source_scan::is_scannable;
-use redrive_core::state::{Attempts, Blockers, Floor, Forgotten, Keys, OffsetBase, Stop};
+use redrive_core::state::{Attempts, Blockers, Floor, Keys, OffsetBase, Stop};
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::control_client::random;
 use redrive_topology::model::Pipeline;
@@ -432,7 +432,7 @@ impl Versions<'_> {
         if state
             .stored
             .is_some_and(|base| base.covers_dead_letter(&record, attempts, replay, &policy.order))
-            && !Forgotten::of(state).may_include(&record, attempts, failed_at)
+            && !state.forgotten.may_include(&record, attempts, failed_at)
         {
             let is_pending = attempts
                 .zip(record.version)

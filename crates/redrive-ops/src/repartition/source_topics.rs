@@ -224,7 +224,12 @@ impl Continuation<'_> {
         let policy = &self.tasks.pipeline().policy;
         let placement = Some(self.sources.placement);
         let state = self.tasks.state();
-        let all = state.plan_moves(&policy.order, self.task_layout(), placement);
+        let all = state.plan_moves(
+            &policy.order,
+            self.task_layout(),
+            placement,
+            BTreeMap::new(),
+        );
         let of_topic = all.filter_map(|moved| {
             let (of, key) = source_key::split(moved.key)?;
             (of == topic.as_str()).then_some(key)

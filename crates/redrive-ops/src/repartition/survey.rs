@@ -15,8 +15,7 @@ use redrive_core::record::Record;
 use redrive_core::record::headers::input::Copied;
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::state::repartition::{
-    Backlog, Layout, Move, NextStep, Placed, Reads, StateSnapshot, has_closed_itself, placement_of,
-    plan_round,
+    Backlog, Layout, Move, NextStep, Placed, Reads, StateSnapshot,
 };
 use redrive_core::text::count::{agreeing, counted};
 use redrive_core::worker::copier;
@@ -60,13 +59,7 @@ impl Survey {
         policy: &Policy,
     ) -> impl Iterator<Item = Move<'a>> + use<'a> {
         let placement = policy.sources.as_ref().map(|sources| sources.placement);
-        plan_round(
-            state,
-            &policy.order,
-            self.layout,
-            placement,
-            self.homes.clone(),
-        )
+        state.plan_moves(&policy.order, self.layout, placement, self.homes.clone())
     }
 
     /// What a task may read after the moves.
@@ -128,7 +121,7 @@ impl<'a> Surveyor<'a> {
         survey.hold_up(tenants::wait(state, self.pipeline));
         self.add_moves(&mut survey, state);
         let is_placed = |task| {
-            let limit = placement_of(state, task).and_then(Placed::until);
+            let limit = state.placement_of(task).and_then(Placed::until);
             state.placed.contains(&task) && limit.is_none()
         };
         survey.is_done = survey.step == NextStep::Finish
@@ -202,7 +195,7 @@ impl<'a> Surveyor<'a> {
                 .map(|counts| format!("keys that would move still have unread records: {counts}")),
         );
         self.add_waiting(survey, tasks, &mut backlog)?;
-        survey.step = backlog.next_step(|task| placement_of(state, task)?.until());
+        survey.step = backlog.next_step(|task| state.placement_of(task)?.until());
         survey.homes = backlog.homes();
         let limits = backlog.limits();
         let reads = |task| match survey.step {
@@ -369,7 +362,7 @@ impl<'a> Surveyor<'a> {
 /// Whether a request may concern a key that moves. A task that has never started responds after the
 /// move, and the offset of one that has closed itself can lag behind its state.
 fn is_pending_request(tasks: &Tasks<'_>, task: Partition, request: &Record) -> bool {
-    let is_answered = has_closed_itself(tasks.state(), task)
-        && control::read(request).1 == Ok(Command::CloseTask);
+    let is_answered =
+        tasks.state().has_closed_itself(task) && control::read(request).1 == Ok(Command::CloseTask);
     task.0.unsigned_abs() < tasks.started() && !is_answered
 }

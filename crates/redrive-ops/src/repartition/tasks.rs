@@ -16,8 +16,8 @@ use crate::repair;
 use redrive_core::operator::control::{self, Command, Decision};
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::state::repartition::{
-    Layout, Put, Reads, STAGE_KEY, Stage, StateSnapshot, has_closed_itself, opening_entries,
-    reopening_entry, return_copies,
+    Layout, Put, Reads, STAGE_KEY, Stage, StateSnapshot, opening_entries, reopening_entry,
+    return_copies,
 };
 use redrive_kafka::admin::group_info::{GroupInfo, retry_request};
 use redrive_kafka::admin::offsets::Isolation;
@@ -298,7 +298,7 @@ impl<'a> Tasks<'a> {
         let count = if may_start_all { existing } else { started };
         let tasks = (0..).take(count.min(existing)).map(Partition);
         Ok(Vec::from_iter(
-            tasks.filter(|task| !has_closed_itself(&self.state, *task)),
+            tasks.filter(|task| !self.state.has_closed_itself(*task)),
         ))
     }
 

@@ -1,7 +1,7 @@
 //! Planted bugs in how finished offsets are stored and restored.
 
 use redrive_core::record::position::Offset;
-use redrive_core::state::finished::{FinishedEntries, RestoredFinished, is_finished_key};
+use redrive_core::state::finished::{FinishedEntries, RestoredFinished};
 use redrive_core::state::{PositionAccuracy, StateEntry};
 use redrive_core::worker::event::{Target, Transaction, Write};
 
@@ -13,7 +13,8 @@ use super::world::World;
 impl World {
     pub(crate) fn corrupt_finished_commit(&self, bug: Bug, transaction: &mut Transaction) {
         let is_entry = |write: &Write| {
-            write.target == Target::State && write.key.as_deref().is_some_and(is_finished_key)
+            let entry = StateEntry::read(write.key.as_deref(), None);
+            write.target == Target::State && matches!(entry, Ok(StateEntry::Finished(_)))
         };
         let has_entry = |write: &Write| self.stored_entries(write.partition.0).lanes().len() == 1;
         let replaces = |write: &Write| is_entry(write) && write.value.is_some() && has_entry(write);

@@ -6,7 +6,7 @@ use redrive_core::config::policy::{OrderKey, OrderPolicy};
 use redrive_core::record::position::Lane;
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::state::guard::{Entry, KeyHasher, Version, VersionTable, fingerprint};
-use redrive_core::state::{Applied, Keys, StateEntry, note_history};
+use redrive_core::state::{Applied, Keys, StateEntry};
 use redrive_core::time::Timestamp;
 
 use super::cluster::log::Isolation;
@@ -196,7 +196,7 @@ impl World {
         if let Some(offsets) = &mut keys.offsets
             && !self.plan.starts_at().is_zero()
         {
-            note_history(offsets);
+            offsets.has_history = true;
         }
         if self.bug == Some(Bug::FailedVersions) {
             self.treat_waiting_as_applied(partition, &mut keys.versions);

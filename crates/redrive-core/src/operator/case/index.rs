@@ -22,11 +22,6 @@ pub struct CaseIndex {
     floor: Option<CaseFloor>,
 }
 
-/// Makes all later cases of the task have higher numbers than `floor`.
-pub fn raise_floor(index: &mut CaseIndex, floor: CaseFloor) {
-    index.floor = index.floor.max(Some(floor));
-}
-
 /// Case counts and ages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
@@ -136,7 +131,7 @@ impl CaseIndex {
     pub fn set(&mut self, id: &CaseId, case: &Case) {
         if id.number > LEAST_FLOOR {
             // The entry of the floor expires before the cases that follow it.
-            raise_floor(self, CaseFloor(id.number - 1));
+            self.raise_floor(CaseFloor(id.number - 1));
         }
         let topic_partition_index = *self
             .indexes
@@ -183,6 +178,11 @@ impl CaseIndex {
             .extract_if(.., |_, slot| slot.changed < Seconds::of(before))
             .collect();
         gone.iter().for_each(|(_, slot)| self.uncount(slot));
+    }
+
+    /// Makes all later cases of the task have higher numbers than `floor`.
+    pub fn raise_floor(&mut self, floor: CaseFloor) {
+        self.floor = self.floor.max(Some(floor));
     }
 
     /// Counts the cases as of `now`. Dead letters older than `kept_since` are assumed deleted.

@@ -302,10 +302,7 @@ fn new_cases_are_numbered_above_the_floor_even_after_its_entry_has_expired() {
 
     let mut index = CaseIndex::default();
     let other = Origin::read("in/0/9").unwrap();
-    raise_floor(
-        &mut index,
-        CaseFloor::read(Some(&key), Some(&value)).unwrap(),
-    );
+    index.raise_floor(CaseFloor::read(Some(&key), Some(&value)).unwrap());
     assert_eq!(index.highest(&other), 1_800_000_000);
 
     let mut index = CaseIndex::default();

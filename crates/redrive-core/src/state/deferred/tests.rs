@@ -107,7 +107,10 @@ fn the_last_entry_of_each_chunk_counts() {
         Some(Offset(700))
     );
     assert_eq!((found.paused.len(), found.lost), (2, 0));
-    let summary = found.records.summary_after(&BTreeMap::new()).unwrap();
+    let summary = found
+        .records
+        .summary_after(&BTreeMap::new(), &BTreeMap::new(), Offset(0))
+        .unwrap();
     assert_eq!(summary.to_string(), "deferred=2@601");
     assert_eq!(
         DeferredSummary::read(&format!("2 seq=1 {summary}")),
@@ -189,7 +192,7 @@ fn a_body_lists_its_record_and_is_read_back() {
     assert_eq!((found.lost, found.obsolete_bodies), (1, vec![Offset(5)]));
     let summary = found
         .records
-        .summary_with(&BTreeMap::new(), &BTreeMap::new(), Offset(9));
+        .summary_after(&BTreeMap::new(), &BTreeMap::new(), Offset(9));
     assert_eq!(summary.unwrap().to_string(), "deferred=1@9 stored-due=9");
     assert!(!stored(&[body(position), (key, None)]).has_records());
 }
@@ -202,7 +205,8 @@ fn the_summary_has_the_earliest_due_time_of_the_bodies_that_remain() {
     let due_after = |left: &[Offset], written: &[(Offset, Timestamp)]| {
         let left: Vec<_> = left.iter().map(|at| (at.0, "a", None)).collect();
         let changed = [(ChunkId::of(first), chunk(&left))].into();
-        let summary = records.summary_with(&changed, &written.iter().copied().collect(), Offset(0));
+        let summary =
+            records.summary_after(&changed, &written.iter().copied().collect(), Offset(0));
         assert_eq!(DeferredSummary::read(&format!("2 {}", summary?)), summary);
         summary?.stored_due.map(Timestamp::as_millis)
     };
@@ -217,7 +221,7 @@ fn a_stored_tombstone_is_due_since_its_timestamp_if_it_has_one() {
     let listed = entry(&[(1, "a", None), (2, "a", None)]);
     let found = stored(&[listed, body_due(Offset(1), -1), body_due(Offset(2), 70)]);
     let records = found.restore(source(1), None).records;
-    let summary = records.summary_with(&BTreeMap::new(), &BTreeMap::new(), Offset(9));
+    let summary = records.summary_after(&BTreeMap::new(), &BTreeMap::new(), Offset(9));
     assert_eq!(summary.unwrap().to_string(), "deferred=2@1 stored-due=70");
 }
 

@@ -42,10 +42,6 @@ pub fn finished_entry(lane: &str, offsets: &FinishedOffsets) -> (Bytes, Option<B
     )
 }
 
-pub fn is_finished_key(key: &[u8]) -> bool {
-    lane_in(key).is_some()
-}
-
 impl FinishedEntries {
     /// Applies one record of the state topic, ignoring other kinds.
     pub fn take(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) {

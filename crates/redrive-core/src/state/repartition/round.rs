@@ -47,17 +47,7 @@ pub fn opening_entries(
 
 /// The entry that lets a closed task start as it was.
 pub fn reopening_entry(snapshot: &StateSnapshot, task: Partition) -> Put {
-    open_stage(task, placement_of(snapshot, task).as_ref())
-}
-
-/// What the last round has stored for a task.
-pub fn placement_of(snapshot: &StateSnapshot, task: Partition) -> Option<Placed> {
-    snapshot.placements.get(&task).copied()
-}
-
-/// Whether a task has committed that it is closed, so that it commits nothing more.
-pub fn has_closed_itself(snapshot: &StateSnapshot, task: Partition) -> bool {
-    snapshot.closed_by_task.contains(&task)
+    open_stage(task, snapshot.placement_of(task).as_ref())
 }
 
 fn open_stage(task: Partition, placed: Option<&Placed>) -> Put {

@@ -89,7 +89,10 @@ fn moved_under(order: &OrderPolicy, entries: &[Put]) -> Option<Vec<Put>> {
             put.headers.clone()
         });
     }
-    let plan = snapshot.plan_moves(order, LAYOUT, None).next().unwrap();
+    let plan = snapshot
+        .plan_moves(order, LAYOUT, None, BTreeMap::new())
+        .next()
+        .unwrap();
     (!plan.is_in_conflict).then_some(plan.puts)
 }
 

@@ -1,7 +1,8 @@
 //! Commits in key order, hot keys, and the memory budget.
 
 use redrive_core::config::sources::{Sources, TopicList};
-use redrive_core::state::finished::{FinishedField, FinishedOffsets, is_finished_key};
+use redrive_core::state::StateEntry;
+use redrive_core::state::finished::{FinishedField, FinishedOffsets};
 use redrive_core::worker::read::RestoredTask;
 
 use super::*;
@@ -74,7 +75,12 @@ impl Worker {
         (
             source_offset(&transaction).0,
             FinishedField::read(&metadata).unwrap(),
-            keys.any(|key| is_finished_key(key)),
+            keys.any(|key| {
+                matches!(
+                    StateEntry::read(Some(key), None),
+                    Ok(StateEntry::Finished(_))
+                )
+            }),
         )
     }
 }

@@ -12,9 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use redrive_core::config::policy::Policy;
-use redrive_core::operator::case::{
-    Case, CaseChangeInfo, CaseId, CaseIndex, Change, State, Step, raise_floor,
-};
+use redrive_core::operator::case::{Case, CaseChangeInfo, CaseId, CaseIndex, Change, State, Step};
 use redrive_core::operator::control::Head;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::position::{Lane, Offset};
@@ -250,7 +248,7 @@ impl Control {
     /// Returns whether the task's records have waited for the cases.
     pub(crate) fn on_cases_loaded(&mut self, mut index: Box<CaseIndex>) -> bool {
         if let Some(floor) = self.case_floor {
-            raise_floor(&mut index, floor);
+            index.raise_floor(floor);
         }
         self.cases.index.get_or_insert(index);
         std::mem::take(&mut self.cases.awaited)

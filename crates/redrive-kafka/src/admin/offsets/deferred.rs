@@ -81,7 +81,7 @@ fn below(records: &DeferredRecords, committed: Offset) -> Option<DeferredSummary
         .rev()
         .take_while(|record| record.offset >= committed);
     let count = unread.fold(records.len(), |count, _| count - 1);
-    let all = records.summary_with(&BTreeMap::new(), &BTreeMap::new(), committed)?;
+    let all = records.summary_after(&BTreeMap::new(), &BTreeMap::new(), committed)?;
     let first = all.first.min(committed);
     (count > 0).then_some(DeferredSummary {
         count,

@@ -15,7 +15,7 @@ use redrive_core::state::finished::{FinishedEntries, RestoredFinished};
 use redrive_core::state::last_commit::CommitHistory;
 use redrive_core::state::repartition::Barrier;
 use redrive_core::state::write_log::WriteLog;
-use redrive_core::state::{Keys, LanePosition, has_unordered_retries, note_history};
+use redrive_core::state::{Keys, LanePosition, has_unordered_retries};
 use redrive_core::worker::event::Restored;
 use redrive_telemetry::event::resume::ResumeWarning;
 use redrive_topology::model::Start;
@@ -172,7 +172,7 @@ impl<'a> StoredTask<'a> {
         if let Some(offsets) = &mut keys.offsets
             && (has_history || self.restorer.has_had_failures(self.partition)?)
         {
-            note_history(offsets);
+            offsets.has_history = true;
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use crate::keys::collect::{attempted_version, key_of};
 use redrive_core::config::policy::{Contiguous, First, Guard, OrderKey, OrderPolicy};
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::state::guard::{KeyHash, KeyHasher, Version};
-use redrive_core::state::{BadStateEntry, Held, StateEntry, quoted_key};
+use redrive_core::state::{BadStateEntry, Held, StateEntry};
 use redrive_kafka::operator::state_log::StateRecord;
 
 /// The position of a record in the state topic.
@@ -409,7 +409,7 @@ fn unreadable(place: EntryPosition, bad: &BadStateEntry) -> StateProblem {
     StateProblem::Unreadable {
         place,
         problem: bad.to_string(),
-        quoted: quoted_key(bad).to_vec(),
+        quoted: bad.quoted_key().to_vec(),
     }
 }
 

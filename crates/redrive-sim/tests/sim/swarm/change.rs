@@ -16,8 +16,8 @@ use std::time::Duration;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Partition};
 use redrive_core::state::guard::fingerprint;
-use redrive_core::state::repartition::{PlacementCheck, placement_of};
-use redrive_core::state::{OrderStart, has_unordered_retries, note_history};
+use redrive_core::state::repartition::PlacementCheck;
+use redrive_core::state::{OrderStart, has_unordered_retries};
 use redrive_core::worker::event::Restored;
 use redrive_core::worker::read::TaskRestore;
 use redrive_engine::{Input, SourceWait};
@@ -157,7 +157,7 @@ impl World {
         found.keys.take_if(|_| !order.keeps_state());
         let offsets = found.keys.as_mut().and_then(|keys| keys.offsets.as_mut());
         if let Some(offsets) = offsets.filter(|_| found.mark.is_some()) {
-            note_history(offsets);
+            offsets.has_history = true;
         }
         let tiers = self
             .cluster
@@ -182,7 +182,7 @@ impl World {
         if let Some(growth) = self.growth()
             && self.bug != Some(Bug::MovedKeysRead)
         {
-            let placed = placement_of(&self.state_snapshot(), Partition(partition));
+            let placed = self.state_snapshot().placement_of(Partition(partition));
             let source = self.source_partitions();
             found.placement = Some(PlacementCheck::new(growth.from as u32, source, placed));
         }

@@ -7,6 +7,7 @@ pub(crate) mod cuts;
 mod failover;
 mod mirror;
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
@@ -131,7 +132,7 @@ fn grown_state(old: &World, new: &World) -> Result<State, Finding> {
         source: partitions,
     };
     let mut puts = Vec::new();
-    for of_key in snapshot.plan_moves(&policy.order, layout, None) {
+    for of_key in snapshot.plan_moves(&policy.order, layout, None, BTreeMap::new()) {
         assert!(!of_key.is_unexplained && !of_key.is_in_conflict);
         if new.bug != Some(Bug::KeysNotMoved) {
             puts.extend(of_key.puts);

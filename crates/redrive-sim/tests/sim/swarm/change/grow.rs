@@ -9,8 +9,7 @@ use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::state::Keys;
 use redrive_core::state::guard::KeyHasher;
 use redrive_core::state::repartition::{
-    Backlog, Layout, NextStep, Placed, Put, Reads, StateSnapshot, has_closed_itself,
-    opening_entries, placement_of, plan_round, reopening_entry,
+    Backlog, Layout, NextStep, Placed, Put, Reads, StateSnapshot, opening_entries, reopening_entry,
 };
 use redrive_core::worker::event::Restored;
 
@@ -46,7 +45,7 @@ impl World {
         };
         let tasks = || (0..started).map(Partition);
         let is_closing = self.changes.command.has_asked;
-        let is_closed = tasks().all(|task| has_closed_itself(&state, task));
+        let is_closed = tasks().all(|task| state.has_closed_itself(task));
         if is_closing && (!is_closed || self.cluster.transactions.any_open()) {
             return false;
         }
@@ -56,16 +55,10 @@ impl World {
             source: count(self.plan.partitions),
         };
         let (backlog, positions) = self.backlog(layout, started);
-        let limit_of = |task| placement_of(&state, task).and_then(Placed::until);
+        let limit_of = |task| state.placement_of(task).and_then(Placed::until);
         let step = backlog.next_step(limit_of);
         let policy = self.plan.policy.clone();
-        let moves = Vec::from_iter(plan_round(
-            &state,
-            &policy.order,
-            layout,
-            None,
-            backlog.homes(),
-        ));
+        let moves = Vec::from_iter(state.plan_moves(&policy.order, layout, None, backlog.homes()));
         assert!(moves.iter().all(|task_move| !task_move.is_unexplained));
         let is_refused = backlog.returned().next().is_some()
             || moves.iter().any(|task_move| task_move.is_in_conflict);
