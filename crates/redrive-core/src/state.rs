@@ -363,8 +363,7 @@ pub fn position_key(lane: &str) -> Bytes {
 
 /// The inverse of [`position_key`].
 pub(crate) fn position_name(key: &[u8]) -> Option<&str> {
-    let mut rest = PartReader(key);
-    rest.part().filter(|kind| *kind == POSITION)?;
+    let mut rest = PartReader::of_kind(key, POSITION)?;
     str::from_utf8(rest.last_part()?).ok()
 }
 
@@ -394,17 +393,14 @@ impl LanePosition {
     }
 
     fn read(value: &[u8]) -> Option<Self> {
-        let mut rest = PartReader(value);
-        let [POSITION_FORMAT] = rest.array()? else {
-            return None;
-        };
+        let mut rest = PartReader::of_format(value, POSITION_FORMAT)?;
         let standing = match rest.array()? {
             [0] => PositionAccuracy::AtLeast,
             [1] => PositionAccuracy::Exact,
             [_] => return None,
         };
-        let offset = Offset(i64::from_be_bytes(rest.array()?));
-        let at = Timestamp::from_millis(i64::from_be_bytes(rest.array()?));
+        let offset = Offset(rest.i64()?);
+        let at = Timestamp::from_millis(rest.i64()?);
         let founding = InitialPartitionCount(u32::from_be_bytes(rest.array()?));
         let topic = TopicName::new(str::from_utf8(rest.part()?).ok()?);
         let id = match rest.part()? {
@@ -430,6 +426,24 @@ pub(crate) fn key_of(parts: &[&[u8]]) -> Bytes {
     key.freeze()
 }
 
+/// Encodes a value: its format byte, and then `body`.
+pub(crate) fn value_of(format: u8, body: impl AsRef<[u8]>) -> Bytes {
+    [&[format], body.as_ref()].concat().into()
+}
+
+/// Writes a flag, and then the number if there is one.
+pub(crate) fn put_optional(to: &mut BytesMut, number: Option<i64>) {
+    to.put_u8(u8::from(number.is_some()));
+    if let Some(number) = number {
+        to.put_i64(number);
+    }
+}
+
+/// The value of the first word of offset metadata that starts with `name`.
+pub(crate) fn field<'a>(metadata: &'a str, name: &str) -> Option<&'a str> {
+    metadata.split(' ').find_map(|word| word.strip_prefix(name))
+}
+
 pub(crate) fn put_part(to: &mut BytesMut, part: &[u8]) {
     // The client cannot send a record long enough to overflow this.
     to.put_u32(u32::try_from(part.len()).unwrap_or(u32::MAX));
@@ -440,10 +454,37 @@ pub(crate) fn put_part(to: &mut BytesMut, part: &[u8]) {
 pub(crate) struct PartReader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> PartReader<'a> {
+    /// The rest of a key, if its first part is `kind`.
+    pub(crate) fn of_kind(key: &'a [u8], kind: &[u8]) -> Option<Self> {
+        let mut rest = Self(key);
+        (rest.part()? == kind).then_some(rest)
+    }
+
+    /// The rest of a value, if its first byte is `format`.
+    pub(crate) fn of_format(value: &'a [u8], format: u8) -> Option<Self> {
+        value.strip_prefix(&[format]).map(Self)
+    }
+
     pub(crate) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
         let (first, rest) = self.0.split_first_chunk()?;
         self.0 = rest;
         Some(*first)
+    }
+
+    pub(crate) fn i64(&mut self) -> Option<i64> {
+        self.array().map(i64::from_be_bytes)
+    }
+
+    /// Reads a flag, and then a value if the flag is set.
+    pub(crate) fn optional<T>(
+        &mut self,
+        read: impl FnOnce(&mut Self) -> Option<T>,
+    ) -> Option<Option<T>> {
+        match self.array()? {
+            [0] => Some(None),
+            [1] => read(self).map(Some),
+            [_] => None,
+        }
     }
 
     pub(crate) fn part(&mut self) -> Option<&'a [u8]> {

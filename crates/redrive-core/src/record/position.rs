@@ -196,7 +196,7 @@ impl Sequence {
 }
 
 /// Identifies the worker that wrote a commit. Chosen at random when the worker starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct WriterId(pub u64);
 
 /// Numbers the transactions of a worker.

@@ -5,6 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::{PartReader, put_part};
 use crate::record::position::{Offset, Origin, Partition, TopicName};
 use crate::state::guard::Version;
+use crate::state::{key_of, put_optional};
 use crate::time::Timestamp;
 
 /// The entry kind.
@@ -39,11 +40,7 @@ pub struct Applied<'a> {
 
 /// Encodes the entry key for an order key.
 pub fn applied_key(order_key: &[u8]) -> Bytes {
-    let parts = APPLIED.len().saturating_add(order_key.len());
-    let mut key = BytesMut::with_capacity(parts.saturating_add(2 * size_of::<u32>()));
-    put_part(&mut key, APPLIED);
-    put_part(&mut key, order_key);
-    key.freeze()
+    key_of(&[APPLIED, order_key])
 }
 
 impl<'a> Applied<'a> {
@@ -72,13 +69,7 @@ impl<'a> Applied<'a> {
             APPLIED_FORMAT
         });
         value.put_i64(self.version.0);
-        match self.first {
-            None => value.put_u8(0),
-            Some(first) => {
-                value.put_u8(1);
-                value.put_i64(first.0);
-            }
-        }
+        put_optional(&mut value, self.first.map(|first| first.0));
         value.put_u64(self.fingerprint);
         value.put_i64(self.at.as_millis());
         put_part(&mut value, self.topic.as_bytes());
@@ -95,17 +86,13 @@ impl<'a> Applied<'a> {
         let [format @ (APPLIED_FORMAT | KEYED_FORMAT)] = rest.array()? else {
             return None;
         };
-        let version = Version(i64::from_be_bytes(rest.array()?));
-        let first = match rest.array()? {
-            [0] => None,
-            [1] => Some(Version(i64::from_be_bytes(rest.array()?))),
-            [_] => return None,
-        };
+        let version = Version(rest.i64()?);
+        let first = rest.optional(PartReader::i64)?.map(Version);
         let fingerprint = u64::from_be_bytes(rest.array()?);
-        let at = Timestamp::from_millis(i64::from_be_bytes(rest.array()?));
+        let at = Timestamp::from_millis(rest.i64()?);
         let topic = str::from_utf8(rest.part()?).ok()?;
         let partition = Partition(i32::from_be_bytes(rest.array()?));
-        let offset = Offset(i64::from_be_bytes(rest.array()?));
+        let offset = Offset(rest.i64()?);
         let record_key = if format == KEYED_FORMAT {
             Some(rest.part()?)
         } else {

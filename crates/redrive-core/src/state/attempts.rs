@@ -7,6 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::{PartReader, key_of, put_part};
 use crate::record::position::Offset;
 use crate::state::guard::{SourcePosition, Version};
+use crate::state::value_of;
 use crate::time::Timestamp;
 
 const ATTEMPTS: &[u8] = b"a";
@@ -68,7 +69,7 @@ pub enum GuardKey<'a> {
 
 /// Encodes the entry that says that the last source record of a key, at this offset, was stale.
 pub fn late_value(offset: Offset) -> Bytes {
-    [FORMAT].into_iter().chain(offset.0.to_be_bytes()).collect()
+    value_of(FORMAT, offset.0.to_be_bytes())
 }
 
 pub(super) fn read_late(value: &[u8]) -> Option<Offset> {
@@ -256,24 +257,19 @@ impl<'a> StoredAttempts<'a> {
 
     /// Returns `None` if the value is corrupt or has an unknown format.
     pub fn read(value: &'a [u8]) -> Option<Self> {
-        let mut rest = PartReader(value);
-        let [FORMAT] = rest.array()? else {
-            return None;
-        };
-        let at = Timestamp::from_millis(i64::from_be_bytes(rest.array()?));
-        let floor = match rest.array()? {
-            [0] => None,
-            [1] => Some(Floor {
-                version: Version(i64::from_be_bytes(rest.array()?)),
+        let mut rest = PartReader::of_format(value, FORMAT)?;
+        let at = Timestamp::from_millis(rest.i64()?);
+        let floor = rest.optional(|rest| {
+            Some(Floor {
+                version: Version(rest.i64()?),
                 position: SourcePosition {
-                    offset: Offset(i64::from_be_bytes(rest.array()?)),
+                    offset: Offset(rest.i64()?),
                     tag: u64::from_be_bytes(rest.array()?),
                 },
-            }),
-            [_] => return None,
-        };
+            })
+        })?;
         let [count] = rest.array()?;
-        let outstanding = (0..count).map(|_| Some(Version(i64::from_be_bytes(rest.array()?))));
+        let outstanding = (0..count).map(|_| Some(Version(rest.i64()?)));
         let outstanding: Vec<_> = outstanding.collect::<Option<_>>()?;
         let record_key = if rest.0.is_empty() {
             None

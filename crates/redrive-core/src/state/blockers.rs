@@ -7,6 +7,7 @@ use rangemap::RangeInclusiveSet;
 use super::{PartReader, put_part};
 use crate::record::position::{Offset, Origin, Partition, TopicName};
 use crate::state::guard::Version;
+use crate::state::{key_of, put_optional};
 
 /// The entry kind.
 pub(super) const BLOCKERS: &[u8] = b"b";
@@ -51,10 +52,7 @@ pub struct DeadPredecessor {
 
 /// Encodes the entry key for an order key.
 pub fn blockers_key(order_key: &[u8]) -> Bytes {
-    let mut key = BytesMut::with_capacity(order_key.len().saturating_add(9));
-    put_part(&mut key, BLOCKERS);
-    put_part(&mut key, order_key);
-    key.freeze()
+    key_of(&[BLOCKERS, order_key])
 }
 
 impl Blockers {
@@ -84,7 +82,7 @@ impl Blockers {
         to.put_u32(u32::try_from(self.waiting.len()).unwrap_or(u32::MAX));
         for Blocker { origin, version } in &self.waiting {
             put_origin(&mut to, origin);
-            put_optional_i64(&mut to, version.map(|version| version.0));
+            put_optional(&mut to, version.map(|version| version.0));
         }
         to.put_u8(u8::from(self.dead.is_some()));
         if let Some(DeadPredecessor {
@@ -94,8 +92,8 @@ impl Blockers {
         }) = &self.dead
         {
             put_origin(&mut to, origin);
-            put_optional_i64(&mut to, version.map(|version| version.0));
-            put_optional_i64(&mut to, *followed_to);
+            put_optional(&mut to, version.map(|version| version.0));
+            put_optional(&mut to, *followed_to);
         }
         if !self.aside.is_empty() {
             to.put_u32(u32::try_from(self.aside.len()).unwrap_or(u32::MAX));
@@ -116,26 +114,24 @@ impl Blockers {
         let mut waiting = Vec::new();
         for _ in 0..count {
             let origin = read_origin(&mut rest)?;
-            let version = read_optional_i64(&mut rest)?.map(Version);
+            let version = rest.optional(PartReader::i64)?.map(Version);
             waiting.push(Blocker { origin, version });
         }
-        let dead = match rest.array()? {
-            [0] => None,
-            [1] => Some(DeadPredecessor {
-                origin: read_origin(&mut rest)?,
-                version: read_optional_i64(&mut rest)?.map(Version),
-                followed_to: read_optional_i64(&mut rest)?,
-            }),
-            [_] => return None,
-        };
+        let dead = rest.optional(|rest| {
+            Some(DeadPredecessor {
+                origin: read_origin(rest)?,
+                version: rest.optional(PartReader::i64)?.map(Version),
+                followed_to: rest.optional(PartReader::i64)?,
+            })
+        })?;
         let runs = if format == FORMAT_V2_OVERFLOW {
             u32::from_be_bytes(rest.array()?)
         } else {
             0
         };
         let run = |_| {
-            let first = i64::from_be_bytes(rest.array()?);
-            let last = i64::from_be_bytes(rest.array()?);
+            let first = rest.i64()?;
+            let last = rest.i64()?;
             (first <= last).then_some(first..=last)
         };
         let aside = (0..runs).map(run).collect::<Option<_>>()?;
@@ -157,21 +153,6 @@ fn read_origin(rest: &mut PartReader<'_>) -> Option<Origin> {
     Some(Origin {
         topic: TopicName::new(str::from_utf8(rest.part()?).ok()?),
         partition: Partition(i32::from_be_bytes(rest.array()?)),
-        offset: Offset(i64::from_be_bytes(rest.array()?)),
+        offset: Offset(rest.i64()?),
     })
-}
-
-fn put_optional_i64(to: &mut BytesMut, number: Option<i64>) {
-    to.put_u8(u8::from(number.is_some()));
-    if let Some(number) = number {
-        to.put_i64(number);
-    }
-}
-
-fn read_optional_i64(rest: &mut PartReader<'_>) -> Option<Option<i64>> {
-    match rest.array()? {
-        [0] => Some(None),
-        [1] => Some(Some(i64::from_be_bytes(rest.array()?))),
-        [_] => None,
-    }
 }

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 
-use crate::state::Setting;
+use crate::state::{Setting, value_of};
 use crate::time::Timestamp;
 
 const KEY: &[u8] = b"\0\0\0\x01f";
@@ -32,8 +32,10 @@ impl CaseFloor {
 
     /// The key and the value of the entry.
     pub fn entry(self) -> (Bytes, Bytes) {
-        let value = [&[FORMAT][..], &self.0.to_be_bytes()].concat();
-        (Bytes::from_static(KEY), value.into())
+        (
+            Bytes::from_static(KEY),
+            value_of(FORMAT, self.0.to_be_bytes()),
+        )
     }
 
     /// The key and the value of the copy in the state topic.

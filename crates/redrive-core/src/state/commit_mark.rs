@@ -11,7 +11,7 @@ use crate::state::recovery::RecoveryInfo;
 
 /// The metadata of a task's committed source offset. Text form:
 /// `1 seq=17 by=00000000000000ab of=6`, where the first word is the format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CommitMark {
     /// The number of the transaction that wrote it.
     pub sequence: Sequence,
@@ -73,12 +73,13 @@ impl fmt::Display for CommitMark {
         if let Some(id) = self.topic {
             write!(f, " id={id}")?;
         }
-        write!(
-            f,
-            "{}{}",
-            self.recovery,
-            if self.paused { " paused" } else { "" }
-        )?;
+        write!(f, "{}", self.recovery)?;
+        if self.paused {
+            f.write_str(" paused")?;
+        }
+        if self.has_withdrawals {
+            f.write_str(" withdraws")?;
+        }
         f.write_str(if self.has_withdrawals {
             " withdraws"
         } else {
@@ -120,13 +121,12 @@ impl FromStr for CommitMark {
         let mut sequence = None;
         let mut writer = None;
         let mut initial_partitions = None;
-        let mut topic = None;
-        let mut resume = ResumeState::On;
-        let mut has_withdrawals = false;
-        let mut has_unordered_retries = false;
-        let mut paused = false;
-        let mut recovery = RecoveryInfo::default();
-        let mut lost = None;
+        let mut mark = Self {
+            has_entries,
+            deferred: DeferredSummary::read(text),
+            jobs: JobSummary::read(text),
+            ..Self::default()
+        };
         for word in words {
             if let Some(number) = word.strip_prefix("seq=") {
                 sequence = number.parse().ok().map(Sequence);
@@ -135,41 +135,29 @@ impl FromStr for CommitMark {
             } else if let Some(partitions) = word.strip_prefix("of=") {
                 initial_partitions = partitions.parse().ok().map(InitialPartitionCount);
             } else if let Some(id) = word.strip_prefix("id=") {
-                topic = id.parse().ok();
+                mark.topic = id.parse().ok();
             } else if let Some(count) = word.strip_prefix("held=") {
-                resume = ResumeState::Holding(count.parse().map_err(|_| bad())?);
+                mark.resume = ResumeState::Holding(count.parse().map_err(|_| bad())?);
             } else if let Some(text) = word.strip_prefix("lost=") {
-                lost = Lost::read(text);
+                mark.lost = Lost::read(text);
             } else if word == "stale" {
-                resume = ResumeState::Stale;
+                mark.resume = ResumeState::Stale;
             } else if word == "paused" {
-                paused = true;
+                mark.paused = true;
             } else if word == "withdraws" {
-                has_withdrawals = true;
+                mark.has_withdrawals = true;
             } else if word == "unordered" {
-                has_unordered_retries = true;
+                mark.has_unordered_retries = true;
             } else {
-                recovery.read(word);
+                mark.recovery.read(word);
             }
         }
-        match (sequence, writer, initial_partitions) {
-            (Some(sequence), Some(writer), Some(initial_partitions)) => Ok(Self {
-                sequence,
-                writer,
-                initial_partitions,
-                topic,
-                resume,
-                paused,
-                has_withdrawals,
-                has_unordered_retries,
-                recovery,
-                lost,
-                has_entries,
-                deferred: DeferredSummary::read(text),
-                jobs: JobSummary::read(text),
-            }),
-            (None, ..) | (_, None, _) | (.., None) => Err(bad()),
-        }
+        Ok(Self {
+            sequence: sequence.ok_or_else(bad)?,
+            writer: writer.ok_or_else(bad)?,
+            initial_partitions: initial_partitions.ok_or_else(bad)?,
+            ..mark
+        })
     }
 }
 

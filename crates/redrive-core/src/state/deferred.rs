@@ -11,6 +11,7 @@ use std::fmt;
 use crate::config::tenant::Tenant;
 use crate::record::Record;
 use crate::record::position::{Epoch, Offset, Partition};
+use crate::state::field;
 use crate::state::guard::fingerprint;
 use crate::time::Timestamp;
 
@@ -278,10 +279,9 @@ pub struct DeferredSummary {
 impl DeferredSummary {
     /// Reads it from offset metadata. `None` if no record is deferred.
     pub fn read(metadata: &str) -> Option<Self> {
-        let words = metadata.strip_prefix("2 ")?.split(' ');
-        let value = |name| words.clone().find_map(|word| word.strip_prefix(name));
-        let (count, first) = value("deferred=")?.split_once('@')?;
-        let stored_due = value("stored-due=").and_then(|millis| millis.parse().ok());
+        let words = metadata.strip_prefix("2 ")?;
+        let (count, first) = field(words, "deferred=")?.split_once('@')?;
+        let stored_due = field(words, "stored-due=").and_then(|millis| millis.parse().ok());
         Some(Self {
             count: count.parse().ok()?,
             first: Offset(first.parse().ok()?),

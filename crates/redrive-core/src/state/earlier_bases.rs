@@ -78,12 +78,12 @@ impl EarlierBases {
     }
 
     pub(super) fn read(value: &[u8]) -> Option<Self> {
-        let mut rest = PartReader(value.strip_prefix(&[FORMAT])?);
-        let raised_to = Version(i64::from_be_bytes(rest.array()?));
+        let mut rest = PartReader::of_format(value, FORMAT)?;
+        let raised_to = Version(rest.i64()?);
         let mut ranges = Vec::new();
         while !rest.0.is_empty() {
-            let end = Offset(i64::from_be_bytes(rest.array()?));
-            ranges.push((end, Version(i64::from_be_bytes(rest.array()?))));
+            let end = Offset(rest.i64()?);
+            ranges.push((end, Version(rest.i64()?)));
         }
         Some(Self { raised_to, ranges })
     }

@@ -93,50 +93,25 @@ pub fn counts_uncopied(policy: &Policy) -> bool {
 impl ExpiryFilter {
     /// Processes the next committed record of the partition.
     pub fn take(&mut self, offset: Offset, key: Option<&[u8]>, value: Option<&[u8]>) {
-        match StateEntry::read(key, value) {
-            Ok(StateEntry::Applied { key, applied }) => {
-                self.note(
-                    offset,
-                    key,
-                    applied.map(|applied| (applied.version, applied.at)),
-                );
-            }
-            Ok(StateEntry::Attempts(key)) => {
-                if let Some(stored) = value.and_then(StoredAttempts::read) {
-                    // The same transaction may have applied a higher version.
-                    let applied = self.found.old.get(key).copied();
-                    let version = applied.max(stored.attempts.highest());
-                    self.note(offset, key, version.zip(Some(stored.at)));
-                }
-            }
-            Ok(
-                StateEntry::Position { .. }
-                | StateEntry::Held { .. }
-                | StateEntry::Blockers { .. }
-                | StateEntry::Stop { .. }
-                | StateEntry::Clock(_)
-                | StateEntry::Pause(_)
-                | StateEntry::Late(_)
-                | StateEntry::OffsetBase
-                | StateEntry::Forgotten(_)
-                | StateEntry::Finished(_)
-                | StateEntry::VersionPrecision
-                | StateEntry::JobSlot(_)
-                | StateEntry::Withdrawn(..)
-                | StateEntry::Return(_)
-                | StateEntry::Deferred(_)
-                | StateEntry::PausedTenants
-                | StateEntry::Stage
-                | StateEntry::Placed
-                | StateEntry::Setting(_)
-                | StateEntry::Unknown,
-            )
-            | Err(_) => {}
+        let entry = StateEntry::read(key, value);
+        if let Ok(StateEntry::Applied { key, applied }) = entry {
+            self.track(
+                offset,
+                key,
+                applied.map(|applied| (applied.version, applied.at)),
+            );
+        } else if let Ok(StateEntry::Attempts(key)) = entry
+            && let Some(stored) = value.and_then(StoredAttempts::read)
+        {
+            // The same transaction may have applied a higher version.
+            let applied = self.found.old.get(key).copied();
+            let version = applied.max(stored.attempts.highest());
+            self.track(offset, key, version.zip(Some(stored.at)));
         }
     }
 
     /// A key was written with this version at this time, or was deleted.
-    fn note(&mut self, offset: Offset, key: &[u8], written: Option<(Version, Timestamp)>) {
+    fn track(&mut self, offset: Offset, key: &[u8], written: Option<(Version, Timestamp)>) {
         let weight = key.len().saturating_add(PER_KEY);
         if self.found.old.remove(key).is_some() {
             self.used = self.used.saturating_sub(weight);

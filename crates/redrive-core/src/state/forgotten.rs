@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::Attempts;
 use super::offset_base::is_pending;
 use crate::record::envelope::Envelope;
+use crate::state::value_of;
 use crate::time::Timestamp;
 
 pub const FORGOTTEN_KEY: &[u8] = b"\0\0\0\x01o\0\0\0\x09forgotten";
@@ -35,8 +36,7 @@ impl Forgotten {
 
     /// The value of the state entry.
     pub fn to_bytes(self) -> Option<Bytes> {
-        let until = self.0?.as_millis().to_be_bytes();
-        Some([FORMAT].into_iter().chain(until).collect())
+        Some(value_of(FORMAT, self.0?.as_millis().to_be_bytes()))
     }
 
     /// A value that cannot be read includes every dead letter, so that none is wrongly stale.

@@ -18,6 +18,7 @@ use crate::record::headers::{self, BadControlHeader};
 use crate::record::position::Offset;
 use crate::record::{Header, Record};
 use crate::state::guard::Version;
+use crate::state::key_of;
 use crate::time::Timestamp;
 
 /// The kind of a held record.
@@ -51,11 +52,7 @@ pub struct TaskClock(pub Duration);
 /// Encodes the entry key of a held record from the order key and its position among the key's held
 /// records. Under `guard = "contiguous"` the position is the version.
 pub fn held_key(order_key: &[u8], position: i64) -> Bytes {
-    let mut key = BytesMut::with_capacity(order_key.len().saturating_add(21));
-    put_part(&mut key, HELD);
-    put_part(&mut key, order_key);
-    put_part(&mut key, &position.to_be_bytes());
-    key.freeze()
+    key_of(&[HELD, order_key, &position.to_be_bytes()])
 }
 
 /// Returns whether an entry key has the kind of a held record.
@@ -65,9 +62,7 @@ pub fn is_held_key(key: &[u8]) -> bool {
 
 /// The key of the entry of a task's clock.
 pub fn clock_key() -> Bytes {
-    let mut key = BytesMut::new();
-    put_part(&mut key, CLOCK);
-    key.freeze()
+    key_of(&[CLOCK])
 }
 
 impl<'a> Held<'a> {
@@ -102,10 +97,7 @@ impl<'a> Held<'a> {
     }
 
     pub(crate) fn read(value: &'a [u8]) -> Option<Self> {
-        let mut rest = PartReader(value);
-        let [HELD_FORMAT] = rest.array()? else {
-            return None;
-        };
+        let mut rest = PartReader::of_format(value, HELD_FORMAT)?;
         let due = millis(&mut rest)?;
         let record_key = optional(&mut rest)?;
         let value = optional(&mut rest)?;
@@ -180,10 +172,7 @@ impl TaskClock {
     }
 
     pub(super) fn read(value: &[u8]) -> Option<Self> {
-        let mut rest = PartReader(value);
-        let [CLOCK_FORMAT] = rest.array()? else {
-            return None;
-        };
+        let mut rest = PartReader::of_format(value, CLOCK_FORMAT)?;
         let clock = Self(millis(&mut rest)?);
         rest.0.is_empty().then_some(clock)
     }

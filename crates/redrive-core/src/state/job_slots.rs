@@ -6,12 +6,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::{PartReader, key_of};
 use crate::record::envelope::Envelope;
 use crate::record::headers::input;
+use crate::state::value_of;
 use crate::time::Timestamp;
 
 const JOB_SLOT: &[u8] = b"s";
@@ -40,18 +41,12 @@ impl JobSlotId {
 
     /// The key and the value of its state entry. Without an expiry time, the entry is deleted.
     pub fn entry(self, expires_at: Option<Timestamp>) -> (Bytes, Option<Bytes>) {
-        let value = expires_at.map(|at| {
-            let mut value = BytesMut::new();
-            value.put_u8(FORMAT);
-            value.put_i64(at.as_millis());
-            value.freeze()
-        });
+        let value = expires_at.map(|at| value_of(FORMAT, at.as_millis().to_be_bytes()));
         (key_of(&[JOB_SLOT, &self.0.to_be_bytes()]), value)
     }
 
     pub(super) fn read(key: &[u8]) -> Option<Self> {
-        let mut rest = PartReader(key);
-        rest.part().filter(|kind| *kind == JOB_SLOT)?;
+        let mut rest = PartReader::of_kind(key, JOB_SLOT)?;
         let id = rest.last_part()?;
         Some(Self(u64::from_be_bytes(id.try_into().ok()?)))
     }
@@ -69,10 +64,9 @@ impl StoredJobSlots {
             self.0.remove(&id);
             return;
         };
-        let mut rest = PartReader(value);
-        let millis = (rest.array() == Some([FORMAT])).then(|| rest.array());
-        let millis = millis.flatten().map_or(0, i64::from_be_bytes);
-        self.0.insert(id, Timestamp::from_millis(millis));
+        let millis = PartReader::of_format(value, FORMAT).and_then(|mut rest| rest.i64());
+        self.0
+            .insert(id, Timestamp::from_millis(millis.unwrap_or(0)));
     }
 }
 

@@ -175,7 +175,7 @@ impl Keys {
         Ok(None)
     }
 
-    /// Parses a record. Returns `None` if it does not matter, or is noted as unreadable.
+    /// Parses a record. Returns `None` if it does not matter, or is recorded as unreadable.
     fn read_entry<'a>(
         &mut self,
         key: Option<&'a [u8]>,
@@ -252,8 +252,8 @@ impl Keys {
     }
 
     /// Returns how many of the held records counted in the last commit are missing.
-    pub fn lost(&self, going: ResumeState) -> usize {
-        match going {
+    pub fn lost(&self, resume: ResumeState) -> usize {
+        match resume {
             ResumeState::Holding(count) if !self.has_grown => count.saturating_sub(self.held.len()),
             ResumeState::Holding(_) | ResumeState::On | ResumeState::Stale => 0,
         }

@@ -17,9 +17,9 @@ use bytes::Bytes;
 use crate::record::position::{
     Lane, Offset, Partition, Sequence, TopicName, TransactionId, WriterId,
 };
-use crate::state::Setting;
 use crate::state::commit_mark::CommitMark;
 use crate::state::write_log::{CommitSummary, Digest, WriteLog};
+use crate::state::{Setting, field, value_of};
 use crate::time::Timestamp;
 
 pub use undo::{Undo, UndoneEntries};
@@ -115,8 +115,8 @@ impl CommitEntry {
     pub fn encode(&self) -> (Bytes, Bytes) {
         let (WriterId(writer), Sequence(sequence)) = self.follows;
         let text = format!("{writer:x}:{sequence}:{}", self.scope);
-        let value = [&[FORMAT], text.as_bytes()].concat();
-        (Bytes::from_static(Setting::Commit.key()), value.into())
+        let value = value_of(FORMAT, text);
+        (Bytes::from_static(Setting::Commit.key()), value)
     }
 
     pub fn from_value(value: &[u8]) -> Option<Self> {
@@ -139,7 +139,7 @@ impl CommitEntry {
 impl NamedRecords {
     /// Reads the metadata of a source offset. Returns `None` if its commit wrote nothing to look for.
     pub fn read(metadata: &str) -> Option<Self> {
-        let scope = CommitScope::parse(word(metadata, TOOK)?)?;
+        let scope = CommitScope::parse(field(metadata, TOOK)?)?;
         let mut entry = None;
         if metadata.split(' ').any(|word| word == HAS_ENTRY) {
             let (_, previous) = before(metadata, &scope)?;
@@ -195,14 +195,10 @@ impl CommitHistory {
 /// The offset and metadata that a lane had before the commit of `scope`. Returns `None` if that commit
 /// did not write `metadata`.
 fn before(metadata: &str, scope: &CommitScope) -> Option<(Offset, String)> {
-    let (at, rest) = word(metadata, BEFORE)?.split_once(':')?;
+    let (at, rest) = field(metadata, BEFORE)?.split_once(':')?;
     let (offset, previous) = rest.split_once(':')?;
     let offset = Offset(offset.parse().ok()?);
     (at.parse() == Ok(scope.at.as_millis())).then(|| (offset, previous.replace(SPACE, " ")))
-}
-
-fn word<'a>(metadata: &'a str, name: &str) -> Option<&'a str> {
-    metadata.split(' ').find_map(|word| word.strip_prefix(name))
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::state::Setting;
+use crate::state::{Setting, value_of};
 use crate::time::Timestamp;
 
 /// The first byte of the value of the state entry.
@@ -42,7 +42,7 @@ impl Lost {
 
 /// The key and the value of the copy in the state topic.
 pub fn state_entry(lost: Option<Lost>) -> (Bytes, Option<Bytes>) {
-    let value = lost.map(|lost| [&[FORMAT], lost.to_string().as_bytes()].concat().into());
+    let value = lost.map(|lost| value_of(FORMAT, lost.to_string()));
     (Bytes::from_static(Setting::Loss.key()), value)
 }
 

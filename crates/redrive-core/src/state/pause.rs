@@ -1,8 +1,9 @@
 //! The state entry of a paused task.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use serde_json::{Value, json};
 
+use crate::state::value_of;
 use crate::time::Timestamp;
 
 /// The entry key: the parts `o` and `pause`.
@@ -25,10 +26,7 @@ pub struct Pause {
 impl Pause {
     /// Encodes the value of the state entry.
     pub fn to_bytes(&self) -> Bytes {
-        let mut value = BytesMut::new();
-        value.put_u8(FORMAT);
-        value.extend_from_slice(self.to_json().to_string().as_bytes());
-        value.freeze()
+        value_of(FORMAT, self.to_json().to_string())
     }
 
     pub(super) fn read(value: &[u8]) -> Self {

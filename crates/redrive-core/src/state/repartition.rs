@@ -90,7 +90,8 @@ pub struct Put {
 }
 
 impl Put {
-    const fn without_headers(partition: Partition, key: Bytes, value: Option<Bytes>) -> Self {
+    /// An entry without headers.
+    const fn new(partition: Partition, key: Bytes, value: Option<Bytes>) -> Self {
         Self {
             partition,
             key,
@@ -258,14 +259,14 @@ impl<'a> KeyEntries<'a> {
         let kept = self.retrying_in(to).or(kept);
         let moved = kept.filter(|(on, _)| *on != to);
         plan.puts.extend(moved.map(|(_, value)| {
-            Put::without_headers(to, blockers_key(key), Some(Bytes::copy_from_slice(value)))
+            Put::new(to, blockers_key(key), Some(Bytes::copy_from_slice(value)))
         }));
         let ended = self
             .blockers
             .iter()
             .filter(|(on, _)| *on != to || kept.is_none());
         plan.puts
-            .extend(ended.map(|(on, _)| Put::without_headers(*on, blockers_key(key), None)));
+            .extend(ended.map(|(on, _)| Put::new(*on, blockers_key(key), None)));
     }
 }
 
@@ -326,7 +327,7 @@ impl StateSnapshot {
             Ok(StateEntry::Position { position, .. }) => {
                 return self
                     .positions
-                    .extend(position.map(|noted| ((noted.topic.clone(), on), noted)));
+                    .extend(position.map(|position| ((position.topic.clone(), on), position)));
             }
             Ok(StateEntry::Pause(pause)) => return drop(self.pauses.insert(on, pause)),
             Ok(StateEntry::Attempts(_)) if value.map(StoredAttempts::read) == Some(None) => {
@@ -438,7 +439,7 @@ impl StateSnapshot {
         let Some(old) = self
             .positions
             .values()
-            .find(|noted| noted.topic == policy.source)
+            .find(|position| position.topic == policy.source)
         else {
             return Vec::new();
         };
@@ -460,12 +461,9 @@ impl StateSnapshot {
             .map(|pause| (Bytes::from_static(PAUSE_KEY), pause.to_bytes()));
         let entries = pause.into_iter().chain([(key, value)]);
         let puts = |partition| {
-            entries.clone().map(move |(key, value)| Put {
-                partition,
-                key,
-                value: Some(value),
-                headers: Vec::new(),
-            })
+            entries
+                .clone()
+                .map(move |(key, value)| Put::new(partition, key, Some(value)))
         };
         layout.all().filter(is_new).flat_map(puts).collect()
     }
@@ -546,7 +544,7 @@ impl StateSnapshot {
         };
         plan.is_unexplained =
             placement.is_none() && seen.is_some_and(|(on, key)| layout.is_unexplained(key, on));
-        let put = Put::without_headers;
+        let put = Put::new;
         let version_for = |to| {
             let lacking = newest.filter(|(_, applied)| !of.applied.contains(&(to, *applied)));
             let applied = lacking.map(|(_, applied)| (applied_key(key), applied.to_bytes()));
@@ -605,10 +603,10 @@ impl StateSnapshot {
             let value = Some(Held { due, ..*held }.to_bytes());
             plan.puts.push(Put {
                 headers: headers.to_vec(),
-                ..Put::without_headers(to, held_key(key, *position), value)
+                ..Put::new(to, held_key(key, *position), value)
             });
             plan.puts
-                .push(Put::without_headers(*on, held_key(key, *position), None));
+                .push(Put::new(*on, held_key(key, *position), None));
             plan.held = plan.held.saturating_add(1);
         }
     }

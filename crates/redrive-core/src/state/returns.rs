@@ -115,7 +115,7 @@ impl ReturnEntry {
 
     /// `None` for another format. The failures of such an entry match nothing, which loses no record.
     pub fn read(value: &[u8]) -> Option<Self> {
-        let mut rest = PartReader(value.strip_prefix(&[FORMAT])?);
+        let mut rest = PartReader::of_format(value, FORMAT)?;
         Some(Self {
             secret: u64::from_be_bytes(rest.array()?),
             returns: u32::from_be_bytes(rest.array()?),
@@ -124,9 +124,9 @@ impl ReturnEntry {
             fingerprint: u64::from_be_bytes(rest.array()?),
             identity: u64::from_be_bytes(rest.array()?),
             placement: PlacementHash(u32::from_be_bytes(rest.array()?)),
-            at: Timestamp::from_millis(i64::from_be_bytes(rest.array()?)),
+            at: Timestamp::from_millis(rest.i64()?),
             attempt: u32::from_be_bytes(rest.array()?),
-            deadline_at: Timestamp::from_millis(i64::from_be_bytes(rest.array()?)),
+            deadline_at: Timestamp::from_millis(rest.i64()?),
             history: (!rest.0.is_empty()).then(|| Bytes::copy_from_slice(rest.0)),
         })
     }
@@ -180,8 +180,7 @@ pub fn origin_hash(origin: &Origin) -> u64 {
 }
 
 pub(super) fn entry_of(key: &[u8]) -> Option<StateEntry<'_>> {
-    let mut rest = PartReader(key);
-    rest.part().filter(|kind| *kind == RETURN)?;
+    let mut rest = PartReader::of_kind(key, RETURN)?;
     let id = u64::from_be_bytes(rest.part()?.try_into().ok()?);
     Some(StateEntry::Return(HistoryId(id)))
 }

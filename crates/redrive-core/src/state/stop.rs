@@ -38,8 +38,8 @@ impl Stop {
     }
 
     pub(super) fn read(value: &[u8]) -> Option<Self> {
-        let mut rest = PartReader(value.strip_prefix(&[FORMAT])?);
-        let since = Timestamp::from_millis(i64::from_be_bytes(rest.array()?));
+        let mut rest = PartReader::of_format(value, FORMAT)?;
+        let since = Timestamp::from_millis(rest.i64()?);
         let case = str::from_utf8(rest.part()?).ok()?.parse().ok()?;
         rest.0.is_empty().then_some(Self { case, since })
     }

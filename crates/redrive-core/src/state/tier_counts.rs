@@ -7,6 +7,7 @@
 use std::fmt;
 
 use crate::record::position::Offset;
+use crate::state::field;
 use crate::state::guard::fingerprint;
 
 const FIELD: &str = "tiers=";
@@ -85,14 +86,12 @@ impl TierCounts {
 
     /// Reads the word in a source offset's metadata. An unreadable count is left out.
     pub fn read(metadata: &str) -> Self {
-        let mut words = metadata.split(' ');
-        let field = words.find_map(|word| word.strip_prefix(FIELD));
         let entry = |text: &str| {
             let (position, count) = text.split_once(':')?;
             let position = u64::from_str_radix(position, 16).ok()?;
             Some((TierPosition(position), TierCount::read(count)?))
         };
-        let entries = field.unwrap_or_default().split(',');
+        let entries = field(metadata, FIELD).unwrap_or_default().split(',');
         Self(entries.filter_map(entry).collect())
     }
 

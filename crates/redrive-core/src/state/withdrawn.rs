@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::{PartReader, StateEntry, key_of};
 use crate::record::position::{Offset, Origin};
+use crate::state::value_of;
 
 const WITHDRAWN: &[u8] = b"x";
 
@@ -20,10 +21,7 @@ pub fn withdrawn_key(lane: &str, offset: Offset) -> Bytes {
 /// Encodes the entry value. It has the origin, because a recreated tier has a different record at
 /// that offset.
 pub fn withdrawn_value(origin: &Origin) -> Bytes {
-    let mut value = BytesMut::new();
-    value.put_u8(FORMAT);
-    value.extend_from_slice(origin.to_string().as_bytes());
-    value.freeze()
+    value_of(FORMAT, origin.to_string())
 }
 
 /// The removed records, by lane name and offset.
@@ -51,8 +49,7 @@ impl Withdrawn {
 }
 
 pub(super) fn entry_of(key: &[u8]) -> Option<StateEntry<'_>> {
-    let mut rest = PartReader(key);
-    rest.part().filter(|kind| *kind == WITHDRAWN)?;
+    let mut rest = PartReader::of_kind(key, WITHDRAWN)?;
     let lane = str::from_utf8(rest.part()?).ok()?;
     Some(StateEntry::Withdrawn(
         lane,

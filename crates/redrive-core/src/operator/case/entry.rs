@@ -131,8 +131,7 @@ impl Step {
     /// Parses a record of the cases topic. Returns `None` if it is not a case change. An unreadable
     /// value yields a case in the `Replaying` state.
     pub fn read(key: &[u8], value: Option<&Bytes>) -> Option<Self> {
-        let mut rest = PartReader(key);
-        rest.part().filter(|kind| *kind == STEP)?;
+        let mut rest = PartReader::of_kind(key, STEP)?;
         let id = str::from_utf8(rest.part()?).ok()?.parse().ok()?;
         let version = u32::from_be_bytes(rest.part()?.try_into().ok()?);
         let value = value?;
@@ -166,7 +165,7 @@ fn decode_case(value: &[u8], version: u32) -> Option<(Case, &[u8])> {
         return None;
     };
     let state = *State::ALL.get(usize::from(state))?;
-    let mut time = || Some(Timestamp::from_millis(i64::from_be_bytes(rest.array()?)));
+    let mut time = || Some(Timestamp::from_millis(rest.i64()?));
     let opened = time()?;
     let changed = time()?;
     let born = time()?;
@@ -226,8 +225,7 @@ impl Receipt {
 
     /// Parses a record of the cases topic. Returns `None` if it is not a receipt of `replay`.
     pub fn read(replay: &ReplayId, key: &[u8], value: Option<&[u8]>) -> Option<Self> {
-        let mut rest = PartReader(key);
-        rest.part().filter(|kind| *kind == RECEIPT)?;
+        let mut rest = PartReader::of_kind(key, RECEIPT)?;
         rest.part().filter(|id| *id == replay.as_str().as_bytes())?;
         let subject = str::from_utf8(rest.part()?).ok()?.to_owned();
         let word = rest.part()?;

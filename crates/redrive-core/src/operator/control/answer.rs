@@ -3,12 +3,12 @@
 //! The key has two length-prefixed parts: `a` and the id. The value is a format byte followed by
 //! JSON.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::{Refusal, RequestId, sanitize};
 use crate::record::position::{Partition, WriterId};
-use crate::state::key_of;
+use crate::state::{PartReader, key_of, value_of};
 use crate::time::Timestamp;
 
 /// The first key part of a response.
@@ -123,20 +123,13 @@ impl Answer {
             "at": self.at.as_millis(),
             "writer": format!("{:016x}", self.writer.0),
         });
-        let text = value.to_string();
-        let mut bytes = BytesMut::with_capacity(text.len().saturating_add(1));
-        bytes.put_u8(FORMAT);
-        bytes.extend_from_slice(text.as_bytes());
-        bytes.freeze()
+        value_of(FORMAT, value.to_string())
     }
 
     /// Parses a record of the cases topic. Returns `None` for a tombstone or another kind of entry.
     pub fn read(key: &[u8], value: Option<&[u8]>) -> Option<(RequestId, Result<Self, BadAnswer>)> {
-        let rest = part(key).filter(|(kind, _)| *kind == KIND)?.1;
-        let id: RequestId = str::from_utf8(part(rest).filter(|(_, rest)| rest.is_empty())?.0)
-            .ok()?
-            .parse()
-            .ok()?;
+        let id = PartReader::of_kind(key, KIND)?.last_part()?;
+        let id: RequestId = str::from_utf8(id).ok()?.parse().ok()?;
         let value = value?;
         let format = value.first().copied().unwrap_or_default();
         let bad = BadAnswer {
@@ -163,10 +156,4 @@ impl Answer {
             writer: WriterId(u64::from_str_radix(value.get("writer")?.as_str()?, 16).ok()?),
         })
     }
-}
-
-/// Splits off the first length-prefixed part of a key.
-fn part(key: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (length, rest) = key.split_first_chunk()?;
-    rest.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)
 }

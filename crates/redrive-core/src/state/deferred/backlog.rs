@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::config::tenant::Tenant;
+use crate::state::field;
 use crate::state::guard::fingerprint;
 
 const FIELD: &str = "backlog=";
@@ -26,10 +27,7 @@ impl BackloggedTopics {
     }
 
     pub fn read(metadata: &str) -> Self {
-        let field = metadata
-            .split(' ')
-            .find_map(|word| word.strip_prefix(FIELD));
-        let hashes = field.unwrap_or_default().split(',');
+        let hashes = field(metadata, FIELD).unwrap_or_default().split(',');
         Self(
             hashes
                 .filter_map(|hash| u64::from_str_radix(hash, 16).ok())

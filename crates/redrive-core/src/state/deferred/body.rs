@@ -72,7 +72,7 @@ pub fn read_body(entry: Record) -> Option<Record> {
 }
 
 pub(super) fn parse(value: &[u8]) -> Option<(Tenant, Option<KeyDigest>, Held<'_>)> {
-    let mut rest = PartReader(value.strip_prefix(&[NEW_FORMAT])?);
+    let mut rest = PartReader::of_format(value, NEW_FORMAT)?;
     let tenant = Tenant::new(rest.part()?);
     let key = rest.array()?;
     let key = (key != [0; 6]).then_some(KeyDigest(key));

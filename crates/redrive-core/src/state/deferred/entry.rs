@@ -200,7 +200,7 @@ impl StoredDeferrals {
                 self.sources.remove(&id);
             }
             (DeferredEntry::Chunk(id), Some(value)) => {
-                let mut rest = PartReader(value.strip_prefix(&[FORMAT])?);
+                let mut rest = PartReader::of_format(value, FORMAT)?;
                 let source = SourceId {
                     name: u64::from_be_bytes(rest.array()?),
                     id: rest.part()?.try_into().ok().map(TopicId),
@@ -211,7 +211,7 @@ impl StoredDeferrals {
             // The transaction that deletes a journal also writes its chunk.
             (DeferredEntry::Journal(id, index), None) => drop(self.journals.remove(&(id, index))),
             (DeferredEntry::Journal(id, index), Some(value)) => {
-                let rest = PartReader(value.strip_prefix(&[NEW_FORMAT])?);
+                let rest = PartReader::of_format(value, NEW_FORMAT)?;
                 self.journals.insert((id, index));
                 // Compaction may have removed the chunk, if a later entry replaces it.
                 if let Some(mut chunk) = self.records.chunk(id).cloned() {
@@ -276,17 +276,15 @@ pub(crate) fn entry_of(key: &[u8]) -> Option<StateEntry<'static>> {
 
 /// The position in the key of a held record with this order key.
 pub(super) fn position_under(name: &[u8], key: &[u8]) -> Option<i64> {
-    let mut rest = PartReader(key);
-    rest.part().filter(|kind| *kind == b"h")?;
+    let mut rest = PartReader::of_kind(key, b"h")?;
     rest.part().filter(|found| *found == name)?;
     Some(i64::from_be_bytes(rest.part()?.try_into().ok()?))
 }
 
 fn journal_in(key: &[u8]) -> Option<DeferredEntry> {
-    let mut rest = PartReader(key);
-    rest.part().filter(|kind| *kind == JOURNAL)?;
+    let mut rest = PartReader::of_kind(key, JOURNAL)?;
     let mut rest = PartReader(rest.part()?);
-    let id = ChunkId(i64::from_be_bytes(rest.array()?));
+    let id = ChunkId(rest.i64()?);
     Some(DeferredEntry::Journal(
         id,
         u16::from_be_bytes(rest.array()?),

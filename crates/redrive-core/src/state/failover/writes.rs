@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::TaskPlan;
 use crate::config::policy::{OrderPolicy, Policy};
-use crate::record::position::{InitialPartitionCount, Sequence, WriterId};
-use crate::state::commit_mark::{CommitMark, ResumeState};
+use crate::record::position::InitialPartitionCount;
+use crate::state::commit_mark::CommitMark;
 use crate::state::finished::{FinishedField, finished_entry};
 use crate::state::recovery::RecoveryInfo;
 use crate::state::returns::ReturnEntry;
@@ -44,23 +44,13 @@ impl TaskPlan {
             0
         };
         CommitMark {
-            sequence: Sequence::default(),
-            writer: WriterId(0),
             initial_partitions,
-            topic: None,
-            resume: ResumeState::On,
-            paused: false,
-            has_withdrawals: false,
-            has_unordered_retries: false,
             recovery: RecoveryInfo {
                 in_doubt_count,
                 ..RecoveryInfo::default()
             },
-            lost: None,
-            // The state topic has the case floor.
             has_entries: true,
-            deferred: None,
-            jobs: None,
+            ..CommitMark::default()
         }
     }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::{BadFinishedOffsets, FinishedField, FinishedOffsets};
 use crate::record::position::{Lane, Offset};
 use crate::state::deferred::RestoredDeferrals;
-use crate::state::{PositionAccuracy, position_key, position_name};
+use crate::state::{PositionAccuracy, position_key, position_name, value_of};
 
 /// Precedes the lane's name in the key.
 const PREFIX: &str = "finished:";
@@ -35,7 +35,7 @@ pub struct RestoredFinished {
 
 /// The key and the value of a lane's entry. Without offsets, it is a tombstone.
 pub fn finished_entry(lane: &str, offsets: &FinishedOffsets) -> (Bytes, Option<Bytes>) {
-    let value = || [&[FORMAT], offsets.to_string().as_bytes()].concat().into();
+    let value = || value_of(FORMAT, offsets.to_string());
     (
         position_key(&format!("{PREFIX}{lane}")),
         (!offsets.is_empty()).then(value),

@@ -5,8 +5,6 @@
 
 use std::num::NonZeroU32;
 
-use bytes::Bytes;
-
 use super::{Put, StateSnapshot};
 use crate::record::position::{Offset, Partition};
 use crate::state::{OFFSET_BASE_KEY, OffsetBase};
@@ -56,19 +54,15 @@ fn raise(
     let bases = &snapshot.bases;
     // Every lane counts, because the source may have had another name.
     let positions = snapshot.positions.iter();
-    let reached = positions.filter_map(|((_, on), noted)| Some(bases.get(on)?.reach(noted, now)));
+    let reached =
+        positions.filter_map(|((_, on), position)| Some(bases.get(on)?.reach(position, now)));
     let highest = reached
         .chain(bases.values().map(|base| base.version(Offset(0))))
         .max();
     let put = |partition| {
         let stored = bases.get(&partition).copied();
         let raised = OffsetBase::raised(stored, highest, uses_clock.then_some(now));
-        Put {
-            partition,
-            key: Bytes::from_static(OFFSET_BASE_KEY),
-            value: Some(raised.to_bytes()),
-            headers: Vec::new(),
-        }
+        Put::new(partition, OFFSET_BASE_KEY.into(), Some(raised.to_bytes()))
     };
     let tasks = (0..partitions.get().cast_signed()).map(Partition);
     tasks.map(put).collect()

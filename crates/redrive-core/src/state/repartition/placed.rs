@@ -64,7 +64,7 @@ impl Placed {
         };
         let partitions = NonZeroU32::new(u32::from_be_bytes(rest.array()?))?;
         let [kind] = rest.array()?;
-        let offset = Offset(i64::from_be_bytes(rest.array()?));
+        let offset = Offset(rest.i64()?);
         let reads = match kind {
             1 => Reads::Until(offset),
             2 => Reads::PlacedFrom(offset),

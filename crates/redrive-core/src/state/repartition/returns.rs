@@ -17,11 +17,8 @@ pub fn return_copies(
             .returns
             .get(&partition)
             .and_then(|returns| returns.0.get(id));
-        known.is_none_or(|known| known.at < entry.at).then(|| Put {
-            partition,
-            key: id.key(),
-            value: Some(entry.to_bytes()),
-            headers: Vec::new(),
-        })
+        known
+            .is_none_or(|known| known.at < entry.at)
+            .then(|| Put::new(partition, id.key(), Some(entry.to_bytes())))
     })
 }

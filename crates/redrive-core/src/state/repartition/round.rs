@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-
 use super::{
     BETWEEN_ROUNDS, KEYS_MOVED_KEY, Layout, Placed, Put, Reads, STAGE_KEY, StateSnapshot,
     bases_above_all_tasks,
@@ -35,7 +33,11 @@ pub fn opening_entries(
     };
     let placed = BTreeMap::from_iter(layout.all().map(|task| (task, placed(task))));
     for (task, placed) in &placed {
-        puts.push(put(*task, KEYS_MOVED_KEY, Some(placed.to_bytes())));
+        puts.push(Put::new(
+            *task,
+            KEYS_MOVED_KEY.into(),
+            Some(placed.to_bytes()),
+        ));
     }
     let all = Layout {
         partitions: layout.source,
@@ -52,14 +54,5 @@ pub fn reopening_entry(snapshot: &StateSnapshot, task: Partition) -> Put {
 
 fn open_stage(task: Partition, placed: Option<&Placed>) -> Put {
     let limit = placed.and_then(|placed| placed.until());
-    put(task, STAGE_KEY, limit.map(|_| BETWEEN_ROUNDS.into()))
-}
-
-fn put(partition: Partition, key: &'static [u8], value: Option<Bytes>) -> Put {
-    Put {
-        partition,
-        key: Bytes::from_static(key),
-        value,
-        headers: Vec::new(),
-    }
+    Put::new(task, STAGE_KEY.into(), limit.map(|_| BETWEEN_ROUNDS.into()))
 }

@@ -271,7 +271,7 @@ fn new_partitions_of_a_paused_pipeline_are_paused() {
     let at = Timestamp::from_millis(0);
     let founding = crate::record::position::InitialPartitionCount(2);
     let topic = policy.source.clone();
-    let noted = LanePosition {
+    let position = LanePosition {
         offset: Offset(9),
         standing: PositionAccuracy::Exact,
         at,
@@ -284,7 +284,7 @@ fn new_partitions_of_a_paused_pipeline_are_paused() {
     snapshot.take(
         Partition(0),
         &position_key("source"),
-        Some(&noted.to_bytes()),
+        Some(&position.to_bytes()),
         Vec::new,
     );
     snapshot.take(Partition(0), PAUSE_KEY, Some(&pause), Vec::new);

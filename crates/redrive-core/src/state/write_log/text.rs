@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::{Destination, Digest, MOST_BYTES, Step, WriteLog, Writes};
 use crate::record::position::Partition;
+use crate::state::field;
 use crate::time::Timestamp;
 
 const FIELD: &str = "writes=";
@@ -53,9 +54,7 @@ impl WriteLog {
 
     /// Returns `None` if the metadata has no log that this version can read.
     pub fn read(metadata: &str) -> Option<Self> {
-        let word = metadata
-            .split(' ')
-            .find_map(|word| word.strip_prefix(FIELD))?;
+        let word = field(metadata, FIELD)?;
         let sections: Vec<_> = word.split(';').map(read_items).collect::<Option<_>>()?;
         let [head, steps, partitions] = sections.as_slice() else {
             return None;

@@ -12,10 +12,10 @@ use std::collections::BTreeSet;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::mark::field;
 use crate::config::options::METADATA_BYTES;
 use crate::config::sources::{TopicList, TopicPattern};
 use crate::record::position::{Partition, TopicId, TopicName};
+use crate::state::field;
 
 /// The list is the metadata of the copier group's offset for this partition of the input topic,
 /// which exists even if no source does. The offset itself means nothing.

@@ -4,6 +4,7 @@ use std::fmt;
 use std::num::NonZeroU32;
 
 use crate::record::position::{Offset, Partition, TopicId};
+use crate::state::field;
 
 /// Text form: `copy1 of=3 id=<32 hex digits> until=17`. Unknown words are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,8 +44,4 @@ impl fmt::Display for CopyMark {
         self.until
             .map_or(Ok(()), |until| write!(f, " until={until}"))
     }
-}
-
-pub(super) fn field<'a>(words: &'a str, name: &str) -> Option<&'a str> {
-    words.split(' ').find_map(|word| word.strip_prefix(name))
 }
