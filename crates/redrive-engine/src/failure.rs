@@ -7,8 +7,11 @@ use redrive_core::record::envelope::{Envelope, FirstFailure, LastFailure};
 use redrive_core::record::headers::{self, job};
 use redrive_core::record::position::Lane;
 use redrive_core::redact::Redactor;
+use redrive_core::retry::Step;
+use redrive_core::time::Timestamp;
 
 use crate::context::Context;
+use crate::delivery::Disposition;
 
 /// Adds a failure to the history, and makes it the last failure.
 pub(crate) fn record(
@@ -47,6 +50,29 @@ pub(crate) fn record_masked(
 ) {
     let detail = Redactor::for_envelope(envelope, &cx.policy.dead_letters.mask).detail(&detail);
     record(envelope, lane, verdict, detail.into(), cx);
+}
+
+pub(crate) fn fate(
+    envelope: &mut Arc<Envelope>,
+    step: Step,
+    verdict: Verdict,
+    now: Timestamp,
+) -> Disposition {
+    // A previous owner may have made the call without counting it. The header parser rejects
+    // `attempt > executions`, and reads the last failure only if `executions > 0`.
+    let life = &mut Arc::make_mut(envelope).life;
+    life.executions = life.executions.max(life.attempt).max(1);
+    match step {
+        Step::Tier { tier, wait } => Disposition::Retry {
+            tier,
+            due: now.plus(wait),
+            verdict,
+        },
+        Step::DeadLetter(reason) => Disposition::DeadLetter(Verdict {
+            class: verdict.class,
+            reason,
+        }),
+    }
 }
 
 /// Appends the detail of the last failure, which the new failure is about to replace.

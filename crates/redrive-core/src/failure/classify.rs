@@ -108,7 +108,7 @@ fn built_in(failure: &Failure) -> Verdict {
             reason: Reason::Cut,
         },
         Cause::Status { status, reason, .. } => {
-            let class = class_of_status(*status, RetryAfter::of(failure));
+            let class = class_of_status(*status, failure.retry_after);
             Verdict {
                 class,
                 reason: reason_of_status(*status, reason.as_ref()),
@@ -117,28 +117,11 @@ fn built_in(failure: &Failure) -> Verdict {
     }
 }
 
-/// Whether a response had a `Retry-After`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RetryAfter {
-    Absent,
-    Present,
-}
-
-impl RetryAfter {
-    fn of(failure: &Failure) -> Self {
-        if failure.retry_after.is_some() {
-            Self::Present
-        } else {
-            Self::Absent
-        }
-    }
-}
-
-fn class_of_status(status: u16, retry_after: RetryAfter) -> Class {
+fn class_of_status(status: u16, retry_after: Option<Duration>) -> Class {
     match (status, retry_after) {
         // The request may have reached the service behind the gateway.
         (408 | 502 | 504, _) => Class::Unknown,
-        (425 | 429, _) | (503, RetryAfter::Present) => Class::Throttled,
+        (425 | 429, _) | (503, Some(_)) => Class::Throttled,
         (500..=599, _) => Class::Transient,
         _ => Class::Permanent,
     }

@@ -15,6 +15,7 @@ mod wolverine;
 
 use std::str::FromStr;
 
+use self::exception::ExceptionChain;
 use crate::record::class::{Class, Reason, ReasonName, UnknownWord};
 use crate::record::position::Origin;
 use crate::record::{Header, Record};
@@ -165,6 +166,28 @@ pub struct ForeignMetadata {
     pub is_undecodable: bool,
     /// The consumer group in which it failed, if the system records that.
     pub group: Option<String>,
+}
+
+impl ForeignMetadata {
+    /// What an exception alone says about a dead letter that has its payload and these own `headers`.
+    fn of_exception(
+        system: ForeignSystem,
+        chain: &ExceptionChain<'_>,
+        headers: Vec<Header>,
+    ) -> Self {
+        Self {
+            origin: None,
+            origin_timestamp: None,
+            class: chain.class().unwrap_or(Class::Permanent),
+            reason: chain.reason().unwrap_or_else(|| system.reason()),
+            detail: chain.detail(),
+            attempts: None,
+            headers,
+            has_payload: true,
+            is_undecodable: false,
+            group: None,
+        }
+    }
 }
 
 /// Infers the class from the attempts alone: a system that retried considered the failure

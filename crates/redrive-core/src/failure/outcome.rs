@@ -204,6 +204,15 @@ impl Cause {
         }
     }
 
+    /// The status of the response, if the cause is one.
+    pub const fn http_status(&self) -> Option<u16> {
+        if let Self::Status { status, .. } = self {
+            Some(*status)
+        } else {
+            None
+        }
+    }
+
     /// Returns whether the failure happened before the handler was called.
     pub const fn precedes_call(&self) -> bool {
         matches!(self, Self::NoSchema | Self::Undecodable(_))

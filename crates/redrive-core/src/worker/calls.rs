@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::record::class::{Class, Reason, ReasonName};
+use crate::record::envelope::LastFailure;
 use crate::record::position::Origin;
 use crate::worker::data_warning::{DataWarningKind, DataWarnings};
 use crate::worker::party::PartyCounts;
@@ -21,6 +22,16 @@ pub struct FailureKind {
     pub reason: Reason,
     /// The HTTP status, if there was a response.
     pub status: Option<u16>,
+}
+
+impl FailureKind {
+    pub fn of(last: &LastFailure, status: Option<u16>) -> Self {
+        Self {
+            class: last.class,
+            reason: last.reason.clone(),
+            status,
+        }
+    }
 }
 
 /// The failures of one kind.
@@ -101,17 +112,8 @@ impl EqualIds {
 }
 
 impl CallCounts {
-    /// Counts a failure that no record has caused.
-    pub fn add_failure(&mut self, kind: FailureKind, detail: &str) {
-        self.add(kind, detail, None);
-    }
-
-    /// Counts a failure of the record at `origin`.
-    pub fn add_record_failure(&mut self, kind: FailureKind, detail: &str, origin: &Origin) {
-        self.add(kind, detail, Some(origin));
-    }
-
-    fn add(&mut self, mut kind: FailureKind, detail: &str, origin: Option<&Origin>) {
+    /// Counts a failure. `origin` is that of its record, if it is a failure of one.
+    pub fn add_failure(&mut self, mut kind: FailureKind, detail: &str, origin: Option<&Origin>) {
         if self.failed.len() >= MAX_KINDS && !self.failed.contains_key(&kind) {
             kind = FailureKind {
                 class: kind.class,

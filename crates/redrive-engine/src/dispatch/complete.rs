@@ -278,15 +278,15 @@ impl Dispatcher {
     }
 
     const fn outcome_rules(&mut self) -> OutcomeHandler<'_> {
-        OutcomeHandler::new(
-            &mut self.destinations,
-            &mut self.turns,
-            &mut self.limits,
-            &mut self.failing_keys,
-            &mut self.handler_crashes,
-            &mut self.counts,
-            &mut self.jitter,
-        )
+        OutcomeHandler {
+            destinations: &mut self.destinations,
+            turns: &mut self.turns,
+            limits: &mut self.limits,
+            failing_keys: &mut self.failing_keys,
+            handler_crashes: &mut self.handler_crashes,
+            counts: &mut self.counts,
+            jitter: &mut self.jitter,
+        }
     }
 
     /// Ends a batch, and queues its records again if it is split or was cancelled. Returns the other

@@ -14,7 +14,7 @@ use redrive_core::record::class::{Class, Reason, ReasonName, Verdict};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::position::Lane;
 use redrive_core::retry::{self, Step};
-use redrive_core::time::{Monotonic, Timestamp};
+use redrive_core::time::Monotonic;
 use redrive_core::worker::breaker::Trip;
 use redrive_core::worker::calls::{CallCounts, FailureKind};
 
@@ -61,36 +61,16 @@ struct AttemptEnd {
 /// Decides what follows the result of one call, and passes the result to the parts that learn from
 /// it. It sees no task, queue or batch, so it cannot start a call.
 pub(super) struct OutcomeHandler<'a> {
-    destinations: &'a mut Destinations,
-    turns: &'a mut Turns,
-    limits: &'a mut WorkerLimits,
-    failing_keys: &'a mut FailingKeys,
-    handler_crashes: &'a mut HandlerCrashTracker,
-    counts: &'a mut CallCounts,
-    jitter: &'a mut Random,
+    pub(super) destinations: &'a mut Destinations,
+    pub(super) turns: &'a mut Turns,
+    pub(super) limits: &'a mut WorkerLimits,
+    pub(super) failing_keys: &'a mut FailingKeys,
+    pub(super) handler_crashes: &'a mut HandlerCrashTracker,
+    pub(super) counts: &'a mut CallCounts,
+    pub(super) jitter: &'a mut Random,
 }
 
-impl<'a> OutcomeHandler<'a> {
-    pub(super) const fn new(
-        destinations: &'a mut Destinations,
-        turns: &'a mut Turns,
-        limits: &'a mut WorkerLimits,
-        failing_keys: &'a mut FailingKeys,
-        handler_crashes: &'a mut HandlerCrashTracker,
-        counts: &'a mut CallCounts,
-        jitter: &'a mut Random,
-    ) -> Self {
-        Self {
-            destinations,
-            turns,
-            limits,
-            failing_keys,
-            handler_crashes,
-            counts,
-            jitter,
-        }
-    }
-
+impl OutcomeHandler<'_> {
     pub(super) fn after_execution(
         &mut self,
         lane: Lane,
@@ -272,7 +252,7 @@ impl<'a> OutcomeHandler<'a> {
             reason: Reason::Named(NO_TOKEN),
             status: None,
         };
-        self.counts.add_failure(kind, &failure.detail);
+        self.counts.add_failure(kind, &failure.detail, None);
         self.destinations
             .worker_breaker_mut()
             .open(Trip::NoToken, cx.now.mono);
@@ -378,7 +358,12 @@ impl<'a> OutcomeHandler<'a> {
         let detail = "`verify` says that it is not decided yet".to_owned();
         failure::record_masked(&mut pending.envelope, lane, &verdict, detail, cx);
         let step = retry::after_pending(cx.policy, cx.now.wall, pending.envelope.life.deadline_at);
-        AfterCall::Settle(failure_fate(pending, step, verdict, cx.now.wall))
+        AfterCall::Settle(failure::fate(
+            &mut pending.envelope,
+            step,
+            verdict,
+            cx.now.wall,
+        ))
     }
 
     /// The verification itself has failed.
@@ -434,11 +419,7 @@ impl<'a> OutcomeHandler<'a> {
         pending.awaits_connection =
             failure.cause == Cause::NotSent && self.breaker(pending).counts_outages();
         failure::record_masked(&mut pending.envelope, lane, verdict, failure.detail, cx);
-        let status = if let Cause::Status { status, .. } = failure.cause {
-            Some(status)
-        } else {
-            None
-        };
+        let status = failure.cause.http_status();
         self.count_failure(pending, status, cx);
     }
 
@@ -540,30 +521,12 @@ impl<'a> OutcomeHandler<'a> {
             *wait = handler_crash::spread(*wait, pending, self.jitter, cx);
         }
         Arc::make_mut(&mut pending.envelope).life.attempt = attempt;
-        AfterCall::Settle(failure_fate(pending, step, failure.verdict, cx.now.wall))
-    }
-}
-
-fn failure_fate(
-    pending: &mut ActiveDelivery,
-    step: Step,
-    verdict: Verdict,
-    now: Timestamp,
-) -> Disposition {
-    // A previous owner may have made the call without counting it. The header parser rejects
-    // `attempt > executions`, and reads the last failure only if `executions > 0`.
-    let life = &mut Arc::make_mut(&mut pending.envelope).life;
-    life.executions = life.executions.max(life.attempt).max(1);
-    match step {
-        Step::Tier { tier, wait } => Disposition::Retry {
-            tier,
-            due: now.plus(wait),
-            verdict,
-        },
-        Step::DeadLetter(reason) => Disposition::DeadLetter(Verdict {
-            class: verdict.class,
-            reason,
-        }),
+        AfterCall::Settle(failure::fate(
+            &mut pending.envelope,
+            step,
+            failure.verdict,
+            cx.now.wall,
+        ))
     }
 }
 
@@ -615,11 +578,7 @@ fn check_outputs(outcome: Outcome, policy: &Policy) -> Outcome {
 /// Adds the last failure of a record to the call counts.
 pub(super) fn count_failure(counts: &mut CallCounts, envelope: &Envelope, status: Option<u16>) {
     if let Some(last) = &envelope.life.last_failure {
-        let kind = FailureKind {
-            class: last.class,
-            reason: last.reason.clone(),
-            status,
-        };
-        counts.add_record_failure(kind, &last.detail, &envelope.origin);
+        let kind = FailureKind::of(last, status);
+        counts.add_failure(kind, &last.detail, Some(&envelope.origin));
     }
 }

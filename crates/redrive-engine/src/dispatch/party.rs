@@ -38,11 +38,7 @@ pub(super) fn count_failure(
         return;
     };
     let failure = ExampleFailure {
-        kind: FailureKind {
-            class: last.class,
-            reason: last.reason.clone(),
-            status,
-        },
+        kind: FailureKind::of(last, status),
         detail: String::from(&*last.detail),
         attempt: life.attempt.saturating_add(1),
     };

@@ -10,7 +10,7 @@ use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::headers::{self, report::FailureReport};
 use redrive_core::record::position::{Lane, Origin};
 use redrive_core::redact::Redactor;
-use redrive_core::retry::{self, Step};
+use redrive_core::retry;
 use redrive_core::state::returns::history;
 use redrive_core::worker::consumer::{NO_PAYLOAD, OLD_ORIGIN, OTHER_GROUP, UNMATCHED_RETURN};
 use redrive_core::worker::event::Dropped;
@@ -165,15 +165,7 @@ fn end_attempt(
         cx,
     );
     let step = retry::after_failure(policy, &classified, attempt, &envelope.life, now);
-    let verdict = classified.verdict;
-    match step {
-        Step::Tier { tier, wait } => Disposition::Retry {
-            tier,
-            due: now.plus(wait),
-            verdict,
-        },
-        Step::DeadLetter(reason) => Disposition::DeadLetter(Verdict { reason, ..verdict }),
-    }
+    failure::fate(envelope, step, classified.verdict, now)
 }
 
 /// Skips another group's failure. Any other copy that cannot be returned is a dead letter, which

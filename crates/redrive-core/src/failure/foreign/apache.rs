@@ -34,21 +34,16 @@ pub(super) fn read_connect(record: &Record) -> ForeignMetadata {
         (false, true) => chain.class().unwrap_or(Class::Transient),
         (false, false) => chain.class().unwrap_or(Class::Permanent),
     };
+    let own = field::own(record, |name| name.starts_with(CONNECT));
     ForeignMetadata {
         origin: field::decimal_origin(&record.headers, CONNECT),
         origin_timestamp: field::known(record.timestamp),
         class,
-        reason: chain
-            .reason()
-            .unwrap_or_else(|| ForeignSystem::Connect.reason()),
-        detail: chain.detail(),
-        attempts: None,
-        headers: field::own(record, |name| name.starts_with(CONNECT)),
-        has_payload: true,
         is_undecodable: converting && !retried,
         // The default name of a sink's group.
         group: field::group(&record.headers, &format!("{CONNECT}connector.name"))
             .map(|name| format!("connect-{name}")),
+        ..ForeignMetadata::of_exception(ForeignSystem::Connect, &chain, own)
     }
 }
 
@@ -56,19 +51,12 @@ pub(super) fn read_streams(record: &Record) -> ForeignMetadata {
     let [class, message, trace] = ["exception", "message", "stacktrace"]
         .map(|name| field::text(&record.headers, &format!("{STREAMS}{name}")));
     let chain = ExceptionChain::new(class.as_deref(), message.as_deref()).traced(trace.as_deref());
+    let own = field::own(record, |name| name.starts_with(STREAMS));
     ForeignMetadata {
         origin: field::decimal_origin(&record.headers, STREAMS),
         origin_timestamp: field::known(record.timestamp),
-        class: chain.class().unwrap_or(Class::Permanent),
-        reason: chain
-            .reason()
-            .unwrap_or_else(|| ForeignSystem::Streams.reason()),
-        detail: chain.detail(),
-        attempts: None,
-        headers: field::own(record, |name| name.starts_with(STREAMS)),
-        group: None,
         has_payload: has_key_or_value(record),
-        is_undecodable: false,
+        ..ForeignMetadata::of_exception(ForeignSystem::Streams, &chain, own)
     }
 }
 

@@ -5,7 +5,6 @@
 use crate::failure::foreign::exception::ExceptionChain;
 use crate::failure::foreign::{ForeignMetadata, ForeignSystem, field};
 use crate::record::Record;
-use crate::record::class::Class;
 
 const TOPIC: &str = "x-original-topic";
 const TRACE: &str = "x-exception-stacktrace";
@@ -21,19 +20,12 @@ pub(super) fn read(record: &Record) -> ForeignMetadata {
     let hop = field::since_last(headers, TOPIC);
     let [class, message, trace] = EXCEPTION.map(|name| field::text(hop, name));
     let chain = ExceptionChain::new(class.as_deref(), message.as_deref()).traced(trace.as_deref());
+    let own = field::own(record, is_added);
     ForeignMetadata {
         origin: field::binary_origin(original),
         origin_timestamp: original("timestamp").and_then(field::binary_time),
-        class: chain.class().unwrap_or(Class::Permanent),
-        reason: chain
-            .reason()
-            .unwrap_or_else(|| ForeignSystem::CloudStream.reason()),
-        detail: chain.detail(),
-        attempts: None,
-        headers: field::own(record, is_added),
-        has_payload: true,
         is_undecodable: chain.is_of_spring_decoding(),
-        group: None,
+        ..ForeignMetadata::of_exception(ForeignSystem::CloudStream, &chain, own)
     }
 }
 

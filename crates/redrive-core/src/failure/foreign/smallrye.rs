@@ -34,23 +34,17 @@ pub(super) fn read(record: &Record) -> ForeignMetadata {
     // The bytes of such a key can also take the place of the value.
     let lacks_part = record.value.is_none()
         || key_data.is_some() && (record.key.is_none() || record.value.as_deref() == key_data);
+    let own = field::own(record, is_added);
     ForeignMetadata {
         origin: field::decimal_origin(hop, PREFIX),
-        origin_timestamp: None,
         class: if is_undecoded {
             Class::Poison
         } else {
             chain.class().unwrap_or(Class::Permanent)
         },
-        reason: chain
-            .reason()
-            .unwrap_or_else(|| ForeignSystem::SmallRye.reason()),
-        detail: chain.detail(),
-        attempts: None,
-        headers: field::own(record, is_added),
         has_payload: !(is_undecoded && lacks_part),
         is_undecodable: is_undecoded,
-        group: None,
+        ..ForeignMetadata::of_exception(ForeignSystem::SmallRye, &chain, own)
     }
 }
 

@@ -52,6 +52,7 @@ pub(super) fn read(record: &Record) -> ForeignMetadata {
         field::group(headers, "kafka_dlt-original-consumer-group")
     };
     let attempts = attempts(headers);
+    let own = field::own(record, is_added);
     ForeignMetadata {
         origin: field::binary_origin(original),
         origin_timestamp: original("timestamp").and_then(field::binary_time),
@@ -62,15 +63,10 @@ pub(super) fn read(record: &Record) -> ForeignMetadata {
         } else {
             chain.class().unwrap_or(class_after(attempts))
         },
-        reason: chain
-            .reason()
-            .unwrap_or_else(|| ForeignSystem::Spring.reason()),
-        detail: chain.detail(),
         attempts,
-        headers: field::own(record, is_added),
-        has_payload: true,
         is_undecodable: chain.is_of_spring_decoding(),
         group,
+        ..ForeignMetadata::of_exception(ForeignSystem::Spring, &chain, own)
     }
 }
 

@@ -31,21 +31,15 @@ pub(super) fn read(record: &Record) -> ForeignMetadata {
         .filter_map(|name| field::decimal(field::last(headers, name)?))
         .max();
     let attempts = attempts.filter(|attempts| *attempts > 0);
+    let own = field::own(record, |name| {
+        ADDED.contains(&name) || name.starts_with("wolverine-kafka-retry-")
+    });
     ForeignMetadata {
         origin: origin(headers),
         origin_timestamp: sent_at(headers),
         class: chain.class().unwrap_or(class_after(attempts)),
-        reason: chain
-            .reason()
-            .unwrap_or_else(|| ForeignSystem::Wolverine.reason()),
-        detail: chain.detail(),
         attempts,
-        headers: field::own(record, |name| {
-            ADDED.contains(&name) || name.starts_with("wolverine-kafka-retry-")
-        }),
-        has_payload: true,
-        is_undecodable: false,
-        group: None,
+        ..ForeignMetadata::of_exception(ForeignSystem::Wolverine, &chain, own)
     }
 }
 

@@ -17,7 +17,7 @@ use redrive_core::retry::job::{
 };
 use redrive_core::worker::calls::FailureKind;
 
-use super::{AfterCall, OutcomeHandler, check_outputs, failure_fate};
+use super::{AfterCall, OutcomeHandler, check_outputs};
 use crate::context::Context;
 use crate::delivery::{ActiveDelivery, Disposition, EffectStatus, WaitsFor};
 use crate::dispatch::breaker::Signal;
@@ -115,18 +115,14 @@ impl OutcomeHandler<'_> {
         } else if failure.cause == Cause::NoSchema {
             self.destinations.probe_again(pending.call, cx.now.mono);
         } else {
-            let status = if let Cause::Status { status, .. } = failure.cause {
-                Some(status)
-            } else {
-                None
-            };
+            let status = failure.cause.http_status();
             let kind = FailureKind {
                 class,
                 reason,
                 status,
             };
             self.counts
-                .add_record_failure(kind, &detail, &pending.envelope.origin);
+                .add_failure(kind, &detail, Some(&pending.envelope.origin));
             self.counts.failed_polls += 1;
         }
         let detail = format!("the job did not end before its deadline; {detail}");
@@ -186,7 +182,12 @@ impl OutcomeHandler<'_> {
         let life = &mut Arc::make_mut(&mut pending.envelope).life;
         life.attempt = life.attempt.saturating_add(1);
         life.executions = life.executions.saturating_add(1);
-        AfterCall::Settle(failure_fate(pending, step, verdict, cx.now.wall))
+        AfterCall::Settle(failure::fate(
+            &mut pending.envelope,
+            step,
+            verdict,
+            cx.now.wall,
+        ))
     }
 
     /// `reason` and `detail` are those of the dead letter, if the deadline has passed.

@@ -127,7 +127,7 @@ fn dead_letters_without_a_call_are_no_failed_calls_but_name_their_cause() {
         reason: Reason::NoKey,
         status: None,
     };
-    (0..90).for_each(|_| counts.add_failure(no_key.clone(), ""));
+    (0..90).for_each(|_| counts.add_failure(no_key.clone(), "", None));
     history.record(counts, Monotonic::default());
     let lag = report("wait 2", &[history.summary(None, Monotonic::default())], 90);
     assert_eq!(lag.error_share, Some(0.0));

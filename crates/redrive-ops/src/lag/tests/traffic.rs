@@ -143,7 +143,7 @@ fn failure(status: Option<u16>, detail: &str) -> ExampleFailure {
 }
 
 fn fail(counts: &mut CallCounts, parties: [Party; 3], failure: &ExampleFailure) {
-    counts.add_failure(failure.kind.clone(), &failure.detail);
+    counts.add_failure(failure.kind.clone(), &failure.detail, None);
     for party in parties {
         counts.parties.add_failure(party, failure);
     }
