@@ -276,7 +276,13 @@ impl CaseWriter<'_> {
     }
 
     fn write(&mut self, key: Bytes, value: Bytes) {
-        let entry = write::entry(Target::Cases, self.partition, Some(key), value, self.now);
+        let entry = write::entry(
+            Target::Cases,
+            self.partition,
+            Some(key),
+            Some(value),
+            self.now,
+        );
         self.writes.push(entry);
     }
 }

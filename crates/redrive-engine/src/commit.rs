@@ -111,7 +111,7 @@ struct OpenTask {
     deferrals: DeferralChanges,
     job_slots: SlotChanges,
     /// Whether the mark says that this owner calls the handler.
-    claims: bool,
+    writes_marker: bool,
     /// Whether it commits that an operator has accepted repeats.
     accepts_repeats: bool,
     /// The copier's lost offsets that the mark adds.

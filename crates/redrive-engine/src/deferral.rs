@@ -514,7 +514,7 @@ impl Deferral {
         self.rotation.on_loaded(tenant);
         backlog.loaded_bytes += record.envelope.weight();
         backlog.loaded.insert(offset, record);
-        self.note_if_next(offset)
+        self.mark_if_next(offset)
     }
 
     /// A record of the pending load cannot be decoded yet.
@@ -579,7 +579,7 @@ impl Deferral {
         let record = self.take_loaded(offset)?;
         self.picked.insert(offset, Stage::Admitted);
         if let Some(next) = self.successor(offset) {
-            self.note_if_next(next);
+            self.mark_if_next(next);
             // It may be another tenant's, or need another load, as a tombstone does. If it waited for
             // this one's commit, such a key would advance by one record for each transaction.
             if !self.picked.contains_key(&next) {
@@ -679,7 +679,7 @@ impl Deferral {
         } else if !self.picked.contains_key(&next) {
             self.revisit(next);
         }
-        self.note_if_next(next);
+        self.mark_if_next(next);
     }
 
     fn is_next(&self, offset: Offset) -> bool {
@@ -688,7 +688,7 @@ impl Deferral {
     }
 
     /// Must be called when a record is loaded, and when its predecessor is admitted or removed.
-    fn note_if_next(&mut self, offset: Offset) -> Option<()> {
+    fn mark_if_next(&mut self, offset: Offset) -> Option<()> {
         let is_head = self.picked.get(&offset) == Some(&Stage::Loaded) && self.is_next(offset);
         let backlog = self.backlogs.get_mut(self.stored.get(offset)?.tenant)?;
         if is_head {

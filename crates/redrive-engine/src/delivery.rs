@@ -470,6 +470,17 @@ impl DeliveryStage {
         }
     }
 
+    /// The record, whatever its stage.
+    pub(crate) fn envelope(&self) -> Option<&Envelope> {
+        match self {
+            Self::Queued(pending) | Self::Running(pending) | Self::Backoff(pending) => {
+                Some(&pending.envelope)
+            }
+            Self::Settled(settled) => Some(&settled.envelope),
+            Self::Moving => None,
+        }
+    }
+
     /// Takes the record out, if it waits for a call.
     pub(crate) fn take_waiting(&mut self) -> Option<Box<ActiveDelivery>> {
         match std::mem::replace(self, Self::Moving) {

@@ -31,7 +31,7 @@ mod table;
 /// The upper bound of [`most_equal`].
 const MOST_EQUAL: usize = 100;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Returns {
     seed: u64,
     table: Table,
@@ -64,11 +64,7 @@ impl Returns {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             seed,
-            table: Table::default(),
-            staged: BTreeMap::new(),
-            confirming: BTreeMap::new(),
-            expired: BTreeSet::new(),
-            deleting: BTreeSet::new(),
+            ..Self::default()
         }
     }
 

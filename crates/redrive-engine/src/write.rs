@@ -95,16 +95,9 @@ pub(crate) fn write_fate(
             writes.push(copy(settled, Target::DeadLetter, now, headers));
         }
         Disposition::Drop(Dropped::Stale) if policy.order.stale_output().is_some() => {
-            let key = envelope.key.clone();
-            let value = value_of(settled).cloned();
-            let headers = packer.of_stale(envelope);
             writes.push(Write {
-                target: Target::StaleOutput,
-                partition,
                 timestamp: None,
-                key,
-                value,
-                headers,
+                ..copy(settled, Target::StaleOutput, now, packer.of_stale(envelope))
             });
         }
         Disposition::Store { due, .. } => writes.extend(body(settled, *due, policy, now, packer)),
@@ -124,7 +117,7 @@ fn write_reply(
     writes: &mut Vec<Write>,
 ) {
     let partition = settled.id.partition;
-    let entry = |target, key, value| entry(target, partition, key, value, now);
+    let entry = |target, key, value| entry(target, partition, key, Some(value), now);
     if let Some(id) = &reply.head.id {
         writes.push(entry(
             Target::Cases,
@@ -173,7 +166,7 @@ pub(crate) fn entry(
     target: Target,
     partition: Partition,
     key: Option<Bytes>,
-    value: Bytes,
+    value: Option<Bytes>,
     now: Timestamp,
 ) -> Write {
     Write {
@@ -181,7 +174,7 @@ pub(crate) fn entry(
         partition,
         timestamp: Some(now),
         key,
-        value: Some(value),
+        value,
         headers: Packed::default(),
     }
 }
@@ -193,14 +186,7 @@ pub(crate) fn state_entry(
     value: Option<Bytes>,
     now: Timestamp,
 ) -> Write {
-    Write {
-        target: Target::State,
-        partition,
-        timestamp: Some(now),
-        key: Some(key),
-        value,
-        headers: Packed::default(),
-    }
+    entry(Target::State, partition, Some(key), value, now)
 }
 
 /// About how many bytes a settled record writes.

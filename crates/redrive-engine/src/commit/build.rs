@@ -474,7 +474,7 @@ fn plan_task(
         scope,
         checkpoints,
         key_writes,
-        claims: task.dispatch.needs_in_flight_marker(),
+        writes_marker: task.dispatch.needs_in_flight_marker(),
         accepts_repeats: lost_offsets::commits_acceptance(task, &counts),
         lost_uncopied: task.control.lost_uncopied(),
         stored_loss,

@@ -39,7 +39,7 @@ const STABLE_COMMITS: usize = 10;
 /// commit. The older one may have had nothing to commit since the newer one started.
 const PROBATION: Duration = Duration::from_secs(60);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct DuplicateDetector {
     seniority: Seniority,
     streak: Option<Streak>,
@@ -65,25 +65,15 @@ pub(super) struct Fence {
     pub(super) at: Monotonic,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Seniority {
     /// It has no stable commits, and is still on probation.
+    #[default]
     Newcomer,
     /// It was there before any worker that fences it.
     Established,
     /// It is shutting down, so its replacement is already running.
     Draining,
-}
-
-impl Default for DuplicateDetector {
-    fn default() -> Self {
-        Self {
-            seniority: Seniority::Newcomer,
-            streak: None,
-            first_commit: None,
-            commits: 0,
-        }
-    }
 }
 
 impl DuplicateDetector {

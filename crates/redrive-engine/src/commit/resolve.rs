@@ -136,11 +136,10 @@ impl Committer {
         cx: &mut Context<'_>,
     ) -> Option<Resolution> {
         let open = self.open.take()?;
-        let mut fates = Committed::default();
+        let mut resolution = Resolution::default();
         let mut breaches = Vec::new();
         let mut writable = Vec::new();
-        let mut started = Vec::new();
-        let mut accepted = Vec::new();
+
         let mut any_committed = false;
         for plan in &open.tasks {
             let partition = plan.id.partition;
@@ -165,12 +164,12 @@ impl Committer {
                 continue;
             }
             any_committed = true;
-            breaches.extend(self.commit_task(task, plan, &open, &mut fates, cx));
+            breaches.extend(self.commit_task(task, plan, &open, &mut resolution.fates, cx));
             if task.phase == TaskPhase::Starting {
-                started.push(partition);
+                resolution.started.push(partition);
             }
             if plan.accepts_repeats {
-                accepted.push(partition);
+                resolution.accepted.push(partition);
             }
             let backoffs = &mut task.commit.backoffs;
             writable.extend(
@@ -196,11 +195,7 @@ impl Committer {
         self.not_before = cx.now.mono;
         cx.commit_queue.consecutive_aborts = 0;
         cx.commit_queue.recount(tasks);
-        Some(Resolution {
-            started,
-            accepted,
-            fates,
-        })
+        Some(resolution)
     }
 
     fn commit_task(
@@ -214,7 +209,7 @@ impl Committer {
         let partition = task.partition;
         task.dispatch
             .on_committed(plan.mark.recovery, open.began_at);
-        if plan.claims {
+        if plan.writes_marker {
             task.dispatch.on_marker_committed();
         }
         checkpoint::on_committed(

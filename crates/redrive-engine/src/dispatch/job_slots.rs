@@ -180,13 +180,7 @@ pub(crate) fn on_expiry_timer(task: &mut Task, cx: &mut Context<'_>) {
         let entries = state.window.iter();
         entries.filter(move |entry| !queued.contains(&(lane, entry.offset)))
     });
-    let admitted = entries.filter_map(|entry| match &entry.stage {
-        DeliveryStage::Queued(pending)
-        | DeliveryStage::Running(pending)
-        | DeliveryStage::Backoff(pending) => Some(JobSlotId::of(&pending.envelope)),
-        DeliveryStage::Settled(settled) => Some(JobSlotId::of(&settled.envelope)),
-        DeliveryStage::Moving => None,
-    });
+    let admitted = entries.filter_map(|entry| entry.stage.envelope().map(JobSlotId::of));
     let admitted: BTreeSet<_> = admitted.collect();
     let slots = &mut task.dispatch.job_slots;
     slots.expire(cx.now.wall, &admitted);

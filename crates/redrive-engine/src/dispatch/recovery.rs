@@ -25,17 +25,17 @@ const RESET_AFTER: Duration = Duration::from_secs(10);
 
 /// Whether the commit mark must be committed even if nothing else is.
 pub(crate) fn needs_commit(task: &Task, cx: &Context<'_>) -> bool {
-    let claims = task.dispatch.needs_in_flight_marker()
+    let writes_marker = task.dispatch.needs_in_flight_marker()
         && task.is_running()
-        && must_claim(&task.dispatch, cx.policy);
+        && requires_marker(&task.dispatch, cx.policy);
     task.commit.has_started()
-        && (claims || info_after(task, &[], cx) != task.dispatch.recovery.committed)
+        && (writes_marker || info_after(task, &[], cx) != task.dispatch.recovery.committed)
 }
 
 /// The recovery data for a transaction that takes `counts` records of the lanes.
 pub(crate) fn info_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> RecoveryInfo {
     let state = &task.dispatch.recovery;
-    let has_claimed = state.in_flight_marker != InFlightMarker::None;
+    let has_marker = state.in_flight_marker != InFlightMarker::None;
     let is_ending = task.is_revoking() || task.control.is_closing();
     let ends_cleanly = is_ending && task.dispatch.in_flight() == 0;
     let mut info = RecoveryInfo {
@@ -48,7 +48,7 @@ pub(crate) fn info_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> Rec
     {
         info.starts = 0;
         info.crash_evidence = None;
-    } else if has_claimed && !ends_cleanly {
+    } else if has_marker && !ends_cleanly {
         // An owner that crashes after it has reset the count leaves no trace.
         let earlier = info.starts.max(state.follows_owner.into());
         info.starts = earlier.saturating_add(1);
@@ -80,7 +80,7 @@ pub(crate) fn info_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> Rec
     };
     let has_called_left =
         || lanes().any(|(lane, count)| lane.window.iter().skip(count).any(was_called));
-    if has_claimed && (!task.is_revoking() || has_called_left()) {
+    if has_marker && (!task.is_revoking() || has_called_left()) {
         // Records behind a hot key extend the range. It changes in steps, since each change is
         // committed.
         let window = cx.policy.flow.window.max(1);
@@ -161,7 +161,7 @@ pub(super) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
 pub(super) fn may_call(task: &Task, cx: &Context<'_>) -> bool {
     task.can_call()
         && !task.dispatch.is_isolated()
-        && !needs_claim(&task.dispatch, cx)
+        && !awaits_marker(&task.dispatch, cx)
         && !task.awaits_commit(cx)
 }
 
@@ -203,7 +203,7 @@ pub(super) fn update(task: &mut Task, cx: &mut Context<'_>) {
         task.dispatch.recovery.suspect = None;
     }
     let has_waiting = !task.dispatch.queued.is_empty() || !task.dispatch.suspended.is_empty();
-    if has_waiting && task.can_call() && needs_claim(&task.dispatch, cx) {
+    if has_waiting && task.can_call() && awaits_marker(&task.dispatch, cx) {
         task.dispatch.recovery.in_flight_marker = InFlightMarker::Needed;
     }
     if needs_commit(task, cx) {
@@ -213,10 +213,10 @@ pub(super) fn update(task: &mut Task, cx: &mut Context<'_>) {
 
 /// With `verify`, a claim lasts for only a part of the session timeout. Otherwise a worker that was
 /// frozen or has lost its brokers would execute what the next owner has applied meanwhile.
-fn needs_claim(dispatch: &DispatchState, cx: &Context<'_>) -> bool {
+fn awaits_marker(dispatch: &DispatchState, cx: &Context<'_>) -> bool {
     let state = &dispatch.recovery;
     match state.in_flight_marker {
-        InFlightMarker::None | InFlightMarker::Needed => must_claim(dispatch, cx.policy),
+        InFlightMarker::None | InFlightMarker::Needed => requires_marker(dispatch, cx.policy),
         InFlightMarker::Committed => {
             cx.policy.verifies()
                 && cx.now.mono.since(state.last_commit_began_at) > cx.policy.flow.revoke
@@ -225,7 +225,7 @@ fn needs_claim(dispatch: &DispatchState, cx: &Context<'_>) -> bool {
 }
 
 /// Whether the next owner would have to know that this one has called the handler.
-fn must_claim(dispatch: &DispatchState, policy: &Policy) -> bool {
+fn requires_marker(dispatch: &DispatchState, policy: &Policy) -> bool {
     policy.verifies() || dispatch.recovery.crash_suspicion != CrashSuspicion::Clear
 }
 

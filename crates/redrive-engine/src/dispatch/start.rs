@@ -24,7 +24,7 @@ use crate::tasks::Tasks;
 
 /// What a call does.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum CallKind {
+enum HandlerCall {
     Execution,
     Verification,
     Poll(JobLocation),
@@ -179,18 +179,18 @@ impl Dispatcher {
     /// Starts the next call of a record, and of no other.
     pub(super) fn start_call(&mut self, task: &mut Task, id: DeliveryId, cx: &mut Context<'_>) {
         match self.begin_call(task, id, cx) {
-            Some((CallKind::Verification, delivery)) => cx.outbox.push(Output::Verify(delivery)),
-            Some((CallKind::Poll(location), call)) => cx.outbox.push(Output::Job {
+            Some((HandlerCall::Verification, delivery)) => cx.outbox.push(Output::Verify(delivery)),
+            Some((HandlerCall::Poll(location), call)) => cx.outbox.push(Output::Job {
                 call,
                 poll: Some(location),
             }),
-            Some((CallKind::Execution, call)) if cx.policy.jobs.is_some() => {
+            Some((HandlerCall::Execution, call)) if cx.policy.jobs.is_some() => {
                 cx.outbox.push(Output::Job { call, poll: None });
             }
-            Some((CallKind::Execution, delivery)) if self.batches.is_some() => {
+            Some((HandlerCall::Execution, delivery)) if self.batches.is_some() => {
                 self.send_batch(vec![delivery], cx.now.mono);
             }
-            Some((CallKind::Execution, delivery)) => cx.outbox.push(Output::Handle(delivery)),
+            Some((HandlerCall::Execution, delivery)) => cx.outbox.push(Output::Handle(delivery)),
             None => {}
         }
     }
@@ -201,15 +201,15 @@ impl Dispatcher {
         task: &mut Task,
         id: DeliveryId,
         cx: &mut Context<'_>,
-    ) -> Option<(CallKind, Delivery)> {
+    ) -> Option<(HandlerCall, Delivery)> {
         let policy = cx.policy;
         let now = cx.now;
         let stage = task.stage_mut(id)?;
         let mut pending = stage.take_waiting()?;
         let kind = match job::location(&pending.envelope) {
-            Some(location) => CallKind::Poll(location),
-            None if pending.verifies_first(policy) => CallKind::Verification,
-            None => CallKind::Execution,
+            Some(location) => HandlerCall::Poll(location),
+            None if pending.verifies_first(policy) => HandlerCall::Verification,
+            None => HandlerCall::Execution,
         };
         let is_first = pending.started_at.is_none();
         let life = &pending.envelope.life;
@@ -230,7 +230,7 @@ impl Dispatcher {
         self.handler_crashes
             .start(id, &mut pending, policy, now.mono);
         let destination = self.destinations.get_mut(to);
-        if kind == CallKind::Execution {
+        if kind == HandlerCall::Execution {
             pending.executions = pending.executions.saturating_add(1);
             pending.verification = None;
             if let (Some(limiter), None) = (&mut destination.limiter, &self.batches) {

@@ -255,13 +255,7 @@ fn origin_timestamp(state: &LaneState) -> Option<Timestamp> {
         let copied = Copied::read(&state.buffered().front()?.record.headers);
         return Some(copied.ok()?.timestamp);
     };
-    match &entry.stage {
-        DeliveryStage::Queued(pending)
-        | DeliveryStage::Running(pending)
-        | DeliveryStage::Backoff(pending) => Some(pending.envelope.origin_timestamp),
-        DeliveryStage::Settled(settled) => Some(settled.envelope.origin_timestamp),
-        DeliveryStage::Moving => None,
-    }
+    Some(entry.stage.envelope()?.origin_timestamp)
 }
 
 /// The oldest uncommitted record of a lane.

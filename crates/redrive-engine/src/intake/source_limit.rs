@@ -148,7 +148,7 @@ fn has_read_earlier_retries(task: &Task) -> bool {
 
 fn report(task: &mut Task, wait: Option<SourceWait>, cx: &mut Context<'_>) {
     if std::mem::replace(&mut task.source_limit.wait, wait) != wait {
-        task.order.note_source_wait(wait);
+        task.order.set_source_wait(wait);
         let partition = task.partition;
         cx.outbox.push(Output::SourceWaits { partition, wait });
         gap::update_clock(task, cx);

@@ -168,7 +168,7 @@ impl KeyOrder {
             .is_some_and(|store| store.pauses_source())
     }
 
-    pub(crate) fn note_source_wait(&mut self, wait: Option<SourceWait>) {
+    pub(crate) fn set_source_wait(&mut self, wait: Option<SourceWait>) {
         if let Some(store) = &mut self.store {
             store.source_waits = wait.is_some();
         }

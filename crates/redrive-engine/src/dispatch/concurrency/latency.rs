@@ -237,7 +237,7 @@ impl LatencyLimit {
         }
         if late * 4 >= size * 3 && timed_out * 2 >= size {
             // The handler still works on the abandoned calls. One call at a time lets it catch up.
-            self.note_overrun(now);
+            self.record_overrun(now);
             self.decrease(1, now);
             self.next_round();
             return Responsiveness::Unresponsive;
@@ -253,7 +253,7 @@ impl LatencyLimit {
         Responsiveness::Undecided
     }
 
-    fn note_overrun(&mut self, now: Monotonic) {
+    fn record_overrun(&mut self, now: Monotonic) {
         if self.limit > 1 {
             let again = self
                 .overrun

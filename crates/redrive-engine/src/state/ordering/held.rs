@@ -41,7 +41,7 @@ pub(crate) mod gaps;
 pub(crate) mod orphans;
 mod reload;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct HeldRecords {
     keys: HashMap<KeyHash, KeyState, FixedState>,
     /// The gaps before held versions.
@@ -183,19 +183,8 @@ impl HeldRecords {
     pub(crate) fn new(seed: u64, per_key: Option<usize>) -> Self {
         Self {
             keys: HashMap::with_hasher(FixedState::with_seed(seed)),
-            gaps: Gaps::default(),
-            ready: BTreeSet::new(),
-            full: BTreeSet::new(),
             per_key,
-            count: 0,
-            stored: 0,
-            ages: Ages::default(),
-            cache: HeldRecordCache::default(),
-            last_stored: None,
-            reload: ReloadQueue::default(),
-            orphan_check: None,
-            outdated: BTreeMap::new(),
-            lost_retries: BTreeMap::new(),
+            ..Self::default()
         }
     }
 
