@@ -4,6 +4,8 @@
 //! with a format byte. Unknown kinds are skipped. Every released format must stay readable, which
 //! the test fixtures enforce.
 
+use std::collections::BTreeMap;
+
 use bytes::{BufMut, Bytes, BytesMut};
 
 pub use applied::{Applied, applied_key};
@@ -354,6 +356,14 @@ fn read_value<'a, T>(
     read(value)
         .map(Some)
         .ok_or_else(|| bad(format, value.len()))
+}
+
+/// Applies an entry to `map` as compaction does: a value replaces the last, and `None` deletes it.
+fn put_or_remove<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
+    match value {
+        Some(value) => map.insert(key, value),
+        None => map.remove(&key),
+    };
 }
 
 /// The key of a lane's position.

@@ -11,8 +11,8 @@ use std::fmt;
 use crate::config::tenant::Tenant;
 use crate::record::Record;
 use crate::record::position::{Epoch, Offset, Partition};
-use crate::state::field;
 use crate::state::guard::fingerprint;
+use crate::state::{field, put_or_remove};
 use crate::time::Timestamp;
 
 pub use backlog::BackloggedTopics;
@@ -171,10 +171,7 @@ impl DeferredRecords {
 
     /// Notes the body of a record, or that it has none. Its chunk must be [set](Self::set) afterwards.
     pub fn set_body(&mut self, position: Offset, body: Option<Body>) {
-        match body {
-            Some(body) => self.bodies.insert(position, body),
-            None => self.bodies.remove(&position),
-        };
+        put_or_remove(&mut self.bodies, position, body);
     }
 
     /// The first record of a tenant from this offset on.
@@ -193,10 +190,8 @@ impl DeferredRecords {
             self.len += count;
         }
         self.bytes += chunk.bytes();
-        match self.earliest_due_in(id, &chunk, &BTreeMap::new()) {
-            Some(due) => self.earliest_due.insert(id, due),
-            None => self.earliest_due.remove(&id),
-        };
+        let due = self.earliest_due_in(id, &chunk, &BTreeMap::new());
+        put_or_remove(&mut self.earliest_due, id, due);
         let old = if chunk.is_empty() {
             self.chunks.remove(&id)
         } else {
@@ -213,8 +208,8 @@ impl DeferredRecords {
         }
     }
 
-    /// The same, once bodies with these due times are `written` for records in those chunks, and the
-    /// source is committed up to `committed`.
+    /// The summary once these chunks are replaced, bodies with these due times are `written` for
+    /// their records, and the source is committed up to `committed`.
     pub fn summary_after(
         &self,
         changed: &BTreeMap<ChunkId, Chunk>,

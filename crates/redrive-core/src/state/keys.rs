@@ -12,6 +12,7 @@ use crate::record::Header;
 use crate::record::position::Offset;
 use crate::state::commit_mark::ResumeState;
 use crate::state::guard::{Entry, KeyHasher, VersionTable, fingerprint};
+use crate::state::put_or_remove;
 use crate::time::Timestamp;
 
 /// A task's per-key state.
@@ -120,21 +121,10 @@ impl Keys {
                 position,
                 held: None,
             } => drop(self.held.remove(&(key.to_vec(), position))),
-            StateEntry::Blockers {
-                key,
-                blockers: Some(blockers),
-            } => {
-                self.blockers.insert(key.to_vec(), blockers);
+            StateEntry::Blockers { key, blockers } => {
+                put_or_remove(&mut self.blockers, key.to_vec(), blockers)
             }
-            StateEntry::Blockers {
-                key,
-                blockers: None,
-            } => drop(self.blockers.remove(key)),
-            StateEntry::Stop {
-                key,
-                stop: Some(stop),
-            } => drop(self.stops.insert(key.to_vec(), stop)),
-            StateEntry::Stop { key, stop: None } => drop(self.stops.remove(key)),
+            StateEntry::Stop { key, stop } => put_or_remove(&mut self.stops, key.to_vec(), stop),
             StateEntry::Clock(clock) => {
                 self.clock = clock.map_or(Duration::ZERO, |TaskClock(clock)| clock)
             }

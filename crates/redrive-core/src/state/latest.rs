@@ -11,6 +11,7 @@ use crate::record::position::Offset;
 use crate::state::guard::{
     KeyHash, KeyHasher, PositionTable, SourcePosition, VersionTable, fingerprint,
 };
+use crate::state::put_or_remove;
 
 /// The restored state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,17 +60,16 @@ impl LatestState {
         match (key, &mut self.source_order) {
             (GuardKey::Late(_), None) => {}
             (GuardKey::Late(_), Some(order)) => {
-                match read_value(value, read_late, bad)? {
-                    Some(offset) => order.late.insert(hash, offset),
-                    None => order.late.remove(&hash),
-                };
+                put_or_remove(&mut order.late, hash, read_value(value, read_late, bad)?);
             }
             (GuardKey::Attempts(_), _) => {
                 self.redundant.remove(&hash);
-                match read_value(value, StoredAttempts::read, bad)? {
-                    Some(stored) => self.attempts.insert(hash, stored.attempts),
-                    None => self.attempts.remove(&hash),
-                };
+                let stored = read_value(value, StoredAttempts::read, bad)?;
+                put_or_remove(
+                    &mut self.attempts,
+                    hash,
+                    stored.map(|stored| stored.attempts),
+                );
                 self.prune(hash, name, versions);
             }
         }

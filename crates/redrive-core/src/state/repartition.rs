@@ -36,7 +36,7 @@ use crate::state::returns::StoredReturns;
 use crate::state::{
     Applied, BadStateEntry, Blockers, GuardKey, Held, LanePosition, OFFSET_BASE_KEY, OffsetBase,
     PAUSE_KEY, Pause, PositionAccuracy, StateEntry, StoredAttempts, applied_key, blockers_key,
-    held_key, late_value, position_key,
+    held_key, late_value, position_key, put_or_remove,
 };
 
 /// How keys map to partitions.
@@ -348,10 +348,7 @@ impl StateSnapshot {
                     Some(_) => self.placed.insert(on),
                     None => self.placed.remove(&on),
                 };
-                match value.and_then(Placed::read) {
-                    Some(placed) => self.placements.insert(on, placed),
-                    None => self.placements.remove(&on),
-                };
+                put_or_remove(&mut self.placements, on, value.and_then(Placed::read));
                 return;
             }
             Ok(StateEntry::Stage) => return self.take_stage(on, value),
@@ -378,17 +375,11 @@ impl StateSnapshot {
                 return;
             }
         };
-        let id = (of.into(), kind, on);
-        match value {
-            Some(value) => self.entries.insert(
-                id,
-                Stored {
-                    value: value.into(),
-                    headers: headers.into(),
-                },
-            ),
-            None => self.entries.remove(&id),
-        };
+        let stored = value.map(|value| Stored {
+            value: value.into(),
+            headers: headers.into(),
+        });
+        put_or_remove(&mut self.entries, (of.into(), kind, on), stored);
     }
 
     fn take_stage(&mut self, on: Partition, value: Option<&[u8]>) {

@@ -15,6 +15,7 @@ use crate::record::content_id::is_hashed;
 use crate::record::envelope::Envelope;
 use crate::record::headers::report::HistoryId;
 use crate::record::position::{Origin, Partition};
+use crate::state::put_or_remove;
 use crate::time::Timestamp;
 
 pub mod history;
@@ -141,10 +142,7 @@ impl ReturnEntry {
 impl StoredReturns {
     /// Applies the value of a [`StateEntry::Return`].
     pub fn set(&mut self, id: HistoryId, value: Option<&[u8]>) {
-        match value.and_then(ReturnEntry::read) {
-            Some(entry) => self.0.insert(id, entry),
-            None => self.0.remove(&id),
-        };
+        put_or_remove(&mut self.0, id, value.and_then(ReturnEntry::read));
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{PartReader, StateEntry, key_of};
 use crate::record::position::{Offset, Origin};
-use crate::state::value_of;
+use crate::state::{put_or_remove, value_of};
 
 const WITHDRAWN: &[u8] = b"x";
 
@@ -41,10 +41,7 @@ impl Withdrawn {
         let lane_offset = (lane.to_owned(), offset);
         let origin = value
             .and_then(|value| Origin::read(str::from_utf8(value.strip_prefix(&[FORMAT])?).ok()?));
-        match origin {
-            Some(origin) => self.0.insert(lane_offset, origin),
-            None => self.0.remove(&lane_offset),
-        };
+        put_or_remove(&mut self.0, lane_offset, origin);
     }
 }
 

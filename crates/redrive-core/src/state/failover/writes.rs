@@ -49,6 +49,7 @@ impl TaskPlan {
                 in_doubt_count,
                 ..RecoveryInfo::default()
             },
+            // The state topic has the case floor.
             has_entries: true,
             ..CommitMark::default()
         }

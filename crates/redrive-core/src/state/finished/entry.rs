@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::{BadFinishedOffsets, FinishedField, FinishedOffsets};
 use crate::record::position::{Lane, Offset};
 use crate::state::deferred::RestoredDeferrals;
-use crate::state::{PositionAccuracy, position_key, position_name, value_of};
+use crate::state::{PositionAccuracy, position_key, position_name, put_or_remove, value_of};
 
 /// Precedes the lane's name in the key.
 const PREFIX: &str = "finished:";
@@ -58,10 +58,7 @@ impl FinishedEntries {
                 .ok_or(BadFinishedOffsets::Unreadable)?
                 .parse()
         };
-        match value {
-            Some(value) => self.0.insert(lane.to_owned(), read(value)),
-            None => self.0.remove(lane),
-        };
+        put_or_remove(&mut self.0, lane.to_owned(), value.map(read));
     }
 
     /// The entries by lane name. An unreadable one is empty.
