@@ -310,11 +310,6 @@ impl ActiveDelivery {
                 .is_none_or(|verification| !verification.not_applied)
     }
 
-    /// Whether it was read from the source, now or after it was deferred.
-    pub(crate) fn is_source_record(&self, lane: Lane) -> bool {
-        self.read_from.is_source_record(lane)
-    }
-
     /// A record at the start of its delivery.
     pub(crate) fn new(envelope: Arc<Envelope>, key: Option<KeyHash>) -> Self {
         Self {

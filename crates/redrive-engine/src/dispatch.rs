@@ -31,7 +31,6 @@ use self::handler_crash::HandlerCrashTracker;
 use self::isolation::{CrashIsolation, IsolationStep};
 use self::job_slots::SlotCheck;
 use self::limits::WorkerLimits;
-use self::lookahead::LookaheadSelector;
 use self::postponement::Postponements;
 use self::queue::{End, QueuePosition};
 use self::random::Random;
@@ -40,6 +39,7 @@ use self::turns::Turns;
 use crate::call::DestinationId;
 use crate::context::Context;
 use crate::delivery::{ActiveDelivery, DeliveryStage, Disposition};
+use crate::state::dispatch::Lookahead;
 use crate::state::job_slots::JobSlots;
 use crate::task::Task;
 use crate::tasks::Tasks;
@@ -84,7 +84,7 @@ pub(crate) struct Dispatcher {
     pub(crate) turns: Turns,
     /// `None` if each call carries one record.
     batches: Option<Batches>,
-    lookahead: LookaheadSelector,
+    lookahead: Lookahead,
     postponements: Postponements,
     isolation: CrashIsolation,
     /// Records that have found no job slot, and may not wait for one in their lanes.
@@ -121,7 +121,7 @@ impl Dispatcher {
             last_served: DestinationId::default(),
             breaker_report: BreakerReport::default(),
             batches: policy.batch.map(Batches::new),
-            lookahead: LookaheadSelector::default(),
+            lookahead: Lookahead::default(),
             postponements: Postponements::default(),
             isolation: CrashIsolation::default(),
             without_slot: VecDeque::new(),
@@ -228,9 +228,9 @@ impl Dispatcher {
             self.update_lookahead(tasks, cx);
         }
         let shares = self.limits.shares();
-        let lookahead = self.lookahead.current();
+
         self.turns
-            .fill_queues(tasks, &self.destinations, shares, lookahead, cx);
+            .fill_queues(tasks, &self.destinations, shares, self.lookahead, cx);
         None
     }
 
@@ -252,7 +252,7 @@ impl Dispatcher {
             }
         }
         self.resume_suspended(task, cx);
-        if task.dispatch.set_lookahead(self.lookahead.current()) {
+        if task.dispatch.set_lookahead(self.lookahead) {
             cx.outbox.mark_dirty(task.partition);
         }
         for to in self.destinations.ids() {
@@ -321,11 +321,11 @@ impl Dispatcher {
     }
 
     pub(crate) fn set_limits(&mut self, limits: Limits) {
-        self.limits.set(limits);
+        self.limits.configured = limits;
     }
 
     pub(crate) const fn set_partition_counts(&mut self, counts: PartitionCounts) {
-        self.limits.set_partition_counts(counts);
+        self.limits.partition_counts = counts;
     }
 
     pub(crate) const fn set_isolation_grant(&mut self, grant: IsolationGrant) {
@@ -508,8 +508,13 @@ impl Dispatcher {
         if let Some(NextCall::At(at)) = idle {
             self.wakeup.no_later_than(at);
         }
-        self.lookahead
-            .update(idle, &self.destinations, tasks, cx.outbox);
+        lookahead::update(
+            &mut self.lookahead,
+            idle,
+            &self.destinations,
+            tasks,
+            cx.outbox,
+        );
     }
 }
 

@@ -311,7 +311,7 @@ impl Committer {
     }
 }
 
-/// Writes the state entries of a task that belong to no single record.
+/// The state entries of a task that belong to no single record.
 fn state_entries(task: &Task, plan: &OpenTask, cx: &Context<'_>) -> Vec<KeyValue> {
     let mut entries = state_write::task_entries(&task.order, plan.key_writes, cx.now);
     if task.can_write_state() {

@@ -85,7 +85,7 @@ pub(crate) fn stored_after(task: &Task, lost: Option<Lost>) -> Option<Lost> {
     }
 }
 
-/// The write that makes `lost` the copy in the state topic, unless it already is.
+/// The entry that makes `lost` the copy in the state topic, unless it already is.
 pub(crate) fn entry(control: &Control, lost: Option<Lost>) -> Option<KeyValue> {
     (lost != control.stored_loss).then(|| loss::state_entry(lost))
 }

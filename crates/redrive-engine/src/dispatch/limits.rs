@@ -17,8 +17,8 @@ const MIN_FLOOD: u32 = 5;
 
 #[derive(Debug)]
 pub(super) struct WorkerLimits {
-    limits: Limits,
-    partition_counts: PartitionCounts,
+    pub(super) configured: Limits,
+    pub(super) partition_counts: PartitionCounts,
     bucket: TokenBucket,
     usage: Usage,
 }
@@ -26,20 +26,11 @@ pub(super) struct WorkerLimits {
 impl WorkerLimits {
     pub(super) fn new(limits: Limits) -> Self {
         Self {
-            limits,
+            configured: limits,
             partition_counts: PartitionCounts::default(),
             bucket: TokenBucket::default(),
             usage: Usage::default(),
         }
-    }
-
-    /// The rates change with the next [`Self::rescale`].
-    pub(super) fn set(&mut self, limits: Limits) {
-        self.limits = limits;
-    }
-
-    pub(super) const fn set_partition_counts(&mut self, counts: PartitionCounts) {
-        self.partition_counts = counts;
     }
 
     /// Computes the share of a worker that has this many `running` tasks, and passes it on to the
@@ -52,7 +43,7 @@ impl WorkerLimits {
         now: Monotonic,
     ) {
         let running = u32::try_from(running).unwrap_or(u32::MAX);
-        let limits = &self.limits;
+        let limits = &self.configured;
         let counts = &self.partition_counts;
         let total = |partitions: u32| partitions.max(running).max(1);
         let share =
@@ -81,16 +72,16 @@ impl WorkerLimits {
     }
 
     pub(super) const fn shares(&self) -> &Shares {
-        &self.limits.shares
+        &self.configured.shares
     }
 
     pub(super) const fn has_breaker(&self) -> bool {
-        self.limits.breaker.is_some()
+        self.configured.breaker.is_some()
     }
 
     /// The longest interval between probes. `None` if the pipeline has no breaker.
     pub(super) fn probe_every(&self) -> Option<Duration> {
-        self.limits.breaker.map(|breaker| breaker.probe_every)
+        self.configured.breaker.map(|breaker| breaker.probe_every)
     }
 
     pub(super) const fn bucket(&self) -> &TokenBucket {

@@ -16,38 +16,27 @@ use crate::tasks::Tasks;
 /// How long the records of other destinations wait for one that does not respond.
 pub(super) const RESPONSE_WAIT: Duration = Duration::from_millis(250);
 
-/// Decides the [`Lookahead`] of all tasks of a worker.
-#[derive(Debug, Default)]
-pub(super) struct LookaheadSelector {
-    current: Lookahead,
-}
-
-impl LookaheadSelector {
-    pub(super) const fn current(&self) -> Lookahead {
-        self.current
-    }
-
-    /// `idle` is the result of [`next_call_to_idle_destination`].
-    pub(super) fn update(
-        &mut self,
-        idle: Option<NextCall>,
-        destinations: &Destinations,
-        tasks: &mut Tasks,
-        outbox: &mut Outbox,
-    ) {
-        let lookahead = if idle == Some(NextCall::Now) {
-            Lookahead::All
-        } else if destinations.state() == BreakerState::Open(Trip::Failing) {
-            Lookahead::Source
-        } else {
-            Lookahead::None
-        };
-        if std::mem::replace(&mut self.current, lookahead) != lookahead {
-            for task in tasks.iter_mut() {
-                task.dispatch.set_lookahead(lookahead);
-                if lookahead != Lookahead::None && !task.dispatch.queued.is_empty() {
-                    outbox.mark_dirty(task.partition);
-                }
+/// Decides the [`Lookahead`] of all tasks of a worker. `idle` is the
+/// result of [`next_call_to_idle_destination`].
+pub(super) fn update(
+    current: &mut Lookahead,
+    idle: Option<NextCall>,
+    destinations: &Destinations,
+    tasks: &mut Tasks,
+    outbox: &mut Outbox,
+) {
+    let lookahead = if idle == Some(NextCall::Now) {
+        Lookahead::All
+    } else if destinations.state() == BreakerState::Open(Trip::Failing) {
+        Lookahead::Source
+    } else {
+        Lookahead::None
+    };
+    if std::mem::replace(current, lookahead) != lookahead {
+        for task in tasks.iter_mut() {
+            task.dispatch.set_lookahead(lookahead);
+            if lookahead != Lookahead::None && !task.dispatch.queued.is_empty() {
+                outbox.mark_dirty(task.partition);
             }
         }
     }

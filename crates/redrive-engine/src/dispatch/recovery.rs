@@ -211,7 +211,7 @@ pub(super) fn update(task: &mut Task, cx: &mut Context<'_>) {
     }
 }
 
-/// With `verify`, a claim lasts for only a part of the session timeout. Otherwise a worker that was
+/// With `verify`, a marker lasts for only a part of the session timeout. Otherwise a worker that was
 /// frozen or has lost its brokers would execute what the next owner has applied meanwhile.
 fn awaits_marker(dispatch: &DispatchState, cx: &Context<'_>) -> bool {
     let state = &dispatch.recovery;

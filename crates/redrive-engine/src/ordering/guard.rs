@@ -413,7 +413,7 @@ fn decide_parking(
     let envelope = &pending.envelope;
     let uses_offsets = store.offsets.is_some();
     // After a rewind, a source record can have the position of the retry.
-    let is_source_record = pending.is_source_record(lane);
+    let is_source_record = pending.read_from.is_source_record(lane);
     let is_blocker =
         state.blockers.waits(&input::position(envelope)) && !(uses_offsets && is_source_record);
     if is_blocker || !store.would_park(key) {

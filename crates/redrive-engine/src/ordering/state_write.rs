@@ -221,7 +221,7 @@ pub(crate) fn write_blockers(
     }
 }
 
-/// Adds the gap clock, the offset base, the attempted versions and the tombstones of expired keys.
+/// The gap clock, the offset base, the attempted versions and the tombstones of expired keys.
 pub(crate) fn task_entries(keys: &KeyOrder, plan: KeyWrites, now: Now) -> Vec<KeyValue> {
     let mut entries = Vec::new();
     let Some(store) = keys.store.as_deref() else {

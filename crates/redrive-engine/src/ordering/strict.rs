@@ -108,7 +108,8 @@ pub(super) fn is_head(
     let envelope = &pending.envelope;
     // After a rewind, a source record can have the position of the retry.
     let is_retry = |state: &KeyState| {
-        !pending.is_source_record(lane) && state.blockers.waits(&input::position(envelope))
+        !pending.read_from.is_source_record(lane)
+            && state.blockers.waits(&input::position(envelope))
     };
     !store.would_park(key)
         || state.is_some_and(is_retry)
