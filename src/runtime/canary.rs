@@ -16,12 +16,12 @@ use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_handler::Handlers;
 use redrive_kafka::admin;
-use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::admin::plan::PlanVerdict;
-use redrive_kafka::operator::control_client;
-use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::client::config::Isolation;
+use redrive_kafka::client::error::OpsError;
+use redrive_kafka::client::random;
 use redrive_kafka::operator::producer::OpsProducer;
-use redrive_kafka::operator::range_reader::RangeReader;
+use redrive_kafka::reader::range_reader::RangeReader;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{Pipeline, Protocol, Topology};
 
@@ -217,7 +217,7 @@ workers = {{ transaction-timeout = "5s", static-membership = false }}
         reached();
 
         // Concurrent canaries share the group, so either of them may handle both records.
-        let name = format!("{:016x}", control_client::random());
+        let name = format!("{:016x}", random());
         let own = topology.clone();
         let instance = name.clone();
         let ends = progress.clone();

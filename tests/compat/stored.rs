@@ -10,7 +10,7 @@ use redrive_core::record::position::Offset;
 use redrive_core::state::Keys;
 use redrive_core::state::deferred::StoredDeferrals;
 use redrive_core::state::guard::KeyHasher;
-use redrive_kafka::restore::stored_topology::StoredTopology;
+use redrive_kafka::transaction::stored_topology::StoredTopology;
 use redrive_testkit::compat::release::Release;
 use redrive_testkit::compat::upgraded;
 use redrive_topology::model::Pipeline;

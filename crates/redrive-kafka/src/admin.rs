@@ -8,20 +8,18 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
-use crate::client::cause::{explain_authentication, explain_unreachable};
-use crate::client::config::SettingsError;
+use crate::client::error::AdminError;
 use crate::client::stopwatch::MonotonicTimer;
+use crate::drained::Drained;
 use redrive_core::record::position::TopicName;
 use redrive_core::time::format_duration;
 use redrive_topology::model::{Pipeline, Protocol, TopicSettings, Topology};
 
 pub mod acl;
 mod brokers;
-pub(crate) mod drained;
 pub mod failover;
 mod fallback;
 pub mod footprint;
-pub mod group_info;
 pub mod offline;
 pub mod offsets;
 mod own_topic;
@@ -29,13 +27,10 @@ pub mod plan;
 pub mod probe;
 pub mod repartition;
 pub mod return_topic;
-pub(crate) mod topic_spec;
+mod topic_spec;
 mod validation;
 
-pub(super) use crate::client::connection::ErrorContext;
 use brokers::Brokers;
-pub(super) use brokers::{topic_names, unreachable};
-use drained::Drained;
 use fallback::{Fallback, Leeway};
 use plan::{MAX_MESSAGE_BYTES, PlannedChange, Raise, SettingWarning, TopicAction, TopicPlan};
 use redrive_telemetry::event::acl_hint;
@@ -43,27 +38,6 @@ use validation::validate_changes;
 
 /// Timeout for a new topic to appear in the metadata. This usually takes milliseconds.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// Topics could not be described or created.
-#[derive(Debug, thiserror::Error)]
-pub enum AdminError {
-    #[error(transparent)]
-    Settings(#[from] SettingsError),
-    /// A login or a TLS certificate was rejected.
-    #[error("authentication failed: {}", explain_authentication(detail))]
-    Authentication { detail: String },
-    /// No broker responded.
-    #[error("the brokers are unreachable: {}", explain_unreachable(detail))]
-    Unreachable { detail: String },
-    /// The brokers rejected a request to create or alter a topic.
-    #[error("topic `{topic}`: {detail}")]
-    Refused { topic: String, detail: String },
-    /// The applied changes did not appear in the metadata in time.
-    #[error(
-        "the changes to {topics} are not visible in the metadata after {seconds} s\nhint: try again"
-    )]
-    NotSeen { topics: String, seconds: u64 },
-}
 
 /// Topics are missing or misconfigured, so redrive cannot start.
 #[derive(Debug, thiserror::Error)]

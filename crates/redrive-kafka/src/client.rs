@@ -3,12 +3,13 @@
 pub(crate) mod background;
 pub mod build;
 pub mod cause;
-pub(crate) mod config;
+pub mod config;
 pub(crate) mod connection;
 pub(crate) mod context;
 pub(crate) mod convert;
 pub mod error;
 pub(crate) mod log;
+pub(crate) mod lookup;
 pub(crate) mod offsets;
 pub(crate) mod raw;
 pub(crate) mod rebootstrap;
@@ -19,3 +20,12 @@ pub(crate) mod session;
 pub(crate) mod statistics;
 pub(crate) mod stopwatch;
 mod token;
+
+/// Returns a random number from the operating system.
+#[expect(
+    clippy::expect_used,
+    reason = "as in the standard library, whose hash maps panic without randomness too"
+)]
+pub fn random() -> u64 {
+    getrandom::u64().expect("the operating system provides random numbers")
+}

@@ -45,7 +45,6 @@ mod start;
 mod transaction;
 
 use session::Session;
-pub(crate) use start::stored_progress;
 
 /// The copier runs where this task does.
 pub const TASK: Partition = Partition(0);

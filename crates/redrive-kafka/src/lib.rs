@@ -7,10 +7,12 @@ pub mod admin;
 pub mod client;
 pub mod consumer;
 pub mod copier;
+mod drained;
 pub mod fail_point;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fixture;
 pub mod operator;
+pub mod reader;
 pub mod restore;
 pub mod task_reader;
 pub mod transaction;

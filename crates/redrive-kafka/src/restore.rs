@@ -9,4 +9,3 @@ mod lazy_consumer;
 pub mod restorer;
 pub mod source_check;
 pub(crate) mod start;
-pub mod stored_topology;

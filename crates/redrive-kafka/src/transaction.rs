@@ -18,7 +18,7 @@ use crate::client::cause::explain_authentication;
 use crate::client::config::SettingsError;
 use crate::consumer::epochs::Epochs;
 use crate::consumer::group::{GroupMetadata, LatestMetadata};
-use crate::restore::stored_topology::StoredTopology;
+use crate::transaction::stored_topology::StoredTopology;
 use redrive_core::record::position::{Epoch, Offset, Partition, TopicName};
 use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::state::last_commit::CommitHistory;
@@ -43,6 +43,7 @@ pub(crate) mod producer;
 mod producer_pair;
 mod read_back;
 mod send_order;
+pub mod stored_topology;
 
 pub use coordinator::CoordinatorOutage;
 use coordinator::CoordinatorStatus;

@@ -15,11 +15,11 @@ use redrive_core::operator::wording::Wording;
 use redrive_core::record::position::TopicName;
 use redrive_core::redact::{Redaction, Redactor};
 use redrive_core::time::{Monotonic, Now, Timestamp};
-use redrive_kafka::admin::offsets::Isolation;
-use redrive_kafka::operator::control_client::OpsError;
-use redrive_kafka::operator::range_reader::RangeReader;
-use redrive_kafka::operator::scan::Scan;
+use redrive_kafka::client::config::Isolation;
+use redrive_kafka::client::error::OpsError;
 use redrive_kafka::operator::silence::Silence;
+use redrive_kafka::reader::range_reader::RangeReader;
+use redrive_kafka::reader::scan::Scan;
 use redrive_topology::model::{Pipeline, Topology};
 
 /// Reads the wall clock and the monotonic clock.

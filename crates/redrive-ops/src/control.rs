@@ -14,7 +14,8 @@ use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::control::{Command, Decision, RequestId, RequestStatus};
 use redrive_core::record::position::{OffsetRange, Partition};
 use redrive_core::time::Timestamp;
-use redrive_kafka::operator::control_client::{ControlClient, OpsError, RequestState};
+use redrive_kafka::client::error::OpsError;
+use redrive_kafka::operator::control_client::{ControlClient, RequestState};
 use redrive_topology::model::{Pipeline, Topology};
 
 mod recent_tenants;

@@ -1,6 +1,6 @@
 //! The error of an operation.
 
-use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::client::error::OpsError;
 
 /// Why an operation failed, fully or in part.
 #[derive(Debug, thiserror::Error)]

@@ -22,7 +22,7 @@ use redrive_core::time::Timestamp;
 use redrive_kafka::admin;
 use redrive_kafka::admin::failover::FailoverClient;
 use redrive_kafka::admin::plan::{TopicAction, TopicPlan};
-use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::client::error::OpsError;
 
 use changes::Changes;
 use copier::Copier;

@@ -4,8 +4,7 @@ use std::error::Error;
 
 use crate::error::DlqError;
 use crate::repartition::RepartitionError;
-use redrive_kafka::admin::AdminError;
-use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::client::error::{AdminError, OpsError};
 
 /// The kind of a failure, from the least to the most severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -12,8 +12,8 @@ use redrive_core::config::policy::Guard;
 use redrive_core::config::sources::TopicPattern;
 use redrive_core::record::position::Partition;
 use redrive_core::state::guard::Version;
-use redrive_kafka::operator::scan::Scan;
 use redrive_kafka::operator::state_log::StateLog;
+use redrive_kafka::reader::scan::Scan;
 use redrive_topology::model::{Pipeline, Topology};
 
 pub mod collect;

@@ -3,8 +3,8 @@
 use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, OffsetRange, Origin, TopicName};
 use redrive_core::time::Timestamp;
-use redrive_kafka::operator::control_client::OpsError;
-use redrive_kafka::operator::range_reader::RangeReader;
+use redrive_kafka::client::error::OpsError;
+use redrive_kafka::reader::range_reader::RangeReader;
 
 /// The range of each partition. Empty if the topic is missing.
 pub(crate) fn existing(

@@ -18,9 +18,9 @@ use redrive_core::record::position::{Lane, Partition, TopicName};
 use redrive_core::state::Setting;
 use redrive_core::state::last_commit::{CommitEntry, LaneCommits, Undo, UndoneEntries};
 use redrive_kafka::admin::failover::{FailoverClient, TopicOffsets};
-use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::client::error::OpsError;
 use redrive_kafka::operator::producer::{OpsProducer, OutgoingRecord};
-use redrive_kafka::operator::range_reader::RangeReader;
+use redrive_kafka::reader::range_reader::RangeReader;
 use redrive_kafka::restore::last_commit::{LastCommit, LastCommitCheck, Tear};
 use redrive_topology::model::{Kafka, Pipeline};
 

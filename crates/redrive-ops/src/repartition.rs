@@ -24,9 +24,10 @@ use self::tasks::{Closure, Tasks};
 use crate::client::Clocks;
 use redrive_core::record::position::TopicName;
 use redrive_core::state::repartition::{Layout, NextStep, Partitioner};
+use redrive_kafka::admin;
 use redrive_kafka::admin::plan::{PlanVerdict, TopicAction, TopicPlan};
-use redrive_kafka::admin::{self, AdminError};
-use redrive_kafka::operator::control_client::{Actor, OpsError};
+use redrive_kafka::client::error::{AdminError, OpsError};
+use redrive_kafka::operator::control_client::Actor;
 use redrive_topology::model::{Pipeline, Topology};
 
 mod backlog;

@@ -40,7 +40,7 @@ use redrive_core::redact::{Redacted, Redaction};
 use redrive_core::state::deferred::{DeferredEntry, read_body};
 use redrive_core::state::{Blockers, StateEntry};
 use redrive_core::time::Timestamp;
-use redrive_kafka::operator::scan::{Scan, ScanProgress};
+use redrive_kafka::reader::scan::{Scan, ScanProgress};
 
 mod coverage;
 mod evidence;

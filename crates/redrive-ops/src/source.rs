@@ -3,9 +3,9 @@
 use crate::error::DlqError;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, Partition, TopicName};
-use redrive_kafka::admin::offsets::Isolation;
-use redrive_kafka::operator::control_client::random;
-use redrive_kafka::operator::range_reader::RangeReader;
+use redrive_kafka::client::config::Isolation;
+use redrive_kafka::client::random;
+use redrive_kafka::reader::range_reader::RangeReader;
 use redrive_topology::model::{Pipeline, Topology};
 
 /// Reads the committed record at exactly this offset of a source topic.

@@ -6,8 +6,8 @@ use crate::client::PipelineClient;
 use crate::error::DlqError;
 use redrive_core::config::sources::{Sources, TopicPattern};
 use redrive_core::record::position::{Offset, OffsetRange, Partition, TopicName};
-use redrive_kafka::admin::offsets::Isolation;
-use redrive_kafka::operator::range_reader::RangeReader;
+use redrive_kafka::client::config::Isolation;
+use redrive_kafka::reader::range_reader::RangeReader;
 use redrive_topology::model::Pipeline;
 
 /// Reads the offsets of the copier's group.

@@ -8,7 +8,8 @@ use redrive_kafka::admin::offline::SourceSize;
 use redrive_kafka::admin::plan::{
     MAX_MESSAGE_BYTES, PlannedChange, Raise, SettingWarning, TopicAction, TopicPlan, format_drained,
 };
-use redrive_kafka::admin::{self, AdminError, VerifyError};
+use redrive_kafka::admin::{self, VerifyError};
+use redrive_kafka::client::error::AdminError;
 use redrive_kafka::restore::deployment::Deployment;
 use redrive_topology::model::{Pipeline, Topology};
 

@@ -11,8 +11,8 @@ use utoipa::ToSchema;
 
 use redrive_core::record::position::{OffsetRange, Partition, TopicName};
 use redrive_core::time::Timestamp;
-use redrive_kafka::admin::offsets::Isolation;
-use redrive_kafka::operator::range_reader::RangeReader;
+use redrive_kafka::client::config::Isolation;
+use redrive_kafka::reader::range_reader::RangeReader;
 use redrive_topology::model::{Pipeline, Topology};
 
 /// One such reason.

@@ -18,7 +18,7 @@ use crate::cli::try_record::topic;
 use crate::runtime::RunError;
 use redrive_core::record::position::TopicName;
 use redrive_kafka::admin;
-use redrive_kafka::operator::control_client::random;
+use redrive_kafka::client::random;
 use redrive_topology::model::Topology;
 
 const LAUNCHER: &str = include_str!("../../../scripts/kafka");

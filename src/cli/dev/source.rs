@@ -12,7 +12,7 @@ use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::state::repartition::Partitioner;
 use redrive_kafka::admin;
-use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::client::error::OpsError;
 use redrive_kafka::operator::producer::{OpsProducer, WriteError};
 use redrive_topology::model::{Pipeline, Topology};
 

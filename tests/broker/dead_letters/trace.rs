@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use redrive_core::record::class::Class;
 use redrive_core::time::{Monotonic, Now, Timestamp};
-use redrive_kafka::operator::scan::Scan;
+use redrive_kafka::reader::scan::Scan;
 use redrive_ops::client::PipelineClient;
 use redrive_ops::search::{self, TraceRequest, TraceSubject, Verdict};
 use serde_json::Value;

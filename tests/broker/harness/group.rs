@@ -11,7 +11,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseProducer, Producer};
 use rdkafka::{TopicPartitionList, bindings as c};
 use redrive_core::state::commit_mark::CommitMark;
-use redrive_kafka::admin::group_info::retry_request;
+use redrive_kafka::operator::group_info::retry_request;
 
 use crate::support::{BROKER_TIMEOUT, Kafka};
 

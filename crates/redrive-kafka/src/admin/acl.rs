@@ -5,7 +5,6 @@
 
 use serde::Serialize;
 
-use crate::admin::topic_spec::outputs;
 use redrive_core::record::position::TopicName;
 use redrive_topology::model::{Pipeline, Protocol, Topology};
 
@@ -144,7 +143,7 @@ impl AclList<'_> {
             self.sources(pipeline, &[(Read, "consuming"), limit]);
             let check = (Read, "finding and repairing torn transactions");
             self.topics(
-                outputs(pipeline),
+                pipeline.policy.output_topics(),
                 &[(Write, "producing results"), check, limit],
             );
             self.topics(
@@ -175,7 +174,7 @@ impl AclList<'_> {
             let control = &pipeline.control.name;
             let replay = &pipeline.replay.name;
             self.sources(pipeline, &[(Read, "lag, trace and resend"), expiry]);
-            self.topics(outputs(pipeline), &[(Read, "trace")]);
+            self.topics(pipeline.policy.output_topics(), &[(Read, "trace")]);
             self.consumer_group(pipeline);
             self.topics(created(pipeline).chain(retired(pipeline)), &[read]);
             let tiers = tiers(pipeline).chain(retired(pipeline));
@@ -200,7 +199,7 @@ impl AclList<'_> {
         for pipeline in &self.topology.pipelines {
             self.sources(pipeline, &[(Describe, "the partition count"), limit]);
             self.topics(
-                outputs(pipeline),
+                pipeline.policy.output_topics(),
                 &[(Describe, "checking that it exists"), limit],
             );
             self.topics(created(pipeline), &own);

@@ -5,15 +5,16 @@ use std::thread;
 use std::time::Duration;
 
 use rdkafka::admin::AdminClient;
-use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
-use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::metadata::MetadataTopic;
 use rdkafka::{Offset, TopicPartitionList};
 
+use crate::admin::TopicDescriptions;
 use crate::admin::plan::{MAX_MESSAGE_BYTES, NewTopicSpec, Raise, TopicDescription};
-use crate::admin::{AdminError, TopicDescriptions};
 use crate::client::config;
-use crate::client::connection::{ErrorContext, ErrorKind};
+use crate::client::connection::{ErrorContext, unreachable};
+use crate::client::error::AdminError;
 use crate::client::offsets::fetch_committed;
 use crate::client::raw::configs::{self, ConfigRequest, ConfigResponse, Resource};
 pub(super) use crate::client::raw::create::ValidateOnly;
@@ -352,37 +353,4 @@ fn offsets_unavailable(
         },
         Some(_) | None => outage,
     }
-}
-
-/// Explains a failed request, using the connection errors that the client has recorded.
-pub(crate) fn unreachable(
-    listener: &BaseConsumer<ErrorContext>,
-    source: &KafkaError,
-) -> AdminError {
-    // Polling passes queued errors to the context.
-    while listener.poll(Duration::from_millis(10)).is_some() {}
-    match listener.context().current() {
-        Some(error) if error.kind == ErrorKind::Authentication => {
-            AdminError::Authentication { detail: error.text }
-        }
-        Some(error) => AdminError::Unreachable {
-            detail: format!("{source}: {}", error.text),
-        },
-        None => AdminError::Unreachable {
-            detail: source.to_string(),
-        },
-    }
-}
-
-/// Lists all topics that the principal may describe. The response can have many megabytes.
-pub(crate) fn topic_names<C: ConsumerContext>(
-    consumer: &BaseConsumer<C>,
-    within: Duration,
-) -> KafkaResult<BTreeSet<String>> {
-    let all = consumer.fetch_metadata(None, within)?;
-    Ok(all
-        .topics()
-        .iter()
-        .map(|topic| topic.name().to_owned())
-        .collect())
 }

@@ -2,10 +2,10 @@
 
 use serde::Serialize;
 
-use crate::admin::drained::Drained;
 use crate::admin::footprint::Footprint;
 use crate::admin::plan::{NewTopicSpec, SettingWarning, TopicAction, TopicDescription, TopicPlan};
 use crate::admin::topic_spec::DEFAULT_MAX_MESSAGE_BYTES;
+use crate::drained::Drained;
 use redrive_topology::model::{Pipeline, Topology};
 
 /// The properties of a source topic that redrive's topics follow. With `sources`, only the size

@@ -11,16 +11,17 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
-use crate::admin::drained::Drained;
-use crate::admin::group_info::PAUSE;
-use crate::admin::{AdminError, ErrorContext, unreachable};
 use crate::client::config::SettingsError;
+use crate::client::connection::{ErrorContext, serve, unreachable};
+use crate::client::error::AdminError;
 use crate::client::offsets::{CHUNK, fetch_committed};
 use crate::client::raw;
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::session::SessionClient;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::reader::LaneId;
+use crate::drained::Drained;
+use crate::operator::group_info::PAUSE;
 use redrive_core::record::position::{Lane, Offset, Partition, TopicId};
 use redrive_core::state::commit_mark::{CommitMark, LaneMark};
 use redrive_core::state::deferred::{BackloggedTopics, DeferredSummary};
@@ -41,7 +42,7 @@ mod sources;
 use deferred::UncountedDeferrals;
 use log_clients::LogClients;
 use peek::PeekClients;
-pub use peek::{Isolation, Peek, Peeked};
+pub use peek::{Peek, Peeked};
 pub use retention::Retention;
 pub use source_details::{DetailsRequest, SourceDetails};
 use sources::SourcesReader;
@@ -499,15 +500,4 @@ fn run_concurrently<Q: Send, A: Send>(
             .chain(last)
             .collect()
     })
-}
-
-/// Serves the log events of a client that has no assignment.
-pub(crate) fn serve(client: &BaseConsumer<ErrorContext>) {
-    polls().for_each(|()| drop(client.poll(Duration::ZERO)));
-}
-
-/// Yields enough iterations to keep up with a client's log events. A non-blocking poll serves one
-/// event and does not report whether there was one.
-pub(crate) fn polls() -> impl Iterator<Item = ()> {
-    std::iter::repeat_n((), 64)
 }

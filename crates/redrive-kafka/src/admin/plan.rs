@@ -5,12 +5,12 @@ use std::num::NonZeroU32;
 
 use serde::Serialize;
 
-use crate::admin::drained::Drained;
 use crate::admin::fallback::Leeway;
 use crate::admin::footprint::Footprint;
 use crate::admin::own_topic::{OwnSpec, RETENTION_MS, TIMESTAMP_TYPE};
 use crate::admin::topic_spec;
 use crate::admin::topic_spec::{ROOM_FOR_HEADERS, TopicKind, TopicSpec};
+use crate::drained::Drained;
 use redrive_core::record::position::TopicName;
 use redrive_core::text::count::{agreeing, counted};
 use redrive_topology::model::{IdBasis, Pipeline, Topology};

@@ -9,8 +9,10 @@ use std::time::Duration;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
 
+use crate::admin::any_source;
 use crate::admin::brokers::Brokers;
-use crate::admin::{AdminError, ErrorContext, any_source, unreachable};
+use crate::client::connection::{ErrorContext, unreachable};
+use crate::client::error::AdminError;
 use crate::client::raw::configs::{self, ConfigRequest, Resource};
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::{config, round_trip};

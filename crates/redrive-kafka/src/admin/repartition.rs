@@ -3,11 +3,10 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::admin::AdminError;
-use crate::admin::group_info::PAUSE;
 use crate::client::background::CancelFlag;
+use crate::client::error::{AdminError, OpsError};
 use crate::fail_point;
-use crate::operator::control_client::OpsError;
+use crate::operator::group_info::PAUSE;
 use crate::operator::transactional::CommandProducer;
 use crate::transaction::producer::{RecordContent, SendError, TransactionCallError};
 use redrive_core::state::repartition::Put;

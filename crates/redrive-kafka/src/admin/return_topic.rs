@@ -6,10 +6,10 @@ use rdkafka::error::RDKafkaErrorCode::GroupAuthorizationFailed;
 
 use crate::admin::offsets::WITHIN;
 use crate::client::config;
+use crate::client::lookup::LookupConsumer;
 use crate::client::offsets::{self, CHUNK};
 use crate::client::raw::group::{self, AssignedTopics};
 use crate::client::stopwatch::MonotonicTimer;
-use crate::restore::restorer::RestoreConsumer;
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_topology::model::{Kafka, Pipeline};
 
@@ -156,14 +156,10 @@ fn committed_topics(
     Ok(Vec::new())
 }
 
-fn group_client(
-    kafka: &Kafka,
-    pipeline: &Pipeline,
-    group: &str,
-) -> Result<RestoreConsumer, String> {
+fn group_client(kafka: &Kafka, pipeline: &Pipeline, group: &str) -> Result<LookupConsumer, String> {
     let mut config = config::uncommitted_consumer(kafka, pipeline);
     config.set("group.id", group);
-    RestoreConsumer::new(&config, kafka).map_err(|error| error.to_string())
+    LookupConsumer::new(&config, kafka).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

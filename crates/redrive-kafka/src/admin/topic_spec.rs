@@ -1,7 +1,7 @@
 //! The topics that a topology requires, and their settings.
 
-use crate::admin::drained::Drained;
 use crate::admin::own_topic::OwnSpec;
+use crate::drained::Drained;
 use redrive_core::record::position::TopicName;
 use redrive_topology::model::{OwnTopic, Pipeline, Topology};
 
@@ -87,12 +87,8 @@ pub(super) fn topics(topology: &Topology, drained: &Drained) -> Vec<TopicSpec> {
 pub(super) fn written(pipeline: &Pipeline) -> impl Iterator<Item = &TopicName> {
     let others = [&pipeline.dead_letter, &pipeline.state, &pipeline.cases];
     let own = pipeline.tiers.iter().map(|tier| &tier.topic).chain(others);
-    own.map(|topic| &topic.name).chain(outputs(pipeline))
-}
-
-/// The main output, the named outputs and the stale output.
-pub(crate) fn outputs(pipeline: &Pipeline) -> impl Iterator<Item = &TopicName> {
-    pipeline.policy.output_topics()
+    own.map(|topic| &topic.name)
+        .chain(pipeline.policy.output_topics())
 }
 
 fn of_pipeline(pipeline: &Pipeline, drained: &Drained) -> Vec<TopicSpec> {

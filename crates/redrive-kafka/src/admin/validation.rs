@@ -3,12 +3,12 @@
 
 use rdkafka::error::RDKafkaErrorCode;
 
-use crate::admin::AdminError;
 use crate::admin::brokers::{Brokers, ValidateOnly};
 use crate::admin::fallback::{self, Fallback, Leeway, is_about_settings};
 use crate::admin::plan::{
     MAX_MESSAGE_BYTES, NewTopicSpec, PlannedChange, Problem, Raise, TopicAction, TopicPlan, grant,
 };
+use crate::client::error::AdminError;
 use crate::client::raw::create::Refusal;
 
 /// Adapts the changes to what the brokers accept, and refuses the others.

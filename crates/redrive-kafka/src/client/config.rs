@@ -9,13 +9,10 @@ use rdkafka::client::ClientContext;
 use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
 use rdkafka::error::KafkaError;
 
-use crate::admin::offsets::Isolation;
 use crate::client::build;
 use crate::client::rebootstrap::{AnyClient, WatchedClient};
 use crate::client::security::{self, LoginError};
 use crate::client::token::ClientToken;
-use crate::operator::control_client::DELIVERY_TIMEOUT;
-use crate::transaction::producer::CONNECTION_LOG;
 use redrive_core::config::sources::Sources;
 use redrive_core::record::position::TopicName;
 use redrive_topology::environment::Process;
@@ -46,6 +43,20 @@ pub(crate) const LINGER: Duration = Duration::from_millis(20);
 
 /// The statistics list every partition of the client's topics, so the interval is long.
 const STATISTICS: &str = "statistics.interval.ms";
+
+/// The delivery timeout of a request.
+pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The `debug` contexts that log the broken connections of a producer. They have a few other lines for
+/// each transaction, and none for each record.
+const CONNECTION_LOG: &str = "broker";
+
+/// The consumer's `isolation.level`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Isolation {
+    Committed,
+    Uncommitted,
+}
 
 /// A client cannot be created from these settings.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

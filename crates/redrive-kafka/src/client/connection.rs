@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use rdkafka::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
-use rdkafka::consumer::ConsumerContext;
+use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
 use crate::client::cause::{Cause, Layer, is_cancelled_login, is_login_error};
+use crate::client::error::AdminError;
 use crate::client::rebootstrap;
 use crate::client::stopwatch::MonotonicTimer;
 
@@ -93,6 +94,37 @@ fn kind_of(text: &str) -> ErrorKind {
         Some(cause) if cause.layer() != Layer::Network => ErrorKind::Mismatch,
         Some(_) | None => ErrorKind::Other,
     }
+}
+
+/// Explains a failed request, using the connection errors that the client has recorded.
+pub(crate) fn unreachable(
+    listener: &BaseConsumer<ErrorContext>,
+    source: &KafkaError,
+) -> AdminError {
+    // Polling passes queued errors to the context.
+    while listener.poll(Duration::from_millis(10)).is_some() {}
+    match listener.context().current() {
+        Some(error) if error.kind == ErrorKind::Authentication => {
+            AdminError::Authentication { detail: error.text }
+        }
+        Some(error) => AdminError::Unreachable {
+            detail: format!("{source}: {}", error.text),
+        },
+        None => AdminError::Unreachable {
+            detail: source.to_string(),
+        },
+    }
+}
+
+/// Serves the log events of a client that has no assignment.
+pub(crate) fn serve(client: &BaseConsumer<ErrorContext>) {
+    polls().for_each(|()| drop(client.poll(Duration::ZERO)));
+}
+
+/// Yields enough iterations to keep up with a client's log events. A non-blocking poll serves one
+/// event and does not report whether there was one.
+pub(crate) fn polls() -> impl Iterator<Item = ()> {
+    std::iter::repeat_n((), 64)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //! NOT_COORDINATOR dereferences null in `rd_kafka_handle_OffsetFetch`. It also has the faults of
 //! every admin request to a coordinator, which [`raw::group`](super::raw::group) describes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::Duration;
 
@@ -134,6 +134,31 @@ fn each<T>(
         }
     }
     Ok(found)
+}
+
+/// Lists all topics that the principal may describe. The response can have many megabytes.
+pub(crate) fn topic_names<C: ConsumerContext>(
+    consumer: &BaseConsumer<C>,
+    within: Duration,
+) -> KafkaResult<BTreeSet<String>> {
+    let all = consumer.fetch_metadata(None, within)?;
+    Ok(all
+        .topics()
+        .iter()
+        .map(|topic| topic.name().to_owned())
+        .collect())
+}
+
+/// Extracts the partitions that have an offset from a response.
+pub(crate) fn found(list: &TopicPartitionList) -> KafkaResult<BTreeMap<Partition, Offset>> {
+    let mut all = BTreeMap::new();
+    for found in list.elements() {
+        found.error()?;
+        if let ClientOffset::Offset(offset) = found.offset() {
+            all.insert(Partition(found.partition()), Offset(offset));
+        }
+    }
+    Ok(all)
 }
 
 #[cfg(test)]

@@ -13,9 +13,8 @@ use std::time::Duration;
 use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 
-use crate::admin::offsets::serve;
 use crate::client::config::{self, SettingsError};
-use crate::client::connection::ErrorContext;
+use crate::client::connection::{ErrorContext, serve};
 use crate::client::rebootstrap::WatchedClient;
 use redrive_core::record::position::TopicName;
 use redrive_topology::model::{Kafka, Pipeline};
@@ -102,8 +101,8 @@ mod tests {
     use rdkafka::mocking::MockCluster;
 
     use super::*;
+    use crate::client::lookup::LookupConsumer;
     use crate::fixture;
-    use crate::restore::restorer::RestoreConsumer;
 
     const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -135,7 +134,7 @@ mod tests {
 
         let config = session.with_live_broker(config::lane_consumer(&kafka, &pipeline), PATIENCE);
         for config in [config, config::lane_consumer(&kafka, &pipeline)] {
-            let client = RestoreConsumer::new(&config, &kafka).unwrap();
+            let client = LookupConsumer::new(&config, &kafka).unwrap();
             let metadata = client.0.fetch_metadata(None, PATIENCE).unwrap();
             assert_eq!(metadata.brokers()[0].id(), 2);
         }

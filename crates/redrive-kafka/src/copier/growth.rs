@@ -7,8 +7,8 @@ use rdkafka::error::{KafkaError, KafkaResult};
 
 use super::TIMEOUT;
 use crate::client::config;
+use crate::client::lookup::LookupConsumer;
 use crate::client::stopwatch::MonotonicTimer;
-use crate::restore::restorer::RestoreConsumer;
 use crate::task_reader::partition_reader::PartitionReader;
 use crate::transaction::TransactorSettings;
 use redrive_core::record::position::{Offset, Partition, TopicName};
@@ -22,7 +22,7 @@ pub(super) fn keys_in(
 ) -> KafkaResult<KeyPartitions> {
     let clock = MonotonicTimer::start();
     let config = config::origin_consumer(&settings.kafka, &settings.pipeline);
-    let client = RestoreConsumer::new(&config, &settings.kafka)
+    let client = LookupConsumer::new(&config, &settings.kafka)
         .map_err(|error| KafkaError::ClientCreation(error.to_string()))?;
     let mut keys = KeyPartitions::default();
     for (partition, range) in ranges {

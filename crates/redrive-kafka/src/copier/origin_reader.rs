@@ -10,10 +10,10 @@ use rdkafka::error::RDKafkaErrorCode;
 use super::Failure;
 use crate::client::config;
 use crate::client::convert::Converter;
+use crate::client::lookup::LookupConsumer;
 use crate::client::offsets::Place;
 use crate::client::raw::{self, DescribedTopic};
 use crate::client::stopwatch::MonotonicTimer;
-use crate::restore::restorer::RestoreConsumer;
 use crate::task_reader::partition_reader::PartitionReader;
 use crate::transaction::TransactorSettings;
 use redrive_core::record::Record;
@@ -41,7 +41,7 @@ pub(super) enum Lookup {
 #[derive(Default)]
 pub(super) struct OriginReader {
     /// With the time since its last read.
-    client: Option<(RestoreConsumer, MonotonicTimer)>,
+    client: Option<(LookupConsumer, MonotonicTimer)>,
     cache: BTreeMap<Origin, Record>,
     cached_bytes: usize,
     /// The first and the last of the consecutive reads that have failed.
@@ -117,7 +117,7 @@ impl OriginReader {
             Some(open) => open,
             closed => {
                 let config = config::origin_consumer(&settings.kafka, &settings.pipeline);
-                let client = RestoreConsumer::new(&config, &settings.kafka)
+                let client = LookupConsumer::new(&config, &settings.kafka)
                     .map_err(|error| Failure::Other(error.to_string()))?;
                 closed.insert((client, MonotonicTimer::start()))
             }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rdkafka::consumer::Consumer;
-use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::error::KafkaError;
 use rdkafka::{Message, Offset as ClientOffset, TopicPartitionList};
 
 use super::lookup::{self, Client};
@@ -14,12 +14,9 @@ use crate::client::offsets::{self, Place};
 use crate::client::raw::group::{self, AssignedTopics};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::transaction::TransactorSettings;
-use redrive_core::config::sources::TopicList;
 use redrive_core::record::position::{Offset, TopicName};
 use redrive_core::state::commit_mark::CommitMark;
-use redrive_core::worker::copier::{
-    LIST_PARTITION, StartProgress, StoredOffset, Trouble, group_start,
-};
+use redrive_core::worker::copier::{StoredOffset, Trouble, group_start};
 use redrive_topology::model::Start;
 
 #[derive(Default)]
@@ -27,20 +24,6 @@ pub(super) struct Starts {
     /// A partition without one starts at its log start.
     pub(super) offsets: BTreeMap<Place, Offset>,
     pub(super) refused: BTreeMap<TopicName, Trouble>,
-}
-
-/// What any copier has stored of the start. `client` is of the copier's group.
-pub(crate) fn stored_progress(
-    client: &Client,
-    input: &TopicName,
-    list: &TopicList,
-) -> KafkaResult<StartProgress> {
-    let stored = offsets::committed(client, &[(input.clone(), LIST_PARTITION)], TIMEOUT)?;
-    let mark = stored
-        .values()
-        .next()
-        .map(|stored| stored.metadata.as_str());
-    Ok(StartProgress::of(mark, list))
 }
 
 /// `client` must use `read_committed`. A failure refuses only the topics of `places`.

@@ -8,12 +8,15 @@ use std::fmt;
 use std::time::Duration;
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::error::KafkaError;
 use rdkafka::message::Message;
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
-use crate::admin::{AdminError, ErrorContext, unreachable};
 use crate::client::config;
+use crate::client::config::DELIVERY_TIMEOUT;
+use crate::client::connection::{ErrorContext, unreachable};
+use crate::client::error::{AdminError, OpsError};
+use crate::client::random;
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::operator::request_window::RequestWindow;
@@ -28,8 +31,6 @@ use redrive_topology::model::{Pipeline, Topology};
 
 /// Timeout of one broker request. The first request also has to connect.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-/// The delivery timeout of a request.
-pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Extra time to wait for a delivery report.
 pub(crate) const REPORT: Duration = Duration::from_secs(5);
 /// The maximum assumed clock skew between the requester and the worker.
@@ -56,48 +57,6 @@ pub enum RequestState {
     NotSent,
 }
 
-/// An operator tool failed to read from or write to Kafka.
-#[derive(Debug, thiserror::Error)]
-pub enum OpsError {
-    #[error(transparent)]
-    Admin(#[from] AdminError),
-    /// A topic is missing or not accessible.
-    #[error("topic `{topic}`: {detail}\nhint: `redrive topics plan` shows what is missing")]
-    Topic { topic: TopicName, detail: String },
-    /// It is not certain that a request was written.
-    #[error(
-        "`{id}` may not have been written to `{topic}`: {detail}\nhint: `redrive answer {id}` shows whether it was"
-    )]
-    NotWritten {
-        id: RequestId,
-        topic: TopicName,
-        detail: String,
-    },
-    /// A transaction may not have been committed.
-    #[error("transactional id `{id}`: {detail}")]
-    Transaction { id: String, detail: String },
-    /// Another process uses this transactional id, or the broker aborted a transaction that timed
-    /// out.
-    #[error(
-        "transactional id `{id}` is fenced: another process uses it, or this one stalled for too long or lost its connection"
-    )]
-    Fenced { id: String },
-    /// The [`Scan`](crate::operator::scan::Scan) was cancelled.
-    #[error("the scan was cancelled")]
-    Cancelled,
-    /// The [`Scan`](crate::operator::scan::Scan) ran out of time.
-    #[error(
-        "the time limit was reached while reading `{topic}`\nhint: narrow the request, or use the command line, which has no time limit"
-    )]
-    TimeLimit { topic: TopicName },
-    /// librdkafka reported a fatal error.
-    #[error("the client reported a fatal error: {code}: {detail}")]
-    Fatal {
-        code: RDKafkaErrorCode,
-        detail: String,
-    },
-}
-
 /// A running worker responds well within this time.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -106,15 +65,6 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Actor {
     pub by: String,
     pub ticket: Option<String>,
-}
-
-/// Returns a random number from the operating system.
-#[expect(
-    clippy::expect_used,
-    reason = "as in the standard library, whose hash maps panic without randomness too"
-)]
-pub fn random() -> u64 {
-    getrandom::u64().expect("the operating system provides random numbers")
 }
 
 /// How many tasks a pipeline has.

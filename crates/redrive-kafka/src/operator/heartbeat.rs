@@ -12,14 +12,16 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, Producer, ProducerContext};
 use rdkafka::{ClientContext, Message, Offset, TopicPartitionList};
 
-use crate::admin::ErrorContext;
-use crate::admin::offsets::{WITHIN, polls};
 use crate::client::config;
 use crate::client::config::SettingsError;
+use crate::client::connection::{ErrorContext, polls};
 use crate::client::rebootstrap::WatchedClient;
 use redrive_core::record::position::TopicName;
 use redrive_core::time::Timestamp;
 use redrive_topology::model::Topology;
+
+/// Timeout of one request. The first request also has to connect.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Clock skew is taken from the fastest of this many heartbeats, since network latency looks like a
 /// slow clock.
@@ -181,9 +183,9 @@ impl HeartbeatConsumer {
         if self.next.is_none() {
             // With distant brokers, one timeout does not cover both this connection and the one to
             // the leader.
-            self.consumer.fetch_metadata(Some(topic), WITHIN)?;
+            self.consumer.fetch_metadata(Some(topic), REQUEST_TIMEOUT)?;
         }
-        let (_, end) = self.consumer.fetch_watermarks(topic, 0, WITHIN)?;
+        let (_, end) = self.consumer.fetch_watermarks(topic, 0, REQUEST_TIMEOUT)?;
         let was_behind = std::mem::replace(
             &mut self.is_behind,
             self.next.is_some_and(|next| next != end),
@@ -197,7 +199,9 @@ impl HeartbeatConsumer {
         self.next = Some(end);
         self.is_behind = false;
         // Otherwise librdkafka may take a second to look up the leader.
-        self.consumer.fetch_metadata(Some(topic), WITHIN).map(drop)
+        self.consumer
+            .fetch_metadata(Some(topic), REQUEST_TIMEOUT)
+            .map(drop)
     }
 
     /// Passes the key and value of each available record to `each`, without blocking.

@@ -6,12 +6,13 @@ use rdkafka::TopicPartitionList;
 use rdkafka::consumer::ConsumerGroupMetadata;
 use rdkafka::error::RDKafkaErrorCode;
 
-use crate::admin::AdminError;
-use crate::admin::group_info::{PAUSE, WITHIN};
 use crate::client::background::CancelFlag;
 use crate::client::config;
+use crate::client::config::DELIVERY_TIMEOUT;
+use crate::client::error::{AdminError, OpsError};
 use crate::fail_point;
-use crate::operator::control_client::{DELIVERY_TIMEOUT, OpsError, REPORT};
+use crate::operator::control_client::REPORT;
+use crate::operator::group_info::{PAUSE, WITHIN};
 use crate::operator::transactional::CommandProducer;
 use crate::transaction::producer::{
     Producer, RecordContent, SendError, TransactionCallError, record_defect,

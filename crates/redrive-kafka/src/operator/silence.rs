@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::ControlFlow;
 
-use crate::admin::offsets::Isolation;
+use crate::client::config::Isolation;
+use crate::client::error::OpsError;
 use crate::client::raw::group::{self, AssignedTopics};
-use crate::operator::control_client::{OpsError, RESPONSE_TIMEOUT};
-use crate::operator::range_reader::RangeReader;
+use crate::operator::control_client::RESPONSE_TIMEOUT;
+use crate::reader::range_reader::RangeReader;
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Pipeline, Topology};
 

@@ -11,16 +11,14 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Message};
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
-use crate::admin::{AdminError, ErrorContext, unreachable};
 use crate::client::config;
+use crate::client::connection::{ErrorContext, unreachable};
 use crate::client::convert::Converter;
-use crate::client::error::read_failure;
+use crate::client::error::{AdminError, OpsError, ends_reading, is_refusal, read_failure};
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::MonotonicTimer;
-use crate::operator::control_client::OpsError;
-use crate::operator::range_reader::REPORT_EVERY;
-use crate::operator::scan::Scan;
-use crate::restore::restorer::ends_reading;
+use crate::reader::range_reader::REPORT_EVERY;
+use crate::reader::scan::Scan;
 use redrive_core::record::Header;
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::time::Timestamp;
@@ -242,15 +240,4 @@ fn hand_over(found: &BorrowedMessage<'_>, each: &mut impl FnMut(&StateRecord<'_>
         value: found.payload(),
         headers: &|| Converter::default().record(found).headers,
     });
-}
-
-/// Returns whether this is an authorization error.
-pub(crate) fn is_refusal(error: &KafkaError) -> bool {
-    let code = error.rdkafka_error_code();
-    matches!(
-        code,
-        Some(
-            RDKafkaErrorCode::TopicAuthorizationFailed | RDKafkaErrorCode::GroupAuthorizationFailed
-        )
-    )
 }

@@ -4,10 +4,9 @@ use std::cell::{Ref, RefCell};
 
 use rdkafka::ClientConfig;
 
-use crate::admin::AdminError;
-use crate::admin::group_info::WITHIN;
 use crate::client::config;
-use crate::operator::control_client::OpsError;
+use crate::client::error::{AdminError, OpsError};
+use crate::operator::group_info::WITHIN;
 use crate::transaction::producer::{EPOCH_LOG, InitError, Producer};
 use redrive_topology::model::{Kafka, Pipeline};
 

@@ -7,10 +7,10 @@ use rdkafka::consumer::{BaseConsumer, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
-use crate::admin::group_info;
 use crate::client::offsets::fetch_committed;
 use crate::client::raw::DescribedTopic;
-use crate::restore::stored_topology::Hashes;
+use crate::operator::group_info;
+use crate::transaction::stored_topology::Hashes;
 use redrive_core::record::position::{Lane, Offset, Partition, TopicId, TopicName};
 use redrive_core::state::commit_mark::{CommitMark, LaneMark};
 use redrive_core::state::deferred::BackloggedTopics;

@@ -11,17 +11,16 @@ use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
-use crate::admin::group_info;
-use crate::admin::offsets::polls;
 use crate::client::config;
+use crate::client::connection::polls;
 use crate::client::context::CallbackContext;
+use crate::client::lookup::LookupConsumer;
 use crate::client::offsets::{self, Place, fetch_committed};
 use crate::client::raw::{self, DescribedTopic};
 use crate::restore::committed::{self, Committed};
 use crate::restore::entries::{NotRead, RestoredState};
-use crate::restore::restorer::RestoreConsumer;
 use crate::restore::start::LogRange;
-use crate::restore::stored_topology::StoredTopology;
+use crate::transaction::stored_topology::StoredTopology;
 use redrive_core::record::position::{Lane, Partition, TopicName};
 use redrive_core::state::Setting;
 use redrive_core::state::provenance::{IdMatches, Provenance};
@@ -145,7 +144,7 @@ impl Comparison<'_> {
     /// Whether a group has an offset for a source topic. `None` if no such topic exists.
     pub(super) fn has_read_a_source(&self, group: &str) -> Result<Option<bool>, NotRead> {
         let mut config = config::uncommitted_consumer(self.kafka, self.pipeline);
-        let client = RestoreConsumer::new(config.set("group.id", group), self.kafka)?;
+        let client = LookupConsumer::new(config.set("group.id", group), self.kafka)?;
         let is_source = |(topic, _): &Place| match &self.pipeline.policy.sources {
             Some(sources) => sources.matches(topic.as_str()),
             None => *topic == self.pipeline.source,
@@ -357,7 +356,7 @@ impl Comparison<'_> {
         }
         let mut list = TopicPartitionList::new();
         list.add_partition(topic.as_str(), partition.0);
-        let offsets = group_info::found(&fetch_committed(self.client, &list, timeout)?)?;
+        let offsets = offsets::found(&fetch_committed(self.client, &list, timeout)?)?;
         let next = offsets.get(&partition).unwrap_or(&position.offset);
         let log = LogRange::fetch(self.client, topic, partition, timeout)?;
         Ok(log.end.since(log.start.max(*next)))

@@ -11,15 +11,15 @@ use serde::Serialize;
 
 use crate::admin::plan::HOLD_HINT;
 use crate::client::config;
+use crate::client::error::OpsError;
+use crate::client::lookup::LookupConsumer;
 use crate::client::raw::group::{self, AssignedTopics};
 use crate::client::raw::{self, DescribedTopic};
-use crate::operator::control_client::OpsError;
 use crate::operator::state_log::StateLog;
 use crate::restore::committed::Committed;
 use crate::restore::comparison::{Comparison, Owner};
 use crate::restore::entries::{Entries, NotRead, RestoredState};
-use crate::restore::restorer::RestoreConsumer;
-use crate::restore::stored_topology::StoredTopology;
+use crate::transaction::stored_topology::StoredTopology;
 use redrive_core::record::position::{Lane, Partition};
 use redrive_core::state::guard::KeyHasher;
 use redrive_core::state::repartition::Placed;
@@ -100,7 +100,7 @@ impl Findings {
         leftovers: &[Leftover],
     ) -> Result<(), NotRead> {
         let kafka = &topology.kafka;
-        let client = RestoreConsumer::new(&config::uncommitted_consumer(kafka, pipeline), kafka)?;
+        let client = LookupConsumer::new(&config::uncommitted_consumer(kafka, pipeline), kafka)?;
         let comparison = Comparison {
             kafka,
             pipeline,

@@ -6,7 +6,7 @@ use rdkafka::error::KafkaError;
 
 use crate::admin::plan::HOLD_HINT;
 use crate::client::error::ClientError;
-use crate::restore::stored_topology::Settings;
+use crate::transaction::stored_topology::Settings;
 use redrive_core::config::policy::OrderPolicy;
 use redrive_core::operator::case::CaseFloor;
 use redrive_core::record::Header;

@@ -6,9 +6,9 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use crate::client::background::CancelFlag;
+use crate::client::error::OpsError;
 use crate::client::offsets::Place;
-use crate::operator::control_client::OpsError;
-use crate::operator::range_reader::Stop;
+use crate::reader::range_reader::Stop;
 use crate::transaction::markers::{Finding, MarkerReader, unreadable};
 use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, OffsetRange, Partition, TopicName, WriterId};

@@ -10,8 +10,8 @@ use std::time::Duration;
 use rdkafka::ClientConfig;
 
 use crate::client::error::ClientError;
+use crate::client::lookup::LookupConsumer;
 use crate::client::stopwatch::MonotonicTimer;
-use crate::restore::restorer::RestoreConsumer;
 use redrive_topology::model::Kafka;
 
 /// An unused consumer is closed after this long. It holds up to two connections per broker.
@@ -19,7 +19,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(crate) struct LazyConsumer {
-    consumer: RefCell<Option<Arc<RestoreConsumer>>>,
+    consumer: RefCell<Option<Arc<LookupConsumer>>>,
     last_used: Cell<Option<MonotonicTimer>>,
 }
 
@@ -29,12 +29,12 @@ impl LazyConsumer {
         &self,
         kafka: &Kafka,
         config: impl FnOnce() -> ClientConfig,
-    ) -> Result<Arc<RestoreConsumer>, ClientError> {
+    ) -> Result<Arc<LookupConsumer>, ClientError> {
         self.last_used.set(Some(MonotonicTimer::start()));
         let mut slot = self.consumer.borrow_mut();
         let consumer = match &mut *slot {
             Some(consumer) => consumer,
-            none => none.insert(Arc::new(RestoreConsumer::new(&config(), kafka)?)),
+            none => none.insert(Arc::new(LookupConsumer::new(&config(), kafka)?)),
         };
         Ok(Arc::clone(consumer))
     }

@@ -18,17 +18,17 @@ use rdkafka::error::KafkaError;
 use crate::client::background::BackgroundThread;
 use crate::client::config;
 use crate::client::error::ClientError;
+use crate::client::lookup::LookupConsumer;
 use crate::client::session::SessionClient;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
 use crate::consumer::reader::LaneId;
-use crate::copier::stored_progress;
 use crate::restore::last_commit::LastCommitCheck;
 use crate::restore::lazy_consumer::LazyConsumer;
 use crate::restore::source_check::{SourceCheck, Sources};
 use crate::restore::start;
-use crate::restore::start::{LogRange, StartResolver};
-use crate::restore::stored_topology::StoredTopology;
+use crate::restore::start::{LogRange, StartResolver, stored_progress};
+use crate::transaction::stored_topology::StoredTopology;
 use redrive_core::config::sources::TopicList;
 use redrive_core::record::position::{Epoch, InitialPartitionCount, Offset, Partition, TopicName};
 use redrive_core::state::guard::KeyHasher;
@@ -47,7 +47,6 @@ mod topic;
 pub use found::{BackgroundResult, Loss};
 pub use states::RestoreProgress;
 use states::{PROGRESS_INTERVAL, StateReader};
-pub(crate) use states::{RestoreConsumer, ends_reading};
 use topic::TopicWatcher;
 
 /// How long one attempt may block other requests, unless distant brokers need longer.
@@ -490,7 +489,7 @@ impl RestoreLoop {
             RestoreRequest::Count(task) => Ok(self.count_partitions(*task)),
             RestoreRequest::StartOffsets => match &self.pipeline.policy.sources {
                 Some(sources) => Ok(self.copier_start(&sources.group, &sources.list)),
-                None => self.with_uncommitted(|RestoreConsumer(client)| {
+                None => self.with_uncommitted(|LookupConsumer(client)| {
                     Ok(if start::is_committed(client, &self.pipeline, timeout)? {
                         AttemptOutcome::Answered(BackgroundResult::StartOffsets)
                     } else {
@@ -528,7 +527,7 @@ impl RestoreLoop {
     }
 
     /// Returns the `read_committed` client. A failure to create it is retried like a failed request.
-    fn stable(&self) -> Result<Arc<RestoreConsumer>, KafkaError> {
+    fn stable(&self) -> Result<Arc<LookupConsumer>, KafkaError> {
         let config = || {
             let config = config::lane_consumer(&self.kafka, &self.pipeline);
             self.session.with_live_broker(config, self.timeout.get())
@@ -538,7 +537,7 @@ impl RestoreLoop {
             .map_err(|error| KafkaError::ClientCreation(error.to_string()))
     }
 
-    fn uncommitted(&self) -> Result<Arc<RestoreConsumer>, ClientError> {
+    fn uncommitted(&self) -> Result<Arc<LookupConsumer>, ClientError> {
         let config = || config::uncommitted_consumer(&self.kafka, &self.pipeline);
         self.uncommitted.get(&self.kafka, config)
     }
@@ -546,7 +545,7 @@ impl RestoreLoop {
     /// Runs `ask` with the `read_uncommitted` client.
     fn with_uncommitted(
         &self,
-        ask: impl FnOnce(&RestoreConsumer) -> Result<AttemptOutcome, KafkaError>,
+        ask: impl FnOnce(&LookupConsumer) -> Result<AttemptOutcome, KafkaError>,
     ) -> Result<AttemptOutcome, ClientError> {
         let outcome = ask(&*self.uncommitted()?);
         Ok(outcome.unwrap_or_else(|error| not_yet(&error)))
@@ -570,7 +569,7 @@ impl RestoreLoop {
 
     fn resolver<'a>(
         &'a self,
-        RestoreConsumer(consumer): &'a RestoreConsumer,
+        LookupConsumer(consumer): &'a LookupConsumer,
         initial_partitions: InitialPartitionCount,
     ) -> StartResolver<'a> {
         StartResolver {

@@ -14,12 +14,13 @@ use std::time::Duration;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
 use crate::client::error::ClientError;
+use crate::client::lookup::LookupConsumer;
 use crate::client::offsets::is_coordinator_moving;
+use crate::client::random;
+use crate::client::random;
 use crate::client::raw::group::{AssignedTopics, GroupDescriber};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::client::{config, retried};
-use crate::operator::control_client::random;
-use crate::restore::restorer::RestoreConsumer;
 use redrive_telemetry::event;
 use redrive_topology::model::{Kafka, Pipeline, Protocol};
 
@@ -118,7 +119,7 @@ impl SourceCheck {
         let (client, used) = match &mut self.client {
             Some(open) => open,
             closed => {
-                let client = RestoreConsumer::new(&config::admin(&self.kafka, group), &self.kafka)?;
+                let client = LookupConsumer::new(&config::admin(&self.kafka, group), &self.kafka)?;
                 closed.insert((GroupDescriber::new(client, group), MonotonicTimer::start()))
             }
         };

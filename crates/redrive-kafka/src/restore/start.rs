@@ -6,18 +6,22 @@ use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
-use crate::admin::offsets::Isolation;
 use crate::client::config;
+use crate::client::config::Isolation;
 use crate::client::context::CallbackContext;
-use crate::client::error::ClientError;
-use crate::client::offsets::fetch_committed;
-use crate::operator::control_client::OpsError;
-use crate::operator::range_reader::RangeReader;
+use crate::client::error::{ClientError, OpsError};
+use crate::client::offsets::{self, fetch_committed};
+use crate::reader::range_reader::RangeReader;
 use crate::restore::lazy_consumer::LazyConsumer;
+use redrive_core::config::sources::TopicList;
 use redrive_core::record::position::{InitialPartitionCount, Offset, Partition, TopicName};
 use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::time::Timestamp;
+use redrive_core::worker::copier::{LIST_PARTITION, StartProgress};
 use redrive_topology::model::{Kafka, Pipeline, Start};
+
+/// A client for the copier's group has to connect first.
+const COPIER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A partition's offset range under `read_committed`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -204,6 +208,20 @@ pub(crate) fn is_committed(
     Ok(!missing
         .into_iter()
         .any(|partition| initial_partitions.includes(partition)))
+}
+
+/// What any copier has stored of the start. `client` is of the copier's group.
+pub(super) fn stored_progress(
+    client: &BaseConsumer<CallbackContext>,
+    input: &TopicName,
+    list: &TopicList,
+) -> KafkaResult<StartProgress> {
+    let stored = offsets::committed(client, &[(input.clone(), LIST_PARTITION)], COPIER_TIMEOUT)?;
+    let mark = stored
+        .values()
+        .next()
+        .map(|stored| stored.metadata.as_str());
+    Ok(StartProgress::of(mark, list))
 }
 
 struct GroupOffsets {

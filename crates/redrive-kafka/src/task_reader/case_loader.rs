@@ -11,13 +11,12 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 
-use crate::admin::offsets::Isolation;
 use crate::client::background::{CancelFlag, OnDemandThread};
-use crate::client::error::ClientError;
+use crate::client::config::Isolation;
+use crate::client::error::{ClientError, OpsError};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
-use crate::operator::control_client::OpsError;
-use crate::operator::range_reader::RangeReader;
+use crate::reader::range_reader::RangeReader;
 use crate::restore::restorer::{BackgroundResult, LONG, TRY};
 use redrive_core::operator::case::{CaseFloor, CaseIndex, Step};
 use redrive_core::record::Record;

@@ -17,10 +17,11 @@ use crate::client::background::BackgroundThread;
 use crate::client::config;
 use crate::client::convert::Converter;
 use crate::client::error::ClientError;
+use crate::client::lookup::LookupConsumer;
 use crate::client::round_trip::is_unanswered;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
-use crate::restore::restorer::{BackgroundResult, LONG, RestoreConsumer, TRY};
+use crate::restore::restorer::{BackgroundResult, LONG, TRY};
 use crate::task_reader::partition_reader::PartitionReader;
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::state::expiry::{self, ExpiryScan, ExpiryScanResult};
@@ -86,9 +87,9 @@ impl ExpiryScanner {
 }
 
 struct Pass<'a> {
-    reader: RestoreConsumer,
+    reader: LookupConsumer,
     /// Fetches high watermarks. The last stable offset can lag behind an acknowledged commit.
-    uncommitted: RestoreConsumer,
+    uncommitted: LookupConsumer,
     partition: Partition,
     wanted: &'a dyn Fn() -> bool,
 }
@@ -101,7 +102,7 @@ impl<'a> Pass<'a> {
         wanted: &'a dyn Fn() -> bool,
     ) -> Result<ExpiryScanResult, String> {
         let client =
-            |config| RestoreConsumer::new(&config, kafka).map_err(|error| error.to_string());
+            |config| LookupConsumer::new(&config, kafka).map_err(|error| error.to_string());
         let reader = client(config::state_consumer(kafka, pipeline))?;
         let partition = scan.partition;
         let pass = Self {
@@ -163,7 +164,7 @@ impl<'a> Pass<'a> {
 
     /// Retries a request without a response, since the client may still be connecting.
     fn watermarks(&self, topic: &TopicName) -> KafkaResult<(i64, i64)> {
-        let RestoreConsumer(client) = &self.uncommitted;
+        let LookupConsumer(client) = &self.uncommitted;
         let clock = MonotonicTimer::start();
         loop {
             match client.fetch_watermarks(topic.as_str(), self.partition.0, REQUEST_TIMEOUT) {
@@ -203,7 +204,7 @@ impl<'a> Pass<'a> {
         let from = offsets.start;
         let reader = PartitionReader::assign(&self.reader, topic, partition, from, RECORD_TIMEOUT)?;
         // Otherwise librdkafka may take a second to look up the leader. The read reports any failure.
-        let RestoreConsumer(client) = &self.reader;
+        let LookupConsumer(client) = &self.reader;
         drop(client.fetch_metadata(Some(topic.as_str()), REQUEST_TIMEOUT));
         reader.read_to(offsets.end, self.wanted, each)
     }

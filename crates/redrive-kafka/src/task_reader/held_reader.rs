@@ -18,10 +18,11 @@ use crate::client::background::OnDemandThread;
 use crate::client::config;
 use crate::client::convert::Converter;
 use crate::client::error::ClientError;
+use crate::client::lookup::LookupConsumer;
 use crate::client::round_trip::is_unanswered;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
-use crate::restore::restorer::{BackgroundResult, LONG, RestoreConsumer, TRY};
+use crate::restore::restorer::{BackgroundResult, LONG, TRY};
 use crate::task_reader::partition_reader::{Found, PartitionReader};
 use redrive_core::record::Record;
 use redrive_core::record::position::{Epoch, Offset, Partition, TopicName};
@@ -125,7 +126,7 @@ impl Reader<'_> {
             let (client, created) = match kept.take() {
                 Some(kept) => kept,
                 None => (
-                    RestoreConsumer::new(&config, self.kafka)?,
+                    LookupConsumer::new(&config, self.kafka)?,
                     MonotonicTimer::start(),
                 ),
             };
@@ -173,13 +174,13 @@ impl Reader<'_> {
     }
 
     /// Reads a job's next run of nearby records, for one time slice.
-    fn read(&mut self, client: &RestoreConsumer, job: &mut Job) -> Result<(), KafkaError> {
+    fn read(&mut self, client: &LookupConsumer, job: &mut Job) -> Result<(), KafkaError> {
         let topic = job.topic(self.pipeline);
         let (partition, _) = job.task();
         let Some(from) = job.next() else {
             if let Load::Deferred(load) = &mut job.load {
                 // After a failure, the engine asks again.
-                let RestoreConsumer(consumer) = client;
+                let LookupConsumer(consumer) = client;
                 let log = consumer.fetch_watermarks(topic.as_str(), partition.0, RECORD_TIMEOUT)?;
                 load.log_start = Some(Offset(log.0));
             }

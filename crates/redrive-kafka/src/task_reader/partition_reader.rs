@@ -14,14 +14,15 @@ use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::message::{BorrowedMessage, Message};
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
-use crate::client::error::is_corrupt;
+use crate::client::error::{ends_reading, is_corrupt};
+use crate::client::lookup::LookupConsumer;
 use crate::client::stopwatch::MonotonicTimer;
-use crate::restore::restorer::{RestoreConsumer, TRY, ends_reading};
+use crate::restore::restorer::TRY;
 use redrive_core::record::position::{Offset, Partition, TopicName};
 
 /// One read of a partition.
 pub(crate) struct PartitionReader<'a> {
-    consumer: &'a RestoreConsumer,
+    consumer: &'a LookupConsumer,
     topic: &'a TopicName,
     partition: Partition,
     from: Offset,
@@ -46,7 +47,7 @@ pub(super) enum Found<'a> {
 impl<'a> PartitionReader<'a> {
     /// Replaces the consumer's assignment. A read fails after `record_timeout` without a record.
     pub(crate) fn assign(
-        consumer: &'a RestoreConsumer,
+        consumer: &'a LookupConsumer,
         topic: &'a TopicName,
         partition: Partition,
         from: Offset,
@@ -145,7 +146,7 @@ impl<'a> PartitionReader<'a> {
     }
 
     fn log(&self) -> KafkaResult<Range<Offset>> {
-        let RestoreConsumer(consumer) = self.consumer;
+        let LookupConsumer(consumer) = self.consumer;
         let topic = self.topic.as_str();
         let (start, end) =
             consumer.fetch_watermarks(topic, self.partition.0, self.record_timeout)?;

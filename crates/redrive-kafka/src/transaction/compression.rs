@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use zlib_rs::DeflateConfig;
 
-use crate::admin::topic_spec;
 use crate::client::config::TopicProperty;
 use crate::client::stopwatch::MonotonicTimer;
 use redrive_core::record::headers::PREFIX;
@@ -114,7 +113,7 @@ pub(super) struct OutputCompression {
 impl OutputCompression {
     pub(super) fn new(kafka: &Kafka, pipeline: &Pipeline) -> Self {
         let topics = if kafka.compression().is_none() {
-            Vec::from_iter(topic_spec::outputs(pipeline))
+            Vec::from_iter(pipeline.policy.output_topics())
         } else {
             Vec::new()
         };

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use crate::client::background::CancelFlag;
+use crate::client::error::OpsError;
 use crate::client::offsets::Place;
-use crate::operator::control_client::OpsError;
-use crate::operator::range_reader::Stop;
+use crate::reader::range_reader::Stop;
 use crate::transaction::markers::{Finding, MarkerReader, unreadable};
 use crate::transaction::producer::{
     Deliveries, Producer, RecordContent, SendError, TransactionCallError,

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 use std::time::Duration;
 
-use crate::admin::offsets::Isolation;
 use crate::client::background::CancelFlag;
-use crate::operator::control_client::OpsError;
-use crate::operator::range_reader::{RangeReader, Stop};
+use crate::client::config::Isolation;
+use crate::client::error::OpsError;
+use crate::reader::range_reader::{RangeReader, Stop};
 use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, OffsetRange, Partition, TopicName};
 use redrive_topology::model::{Kafka, Pipeline};

@@ -32,8 +32,8 @@ mod ending;
 mod poll_thread;
 mod topic;
 
+pub(crate) use connections::EPOCH_LOG;
 use connections::ProducerEpoch;
-pub(crate) use connections::{CONNECTION_LOG, EPOCH_LOG};
 use delivery_reports::DeliveryReports;
 pub(crate) use delivery_reports::{Deliveries, DeliveryFailure, record_defect};
 pub(crate) use ending::CALL;

@@ -34,7 +34,8 @@ use redrive_core::record::replay::{ReplayId, ReplayKind, ReplayResult};
 use redrive_core::state::repartition::Partitioner;
 use redrive_core::worker::copier;
 use redrive_kafka::admin::max_message_bytes;
-use redrive_kafka::operator::control_client::{OpsError, RESPONSE_TIMEOUT};
+use redrive_kafka::client::error::OpsError;
+use redrive_kafka::operator::control_client::RESPONSE_TIMEOUT;
 use redrive_kafka::operator::producer::OutgoingRecord;
 
 pub mod file;

@@ -32,7 +32,7 @@ use redrive_core::state::guard::{
 use redrive_core::state::source_scan::is_scannable;
 use redrive_core::state::{Attempts, Blockers, Floor, Keys, OffsetBase, Stop};
 use redrive_core::time::Timestamp;
-use redrive_kafka::operator::control_client::random;
+use redrive_kafka::client::random;
 use redrive_topology::model::Pipeline;
 
 /// The applied and attempted versions of all tasks. Empty without a guard.

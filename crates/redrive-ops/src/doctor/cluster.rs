@@ -4,12 +4,13 @@ use super::{Check, Finding, topics};
 use crate::lag::consumer::{self};
 use crate::lag::warning::WarningKind;
 use redrive_core::time::Timestamp;
+use redrive_kafka::admin;
 use redrive_kafka::admin::probe::{
     AclReport, ClusterProbe, MissingAcl, OffsetMetadata, Release, TransactionProbeError,
 };
 use redrive_kafka::admin::return_topic::Subscription;
-use redrive_kafka::admin::{self, AdminError};
 use redrive_kafka::client::cause::{Cause, Layer};
+use redrive_kafka::client::error::AdminError;
 use redrive_kafka::client::security;
 use redrive_kafka::restore::deployment::Deployment;
 use redrive_topology::model::{Kafka, Pipeline, Protocol, Topology};

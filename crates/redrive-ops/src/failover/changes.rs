@@ -31,7 +31,7 @@ use redrive_core::text::count::agreeing;
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::failover::{FailoverClient, TopicOffsets};
 use redrive_kafka::admin::plan::TopicPlan;
-use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::client::error::OpsError;
 use redrive_kafka::operator::producer::OutgoingRecord;
 
 /// The last write of each state entry of a task. `None` deletes it.

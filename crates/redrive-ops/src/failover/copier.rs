@@ -31,7 +31,7 @@ use redrive_core::time::Timestamp;
 use redrive_core::worker::consumer::FailureCopy;
 use redrive_core::worker::copier::{self, CopyMark, LIST_PARTITION, complete_list_mark};
 use redrive_kafka::admin::failover::{FailoverClient, TopicOffsets};
-use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::client::error::OpsError;
 use redrive_kafka::operator::producer::OutgoingRecord;
 
 /// The task of a failure that the record at its origin has decided.

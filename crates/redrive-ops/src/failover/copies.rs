@@ -18,7 +18,7 @@ use redrive_core::record::replay::ReplayKind;
 use redrive_core::state::StateEntry;
 use redrive_core::state::deferred::read_body;
 use redrive_core::time::Timestamp;
-use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::client::error::OpsError;
 
 /// The detail of the dead letter of a copy that the source lacks.
 pub(super) const MAY_BE_HANDLED: &str =

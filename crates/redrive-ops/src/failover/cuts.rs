@@ -12,9 +12,9 @@ use redrive_core::state::write_log::{
     Cut, Destination, Digest, LastWrite, MirrorProgress, WriteLog,
 };
 use redrive_core::time::Timestamp;
-use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::client::error::OpsError;
 use redrive_kafka::operator::producer::OutgoingRecord;
-use redrive_kafka::operator::range_reader::Stop;
+use redrive_kafka::reader::range_reader::Stop;
 use redrive_topology::model::{Cleanup, OwnTopic, Pipeline};
 
 /// The cuts of the tasks whose commits account for all of their source records.

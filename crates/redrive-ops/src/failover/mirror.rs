@@ -22,7 +22,7 @@ use redrive_core::state::{LanePosition, Setting, StateEntry, position_key};
 use redrive_core::time::{Timestamp, format_duration};
 use redrive_kafka::admin::failover::{FailoverClient, TopicOffsets};
 use redrive_kafka::admin::plan::TopicPlan;
-use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::client::error::OpsError;
 use redrive_topology::model::Pipeline;
 
 const EARLIEST: Timestamp = Timestamp::from_millis(0);

@@ -6,8 +6,8 @@ use crate::client::PipelineClient;
 use crate::lag::task_list::named;
 use redrive_core::config::options::DefaultId;
 use redrive_core::record::position::{Offset, TopicName};
-use redrive_kafka::admin::group_info::GroupInfo;
-use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::client::error::OpsError;
+use redrive_kafka::operator::group_info::GroupInfo;
 
 pub(super) const SINCE_HINT: &str = "hint: pass --since, such as `1h`, with a time before which all records were finished and mirrored";
 

@@ -15,7 +15,7 @@ use redrive_core::record::headers::name;
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::state::failover::Proof;
 use redrive_core::time::Timestamp;
-use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::client::error::OpsError;
 
 #[derive(Default)]
 pub(super) struct Results {

@@ -19,7 +19,7 @@ use redrive_core::state::deferred::{KeyDigest, SourceId, StoredDeferrals};
 use redrive_core::state::failover::{CLOCK_SKEW, MirroredRecord, Proof};
 use redrive_core::state::guard::fingerprint;
 use redrive_core::time::Timestamp;
-use redrive_kafka::operator::range_reader::Stop;
+use redrive_kafka::reader::range_reader::Stop;
 use redrive_topology::model::Pipeline;
 
 /// The waiting copies by their contents, each with its offset on the old cluster.

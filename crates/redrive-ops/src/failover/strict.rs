@@ -29,7 +29,7 @@ use redrive_core::record::headers::{self, Packer, Payload, name};
 use redrive_core::record::position::{Offset, Origin, Partition};
 use redrive_core::state::{Held, StateEntry, Stop, held_key};
 use redrive_core::time::Timestamp;
-use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::client::error::OpsError;
 
 /// The records that may have stopped their keys, each with its dead letters by case number. Empty
 /// under any other guard.

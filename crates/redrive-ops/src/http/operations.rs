@@ -30,7 +30,7 @@ use crate::lag::Feed;
 use crate::lag::report::RecentFailure;
 use crate::lag::tenants::Tenants;
 use redrive_core::record::replay::ReplayId;
-use redrive_kafka::operator::scan::Scan;
+use redrive_kafka::reader::scan::Scan;
 use redrive_telemetry::event;
 use redrive_topology::model::{AdminListen, Topology};
 

@@ -3,7 +3,8 @@
 //! The first pass stores only key hashes. A second pass finds the keys that have problems.
 
 use redrive_core::state::guard::KeyHasher;
-use redrive_kafka::operator::control_client::{OpsError, random};
+use redrive_kafka::client::error::OpsError;
+use redrive_kafka::client::random;
 use redrive_kafka::operator::state_log::StateLog;
 use redrive_topology::model::{Pipeline, Topology};
 

@@ -15,8 +15,8 @@ use crate::lag::retries;
 use crate::lag::tracker::{PipelineSample, Tracker, Waiting};
 use crate::lag::workers::LiveWorkers;
 use redrive_core::time::Timestamp;
-use redrive_kafka::admin::AdminError;
 use redrive_kafka::admin::offsets::OffsetFetcher;
+use redrive_kafka::client::error::AdminError;
 use redrive_kafka::operator::heartbeat::HeartbeatConsumer;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
 

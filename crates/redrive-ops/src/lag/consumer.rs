@@ -14,10 +14,10 @@ use redrive_core::record::headers::report::FailureReport;
 use redrive_core::record::position::TopicName;
 use redrive_core::time::{Timestamp, format_duration};
 use redrive_core::worker::data_warning::Name;
-use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::admin::return_topic::{ConsumerGroup, Subscription};
-use redrive_kafka::operator::control_client::OpsError;
-use redrive_kafka::operator::range_reader::{RangeReader, Stop};
+use redrive_kafka::client::config::Isolation;
+use redrive_kafka::client::error::OpsError;
+use redrive_kafka::reader::range_reader::{RangeReader, Stop};
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// How long a return may stay uncommitted by a group without members, which may assign partitions itself.

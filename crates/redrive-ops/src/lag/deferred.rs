@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use crate::lag::report::LagNumbers;
 use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::time::Timestamp;
-use redrive_kafka::admin::offsets::{Isolation, OffsetSnapshot, Peek, Peeked};
+use redrive_kafka::admin::offsets::{OffsetSnapshot, Peek, Peeked};
+use redrive_kafka::client::config::Isolation;
 use redrive_kafka::consumer::reader::LaneId;
 
 /// The offset and the timestamp of each task's first deferred record, when it was last read.

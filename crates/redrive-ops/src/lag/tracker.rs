@@ -25,7 +25,8 @@ use crate::lag::workers::LiveWorkers;
 use redrive_core::record::position::{Lane, Offset, Partition, Sequence};
 use redrive_core::state::finished::FinishedField;
 use redrive_core::time::{Monotonic, Now, Timestamp};
-use redrive_kafka::admin::offsets::{Isolation, OffsetSnapshot, Offsets, Peek, Peeked, Retention};
+use redrive_kafka::admin::offsets::{OffsetSnapshot, Offsets, Peek, Peeked, Retention};
+use redrive_kafka::client::config::Isolation;
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_topology::model::{Pipeline, Start};
 

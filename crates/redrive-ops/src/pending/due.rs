@@ -9,7 +9,7 @@ use crate::dlq::record_reader::RecordReader;
 use crate::error::DlqError;
 use crate::pending::PendingRecords;
 use redrive_core::record::position::Lane;
-use redrive_kafka::operator::range_reader::Stop;
+use redrive_kafka::reader::range_reader::Stop;
 use redrive_topology::model::Start;
 
 impl PendingRecords<'_> {

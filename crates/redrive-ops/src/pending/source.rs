@@ -16,7 +16,7 @@ use redrive_core::record::position::{Lane, Offset, Origin, Partition, TopicName}
 use redrive_core::record::{Header, Record};
 use redrive_core::state::deferred::SOURCE_LANE;
 use redrive_core::time::Timestamp;
-use redrive_kafka::operator::progress::LaneProgress;
+use redrive_kafka::reader::progress::LaneProgress;
 
 /// The deferred source records of one tenant, or of all.
 pub(super) struct DeferredSource<'a> {

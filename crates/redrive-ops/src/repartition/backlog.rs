@@ -12,9 +12,9 @@ use redrive_core::redact::{Redaction, Redactor};
 use redrive_core::state::repartition::{Backlog, Layout};
 use redrive_core::text::count::{agreeing, counted};
 use redrive_core::time::{Monotonic, format_duration};
-use redrive_kafka::admin::group_info::retry_request;
-use redrive_kafka::operator::control_client::OpsError;
-use redrive_kafka::operator::range_reader::RangeReader;
+use redrive_kafka::client::error::OpsError;
+use redrive_kafka::operator::group_info::retry_request;
+use redrive_kafka::reader::range_reader::RangeReader;
 
 /// A message lists this many keys.
 const LISTED_KEYS: usize = 20;

@@ -21,9 +21,9 @@ use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::record::source_key;
 use redrive_core::state::repartition::{Layout, Partitioner, Reads};
 use redrive_core::worker::copier::{CopyMark, GrowthRisk};
-use redrive_kafka::admin::offsets::Isolation;
+use redrive_kafka::client::config::Isolation;
 use redrive_kafka::copier;
-use redrive_kafka::operator::range_reader::RangeReader;
+use redrive_kafka::reader::range_reader::RangeReader;
 use redrive_topology::model::{Pipeline, Topology};
 
 /// A source topic of which only the old partitions have offsets.

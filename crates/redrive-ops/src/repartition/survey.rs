@@ -19,10 +19,10 @@ use redrive_core::state::repartition::{
 };
 use redrive_core::text::count::{agreeing, counted};
 use redrive_core::worker::copier;
-use redrive_kafka::admin::group_info::retry_request;
-use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::admin::plan::{TopicAction, TopicPlan};
-use redrive_kafka::operator::range_reader::RangeReader;
+use redrive_kafka::client::config::Isolation;
+use redrive_kafka::operator::group_info::retry_request;
+use redrive_kafka::reader::range_reader::RangeReader;
 use redrive_topology::model::{Kafka, Pipeline};
 
 pub(super) struct Surveyor<'a> {

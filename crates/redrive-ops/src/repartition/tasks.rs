@@ -19,13 +19,13 @@ use redrive_core::state::repartition::{
     Layout, Put, Reads, STAGE_KEY, Stage, StateSnapshot, opening_entries, reopening_entry,
     return_copies,
 };
-use redrive_kafka::admin::group_info::{GroupInfo, retry_request};
-use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::admin::repartition::RepartitionWriter;
+use redrive_kafka::client::config::Isolation;
 use redrive_kafka::operator::control_client::{ControlClient, RequestState};
+use redrive_kafka::operator::group_info::{GroupInfo, retry_request};
 use redrive_kafka::operator::producer::OpsProducer;
-use redrive_kafka::operator::range_reader::RangeReader;
 use redrive_kafka::operator::state_log::StateLog;
+use redrive_kafka::reader::range_reader::RangeReader;
 use redrive_topology::model::{Pipeline, Topology};
 
 /// Record and byte counts at which a transaction commits after the current key. They keep it well

@@ -6,7 +6,7 @@ use utoipa::ToSchema;
 use crate::client::PipelineClient;
 use crate::error::DlqError;
 use redrive_core::record::position::TopicName;
-use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::client::error::OpsError;
 use redrive_telemetry::event::acl_hint;
 
 /// The range that a search has covered. Times are epoch milliseconds.

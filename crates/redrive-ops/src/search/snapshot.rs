@@ -7,7 +7,7 @@ use crate::client::PipelineClient;
 use crate::error::DlqError;
 use redrive_core::record::position::{Lane, Offset, OffsetRange, Origin, Partition, TopicName};
 use redrive_core::time::Timestamp;
-use redrive_kafka::operator::progress::LaneProgress;
+use redrive_kafka::reader::progress::LaneProgress;
 use redrive_topology::model::{Cleanup, Start, Tier};
 
 pub(super) struct Snapshot {

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{Isolation, OffsetSnapshot};
-use crate::admin::AdminError;
-use crate::operator::control_client::OpsError;
-use crate::operator::range_reader::RangeReader;
+use super::OffsetSnapshot;
+use crate::client::config::Isolation;
+use crate::client::error::{AdminError, OpsError};
+use crate::reader::range_reader::RangeReader;
 use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::state::deferred::{DeferredRecords, DeferredSummary};
 use redrive_topology::model::{Kafka, Pipeline};

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use rdkafka::error::KafkaResult;
 
-use super::{Isolation, OffsetConsumer, WITHIN};
-use crate::admin::{ErrorContext, topic_names};
-use crate::client::config::{self, SettingsError};
+use super::{OffsetConsumer, WITHIN};
+use crate::client::config::{self, Isolation, SettingsError};
+use crate::client::connection::ErrorContext;
+use crate::client::offsets::topic_names;
 use crate::client::stopwatch::MonotonicTimer;
 use redrive_topology::model::Kafka;
 

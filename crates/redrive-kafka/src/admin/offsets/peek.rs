@@ -9,9 +9,10 @@ use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Message, Offset as ClientOffset};
 
-use super::{OffsetConsumer, OffsetFetcher, serve};
-use crate::admin::ErrorContext;
+use super::{OffsetConsumer, OffsetFetcher};
 use crate::client::config;
+use crate::client::config::Isolation;
+use crate::client::connection::{ErrorContext, serve};
 use crate::client::round_trip::MEASURE_TIMEOUT;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::reader::LaneId;
@@ -28,13 +29,6 @@ const MANY: usize = 1_000;
 
 /// An unused client is closed after this long, which spans several refreshes.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The consumer's `isolation.level`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Isolation {
-    Committed,
-    Uncommitted,
-}
 
 /// A request for the first record at or after an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,7 +9,8 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Message, Offset as ClientOffset};
 
 use super::sources::{SourcePartition, listed, offsets_in};
-use super::{Isolation, OffsetConsumer, OffsetFetcher, Retention, retention, run_concurrently};
+use super::{OffsetConsumer, OffsetFetcher, Retention, retention, run_concurrently};
+use crate::client::config::Isolation;
 use crate::client::raw;
 use crate::client::stopwatch::MonotonicTimer;
 use redrive_core::record::position::{Offset, Partition, TopicName};

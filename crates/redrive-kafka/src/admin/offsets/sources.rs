@@ -12,9 +12,9 @@ use rdkafka::types::RDKafkaRespErr;
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use super::log_clients::LogClients;
-use super::{OffsetConsumer, Offsets, WITHIN, batches, polls};
-use crate::admin::ErrorContext;
+use super::{OffsetConsumer, Offsets, WITHIN, batches};
 use crate::client::config::{self, SettingsError};
+use crate::client::connection::{ErrorContext, polls};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::client::{offsets, raw};
 use redrive_core::config::sources::Sources;

@@ -6,10 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rdkafka::consumer::Consumer;
 
-use crate::admin::group_info::retry_request;
 use crate::admin::probe::{ClusterProbe, REQUEST_TIMEOUT};
-use crate::admin::{AdminError, topic_names, topic_spec};
+use crate::admin::topic_spec;
+use crate::client::error::AdminError;
+use crate::client::offsets::topic_names;
 use crate::client::raw::authorization::{self, Authorized, Resource};
+use crate::operator::group_info::retry_request;
 use redrive_topology::model::Topology;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

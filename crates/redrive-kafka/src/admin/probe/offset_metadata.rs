@@ -4,9 +4,9 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Offset, TopicPartitionList};
 
-use crate::admin::ErrorContext;
 use crate::admin::probe::{ClusterProbe, REQUEST_TIMEOUT};
 use crate::client::config;
+use crate::client::connection::ErrorContext;
 use crate::client::offsets::fetch_committed;
 use crate::client::rebootstrap::WatchedClient;
 use crate::transaction::producer::{Producer, TransactionCallError};

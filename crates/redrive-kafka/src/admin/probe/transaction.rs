@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::admin::probe::{ClusterProbe, OffsetMetadata, REQUEST_TIMEOUT};
 use crate::client::background::CancelFlag;
 use crate::client::config;
-use crate::operator::control_client::random;
+use crate::client::random;
 use crate::transaction::TransactorError;
 use crate::transaction::producer::{
     InitError, Producer, RecordContent, SendError, TransactionCallError,

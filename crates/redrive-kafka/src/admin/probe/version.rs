@@ -11,9 +11,10 @@ use rdkafka::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 
+use crate::admin::any_source;
 use crate::admin::probe::{ClusterProbe, REQUEST_TIMEOUT};
-use crate::admin::{AdminError, any_source};
 use crate::client::config;
+use crate::client::error::AdminError;
 use crate::client::raw::main_queue::MainQueue;
 use crate::client::rebootstrap::WatchedClient;
 use redrive_core::record::position::TopicName;

@@ -10,12 +10,13 @@ use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 
 use super::*;
 use crate::admin::failover::FailoverClient;
-use crate::admin::group_info::GroupInfo;
-use crate::admin::offsets::{Isolation, OffsetFetcher};
+use crate::admin::offsets::OffsetFetcher;
 use crate::client::config;
+use crate::client::config::Isolation;
+use crate::client::lookup::LookupConsumer;
 use crate::fixture;
-use crate::operator::range_reader::RangeReader;
-use crate::restore::restorer::RestoreConsumer;
+use crate::operator::group_info::GroupInfo;
+use crate::reader::range_reader::RangeReader;
 use crate::restore::start;
 use redrive_core::config::sources::{Sources, TopicList, TopicPattern};
 use redrive_core::time::Timestamp;
@@ -72,9 +73,9 @@ impl Coordinators {
         this
     }
 
-    pub(crate) fn client(&self, group: &str) -> RestoreConsumer {
+    pub(crate) fn client(&self, group: &str) -> LookupConsumer {
         let mut config = config::lane_consumer(&self.kafka, &self.pipeline);
-        RestoreConsumer::new(config.set("group.id", group), &self.kafka).unwrap()
+        LookupConsumer::new(config.set("group.id", group), &self.kafka).unwrap()
     }
 
     /// `read` may fail during a fault, but must never return another value, and must recover.

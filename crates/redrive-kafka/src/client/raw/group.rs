@@ -17,9 +17,9 @@ use rdkafka::error::RDKafkaErrorCode;
 
 use super::code;
 use crate::client::config;
+use crate::client::lookup::LookupConsumer;
 use crate::client::offsets::{BACKOFF, is_coordinator_moving};
 use crate::client::stopwatch::MonotonicTimer;
-use crate::restore::restorer::RestoreConsumer;
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// The longest timeout that librdkafka accepts. It must never expire: if the coordinator becomes
@@ -46,7 +46,7 @@ pub(crate) fn describe(
     group: &str,
     within: Duration,
 ) -> Result<AssignedTopics, String> {
-    let connect = || match RestoreConsumer::new(&config::admin(kafka, &pipeline.group), kafka) {
+    let connect = || match LookupConsumer::new(&config::admin(kafka, &pipeline.group), kafka) {
         Ok(client) => Ok(GroupDescriber::new(client, group)),
         Err(error) => Err(error.to_string()),
     };
@@ -74,7 +74,7 @@ pub(crate) fn describe(
 pub(crate) struct GroupDescriber {
     /// Dropped before the client.
     request: Option<Request>,
-    client: RestoreConsumer,
+    client: LookupConsumer,
     group: CString,
     created: MonotonicTimer,
 }
@@ -95,7 +95,7 @@ impl Drop for Request {
 }
 
 impl GroupDescriber {
-    pub(crate) fn new(client: RestoreConsumer, group: &str) -> Self {
+    pub(crate) fn new(client: LookupConsumer, group: &str) -> Self {
         Self {
             request: None,
             client,

@@ -68,7 +68,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::operator::control_client::random;
+    use crate::client::random;
 
     #[test]
     fn an_unusable_file_is_an_error_only_until_it_has_held_a_token() {

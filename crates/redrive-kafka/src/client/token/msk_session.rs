@@ -10,7 +10,7 @@ use aws_config::ConfigLoader;
 use aws_config::profile::profile_file::{ProfileFileKind, ProfileFiles};
 use aws_config::profile::{self, ProfileSet};
 
-use crate::operator::control_client::random;
+use crate::client::random;
 use redrive_topology::environment::{Environment, Process};
 
 /// With one of these, a profile takes precedence over the web identity of the environment.

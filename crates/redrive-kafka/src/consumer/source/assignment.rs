@@ -22,8 +22,8 @@ use rdkafka::consumer::Consumer;
 use crate::client::background::BackgroundThread;
 use crate::client::config;
 use crate::client::error::ClientError;
+use crate::client::lookup::LookupConsumer;
 use crate::client::stopwatch::MonotonicTimer;
-use crate::restore::restorer::RestoreConsumer;
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// The interval between two checks, and the timeout of each.
@@ -47,7 +47,7 @@ impl AssignmentCheck {
         pipeline: &Pipeline,
         partitions: usize,
     ) -> Result<Self, ClientError> {
-        let client = RestoreConsumer::new(&config::admin(kafka, &pipeline.group), kafka)?;
+        let client = LookupConsumer::new(&config::admin(kafka, &pipeline.group), kafka)?;
         let group = pipeline.group.clone();
         let flow = &pipeline.policy.flow;
         // Partitions are also unassigned while a live member completes a revocation.
@@ -92,7 +92,7 @@ impl AssignmentCheck {
 }
 
 /// How many partitions the members own; `None` unless the brokers describe the group as stable.
-fn assigned(RestoreConsumer(client): &RestoreConsumer, group: &str) -> Option<usize> {
+fn assigned(LookupConsumer(client): &LookupConsumer, group: &str) -> Option<usize> {
     // Serves the client's logs.
     let _ = client.poll(Duration::ZERO);
     let groups = client.fetch_group_list(Some(group), INTERVAL).ok()?;

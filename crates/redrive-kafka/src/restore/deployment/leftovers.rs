@@ -4,9 +4,9 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::admin::offsets::Isolation;
-use crate::operator::control_client::OpsError;
-use crate::operator::range_reader::RangeReader;
+use crate::client::config::Isolation;
+use crate::client::error::OpsError;
+use crate::reader::range_reader::RangeReader;
 use redrive_core::config::sources::CANARY;
 use redrive_core::record::position::TopicName;
 use redrive_core::text::count::counted;

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 use std::ops::ControlFlow;
 
-use crate::admin::offsets::Isolation;
+use crate::client::config::Isolation;
+use crate::client::error::OpsError;
 use crate::client::raw::DescribedTopic;
-use crate::operator::control_client::OpsError;
-use crate::operator::range_reader::RangeReader;
+use crate::reader::range_reader::RangeReader;
 use crate::restore::committed::{self, Committed};
 use crate::restore::entries::NotRead;
 use crate::restore::restorer::RestoreLoop;

@@ -9,17 +9,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::consumer::Consumer;
 use rdkafka::error::KafkaError;
 use rdkafka::message::Message;
-use rdkafka::types::RDKafkaErrorCode;
-use rdkafka::{ClientConfig, Offset as ClientOffset, TopicPartitionList};
+use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::client::config;
-use crate::client::context::CallbackContext;
 use crate::client::convert::Converter;
-use crate::client::error::{ClientError, is_corrupt};
-use crate::client::rebootstrap::WatchedClient;
+use crate::client::error::{ends_reading, is_corrupt};
+use crate::client::lookup::LookupConsumer;
 use crate::client::retried;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::restore::entries::{Entries, NotRead, RestoredState};
@@ -56,15 +54,12 @@ pub struct RestoreProgress {
 
 struct Clients {
     /// Fetches high watermarks.
-    uncommitted: RestoreConsumer,
-    reader: RestoreConsumer,
+    uncommitted: LookupConsumer,
+    reader: LookupConsumer,
     /// The partitions that `reader` has been assigned. A client never reads a partition twice,
     /// since it may still hold a stale EOF event.
     begun: BTreeSet<Partition>,
 }
-
-/// An auxiliary consumer that is not a group member. It stops logging when dropped.
-pub(crate) struct RestoreConsumer(pub(crate) WatchedClient<BaseConsumer<CallbackContext>>);
 
 /// The restore of one partition.
 struct PartitionRestore {
@@ -259,8 +254,8 @@ impl StateReader {
             Some(clients) => clients,
             None => {
                 let uncommitted =
-                    RestoreConsumer::new(&config::uncommitted_consumer(kafka, pipeline), kafka)?;
-                let reader = RestoreConsumer::new(&config::state_consumer(kafka, pipeline), kafka)?;
+                    LookupConsumer::new(&config::uncommitted_consumer(kafka, pipeline), kafka)?;
+                let reader = LookupConsumer::new(&config::state_consumer(kafka, pipeline), kafka)?;
                 Clients {
                     uncommitted,
                     reader,
@@ -304,7 +299,7 @@ impl StateReader {
                     format!("`{topic}/{partition}` will be read again after the other partitions");
                 return Err(NotRead::Yet(detail));
             }
-            clients.reader = RestoreConsumer::new(&config::state_consumer(kafka, pipeline), kafka)?;
+            clients.reader = LookupConsumer::new(&config::state_consumer(kafka, pipeline), kafka)?;
             clients.begun.clear();
         }
         clients.begun.insert(partition);
@@ -389,67 +384,6 @@ impl PartitionRestore {
         let Self { next, end, .. } = self;
         format!("`{topic}/{partition}` is being read, up to `{next}` of `{end}`")
     }
-}
-
-impl RestoreConsumer {
-    pub(crate) fn new(config: &ClientConfig, kafka: &Kafka) -> Result<Self, ClientError> {
-        Ok(Self(config::create(
-            config,
-            CallbackContext::new("lookup"),
-            kafka,
-        )?))
-    }
-
-    /// Serves log events. This client receives no records.
-    pub(crate) fn serve(&self) {
-        if let Some(Err(error)) = self.0.poll(Duration::ZERO) {
-            retried::log("look up offsets", &error);
-        }
-    }
-
-    /// Returns a partition's end offset at this client's isolation level.
-    pub(super) fn end(
-        &self,
-        topic: &str,
-        partition: Partition,
-        timeout: Duration,
-    ) -> Result<Offset, KafkaError> {
-        let (_, end) = self.0.fetch_watermarks(topic, partition.0, timeout)?;
-        Ok(Offset(end))
-    }
-
-    /// Unassigns a partition. Its prefetched records are skipped.
-    fn leave(&self, topic: &str, partition: Partition) {
-        let mut list = TopicPartitionList::with_capacity(1);
-        list.add_partition(topic, partition.0);
-        if let Err(error) = self.0.incremental_unassign(&list) {
-            tracing::debug!(%partition, %error, "cannot unassign a partition of the state topic");
-        }
-    }
-}
-
-impl Drop for RestoreConsumer {
-    fn drop(&mut self) {
-        self.0.context().end();
-    }
-}
-
-/// Whether reading must end after an error. The client recovers from all others without skipping a
-/// record.
-pub(crate) fn ends_reading(error: &KafkaError) -> bool {
-    let code = error.rdkafka_error_code();
-    is_corrupt(error)
-        || matches!(
-            code,
-            Some(
-                RDKafkaErrorCode::AutoOffsetReset
-                    | RDKafkaErrorCode::OffsetOutOfRange
-                    | RDKafkaErrorCode::UnknownTopic
-                    | RDKafkaErrorCode::UnknownPartition
-                    | RDKafkaErrorCode::UnknownTopicOrPartition
-                    | RDKafkaErrorCode::Fatal
-            )
-        )
 }
 
 #[cfg(test)]

@@ -5,9 +5,6 @@
 //! next, so a late `EndTxn` then ends a later transaction
 //! (<https://issues.apache.org/jira/browse/KAFKA-17754>), and late offsets replace its offsets.
 
-/// The `debug` contexts with the lines of [`is_broken_connection`]. They have a few other lines for
-/// each transaction, and none for each record.
-pub(crate) const CONNECTION_LOG: &str = "broker";
 /// The `debug` context with the line of [`acquired_epoch`].
 pub(crate) const EPOCH_LOG: &str = "eos";
 

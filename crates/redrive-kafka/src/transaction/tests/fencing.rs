@@ -1,6 +1,6 @@
 use super::*;
 use crate::client::background::CancelFlag;
-use crate::operator::control_client::OpsError;
+use crate::client::error::OpsError;
 use crate::operator::transactional::CommandProducer;
 use crate::transaction::producer::Producer;
 

@@ -24,7 +24,7 @@ use redrive_core::record::position::{Offset, Partition};
 use redrive_core::record::replay::ReplayResult;
 use redrive_core::state::Stop;
 use redrive_kafka::admin::max_message_bytes;
-use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::client::error::OpsError;
 
 /// The most records that a forecast names for one cause.
 const MAX_NAMED: usize = 1_000;

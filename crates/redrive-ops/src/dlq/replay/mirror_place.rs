@@ -14,7 +14,7 @@ use redrive_core::record::position::{Offset, Partition};
 use redrive_core::state::guard::{KeyHash, KeyHasher};
 use redrive_core::state::source_scan::{SourcePlace, scanned};
 use redrive_core::time::Timestamp;
-use redrive_kafka::operator::control_client::random;
+use redrive_kafka::client::random;
 
 /// The places of source records, by the partition and offset of their dead letters.
 pub(super) type Places = BTreeMap<(Partition, Offset), SourcePlace>;

@@ -14,7 +14,7 @@ use redrive_core::record::completeness::Completeness;
 use redrive_core::record::position::{Offset, OffsetRange, Origin, Partition};
 use redrive_core::state::guard::{KeyHash, KeyHasher};
 use redrive_core::state::source_scan::{LastRecord, SourcePlace, SourceRank, scanned};
-use redrive_kafka::operator::control_client::random;
+use redrive_kafka::client::random;
 
 /// `has_unknown_keys` says whether the guard has no state for the key of some record. Under `strict`,
 /// that is any record but the dead letter that stops its key.

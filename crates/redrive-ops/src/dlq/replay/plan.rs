@@ -35,7 +35,7 @@ use redrive_core::redact::Redacted;
 use redrive_core::time::Timestamp;
 use redrive_core::worker::consumer::OTHER_GROUP;
 use redrive_core::worker::forecast::approximate;
-use redrive_kafka::operator::progress::LaneProgress;
+use redrive_kafka::reader::progress::LaneProgress;
 
 /// The maximum number of skipped records to list.
 const MAX_LISTED: usize = 20;

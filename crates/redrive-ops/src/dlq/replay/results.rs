@@ -12,8 +12,8 @@ use redrive_core::record::Record;
 use redrive_core::record::filter::FILTERED_NOTE;
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::record::replay::{ReplayId, ReplayResult};
-use redrive_kafka::admin::offsets::Isolation;
-use redrive_kafka::operator::range_reader::RangeReader;
+use redrive_kafka::client::config::Isolation;
+use redrive_kafka::reader::range_reader::RangeReader;
 
 /// The number of results over which the failure rate is computed.
 const RECENT: usize = 100;

@@ -20,10 +20,11 @@ use redrive_core::config::policy::OrderPolicy;
 use redrive_core::record::position::{Offset, Partition};
 use redrive_core::record::replay::{ReplayId, ReplayResult};
 use redrive_core::time::Monotonic;
-use redrive_kafka::admin::offsets::Isolation;
-use redrive_kafka::operator::control_client::{OpsError, RESPONSE_TIMEOUT};
+use redrive_kafka::client::config::Isolation;
+use redrive_kafka::client::error::OpsError;
+use redrive_kafka::operator::control_client::RESPONSE_TIMEOUT;
 use redrive_kafka::operator::producer::{OpsProducer, OutgoingRecord, WriteError};
-use redrive_kafka::operator::range_reader::RangeReader;
+use redrive_kafka::reader::range_reader::RangeReader;
 
 /// The interval for polling results and commands.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -19,7 +19,7 @@ use crate::http::operations::tokens::Role;
 use crate::request::PrepareError;
 use redrive_core::record::mask::Mask;
 use redrive_core::redact::Redaction;
-use redrive_kafka::operator::scan::Scan;
+use redrive_kafka::reader::scan::Scan;
 
 pub(super) mod audit;
 pub(super) mod cases;

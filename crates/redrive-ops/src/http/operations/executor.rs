@@ -17,7 +17,7 @@ use crate::http::run_blocking;
 use crate::lag::Feed;
 use crate::lock::locked;
 use redrive_core::time::Monotonic;
-use redrive_kafka::operator::scan::Scan;
+use redrive_kafka::reader::scan::Scan;
 use redrive_topology::model::{Pipeline, Topology};
 
 /// The maximum number of concurrent operations. Each may hold tens of megabytes in addition to the

@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 use crate::error::DlqError;
 use crate::warning::{Warning, attach};
 use redrive_core::text::invisible;
-use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::client::error::OpsError;
 
 /// The result of an operation.
 pub(super) trait Reply: Serialize + ToSchema {

@@ -11,7 +11,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::http::operations::response::{ApiError, ApiResponse};
-use redrive_kafka::operator::scan::{Scan, ScanProgress};
+use redrive_kafka::reader::scan::{Scan, ScanProgress};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 

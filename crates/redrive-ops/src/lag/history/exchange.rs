@@ -11,7 +11,7 @@ use crate::client::Clocks;
 use crate::lock::locked;
 use redrive_core::time::Monotonic;
 use redrive_kafka::operator::heartbeat::HeartbeatProducer;
-use redrive_kafka::operator::scan::Scan;
+use redrive_kafka::reader::scan::Scan;
 use redrive_topology::model::Topology;
 
 /// The time between the starts of two attempts to refill. It exceeds the longest attempt.

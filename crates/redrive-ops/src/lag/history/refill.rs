@@ -7,10 +7,10 @@ use std::time::Duration;
 use super::{Histories, pipeline_of};
 use crate::ranges;
 use redrive_core::time::Monotonic;
-use redrive_kafka::admin::offsets::Isolation;
-use redrive_kafka::operator::control_client::OpsError;
-use redrive_kafka::operator::range_reader::RangeReader;
-use redrive_kafka::operator::scan::Scan;
+use redrive_kafka::client::config::Isolation;
+use redrive_kafka::client::error::OpsError;
+use redrive_kafka::reader::range_reader::RangeReader;
+use redrive_kafka::reader::scan::Scan;
 use redrive_topology::model::Topology;
 
 /// A new pipeline has no history, so the search for it would read all heartbeats.

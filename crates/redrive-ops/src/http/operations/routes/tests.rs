@@ -8,7 +8,7 @@ use crate::http::operations::tokens::{Role, User};
 use crate::lag::Feed;
 use redrive_core::record::HeaderName;
 use redrive_core::time::{Monotonic, Now, Timestamp};
-use redrive_kafka::operator::scan::Scan;
+use redrive_kafka::reader::scan::Scan;
 
 fn route(path: &str) -> Route {
     let path = path.replace("/j/", "/{id}/");

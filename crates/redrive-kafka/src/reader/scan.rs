@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use crate::client::error::OpsError;
 use crate::client::stopwatch::MonotonicTimer;
-use crate::operator::control_client::OpsError;
 use redrive_core::record::position::TopicName;
 
 /// Controls the reads of one operation. Clones share the progress and the cancellation. The default
@@ -63,7 +63,7 @@ impl Scan {
         }
     }
 
-    pub(super) fn begin(&self, topic: &TopicName, total: u64) {
+    pub(crate) fn begin(&self, topic: &TopicName, total: u64) {
         *self.lock() = ScanProgress {
             topic: topic.to_string(),
             read: 0,
@@ -72,7 +72,7 @@ impl Scan {
     }
 
     /// Records the progress. Fails if offsets remain and the read must stop.
-    pub(super) fn advance(&self, read: u64) -> Result<(), OpsError> {
+    pub(crate) fn advance(&self, read: u64) -> Result<(), OpsError> {
         let mut progress = self.lock();
         progress.read = read;
         match self.limit {

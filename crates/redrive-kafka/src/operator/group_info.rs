@@ -8,9 +8,10 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::error::{KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
-use crate::admin::{AdminError, ErrorContext, unreachable};
 use crate::client::config;
-use crate::client::offsets::fetch_committed;
+use crate::client::connection::{ErrorContext, unreachable};
+use crate::client::error::AdminError;
+use crate::client::offsets::{fetch_committed, found};
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::MonotonicTimer;
 use redrive_core::record::position::{Offset, Partition, TopicName};
@@ -97,16 +98,4 @@ pub(crate) fn listed(topic: &TopicName, partitions: usize) -> TopicPartitionList
         list.add_partition(topic.as_str(), partition);
     }
     list
-}
-
-/// Extracts the partitions that have an offset from a response.
-pub(crate) fn found(list: &TopicPartitionList) -> KafkaResult<BTreeMap<Partition, Offset>> {
-    let mut all = BTreeMap::new();
-    for found in list.elements() {
-        found.error()?;
-        if let ClientOffset::Offset(offset) = found.offset() {
-            all.insert(Partition(found.partition()), Offset(offset));
-        }
-    }
-    Ok(all)
 }

@@ -14,30 +14,29 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::Message;
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
-use crate::admin::drained::Drained;
-use crate::admin::group_info::found;
-use crate::admin::offsets::{Isolation, WITHIN};
-use crate::admin::{AdminError, ErrorContext, topic_names, unreachable};
 use crate::client::background::CancelFlag;
 use crate::client::config;
+use crate::client::config::Isolation;
+use crate::client::connection::{ErrorContext, unreachable};
 use crate::client::convert::Converter;
-use crate::client::error::read_failure;
-use crate::client::offsets::fetch_committed;
+use crate::client::error::{AdminError, OpsError, ends_reading, is_refusal, read_failure};
+use crate::client::offsets::{fetch_committed, found, topic_names};
 use crate::client::raw;
 use crate::client::raw::DescribedTopic;
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::round_trip::{self, MEASURE_TIMEOUT};
 use crate::client::stopwatch::MonotonicTimer;
-use crate::operator::control_client::OpsError;
-use crate::operator::progress::GroupOffsets;
-use crate::operator::scan::Scan;
-use crate::operator::state_log::is_refusal;
-use crate::restore::restorer::ends_reading;
+use crate::drained::Drained;
+use crate::reader::progress::GroupOffsets;
+use crate::reader::scan::Scan;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, OffsetRange, Partition, TopicName};
 use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline, Tier};
+
+/// Timeout of one request. The first request also has to connect.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Timeout for the next record or the end of the partition.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -52,7 +51,7 @@ const COMMITTED_WITHIN: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// A read reports its progress, and can be stopped, after this many records.
-pub(super) const REPORT_EVERY: u64 = 64;
+pub(crate) const REPORT_EVERY: u64 = 64;
 
 type RangeConsumer = WatchedClient<BaseConsumer<ErrorContext>>;
 
@@ -84,7 +83,7 @@ impl RangeReader {
         isolation: Isolation,
     ) -> Result<Self, OpsError> {
         let consumer = client(kafka, pipeline, isolation)?;
-        let timeout = WITHIN * 3;
+        let timeout = REQUEST_TIMEOUT;
         let kafka = kafka.clone();
         let pipeline = pipeline.clone();
         Ok(Self {

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use crate::operator::control_client::OpsError;
-use crate::operator::range_reader::RangeReader;
+use crate::client::error::OpsError;
+use crate::reader::range_reader::RangeReader;
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::state::commit_mark::CommitMark;
 use redrive_core::state::deferred::{DeferredRecords, DeferredSummary, SourceId, StoredDeferrals};

@@ -18,7 +18,7 @@ pub struct Drained {
 
 impl Drained {
     /// Finds the tier topics among `topics` that are not in their pipeline's retry schedule.
-    pub(super) fn among(topology: &Topology, topics: &BTreeSet<String>) -> Self {
+    pub(crate) fn among(topology: &Topology, topics: &BTreeSet<String>) -> Self {
         let mut found = Self::default();
         for pipeline in &topology.pipelines {
             let tiers = found.of_pipeline(pipeline, topics);
@@ -39,7 +39,7 @@ impl Drained {
         self.tiers.get(pipeline).map_or(&[], Vec::as_slice)
     }
 
-    pub(super) fn shadowed(&self) -> &[(TopicName, TopicName)] {
+    pub(crate) fn shadowed(&self) -> &[(TopicName, TopicName)] {
         &self.shadowed
     }
 

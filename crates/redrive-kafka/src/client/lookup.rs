@@ -1,0 +1,60 @@
+//! The consumer for lookups and reads outside the group.
+
+use std::time::Duration;
+
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::error::KafkaError;
+use rdkafka::{ClientConfig, TopicPartitionList};
+
+use crate::client::context::CallbackContext;
+use crate::client::error::ClientError;
+use crate::client::rebootstrap::WatchedClient;
+use crate::client::{config, retried};
+use redrive_core::record::position::{Offset, Partition};
+use redrive_topology::model::Kafka;
+
+/// An auxiliary consumer that is not a group member. It stops logging when dropped.
+pub(crate) struct LookupConsumer(pub(crate) WatchedClient<BaseConsumer<CallbackContext>>);
+
+impl LookupConsumer {
+    pub(crate) fn new(config: &ClientConfig, kafka: &Kafka) -> Result<Self, ClientError> {
+        Ok(Self(config::create(
+            config,
+            CallbackContext::new("lookup"),
+            kafka,
+        )?))
+    }
+
+    /// Serves log events. This client receives no records.
+    pub(crate) fn serve(&self) {
+        if let Some(Err(error)) = self.0.poll(Duration::ZERO) {
+            retried::log("look up offsets", &error);
+        }
+    }
+
+    /// Returns a partition's end offset at this client's isolation level.
+    pub(crate) fn end(
+        &self,
+        topic: &str,
+        partition: Partition,
+        timeout: Duration,
+    ) -> Result<Offset, KafkaError> {
+        let (_, end) = self.0.fetch_watermarks(topic, partition.0, timeout)?;
+        Ok(Offset(end))
+    }
+
+    /// Unassigns a partition. Its prefetched records are skipped.
+    pub(crate) fn leave(&self, topic: &str, partition: Partition) {
+        let mut list = TopicPartitionList::with_capacity(1);
+        list.add_partition(topic, partition.0);
+        if let Err(error) = self.0.incremental_unassign(&list) {
+            tracing::debug!(%partition, %error, "cannot unassign a partition of the state topic");
+        }
+    }
+}
+
+impl Drop for LookupConsumer {
+    fn drop(&mut self) {
+        self.0.context().end();
+    }
+}

@@ -1,0 +1,5 @@
+//! Reads offset ranges of any topic, outside the consumer group.
+
+pub mod progress;
+pub mod range_reader;
+pub mod scan;
