@@ -3,4 +3,3 @@
 pub mod case_loader;
 pub mod expiry_scanner;
 pub mod held_reader;
-pub(crate) mod partition_reader;

@@ -14,7 +14,7 @@ use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 use crate::client::config::SettingsError;
 use crate::client::connection::{ErrorContext, serve, unreachable};
 use crate::client::error::AdminError;
-use crate::client::offsets::{CHUNK, fetch_committed};
+use crate::client::offsets::{CHUNK, fetch_committed, list_at};
 use crate::client::raw;
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::session::SessionClient;
@@ -452,9 +452,7 @@ impl OffsetFetcher {
         &self,
         at: impl Iterator<Item = (LaneId, ClientOffset)>,
     ) -> KafkaResult<TopicPartitionList> {
-        sources::listed(
-            at.map(|(id, offset)| (self.pipeline.topic_of(id.lane), id.partition, offset)),
-        )
+        list_at(at.map(|(id, offset)| (self.pipeline.topic_of(id.lane), id.partition, offset)))
     }
 
     fn lanes_by_topic(&self) -> BTreeMap<&str, Lane> {

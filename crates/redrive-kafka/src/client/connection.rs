@@ -3,18 +3,28 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use rdkafka::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::{ClientConfig, ClientContext};
 
 use crate::client::cause::{Cause, Layer, is_cancelled_login, is_login_error};
+use crate::client::config::{self, SettingsError};
 use crate::client::error::AdminError;
-use crate::client::rebootstrap;
+use crate::client::rebootstrap::{self, WatchedClient};
 use crate::client::stopwatch::MonotonicTimer;
+use redrive_topology::model::Kafka;
 
 /// An older error no longer applies. librdkafka repeats a persistent error every 30 s.
 const CURRENT_FOR: Duration = Duration::from_secs(60);
+
+/// A consumer outside the group, whose failed requests [`unreachable()`] can explain.
+pub(crate) type RequestClient = WatchedClient<BaseConsumer<ErrorContext>>;
+
+/// Creates a client without sending a request.
+pub(crate) fn open(config: &ClientConfig, kafka: &Kafka) -> Result<RequestClient, SettingsError> {
+    config::create(config, ErrorContext::default(), kafka)
+}
 
 /// Keeps the most telling recent connection error. It sees closed connections only if the
 /// configuration has [`with_disconnects`](crate::client::config::with_disconnects).

@@ -174,3 +174,9 @@ pub enum OpsError {
         detail: String,
     },
 }
+
+impl From<SettingsError> for OpsError {
+    fn from(error: SettingsError) -> Self {
+        Self::Admin(error.into())
+    }
+}

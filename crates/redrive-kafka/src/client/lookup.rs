@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
-use rdkafka::{ClientConfig, TopicPartitionList};
 
 use crate::client::context::CallbackContext;
 use crate::client::error::ClientError;
@@ -41,15 +41,6 @@ impl LookupConsumer {
     ) -> Result<Offset, KafkaError> {
         let (_, end) = self.0.fetch_watermarks(topic, partition.0, timeout)?;
         Ok(Offset(end))
-    }
-
-    /// Unassigns a partition. Its prefetched records are skipped.
-    pub(crate) fn leave(&self, topic: &str, partition: Partition) {
-        let mut list = TopicPartitionList::with_capacity(1);
-        list.add_partition(topic, partition.0);
-        if let Err(error) = self.0.incremental_unassign(&list) {
-            tracing::debug!(%partition, %error, "cannot unassign a partition of the state topic");
-        }
     }
 }
 

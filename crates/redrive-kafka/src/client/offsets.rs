@@ -33,6 +33,30 @@ pub(crate) fn places(topic: &TopicName, count: usize) -> impl Iterator<Item = Pl
         .map(move |number| (topic.clone(), Partition(number)))
 }
 
+/// Lists partitions for a call that takes no offsets.
+pub(crate) fn list<'a>(
+    places: impl IntoIterator<Item = (&'a TopicName, Partition)>,
+) -> TopicPartitionList {
+    let mut list = TopicPartitionList::new();
+    for (topic, partition) in places {
+        list.add_partition(topic.as_str(), partition.0);
+    }
+    list
+}
+
+/// Lists partitions, each with an offset or a time.
+pub(crate) fn list_at<'a>(
+    at: impl IntoIterator<Item = (&'a TopicName, Partition, ClientOffset)>,
+) -> KafkaResult<TopicPartitionList> {
+    let mut list = TopicPartitionList::new();
+    for (topic, partition, offset) in at {
+        // `add_partition_offset` would search the list each time.
+        list.add_partition(topic.as_str(), partition.0)
+            .set_offset(offset)?;
+    }
+    Ok(list)
+}
+
 /// Fetches the offsets of the client's group, and follows a coordinator that moves. An error of one
 /// partition fails the request. Under `read_committed`, it waits for open transactions.
 pub(crate) fn fetch_committed(

@@ -9,7 +9,7 @@ use super::TIMEOUT;
 use crate::client::config;
 use crate::client::lookup::LookupConsumer;
 use crate::client::stopwatch::MonotonicTimer;
-use crate::task_reader::partition_reader::PartitionReader;
+use crate::reader::cursor::{Cursor, Span};
 use crate::transaction::TransactorSettings;
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::worker::copier::KeyPartitions;
@@ -26,9 +26,9 @@ pub(super) fn keys_in(
         .map_err(|error| KafkaError::ClientCreation(error.to_string()))?;
     let mut keys = KeyPartitions::default();
     for (partition, range) in ranges {
-        let reader = PartitionReader::assign(&client, topic, *partition, range.start, TIMEOUT)?;
+        let span = Span::new((topic.clone(), *partition), range.clone());
         let has_time = || clock.elapsed() < TIMEOUT;
-        reader.read_to(range.end, has_time, |record| {
+        Cursor::open(&client.0, vec![span])?.read(&client.0, TIMEOUT, has_time, |record| {
             keys.add(*partition, record.key());
             ControlFlow::Continue(())
         })?;

@@ -14,7 +14,7 @@ use crate::client::lookup::LookupConsumer;
 use crate::client::offsets::Place;
 use crate::client::raw::{self, DescribedTopic};
 use crate::client::stopwatch::MonotonicTimer;
-use crate::task_reader::partition_reader::PartitionReader;
+use crate::reader::cursor::{Cursor, Span};
 use crate::transaction::TransactorSettings;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Offset, Origin};
@@ -153,33 +153,31 @@ impl OriginReader {
             let bytes = &mut self.cached_bytes;
             let mut converter = Converter::default();
             let end = Offset(end.min(offset.0.saturating_add(READ_AHEAD)));
-            let reader = PartitionReader::assign(client, topic, *partition, *offset, left())?;
-            let read = reader.read_to(
-                end,
-                || used.elapsed() < TIMEOUT,
-                |message| {
-                    let record = converter.record(message);
-                    let values = record
-                        .headers
-                        .iter()
-                        .map(|header| &header.value)
-                        .chain([&record.key, &record.value]);
-                    // The constant stands for the fixed-size fields.
-                    *bytes += 256 + values.flatten().map(|value| value.len()).sum::<usize>();
-                    cache.insert(
-                        Origin {
-                            offset: record.offset,
-                            ..origin.clone()
-                        },
-                        record,
-                    );
-                    if *bytes < CACHE_BYTES {
-                        ControlFlow::Continue(())
-                    } else {
-                        ControlFlow::Break(())
-                    }
-                },
-            );
+            let span = Span::new((topic.clone(), *partition), *offset..end);
+            let has_time = || used.elapsed() < TIMEOUT;
+            let cursor = Cursor::open(&client.0, vec![span])?;
+            let read = cursor.read(&client.0, left(), has_time, |message| {
+                let record = converter.record(message);
+                let values = record
+                    .headers
+                    .iter()
+                    .map(|header| &header.value)
+                    .chain([&record.key, &record.value]);
+                // The constant stands for the fixed-size fields.
+                *bytes += 256 + values.flatten().map(|value| value.len()).sum::<usize>();
+                cache.insert(
+                    Origin {
+                        offset: record.offset,
+                        ..origin.clone()
+                    },
+                    record,
+                );
+                if *bytes < CACHE_BYTES {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
+                }
+            });
             client.0.unassign()?;
             if !self.cache.contains_key(origin) {
                 read?;

@@ -3,16 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use rdkafka::Offset as ClientOffset;
 use rdkafka::consumer::Consumer;
-use rdkafka::error::KafkaError;
-use rdkafka::{Message, Offset as ClientOffset, TopicPartitionList};
 
 use super::lookup::{self, Client};
 use super::{Failure, TIMEOUT};
 use crate::client::config;
 use crate::client::offsets::{self, Place};
 use crate::client::raw::group::{self, AssignedTopics};
-use crate::client::stopwatch::MonotonicTimer;
+use crate::reader::cursor::{Cursor, Span, Step};
 use crate::transaction::TransactorSettings;
 use redrive_core::record::position::{Offset, TopicName};
 use redrive_core::state::commit_mark::CommitMark;
@@ -129,28 +128,33 @@ fn unread_lane(
     let places = Vec::from_iter(lanes.keys().cloned());
     let starts = offsets::in_logs(client, &places, ClientOffset::Beginning, TIMEOUT)?;
     let ends = offsets::in_logs(client, &places, ClientOffset::End, TIMEOUT)?;
-    let mut behind = TopicPartitionList::new();
+    let mut behind = BTreeMap::<_, Vec<Span>>::new();
     for (place, StoredOffset { next, .. }) in &lanes {
         let next = starts.get(place).map_or(next, |start| start.max(next));
-        if ends.get(place).is_none_or(|end| next < end) {
+        let end = ends.get(place);
+        if end.is_none_or(|end| next < end) {
+            let span = Span::new(place.clone(), *next..*end.unwrap_or(next));
             behind
-                .add_partition(place.0.as_str(), place.1.0)
-                .set_offset(ClientOffset::Offset(next.0))?;
+                .entry(&place.0)
+                .or_default()
+                .push(span.until_log_end());
         }
     }
-    client.assign(&behind)?;
-    let mut open = behind.count();
-    let clock = MonotonicTimer::start();
-    while open > 0 {
-        match client.poll(Duration::from_millis(100)) {
-            Some(Ok(record)) => return Ok(Some(TopicName::new(record.topic()))),
-            Some(Err(KafkaError::PartitionEOF(_))) => open -= 1,
-            Some(Err(error)) => return Err(error.into()),
-            None if clock.elapsed() >= TIMEOUT => {
-                let detail = format!("cannot read the retry topics of the group `{group}`");
-                return Err(Failure::Other(detail));
+    // One topic at a time, because an EOF event does not name it.
+    for (topic, spans) in behind {
+        let mut cursor = Cursor::open(client, spans)?;
+        // Otherwise librdkafka may take a second to look up the leaders.
+        client.fetch_metadata(Some(topic.as_str()), TIMEOUT)?;
+        while !cursor.is_done() {
+            match cursor.step(client, Duration::from_millis(100))? {
+                Step::Record(_) => return Ok(Some(topic.clone())),
+                Step::Idle(Some(error)) => return Err(error.into()),
+                Step::Idle(None) if cursor.silence() >= TIMEOUT => {
+                    let detail = format!("cannot read the retry topics of the group `{group}`");
+                    return Err(Failure::Other(detail));
+                }
+                Step::Ended(_) | Step::Short(_) | Step::Idle(None) => {}
             }
-            None => {}
         }
     }
     Ok(None)

@@ -7,21 +7,17 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fmt;
 use std::time::Duration;
 
-use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::error::KafkaError;
 use rdkafka::message::Message;
-use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::client::config;
-use crate::client::config::DELIVERY_TIMEOUT;
-use crate::client::connection::{ErrorContext, unreachable};
+use crate::client::config::{DELIVERY_TIMEOUT, Isolation};
+use crate::client::connection::unreachable;
 use crate::client::error::{AdminError, OpsError};
 use crate::client::random;
-use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::operator::request_window::RequestWindow;
 use crate::operator::silence::Silence;
-use crate::restore::start;
+use crate::reader::range_reader::RangeReader;
 use crate::transaction::producer::{Producer, RecordContent, SendError, TopicState};
 use redrive_core::operator::control::{Answer, BadAnswer, Command, Request, RequestId};
 use redrive_core::record::headers::Packed;
@@ -34,7 +30,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Extra time to wait for a delivery report.
 pub(crate) const REPORT: Duration = Duration::from_secs(5);
 /// The maximum assumed clock skew between the requester and the worker.
-const SKEW_MILLIS: i64 = 86_400_000;
+const MAX_SKEW: Duration = Duration::from_secs(86_400);
 /// How long unsent requests wait for a response to earlier ones. It exceeds the default session
 /// timeouts, after which the tasks of a killed worker have a new owner.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -94,7 +90,7 @@ pub struct ControlClient<'a> {
     topology: &'a Topology,
     pipeline: &'a Pipeline,
     producer: Producer,
-    reader: WatchedClient<BaseConsumer<ErrorContext>>,
+    reader: RangeReader,
 }
 
 impl fmt::Debug for ControlClient<'_> {
@@ -113,8 +109,7 @@ impl<'a> ControlClient<'a> {
         let producer = Producer::make(&config, kafka).map_err(AdminError::from)?;
         let config = config::state_consumer(kafka, pipeline);
         let config = config::with_role(config, kafka, pipeline, "response-consumer");
-        let reader =
-            config::create(&config, ErrorContext::default(), kafka).map_err(AdminError::from)?;
+        let reader = RangeReader::with_config(kafka, pipeline, Isolation::Committed, &config)?;
         Ok(Self {
             topology,
             pipeline,
@@ -163,8 +158,10 @@ impl<'a> ControlClient<'a> {
             self.look(&topic.name, tasks())?;
         }
         // Responses can only appear after the current end offsets.
-        let ends = tasks().map(|task| Ok((task, self.watermarks(task)?.1)));
-        self.follow(&ends.collect::<Result<_, OpsError>>()?)?;
+        let logs = self
+            .reader
+            .ranges_of(&self.pipeline.cases.name, &Vec::from_iter(tasks()))?;
+        self.follow(logs.iter().map(|log| (log.partition, log.to)))?;
 
         let mut silent = MonotonicTimer::start();
         let mut next_check = RESPONSE_TIMEOUT;
@@ -198,16 +195,19 @@ impl<'a> ControlClient<'a> {
         ids: &[RequestId],
         now: Timestamp,
     ) -> Result<Responses, OpsError> {
-        let mut starts: BTreeMap<Partition, i64> = BTreeMap::new();
-        for (partition, at) in ids.iter().filter_map(RequestId::asked) {
-            self.look(&self.pipeline.cases.name, [partition])?;
-            let start = self.first_since(partition, at)?;
-            starts
-                .entry(partition)
-                .and_modify(|known| *known = start.min(*known))
-                .or_insert(start);
+        let mut first_asked = BTreeMap::new();
+        for (task, at) in ids.iter().filter_map(RequestId::asked) {
+            let first = first_asked.entry(task).or_insert(at);
+            *first = at.min(*first);
         }
-        self.follow(&starts)?;
+        let topic = &self.pipeline.cases.name;
+        let tasks = Vec::from_iter(first_asked.keys().copied());
+        self.look(topic, tasks.iter().copied())?;
+        let earliest = |task| first_asked.get(&task).unwrap_or(&now).minus(MAX_SKEW);
+        let logs = self
+            .reader
+            .since(self.reader.ranges_of(topic, &tasks)?, earliest)?;
+        self.follow(logs.iter().map(|log| (log.partition, log.from)))?;
         let mut found: HashMap<_, _> = ids.iter().map(|id| (id.clone(), None)).collect();
         let clock = MonotonicTimer::start();
         let mut silence = Silence::NoResponse;
@@ -271,46 +271,37 @@ impl<'a> ControlClient<'a> {
     }
 
     /// Starts reading the cases topic at `starts`.
-    fn follow(&self, starts: &BTreeMap<Partition, i64>) -> Result<(), OpsError> {
-        let topic = &self.pipeline.cases.name;
-        let mut list = TopicPartitionList::with_capacity(starts.len());
-        for (partition, start) in starts {
-            let added = list.add_partition_offset(
-                topic.as_str(),
-                partition.0,
-                ClientOffset::Offset(*start),
-            );
-            added.map_err(|error| self.unreachable(&error))?;
-        }
-        self.reader
-            .assign(&list)
-            .map_err(|error| self.unreachable(&error))
+    fn follow(&self, starts: impl Iterator<Item = (Partition, Offset)>) -> Result<(), OpsError> {
+        self.reader.leave();
+        self.reader.follow(&self.pipeline.cases.name, starts)
     }
 
     /// Passes the available responses to `each`, including those for other clients.
     fn poll(&self, mut each: impl FnMut(RequestId, RequestState)) -> Result<(), OpsError> {
-        let clock = MonotonicTimer::start();
-        let mut wait = POLL_INTERVAL;
-        while clock.elapsed() < POLL_INTERVAL * 2
-            && let Some(polled) = self.reader.poll(std::mem::take(&mut wait))
-        {
-            match polled.map(|record| Answer::read(record.key()?, record.payload())) {
-                Ok(Some((id, Ok(answer)))) => each(id, RequestState::Answered(answer)),
-                Ok(Some((id, Err(bad)))) => each(id, RequestState::Unreadable(bad)),
-                Ok(None) => {}
-                Err(error) => tracing::debug!(%error, "no response yet"),
-            }
+        let heard = self.reader.hear(
+            &self.pipeline.cases.name,
+            POLL_INTERVAL,
+            |record| match record
+                .key
+                .and_then(|key| Answer::read(&key, record.value.as_deref()))
+            {
+                Some((id, Ok(answer))) => each(id, RequestState::Answered(answer)),
+                Some((id, Err(bad))) => each(id, RequestState::Unreadable(bad)),
+                None => {}
+            },
+        );
+        // The requests are written, so their ids must still be returned.
+        if let Err(error @ OpsError::Topic { .. }) = &heard {
+            tracing::debug!(%error, "no response yet");
+            return Ok(());
         }
-        match self.reader.client().fatal_error() {
-            Some((code, detail)) => Err(OpsError::Fatal { code, detail }),
-            None => Ok(()),
-        }
+        heard
     }
 
     fn state(&self, topic: &TopicName) -> Result<TopicState, OpsError> {
         self.producer
             .topic_state(topic.as_str(), REQUEST_TIMEOUT)
-            .map_err(|error| self.unreachable(&error))
+            .map_err(|error| self.reader.unreachable(&error))
     }
 
     /// Checks that partitions can be written and read.
@@ -330,30 +321,6 @@ impl<'a> ControlClient<'a> {
                 detail,
             }),
         }
-    }
-
-    fn watermarks(&self, partition: Partition) -> Result<(i64, i64), OpsError> {
-        let topic = self.pipeline.cases.name.as_str();
-        let found = self
-            .reader
-            .fetch_watermarks(topic, partition.0, REQUEST_TIMEOUT);
-        found.map_err(|error| self.unreachable(&error))
-    }
-
-    /// Returns the earliest offset that can hold a response to a request sent at `at`.
-    fn first_since(&self, partition: Partition, at: Timestamp) -> Result<i64, OpsError> {
-        let since = Timestamp::from_millis(at.as_millis().saturating_sub(SKEW_MILLIS).max(0));
-        let topic = &self.pipeline.cases.name;
-        let found = start::first_since(&self.reader, topic, partition, since, REQUEST_TIMEOUT);
-        match found.map_err(|error| self.unreachable(&error))? {
-            Some(Offset(offset)) => Ok(offset),
-            // All records are older.
-            None => self.watermarks(partition).map(|(_, end)| end),
-        }
-    }
-
-    fn unreachable(&self, error: &KafkaError) -> OpsError {
-        unreachable(&self.reader, error).into()
     }
 }
 

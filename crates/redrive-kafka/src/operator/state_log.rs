@@ -4,20 +4,21 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-use rdkafka::message::{BorrowedMessage, Message};
-use rdkafka::{Offset as ClientOffset, TopicPartitionList};
+use rdkafka::message::Message;
 
+use crate::client::background::CancelFlag;
 use crate::client::config;
 use crate::client::connection::{ErrorContext, unreachable};
 use crate::client::convert::Converter;
-use crate::client::error::{AdminError, OpsError, ends_reading, is_refusal, read_failure};
+use crate::client::error::{AdminError, OpsError};
 use crate::client::rebootstrap::WatchedClient;
-use crate::client::stopwatch::MonotonicTimer;
-use crate::reader::range_reader::REPORT_EVERY;
+use crate::reader::cursor::Span;
+use crate::reader::range_reader::read_spans;
 use crate::reader::scan::Scan;
 use redrive_core::record::Header;
 use redrive_core::record::position::{Offset, Partition, TopicName};
@@ -26,8 +27,6 @@ use redrive_topology::model::{Kafka, Pipeline};
 
 /// Timeout of one request. The first request also has to connect.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-/// Timeout for the next record or the end of the partition.
-const RECORD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One record of the state topic.
 pub struct StateRecord<'a> {
@@ -127,72 +126,27 @@ impl<'a> StateLog<'a> {
         from: impl Fn(Partition) -> Option<Offset>,
         mut each: impl FnMut(&StateRecord<'_>),
     ) -> Result<(), OpsError> {
-        let topic = self.topic.as_str();
-        let mut ends = self.ends()?;
-        let mut list = TopicPartitionList::with_capacity(ends.len());
-        ends.retain(|partition, (_, end)| from(*partition) != Some(*end));
-        for (partition, (start, end)) in &ends {
-            let from = from(*partition).filter(|from| start < from && from < end);
-            let from = from.map_or(ClientOffset::Beginning, |from| ClientOffset::Offset(from.0));
-            let added = list.add_partition_offset(topic, partition.0, from);
-            added.map_err(|error| self.unreachable(&error))?;
-        }
-        self.consumer
-            .assign(&list)
-            .map_err(|error| self.unreachable(&error))?;
-        let unread = |ends: &BTreeMap<Partition, (Offset, Offset)>| {
-            ends.values()
-                .map(|(next, end)| end.since(*next))
-                .sum::<u64>()
+        let span = |(partition, (start, end))| {
+            let place = (self.topic.clone(), partition);
+            match from(partition) {
+                Some(from) if from == end => None,
+                Some(from) if start < from && from < end => Some(Span::new(place, from..end)),
+                Some(_) | None => Some(Span::new(place, start..end).at_log_start()),
+            }
         };
-        let total = unread(&ends);
-        let mut polls = 0_u64;
-        self.scan.begin(self.topic, total);
-        let mut waited = MonotonicTimer::start();
-        while !ends.is_empty() {
-            let polled = self.consumer.poll(Duration::from_millis(200));
-            polls += 1;
-            if polled.is_none() || polls.is_multiple_of(REPORT_EVERY) {
-                self.scan.advance(total.saturating_sub(unread(&ends)))?;
-            }
-            if let Some((code, detail)) = self.consumer.client().fatal_error() {
-                return Err(OpsError::Fatal { code, detail });
-            }
-            match polled {
-                Some(Ok(found)) => {
-                    waited = MonotonicTimer::start();
-                    let partition = Partition(found.partition());
-                    let offset = Offset(found.offset());
-                    let Some((next, end)) = ends.get_mut(&partition) else {
-                        continue;
-                    };
-                    let end = *end;
-                    *next = offset.next();
-                    if offset < end {
-                        hand_over(&found, &mut each);
-                    }
-                    if offset.next() >= end {
-                        ends.remove(&partition);
-                    }
-                }
-                // EOF is past everything that was committed when the read began.
-                Some(Err(KafkaError::PartitionEOF(partition))) => {
-                    ends.remove(&Partition(partition));
-                }
-                Some(Err(error)) if ends_reading(&error) || is_refusal(&error) => {
-                    return Err(self.cannot(read_failure(&self.consumer, &error)));
-                }
-                Some(Err(error)) => {
-                    tracing::debug!(%error, "consumer error on the state topic, continuing")
-                }
-                None => {}
-            }
-            if waited.remaining_of(RECORD_TIMEOUT).is_none() {
-                let source = KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut);
-                return Err(self.unreachable(&source));
-            }
-        }
-        Ok(())
+        let spans = self.ends()?.into_iter().filter_map(span).collect();
+        let control = (&self.scan, &CancelFlag::default());
+        read_spans(&self.consumer, self.topic, spans, control, |found| {
+            each(&StateRecord {
+                partition: Partition(found.partition()),
+                offset: Offset(found.offset()),
+                at: Timestamp::from_millis(found.timestamp().to_millis().unwrap_or_default()),
+                key: found.key(),
+                value: found.payload(),
+                headers: &|| Converter::default().record(found).headers,
+            });
+            ControlFlow::Continue(())
+        })
     }
 
     /// Returns the log start offset and last stable offset of each non-empty partition.
@@ -228,16 +182,4 @@ impl<'a> StateLog<'a> {
     fn unreachable(&self, error: &KafkaError) -> OpsError {
         unreachable(&self.consumer, error).into()
     }
-}
-
-fn hand_over(found: &BorrowedMessage<'_>, each: &mut impl FnMut(&StateRecord<'_>)) {
-    let at = Timestamp::from_millis(found.timestamp().to_millis().unwrap_or_default());
-    each(&StateRecord {
-        partition: Partition(found.partition()),
-        offset: Offset(found.offset()),
-        at,
-        key: found.key(),
-        value: found.payload(),
-        headers: &|| Converter::default().record(found).headers,
-    });
 }

@@ -11,22 +11,22 @@ use std::{fmt, thread};
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
-use rdkafka::message::Message;
-use rdkafka::{Offset as ClientOffset, TopicPartitionList};
+use rdkafka::message::{BorrowedMessage, Message};
+use rdkafka::{ClientConfig, Offset as ClientOffset};
 
 use crate::client::background::CancelFlag;
 use crate::client::config;
 use crate::client::config::Isolation;
-use crate::client::connection::{ErrorContext, unreachable};
+use crate::client::connection::{self, ErrorContext, RequestClient, unreachable};
 use crate::client::convert::Converter;
-use crate::client::error::{AdminError, OpsError, ends_reading, is_refusal, read_failure};
-use crate::client::offsets::{fetch_committed, found, topic_names};
+use crate::client::error::{OpsError, ends_reading, is_refusal, read_failure};
+use crate::client::offsets::{self, fetch_committed, found, topic_names};
 use crate::client::raw;
 use crate::client::raw::DescribedTopic;
-use crate::client::rebootstrap::WatchedClient;
 use crate::client::round_trip::{self, MEASURE_TIMEOUT};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::drained::Drained;
+use crate::reader::cursor::{Cursor, Span, Step};
 use crate::reader::progress::GroupOffsets;
 use crate::reader::scan::Scan;
 use redrive_core::record::Record;
@@ -51,20 +51,18 @@ const COMMITTED_WITHIN: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// A read reports its progress, and can be stopped, after this many records.
-pub(crate) const REPORT_EVERY: u64 = 64;
-
-type RangeConsumer = WatchedClient<BaseConsumer<ErrorContext>>;
+const REPORT_EVERY: u64 = 64;
 
 /// A reader for the topics of a pipeline, and any other of its cluster.
 pub struct RangeReader {
-    consumer: RangeConsumer,
+    consumer: RequestClient,
     isolation: Isolation,
     /// Whether a read or a tail is using `consumer`.
     is_assigned: Cell<bool>,
     /// Serves reads while `consumer` is in use. Created on demand.
     nested: OnceCell<Box<Self>>,
     /// A `read_uncommitted` client for high watermarks, created on demand.
-    uncommitted: OnceCell<RangeConsumer>,
+    uncommitted: OnceCell<RequestClient>,
     /// The offsets that open transactions have kept from being read.
     hidden: RefCell<BTreeMap<(TopicName, Partition), OffsetRange>>,
     kafka: Kafka,
@@ -82,20 +80,27 @@ impl RangeReader {
         pipeline: &Pipeline,
         isolation: Isolation,
     ) -> Result<Self, OpsError> {
-        let consumer = client(kafka, pipeline, isolation)?;
-        let timeout = REQUEST_TIMEOUT;
-        let kafka = kafka.clone();
-        let pipeline = pipeline.clone();
+        let config = config::range_consumer(kafka, pipeline, isolation);
+        Self::with_config(kafka, pipeline, isolation, &config)
+    }
+
+    /// `config` must have this isolation level.
+    pub(crate) fn with_config(
+        kafka: &Kafka,
+        pipeline: &Pipeline,
+        isolation: Isolation,
+        config: &ClientConfig,
+    ) -> Result<Self, OpsError> {
         Ok(Self {
-            consumer,
+            consumer: connection::open(config, kafka)?,
             isolation,
             is_assigned: Cell::new(false),
             nested: OnceCell::new(),
             uncommitted: OnceCell::new(),
             hidden: RefCell::default(),
-            kafka,
-            pipeline,
-            timeout,
+            kafka: kafka.clone(),
+            pipeline: pipeline.clone(),
+            timeout: REQUEST_TIMEOUT,
             ending: CancelFlag::default(),
             scan: RefCell::default(),
         })
@@ -255,10 +260,8 @@ impl RangeReader {
         let client = self.uncommitted()?;
         let partitions = Vec::from_iter(partitions);
         self.with_retries(topic, || {
-            let at = partitions
-                .iter()
-                .map(|partition| (*partition, ClientOffset::Invalid));
-            let list = fetch_committed(client, &listed(topic, at)?, self.timeout)?;
+            let list = offsets::list(partitions.iter().map(|partition| (topic, *partition)));
+            let list = fetch_committed(client, &list, self.timeout)?;
             let mut metadata: BTreeMap<_, _> = list
                 .elements()
                 .iter()
@@ -300,75 +303,17 @@ impl RangeReader {
         if self.is_assigned.get() {
             return self.nested()?.read_until(ranges, each);
         }
-        // The unread offsets of each partition.
-        let mut open: BTreeMap<Partition, Range<Offset>> = filled()
+        let unread: BTreeMap<_, _> = filled()
             .map(|range| (range.partition, range.from..range.to))
             .collect();
-        let scan = self.scan();
-        let mut read = 0_u64;
-        let mut records = 0_u64;
-        scan.begin(
-            topic,
-            open.values()
-                .map(|range| range.end.since(range.start))
-                .sum(),
-        );
-        scan.advance(read)?;
-        self.follow(topic, open.iter().map(|(at, unread)| (*at, unread.start)))?;
+        let span = |(partition, unread)| Span::new((topic.clone(), partition), unread);
+        let spans = unread.into_iter().map(span).collect();
         let mut converter = Converter::passing();
-        let mut silent = None;
-        let result = loop {
-            let ended = match self.next(topic, &mut converter, PAUSE * 5) {
-                Ok(Polled::Record(partition, record)) => {
-                    silent = None;
-                    records += 1;
-                    let Some(unread) = open.get_mut(&partition) else {
-                        continue;
-                    };
-                    let is_last = record.offset.next() >= unread.end;
-                    let is_wanted = unread.contains(&record.offset);
-                    if is_wanted {
-                        read += record.offset.next().since(unread.start);
-                        unread.start = record.offset.next();
-                    }
-                    match is_wanted.then(|| each(partition, record)) {
-                        Some(ControlFlow::Break(Stop::All)) => break Ok(()),
-                        Some(ControlFlow::Break(Stop::Partition)) => Some(partition),
-                        Some(ControlFlow::Continue(())) | None => is_last.then_some(partition),
-                    }
-                }
-                Ok(Polled::End(partition)) => Some(partition),
-                Ok(Polled::Nothing) => {
-                    silent.get_or_insert_with(MonotonicTimer::start);
-                    None
-                }
-                Err(error) => break Err(error),
-            };
-            if let Some((partition, unread)) = ended.and_then(|at| open.remove_entry(&at)) {
-                read += unread.end.since(unread.start);
-                if open.is_empty() {
-                    break scan.advance(read);
-                }
-                // Otherwise the rest of the partition would be fetched.
-                let _ = listed(topic, [(partition, ClientOffset::Invalid)].into_iter())
-                    .map(|list| self.consumer.incremental_unassign(&list));
-            }
-            if (silent.is_some() || records.is_multiple_of(REPORT_EVERY))
-                && let Err(stopped) = scan.advance(read)
-            {
-                break Err(stopped);
-            }
-            if self.ending.is_cancelled()
-                || silent.is_some_and(|since: MonotonicTimer| {
-                    since.remaining_of(RECORD_TIMEOUT).is_none()
-                })
-            {
-                break Err(self.failed(
-                    topic,
-                    &KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut),
-                ));
-            }
-        };
+        self.is_assigned.set(true);
+        let control = (&self.scan(), &self.ending);
+        let result = read_spans(&self.consumer, topic, spans, control, |found| {
+            each(Partition(found.partition()), converter.record(found))
+        });
         self.leave();
         result
     }
@@ -432,11 +377,10 @@ impl RangeReader {
         topic: &TopicName,
         from: impl Iterator<Item = (Partition, Offset)>,
     ) -> Result<(), OpsError> {
-        let list = listed(
-            topic,
-            from.map(|(partition, offset)| (partition, ClientOffset::Offset(offset.0))),
-        );
-        list.and_then(|list| self.consumer.incremental_assign(&list))
+        let starts =
+            from.map(|(partition, offset)| (topic, partition, ClientOffset::Offset(offset.0)));
+        offsets::list_at(starts)
+            .and_then(|list| self.consumer.incremental_assign(&list))
             .map_err(|error| self.failed(topic, &error))?;
         self.is_assigned.set(true);
         Ok(())
@@ -454,10 +398,12 @@ impl RangeReader {
         let clock = MonotonicTimer::start();
         // Return to the caller even if records keep arriving.
         while clock.remaining_of(wait + PAUSE * 5).is_some() {
-            match self.next(topic, &mut converter, std::mem::take(&mut wait))? {
-                Polled::Record(_, record) => each(record),
-                Polled::End(_) => {}
-                Polled::Nothing => break,
+            match self.consumer.poll(std::mem::take(&mut wait)) {
+                Some(Ok(found)) if found.topic() == topic.as_str() => {
+                    each(converter.record(&found))
+                }
+                Some(Err(KafkaError::PartitionEOF(_))) => {}
+                other => return check(&self.consumer, topic, other.and_then(Result::err)),
             }
         }
         Ok(())
@@ -468,40 +414,6 @@ impl RangeReader {
         self.is_assigned.set(false);
         let _ = self.consumer.unassign();
         while self.consumer.poll(Duration::ZERO).is_some() {}
-    }
-
-    fn next(
-        &self,
-        topic: &TopicName,
-        converter: &mut Converter,
-        wait: Duration,
-    ) -> Result<Polled, OpsError> {
-        match self.consumer.poll(wait) {
-            Some(Ok(found)) if found.topic() == topic.as_str() => {
-                return Ok(Polled::Record(
-                    Partition(found.partition()),
-                    converter.record(&found),
-                ));
-            }
-            Some(Err(KafkaError::PartitionEOF(partition))) => {
-                return Ok(Polled::End(Partition(partition)));
-            }
-            Some(Err(error)) if ends_reading(&error) || is_refusal(&error) => {
-                let detail = read_failure(&self.consumer, &error);
-                return Err(OpsError::Topic {
-                    topic: topic.clone(),
-                    detail,
-                });
-            }
-            Some(Err(error)) => tracing::debug!(%topic, %error, "consumer error, continuing"),
-            Some(Ok(_)) | None => {}
-        }
-        self.consumer
-            .client()
-            .fatal_error()
-            .map_or(Ok(Polled::Nothing), |(code, detail)| {
-                Err(OpsError::Fatal { code, detail })
-            })
     }
 
     fn all_partitions(&self, topic: &TopicName) -> Result<Vec<Partition>, OpsError> {
@@ -602,16 +514,16 @@ impl RangeReader {
     /// Sends one `ListOffsets` request to each leader.
     fn offsets(
         &self,
-        client: &RangeConsumer,
+        client: &RequestClient,
         topic: &TopicName,
         at: impl Iterator<Item = (Partition, ClientOffset)>,
     ) -> Result<BTreeMap<Partition, Offset>, OpsError> {
-        let at = Vec::from_iter(at);
+        let at = Vec::from_iter(at.map(|(partition, offset)| (topic, partition, offset)));
         if at.is_empty() {
             return Ok(BTreeMap::new());
         }
         self.with_retries(topic, || {
-            let list = listed(topic, at.iter().copied())?;
+            let list = offsets::list_at(at.iter().copied())?;
             let offsets = found(&client.offsets_for_times(list, self.timeout)?);
             if matches!(
                 offsets,
@@ -642,13 +554,14 @@ impl RangeReader {
         }
     }
 
-    fn uncommitted(&self) -> Result<&RangeConsumer, OpsError> {
+    fn uncommitted(&self) -> Result<&RequestClient, OpsError> {
         if let Some(client) = self.uncommitted.get() {
             // Serves log events.
             let _ = client.poll(Duration::ZERO);
             return Ok(client);
         }
-        let made = client(&self.kafka, &self.pipeline, Isolation::Uncommitted)?;
+        let config = config::range_consumer(&self.kafka, &self.pipeline, Isolation::Uncommitted);
+        let made = connection::open(&config, &self.kafka)?;
         Ok(self.uncommitted.get_or_init(|| made))
     }
 
@@ -673,6 +586,11 @@ impl RangeReader {
                 detail: error.to_string(),
             };
         }
+        self.unreachable(error)
+    }
+
+    /// Explains a failed request with this client's connection errors.
+    pub(crate) fn unreachable(&self, error: &KafkaError) -> OpsError {
         unreachable(&self.consumer, error).into()
     }
 }
@@ -692,33 +610,79 @@ pub enum Stop {
     All,
 }
 
-enum Polled {
-    Record(Partition, Record),
-    /// The end of the partition was reached.
-    End(Partition),
-    Nothing,
-}
-
-fn client(
-    kafka: &Kafka,
-    pipeline: &Pipeline,
-    isolation: Isolation,
-) -> Result<RangeConsumer, AdminError> {
-    Ok(config::create(
-        &config::range_consumer(kafka, pipeline, isolation),
-        ErrorContext::default(),
-        kafka,
-    )?)
-}
-
-fn listed(
+/// Reads ranges of one topic until `each` breaks, the scan stops or the flag is set. A range that
+/// exceeds the readable log ends with it.
+pub(crate) fn read_spans(
+    consumer: &BaseConsumer<ErrorContext>,
     topic: &TopicName,
-    at: impl Iterator<Item = (Partition, ClientOffset)>,
-) -> KafkaResult<TopicPartitionList> {
-    let mut list = TopicPartitionList::new();
-    for (partition, offset) in at {
-        list.add_partition(topic.as_str(), partition.0)
-            .set_offset(offset)?;
+    spans: Vec<Span>,
+    (scan, ending): (&Scan, &CancelFlag),
+    mut each: impl FnMut(&BorrowedMessage<'_>) -> ControlFlow<Stop>,
+) -> Result<(), OpsError> {
+    let unread = |cursor: &Cursor| -> u64 {
+        cursor
+            .unread()
+            .map(|range| range.end.since(range.start))
+            .sum()
+    };
+    let mut cursor =
+        Cursor::open(consumer, spans).map_err(|error| unreachable(consumer, &error))?;
+    let total = unread(&cursor);
+    let report = |cursor: &Cursor| scan.advance(total.saturating_sub(unread(cursor)));
+    scan.begin(topic, total);
+    report(&cursor)?;
+    let mut records = 0_u64;
+    while !cursor.is_done() {
+        if ending.is_cancelled() || cursor.silence() >= RECORD_TIMEOUT {
+            let timed_out = KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut);
+            return Err(unreachable(consumer, &timed_out).into());
+        }
+        match cursor.step(consumer, PAUSE * 5) {
+            Ok(Step::Record(found)) => {
+                match each(&found) {
+                    ControlFlow::Continue(()) => {}
+                    ControlFlow::Break(Stop::All) => return Ok(()),
+                    ControlFlow::Break(Stop::Partition) => {
+                        cursor.close(consumer, &(topic.clone(), Partition(found.partition())));
+                    }
+                }
+                records += 1;
+                if records.is_multiple_of(REPORT_EVERY) {
+                    report(&cursor)?;
+                }
+            }
+            Ok(Step::Ended(_)) => {}
+            Ok(Step::Short(place)) => drop(cursor.close(consumer, &place)),
+            Ok(Step::Idle(error)) => {
+                check(consumer, topic, error)?;
+                report(&cursor)?;
+            }
+            Err(error) => {
+                check(consumer, topic, Some(error.clone()))?;
+                return Err(unreachable(consumer, &error).into());
+            }
+        }
     }
-    Ok(list)
+    report(&cursor)
+}
+
+/// After a poll without a record, fails if waiting longer would not help.
+fn check(
+    consumer: &BaseConsumer<ErrorContext>,
+    topic: &TopicName,
+    error: Option<KafkaError>,
+) -> Result<(), OpsError> {
+    if let Some(error) = error {
+        if ends_reading(&error) || is_refusal(&error) {
+            return Err(OpsError::Topic {
+                topic: topic.clone(),
+                detail: read_failure(consumer, &error),
+            });
+        }
+        tracing::debug!(%topic, %error, "consumer error, continuing");
+    }
+    match consumer.client().fatal_error() {
+        Some((code, detail)) => Err(OpsError::Fatal { code, detail }),
+        None => Ok(()),
+    }
 }

@@ -21,8 +21,8 @@ use crate::client::lookup::LookupConsumer;
 use crate::client::round_trip::is_unanswered;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
+use crate::reader::cursor::{Cursor, Span};
 use crate::restore::restorer::{BackgroundResult, LONG, TRY};
-use crate::task_reader::partition_reader::PartitionReader;
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::state::expiry::{self, ExpiryScan, ExpiryScanResult};
 use redrive_core::time::Timestamp;
@@ -178,8 +178,7 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Passes committed records to `each`, from `from` to at least the current end of the
-    /// partition.
+    /// Passes committed records to `each`, from `from` to the current end of the partition.
     fn read(
         &self,
         topic: &TopicName,
@@ -201,11 +200,10 @@ impl<'a> Pass<'a> {
         if offsets.is_empty() {
             return Ok(());
         }
-        let from = offsets.start;
-        let reader = PartitionReader::assign(&self.reader, topic, partition, from, RECORD_TIMEOUT)?;
-        // Otherwise librdkafka may take a second to look up the leader. The read reports any failure.
         let LookupConsumer(client) = &self.reader;
+        let cursor = Cursor::open(client, vec![Span::new((topic.clone(), partition), offsets)])?;
+        // Otherwise librdkafka may take a second to look up the leader. The read reports any failure.
         drop(client.fetch_metadata(Some(topic.as_str()), REQUEST_TIMEOUT));
-        reader.read_to(offsets.end, self.wanted, each)
+        cursor.read(client, RECORD_TIMEOUT, self.wanted, each)
     }
 }

@@ -17,13 +17,13 @@ use rdkafka::message::Message;
 use crate::client::background::OnDemandThread;
 use crate::client::config;
 use crate::client::convert::Converter;
-use crate::client::error::ClientError;
+use crate::client::error::{ClientError, is_corrupt};
 use crate::client::lookup::LookupConsumer;
 use crate::client::round_trip::is_unanswered;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
+use crate::reader::cursor::{Cursor, Span, Step};
 use crate::restore::restorer::{BackgroundResult, LONG, TRY};
-use crate::task_reader::partition_reader::{Found, PartitionReader};
 use redrive_core::record::Record;
 use redrive_core::record::position::{Epoch, Offset, Partition, TopicName};
 use redrive_core::state::deferred::{DeferredLoad, LoadFrom};
@@ -174,15 +174,21 @@ impl Reader<'_> {
     }
 
     /// Reads a job's next run of nearby records, for one time slice.
-    fn read(&mut self, client: &LookupConsumer, job: &mut Job) -> Result<(), KafkaError> {
+    fn read(
+        &mut self,
+        LookupConsumer(client): &LookupConsumer,
+        job: &mut Job,
+    ) -> Result<(), KafkaError> {
         let topic = job.topic(self.pipeline);
         let (partition, _) = job.task();
+        let log = || {
+            let log = client.fetch_watermarks(topic.as_str(), partition.0, RECORD_TIMEOUT);
+            log.map(|(start, end)| Offset(start)..Offset(end))
+        };
         let Some(from) = job.next() else {
             if let Load::Deferred(load) = &mut job.load {
                 // After a failure, the engine asks again.
-                let LookupConsumer(consumer) = client;
-                let log = consumer.fetch_watermarks(topic.as_str(), partition.0, RECORD_TIMEOUT)?;
-                load.log_start = Some(Offset(log.0));
+                load.log_start = Some(log()?.start);
             }
             return Ok(());
         };
@@ -190,35 +196,51 @@ impl Reader<'_> {
             Load::Held(_) => (FAR, FAR_BYTES),
             Load::Deferred(_) => (FAR_DEFERRED, usize::MAX),
         };
-        let reader = PartitionReader::assign(client, topic, partition, from, RECORD_TIMEOUT)?;
+        let whole_log = Span::new((topic.clone(), partition), from..Offset(i64::MAX));
+        let mut cursor = Cursor::open(client, vec![whole_log])?;
         let mut converter = Converter::default();
         let mut slice = None;
         let mut skipped = 0_usize;
-        let may_wait = || self.receive(Duration::ZERO);
-        reader.read_selected(max_gap, may_wait, |found| match found {
-            Found::Record(record) => {
-                let at = Offset(record.offset());
-                job.on_position(at);
-                if job.next() == Some(at) {
-                    job.add(converter.record(record));
-                    skipped = 0;
-                } else {
-                    skipped = skipped.saturating_add(record.payload_len());
+        let mut at = from;
+        while let Some(wanted) = job.next()
+            && wanted.0.saturating_sub(at.0) < max_gap
+        {
+            let (error, may_be_missing) = match cursor.step(client, TRY) {
+                Ok(Step::Record(record)) => {
+                    at = Offset(record.offset());
+                    job.on_position(at);
+                    if job.next() == Some(at) {
+                        job.add(converter.record(&record));
+                        skipped = 0;
+                    } else {
+                        skipped = skipped.saturating_add(record.payload_len());
+                    }
+                    // It starts at the first record, or a distant broker would use it up.
+                    let slice = slice.get_or_insert_with(MonotonicTimer::start);
+                    if skipped > max_skipped || slice.elapsed() > TRY {
+                        break;
+                    }
+                    continue;
                 }
-                // It starts at the first record, or a distant broker would use it up.
-                let slice = slice.get_or_insert_with(MonotonicTimer::start);
-                if skipped <= max_skipped && slice.elapsed() <= TRY {
-                    job.next()
-                } else {
-                    None
+                Ok(Step::Idle(error)) => (error, false),
+                Ok(Step::Short(_) | Step::Ended(_)) => (None, true),
+                Err(error) if is_corrupt(&error) => return Err(error),
+                Err(error) => (Some(error), true),
+            };
+            if may_be_missing {
+                job.on_log(log()?);
+                cursor
+                    .unread()
+                    .for_each(|unread| job.on_position(unread.start));
+                if job.next() != Some(wanted) {
+                    break;
                 }
             }
-            Found::NoRecord { log, position } => {
-                job.on_log(log);
-                job.on_position(position.unwrap_or(Offset(0)));
-                job.next()
+            if cursor.silence() >= RECORD_TIMEOUT || !self.receive(Duration::ZERO) {
+                return Err(error.unwrap_or(KafkaError::NoMessageReceived));
             }
-        })
+        }
+        Ok(())
     }
 }
 

@@ -1,22 +1,27 @@
 //! Fetches the timestamp of a single record when no worker reports it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use rdkafka::Message;
 use rdkafka::consumer::Consumer;
-use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
-use rdkafka::{Message, Offset as ClientOffset};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
 use super::{OffsetConsumer, OffsetFetcher};
 use crate::client::config;
 use crate::client::config::Isolation;
 use crate::client::connection::{ErrorContext, serve};
+use crate::client::error::is_refusal;
+use crate::client::offsets::Place;
+use crate::client::raw;
 use crate::client::round_trip::MEASURE_TIMEOUT;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::reader::LaneId;
-use redrive_core::record::position::Offset;
+use crate::reader::cursor::{Cursor, Span, Step};
+use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::time::Timestamp;
 
 /// Overall timeout; the rest is retried at the next refresh. Each lane gets half of the remaining
@@ -77,18 +82,25 @@ impl OffsetFetcher {
             let Some(first) = alike.first() else {
                 break;
             };
-            let topic = self.pipeline.topic_of(first.id.lane).as_str();
+            let topic = self.pipeline.topic_of(first.id.lane);
             let kept = open.remove(&first.isolation).map(|(client, _)| client);
-            let Some(client) = kept.or_else(|| self.connect(first.isolation, topic)) else {
+            let Some(client) = kept.or_else(|| self.connect(first.isolation, topic.as_str()))
+            else {
                 break;
             };
             let clock = MonotonicTimer::start();
-            if let Err(error) = self
-                .fetch(&client, topic, alike, left / 2, &mut found)
-                .and(client.unassign())
-            {
-                tracing::debug!(topic, %error, "cannot fetch a record's timestamp");
-            }
+            let place = |peek: &Peek| (topic.clone(), peek.id.partition);
+            let ranges = alike.iter().map(|peek| (place(peek), peek.from..peek.from));
+            let is_final = |error: &KafkaError| {
+                is_refusal(error)
+                    || error.rdkafka_error_code() == Some(RDKafkaErrorCode::AutoOffsetReset)
+            };
+            let mut records = first_records(&client, &ranges.collect(), left / 2, is_final);
+            found.extend(
+                alike
+                    .iter()
+                    .filter_map(|peek| Some((*peek, records.remove(&place(peek))?))),
+            );
             left = left.saturating_sub(clock.elapsed());
             if tasks > MANY {
                 // Close the client in the background, so that it delays no report. If the spawn
@@ -111,53 +123,56 @@ impl OffsetFetcher {
         client.fetch_metadata(Some(topic), super::WITHIN).ok()?;
         Some(client)
     }
+}
 
-    fn fetch(
-        &self,
-        client: &OffsetConsumer,
-        topic: &str,
-        wanted: &[Peek],
-        within: Duration,
-        found: &mut BTreeMap<Peek, Peeked>,
-    ) -> KafkaResult<()> {
-        let listed = |peeks: &[Peek]| {
-            self.listed(
-                peeks
-                    .iter()
-                    .map(|peek| (peek.id, ClientOffset::Offset(peek.from.0))),
-            )
-        };
-        let mut open: BTreeMap<i32, Peek> = wanted
+/// Returns the first record from the start of each range, for those that respond in time. It ends
+/// early at an error that `is_final`.
+pub(super) fn first_records(
+    client: &OffsetConsumer,
+    ranges: &BTreeMap<Place, Range<Offset>>,
+    within: Duration,
+    mut is_final: impl FnMut(&KafkaError) -> bool,
+) -> BTreeMap<Place, Peeked> {
+    let clock = MonotonicTimer::start();
+    let mut found = BTreeMap::new();
+    let mut fetch = || {
+        let spans = ranges
             .iter()
-            .map(|peek| (peek.id.partition.0, *peek))
-            .collect();
-        let clock = MonotonicTimer::start();
-        client.incremental_assign(&listed(wanted)?)?;
+            .map(|(place, range)| Span::new(place.clone(), range.clone()).until_log_end());
+        let mut cursor = Cursor::open(client, spans.collect())?;
         // Otherwise librdkafka may take a second to look up the leaders.
-        client.fetch_metadata(Some(topic), within)?;
+        let topics: BTreeSet<_> = ranges.keys().map(|(topic, _)| topic).collect();
+        match Vec::from_iter(topics).as_slice() {
+            // Any broker serves this request. That for several topics needs the controller.
+            [topic] => drop(client.fetch_metadata(Some(topic.as_str()), within)?),
+            topics => drop(raw::leaders(client, topics, within)?),
+        }
         while let Some(left) = clock.remaining_of(within)
-            && !open.is_empty()
+            && !cursor.is_done()
         {
-            let (partition, peeked) = match client.poll(left) {
-                Some(Ok(record)) if record.topic() == topic => {
+            match cursor.step(client, left) {
+                Ok(Step::Record(record)) => {
+                    let place = (
+                        TopicName::new(record.topic()),
+                        Partition(record.partition()),
+                    );
                     let stamp =
                         Timestamp::from_millis(record.timestamp().to_millis().unwrap_or_default());
-                    (record.partition(), Some((Offset(record.offset()), stamp)))
+                    cursor.close(client, &place);
+                    found.insert(place, Some((Offset(record.offset()), stamp)));
                 }
-                Some(Err(KafkaError::PartitionEOF(partition))) => (partition, None),
-                Some(Err(
-                    error @ KafkaError::MessageConsumption(
-                        RDKafkaErrorCode::AutoOffsetReset
-                        | RDKafkaErrorCode::TopicAuthorizationFailed,
-                    ),
-                )) => return Err(error),
-                Some(_) | None => continue,
-            };
-            if let Some(peek) = open.remove(&partition) {
-                found.insert(peek, peeked);
-                client.incremental_unassign(&listed(&[peek])?)?;
+                Ok(Step::Ended(places)) => {
+                    found.extend(places.into_iter().map(|place| (place, None)))
+                }
+                Ok(Step::Idle(Some(error))) | Err(error) if is_final(&error) => return Err(error),
+                // The other partitions may still respond.
+                Ok(Step::Short(_) | Step::Idle(_)) | Err(_) => {}
             }
         }
         Ok(())
+    };
+    if let Err(error) = fetch().and(client.unassign()) {
+        tracing::debug!(%error, "cannot fetch the timestamps of records");
     }
+    found
 }

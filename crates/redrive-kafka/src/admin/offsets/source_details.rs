@@ -4,16 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use rdkafka::consumer::Consumer;
-use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
-use rdkafka::{Message, Offset as ClientOffset};
-
-use super::sources::{SourcePartition, listed, offsets_in};
-use super::{OffsetConsumer, OffsetFetcher, Retention, retention, run_concurrently};
+use super::peek::first_records;
+use super::sources::SourcePartition;
+use super::{OffsetFetcher, Retention, retention, run_concurrently};
 use crate::client::config::Isolation;
-use crate::client::raw;
+use crate::client::error::is_refusal;
 use crate::client::stopwatch::MonotonicTimer;
-use redrive_core::record::position::{Offset, Partition, TopicName};
+use redrive_core::record::position::{Offset, TopicName};
 use redrive_core::time::Timestamp;
 
 /// The time for all fetches. A later refresh requests the rest again.
@@ -56,70 +53,25 @@ impl OffsetFetcher {
         let kept = open.remove(&isolation).map(|(client, _)| client);
         let input = self.pipeline.source.as_str();
         if let Some(client) = kept.or_else(|| self.connect(isolation, input)) {
-            let fetched = fetch(&client, wanted.records.clone(), &mut details);
-            if let Err(error) = fetched.and(client.unassign()) {
-                tracing::debug!(%error, "cannot fetch the timestamps of uncopied records");
+            let mut is_denied = false;
+            let records = first_records(&client, &wanted.records, WITHIN, |error| {
+                is_denied |= is_refusal(error);
+                false
+            });
+            // A denial does not name the topic. It applies to those that have returned nothing.
+            if is_denied {
+                details.forbidden = wanted
+                    .records
+                    .keys()
+                    .map(|(topic, _)| topic.clone())
+                    .collect();
+            }
+            for (place, record) in records {
+                details.forbidden.remove(&place.0);
+                details.stamps.insert(place, record.map(|(_, stamp)| stamp));
             }
             open.insert(isolation, (client, MonotonicTimer::start()));
         }
         details
     }
-}
-
-fn fetch(
-    client: &OffsetConsumer,
-    mut open: BTreeMap<SourcePartition, Range<Offset>>,
-    details: &mut SourceDetails,
-) -> KafkaResult<()> {
-    let clock = MonotonicTimer::start();
-    let starts = open
-        .iter()
-        .map(|((topic, number), range)| (topic, *number, ClientOffset::Offset(range.start.0)));
-    client.incremental_assign(&listed(starts)?)?;
-    // Otherwise librdkafka may take a second to look up the leaders.
-    let topics: BTreeSet<_> = open.keys().map(|(topic, _)| topic).collect();
-    raw::leaders(client, &Vec::from_iter(topics), WITHIN)?;
-    let mut is_denied = false;
-    while let Some(left) = clock.remaining_of(WITHIN)
-        && !open.is_empty()
-    {
-        let found = match client.poll(left) {
-            Some(Ok(record)) => {
-                let id = (
-                    TopicName::new(record.topic()),
-                    Partition(record.partition()),
-                );
-                let millis = record.timestamp().to_millis().unwrap_or_default();
-                vec![(id, Some(Timestamp::from_millis(millis)))]
-            }
-            // The event does not name the topic, but the position has passed the markers.
-            Some(Err(KafkaError::PartitionEOF(_))) => offsets_in(&client.position()?)
-                .into_iter()
-                .filter(|(id, position)| open.get(id).is_some_and(|range| *position >= range.end))
-                .map(|(id, _)| (id, None))
-                .collect(),
-            Some(Err(KafkaError::MessageConsumption(
-                RDKafkaErrorCode::TopicAuthorizationFailed,
-            ))) => {
-                is_denied = true;
-                continue;
-            }
-            Some(Err(_)) | None => continue,
-        };
-        for (id, stamp) in found {
-            if open.remove(&id).is_some() {
-                let done = [(&id.0, id.1, ClientOffset::Invalid)];
-                client.incremental_unassign(&listed(done.into_iter())?)?;
-                details.stamps.insert(id, stamp);
-            }
-        }
-    }
-    // Nor does a denial name the topic. It applies to those that have returned nothing.
-    if is_denied {
-        details.forbidden = open.into_keys().map(|(topic, _)| topic).collect();
-        for (topic, _) in details.stamps.keys() {
-            details.forbidden.remove(topic);
-        }
-    }
-    Ok(())
 }

@@ -219,7 +219,7 @@ fn log_offsets(
     at: ClientOffset,
 ) -> KafkaResult<BTreeMap<SourcePartition, Offset>> {
     let responses = batches::request(led.iter().copied(), |batch| {
-        let list = listed(batch.iter().map(|&(topic, number)| (topic, number, at)))?;
+        let list = offsets::list_at(batch.iter().map(|&(topic, number)| (topic, number, at)))?;
         let list = client.offsets_for_times(list, WITHIN)?;
         // After an internal retry, librdkafka reports success with the errors of the first attempt.
         let moved = Some(RDKafkaErrorCode::NotLeaderForPartition);
@@ -233,20 +233,8 @@ fn log_offsets(
     Ok(responses.into_iter().flatten().collect())
 }
 
-pub(super) fn listed<'a>(
-    at: impl Iterator<Item = (&'a TopicName, Partition, ClientOffset)>,
-) -> KafkaResult<TopicPartitionList> {
-    let mut list = TopicPartitionList::new();
-    for (topic, partition, offset) in at {
-        // `add_partition_offset` would search the list each time.
-        list.add_partition(topic.as_str(), partition.0)
-            .set_offset(offset)?;
-    }
-    Ok(list)
-}
-
 /// Omits partitions that have an error or no offset.
-pub(super) fn offsets_in(list: &TopicPartitionList) -> Vec<(SourcePartition, Offset)> {
+fn offsets_in(list: &TopicPartitionList) -> Vec<(SourcePartition, Offset)> {
     let valid = list.elements().into_iter().filter_map(|element| {
         let (Ok(()), ClientOffset::Offset(offset)) = (element.error(), element.offset()) else {
             return None;

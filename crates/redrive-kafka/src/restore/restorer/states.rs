@@ -9,21 +9,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rdkafka::consumer::Consumer;
 use rdkafka::error::KafkaError;
 use rdkafka::message::Message;
-use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::client::config;
 use crate::client::convert::Converter;
-use crate::client::error::{ends_reading, is_corrupt};
+use crate::client::error::is_corrupt;
 use crate::client::lookup::LookupConsumer;
 use crate::client::retried;
 use crate::client::stopwatch::MonotonicTimer;
+use crate::reader::cursor::{Cursor, Span, Step};
 use crate::restore::entries::{Entries, NotRead, RestoredState};
 use crate::restore::restorer::TRY;
 use redrive_core::config::policy::OrderPolicy;
-use redrive_core::record::position::{Epoch, Offset, Partition};
+use redrive_core::record::position::{Epoch, Offset, Partition, TopicName};
 use redrive_core::state::guard::KeyHasher;
 use redrive_topology::model::{Kafka, Pipeline};
 
@@ -56,6 +55,7 @@ struct Clients {
     /// Fetches high watermarks.
     uncommitted: LookupConsumer,
     reader: LookupConsumer,
+    cursor: Cursor,
     /// The partitions that `reader` has been assigned. A client never reads a partition twice,
     /// since it may still hold a stale EOF event.
     begun: BTreeSet<Partition>,
@@ -152,56 +152,49 @@ impl StateReader {
     /// ready.
     pub(super) fn poll_states(&mut self, topic: &str) {
         let clock = MonotonicTimer::start();
-        let mut open = self
-            .readings
-            .values()
-            .filter(|reading| reading.stage == ReadState::Reads)
-            .count();
-        let mut ended = 0_usize;
-        let Some(Clients { reader, .. }) = &self.clients else {
-            return;
-        };
-        while open > 0 {
-            let Some(left) = clock.remaining_of(TRY) else {
-                return;
-            };
-            match reader.0.poll(if ended > 0 { Duration::ZERO } else { left }) {
-                Some(Ok(found)) => {
-                    let reading = self.readings.get_mut(&Partition(found.partition()));
-                    if let Some(reading) =
-                        reading.filter(|reading| reading.stage == ReadState::Reads)
-                    {
-                        reading.next = Offset(found.offset()).next();
+        let mut has_ended = false;
+        while let Some(Clients { reader, cursor, .. }) = &mut self.clients
+            && !cursor.is_done()
+            && let Some(left) = clock.remaining_of(TRY)
+        {
+            let wait = if has_ended { Duration::ZERO } else { left };
+            let error = match cursor.step(&reader.0, wait) {
+                Ok(Step::Record(found)) => {
+                    if let Some(reading) = self.readings.get_mut(&Partition(found.partition())) {
                         let offset = Offset(found.offset());
                         let headers = || Converter::default().record(&found).headers;
+                        reading.next = offset.next();
                         reading
                             .entries
                             .take(offset, found.key(), found.payload(), headers);
                     }
+                    continue;
                 }
-                // EOF is past everything that was stable when the read began, including `end`.
-                Some(Err(KafkaError::PartitionEOF(partition))) => {
-                    let reading = self.readings.get_mut(&Partition(partition));
-                    if let Some(reading) =
-                        reading.filter(|reading| reading.stage == ReadState::Reads)
-                    {
-                        reading.stage = ReadState::Ended;
-                        open = open.saturating_sub(1);
-                        ended = ended.saturating_add(1);
-                        reader.leave(topic, Partition(partition));
+                Ok(Step::Ended(places)) => {
+                    for (_, partition) in places {
+                        let reading = self.readings.entry(partition);
+                        reading.and_modify(|reading| reading.stage = ReadState::Ended);
                     }
+                    has_ended = true;
+                    continue;
                 }
-                Some(Err(error)) if is_corrupt(&error) => return self.locate_corruption(),
-                Some(Err(error)) => {
+                Ok(Step::Idle(Some(error))) => {
                     retried::log(&format!("read topic `{topic}`"), &error);
-                    // librdkafka does not name the partition.
-                    if ends_reading(&error) {
-                        return self.restart_reads();
-                    }
+                    continue;
                 }
-                None if ended > 0 => return,
-                None => {}
+                Ok(Step::Idle(None)) if has_ended => return,
+                Ok(Step::Idle(None)) => continue,
+                // The log has shrunk since the read began.
+                Ok(Step::Short((_, partition))) => KafkaError::PartitionEOF(partition.0),
+                Err(error) => error,
+            };
+            // librdkafka does not name the partition of an error, so it ends every read.
+            *cursor = Cursor::default();
+            if is_corrupt(&error) {
+                return self.locate_corruption();
             }
+            retried::log(&format!("read topic `{topic}`"), &error);
+            return self.restart_reads();
         }
     }
 
@@ -229,16 +222,9 @@ impl StateReader {
     }
 
     fn cancel(&mut self, partition: Partition, topic: &str) {
-        let forgotten = self.readings.remove(&partition);
-        if let (
-            Some(PartitionRestore {
-                stage: ReadState::Reads,
-                ..
-            }),
-            Some(clients),
-        ) = (forgotten, &self.clients)
-        {
-            clients.reader.leave(topic, partition);
+        self.readings.remove(&partition);
+        if let Some(Clients { reader, cursor, .. }) = &mut self.clients {
+            cursor.close(&reader.0, &(TopicName::new(topic), partition));
         }
     }
 
@@ -259,6 +245,7 @@ impl StateReader {
                 Clients {
                     uncommitted,
                     reader,
+                    cursor: Cursor::default(),
                     begun: BTreeSet::new(),
                 }
             }
@@ -303,12 +290,13 @@ impl StateReader {
             clients.begun.clear();
         }
         clients.begun.insert(partition);
-        let mut list = TopicPartitionList::with_capacity(1);
-        list.add_partition_offset(topic, partition.0, ClientOffset::Beginning)?;
-        clients.reader.0.incremental_assign(&list)?;
-        let Some(reading) = self.readings.get_mut(&partition) else {
-            return Err(NotRead::Yet(String::new()));
-        };
+        // The end may lie within a transaction, and compaction may replace an entry with a later one.
+        let span = Span::new(
+            (pipeline.state.name.clone(), partition),
+            Offset(0)..reading.end,
+        );
+        let span = span.at_log_start().until_log_end();
+        clients.cursor.add(&clients.reader.0, vec![span])?;
         reading.stage = ReadState::Reads;
         Err(NotRead::Yet(reading.progress_message(topic, partition)))
     }
