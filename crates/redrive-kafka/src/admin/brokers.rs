@@ -7,21 +7,20 @@ use std::time::Duration;
 use rdkafka::admin::AdminClient;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-use rdkafka::metadata::MetadataTopic;
-use rdkafka::{Offset, TopicPartitionList};
+use rdkafka::metadata::{Metadata, MetadataTopic};
 
 use crate::admin::TopicDescriptions;
 use crate::admin::plan::{MAX_MESSAGE_BYTES, NewTopicSpec, Raise, TopicDescription};
 use crate::client::config;
-use crate::client::connection::{ErrorContext, unreachable};
+use crate::client::connection::{self, ErrorContext, RequestClient, unreachable};
 use crate::client::error::AdminError;
-use crate::client::offsets::fetch_committed;
+use crate::client::offsets;
 use crate::client::raw::configs::{self, ConfigRequest, ConfigResponse, Resource};
 pub(super) use crate::client::raw::create::ValidateOnly;
 use crate::client::raw::create::{self, CreateRequest, Refusal};
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::MonotonicTimer;
-use redrive_core::record::position::TopicName;
+use redrive_core::record::position::{Offset, TopicName};
 use redrive_telemetry::event::acl_hint;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
 
@@ -74,7 +73,7 @@ pub(super) struct Brokers {
     client: WatchedClient<AdminClient<ErrorContext>>,
     /// Sends the first request and receives connection errors. An admin client's error queue is
     /// never polled.
-    listener: WatchedClient<BaseConsumer<ErrorContext>>,
+    listener: RequestClient,
 }
 
 impl Brokers {
@@ -83,16 +82,14 @@ impl Brokers {
         let client = config::create(&config, ErrorContext::default(), &topology.kafka)?;
         Ok(Self {
             client,
-            listener: config::create(&config, ErrorContext::default(), &topology.kafka)?,
+            listener: connection::open(&config, &topology.kafka)?,
         })
     }
 
-    /// Returns the id of a broker that responds within `bound`, which is negative for a bootstrap
-    /// server. Requests one topic, since a cluster may have many.
-    fn reach(&self, topic: Option<&TopicName>, bound: Duration) -> Result<i32, AdminError> {
+    /// `None` requests all topics, of which a cluster may have many.
+    fn metadata(&self, topic: Option<&TopicName>, bound: Duration) -> Result<Metadata, AdminError> {
         self.listener
             .fetch_metadata(topic.map(TopicName::as_str), bound)
-            .map(|metadata| metadata.orig_broker_id())
             .map_err(|error| self.unreachable(error))
     }
 
@@ -105,7 +102,8 @@ impl Brokers {
     ) -> Result<(), AdminError> {
         let clock = MonotonicTimer::start();
         while let Some(left) = clock.remaining_of(bound) {
-            if self.reach(topic, left)? >= 0 {
+            // A bootstrap server has a negative id.
+            if self.metadata(topic, left)?.orig_broker_id() >= 0 {
                 return Ok(());
             }
         }
@@ -119,7 +117,7 @@ impl Brokers {
         let clock = MonotonicTimer::start();
         loop {
             // The timeout grows, to allow for high-latency brokers.
-            match self.reach(topic, clock.elapsed().clamp(PAUSE * 5, REQUEST_TIMEOUT / 5)) {
+            match self.metadata(topic, clock.elapsed().clamp(PAUSE * 5, REQUEST_TIMEOUT / 5)) {
                 Err(AdminError::Unreachable { .. })
                     if clock.remaining_of(REQUEST_TIMEOUT).is_some() =>
                 {
@@ -147,10 +145,7 @@ impl Brokers {
     }
 
     fn describe_once(&self, topic: &TopicName) -> Result<DescribeOutcome, AdminError> {
-        let metadata = self
-            .listener
-            .fetch_metadata(Some(topic.as_str()), REQUEST_TIMEOUT)
-            .map_err(|error| self.unreachable(error))?;
+        let metadata = self.metadata(Some(topic), REQUEST_TIMEOUT)?;
         let Some(found) = metadata
             .topics()
             .iter()
@@ -182,10 +177,7 @@ impl Brokers {
         &self,
         is_wanted: impl Fn(&str) -> bool,
     ) -> Result<(BTreeSet<String>, TopicDescriptions), AdminError> {
-        let metadata = self
-            .listener
-            .fetch_metadata(None, REQUEST_TIMEOUT)
-            .map_err(|error| self.unreachable(error))?;
+        let metadata = self.metadata(None, REQUEST_TIMEOUT)?;
         let all = metadata.topics().iter();
         let wanted = all
             .clone()
@@ -218,27 +210,21 @@ impl Brokers {
         partitions: usize,
     ) -> Result<u64, AdminError> {
         let config = config::uncommitted_consumer(kafka, pipeline);
-        let group: WatchedClient<BaseConsumer<ErrorContext>> =
-            config::create(&config, ErrorContext::default(), kafka)?;
-        let unreachable = |error| self.unreachable(error);
-        let mut list = TopicPartitionList::with_capacity(partitions);
-        for partition in (0..).take(partitions) {
-            list.add_partition(topic, partition);
-        }
+        let group = connection::open(&config, kafka)?;
+        let all = || offsets::partitions(partitions);
         // Fetch committed offsets first, so that the end offsets cannot be lower.
-        let committed = fetch_committed(&group, &list, REQUEST_TIMEOUT)
-            .map_err(|error| offsets_unavailable(&group, topic, &error))?;
+        let committed =
+            offsets::committed_in(&group, &TopicName::new(topic), all(), REQUEST_TIMEOUT)
+                .map_err(|error| offsets_unavailable(&group, topic, &error))?;
         let mut waiting = 0_u64;
-        for element in committed.elements() {
+        for partition in all() {
             let (start, end) = group
-                .fetch_watermarks(topic, element.partition(), REQUEST_TIMEOUT)
-                .map_err(unreachable)?;
-            let from = if let Offset::Offset(offset) = element.offset() {
-                offset.max(start)
-            } else {
-                start
-            };
-            waiting = waiting.saturating_add(u64::try_from(end.saturating_sub(from)).unwrap_or(0));
+                .fetch_watermarks(topic, partition.0, REQUEST_TIMEOUT)
+                .map_err(|error| self.unreachable(error))?;
+            let from = committed
+                .get(&partition)
+                .map_or(start, |(next, _)| next.0.max(start));
+            waiting = waiting.saturating_add(Offset(end).since(Offset(from)));
         }
         Ok(waiting)
     }
@@ -289,10 +275,7 @@ impl Brokers {
         &self,
         topic: Option<&TopicName>,
     ) -> Result<Option<Duration>, AdminError> {
-        let metadata = self
-            .listener
-            .fetch_metadata(topic.map(TopicName::as_str), REQUEST_TIMEOUT)
-            .map_err(|error| self.unreachable(error))?;
+        let metadata = self.metadata(topic, REQUEST_TIMEOUT)?;
         let Some(broker) = metadata.brokers().first() else {
             return Ok(None);
         };

@@ -4,17 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerGroupMetadata};
+use rdkafka::consumer::{Consumer, ConsumerGroupMetadata};
 use rdkafka::error::KafkaResult;
 use rdkafka::{ClientConfig, Offset as ClientOffset, TopicPartitionList};
 
 use crate::client::config::Isolation;
-use crate::client::connection::{ErrorContext, unreachable};
+use crate::client::connection::{self, RequestClient, unreachable};
 use crate::client::error::{AdminError, OpsError};
-use crate::client::offsets::{self, fetch_committed, found, topic_names};
-use crate::client::rebootstrap::WatchedClient;
+use crate::client::offsets::{self, topic_names};
 use crate::client::{config, raw};
-use crate::operator::group_info::{WITHIN, listed, retry_request};
+use crate::operator::group_info::{WITHIN, retry_request};
 use crate::operator::producer::{OpsProducer, OutgoingRecord, WriteError};
 use crate::transaction::stored_topology::{Hashes, StoredTopology};
 use redrive_core::record::position::{Offset, Partition, TopicId, TopicName};
@@ -33,18 +32,17 @@ pub type TopicOffsets = BTreeMap<Partition, (Offset, String)>;
 pub struct FailoverClient<'a> {
     kafka: &'a Kafka,
     pipeline: &'a Pipeline,
-    consumer: WatchedClient<BaseConsumer<ErrorContext>>,
+    consumer: RequestClient,
 }
 
 impl<'a> FailoverClient<'a> {
     pub fn open(kafka: &'a Kafka, pipeline: &'a Pipeline) -> Result<Self, OpsError> {
         // It must not wait for the open transaction of a failover that was killed.
         let config = config::range_consumer(kafka, pipeline, Isolation::Uncommitted);
-        let consumer = config::create(&config, ErrorContext::default(), kafka);
         Ok(Self {
             kafka,
             pipeline,
-            consumer: consumer.map_err(AdminError::from)?,
+            consumer: connection::open(&config, kafka)?,
         })
     }
 
@@ -61,11 +59,8 @@ impl<'a> FailoverClient<'a> {
     }
 
     fn with_config(&self, config: &ClientConfig) -> Result<Self, OpsError> {
-        let consumer = config::create(config, ErrorContext::default(), self.kafka);
-        Ok(Self {
-            consumer: consumer.map_err(AdminError::from)?,
-            ..*self
-        })
+        let consumer = connection::open(config, self.kafka)?;
+        Ok(Self { consumer, ..*self })
     }
 
     /// The offsets of all lanes of a task, with their whole metadata.
@@ -94,13 +89,12 @@ impl<'a> FailoverClient<'a> {
 
     pub fn offsets(&self, topic: &TopicName, partitions: usize) -> Result<TopicOffsets, OpsError> {
         self.ask(|| {
-            let list = fetch_committed(&self.consumer, &listed(topic, partitions), WITHIN)?;
-            let with_metadata = |(partition, offset): (Partition, Offset)| {
-                let element = list.find_partition(topic.as_str(), partition.0);
-                let metadata = element.map(|element| element.metadata().to_owned());
-                (partition, (offset, metadata.unwrap_or_default()))
-            };
-            Ok(found(&list)?.into_iter().map(with_metadata).collect())
+            offsets::committed_in(
+                &self.consumer,
+                topic,
+                offsets::partitions(partitions),
+                WITHIN,
+            )
         })
     }
 

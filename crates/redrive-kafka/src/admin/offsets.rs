@@ -7,16 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{panic, thread};
 
-use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::client::config::SettingsError;
-use crate::client::connection::{ErrorContext, serve, unreachable};
+use crate::client::connection::{RequestClient, serve, unreachable};
 use crate::client::error::AdminError;
-use crate::client::offsets::{CHUNK, fetch_committed, list_at};
+use crate::client::offsets::{self, CHUNK, fetch_committed, list_at};
 use crate::client::raw;
-use crate::client::rebootstrap::WatchedClient;
 use crate::client::session::SessionClient;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::reader::LaneId;
@@ -53,8 +52,6 @@ pub(crate) const WITHIN: Duration = Duration::from_secs(5);
 
 /// Refresh interval for retention settings, which an operator may raise during an incident.
 const RETENTION_REFRESH: Duration = Duration::from_secs(60);
-
-type OffsetConsumer = WatchedClient<BaseConsumer<ErrorContext>>;
 
 /// The log offsets and the committed offset of one lane partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,9 +102,7 @@ impl OffsetSnapshot {
 
     /// Returns one task per source partition.
     pub fn tasks(&self) -> impl Iterator<Item = Partition> + use<> {
-        (0..)
-            .take(self.partitions.get(&Lane::Source).copied().unwrap_or(0))
-            .map(Partition)
+        offsets::partitions(self.partitions.get(&Lane::Source).copied().unwrap_or(0))
     }
 }
 
@@ -266,10 +261,7 @@ impl OffsetFetcher {
             self.described = Some(MonotonicTimer::start());
         }
         let of_lane = |(&lane, &count)| {
-            (0..).take(count).map(move |number| LaneId {
-                partition: Partition(number),
-                lane,
-            })
+            offsets::partitions(count).map(move |partition| LaneId { partition, lane })
         };
         let ids: Vec<LaneId> = partitions.iter().flat_map(of_lane).collect();
         let mut reading = OffsetSnapshot {
@@ -424,7 +416,7 @@ impl OffsetFetcher {
 
     fn list_offsets(
         &self,
-        client: &OffsetConsumer,
+        client: &RequestClient,
         at: impl Iterator<Item = (LaneId, ClientOffset)>,
     ) -> KafkaResult<BTreeMap<LaneId, Offset>> {
         let leader = |id: LaneId| *self.leaders.get(&id.lane)?.get(&id.partition)?;
@@ -434,10 +426,7 @@ impl OffsetFetcher {
             let list = client.offsets_for_times(self.listed(batch.iter().copied())?, WITHIN)?;
             // After an internal retry, librdkafka reports success with the errors of the first
             // attempt.
-            let mut errors = list
-                .elements()
-                .into_iter()
-                .filter_map(|found| found.error().err());
+            let mut errors = offsets::errors_in(&list);
             match errors.find(|error| {
                 error.rdkafka_error_code() != Some(RDKafkaErrorCode::LeaderNotAvailable)
             }) {
@@ -465,16 +454,9 @@ impl OffsetFetcher {
     fn found(&self, list: &TopicPartitionList) -> BTreeMap<LaneId, Offset> {
         let lanes = self.lanes_by_topic();
         let answered = list.elements().into_iter().filter_map(|found| {
-            let (Ok(()), ClientOffset::Offset(offset)) = (found.error(), found.offset()) else {
-                return None;
-            };
-            Some((
-                LaneId {
-                    partition: Partition(found.partition()),
-                    lane: *lanes.get(found.topic())?,
-                },
-                Offset(offset),
-            ))
+            let partition = Partition(found.partition());
+            let lane = *lanes.get(found.topic())?;
+            Some((LaneId { partition, lane }, offsets::offset_of(&found)?))
         });
         answered.collect()
     }

@@ -6,15 +6,14 @@
 use std::thread;
 use std::time::Duration;
 
-use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::consumer::Consumer;
 use rdkafka::error::KafkaError;
 
 use crate::admin::any_source;
 use crate::admin::brokers::Brokers;
-use crate::client::connection::{ErrorContext, unreachable};
+use crate::client::connection::{self, RequestClient, unreachable};
 use crate::client::error::AdminError;
 use crate::client::raw::configs::{self, ConfigRequest, Resource};
-use crate::client::rebootstrap::WatchedClient;
 use crate::client::{config, round_trip};
 use redrive_core::record::position::TopicName;
 use redrive_topology::model::Topology;
@@ -35,7 +34,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// A client that has reached the cluster of a topology.
 pub struct ClusterProbe<'a> {
     topology: &'a Topology,
-    client: WatchedClient<BaseConsumer<ErrorContext>>,
+    client: RequestClient,
 }
 
 impl<'a> ClusterProbe<'a> {
@@ -47,7 +46,7 @@ impl<'a> ClusterProbe<'a> {
 
     fn open(topology: &'a Topology) -> Result<Self, AdminError> {
         let config = config::admin(&topology.kafka, &topology.app);
-        let client = config::create(&config, ErrorContext::default(), &topology.kafka)?;
+        let client = connection::open(&config, &topology.kafka)?;
         Ok(Self { topology, client })
     }
 

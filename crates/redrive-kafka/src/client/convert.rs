@@ -112,3 +112,10 @@ impl Converter {
         Some(new)
     }
 }
+
+/// The bytes of a record's key, value and header values.
+pub(crate) fn size(record: &Record) -> usize {
+    let headers = record.headers.iter().map(|header| &header.value);
+    let parts = headers.chain([&record.key, &record.value]);
+    parts.flatten().map(Bytes::len).sum()
+}

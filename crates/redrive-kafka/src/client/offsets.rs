@@ -26,11 +26,17 @@ pub(crate) const BACKOFF: Duration = Duration::from_millis(100);
 
 pub(crate) type Place = (TopicName, Partition);
 
+/// A group's offsets in one topic, with their metadata.
+type TopicOffsets = BTreeMap<Partition, (Offset, String)>;
+
+/// The first `count` partitions of a topic.
+pub(crate) fn partitions(count: usize) -> impl Iterator<Item = Partition> {
+    (0..).take(count).map(Partition)
+}
+
 pub(crate) fn places(topic: &TopicName, count: usize) -> impl Iterator<Item = Place> + use<> {
     let topic = topic.clone();
-    (0..)
-        .take(count)
-        .map(move |number| (topic.clone(), Partition(number)))
+    partitions(count).map(move |partition| (topic.clone(), partition))
 }
 
 /// Lists partitions for a call that takes no offsets.
@@ -66,10 +72,8 @@ pub(crate) fn fetch_committed(
 ) -> KafkaResult<TopicPartitionList> {
     let request = |timeout| {
         let response = client.committed_offsets(partitions.clone(), timeout)?;
-        for element in response.elements() {
-            element.error()?;
-        }
-        Ok::<_, KafkaError>(response)
+        let error = errors_in(&response).next();
+        error.map_or(Ok(response), Err)
     };
     let clock = MonotonicTimer::start();
     loop {
@@ -94,6 +98,22 @@ pub(crate) const fn is_coordinator_moving(code: RDKafkaErrorCode) -> bool {
             | RDKafkaErrorCode::CoordinatorLoadInProgress
             | RDKafkaErrorCode::CoordinatorNotAvailable
     )
+}
+
+/// Like [`fetch_committed`], for partitions of one topic. Omits those without an offset.
+pub(crate) fn committed_in(
+    client: &BaseConsumer<impl ConsumerContext>,
+    topic: &TopicName,
+    partitions: impl IntoIterator<Item = Partition>,
+    within: Duration,
+) -> KafkaResult<TopicOffsets> {
+    let wanted = list(partitions.into_iter().map(|partition| (topic, partition)));
+    let response = fetch_committed(client, &wanted, within)?;
+    let stored = |element: &TopicPartitionListElem<'_>| {
+        let stored = (offset_of(element)?, element.metadata().to_owned());
+        Some((Partition(element.partition()), stored))
+    };
+    Ok(response.elements().iter().filter_map(stored).collect())
 }
 
 /// Like [`fetch_committed`], for any number of partitions. `within` applies to each request.
@@ -142,18 +162,15 @@ fn each<T>(
 ) -> KafkaResult<BTreeMap<Place, T>> {
     let mut found = BTreeMap::new();
     for chunk in places.chunks(CHUNK) {
-        let mut list = TopicPartitionList::with_capacity(chunk.len());
-        for (topic, partition) in chunk {
-            list.add_partition(topic.as_str(), partition.0)
-                .set_offset(given)?;
-        }
-        let response = request(list)?;
+        let response = request(list_at(
+            chunk
+                .iter()
+                .map(|(topic, partition)| (topic, *partition, given)),
+        )?)?;
         for element in response.elements() {
             element.error()?;
-            if let ClientOffset::Offset(offset) = element.offset() {
-                let topic = TopicName::new(element.topic());
-                let value = read(Offset(offset), &element);
-                found.insert((topic, Partition(element.partition())), value);
+            if let Some(offset) = offset_of(&element) {
+                found.insert(place_of(&element), read(offset, &element));
             }
         }
     }
@@ -173,16 +190,33 @@ pub(crate) fn topic_names<C: ConsumerContext>(
         .collect())
 }
 
-/// Extracts the partitions that have an offset from a response.
-pub(crate) fn found(list: &TopicPartitionList) -> KafkaResult<BTreeMap<Partition, Offset>> {
-    let mut all = BTreeMap::new();
-    for found in list.elements() {
-        found.error()?;
-        if let ClientOffset::Offset(offset) = found.offset() {
-            all.insert(Partition(found.partition()), Offset(offset));
-        }
-    }
-    Ok(all)
+/// The offsets in a response. Omits the partitions that have an error or no offset.
+pub(crate) fn offsets_in(list: &TopicPartitionList) -> BTreeMap<Place, Offset> {
+    let found =
+        |element: &TopicPartitionListElem<'_>| Some((place_of(element), offset_of(element)?));
+    list.elements().iter().filter_map(found).collect()
+}
+
+/// The errors of the partitions in a response.
+pub(crate) fn errors_in(list: &TopicPartitionList) -> impl Iterator<Item = KafkaError> {
+    list.elements()
+        .into_iter()
+        .filter_map(|element| element.error().err())
+}
+
+fn place_of(element: &TopicPartitionListElem<'_>) -> Place {
+    (
+        TopicName::new(element.topic()),
+        Partition(element.partition()),
+    )
+}
+
+/// `None` if the partition has an error or no offset.
+pub(crate) fn offset_of(element: &TopicPartitionListElem<'_>) -> Option<Offset> {
+    let (Ok(()), ClientOffset::Offset(offset)) = (element.error(), element.offset()) else {
+        return None;
+    };
+    Some(Offset(offset))
 }
 
 #[cfg(test)]

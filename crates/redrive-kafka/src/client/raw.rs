@@ -291,6 +291,16 @@ pub(crate) fn topics_of<C: ClientContext>(
         .collect())
 }
 
+/// Fetches a topic's partition count, or `None` if the topic does not exist.
+pub(crate) fn partition_count<C: ClientContext>(
+    client: &Client<C>,
+    topic: &TopicName,
+    within: Duration,
+) -> KafkaResult<Option<usize>> {
+    let count = |topic: &Description| topic.partitions().len();
+    Ok(describe(client, &[topic], within, count)?.pop().flatten())
+}
+
 /// The leader's broker id, if any, for each partition of a topic.
 pub(crate) type Leaders = BTreeMap<Partition, Option<i32>>;
 

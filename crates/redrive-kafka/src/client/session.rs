@@ -14,17 +14,14 @@ use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 
 use crate::client::config::{self, SettingsError};
-use crate::client::connection::{ErrorContext, serve};
-use crate::client::rebootstrap::WatchedClient;
+use crate::client::connection::{self, ErrorContext, RequestClient, serve};
 use redrive_core::record::position::TopicName;
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// With the default session timeout, this leaves time to find another coordinator and retry.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-type Client = WatchedClient<BaseConsumer<ErrorContext>>;
-
-static OPEN: Mutex<BTreeMap<Settings, Weak<Client>>> = Mutex::new(BTreeMap::new());
+static OPEN: Mutex<BTreeMap<Settings, Weak<RequestClient>>> = Mutex::new(BTreeMap::new());
 
 /// A program can run topologies with the same group id on different clusters or with different
 /// logins.
@@ -37,7 +34,7 @@ struct Settings {
 
 /// A handle of the client, which closes when its last handle is dropped.
 pub(crate) struct SessionClient {
-    client: Arc<Client>,
+    client: Arc<RequestClient>,
     source: TopicName,
 }
 
@@ -59,7 +56,7 @@ impl SessionClient {
             return Ok(Self { client, source });
         }
         let config = config::session_consumer(kafka, pipeline, REQUEST_TIMEOUT);
-        let client = Arc::new(config::create(&config, ErrorContext::default(), kafka)?);
+        let client = Arc::new(connection::open(&config, kafka)?);
         open.insert(settings, Arc::downgrade(&client));
         Ok(Self { client, source })
     }

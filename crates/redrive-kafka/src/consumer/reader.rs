@@ -17,8 +17,9 @@ use rdkafka::{ClientConfig, Offset as ClientOffset, TopicPartitionList};
 
 use crate::client::config;
 use crate::client::context::{CallbackContext, acknowledge_polled};
-use crate::client::convert::Converter;
+use crate::client::convert::{Converter, size};
 use crate::client::error::{ClientError, is_corrupt};
+use crate::client::offsets;
 use crate::client::raw;
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::MonotonicTimer;
@@ -327,30 +328,10 @@ impl Reader {
         &self,
         partitions: impl Iterator<Item = (&'a TopicName, Partition)>,
     ) -> Result<BTreeMap<(TopicName, Partition), Offset>, ClientError> {
-        let mut list = TopicPartitionList::new();
-        for (topic, partition) in partitions {
-            list.add_partition(topic.as_str(), partition.0);
-        }
+        let mut list = offsets::list(partitions);
         raw::position(&self.consumer, &mut list)
             .map_err(|source| self.refused("return its position", source))?;
-        let elements = list.elements();
-        let known = elements
-            .iter()
-            .filter_map(|element| match element.offset() {
-                ClientOffset::Offset(offset) => Some((
-                    (
-                        TopicName::new(element.topic()),
-                        Partition(element.partition()),
-                    ),
-                    Offset(offset),
-                )),
-                ClientOffset::Beginning
-                | ClientOffset::End
-                | ClientOffset::Stored
-                | ClientOffset::Invalid
-                | ClientOffset::OffsetTail(_) => None,
-            });
-        Ok(known.collect())
+        Ok(offsets::offsets_in(&list))
     }
 
     /// Returns the topic and next offset of an open lane.
@@ -559,13 +540,6 @@ impl Reader {
             source,
         }
     }
-}
-
-/// The bytes of a record's key, value and header values.
-fn size(record: &Record) -> usize {
-    let headers = record.headers.iter().map(|header| &header.value);
-    let parts = headers.chain([&record.key, &record.value]);
-    parts.flatten().map(bytes::Bytes::len).sum()
 }
 
 impl Drop for Reader {

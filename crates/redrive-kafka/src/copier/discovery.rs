@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rdkafka::TopicPartitionList;
 use rdkafka::consumer::Consumer;
 use rdkafka::error::RDKafkaErrorCode;
 
@@ -213,11 +212,9 @@ impl Session<'_> {
         let mut forbidden = BTreeSet::new();
         let mut open = Vec::from_iter(plans.chunks(offsets::CHUNK));
         while let Some(plans) = open.pop() {
-            let mut list = TopicPartitionList::with_capacity(plans.len());
-            for plan in plans {
-                list.add_partition(plan.topic.as_str(), 0)
-                    .set_offset(rdkafka::Offset::Offset(0))?;
-            }
+            let first = rdkafka::Offset::Offset(0);
+            let list =
+                offsets::list_at(plans.iter().map(|plan| (&plan.topic, Partition(0), first)))?;
             match self.producer.validate_offsets(&list, &self.group, TIMEOUT) {
                 Err(TransactionCallError::Abort {
                     code: RDKafkaErrorCode::TopicAuthorizationFailed,

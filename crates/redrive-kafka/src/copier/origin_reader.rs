@@ -9,10 +9,10 @@ use rdkafka::error::RDKafkaErrorCode;
 
 use super::Failure;
 use crate::client::config;
-use crate::client::convert::Converter;
+use crate::client::convert::{self, Converter};
 use crate::client::lookup::LookupConsumer;
 use crate::client::offsets::Place;
-use crate::client::raw::{self, DescribedTopic};
+use crate::client::raw;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::reader::cursor::{Cursor, Span};
 use crate::transaction::TransactorSettings;
@@ -133,10 +133,7 @@ impl OriginReader {
             partition,
             offset,
         } = origin;
-        let count = match raw::topics(&client.0, &[topic], left())?.first() {
-            Some(DescribedTopic::There { partitions, .. }) => *partitions,
-            Some(DescribedTopic::Missing) | None => 0,
-        };
+        let count = raw::partition_count(client.0.client(), topic, left())?.unwrap_or(0);
         if usize::try_from(partition.0).unwrap_or(usize::MAX) >= count {
             return Ok(Err(
                 "its partition does not exist, or redrive may not read it",
@@ -158,13 +155,8 @@ impl OriginReader {
             let cursor = Cursor::open(&client.0, vec![span])?;
             let read = cursor.read(&client.0, left(), has_time, |message| {
                 let record = converter.record(message);
-                let values = record
-                    .headers
-                    .iter()
-                    .map(|header| &header.value)
-                    .chain([&record.key, &record.value]);
                 // The constant stands for the fixed-size fields.
-                *bytes += 256 + values.flatten().map(|value| value.len()).sum::<usize>();
+                *bytes += 256 + convert::size(&record);
                 cache.insert(
                     Origin {
                         offset: record.offset,

@@ -15,8 +15,8 @@ use super::{Context, Failure, Ownership, PAUSE, TIMEOUT, backlog, doubt};
 use crate::client::background::CancelFlag;
 use crate::client::config;
 use crate::client::offsets::{self, Place};
+use crate::client::raw;
 use crate::client::raw::fetch_queue::FetchQueue;
-use crate::client::raw::{self, DescribedTopic};
 use crate::transaction::producer::{InitError, Producer};
 use redrive_core::record::headers::Packer;
 use redrive_core::record::position::{TopicId, TopicName};
@@ -74,10 +74,8 @@ impl<'a> Session<'a> {
         let pipeline = &settings.pipeline;
         let sources = Arc::clone(&context.sources);
         let topic = &pipeline.source;
-        let count = match raw::topics_of(producer.client(), &[topic], TIMEOUT)?.first() {
-            Some(DescribedTopic::There { partitions, .. }) => u32::try_from(*partitions).ok(),
-            Some(DescribedTopic::Missing) | None => None,
-        };
+        let count = raw::partition_count(producer.client(), topic, TIMEOUT)?;
+        let count = count.and_then(|count| u32::try_from(count).ok());
         let count = count.and_then(NonZeroU32::new).ok_or_else(|| {
             Failure::Other(format!(
                 "the input topic `{topic}` does not exist\nhint: run `redrive topics apply`"
@@ -157,10 +155,7 @@ impl<'a> Session<'a> {
         let changes = self.copier.fetch_changes();
         let consumer = self.fetches.consumer();
         for chunk in changes.close.chunks(offsets::CHUNK) {
-            let mut list = TopicPartitionList::with_capacity(chunk.len());
-            for (topic, partition) in chunk {
-                list.add_partition(topic.as_str(), partition.0);
-            }
+            let list = offsets::list(chunk.iter().map(|(topic, partition)| (topic, *partition)));
             consumer.incremental_unassign(&list)?;
         }
         for chunk in changes.open.chunks(offsets::CHUNK) {

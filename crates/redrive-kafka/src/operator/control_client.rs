@@ -4,15 +4,11 @@
 //! requests or responses.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::fmt;
 use std::time::Duration;
-
-use rdkafka::message::Message;
 
 use crate::client::config;
 use crate::client::config::{DELIVERY_TIMEOUT, Isolation};
-use crate::client::connection::unreachable;
-use crate::client::error::{AdminError, OpsError};
+use crate::client::error::OpsError;
 use crate::client::random;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::operator::request_window::RequestWindow;
@@ -93,20 +89,12 @@ pub struct ControlClient<'a> {
     reader: RangeReader,
 }
 
-impl fmt::Debug for ControlClient<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ControlClient")
-            .field("pipeline", &self.pipeline.name)
-            .finish_non_exhaustive()
-    }
-}
-
 impl<'a> ControlClient<'a> {
     /// Creates the clients without sending a request.
     pub fn open(topology: &'a Topology, pipeline: &'a Pipeline) -> Result<Self, OpsError> {
         let kafka = &topology.kafka;
         let config = config::request_producer(kafka, pipeline);
-        let producer = Producer::make(&config, kafka).map_err(AdminError::from)?;
+        let producer = Producer::make(&config, kafka)?;
         let config = config::state_consumer(kafka, pipeline);
         let config = config::with_role(config, kafka, pipeline, "response-consumer");
         let reader = RangeReader::with_config(kafka, pipeline, Isolation::Committed, &config)?;

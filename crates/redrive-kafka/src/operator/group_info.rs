@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
-use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
+use rdkafka::consumer::{CommitMode, Consumer};
 use rdkafka::error::{KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::client::config;
-use crate::client::connection::{ErrorContext, unreachable};
+use crate::client::connection::{self, RequestClient, unreachable};
 use crate::client::error::AdminError;
-use crate::client::offsets::{fetch_committed, found};
-use crate::client::rebootstrap::WatchedClient;
+use crate::client::offsets;
 use crate::client::stopwatch::MonotonicTimer;
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_topology::model::{Kafka, Pipeline};
@@ -23,7 +22,7 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 /// A client that inspects a pipeline's consumer group without joining it.
 pub struct GroupInfo<'a> {
     pipeline: &'a Pipeline,
-    consumer: WatchedClient<BaseConsumer<ErrorContext>>,
+    consumer: RequestClient,
 }
 
 impl<'a> GroupInfo<'a> {
@@ -31,7 +30,7 @@ impl<'a> GroupInfo<'a> {
         let config = config::lane_consumer(kafka, pipeline);
         Ok(Self {
             pipeline,
-            consumer: config::create(&config, ErrorContext::default(), kafka)?,
+            consumer: connection::open(&config, kafka)?,
         })
     }
 
@@ -65,13 +64,13 @@ impl<'a> GroupInfo<'a> {
         topic: &TopicName,
         partitions: usize,
     ) -> Result<BTreeMap<Partition, Offset>, AdminError> {
-        self.with_retries(|| {
-            found(&fetch_committed(
-                &self.consumer,
-                &listed(topic, partitions),
-                WITHIN,
-            )?)
-        })
+        let all = || offsets::partitions(partitions);
+        let stored =
+            self.with_retries(|| offsets::committed_in(&self.consumer, topic, all(), WITHIN))?;
+        Ok(stored
+            .into_iter()
+            .map(|(partition, (offset, _))| (partition, offset))
+            .collect())
     }
 
     /// Retries, since the coordinator may be moving or loading.
@@ -89,13 +88,4 @@ pub fn retry_request<T, E>(ask: impl Fn() -> Result<T, E>) -> Result<T, E> {
             answer => return answer,
         }
     }
-}
-
-/// Lists the first `partitions` partitions of a topic.
-pub(crate) fn listed(topic: &TopicName, partitions: usize) -> TopicPartitionList {
-    let mut list = TopicPartitionList::new();
-    for partition in (0..).take(partitions) {
-        list.add_partition(topic.as_str(), partition);
-    }
-    list
 }

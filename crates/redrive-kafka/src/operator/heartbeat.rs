@@ -7,14 +7,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rdkafka::config::RDKafkaLogLevel;
-use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, Producer, ProducerContext};
 use rdkafka::{ClientContext, Message, Offset, TopicPartitionList};
 
 use crate::client::config;
 use crate::client::config::SettingsError;
-use crate::client::connection::{ErrorContext, polls};
+use crate::client::connection::{self, RequestClient, polls};
 use crate::client::rebootstrap::WatchedClient;
 use redrive_core::record::position::TopicName;
 use redrive_core::time::Timestamp;
@@ -135,7 +135,7 @@ impl ProducerContext for HeartbeatContext {
 /// Reads only new heartbeats, so that freshness does not depend on a clock.
 pub struct HeartbeatConsumer {
     topic: TopicName,
-    consumer: WatchedClient<BaseConsumer<ErrorContext>>,
+    consumer: RequestClient,
     /// The next offset to read. `None` until the partition is assigned.
     next: Option<i64>,
     /// Whether the end offset differed from `next` at the last [`Self::begin`], with no record
@@ -155,7 +155,7 @@ impl HeartbeatConsumer {
             .first()
             .map_or(&topology.app, |pipeline| &pipeline.group);
         let config = config::heartbeat_consumer(&topology.kafka, group);
-        let consumer = config::create(&config, ErrorContext::default(), &topology.kafka)?;
+        let consumer = connection::open(&config, &topology.kafka)?;
         Ok(Self {
             topic: topology.bulletins.name.clone(),
             consumer,

@@ -75,8 +75,7 @@ enum Kind {
 impl OpsProducer {
     /// Creates a non-transactional producer.
     pub fn plain(kafka: &Kafka, pipeline: &Pipeline) -> Result<Self, OpsError> {
-        let producer = Producer::make(&config::request_producer(kafka, pipeline), kafka)
-            .map_err(AdminError::from)?;
+        let producer = Producer::make(&config::request_producer(kafka, pipeline), kafka)?;
         Ok(Self(Kind::Plain(producer)))
     }
 

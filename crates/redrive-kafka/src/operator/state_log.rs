@@ -3,20 +3,18 @@
 //! The reader joins no group and does not affect task owners. It returns only committed records.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::consumer::Consumer;
+use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::message::Message;
 
 use crate::client::background::CancelFlag;
 use crate::client::config;
-use crate::client::connection::{ErrorContext, unreachable};
+use crate::client::connection::{self, RequestClient, unreachable};
 use crate::client::convert::Converter;
-use crate::client::error::{AdminError, OpsError};
-use crate::client::rebootstrap::WatchedClient;
+use crate::client::error::OpsError;
 use crate::reader::cursor::Span;
 use crate::reader::range_reader::read_spans;
 use crate::reader::scan::Scan;
@@ -39,50 +37,22 @@ pub struct StateRecord<'a> {
     pub headers: &'a dyn Fn() -> Vec<Header>,
 }
 
-impl fmt::Debug for StateRecord<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StateRecord")
-            .field("partition", &self.partition)
-            .field("offset", &self.offset)
-            .finish()
-    }
-}
-
 /// The state topic of one pipeline.
 pub struct StateLog<'a> {
     pipeline: &'a Pipeline,
     topic: &'a TopicName,
-    consumer: WatchedClient<BaseConsumer<ErrorContext>>,
+    consumer: RequestClient,
     scan: Scan,
-}
-
-impl fmt::Debug for StateLog<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StateLog")
-            .field("pipeline", &self.pipeline.name)
-            .finish_non_exhaustive()
-    }
 }
 
 impl<'a> StateLog<'a> {
     /// Creates the client without sending a request.
     pub fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Result<Self, OpsError> {
-        Self::of(kafka, pipeline, &pipeline.state.name)
-    }
-
-    /// Creates a reader for another topic of the pipeline.
-    pub fn of(
-        kafka: &Kafka,
-        pipeline: &'a Pipeline,
-        topic: &'a TopicName,
-    ) -> Result<Self, OpsError> {
         let config = config::state_consumer(kafka, pipeline);
-        let consumer =
-            config::create(&config, ErrorContext::default(), kafka).map_err(AdminError::from)?;
         Ok(Self {
             pipeline,
-            topic,
-            consumer,
+            topic: &pipeline.state.name,
+            consumer: connection::open(&config, kafka)?,
             scan: Scan::default(),
         })
     }
@@ -105,19 +75,11 @@ impl<'a> StateLog<'a> {
     /// Fails while an open transaction hides the end of a partition.
     pub fn check_settled(&self, kafka: &Kafka) -> Result<(), OpsError> {
         let config = config::uncommitted_consumer(kafka, self.pipeline);
-        let consumer =
-            config::create(&config, ErrorContext::default(), kafka).map_err(AdminError::from)?;
-        let scan = Scan::default();
-        let is_settled = Self {
-            consumer,
-            scan,
-            ..*self
+        let uncommitted = connection::open(&config, kafka)?;
+        if self.ends(&uncommitted)? != self.ends(&self.consumer)? {
+            return Err(self.cannot("a transaction that writes it is open".to_owned()));
         }
-        .ends()?
-            == self.ends()?;
-        is_settled
-            .then_some(())
-            .ok_or_else(|| self.cannot("a transaction that writes it is open".to_owned()))
+        Ok(())
     }
 
     /// Like [`Self::read`], but starts each partition at `from` if the log contains that offset.
@@ -134,7 +96,11 @@ impl<'a> StateLog<'a> {
                 Some(_) | None => Some(Span::new(place, start..end).at_log_start()),
             }
         };
-        let spans = self.ends()?.into_iter().filter_map(span).collect();
+        let spans = self
+            .ends(&self.consumer)?
+            .into_iter()
+            .filter_map(span)
+            .collect();
         let control = (&self.scan, &CancelFlag::default());
         read_spans(&self.consumer, self.topic, spans, control, |found| {
             each(&StateRecord {
@@ -149,11 +115,14 @@ impl<'a> StateLog<'a> {
         })
     }
 
-    /// Returns the log start offset and last stable offset of each non-empty partition.
-    fn ends(&self) -> Result<BTreeMap<Partition, (Offset, Offset)>, OpsError> {
+    /// Returns the start and the end of each non-empty partition, at the consumer's isolation level.
+    fn ends(
+        &self,
+        consumer: &RequestClient,
+    ) -> Result<BTreeMap<Partition, (Offset, Offset)>, OpsError> {
         let topic = self.topic.as_str();
-        let metadata = self.consumer.fetch_metadata(Some(topic), REQUEST_TIMEOUT);
-        let metadata = metadata.map_err(|error| self.unreachable(&error))?;
+        let metadata = consumer.fetch_metadata(Some(topic), REQUEST_TIMEOUT);
+        let metadata = metadata.map_err(|error| unreachable(consumer, &error))?;
         let found = metadata.topics().iter().find(|found| found.name() == topic);
         let found = found.ok_or_else(|| self.cannot("the topic does not exist".to_owned()))?;
         if let Some(error) = found.error() {
@@ -161,10 +130,8 @@ impl<'a> StateLog<'a> {
         }
         let mut ends = BTreeMap::new();
         for partition in found.partitions() {
-            let range = self
-                .consumer
-                .fetch_watermarks(topic, partition.id(), REQUEST_TIMEOUT);
-            let (start, end) = range.map_err(|error| self.unreachable(&error))?;
+            let range = consumer.fetch_watermarks(topic, partition.id(), REQUEST_TIMEOUT);
+            let (start, end) = range.map_err(|error| unreachable(consumer, &error))?;
             if start < end {
                 ends.insert(Partition(partition.id()), (Offset(start), Offset(end)));
             }
@@ -177,9 +144,5 @@ impl<'a> StateLog<'a> {
             topic: self.topic.clone(),
             detail,
         }
-    }
-
-    fn unreachable(&self, error: &KafkaError) -> OpsError {
-        unreachable(&self.consumer, error).into()
     }
 }

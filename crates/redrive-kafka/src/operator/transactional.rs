@@ -71,7 +71,7 @@ fn initialised(
     pipeline: &Pipeline,
     id: &str,
 ) -> Result<Producer, OpsError> {
-    let producer = Producer::make(config, kafka).map_err(AdminError::from)?;
+    let producer = Producer::make(config, kafka)?;
     producer.initialise(WITHIN).map_err(|error| match error {
         InitError::Authentication(detail) => AdminError::Authentication { detail }.into(),
         InitError::Unanswered(detail) | InitError::Again(detail) => {

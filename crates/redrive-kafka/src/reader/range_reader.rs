@@ -18,11 +18,10 @@ use crate::client::background::CancelFlag;
 use crate::client::config;
 use crate::client::config::Isolation;
 use crate::client::connection::{self, ErrorContext, RequestClient, unreachable};
-use crate::client::convert::Converter;
+use crate::client::convert::{self, Converter};
 use crate::client::error::{OpsError, ends_reading, is_refusal, read_failure};
-use crate::client::offsets::{self, fetch_committed, found, topic_names};
+use crate::client::offsets::{self, topic_names};
 use crate::client::raw;
-use crate::client::raw::DescribedTopic;
 use crate::client::round_trip::{self, MEASURE_TIMEOUT};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::drained::Drained;
@@ -136,12 +135,8 @@ impl RangeReader {
 
     /// Returns a topic's partition count, or `None` if the topic does not exist.
     pub fn partitions(&self, topic: &TopicName) -> Result<Option<usize>, OpsError> {
-        let found = raw::topics(&self.consumer, &[topic], self.timeout)
-            .map_err(|error| self.failed(topic, &error))?;
-        Ok(match found.first() {
-            Some(DescribedTopic::There { partitions, .. }) => Some(*partitions),
-            Some(DescribedTopic::Missing) | None => None,
-        })
+        raw::partition_count(self.consumer.client(), topic, self.timeout)
+            .map_err(|error| self.failed(topic, &error))
     }
 
     /// Returns the tiers that are not in the retry schedule, but whose topics exist.
@@ -260,20 +255,7 @@ impl RangeReader {
         let client = self.uncommitted()?;
         let partitions = Vec::from_iter(partitions);
         self.with_retries(topic, || {
-            let list = offsets::list(partitions.iter().map(|partition| (topic, *partition)));
-            let list = fetch_committed(client, &list, self.timeout)?;
-            let mut metadata: BTreeMap<_, _> = list
-                .elements()
-                .iter()
-                .map(|found| (found.partition(), found.metadata().to_owned()))
-                .collect();
-            let with_metadata = |(partition, offset): (Partition, Offset)| {
-                (
-                    partition,
-                    (offset, metadata.remove(&partition.0).unwrap_or_default()),
-                )
-            };
-            Ok(found(&list)?.into_iter().map(with_metadata).collect())
+            offsets::committed_in(client, topic, partitions.iter().copied(), self.timeout)
         })
     }
 
@@ -357,10 +339,8 @@ impl RangeReader {
         let mut found = BTreeMap::<_, Vec<_>>::new();
         let mut sizes = BTreeMap::<_, usize>::new();
         self.read_until(&ranges, |partition, record| {
-            let headers = record.headers.iter().map(|header| &header.value);
-            let parts = headers.chain([&record.key, &record.value]).flatten();
             let size = sizes.entry(partition).or_default();
-            *size += parts.map(|part| part.len()).sum::<usize>();
+            *size += convert::size(&record);
             found.entry(partition).or_default().push(record);
             if *size < max_bytes {
                 ControlFlow::Continue(())
@@ -421,10 +401,7 @@ impl RangeReader {
             topic: topic.clone(),
             detail: "the topic does not exist".to_owned(),
         };
-        Ok((0..)
-            .take(self.partitions(topic)?.ok_or_else(missing)?)
-            .map(Partition)
-            .collect())
+        Ok(offsets::partitions(self.partitions(topic)?.ok_or_else(missing)?).collect())
     }
 
     pub(crate) fn committed_ranges(
@@ -524,15 +501,18 @@ impl RangeReader {
         }
         self.with_retries(topic, || {
             let list = offsets::list_at(at.iter().copied())?;
-            let offsets = found(&client.offsets_for_times(list, self.timeout)?);
-            if matches!(
-                offsets,
-                Err(KafkaError::OffsetFetch(RDKafkaErrorCode::UnknownPartition))
-            ) {
+            let response = client.offsets_for_times(list, self.timeout)?;
+            let Some(error) = offsets::errors_in(&response).next() else {
+                let found = offsets::offsets_in(&response).into_iter();
+                return Ok(found
+                    .map(|((_, partition), offset)| (partition, offset))
+                    .collect());
+            };
+            if error == KafkaError::OffsetFetch(RDKafkaErrorCode::UnknownPartition) {
                 // librdkafka keeps the partition count of a topic for 15 minutes.
                 client.fetch_metadata(Some(topic.as_str()), self.timeout)?;
             }
-            offsets
+            Err(error)
         })
     }
 

@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
-use rdkafka::error::{KafkaError, KafkaResult};
-use rdkafka::{Offset as ClientOffset, TopicPartitionList};
+use rdkafka::error::KafkaResult;
 
-use crate::client::offsets::fetch_committed;
+use crate::client::offsets;
 use crate::client::raw::DescribedTopic;
-use crate::operator::group_info;
 use crate::transaction::stored_topology::Hashes;
 use redrive_core::record::position::{Lane, Offset, Partition, TopicId, TopicName};
 use redrive_core::state::commit_mark::{CommitMark, LaneMark};
@@ -67,20 +65,13 @@ impl Committed {
         partition: Partition,
         timeout: Duration,
     ) -> KafkaResult<Self> {
-        let lanes: Vec<Lane> = pipeline.policy.topic_lanes().collect();
-        let mut list = TopicPartitionList::with_capacity(lanes.len());
-        for lane in &lanes {
-            list.add_partition(pipeline.topic_of(*lane).as_str(), partition.0);
-        }
-        let list = fetch_committed(client, &list, timeout)?;
+        let place = |lane| (pipeline.topic_of(lane).clone(), partition);
+        let places: Vec<_> = pipeline.policy.topic_lanes().map(place).collect();
+        let stored = offsets::committed(client, &places, timeout)?;
         let mut committed = Self::default();
-        for lane in lanes {
-            let found = list.find_partition(pipeline.topic_of(lane).as_str(), partition.0);
-            let Some(found) = found else {
-                return Err(KafkaError::NoMessageReceived);
-            };
-            if let ClientOffset::Offset(offset) = found.offset() {
-                committed.add(lane, Offset(offset), found.metadata());
+        for lane in pipeline.policy.topic_lanes() {
+            if let Some(stored) = stored.get(&place(lane)) {
+                committed.add(lane, stored.next, &stored.metadata);
             }
         }
         Ok(committed)
@@ -167,17 +158,9 @@ pub(super) fn marks(
     partitions: usize,
     timeout: Duration,
 ) -> KafkaResult<BTreeMap<Partition, Option<CommitMark>>> {
-    let all = fetch_committed(client, &group_info::listed(source, partitions), timeout)?;
-    let elements = all.elements();
-    let started = elements
-        .iter()
-        .filter(|element| matches!(element.offset(), ClientOffset::Offset(_)));
-    Ok(started
-        .map(|element| {
-            (
-                Partition(element.partition()),
-                element.metadata().parse().ok(),
-            )
-        })
-        .collect())
+    let all = offsets::committed_in(client, source, offsets::partitions(partitions), timeout)?;
+    let marks = all
+        .into_iter()
+        .map(|(task, (_, metadata))| (task, metadata.parse().ok()));
+    Ok(marks.collect())
 }

@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
@@ -15,7 +14,7 @@ use crate::client::config;
 use crate::client::connection::polls;
 use crate::client::context::CallbackContext;
 use crate::client::lookup::LookupConsumer;
-use crate::client::offsets::{self, Place, fetch_committed};
+use crate::client::offsets::{self, Place};
 use crate::client::raw::{self, DescribedTopic};
 use crate::restore::committed::{self, Committed};
 use crate::restore::entries::{NotRead, RestoredState};
@@ -354,10 +353,10 @@ impl Comparison<'_> {
             }
             Err(error) => return Err(error),
         }
-        let mut list = TopicPartitionList::new();
-        list.add_partition(topic.as_str(), partition.0);
-        let offsets = offsets::found(&fetch_committed(self.client, &list, timeout)?)?;
-        let next = offsets.get(&partition).unwrap_or(&position.offset);
+        let stored = offsets::committed_in(self.client, topic, [partition], timeout)?;
+        let next = stored
+            .get(&partition)
+            .map_or(&position.offset, |(next, _)| next);
         let log = LogRange::fetch(self.client, topic, partition, timeout)?;
         Ok(log.end.since(log.start.max(*next)))
     }

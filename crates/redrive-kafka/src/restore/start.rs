@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
+use rdkafka::Offset as ClientOffset;
+use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, KafkaResult};
-use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::client::config;
 use crate::client::config::Isolation;
 use crate::client::context::CallbackContext;
 use crate::client::error::{ClientError, OpsError};
-use crate::client::offsets::{self, fetch_committed};
+use crate::client::offsets;
 use crate::reader::range_reader::RangeReader;
+use crate::restore::committed;
 use crate::restore::lazy_consumer::LazyConsumer;
 use redrive_core::config::sources::TopicList;
 use redrive_core::record::position::{InitialPartitionCount, Offset, Partition, TopicName};
@@ -94,12 +95,12 @@ impl StartResolver<'_> {
         time: Timestamp,
         log: LogRange,
     ) -> Result<Offset, ClientError> {
-        let topic = &self.pipeline.source;
-        let found = first_since(self.consumer, topic, partition, time, self.timeout);
+        let place = (self.pipeline.source.clone(), partition);
+        let time = ClientOffset::Offset(time.as_millis());
+        let found = offsets::in_logs(self.consumer, &[place], time, self.timeout)
+            .map_err(|source| refused("find an offset by time", source))?;
         // If all records are older, start at the end.
-        found
-            .map(|offset| offset.unwrap_or(log.end))
-            .map_err(|source| refused("find an offset by time", source))
+        Ok(found.into_values().next().unwrap_or(log.end))
     }
 
     fn of_group(
@@ -113,38 +114,23 @@ impl StartResolver<'_> {
             config.set("group.id", group);
             config
         };
-        let mut list = TopicPartitionList::with_capacity(1);
-        list.add_partition(self.pipeline.source.as_str(), partition.0);
         let other = self.other_group.get(self.kafka, config)?;
-        let offsets = fetch_committed(&other.0, &list, self.timeout);
-        let found = offsets.and_then(|offsets| {
-            let elements = offsets.elements();
-            let mark = elements
-                .first()
-                .and_then(|element| element.metadata().parse::<CommitMark>().ok());
-            Ok((first(&offsets)?, mark))
-        });
-        let (offset, mark) =
-            found.map_err(|source| refused("fetch another group's offset", source))?;
-        match offset {
-            // That group has not handled its deferred records, so the later ones are repeated.
-            ClientOffset::Offset(offset) => {
-                let deferred = match mark {
-                    Some(mark) => mark.deferred.map(|summary| summary.first),
-                    None => self.first_deferred(group, partition).map_err(|error| {
-                        let source = KafkaError::ClientCreation(error.to_string());
-                        refused("read another group's deferred records", source)
-                    })?,
-                };
-                Ok(Offset(deferred.map_or(offset, |first| first.0.min(offset))))
-            }
-            // That group has no offset for this partition, so all its records are new.
-            ClientOffset::Beginning
-            | ClientOffset::End
-            | ClientOffset::Stored
-            | ClientOffset::Invalid
-            | ClientOffset::OffsetTail(_) => Ok(log.start),
-        }
+        let stored =
+            offsets::committed_in(&other.0, &self.pipeline.source, [partition], self.timeout)
+                .map_err(|source| refused("fetch another group's offset", source))?;
+        // That group has no offset for this partition, so all its records are new.
+        let Some((offset, metadata)) = stored.get(&partition) else {
+            return Ok(log.start);
+        };
+        let deferred = match metadata.parse::<CommitMark>() {
+            Ok(mark) => mark.deferred.map(|summary| summary.first),
+            Err(_) => self.first_deferred(group, partition).map_err(|error| {
+                let source = KafkaError::ClientCreation(error.to_string());
+                refused("read another group's deferred records", source)
+            })?,
+        };
+        // That group has not handled its deferred records, so the later ones are repeated.
+        Ok(deferred.map_or(*offset, |first| first.min(*offset)))
     }
 
     /// For an offset without a commit mark. The group may still be a pipeline's, whose mark another
@@ -242,67 +228,20 @@ fn group_offsets(
         .iter()
         .map(|topic| topic.partitions().len())
         .sum();
-    let mut list = TopicPartitionList::with_capacity(partitions);
-    for partition in (0..).take(partitions) {
-        list.add_partition(topic, partition);
-    }
-    let committed = fetch_committed(consumer, &list, timeout)?;
-    let mut missing = Vec::new();
-    let mut founded = None;
-    for element in committed.elements() {
-        if let ClientOffset::Offset(_) = element.offset() {
-            let mark = element.metadata().parse::<CommitMark>().ok();
-            founded = founded
-                .into_iter()
-                .chain(mark.map(|mark| mark.initial_partitions))
-                .min();
-        } else {
-            missing.push(Partition(element.partition()));
-        }
-    }
-    let initial_partitions = if missing.len() == partitions {
+    let marks = committed::marks(consumer, &pipeline.source, partitions, timeout)?;
+    let missing = offsets::partitions(partitions)
+        .filter(|task| !marks.contains_key(task))
+        .collect();
+    let initial_partitions = if marks.is_empty() {
         InitialPartitionCount(u32::try_from(partitions).unwrap_or(u32::MAX))
     } else {
-        founded.unwrap_or_default()
+        let counts = marks.values().flatten().map(|mark| mark.initial_partitions);
+        counts.min().unwrap_or_default()
     };
     Ok(GroupOffsets {
         initial_partitions,
         missing,
     })
-}
-
-/// Returns the first offset with a timestamp of `time` or later, if any.
-pub(crate) fn first_since<C: ConsumerContext>(
-    consumer: &BaseConsumer<C>,
-    topic: &TopicName,
-    partition: Partition,
-    time: Timestamp,
-    timeout: Duration,
-) -> KafkaResult<Option<Offset>> {
-    let mut list = TopicPartitionList::with_capacity(1);
-    list.add_partition_offset(
-        topic.as_str(),
-        partition.0,
-        ClientOffset::Offset(time.as_millis()),
-    )?;
-    let found = consumer.offsets_for_times(list, timeout)?;
-    Ok(match first(&found)? {
-        ClientOffset::Offset(offset) => Some(Offset(offset)),
-        ClientOffset::Beginning
-        | ClientOffset::End
-        | ClientOffset::Stored
-        | ClientOffset::Invalid
-        | ClientOffset::OffsetTail(_) => None,
-    })
-}
-
-fn first(list: &TopicPartitionList) -> KafkaResult<ClientOffset> {
-    let elements = list.elements();
-    let Some(element) = elements.first() else {
-        return Ok(ClientOffset::Invalid);
-    };
-    element.error()?;
-    Ok(element.offset())
 }
 
 fn refused(call: &'static str, source: KafkaError) -> ClientError {

@@ -3,13 +3,11 @@
 
 use std::time::Duration;
 
-use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, DefaultConsumerContext};
-use rdkafka::topic_partition_list::Offset as ClientOffset;
 
 use crate::client::config;
 use crate::client::config::SettingsError;
-use crate::client::offsets::fetch_committed;
+use crate::client::offsets::committed_in;
 use crate::client::rebootstrap::WatchedClient;
 use crate::fail_point;
 use crate::transaction::TransactorSettings;
@@ -54,35 +52,27 @@ impl OffsetReader {
     /// The mark at the committed source offset of each task, after every pending transaction has
     /// ended.
     pub(super) fn committed(&self, partitions: &[Partition]) -> Result<Marks, OffsetReadError> {
-        let mut wanted = TopicPartitionList::with_capacity(partitions.len());
-        for partition in partitions {
-            wanted.add_partition(self.source.as_str(), partition.0);
-        }
         fail_point!(BeforeMarks);
-        let found = fetch_committed(&self.consumer, &wanted, FETCH_WITHIN)
-            .map_err(|error| OffsetReadError::Again(error.to_string()))?;
+        let found = committed_in(
+            &self.consumer,
+            &self.source,
+            partitions.iter().copied(),
+            FETCH_WITHIN,
+        )
+        .map_err(|error| OffsetReadError::Again(error.to_string()))?;
         fail_point!(AfterMarks);
-        found
-            .elements()
-            .iter()
-            .map(|element| {
-                let partition = Partition(element.partition());
-                match element.offset() {
-                    ClientOffset::Offset(_) => {}
-                    ClientOffset::Invalid
-                    | ClientOffset::Beginning
-                    | ClientOffset::End
-                    | ClientOffset::Stored
-                    | ClientOffset::OffsetTail(_) => return Ok((partition, None)),
-                }
-                let mark = element.metadata().parse::<CommitMark>().map_err(|error| {
+        let mark_of = |&partition: &Partition| {
+            let stored = found
+                .get(&partition)
+                .map(|(_, metadata)| metadata.parse::<CommitMark>());
+            let mark = stored.transpose().map_err(|error| {
                     OffsetReadError::Foreign(format!(
                         "the offset of group `{}` for `{}/{partition}` was committed by another application: {error}",
                         self.group, self.source
                     ))
                 })?;
-                Ok((partition, Some(mark)))
-            })
-            .collect()
+            Ok((partition, mark))
+        };
+        partitions.iter().map(mark_of).collect()
     }
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use rdkafka::error::KafkaResult;
 
-use super::{OffsetConsumer, WITHIN};
+use super::WITHIN;
 use crate::client::config::{self, Isolation, SettingsError};
-use crate::client::connection::ErrorContext;
+use crate::client::connection::{self, RequestClient};
 use crate::client::offsets::topic_names;
 use crate::client::stopwatch::MonotonicTimer;
 use redrive_topology::model::Kafka;
@@ -24,9 +24,9 @@ const LIST_MAX_AGE: Duration = Duration::from_secs(1);
 type TopicList = KafkaResult<Arc<BTreeSet<String>>>;
 
 pub(super) struct LogClients {
-    pub(super) stable: OffsetConsumer,
+    pub(super) stable: RequestClient,
     /// Uses `read_uncommitted`, so it sees past open transactions.
-    pub(super) uncommitted: OffsetConsumer,
+    pub(super) uncommitted: RequestClient,
     topics: Mutex<Option<(TopicList, MonotonicTimer)>>,
 }
 
@@ -35,7 +35,7 @@ impl LogClients {
     pub(super) fn open(kafka: &Kafka, name: &str) -> Result<Self, SettingsError> {
         let client = |isolation| {
             let config = config::log_offset_consumer(kafka, name, isolation);
-            config::create(&config, ErrorContext::default(), kafka)
+            connection::open(&config, kafka)
         };
         Ok(Self {
             stable: client(Isolation::Committed)?,

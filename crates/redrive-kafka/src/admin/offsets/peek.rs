@@ -10,10 +10,10 @@ use rdkafka::Message;
 use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
-use super::{OffsetConsumer, OffsetFetcher};
+use super::OffsetFetcher;
 use crate::client::config;
 use crate::client::config::Isolation;
-use crate::client::connection::{ErrorContext, serve};
+use crate::client::connection::{self, RequestClient, serve};
 use crate::client::error::is_refusal;
 use crate::client::offsets::Place;
 use crate::client::raw;
@@ -49,7 +49,7 @@ pub type Peeked = Option<(Offset, Timestamp)>;
 
 /// The clients that were used recently, and the time since then.
 #[derive(Default)]
-pub(super) struct PeekClients(Mutex<BTreeMap<Isolation, (OffsetConsumer, MonotonicTimer)>>);
+pub(super) struct PeekClients(Mutex<BTreeMap<Isolation, (RequestClient, MonotonicTimer)>>);
 
 impl PeekClients {
     /// Closes idle clients, and serves the log events of the others.
@@ -61,7 +61,7 @@ impl PeekClients {
 
     pub(super) fn lock(
         &self,
-    ) -> MutexGuard<'_, BTreeMap<Isolation, (OffsetConsumer, MonotonicTimer)>> {
+    ) -> MutexGuard<'_, BTreeMap<Isolation, (RequestClient, MonotonicTimer)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -115,11 +115,10 @@ impl OffsetFetcher {
 
     /// Waits for the first response of a new client. With distant brokers, that would use up the time
     /// for the fetch.
-    pub(super) fn connect(&self, isolation: Isolation, topic: &str) -> Option<OffsetConsumer> {
+    pub(super) fn connect(&self, isolation: Isolation, topic: &str) -> Option<RequestClient> {
         let config = config::lag_consumer(&self.kafka, &self.pipeline, isolation);
         let config = self.session.with_live_broker(config, MEASURE_TIMEOUT);
-        let client: OffsetConsumer =
-            config::create(&config, ErrorContext::default(), &self.kafka).ok()?;
+        let client = connection::open(&config, &self.kafka).ok()?;
         client.fetch_metadata(Some(topic), super::WITHIN).ok()?;
         Some(client)
     }
@@ -128,7 +127,7 @@ impl OffsetFetcher {
 /// Returns the first record from the start of each range, for those that respond in time. It ends
 /// early at an error that `is_final`.
 pub(super) fn first_records(
-    client: &OffsetConsumer,
+    client: &RequestClient,
     ranges: &BTreeMap<Place, Range<Offset>>,
     within: Duration,
     mut is_final: impl FnMut(&KafkaError) -> bool,

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use rdkafka::consumer::Consumer;
 
-use super::{OffsetConsumer, WITHIN, run_concurrently};
+use super::{WITHIN, run_concurrently};
+use crate::client::connection::RequestClient;
 use crate::client::raw::configs::{self, ConfigRequest, Resource};
 use redrive_core::record::position::{Lane, TopicName};
 use redrive_topology::model::Pipeline;
@@ -31,14 +32,14 @@ impl Retention {
 }
 
 /// Fetches the retention of each lane. Omits lanes whose configuration is unavailable.
-pub(super) fn of(client: &OffsetConsumer, pipeline: &Pipeline) -> Vec<(Lane, Retention)> {
+pub(super) fn of(client: &RequestClient, pipeline: &Pipeline) -> Vec<(Lane, Retention)> {
     let described = run_concurrently(pipeline.policy.topic_lanes().collect(), |lane| {
         Some((lane, of_topic(client, pipeline.topic_of(lane))?))
     });
     described.into_iter().flatten().collect()
 }
 
-pub(super) fn of_topic(client: &OffsetConsumer, topic: &TopicName) -> Option<Retention> {
+pub(super) fn of_topic(client: &RequestClient, topic: &TopicName) -> Option<Retention> {
     let topic = Resource::Topic(topic.as_str());
     let response = configs::request(client.client(), topic, ConfigRequest::Describe, WITHIN);
     read(&response.ok()?.ok()?)

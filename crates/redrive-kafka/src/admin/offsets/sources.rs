@@ -6,15 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rdkafka::Offset as ClientOffset;
 use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::types::RDKafkaRespErr;
-use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use super::log_clients::LogClients;
-use super::{OffsetConsumer, Offsets, WITHIN, batches};
+use super::{Offsets, WITHIN, batches};
 use crate::client::config::{self, SettingsError};
-use crate::client::connection::{ErrorContext, polls};
+use crate::client::connection::{self, RequestClient, polls};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::client::{offsets, raw};
 use redrive_core::config::sources::Sources;
@@ -74,7 +74,7 @@ pub enum Absence {
 pub(super) struct SourcesReader {
     sources: Arc<Sources>,
     /// Has the id of the copier's group, and does not wait for its transactions.
-    group: OffsetConsumer,
+    group: RequestClient,
     /// librdkafka reports a denied coordinator lookup once. After that, requests only time out.
     is_group_denied: bool,
     matches: Option<Matches>,
@@ -91,7 +91,7 @@ impl SourcesReader {
         config.set("group.id", &sources.group);
         Ok(Some(Self {
             sources,
-            group: config::create(&config, ErrorContext::default(), kafka)?,
+            group: connection::open(&config, kafka)?,
             is_group_denied: false,
             matches: None,
         }))
@@ -157,7 +157,7 @@ impl Matches {
         })
     }
 
-    fn snapshot(&self, logs: &LogClients, group: &OffsetConsumer) -> KafkaResult<SourcesSnapshot> {
+    fn snapshot(&self, logs: &LogClients, group: &RequestClient) -> KafkaResult<SourcesSnapshot> {
         let mut snapshot = SourcesSnapshot {
             absent: self.absent.clone(),
             ..SourcesSnapshot::default()
@@ -199,7 +199,7 @@ impl Matches {
     }
 }
 
-fn absence_of(client: &OffsetConsumer, topic: &str) -> KafkaResult<Absence> {
+fn absence_of(client: &RequestClient, topic: &str) -> KafkaResult<Absence> {
     let metadata = client.fetch_metadata(Some(topic), WITHIN)?;
     let denied = Some(RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED);
     if metadata
@@ -214,7 +214,7 @@ fn absence_of(client: &OffsetConsumer, topic: &str) -> KafkaResult<Absence> {
 }
 
 fn log_offsets(
-    client: &OffsetConsumer,
+    client: &RequestClient,
     led: &[(i32, (&TopicName, Partition))],
     at: ClientOffset,
 ) -> KafkaResult<BTreeMap<SourcePartition, Offset>> {
@@ -223,27 +223,8 @@ fn log_offsets(
         let list = client.offsets_for_times(list, WITHIN)?;
         // After an internal retry, librdkafka reports success with the errors of the first attempt.
         let moved = Some(RDKafkaErrorCode::NotLeaderForPartition);
-        let mut errors = list
-            .elements()
-            .into_iter()
-            .filter_map(|element| element.error().err());
-        let error = errors.find(|error| error.rdkafka_error_code() == moved);
-        error.map_or_else(|| Ok(offsets_in(&list)), Err)
+        let error = offsets::errors_in(&list).find(|error| error.rdkafka_error_code() == moved);
+        error.map_or_else(|| Ok(offsets::offsets_in(&list)), Err)
     })?;
     Ok(responses.into_iter().flatten().collect())
-}
-
-/// Omits partitions that have an error or no offset.
-fn offsets_in(list: &TopicPartitionList) -> Vec<(SourcePartition, Offset)> {
-    let valid = list.elements().into_iter().filter_map(|element| {
-        let (Ok(()), ClientOffset::Offset(offset)) = (element.error(), element.offset()) else {
-            return None;
-        };
-        let id = (
-            TopicName::new(element.topic()),
-            Partition(element.partition()),
-        );
-        Some((id, Offset(offset)))
-    });
-    valid.collect()
 }

@@ -1,14 +1,13 @@
 //! Tests whether the brokers accept the longest offset metadata that a pipeline commits.
 
-use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Offset, TopicPartitionList};
 
 use crate::admin::probe::{ClusterProbe, REQUEST_TIMEOUT};
 use crate::client::config;
-use crate::client::connection::ErrorContext;
+use crate::client::connection;
 use crate::client::offsets::fetch_committed;
-use crate::client::rebootstrap::WatchedClient;
 use crate::transaction::producer::{Producer, TransactionCallError};
 use redrive_core::config::options::{CommitOrder, FINISHED_BYTES, MARK_BYTES};
 use redrive_core::state::{last_commit, tier_counts, write_log};
@@ -80,9 +79,8 @@ impl ClusterProbe<'_> {
         let kafka = &self.topology.kafka;
         let broken = TransactionCallError::Broken;
         let config = config::uncommitted_consumer(kafka, pipeline);
-        let consumer: WatchedClient<BaseConsumer<_>> =
-            config::create(&config, ErrorContext::default(), kafka)
-                .map_err(|error| broken(error.to_string()))?;
+        let consumer =
+            connection::open(&config, kafka).map_err(|error| broken(error.to_string()))?;
         let prepare = || -> KafkaResult<_> {
             let topic = self.topology.bulletins.name.as_str();
             let mut offsets = TopicPartitionList::new();

@@ -9,18 +9,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crossbeam_channel::RecvTimeoutError;
-use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::RDKafkaErrorCode;
 
 use crate::client::background::BackgroundThread;
 use crate::client::error::ClientError;
-use crate::client::offsets::is_coordinator_moving;
+use crate::client::offsets::{self, is_coordinator_moving};
 use crate::client::session::{REQUEST_TIMEOUT, SessionClient};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::client::{config, retried};
 use crate::consumer::lease::Lease;
-use redrive_core::record::position::TopicName;
+use redrive_core::record::position::{Partition, TopicName};
 use redrive_topology::model::{Kafka, Pipeline, Protocol};
 
 const CLIENT: &str = "session";
@@ -85,8 +84,7 @@ pub(super) fn coordinator_responds(
     client: &BaseConsumer<impl ConsumerContext>,
     topic: &TopicName,
 ) -> bool {
-    let mut list = TopicPartitionList::new();
-    list.add_partition(topic.as_str(), 0);
+    let list = offsets::list([(topic, Partition(0))]);
     let Err(error) = client.committed_offsets(list, REQUEST_TIMEOUT) else {
         return true;
     };

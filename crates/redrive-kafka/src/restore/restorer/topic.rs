@@ -9,10 +9,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rdkafka::TopicPartitionList;
 use rdkafka::error::KafkaError;
 
-use crate::client::offsets::fetch_committed;
+use crate::client::offsets::committed_in;
 use crate::client::raw;
 use crate::client::raw::DescribedTopic;
 use crate::client::retried;
@@ -219,11 +218,10 @@ impl RestoreLoop {
     /// silent. The group coordinator has its own connection.
     fn group_coordinator_responds(&self) -> bool {
         // The group has no offsets for this topic, so no open transaction delays the response.
-        let mut list = TopicPartitionList::new();
-        list.add_partition(self.pipeline.state.name.as_str(), 0);
+        let topic = &self.pipeline.state.name;
         // The error of a partition is a response too.
         matches!(
-            fetch_committed(&self.session, &list, MEASURE_TIMEOUT),
+            committed_in(&self.session, topic, [Partition(0)], MEASURE_TIMEOUT),
             Ok(_) | Err(KafkaError::OffsetFetch(_))
         )
     }
