@@ -76,7 +76,7 @@ fn of_two_processes_that_start_together_with_different_sources_only_one_runs() {
     }
 }
 
-/// A plain consumer joins like a version before 0.3.0, without a check.
+/// A plain consumer joins without a check, like a worker that cannot describe the group.
 #[test]
 fn a_running_worker_leaves_the_group_while_a_member_consumes_another_topic() {
     for (protocol, property, value) in [

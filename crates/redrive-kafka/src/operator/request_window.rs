@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// A quarter of the 2 s within which a pause takes effect.
 const QUEUE_TIME: Duration = Duration::from_millis(500);
-/// The requests that all tasks together may have beyond that. A worker of version 0.2.0 answers
+/// The requests that all tasks together may have beyond that. Even a slow worker answers
 /// this many within [`QUEUE_TIME`].
 const INITIAL: usize = 32;
 /// With many tasks, each still gets this many.

@@ -138,8 +138,8 @@ impl SourceCheck {
             (Sources::Unknown, Sources::Unknown, _) if response.is_ok() => {
                 Some((self.rebalancing_for() / 4).clamp(STEP, interval))
             }
-            // Versions before 0.3.0 join without a check. Only under the classic protocol does that
-            // give every member a new assignment.
+            // A worker that cannot describe the group starts unchecked, so the others must notice it.
+            // Only under the classic protocol does its join give every member a new assignment.
             (Sources::Same, _, Protocol::Classic) => None,
             _ => Some(interval),
         };

@@ -3,7 +3,7 @@
 //!
 //! Settings that give the state its meaning are entries of the state topic, which outlive the
 //! group's offsets. The others are hashed into the offset metadata, which every restore reads.
-//! Versions before 0.3.0 ignore both.
+//! Versions before 0.3.0 wrote neither.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
