@@ -20,7 +20,7 @@ pub(super) use crate::client::raw::create::ValidateOnly;
 use crate::client::raw::create::{self, CreateRequest, Refusal};
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::MonotonicTimer;
-use redrive_core::record::position::{Offset, TopicName};
+use redrive_core::record::position::TopicName;
 use redrive_telemetry::event::acl_hint;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
 
@@ -211,20 +211,19 @@ impl Brokers {
     ) -> Result<u64, AdminError> {
         let config = config::uncommitted_consumer(kafka, pipeline);
         let group = connection::open(&config, kafka)?;
+        let name = TopicName::new(topic);
         let all = || offsets::partitions(partitions);
         // Fetch committed offsets first, so that the end offsets cannot be lower.
-        let committed =
-            offsets::committed_in(&group, &TopicName::new(topic), all(), REQUEST_TIMEOUT)
-                .map_err(|error| offsets_unavailable(&group, topic, &error))?;
+        let committed = offsets::committed_in(&group, &name, all(), REQUEST_TIMEOUT)
+            .map_err(|error| offsets_unavailable(&group, topic, &error))?;
         let mut waiting = 0_u64;
         for partition in all() {
-            let (start, end) = group
-                .fetch_watermarks(topic, partition.0, REQUEST_TIMEOUT)
+            let log = offsets::log(&group, &name, partition, REQUEST_TIMEOUT)
                 .map_err(|error| self.unreachable(error))?;
-            let from = committed
+            let next = committed
                 .get(&partition)
-                .map_or(start, |(next, _)| next.0.max(start));
-            waiting = waiting.saturating_add(Offset(end).since(Offset(from)));
+                .map_or(log.start, |(next, _)| log.start.max(*next));
+            waiting = waiting.saturating_add(log.end.since(next));
         }
         Ok(waiting)
     }

@@ -4,13 +4,11 @@ use std::time::Duration;
 
 use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::error::KafkaError;
 
 use crate::client::context::CallbackContext;
 use crate::client::error::ClientError;
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::{config, retried};
-use redrive_core::record::position::{Offset, Partition};
 use redrive_topology::model::Kafka;
 
 /// An auxiliary consumer that is not a group member. It stops logging when dropped.
@@ -30,17 +28,6 @@ impl LookupConsumer {
         if let Some(Err(error)) = self.0.poll(Duration::ZERO) {
             retried::log("look up offsets", &error);
         }
-    }
-
-    /// Returns a partition's end offset at this client's isolation level.
-    pub(crate) fn end(
-        &self,
-        topic: &str,
-        partition: Partition,
-        timeout: Duration,
-    ) -> Result<Offset, KafkaError> {
-        let (_, end) = self.0.fetch_watermarks(topic, partition.0, timeout)?;
-        Ok(Offset(end))
     }
 }
 

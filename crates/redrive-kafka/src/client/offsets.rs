@@ -6,6 +6,7 @@
 //! every admin request to a coordinator, which [`raw::group`](super::raw::group) describes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::thread;
 use std::time::Duration;
 
@@ -140,6 +141,32 @@ pub(crate) fn all_places(
         .iter()
         .flat_map(|topic| places(&TopicName::new(topic.name()), topic.partitions().len()))
         .collect())
+}
+
+/// From a partition's log start to its end at the client's isolation level.
+pub(crate) fn log(
+    client: &BaseConsumer<impl ConsumerContext>,
+    topic: &TopicName,
+    partition: Partition,
+    within: Duration,
+) -> KafkaResult<Range<Offset>> {
+    let (start, end) = client.fetch_watermarks(topic.as_str(), partition.0, within)?;
+    Ok(Offset(start)..Offset(end))
+}
+
+/// Like [`log()`], for many partitions. Omits those for which a response has no offset.
+pub(crate) fn logs(
+    client: &BaseConsumer<impl ConsumerContext>,
+    places: &[Place],
+    within: Duration,
+) -> KafkaResult<BTreeMap<Place, Range<Offset>>> {
+    let starts = in_logs(client, places, ClientOffset::Beginning, within)?;
+    let ends = in_logs(client, places, ClientOffset::End, within)?;
+    let range = |(place, start)| {
+        let end = *ends.get(&place)?;
+        Some((place, start..end))
+    };
+    Ok(starts.into_iter().filter_map(range).collect())
 }
 
 /// The offsets at a time, or at one end of the logs.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use rdkafka::Offset as ClientOffset;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 
 use super::{Failure, TIMEOUT};
@@ -33,14 +32,7 @@ impl LogLookup {
         settings: &TransactorSettings,
         places: &[Place],
     ) -> Result<BTreeMap<Place, Range<Offset>>, Failure> {
-        let client = self.client(settings)?;
-        let starts = offsets::in_logs(client, places, ClientOffset::Beginning, TIMEOUT)?;
-        let ends = offsets::in_logs(client, places, ClientOffset::End, TIMEOUT)?;
-        let range = |(place, start)| {
-            let end = *ends.get(&place)?;
-            Some((place, start..end))
-        };
-        Ok(starts.into_iter().filter_map(range).collect())
+        Ok(offsets::logs(self.client(settings)?, places, TIMEOUT)?)
     }
 
     pub(super) fn progress(

@@ -11,7 +11,7 @@ use super::Failure;
 use crate::client::config;
 use crate::client::convert::{self, Converter};
 use crate::client::lookup::LookupConsumer;
-use crate::client::offsets::Place;
+use crate::client::offsets::{self, Place};
 use crate::client::raw;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::reader::cursor::{Cursor, Span};
@@ -139,17 +139,15 @@ impl OriginReader {
                 "its partition does not exist, or redrive may not read it",
             ));
         }
-        let (start, end) = client
-            .0
-            .fetch_watermarks(topic.as_str(), partition.0, left())?;
-        if offset.0 < start {
+        let log = offsets::log(&client.0, topic, *partition, left())?;
+        if *offset < log.start {
             return Ok(Err("retention has deleted it"));
         }
-        if offset.0 < end {
+        if *offset < log.end {
             let cache = &mut self.cache;
             let bytes = &mut self.cached_bytes;
             let mut converter = Converter::default();
-            let end = Offset(end.min(offset.0.saturating_add(READ_AHEAD)));
+            let end = log.end.min(Offset(offset.0.saturating_add(READ_AHEAD)));
             let span = Span::new((topic.clone(), *partition), *offset..end);
             let has_time = || used.elapsed() < TIMEOUT;
             let cursor = Cursor::open(&client.0, vec![span])?;

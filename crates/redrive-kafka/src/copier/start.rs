@@ -126,14 +126,13 @@ fn unread_lane(
     let mut lanes = offsets::committed(client, &offsets::all_places(client, TIMEOUT)?, TIMEOUT)?;
     lanes.retain(|(topic, _), _| !sources.contains(topic) && !topic.as_str().ends_with(".control"));
     let places = Vec::from_iter(lanes.keys().cloned());
-    let starts = offsets::in_logs(client, &places, ClientOffset::Beginning, TIMEOUT)?;
-    let ends = offsets::in_logs(client, &places, ClientOffset::End, TIMEOUT)?;
+    let logs = offsets::logs(client, &places, TIMEOUT)?;
     let mut behind = BTreeMap::<_, Vec<Span>>::new();
     for (place, StoredOffset { next, .. }) in &lanes {
-        let next = starts.get(place).map_or(next, |start| start.max(next));
-        let end = ends.get(place);
-        if end.is_none_or(|end| next < end) {
-            let span = Span::new(place.clone(), *next..*end.unwrap_or(next));
+        let log = logs.get(place);
+        let unread = log.map_or(*next..*next, |log| log.start.max(*next)..log.end);
+        if log.is_none() || !unread.is_empty() {
+            let span = Span::new(place.clone(), unread);
             behind
                 .entry(&place.0)
                 .or_default()

@@ -3,7 +3,7 @@
 //! The reader joins no group and does not affect task owners. It returns only committed records.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::time::Duration;
 
 use rdkafka::consumer::Consumer;
@@ -15,6 +15,7 @@ use crate::client::config;
 use crate::client::connection::{self, RequestClient, unreachable};
 use crate::client::convert::Converter;
 use crate::client::error::OpsError;
+use crate::client::offsets;
 use crate::reader::cursor::Span;
 use crate::reader::range_reader::read_spans;
 use crate::reader::scan::Scan;
@@ -88,7 +89,7 @@ impl<'a> StateLog<'a> {
         from: impl Fn(Partition) -> Option<Offset>,
         mut each: impl FnMut(&StateRecord<'_>),
     ) -> Result<(), OpsError> {
-        let span = |(partition, (start, end))| {
+        let span = |(partition, Range { start, end })| {
             let place = (self.topic.clone(), partition);
             match from(partition) {
                 Some(from) if from == end => None,
@@ -119,7 +120,7 @@ impl<'a> StateLog<'a> {
     fn ends(
         &self,
         consumer: &RequestClient,
-    ) -> Result<BTreeMap<Partition, (Offset, Offset)>, OpsError> {
+    ) -> Result<BTreeMap<Partition, Range<Offset>>, OpsError> {
         let topic = self.topic.as_str();
         let metadata = consumer.fetch_metadata(Some(topic), REQUEST_TIMEOUT);
         let metadata = metadata.map_err(|error| unreachable(consumer, &error))?;
@@ -129,11 +130,11 @@ impl<'a> StateLog<'a> {
             return Err(self.cannot(RDKafkaErrorCode::from(error).to_string()));
         }
         let mut ends = BTreeMap::new();
-        for partition in found.partitions() {
-            let range = consumer.fetch_watermarks(topic, partition.id(), REQUEST_TIMEOUT);
-            let (start, end) = range.map_err(|error| unreachable(consumer, &error))?;
-            if start < end {
-                ends.insert(Partition(partition.id()), (Offset(start), Offset(end)));
+        for partition in offsets::partitions(found.partitions().len()) {
+            let log = offsets::log(consumer, self.topic, partition, REQUEST_TIMEOUT)
+                .map_err(|error| unreachable(consumer, &error))?;
+            if !log.is_empty() {
+                ends.insert(partition, log);
             }
         }
         Ok(ends)

@@ -286,8 +286,8 @@ impl Cursor {
         end: Offset,
     ) -> KafkaResult<Step<'static>> {
         let (topic, partition) = &place;
-        let log = client.fetch_watermarks(topic.as_str(), partition.0, REQUEST_TIMEOUT);
-        if matches!(log, Ok((_, readable)) if Offset(readable) < end) {
+        let log = offsets::log(client, topic, *partition, REQUEST_TIMEOUT);
+        if log.as_ref().is_ok_and(|log| log.end < end) {
             return Ok(Step::Short(place));
         }
         if let Some(mut span) = self.close(client, &place) {

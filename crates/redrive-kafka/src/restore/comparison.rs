@@ -357,7 +357,7 @@ impl Comparison<'_> {
         let next = stored
             .get(&partition)
             .map_or(&position.offset, |(next, _)| next);
-        let log = LogRange::fetch(self.client, topic, partition, timeout)?;
+        let log = offsets::log(self.client, topic, partition, timeout)?;
         Ok(log.end.since(log.start.max(*next)))
     }
 }

@@ -7,6 +7,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::mem::{Discriminant, discriminant};
+use std::ops::Range;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use crate::client::background::BackgroundThread;
 use crate::client::config;
 use crate::client::error::ClientError;
 use crate::client::lookup::LookupConsumer;
+use crate::client::offsets;
 use crate::client::session::SessionClient;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
@@ -27,7 +29,7 @@ use crate::restore::last_commit::LastCommitCheck;
 use crate::restore::lazy_consumer::LazyConsumer;
 use crate::restore::source_check::{SourceCheck, Sources};
 use crate::restore::start;
-use crate::restore::start::{LogRange, StartResolver, stored_progress};
+use crate::restore::start::{StartResolver, stored_progress};
 use crate::transaction::stored_topology::StoredTopology;
 use redrive_core::config::sources::TopicList;
 use redrive_core::record::position::{Epoch, InitialPartitionCount, Offset, Partition, TopicName};
@@ -476,8 +478,8 @@ impl RestoreLoop {
                 partition,
                 epoch,
             }) => self.with_uncommitted(|client| {
-                let topic = self.pipeline.topic_of(lane).as_str();
-                let end = client.end(topic, partition, timeout)?;
+                let topic = self.pipeline.topic_of(lane);
+                let end = offsets::log(&client.0, topic, partition, timeout)?.end;
                 let found = FoundEnd {
                     partition,
                     epoch,
@@ -582,8 +584,8 @@ impl RestoreLoop {
         }
     }
 
-    fn log(&self, topic: &TopicName, partition: Partition) -> Result<LogRange, KafkaError> {
-        LogRange::fetch(&self.stable()?.0, topic, partition, self.timeout.get())
+    fn log(&self, topic: &TopicName, partition: Partition) -> Result<Range<Offset>, KafkaError> {
+        offsets::log(&self.stable()?.0, topic, partition, self.timeout.get())
     }
 }
 

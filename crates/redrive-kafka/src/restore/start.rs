@@ -33,21 +33,6 @@ pub(crate) struct LogRange {
     pub(crate) end: Offset,
 }
 
-impl LogRange {
-    pub(crate) fn fetch(
-        client: &BaseConsumer<CallbackContext>,
-        topic: &TopicName,
-        partition: Partition,
-        timeout: Duration,
-    ) -> KafkaResult<Self> {
-        let (start, end) = client.fetch_watermarks(topic.as_str(), partition.0, timeout)?;
-        Ok(Self {
-            start: Offset(start),
-            end: Offset(end),
-        })
-    }
-}
-
 /// Resolves `start` for one source partition.
 pub(crate) struct StartResolver<'a> {
     pub(crate) consumer: &'a BaseConsumer<CallbackContext>,

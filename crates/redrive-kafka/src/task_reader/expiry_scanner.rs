@@ -18,6 +18,7 @@ use crate::client::config;
 use crate::client::convert::Converter;
 use crate::client::error::ClientError;
 use crate::client::lookup::LookupConsumer;
+use crate::client::offsets;
 use crate::client::round_trip::is_unanswered;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
@@ -163,11 +164,11 @@ impl<'a> Pass<'a> {
     }
 
     /// Retries a request without a response, since the client may still be connecting.
-    fn watermarks(&self, topic: &TopicName) -> KafkaResult<(i64, i64)> {
+    fn watermarks(&self, topic: &TopicName) -> KafkaResult<Range<Offset>> {
         let LookupConsumer(client) = &self.uncommitted;
         let clock = MonotonicTimer::start();
         loop {
-            match client.fetch_watermarks(topic.as_str(), self.partition.0, REQUEST_TIMEOUT) {
+            match offsets::log(client, topic, self.partition, REQUEST_TIMEOUT) {
                 Err(error)
                     if is_unanswered(&error) && clock.elapsed() < LONG && (self.wanted)() =>
                 {
@@ -185,9 +186,8 @@ impl<'a> Pass<'a> {
         from: Offset,
         each: impl FnMut(&BorrowedMessage<'_>) -> ControlFlow<()>,
     ) -> KafkaResult<()> {
-        let (start, end) = self.watermarks(topic)?;
-        let offsets = from.max(Offset(start))..Offset(end);
-        self.read_range(topic, self.partition, offsets, each)
+        let log = self.watermarks(topic)?;
+        self.read_range(topic, self.partition, from.max(log.start)..log.end, each)
     }
 
     fn read_range(

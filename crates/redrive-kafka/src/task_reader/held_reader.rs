@@ -19,6 +19,7 @@ use crate::client::config;
 use crate::client::convert::Converter;
 use crate::client::error::{ClientError, is_corrupt};
 use crate::client::lookup::LookupConsumer;
+use crate::client::offsets;
 use crate::client::round_trip::is_unanswered;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
@@ -181,10 +182,7 @@ impl Reader<'_> {
     ) -> Result<(), KafkaError> {
         let topic = job.topic(self.pipeline);
         let (partition, _) = job.task();
-        let log = || {
-            let log = client.fetch_watermarks(topic.as_str(), partition.0, RECORD_TIMEOUT);
-            log.map(|(start, end)| Offset(start)..Offset(end))
-        };
+        let log = || offsets::log(client, topic, partition, RECORD_TIMEOUT);
         let Some(from) = job.next() else {
             if let Load::Deferred(load) = &mut job.load {
                 // After a failure, the engine asks again.

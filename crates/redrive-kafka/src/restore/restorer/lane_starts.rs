@@ -2,8 +2,7 @@
 //! `start`.
 
 use std::collections::BTreeMap;
-
-use rdkafka::Offset as ClientOffset;
+use std::ops::Range;
 
 use crate::client::offsets::{self, Place};
 use crate::client::raw::DescribedTopic;
@@ -228,12 +227,10 @@ impl RestoreLoop {
             .map(|(lane, _)| (*lane, (self.pipeline.topic_of(*lane).clone(), partition)))
             .unzip();
         let client = self.stable()?;
-        let timeout = self.timeout.get();
-        let starts = offsets::in_logs(&client.0, &places, ClientOffset::Beginning, timeout)?;
-        let ends = offsets::in_logs(&client.0, &places, ClientOffset::End, timeout)?;
+        let found = offsets::logs(&client.0, &places, self.timeout.get())?;
         let mut logs = BTreeMap::new();
         for (lane, place) in lanes.into_iter().zip(&places) {
-            let (Some(&start), Some(&end)) = (starts.get(place), ends.get(place)) else {
+            let Some(&Range { start, end }) = found.get(place) else {
                 let (topic, _) = place;
                 let detail = format!("`{topic}/{partition}` returned no offsets");
                 return Err(NotRead::Yet(detail));
@@ -271,7 +268,7 @@ impl RestoreLoop {
 
     fn high_watermark(&self, topic: &TopicName, partition: Partition) -> Result<Offset, NotRead> {
         let client = self.uncommitted().map_err(NotRead::Never)?;
-        Ok(LogRange::fetch(&client.0, topic, partition, self.timeout.get())?.end)
+        Ok(offsets::log(&client.0, topic, partition, self.timeout.get())?.end)
     }
 }
 

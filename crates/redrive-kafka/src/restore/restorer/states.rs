@@ -16,6 +16,7 @@ use crate::client::config;
 use crate::client::convert::Converter;
 use crate::client::error::is_corrupt;
 use crate::client::lookup::LookupConsumer;
+use crate::client::offsets;
 use crate::client::retried;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::reader::cursor::{Cursor, Span, Step};
@@ -103,10 +104,14 @@ impl StateReader {
         {
             // The clients stay open, so that a retry finds them connected.
             self.cancel(partition, topic);
-            let end = self
-                .clients(kafka, pipeline)?
-                .uncommitted
-                .end(topic, partition, timeout)?;
+            let clients = self.clients(kafka, pipeline)?;
+            let end = offsets::log(
+                &clients.uncommitted.0,
+                &pipeline.state.name,
+                partition,
+                timeout,
+            )?
+            .end;
             self.readings
                 .insert(partition, PartitionRestore::new(epoch, end, order));
         }
@@ -264,7 +269,7 @@ impl StateReader {
         let is_reading = self.is_reading();
         let is_serial = self.saw_corruption;
         let clients = self.clients(kafka, pipeline)?;
-        let stable = clients.reader.end(topic, partition, timeout)?;
+        let stable = offsets::log(&clients.reader.0, &pipeline.state.name, partition, timeout)?.end;
         let Some(reading) = self.readings.get_mut(&partition) else {
             return Err(NotRead::Yet(String::new()));
         };
