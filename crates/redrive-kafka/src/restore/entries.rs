@@ -76,18 +76,8 @@ impl From<KafkaError> for NotRead {
 pub(super) struct Entries {
     positions: BTreeMap<String, Result<LanePosition, BadStateEntry>>,
     keys: Box<Keys>,
-    gate: Barrier,
-    placed: Option<Placed>,
-    pause: Option<Pause>,
-    withdrawn: Withdrawn,
-    job_slots: StoredJobSlots,
-    finished: FinishedEntries,
-    deferrals: StoredDeferrals,
-    settings: Settings,
-    case_floor: Option<CaseFloor>,
-    loss: Option<Lost>,
-    returns: StoredReturns,
-    last_commit: Option<CommitEntry>,
+    /// Everything but the positions and the keys.
+    rest: RestoredState,
 }
 
 impl Entries {
@@ -95,29 +85,18 @@ impl Entries {
         Self {
             positions: BTreeMap::new(),
             keys: Box::new(Keys::for_order(*hasher, order)),
-            gate: Barrier::default(),
-            placed: None,
-            pause: None,
-            withdrawn: Withdrawn::default(),
-            job_slots: StoredJobSlots::default(),
-            finished: FinishedEntries::default(),
-            deferrals: StoredDeferrals::default(),
-            settings: Settings::default(),
-            case_floor: None,
-            loss: None,
-            returns: StoredReturns::default(),
-            last_commit: None,
+            rest: RestoredState::default(),
         }
     }
 
     /// Whether `topics grow` keeps the task from starting.
     pub(super) const fn is_closed(&self) -> bool {
-        self.gate.is_closed
+        self.rest.gate.is_closed
     }
 
     /// Returns the cause and the remedy if the state is unusable.
     pub(super) fn unusable(&self, mask: &Mask) -> Option<String> {
-        if self.gate.is_closed {
+        if self.rest.gate.is_closed {
             return Some(format!(
                 "repartitioning has not finished; unless it is still running, {HOLD_HINT}"
             ));
@@ -135,7 +114,7 @@ impl Entries {
                 "{bad}; a newer redrive may have written it: run that version, or rewrite the entry for this key"
             ));
         }
-        if !self.deferrals.is_readable() {
+        if !self.rest.deferrals.is_readable() {
             return Some(
                 "the list of deferred records cannot be read; a newer redrive may have written it: run that version".to_owned(),
             );
@@ -173,33 +152,33 @@ impl Entries {
                 lane,
                 position: None,
             })) => drop(self.positions.remove(&lane)),
-            Ok(Some(StateEntry::Pause(pause))) => self.pause = pause,
+            Ok(Some(StateEntry::Pause(pause))) => self.rest.pause = pause,
             Ok(Some(StateEntry::Stage)) => {
-                self.gate.is_closed = value.is_some_and(|value| value != BETWEEN_ROUNDS);
+                self.rest.gate.is_closed = value.is_some_and(|value| value != BETWEEN_ROUNDS);
             }
             Ok(Some(StateEntry::Placed)) => {
-                self.gate.is_placed = value.is_some();
-                self.placed = value.and_then(Placed::read);
+                self.rest.gate.is_placed = value.is_some();
+                self.rest.placed = value.and_then(Placed::read);
             }
             Ok(Some(StateEntry::Withdrawn(lane, offset))) => {
-                self.withdrawn.set(lane, offset, value)
+                self.rest.withdrawn.set(lane, offset, value)
             }
-            Ok(Some(StateEntry::Return(id))) => self.returns.set(id, value),
-            Ok(Some(StateEntry::JobSlot(id))) => self.job_slots.set(id, value),
-            Ok(Some(StateEntry::Finished(lane))) => self.finished.set(lane, value),
+            Ok(Some(StateEntry::Return(id))) => self.rest.returns.set(id, value),
+            Ok(Some(StateEntry::JobSlot(id))) => self.rest.job_slots.set(id, value),
+            Ok(Some(StateEntry::Finished(lane))) => self.rest.finished.set(lane, value),
             Ok(Some(StateEntry::Deferred(_) | StateEntry::PausedTenants)) => {
-                self.deferrals.take(offset, key, value);
+                self.rest.deferrals.take(offset, key, value);
             }
             Ok(Some(StateEntry::Setting(Setting::CaseFloor))) => {
-                self.case_floor = value.and_then(CaseFloor::from_value);
+                self.rest.case_floor = value.and_then(CaseFloor::from_value);
             }
             Ok(Some(StateEntry::Setting(Setting::Loss))) => {
-                self.loss = value.and_then(loss::from_value);
+                self.rest.loss = value.and_then(loss::from_value);
             }
             Ok(Some(StateEntry::Setting(Setting::Commit))) => {
-                self.last_commit = value.and_then(CommitEntry::from_value);
+                self.rest.last_commit = value.and_then(CommitEntry::from_value);
             }
-            Ok(Some(StateEntry::Setting(setting))) => self.settings.set(setting, value),
+            Ok(Some(StateEntry::Setting(setting))) => self.rest.settings.set(setting, value),
             Ok(
                 None
                 | Some(
@@ -236,18 +215,7 @@ impl Entries {
         RestoredState {
             positions,
             keys: order.keeps_state().then_some(self.keys),
-            gate: self.gate,
-            placed: self.placed,
-            pause: self.pause,
-            withdrawn: self.withdrawn,
-            job_slots: self.job_slots,
-            finished: self.finished,
-            deferrals: self.deferrals,
-            settings: self.settings,
-            case_floor: self.case_floor,
-            loss: self.loss,
-            returns: self.returns,
-            last_commit: self.last_commit,
+            ..self.rest
         }
     }
 }
