@@ -141,7 +141,8 @@ pub enum TransactorError {
     Thread { detail: String },
 }
 
-/// The handle of a running transactor.
+/// The handle of a running transactor. Dropping it finishes the queued jobs and stops, and abandons a
+/// failing read-back or a hung call.
 pub struct Transactor {
     thread: BackgroundThread<TransactorJob>,
     coordinator: CoordinatorStatus,
@@ -225,11 +226,6 @@ impl Transactor {
     /// trying to reach it, even without transactions.
     pub fn coordinator_outage(&self) -> Option<CoordinatorOutage> {
         self.coordinator.outage()
-    }
-
-    /// Finishes the queued jobs and stops. Abandons a failing read-back or a hung call.
-    pub fn end(self) {
-        drop(self);
     }
 }
 

@@ -516,10 +516,7 @@ impl SourceConsumer {
 
     /// Starts reading a partition.
     pub fn begin(&mut self, partition: Partition, offset: Offset) -> Result<(), ClientError> {
-        let id = LaneId {
-            partition,
-            lane: Lane::Source,
-        };
+        let id = source_lane(partition);
         self.reader.begin(vec![Begin {
             id,
             topic: self.topic.clone(),
@@ -529,21 +526,12 @@ impl SourceConsumer {
 
     /// See `Reader::fetch`.
     pub fn fetch(&mut self, partition: Partition, most: usize) -> Fetch {
-        self.reader.fetch(
-            LaneId {
-                partition,
-                lane: Lane::Source,
-            },
-            most,
-        )
+        self.reader.fetch(source_lane(partition), most)
     }
 
     /// See `Reader::position`.
     pub fn position(&self, partition: Partition) -> Option<(&TopicName, Offset)> {
-        self.reader.position(LaneId {
-            partition,
-            lane: Lane::Source,
-        })
+        self.reader.position(source_lane(partition))
     }
 
     /// See `Reader::passed`.
@@ -553,13 +541,7 @@ impl SourceConsumer {
 
     /// See `Reader::reopen_at`.
     pub fn reopen_at(&mut self, partition: Partition, offset: Offset) -> Result<(), ClientError> {
-        self.reader.reopen_at(
-            LaneId {
-                partition,
-                lane: Lane::Source,
-            },
-            offset,
-        )?;
+        self.reader.reopen_at(source_lane(partition), offset)?;
         self.detect_early_release();
         Ok(())
     }
@@ -620,6 +602,13 @@ impl SourceConsumer {
             }
         });
         Ok(())
+    }
+}
+
+const fn source_lane(partition: Partition) -> LaneId {
+    LaneId {
+        partition,
+        lane: Lane::Source,
     }
 }
 

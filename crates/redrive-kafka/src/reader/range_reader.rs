@@ -123,6 +123,12 @@ impl RangeReader {
         }
     }
 
+    /// A reader with its own consumer, and this one's timeout and cancellation.
+    pub(crate) fn sibling(&self, isolation: Isolation) -> Result<Self, OpsError> {
+        let reader = Self::open(&self.kafka, &self.pipeline, isolation)?;
+        Ok(reader.until(self.ending.clone(), self.timeout))
+    }
+
     /// Adapts the request timeout to the round trip, if the brokers respond.
     pub(crate) fn adapt_timeout(&mut self, least: Duration) {
         let topic = Some(&self.pipeline.cases.name);
@@ -550,8 +556,7 @@ impl RangeReader {
         if let Some(reader) = self.nested.get() {
             return Ok(reader);
         }
-        let made = Self::open(&self.kafka, &self.pipeline, self.isolation)?
-            .until(self.ending.clone(), self.timeout);
+        let made = self.sibling(self.isolation)?;
         Ok(self.nested.get_or_init(|| Box::new(made)))
     }
 

@@ -38,9 +38,6 @@ pub(crate) struct MarkerReader {
     committed: RangeReader,
     /// Needed only if a record is not committed.
     uncommitted: OnceCell<RangeReader>,
-    kafka: Kafka,
-    pipeline: Pipeline,
-    ending: CancelFlag,
 }
 
 impl MarkerReader {
@@ -54,11 +51,8 @@ impl MarkerReader {
         kafka.properties.remove("client.rack");
         let committed = RangeReader::open(&kafka, pipeline, Isolation::Committed)?;
         Ok(Self {
-            committed: committed.until(ending.clone(), TIMEOUT),
+            committed: committed.until(ending, TIMEOUT),
             uncommitted: OnceCell::new(),
-            kafka,
-            pipeline: pipeline.clone(),
-            ending,
         })
     }
 
@@ -70,8 +64,7 @@ impl MarkerReader {
         if let Some(reader) = self.uncommitted.get() {
             return Ok(reader);
         }
-        let reader = RangeReader::open(&self.kafka, &self.pipeline, Isolation::Uncommitted)?;
-        let reader = reader.until(self.ending.clone(), TIMEOUT);
+        let reader = self.committed.sibling(Isolation::Uncommitted)?;
         Ok(self.uncommitted.get_or_init(|| reader))
     }
 

@@ -29,7 +29,7 @@ fn an_abandoned_transaction_is_aborted_before_marks_are_read() {
         TransactionResult::Committed
     );
     let group = rig.group();
-    rig.transactor.end();
+    drop(rig.transactor);
 
     // Simulates a process with the same id that dies between sending offsets and committing.
     let id = format!("{}.0.0.0", rig.pipeline.group);
