@@ -17,7 +17,6 @@ use crate::client::error::ClientError;
 use crate::client::lookup::LookupConsumer;
 use crate::client::offsets::is_coordinator_moving;
 use crate::client::random;
-use crate::client::random;
 use crate::client::raw::group::{AssignedTopics, GroupDescriber};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::client::{config, retried};
