@@ -233,6 +233,3 @@ const WORKERS_KEY: Key = key(
     Table(&WORKERS),
     "Threads, in-flight limits and Kafka timeouts.",
 );
-
-#[cfg(test)]
-mod tests;

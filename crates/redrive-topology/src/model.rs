@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::restart_only::RestartOnlyValues;
+use crate::model::restart_only::RestartOnlyValues;
 use crate::tenants::TenantSettings;
 use redrive_core::config::policy::Policy;
 use redrive_core::record::filter::Filter;
@@ -33,6 +33,7 @@ mod id_basis;
 mod login;
 mod oidc;
 mod payload;
+pub(crate) mod restart_only;
 mod route;
 mod telemetry;
 mod topic_config;

@@ -3,25 +3,28 @@
 use toml::de::DeValue;
 
 use crate::code::Code;
-use crate::expiry::{self, ForgetAfter};
 use crate::field_source::source;
 use crate::field_source::{AVRO_KEY, HEADER_KEY, JSON_KEY};
 use crate::field_source::{one_of, pointer};
-use crate::holding::{self, ContiguousSettings};
 use crate::model::Format;
 use crate::name::topic;
+use crate::order::expiry::ForgetAfter;
+use crate::order::holding::ContiguousSettings;
 use crate::parser::{ParseResult, Parser};
-use crate::precision;
 use crate::section::{Field, Section};
 use crate::setting::{SwitchKey, WordKey, switch, word};
 use crate::shape::{Shape, TableKeys, key};
-use crate::strict;
 use crate::topics::TopicRef;
 use crate::value::or;
 use redrive_core::config::policy::{
     Contiguous, Equal, Guard, HeldBounds, Latest, OnExhausted, OrderKey, OrderPolicy,
     TombstoneVersion, VersionSource, WhileRetrying,
 };
+
+pub(crate) mod expiry;
+pub(crate) mod holding;
+pub(crate) mod precision;
+pub(crate) mod strict;
 
 /// The keys that require a guard.
 pub(crate) const GUARD_KEYS: [&str; 5] = [

@@ -11,9 +11,10 @@ use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
 use crate::setting::{SwitchKey, WordKey, switch, word};
 use crate::shape::{Shape, TableKeys, required};
-use crate::unwrap;
 use crate::value::{ResolvedString, or};
 use redrive_core::record::position::TopicName;
+
+pub(crate) mod unwrap;
 
 /// Whether the topology has a `[schema-registry]` table, even an invalid one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -17,20 +17,20 @@ use crate::limits::{self, RateGroupMember};
 use crate::model::{Format, HandlerSpec, Pipeline, Protocol, Start};
 use crate::name::{check_part, header, topic};
 use crate::order::OrderSection;
+use crate::order::precision;
+use crate::order::strict;
 use crate::parser::{ByteRange, ParseResult, Parser};
+use crate::payload::unwrap;
 use crate::payload::{self, HasRegistry};
-use crate::precision;
 use crate::retry::Retry;
 use crate::section::{Field, Section};
 use crate::setting::{Durations, Setting, WordKey, duration, word};
 use crate::shape::OFF;
 use crate::shape::{Shape, TableKeys, key, required};
 use crate::sources::{self, SourceDraft, SourceKind};
-use crate::strict;
 use crate::timestamp;
 use crate::timestamp::ParsedTimestamp;
 use crate::topics::{self, CENTURY, PipelineTopics, TopicRef};
-use crate::unwrap;
 use crate::value::{ResolvedString, or};
 use crate::workers;
 use redrive_core::config::options::DefaultId;
@@ -322,7 +322,7 @@ fn complete(parser: &Parser<'_>, pipeline: &mut Pipeline, order: &OrderSection, 
     if let Some(forget) = &order.forget {
         forget.check(parser, pipeline);
     } else if order.has_default_expiry {
-        pipeline.policy.order.forget_after = crate::expiry::after_dead_letters(pipeline);
+        pipeline.policy.order.forget_after = crate::order::expiry::after_dead_letters(pipeline);
     }
     rules.check(parser, pipeline);
 }

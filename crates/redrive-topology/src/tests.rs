@@ -6,6 +6,7 @@ mod consumer;
 mod editions;
 mod failure;
 mod forms;
+mod keys;
 mod offsets;
 mod sources;
 mod strict;

@@ -3,8 +3,8 @@
 use redrive_core::config::policy::OrderKey;
 
 use crate::code::Code;
-use crate::holding::{GAP_TIMEOUT, HELD_PER_KEY, ON_EXHAUSTED, WHILE_RETRYING};
 use crate::order::GUARD_KEYS;
+use crate::order::holding::{GAP_TIMEOUT, HELD_PER_KEY, ON_EXHAUSTED, WHILE_RETRYING};
 use crate::parser::Parser;
 use crate::pipeline::EXPIRES_AFTER;
 use crate::section::{Field, Section};

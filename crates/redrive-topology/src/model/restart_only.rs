@@ -37,7 +37,7 @@ impl RestartOnlyValues {
     }
 
     /// Collects the values of a valid topology file.
-    pub(super) fn of(text: &str, environment: &dyn Environment, pipelines: &[Pipeline]) -> Self {
+    pub(crate) fn of(text: &str, environment: &dyn Environment, pipelines: &[Pipeline]) -> Self {
         let mut fixed = Self::default();
         fixed.add(
             &[],

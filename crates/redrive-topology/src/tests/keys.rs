@@ -6,11 +6,13 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use super::*;
+use crate::keys::TOP;
 use crate::shape::Shape::{
     self, Boolean, Choice, ClientProperties, Duration, Fraction, Integer, Literal, OpenTable, Rate,
     Recursive, Size, TableWithTiers,
 };
+use crate::shape::Shape::{AnyOf, Edition, List, Map, OneOrMore, Table, Text, Timestamp, Words};
+use crate::shape::{Key, TableKeys};
 use crate::value::TEXT;
 
 /// The anchor of the section that has each table, by id.
@@ -193,7 +195,7 @@ fn the_defaults_of_the_core_types_are_those_of_the_keys() {
     use redrive_core::config::policy::{DeadLetterPolicy, HeldBounds};
 
     use crate::dead_letter::{ALLOW_EDIT, MAX_REPLAYS, RETENTION};
-    use crate::holding::{HELD_BYTES, HELD_PER_KEY};
+    use crate::order::holding::{HELD_BYTES, HELD_PER_KEY};
 
     let policy = DeadLetterPolicy::default();
     let held = HeldBounds::default();

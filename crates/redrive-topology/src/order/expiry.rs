@@ -34,7 +34,7 @@ impl ForgetAfter {
     }
 
     /// Reports an expiry time within which a retry or a dead letter replay can still arrive.
-    pub(super) fn check(&self, parser: &Parser<'_>, pipeline: &Pipeline) {
+    pub(crate) fn check(&self, parser: &Parser<'_>, pipeline: &Pipeline) {
         let Cleanup::Delete(retention) = pipeline.dead_letter.cleanup else {
             return;
         };
