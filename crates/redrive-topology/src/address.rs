@@ -3,7 +3,9 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use crate::code::Code;
-use crate::parser::{ParseResult, Parser};
+use crate::kind::Parsed;
+use crate::parser::ParseResult;
+use crate::shape::Shape;
 use crate::value::{ResolvedString, StringOrigin};
 
 /// The values of `security.protocol`, which brokers and cloud consoles print in front of an
@@ -13,17 +15,11 @@ const SECURITY_PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SA
 /// Parses a list of `host:port`, separated by commas or newlines. A prefix such as `SASL_SSL://`
 /// must match `security_protocol`.
 pub(crate) fn brokers(
-    parser: &Parser<'_>,
-    resolved: &ResolvedString,
+    resolved: &ResolvedString<'_>,
     security_protocol: &str,
 ) -> ParseResult<Vec<String>> {
     let refuse = |what: &str, hint: &str| {
-        parser.report_with_hint(
-            Code::BadAddress,
-            &resolved.at,
-            format!("{resolved} {what}"),
-            hint,
-        )
+        resolved.report(Code::BadAddress, format!("{resolved} {what}"), hint)
     };
     let malformed = || {
         refuse(
@@ -88,14 +84,15 @@ pub fn parse_listener(text: &str) -> Result<SocketAddr, &'static str> {
     }
 }
 
-/// Parses a listen address, and reports a diagnostic if it is invalid.
-pub(crate) fn listener(parser: &Parser<'_>, resolved: &ResolvedString) -> ParseResult<SocketAddr> {
+/// A listen address.
+pub(crate) const LISTENER: Parsed<SocketAddr> = Parsed(Shape::Text, |field| {
+    let resolved = field.resolved()?;
     parse_listener(&resolved.text).map_err(|cause| {
         let message = format!("{resolved} is not a valid listen address: {cause}");
         let hint = "like `0.0.0.0:9400`, `:9400` or `localhost:9400`";
-        parser.report_with_hint(Code::BadAddress, &resolved.at, message, hint)
+        field.report(Code::BadAddress, message, hint)
     })
-}
+});
 
 /// Describes the service behind a URL in diagnostics.
 pub(crate) struct Peer {
@@ -140,23 +137,19 @@ pub(crate) const PROXY: Peer = Peer {
 };
 
 /// Validates the URL of a handler.
-pub(crate) fn url(parser: &Parser<'_>, resolved: &ResolvedString) -> ParseResult<String> {
-    url_of(parser, resolved, &HANDLER)
+pub(crate) fn url(resolved: &ResolvedString<'_>) -> ParseResult<String> {
+    url_of(resolved, &HANDLER)
 }
 
 /// Validates the URL of `peer`. A URL that may contain a password is hidden in diagnostics.
-pub(crate) fn url_of(
-    parser: &Parser<'_>,
-    resolved: &ResolvedString,
-    peer: &Peer,
-) -> ParseResult<String> {
+pub(crate) fn url_of(resolved: &ResolvedString<'_>, peer: &Peer) -> ParseResult<String> {
     let text = resolved.text.as_str();
     let rest = ["http://", "https://"]
         .into_iter()
         .find_map(|scheme| text.strip_prefix(scheme));
     let authority = rest.and_then(|rest| rest.split(['/', '?', '#']).next());
     let wrong = if authority.is_some_and(|authority| authority.contains('@')) {
-        parser.hide(&resolved.at);
+        resolved.parser.hide(&resolved.at);
         (
             "the URL contains a user name or password".to_owned(),
             peer.secrets,
@@ -184,7 +177,7 @@ pub(crate) fn url_of(
         return Ok(resolved.text.clone());
     };
     let (message, hint) = wrong;
-    Err(parser.report_with_hint(Code::BadUrl, &resolved.at, message, hint))
+    Err(resolved.report(Code::BadUrl, message, hint))
 }
 
 /// A host, with or without a port.

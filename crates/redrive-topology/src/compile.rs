@@ -8,26 +8,20 @@ use sha2::{Digest, Sha256};
 use toml::de::DeTable;
 
 use crate::code::Code;
-use crate::conflicts;
 use crate::diagnostic::{Diagnostic, Diagnostics};
-use crate::edition;
 use crate::environment::Environment;
-use crate::http;
-use crate::kafka;
-use crate::keys;
+use crate::key::{Key, key, required, table};
+use crate::kind::Sizes;
 use crate::model::restart_only::RestartOnlyValues;
 use crate::model::{Kafka, Pipeline, Protocol, Topology};
 use crate::name::check_part;
 use crate::parser::{ParseResult, Parser};
 use crate::payload::HasRegistry;
-use crate::pipeline;
-use crate::registry;
+use crate::pipeline::{self, DEFAULTS_TABLE, PIPELINE_TABLE};
 use crate::section::Section;
-use crate::sources;
-use crate::telemetry;
-use crate::text_file;
-use crate::toml_size;
+use crate::shape::{Shape, TableKeys};
 use crate::topics::{self, AppTopics};
+use crate::{conflicts, edition, http, kafka, registry, sources, telemetry, text_file, toml_size};
 
 /// The size limit of a Kubernetes ConfigMap.
 const MAX_FILE_SIZE: u64 = 1 << 20;
@@ -38,7 +32,7 @@ const MAX_PIPELINES: usize = 500;
 const MAX_RECOVERY_SIZE: usize = 64 << 10;
 
 /// Parses the `[kafka]` table.
-pub(crate) type ReadKafka = fn(&Parser<'_>, &Section<'_>) -> ParseResult<Kafka>;
+pub(crate) type ReadKafka = fn(&Section<'_>) -> ParseResult<Kafka>;
 
 impl Topology {
     /// Compiles the text of a topology file. `file` is its name in diagnostics.
@@ -79,9 +73,9 @@ impl Topology {
                 Err(parser.report_syntax(&first))
             }
             Ok(table) => {
-                let top = Section::root(table.get_ref(), environment);
-                edition::check(&parser, &top);
-                topology(&parser, text, &top, read_kafka)
+                let top = Section::root(table.get_ref(), &parser);
+                edition::check(&top);
+                topology(text, &top, read_kafka)
             }
         };
         parser.finish(topology)
@@ -114,49 +108,40 @@ pub(crate) fn unreadable(file: &str, why: &dyn Display) -> Diagnostics {
     )
 }
 
-fn topology(
-    parser: &Parser<'_>,
-    text: &str,
-    top: &Section<'_>,
-    read_kafka: ReadKafka,
-) -> ParseResult<Topology> {
-    top.check(parser, keys::TOP);
-    let app = top
-        .required(parser, "app", "app = \"…\"")
-        .and_then(|field| {
-            let resolved = field.resolved(parser)?;
-            check_part(parser, &resolved.at, "an app", &resolved.text)?;
-            Ok((
-                topics::of_app(parser, &resolved.text, &resolved.at)?,
-                resolved.text,
-            ))
-        });
-    let log_level = telemetry::log_level(parser, top);
-    let tracing = telemetry::tracing(parser, top);
-    let memory_budget = keys::MEMORY_BUDGET
-        .field(top)
-        .and_then(|field| keys::MEMORY_BUDGET.parse(parser, &field).ok());
-    let kafka = read_kafka(parser, top);
-    let http = http::read(parser, top);
+fn topology(text: &str, top: &Section<'_>, read_kafka: ReadKafka) -> ParseResult<Topology> {
+    top.check(TOP_TABLE);
+    let app = APP.require(top, "\"…\"").and_then(|field| {
+        let resolved = field.resolved()?;
+        check_part(top.parser, &resolved.at, "an app", &resolved.text)?;
+        Ok((
+            topics::of_app(top.parser, &resolved.text, &resolved.at)?,
+            resolved.text,
+        ))
+    });
+    let log_level = telemetry::log_level(top);
+    let tracing = telemetry::tracing(top);
+    let memory_budget = MEMORY_BUDGET.read(top);
+    let kafka = read_kafka(top);
+    let http = http::read(top);
     let protocol = kafka.as_ref().ok().map(|kafka| kafka.protocol);
     let named = app
         .as_ref()
         .map(|(shared, app)| (shared, app.as_str()))
         .map_err(|reported| *reported);
-    let schema_registry = registry::read(parser, top);
+    let schema_registry = registry::read(top);
     let has_registry = if matches!(schema_registry, Ok(None)) {
         HasRegistry::No
     } else {
         HasRegistry::Yes
     };
-    let pipelines = pipelines(parser, top, named, protocol, has_registry);
+    let pipelines = pipelines(top, named, protocol, has_registry);
     let (shared, app) = app?;
     let mut pipelines = pipelines?;
     sources::reserve(
         &mut pipelines,
         [&shared.audit, &shared.bulletins, &shared.jobs],
     );
-    let fixed = RestartOnlyValues::of(text, parser.environment, &pipelines);
+    let fixed = RestartOnlyValues::of(text, top.parser.environment, &pipelines);
     let schema_registry = schema_registry?.map(Arc::new);
     for Pipeline { payload, .. } in &mut pipelines {
         if payload.uses_schemas() {
@@ -181,47 +166,82 @@ fn topology(
 }
 
 fn pipelines(
-    parser: &Parser<'_>,
     top: &Section<'_>,
     app: ParseResult<(&AppTopics, &str)>,
     protocol: Option<Protocol>,
     registry: HasRegistry,
 ) -> ParseResult<Vec<Pipeline>> {
-    let defaults = top.section(parser, "defaults", keys::DEFAULTS);
-    let section = top.open_section(parser, "pipeline");
+    let defaults = DEFAULTS.section(top);
+    let section = PIPELINE.section(top);
     section.valid_table?;
     let fields = section.fields();
     if fields.is_empty() {
         let message = "no pipeline";
         let hint =
             "add a table `[pipeline.NAME]` with `source`, `start`, a handler and `retry.tiers`";
-        return Err(parser.report_with_hint(Code::MissingKey, &top.key_at, message, hint));
+        return Err(top.report_key(Code::MissingKey, message, hint));
     }
     if let Some(field) = fields.get(MAX_PIPELINES) {
         let message = format!(
             "the topology has {} pipelines, more than the limit of {MAX_PIPELINES}",
             fields.len()
         );
-        return Err(parser.report_with_hint(
-            Code::OutOfRange,
-            &field.key_at,
-            message,
-            "split it into several apps",
-        ));
+        return Err(field.report_key(Code::OutOfRange, message, "split it into several apps"));
     }
     let name = app.map(|(_, name)| name);
     let drafts: Vec<_> = fields
         .iter()
         .map(|field| {
-            parser.has_room()?;
-            pipeline::read(parser, field, &defaults, name, protocol, registry)
+            top.parser.has_room()?;
+            pipeline::read(field, &defaults, name, protocol, registry)
         })
         .collect();
     let incomplete = drafts
         .iter()
         .find_map(|draft| draft.as_ref().err().copied());
     let drafts: Vec<_> = drafts.into_iter().flatten().collect();
-    conflicts::check(parser, &drafts, app.ok());
+    conflicts::check(top.parser, &drafts, app.ok());
     incomplete.map_or(Ok(()), Err)?;
     drafts.into_iter().map(|draft| draft.pipeline).collect()
 }
+
+table!(
+    pub(crate) const TOP_TABLE: TableKeys = TableKeys::new("topology");
+
+    const EDITION: Key = edition::EDITION;
+
+    const APP: Key = required(
+        "app",
+        &Shape::Text,
+        "Prefix of redrive's topics, consumer groups and transactional ids: letters, digits, `-` and `_`.",
+    );
+
+    /// An idle process takes about half of the minimum.
+    const MEMORY_BUDGET: Key<u64> = key(
+        "memory-budget",
+        &Sizes(64 << 20..=1 << 40),
+        "The [memory](../operations/memory.md) of one process, shared by its workers: {min} to {max}. Without a cgroup limit the default is 1GiB, or 128MiB per worker if that is more. Default: half of the cgroup's memory limit.",
+    );
+
+    const KAFKA: Key = kafka::KAFKA;
+
+    const HTTP: Key = http::HTTP;
+
+    const LOG: Key = telemetry::LOG;
+
+    const TRACING: Key = telemetry::TRACING;
+
+    const REGISTRY: Key = registry::REGISTRY;
+
+    const DEFAULTS: Key = key(
+        "defaults",
+        &Shape::Table(&DEFAULTS_TABLE),
+        "Default settings for all pipelines.",
+    );
+
+    const PIPELINE: Key = required(
+        "pipeline",
+        &Shape::Map(&Shape::Table(&PIPELINE_TABLE)),
+        "One `[pipeline.NAME]` per pipeline. Names allow the same characters as `app`.",
+    );
+);

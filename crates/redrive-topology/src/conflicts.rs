@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::code::Code;
 use crate::limits;
+use crate::name::TopicRef;
 use crate::parser::Parser;
 use crate::pipeline::PipelineDraft;
-use crate::topics::{AppTopics, TopicRef};
+use crate::topics::AppTopics;
 use redrive_core::config::sources::{CANARY, app_of_internal};
 use redrive_core::record::position::TopicName;
 
@@ -16,19 +17,11 @@ pub(crate) fn check(
     drafts: &[PipelineDraft],
     app: Option<(&AppTopics, &str)>,
 ) {
-    if let Some((
-        AppTopics {
-            audit,
-            bulletins,
-            jobs,
-        },
-        app,
-    )) = app
-    {
+    if let Some((shared, app)) = app {
         check_undeclared(parser, drafts, app);
-        check_shared(parser, drafts, &audit.name, "the audit log");
-        check_shared(parser, drafts, &bulletins.name, "worker heartbeats");
-        check_shared(parser, drafts, &jobs.name, "replay progress");
+        check_shared(parser, drafts, &shared.audit.name, "the audit log");
+        check_shared(parser, drafts, &shared.bulletins.name, "worker heartbeats");
+        check_shared(parser, drafts, &shared.jobs.name, "replay progress");
     }
     let owners = check_own(parser, drafts);
     for draft in drafts {

@@ -4,33 +4,25 @@ use std::time::Duration;
 
 use crate::code::Code;
 use crate::field_source::any_pointer;
+use crate::key::{Key, Setting, key, table};
+use crate::kind::{CENTURY, Durations, Numbers, Parsed, SWITCH, TEXT};
 use crate::name::header;
-use crate::parser::Parser;
+use crate::parser::ParseResult;
 use crate::section::{Field, Section};
-use crate::setting::{DurationKey, NumberKey, SwitchKey, days, duration, number, switch};
-use crate::shape::{Shape, TableKeys, key};
-use crate::topics::CENTURY;
-use crate::value::or;
+use crate::shape::{Shape, TableKeys};
 use redrive_core::config::policy::DeadLetterPolicy;
 use redrive_core::record::HeaderName;
 use redrive_core::record::mask::Mask;
 
-pub(crate) fn read(parser: &Parser<'_>, pipeline: &Section<'_>) -> DeadLetterPolicy {
-    let section = pipeline.section(parser, "dead-letter", DEAD_LETTER);
-    let text = |name| {
-        or(section.field(name), None, |field| {
-            field.string(parser).map(Some)
-        })
-    };
+pub(crate) fn read(pipeline: &Section<'_>) -> DeadLetterPolicy {
+    let section = DEAD_LETTER.section(pipeline);
     DeadLetterPolicy {
-        retention: RETENTION.read(parser, &section),
-        owner: text("owner"),
-        runbook: text("runbook"),
-        mask: or(section.field("mask"), Mask::default(), |field| {
-            field.items(parser).map(|items| mask(parser, &items))
-        }),
-        allow_edit: ALLOW_EDIT.read(parser, &section),
-        max_replays: MAX_REPLAYS.read(parser, &section),
+        retention: RETENTION.read(&section),
+        owner: OWNER.read(&section),
+        runbook: RUNBOOK.read(&section),
+        mask: MASK.read(&section),
+        allow_edit: ALLOW_EDIT.read(&section),
+        max_replays: MAX_REPLAYS.read(&section),
     }
 }
 
@@ -38,14 +30,14 @@ pub(crate) fn read(parser: &Parser<'_>, pipeline: &Section<'_>) -> DeadLetterPol
 const PREFIXES: [&str; 5] = ["header.", "header:", "headers.", "value.", "value:"];
 
 /// An entry is a JSON pointer, a JSONPath, or the name of a header or field.
-fn mask(parser: &Parser<'_>, items: &[Field<'_>]) -> Mask {
+fn mask(field: &Field<'_>) -> ParseResult<Mask> {
     let mut mask = Mask::default();
-    for (item, resolved) in items
-        .iter()
-        .filter_map(|item| Some((item, item.resolved(parser).ok()?)))
-    {
+    for item in &field.items()? {
+        let Ok(resolved) = item.resolved() else {
+            continue;
+        };
         if resolved.text.starts_with('/') {
-            mask.pointers.extend(any_pointer(parser, item, &resolved));
+            mask.pointers.extend(any_pointer(item, &resolved));
         } else if let Some(path) = resolved.text.strip_prefix("$..").and_then(json_path_steps) {
             mask.headers.push(HeaderName::new(&path.join(".")));
         } else if let Some(path) = resolved
@@ -62,12 +54,12 @@ fn mask(parser: &Parser<'_>, items: &[Field<'_>]) -> Mask {
                     let message =
                         format!("`{}`: the JSONPath {resolved} is not supported", item.path);
                     let hint = "write a name like `card`, or a path like `/items/*/card` or `$.items[*].card`";
-                    let _reported =
-                        parser.report_with_hint(Code::BadPointer, &resolved.at, message, hint);
+
+                    resolved.report(Code::BadPointer, message, hint);
                 }
             }
         } else {
-            mask.headers.extend(header(parser, &resolved, None));
+            mask.headers.extend(header(&resolved, None));
             let unprefixed = PREFIXES
                 .iter()
                 .find_map(|prefix| resolved.text.strip_prefix(prefix))
@@ -79,7 +71,7 @@ fn mask(parser: &Parser<'_>, items: &[Field<'_>]) -> Mask {
             );
         }
     }
-    mask
+    Ok(mask)
 }
 
 /// The steps of a JSONPath after its `$`: `.name`, `['name']`, `[0]` and `[*]`. `None` for filters,
@@ -112,49 +104,55 @@ fn json_path_steps(mut path: &str) -> Option<Vec<&str>> {
     Some(steps).filter(|steps| !steps.is_empty())
 }
 
-pub(crate) const RETENTION: DurationKey = duration(
-    "retention",
-    Duration::from_mins(1)..=CENTURY,
-    "The retention of the DLQ: at least {min}. Default: {default}.",
-)
-.with_default(days(14));
+pub(crate) const DEAD_LETTER: Key = key(
+    "dead-letter",
+    &Shape::Table(&DEAD_LETTER_TABLE),
+    "Settings of the dead letter topic (DLQ).",
+);
 
-pub(crate) const ALLOW_EDIT: SwitchKey = switch(
-    "allow-edit",
-    "Allows `redrive dlq edit` to replay a dead letter with a corrected value. Default: {default}.",
-)
-.with_default(false);
+table!(
+    const DEAD_LETTER_TABLE: TableKeys = TableKeys::new("dead-letter");
 
-pub(crate) const MAX_REPLAYS: NumberKey<u32> = number(
-    "max-replays",
-    0..=1_000,
-    "The maximum number of replays per record: {min} to {max}. Default: {default}.",
-)
-.with_default(3);
+    pub(crate) const RETENTION: Setting<Duration> = key(
+        "retention",
+        &Durations(Duration::from_mins(1)..=CENTURY),
+        "The retention of the DLQ: at least {min}. Default: {default}.",
+    )
+    .with_default("14d");
 
-pub(crate) const DEAD_LETTER: TableKeys = TableKeys {
-    id: "dead-letter",
-    keys: &[
-        RETENTION.key(),
-        key(
-            "owner",
-            Shape::Text,
-            "The responsible team, shown with each case.",
-        ),
-        key(
-            "runbook",
-            Shape::Text,
-            "A link to the team's runbook, shown with each case.",
-        ),
-        key(
-            "mask",
-            Shape::List(&Shape::Text),
-            r#"Data that is [never displayed](../operations/dead-letters.md#values-and-masks): header and field names such as `"card"`, or paths such as `"/items/*/card"` and `"$.card.number"`. Default: `[]`."#,
-        ),
-        ALLOW_EDIT.key(),
-        MAX_REPLAYS.key(),
-    ],
-};
+    const OWNER: Key<String> = key(
+        "owner",
+        &TEXT,
+        "The responsible team, shown with each case.",
+    );
+
+    const RUNBOOK: Key<String> = key(
+        "runbook",
+        &TEXT,
+        "A link to the team's runbook, shown with each case.",
+    );
+
+    const MASK: Setting<Mask> = key(
+        "mask",
+        &Parsed(Shape::List(&Shape::Text), mask),
+        r#"Data that is [never displayed](../operations/dead-letters.md#values-and-masks): header and field names such as `"card"`, or paths such as `"/items/*/card"` and `"$.card.number"`. Default: {default}."#,
+    )
+    .with_default("[]");
+
+    pub(crate) const ALLOW_EDIT: Setting<bool> = key(
+        "allow-edit",
+        &SWITCH,
+        "Allows `redrive dlq edit` to replay a dead letter with a corrected value. Default: {default}.",
+    )
+    .with_default("false");
+
+    pub(crate) const MAX_REPLAYS: Setting<u32> = key(
+        "max-replays",
+        &Numbers(0..=1_000),
+        "The maximum number of replays per record: {min} to {max}. Default: {default}.",
+    )
+    .with_default("3");
+);
 
 #[cfg(test)]
 mod tests {

@@ -74,7 +74,7 @@ impl Diagnostic {
         text: &str,
         hidden: &[Range<usize>],
     ) -> Self {
-        let start = floor(text, found.start);
+        let start = text.floor_char_boundary(found.start);
         let head = text.get(..start).unwrap_or_default();
         let line_start = head
             .rfind('\n')
@@ -165,15 +165,6 @@ fn printable(character: char) -> char {
     } else {
         character
     }
-}
-
-/// Returns the last character boundary at or before `at`.
-fn floor(text: &str, at: usize) -> usize {
-    let at = at.min(text.len());
-    (0..=at)
-        .rev()
-        .find(|index| text.is_char_boundary(*index))
-        .unwrap_or(0)
 }
 
 impl fmt::Display for Diagnostic {

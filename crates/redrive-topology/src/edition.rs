@@ -1,8 +1,9 @@
 //! Checks `edition`, the version of the file's format.
 
 use crate::code::Code;
-use crate::parser::Parser;
+use crate::key::{Key, required};
 use crate::section::Section;
+use crate::shape::Shape;
 
 /// Up to version 0.5.0, a file without the key had edition 1. Accepting it would silently change
 /// its idempotency keys.
@@ -10,10 +11,10 @@ const UPGRADE_HINT: &str = "in a new file, write `edition = 2` as the first line
     follow the upgrade step in docs/operations/editions.md, whose settings keep its idempotency keys and behaviour";
 
 /// Reports a file whose top-level key `edition` is not 2.
-pub(crate) fn check(parser: &Parser<'_>, top: &Section<'_>) {
-    let Some(field) = top.field("edition") else {
+pub(crate) fn check(top: &Section<'_>) {
+    let Some(field) = EDITION.field(top) else {
         let message = "missing key `edition`";
-        parser.report_with_hint(Code::MissingKey, &top.key_at, message, UPGRADE_HINT);
+        top.report_key(Code::MissingKey, message, UPGRADE_HINT);
         return;
     };
     // Cargo spells its editions as strings, and users copy that.
@@ -30,5 +31,11 @@ pub(crate) fn check(parser: &Parser<'_>, top: &Section<'_>) {
             "write `edition = 2`, or upgrade redrive",
         ),
     };
-    parser.report_with_hint(Code::OutOfRange, &field.at, message, hint);
+    field.report(Code::OutOfRange, message, hint);
 }
+
+pub(crate) const EDITION: Key = required(
+    "edition",
+    &Shape::Edition,
+    "The version of the file's format. A deployment that has run without it needs an [upgrade step](../operations/editions.md).",
+);

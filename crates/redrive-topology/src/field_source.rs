@@ -1,11 +1,13 @@
 //! Parses references to a part of a record: a header, or a path in the value.
 
 use crate::code::Code;
+use crate::key::{Key, key};
+use crate::kind::Parsed;
 use crate::model::Format;
 use crate::name::header;
-use crate::parser::{ParseResult, Parser};
+use crate::parser::ParseResult;
 use crate::section::Field;
-use crate::shape::{Key, Shape, TableKeys, key};
+use crate::shape::{Shape, TableKeys};
 use crate::value::ResolvedString;
 use redrive_core::config::policy::Source;
 use redrive_core::record::pointer::{BadPointer, Pointer};
@@ -13,26 +15,22 @@ use redrive_core::record::pointer::{BadPointer, Pointer};
 /// Parses `{ header = "…" }`, `{ json = "/…" }` or `{ avro = "…" }`. A `redrive-*` header is only
 /// accepted if it is `trusted`.
 pub(crate) fn source(
-    parser: &Parser<'_>,
     field: &Field<'_>,
     known: TableKeys,
     values: ParseResult<Format>,
     trusted: Option<&str>,
 ) -> ParseResult<Source> {
-    let chosen = one_of(parser, field, known)?;
-    match chosen.name {
-        "header" => header(parser, &chosen.resolved(parser)?, trusted).map(Source::Header),
-        _ => pointer(parser, &chosen, values).map(Source::Value),
+    let chosen = one_of(field, known)?;
+    if chosen.name == HEADER.name() {
+        header(&chosen.resolved()?, trusted).map(Source::Header)
+    } else {
+        pointer(&chosen, values).map(Source::Value)
     }
 }
 
 /// Returns the field of a table that must have exactly one of the `known` keys.
-pub(crate) fn one_of<'a>(
-    parser: &Parser<'_>,
-    field: &Field<'a>,
-    known: TableKeys,
-) -> ParseResult<Field<'a>> {
-    let section = field.section(parser, known)?;
+pub(crate) fn one_of<'a>(field: &Field<'a>, known: TableKeys) -> ParseResult<Field<'a>> {
+    let section = field.section(known)?;
     let mut found = known.names().filter_map(|name| section.field(name));
     let names = known.joined_names();
     match (found.next(), found.next()) {
@@ -42,7 +40,7 @@ pub(crate) fn one_of<'a>(
                 "`{}` takes one of `{names}`, found `{}` and `{}`",
                 field.path, one.name, other.name
             );
-            Err(parser.report(Code::WrongType, &field.at, message))
+            Err(field.parser.report(Code::WrongType, &field.at, message))
         }
         (None, _) => {
             let message = format!("missing one of the keys `{names}` in `{}`", field.path);
@@ -51,33 +49,28 @@ pub(crate) fn one_of<'a>(
                 field.name,
                 known.names().next().unwrap_or_default()
             );
-            Err(parser.report_with_hint(Code::MissingKey, &section.key_at, message, hint))
+            Err(section.report_key(Code::MissingKey, message, hint))
         }
     }
 }
 
 /// Parses a path into the record value, given under the key `json` or `avro`.
-pub(crate) fn pointer(
-    parser: &Parser<'_>,
-    field: &Field<'_>,
-    values: ParseResult<Format>,
-) -> ParseResult<Pointer> {
-    pointer_in(parser, field, field.name, &field.resolved(parser)?, values)
+pub(crate) fn pointer(field: &Field<'_>, values: ParseResult<Format>) -> ParseResult<Pointer> {
+    pointer_in(field, field.name, &field.resolved()?, values)
 }
 
 /// Parses a path that is part of `field`, in the notation `json` or `avro`.
 pub(crate) fn pointer_in(
-    parser: &Parser<'_>,
     field: &Field<'_>,
     notation: &str,
-    resolved: &ResolvedString,
+    resolved: &ResolvedString<'_>,
     values: ParseResult<Format>,
 ) -> ParseResult<Pointer> {
-    let is_avro = notation == "avro";
+    let is_avro = notation == AVRO.name();
     let pointer = if is_avro {
-        path(parser, field, resolved)
+        path(field, resolved)
     } else {
-        any_pointer(parser, field, resolved)
+        any_pointer(field, resolved)
     };
     // If `decode` is invalid, the path cannot be checked against the format.
     let Ok(format) = values else { return pointer };
@@ -98,15 +91,14 @@ pub(crate) fn pointer_in(
         field.path,
         format.as_str()
     );
-    Err(parser.report_with_hint(Code::NeedsDecode, &field.key_at, message, hint))
+    Err(field.report_key(Code::NeedsDecode, message, hint))
 }
 
-fn path(parser: &Parser<'_>, field: &Field<'_>, resolved: &ResolvedString) -> ParseResult<Pointer> {
+fn path(field: &Field<'_>, resolved: &ResolvedString<'_>) -> ParseResult<Pointer> {
     Pointer::dotted(&resolved.text).map_err(|bad| {
         let message = format!("`{}`: {resolved} is not an Avro path: {bad}", field.path);
-        parser.report_with_hint(
+        resolved.report(
             Code::BadPointer,
-            &resolved.at,
             message,
             "like `customer.id` or `items.0.sku`",
         )
@@ -115,28 +107,31 @@ fn path(parser: &Parser<'_>, field: &Field<'_>, resolved: &ResolvedString) -> Pa
 
 /// Parses a JSON pointer, regardless of the value format.
 pub(crate) fn any_pointer(
-    parser: &Parser<'_>,
     field: &Field<'_>,
-    resolved: &ResolvedString,
+    resolved: &ResolvedString<'_>,
 ) -> ParseResult<Pointer> {
     resolved.text.parse().map_err(|bad: BadPointer| {
         let message = format!("`{}`: {resolved} is not a JSON pointer: {bad}", field.path);
         let hint =
             "like `/operation/id` (RFC 6901); in a name `~1` stands for `/` and `~0` for `~`";
-        parser.report_with_hint(Code::BadPointer, &resolved.at, message, hint)
+        resolved.report(Code::BadPointer, message, hint)
     })
 }
 
-pub(crate) const HEADER_KEY: Key = key("header", Shape::Text, "The name of a record header.");
+/// A JSON pointer, regardless of the value format.
+pub(crate) const POINTER: Parsed<Pointer> =
+    Parsed(Shape::Text, |field| any_pointer(field, &field.resolved()?));
 
-pub(crate) const JSON_KEY: Key = key(
+pub(crate) const HEADER: Key = key("header", &Shape::Text, "The name of a record header.");
+
+pub(crate) const JSON: Key<Pointer> = key(
     "json",
-    Shape::Text,
+    &POINTER,
     "A JSON pointer into the value, such as `/order/id`.",
 );
 
-pub(crate) const AVRO_KEY: Key = key(
+pub(crate) const AVRO: Key = key(
     "avro",
-    Shape::Text,
+    &Shape::Text,
     "A path into an Avro value, such as `order.id`.",
 );

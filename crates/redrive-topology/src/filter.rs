@@ -2,11 +2,13 @@
 
 use crate::code::Code;
 use crate::field_source::{any_pointer, pointer_in};
+use crate::key::{Key, key, table};
+use crate::kind::SWITCH;
 use crate::model::{Body, Format, Payload};
 use crate::name::header;
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::Field;
-use crate::shape::{Shape, TableKeys, key};
+use crate::shape::{Shape, TableKeys};
 use crate::value::{ResolvedString, StringOrigin, scalar};
 use redrive_core::record::filter::{Comparison, Filter, RecordPart, TOPIC};
 
@@ -22,36 +24,36 @@ pub(crate) struct Readable {
 }
 
 /// Parses a table of operators, all of which must hold.
-pub(crate) fn read(
-    parser: &Parser<'_>,
-    field: &Field<'_>,
-    readable: Readable,
-) -> ParseResult<Filter> {
-    let section = field.section(parser, FILTER)?;
+pub(crate) fn read(field: &Field<'_>, readable: Readable) -> ParseResult<Filter> {
+    let section = field.section(FILTER_TABLE)?;
     let list = |field: &Field<'_>| {
-        let items = field.items(parser)?;
-        let filters = items.iter().map(|item| read(parser, item, readable));
-        non_empty(parser, field, filters.collect())
+        let items = field.items()?;
+        let filters = items.iter().map(|item| read(item, readable));
+        non_empty(field, filters.collect())
     };
     let mut filters = Vec::new();
-    for comparison in Comparison::ALL {
-        if let Some(field) = section.field(comparison.as_str()) {
-            filters.push(comparisons(parser, &field, comparison, readable));
+    for (key, comparison) in [
+        (EXACT, Comparison::Exact),
+        (PREFIX, Comparison::Prefix),
+        (SUFFIX, Comparison::Suffix),
+    ] {
+        if let Some(field) = key.field(&section) {
+            filters.push(comparisons(&field, comparison, readable));
         }
     }
-    if let Some(field) = section.field("tombstone") {
-        filters.push(field.switch(parser, false, true).map(Filter::Tombstone));
+    if let Some(field) = TOMBSTONE.field(&section) {
+        filters.push(TOMBSTONE.parse(&field).map(Filter::Tombstone));
     }
-    if let Some(field) = section.field("all") {
+    if let Some(field) = ALL.field(&section) {
         filters.push(list(&field).map(|filters| joined(filters, Filter::All)));
     }
-    if let Some(field) = section.field("any") {
+    if let Some(field) = ANY.field(&section) {
         filters.push(list(&field).map(|filters| joined(filters, Filter::Any)));
     }
-    if let Some(field) = section.field("not") {
-        filters.push(read(parser, &field, readable).map(|filter| Filter::Not(Box::new(filter))));
+    if let Some(field) = NOT.field(&section) {
+        filters.push(read(&field, readable).map(|filter| Filter::Not(Box::new(filter))));
     }
-    non_empty(parser, field, filters).map(|filters| joined(filters, Filter::All))
+    non_empty(field, filters).map(|filters| joined(filters, Filter::All))
 }
 
 impl Readable {
@@ -91,16 +93,15 @@ impl Readable {
     /// Parses the name of a `header`, or the path of a `key`, `json` or `avro` field.
     pub(crate) fn part(
         self,
-        parser: &Parser<'_>,
         field: &Field<'_>,
         kind: &str,
-        name: &ResolvedString,
+        name: &ResolvedString<'_>,
     ) -> ParseResult<RecordPart> {
-        if kind == "header" {
-            return header(parser, name, None).map(RecordPart::Header);
+        if kind == HEADER.name() {
+            return header(name, None).map(RecordPart::Header);
         }
-        if kind == "key" {
-            let pointer = any_pointer(parser, field, name)?;
+        if kind == KEY.name() {
+            let pointer = any_pointer(field, name)?;
             if self.unwraps && pointer.steps().is_empty() {
                 return Ok(RecordPart::Key);
             }
@@ -112,13 +113,13 @@ impl Readable {
                 field.path
             );
             let hint = "set their format in the pipeline, like `decode-key = \"json\"`";
-            return Err(parser.report_with_hint(Code::NeedsDecode, &name.at, message, hint));
+            return Err(name.report(Code::NeedsDecode, message, hint));
         }
-        let pointer = pointer_in(parser, field, kind, name, self.values)?;
+        let pointer = pointer_in(field, kind, name, self.values)?;
         if !self.has_json {
             let message = format!("`{}` reads a field, but the handler gets bytes", field.path);
             let hint = "add `body = \"json\"` to the handler";
-            return Err(parser.report_with_hint(Code::NeedsDecode, &name.at, message, hint));
+            return Err(name.report(Code::NeedsDecode, message, hint));
         }
         Ok(RecordPart::Field(pointer))
     }
@@ -126,55 +127,56 @@ impl Readable {
 
 /// Parses the operands of one operator, such as `{ key = "…", header.type = "…" }`.
 fn comparisons(
-    parser: &Parser<'_>,
     field: &Field<'_>,
     comparison: Comparison,
     readable: Readable,
 ) -> ParseResult<Filter> {
-    let section = field.section(parser, OPERANDS)?;
+    let section = field.section(OPERANDS_TABLE)?;
     let compare = |part: RecordPart, field: &Field<'_>| {
-        let alternatives = field.one_or_more(parser).into_iter().map(|item| {
-            let text = scalar(item.value).map_or_else(|| item.operand(parser), Ok)?;
+        let alternatives = field.one_or_more().into_iter().map(|item| {
+            let text = scalar(item.value).map_or_else(|| item.operand(), Ok)?;
             Ok(Filter::Compare(part.clone(), comparison, text))
         });
-        non_empty(parser, field, alternatives.collect()).map(|any| joined(any, Filter::Any))
+        non_empty(field, alternatives.collect()).map(|any| joined(any, Filter::Any))
     };
     let mut filters = Vec::new();
-    filters.extend(section.field("topic").map(|field| compare(TOPIC, &field)));
-    let whole_key = section
-        .field("key")
-        .filter(|field| !field.value.is_table() || field.is_reference());
-    let key_fields = whole_key.is_none().then_some("key");
+    filters.extend(
+        SOURCE_TOPIC
+            .field(&section)
+            .map(|field| compare(TOPIC, &field)),
+    );
+    let whole_key = KEY.field(&section).filter(|field| !field.is_plain_table());
+    let key_fields = whole_key.is_none().then_some(KEY.name());
     if let Some(field) = whole_key {
-        let part = readable.key(parser, &field.key_at);
+        let part = readable.key(field.parser, &field.key_at);
         filters.push(part.and_then(|part| compare(part, &field)));
     }
-    for kind in key_fields.into_iter().chain(["header", "json", "avro"]) {
-        let operands = section.open_section(parser, kind);
+    for kind in key_fields
+        .into_iter()
+        .chain([HEADER, JSON, AVRO].map(|key| key.name()))
+    {
+        let operands = section.open_section(kind);
         filters.extend(operands.valid_table.err().map(Err));
         for field in operands.fields() {
             let name = ResolvedString {
                 text: field.name.to_owned(),
                 from: StringOrigin::Literal,
                 at: field.key_at.clone(),
+                parser: field.parser,
             };
-            let part = readable.part(parser, &field, kind, &name);
+            let part = readable.part(&field, kind, &name);
             filters.push(part.and_then(|part| compare(part, &field)));
         }
     }
-    non_empty(parser, field, filters).map(|filters| joined(filters, Filter::All))
+    non_empty(field, filters).map(|filters| joined(filters, Filter::All))
 }
 
 /// An empty condition would match everything or nothing, and neither is likely to be meant.
-fn non_empty(
-    parser: &Parser<'_>,
-    field: &Field<'_>,
-    filters: Vec<ParseResult<Filter>>,
-) -> ParseResult<Vec<Filter>> {
+fn non_empty(field: &Field<'_>, filters: Vec<ParseResult<Filter>>) -> ParseResult<Vec<Filter>> {
     if filters.is_empty() {
         let message = format!("`{}` has no condition", field.path);
         let hint = "a condition looks like `{ exact.header.type = \"order\" }`";
-        return Err(parser.report_with_hint(Code::MissingKey, &field.key_at, message, hint));
+        return Err(field.report_key(Code::MissingKey, message, hint));
     }
     filters.into_iter().collect()
 }
@@ -183,68 +185,82 @@ fn joined(filters: Vec<Filter>, join: fn(Vec<Filter>) -> Filter) -> Filter {
     <[Filter; 1]>::try_from(filters).map_or_else(join, |[only]| only)
 }
 
-pub(crate) const FILTER: TableKeys = TableKeys {
-    id: "filter",
-    keys: &[
-        key(
-            "exact",
-            Shape::Table(&OPERANDS),
-            "Each part of the record equals its text.",
-        ),
-        key(
-            "prefix",
-            Shape::Table(&OPERANDS),
-            "Each part of the record starts with its text.",
-        ),
-        key(
-            "suffix",
-            Shape::Table(&OPERANDS),
-            "Each part of the record ends with its text.",
-        ),
-        key("tombstone", Shape::Boolean, "Whether the value is null."),
-        key(
-            "all",
-            Shape::List(&Shape::Recursive("filter")),
-            "All of these conditions hold.",
-        ),
-        key(
-            "any",
-            Shape::List(&Shape::Recursive("filter")),
-            "At least one of these conditions holds.",
-        ),
-        key(
-            "not",
-            Shape::Recursive("filter"),
-            "This condition does not hold.",
-        ),
-    ],
-};
-
-const OPERANDS: TableKeys = TableKeys {
-    id: "operands",
-    keys: &[
-        key("topic", OPERAND, "The text for the record's source topic."),
-        key(
-            "key",
-            Shape::AnyOf(&[OPERAND, Shape::Map(&OPERAND)]),
-            "The text for the record key, or texts by JSON pointer into the decoded key. A list matches any of its texts.",
-        ),
-        key("header", Shape::Map(&OPERAND), "Texts by header name."),
-        key(
-            "json",
-            Shape::Map(&OPERAND),
-            "Texts by JSON pointer, such as `\"/status\"`.",
-        ),
-        key(
-            "avro",
-            Shape::Map(&OPERAND),
-            "Texts by Avro path, such as `\"order.status\"`.",
-        ),
-    ],
-};
-
 const OPERAND: Shape = Shape::OneOrMore(&Shape::AnyOf(&[
     Shape::Text,
     Shape::Literal("number"),
     Shape::Literal("boolean"),
 ]));
+
+pub(crate) const FILTER: Key = key(
+    "filter",
+    &Shape::Table(&FILTER_TABLE),
+    "Only records that match this condition reach the handler.",
+);
+
+table!(
+    pub(crate) const FILTER_TABLE: TableKeys = TableKeys::new("filter");
+
+    const EXACT: Key = key(
+        "exact",
+        &Shape::Table(&OPERANDS_TABLE),
+        "Each part of the record equals its text.",
+    );
+
+    const PREFIX: Key = key(
+        "prefix",
+        &Shape::Table(&OPERANDS_TABLE),
+        "Each part of the record starts with its text.",
+    );
+
+    const SUFFIX: Key = key(
+        "suffix",
+        &Shape::Table(&OPERANDS_TABLE),
+        "Each part of the record ends with its text.",
+    );
+
+    const TOMBSTONE: Key<bool> = key("tombstone", &SWITCH, "Whether the value is null.");
+
+    const ALL: Key = key(
+        "all",
+        &Shape::List(&Shape::Recursive("filter")),
+        "All of these conditions hold.",
+    );
+
+    const ANY: Key = key(
+        "any",
+        &Shape::List(&Shape::Recursive("filter")),
+        "At least one of these conditions holds.",
+    );
+
+    const NOT: Key = key(
+        "not",
+        &Shape::Recursive("filter"),
+        "This condition does not hold.",
+    );
+);
+
+table!(
+    const OPERANDS_TABLE: TableKeys = TableKeys::new("operands");
+
+    const SOURCE_TOPIC: Key = key("topic", &OPERAND, "The text for the record's source topic.");
+
+    const KEY: Key = key(
+        "key",
+        &Shape::AnyOf(&[OPERAND, Shape::Map(&OPERAND)]),
+        "The text for the record key, or texts by JSON pointer into the decoded key. A list matches any of its texts.",
+    );
+
+    const HEADER: Key = key("header", &Shape::Map(&OPERAND), "Texts by header name.");
+
+    const JSON: Key = key(
+        "json",
+        &Shape::Map(&OPERAND),
+        "Texts by JSON pointer, such as `\"/status\"`.",
+    );
+
+    const AVRO: Key = key(
+        "avro",
+        &Shape::Map(&OPERAND),
+        "Texts by Avro path, such as `\"order.status\"`.",
+    );
+);

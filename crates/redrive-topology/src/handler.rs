@@ -3,21 +3,19 @@
 use std::time::Duration;
 
 use crate::code::Code;
-use crate::failure::CLASSES;
+use crate::failure::{CLASSES, reason};
 use crate::filter::Readable;
-use crate::handler::batch::BATCH_KEY;
-use crate::handler::http::HANDLER_HTTP;
-use crate::model::{FailRule, HandlerSpec, HttpHandler, Passthrough};
-use crate::parser::{ParseResult, Parser};
-use crate::payload::BODY;
+use crate::handler::batch::BATCH;
+use crate::handler::http::HANDLER_HTTP_TABLE;
+use crate::key::{Key, Setting, key, required, table};
+use crate::kind::{Durations, List, Numbers, Parsed, TEXT};
+use crate::model::{Body, FailRule, HandlerSpec, HttpHandler, Passthrough};
+use crate::parser::ParseResult;
 use crate::retry::Retry;
 use crate::section::{Field, Section};
-use crate::setting::{DurationKey, Numbers, Setting, WordKey, duration, number, word};
-use crate::shape::{Shape, TableKeys, key, required};
-use crate::value::or;
+use crate::shape::{Shape, TableKeys};
 use redrive_core::config::policy::Policy;
-use redrive_core::failure::outcome::AFTER_SUCCESS;
-use redrive_core::record::class::{Class, Reason, ReasonName};
+use redrive_core::record::class::{Class, ReasonName};
 
 pub(crate) mod accepted;
 mod batch;
@@ -27,236 +25,189 @@ pub(crate) mod routes;
 mod verify;
 
 /// Parses the handler of a pipeline, which must have exactly one.
-pub(crate) fn read(parser: &Parser<'_>, pipeline: &Section<'_>) -> ParseResult<HandlerSpec> {
-    let section = pipeline.section(parser, "handler", HANDLER);
+pub(crate) fn read(pipeline: &Section<'_>) -> ParseResult<HandlerSpec> {
+    let section = HANDLER.section(pipeline);
     section.valid_table?;
-    let chosen: Vec<_> = section
-        .chosen()
-        .into_iter()
-        .filter(|field| HANDLER.contains(field.name))
-        .collect();
-    let [kind] = chosen.as_slice() else {
-        let names: Vec<_> = chosen
-            .iter()
-            .map(|field| format!("`{}`", field.name))
-            .collect();
-        let place = chosen
-            .iter()
-            .max_by_key(|field| field.key_at.start)
-            .map(|field| field.key_at.clone());
-        return Err(match place {
-            Some(at) => {
-                let message = format!(
-                    "`{}` has {} handlers: {}",
-                    pipeline.path,
-                    names.len(),
-                    names.join(", ")
-                );
-                parser.report_with_hint(Code::TwoHandlers, &at, message, "keep one")
-            }
-            None => parser.report_with_hint(
-                Code::NoHandler,
-                &section.key_at,
-                format!("`{}` has no handler", pipeline.path),
-                format!("add `[{}.handler.http]` with a `url`", pipeline.path),
-            ),
-        });
+    let chosen = chosen(&section);
+    let Some(kind) = chosen.iter().max_by_key(|field| field.key_at.start) else {
+        let message = format!("`{}` has no handler", pipeline.path);
+        let hint = format!("add `[{}.handler.http]` with a `url`", pipeline.path);
+        return Err(section.report_key(Code::NoHandler, message, hint));
     };
-    match kind.name {
-        "http" => http::read(parser, &section).map(|http| HandlerSpec::Http(Box::new(http))),
-        "rust" => rust(parser, &section),
+    if chosen.len() > 1 {
+        let names: Vec<_> = chosen.iter().map(|field| field.name).collect();
+        let message = format!(
+            "`{}` has {} handlers: `{}`",
+            pipeline.path,
+            names.len(),
+            names.join("`, `")
+        );
+        return Err(kind.report_key(Code::TwoHandlers, message, "keep one"));
+    }
+    if kind.name == HTTP.name() {
+        http::read(&HTTP.section(&section)).map(|http| HandlerSpec::Http(Box::new(http)))
+    } else if kind.name == RUST.name() {
+        rust(&RUST.section(&section))
+    } else if kind.name == CONSUMER.name() {
         // The built-in handler only succeeds. `Policy::consumer` makes that a return.
-        "consumer" => Ok(HandlerSpec::Passthrough(Passthrough::default())),
-        _ => passthrough(parser, &section).map(HandlerSpec::Passthrough),
+        Ok(HandlerSpec::Passthrough(Passthrough::default()))
+    } else {
+        let fail = FAIL.try_read(&PASSTHROUGH.section(&section))?;
+        Ok(HandlerSpec::Passthrough(Passthrough { fail }))
     }
 }
 
+/// The kinds of handler that the table `handler` has. A valid one has one.
+pub(crate) fn chosen<'a>(handlers: &Section<'a>) -> Vec<Field<'a>> {
+    let mut fields = handlers.chosen();
+    fields.retain(|field| HANDLER_TABLE.contains(field.name));
+    fields
+}
+
 /// Sets the handler's part of `policy`: its timeout, its concurrency and its batch limits.
-pub(crate) fn set_limits(
-    parser: &Parser<'_>,
-    pipeline: &Section<'_>,
-    handler: &HandlerSpec,
-    policy: &mut Policy,
-) {
+pub(crate) fn set_limits(pipeline: &Section<'_>, handler: &HandlerSpec, policy: &mut Policy) {
     let kind = match handler {
-        HandlerSpec::Http(_) => "http",
-        HandlerSpec::Rust { .. } => "rust",
+        HandlerSpec::Http(_) => HTTP,
+        HandlerSpec::Rust { .. } => RUST,
         HandlerSpec::Passthrough(_) => return,
     };
-    let handlers = pipeline.open_section(parser, "handler");
-    let section = handlers.open_section(parser, kind);
-    policy.batch = batch::read(parser, &section);
+    let section = kind.open(&HANDLER.open(pipeline));
+    policy.batch = batch::read(&section);
     if let Some(http) = handler.http() {
         policy.handler_timeout = http.timeout;
         policy.concurrency = Some(http.concurrency);
-        policy.adaptive_concurrency = http::ADAPTIVE_CONCURRENCY.read(parser, &section);
+        policy.adaptive_concurrency = http::ADAPTIVE_CONCURRENCY.read(&section);
     }
 }
 
 /// Parses the keys of an HTTP handler that depend on the pipeline's other settings.
 pub(crate) fn complete_http(
-    parser: &Parser<'_>,
     pipeline: &Section<'_>,
     handler: &mut HttpHandler,
     readable: Readable,
     retry: &Retry,
     policy: &mut Policy,
 ) {
-    let handlers = pipeline.open_section(parser, "handler");
-    let section = handlers.open_section(parser, "http");
-    handler.routes = routes::read(parser, &section, &handler.url, readable);
-    handler.accepted = accepted::read(parser, &section, handler, retry, policy);
+    let section = HTTP.open(&HANDLER.open(pipeline));
+    handler.routes = routes::read(&section, &handler.url, readable);
+    handler.accepted = accepted::read(&section, handler, retry, policy);
 }
 
-fn rust(parser: &Parser<'_>, handler: &Section<'_>) -> ParseResult<HandlerSpec> {
-    let section = handler.section(parser, "rust", HANDLER_RUST);
-    let resolved = section
-        .required(parser, "name", "name = \"…\"")
-        .and_then(|field| field.resolved(parser))?;
-    if resolved.text.is_empty() {
-        return Err(parser.report(
-            Code::BadName,
-            &resolved.at,
-            "the handler name must not be empty",
-        ));
+fn rust(section: &Section<'_>) -> ParseResult<HandlerSpec> {
+    let field = NAME.require(section, "\"…\"")?;
+    let name = NAME.parse(&field)?;
+    if name.is_empty() {
+        let message = "the handler name must not be empty";
+        return Err(field.parser.report(Code::BadName, &field.at, message));
     }
-    Ok(HandlerSpec::Rust {
-        name: resolved.text,
-    })
+    Ok(HandlerSpec::Rust { name })
 }
 
-fn passthrough(parser: &Parser<'_>, handler: &Section<'_>) -> ParseResult<Passthrough> {
-    let section = handler.section(parser, "passthrough", HANDLER_PASSTHROUGH);
-    let rules = or(section.field("fail"), Vec::new(), |field| {
-        field.items(parser)
-    });
-    let rules: Vec<ParseResult<FailRule>> =
-        rules.iter().map(|rule| fail_rule(parser, rule)).collect();
-    Ok(Passthrough {
-        fail: rules.into_iter().collect::<ParseResult<_>>()?,
-    })
-}
-
-fn fail_rule(parser: &Parser<'_>, rule: &Field<'_>) -> ParseResult<FailRule> {
-    let section = rule.section(parser, FAIL)?;
-    let key_prefix = or(section.field("key-prefix"), String::new(), |field| {
-        field.operand(parser)
-    });
-    let attempts = or(section.field(ATTEMPTS.name()), None, |field| {
-        ATTEMPTS.parse(parser, &field).map(Some)
-    });
-    let class = CLASS.read(parser, &section);
-    let after = AFTER.read(parser, &section);
-    let reason = section
-        .required(parser, "reason", "reason = \"flaky\"")
-        .and_then(|field| reason(parser, &field));
+fn fail_rule(rule: &Field<'_>) -> ParseResult<FailRule> {
+    let section = rule.section(FAIL_TABLE)?;
     Ok(FailRule {
-        key_prefix: key_prefix.into_bytes(),
-        attempts,
-        class,
-        reason: reason?,
-        after,
+        key_prefix: KEY_PREFIX.read(&section).into_bytes(),
+        attempts: ATTEMPTS.read(&section),
+        class: CLASS.read(&section),
+        after: AFTER.read(&section),
+        reason: REASON.read_required(&section, "\"flaky\"")?,
     })
 }
 
-/// Parses a user-defined failure reason.
-pub(super) fn reason(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<ReasonName> {
-    let resolved = field.resolved(parser)?;
-    match resolved.text.parse() {
-        Ok(Reason::Named(name)) if !AFTER_SUCCESS.contains(&name) => Ok(name),
-        Ok(_) => {
-            let message = format!("reason {resolved} is reserved by redrive");
-            Err(parser.report(Code::BadReason, &resolved.at, message))
-        }
-        Err(error) => {
-            let hint = "use 1 to 64 of `a-z`, `0-9` and `-`, starting with a letter";
-            Err(parser.report_with_hint(Code::BadReason, &resolved.at, error.to_string(), hint))
-        }
-    }
-}
+const BODIES: [(&str, Body); 2] = [("raw", Body::Raw), ("json", Body::Json)];
 
-pub(crate) const HANDLER: TableKeys = TableKeys {
-    id: "handler",
-    keys: &[
-        key(
-            "http",
-            Shape::Table(&HANDLER_HTTP),
-            "Sends each record to an [HTTP endpoint](http-handler.md).",
-        ),
-        key(
-            "passthrough",
-            Shape::Table(&HANDLER_PASSTHROUGH),
-            "Returns the record's value as the result, for tests and demos.",
-        ),
-        key(
-            "rust",
-            Shape::Table(&HANDLER_RUST),
-            "Calls a [Rust handler](rust-handler.md).",
-        ),
-        key(
-            "consumer",
-            Shape::Table(&consumer::HANDLER_CONSUMER),
-            "Retries the failures of [your own consumer](consumers.md).",
-        ),
-    ],
-};
-
-const HANDLER_PASSTHROUGH: TableKeys = TableKeys {
-    id: "handler-passthrough",
-    keys: &[
-        key(
-            "fail",
-            Shape::List(&Shape::Table(&FAIL)),
-            "Injects failures. The first matching rule applies. Default: `[]`.",
-        ),
-        BODY.key(),
-    ],
-};
-
-const ATTEMPTS: Setting<Numbers> = number(
-    "attempts",
-    1..=1_000_000,
-    "Fails up to and including this attempt. Default: all.",
+pub(crate) const HANDLER: Key = key(
+    "handler",
+    &Shape::Table(&HANDLER_TABLE),
+    "The handler that processes each record: exactly one of `http`, `passthrough`, `rust` and `consumer`. Required.",
 );
 
-const AFTER: DurationKey = duration(
-    "after",
-    Duration::ZERO..=Duration::from_hours(1),
-    "The delay before the failure: {min} to {max}. Default: {default}.",
-)
-.with_default(Duration::ZERO);
+table!(
+    const HANDLER_TABLE: TableKeys = TableKeys::new("handler");
 
-const CLASS: WordKey<Class> = word("class", &CLASSES, "The failure class. Default: {default}.")
-    .with_default(Class::Transient);
+    pub(crate) const HTTP: Key = key(
+        "http",
+        &Shape::Table(&HANDLER_HTTP_TABLE),
+        "Sends each record to an [HTTP endpoint](http-handler.md).",
+    );
 
-const FAIL: TableKeys = TableKeys {
-    id: "fail",
-    keys: &[
-        key(
-            "key-prefix",
-            Shape::Text,
-            r#"Matches records whose key starts with this. An empty prefix matches all. Default: `""`."#,
-        ),
-        ATTEMPTS.key(),
-        CLASS.key(),
-        required(
-            "reason",
-            Shape::Text,
-            "The failure reason: 1 to 64 characters from `a-z`, `0-9` and `-`.",
-        ),
-        AFTER.key(),
-    ],
-};
+    const PASSTHROUGH: Key = key(
+        "passthrough",
+        &Shape::Table(&HANDLER_PASSTHROUGH_TABLE),
+        "Returns the record's value as the result, for tests and demos.",
+    );
 
-const HANDLER_RUST: TableKeys = TableKeys {
+    const RUST: Key = key(
+        "rust",
+        &Shape::Table(&HANDLER_RUST_TABLE),
+        "Calls a [Rust handler](rust-handler.md).",
+    );
+
+    const CONSUMER: Key = key(
+        "consumer",
+        &Shape::Table(&consumer::HANDLER_CONSUMER_TABLE),
+        "Retries the failures of [your own consumer](consumers.md).",
+    );
+);
+
+table!(
+    const HANDLER_PASSTHROUGH_TABLE: TableKeys = TableKeys::new("handler-passthrough");
+
+    const FAIL: Setting<Vec<FailRule>> = key(
+        "fail",
+        &List(Parsed(Shape::Table(&FAIL_TABLE), fail_rule)),
+        "Injects failures. The first matching rule applies. Default: {default}.",
+    )
+    .with_default("[]");
+
+    pub(crate) const BODY: Setting<Body> = key(
+        "body",
+        &BODIES,
+        "Whether the handler receives the value's bytes or the [decoded value as JSON](payloads.md#json-for-the-handler). Default: {default}.",
+    )
+    .with_default("raw");
+);
+
+table!(
+    const FAIL_TABLE: TableKeys = TableKeys::new("fail");
+
+    const KEY_PREFIX: Setting<String> = key(
+        "key-prefix",
+        &Parsed(Shape::Text, |field| field.operand()),
+        "Matches records whose key starts with this. An empty prefix matches all. Default: {default}.",
+    )
+    .with_default("");
+
+    const ATTEMPTS: Key<u32> = key(
+        "attempts",
+        &Numbers(1..=1_000_000),
+        "Fails up to and including this attempt. Default: all.",
+    );
+
+    const CLASS: Setting<Class> =
+        key("class", &CLASSES, "The failure class. Default: {default}.").with_default("transient");
+
+    const REASON: Key<ReasonName> = required(
+        "reason",
+        &Parsed(Shape::Text, reason),
+        "The failure reason: 1 to 64 characters from `a-z`, `0-9` and `-`.",
+    );
+
+    const AFTER: Setting<Duration> = key(
+        "after",
+        &Durations(Duration::ZERO..=Duration::from_hours(1)),
+        "The delay before the failure: {min} to {max}. Default: {default}.",
+    )
+    .with_default("0ms");
+);
+
+const HANDLER_RUST_TABLE: TableKeys = TableKeys {
     id: "handler-rust",
-    keys: &[
-        key(
-            "name",
-            Shape::Text,
-            "The name under which the program registers the handler. Required.",
-        ),
-        BATCH_KEY,
-        BODY.key(),
-    ],
+    keys: &[NAME.entry, BATCH.entry, BODY.entry],
 };
+
+const NAME: Key<String> = key(
+    "name",
+    &TEXT,
+    "The name under which the program registers the handler. Required.",
+);

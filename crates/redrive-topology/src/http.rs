@@ -1,104 +1,95 @@
 //! Parses `[http]`: the listeners for probes and metrics, and for the admin API.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use crate::address;
+use crate::address::LISTENER;
 use crate::code::Code;
-use crate::model::{AdminListen, Http};
-use crate::parser::{ParseResult, Parser};
-use crate::section::{Field, Section};
-use crate::setting::{CustomKey, SwitchKey, custom, switch};
-use crate::shape::{OFF, Shape, TableKeys, key};
-use crate::value::or;
+use crate::key::{Key, Setting, key, table};
+use crate::kind::{OrWord, Parsed, SWITCH, TEXT};
+use crate::model::{AdminListen, Http, Oidc};
+use crate::parser::ParseResult;
+use crate::section::Section;
+use crate::shape::{Shape, TableKeys};
 
 mod oidc;
 
-const ADMIN_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9401);
-
-pub(crate) fn read(parser: &Parser<'_>, top: &Section<'_>) -> ParseResult<Http> {
-    let http = top.section(parser, "http", HTTP);
-    let listen: SocketAddr = LISTEN.read_with(&http, |field| {
-        field
-            .resolved(parser)
-            .and_then(|resolved| address::listener(parser, &resolved))
-    });
-    let tokens_file = or(http.field("tokens-file"), None, |field| {
-        field.string(parser).map(|path| Some(PathBuf::from(path)))
-    });
-    // If the main port is ephemeral, make the admin port ephemeral too.
-    let default_address = SocketAddr::new(
-        ADMIN_LISTEN.ip(),
-        if listen.port() == 0 {
-            0
-        } else {
-            ADMIN_LISTEN.port()
-        },
-    );
-    let given = |field: Field<'_>| {
-        let resolved = field.resolved(parser)?;
-        if field.is_off() {
-            return Ok(AdminListen::Off);
-        }
-        let address = address::listener(parser, &resolved)?;
-        let has_login = http.field("tokens-file").or(http.field("oidc")).is_some();
-        if !address.ip().is_loopback() && !has_login {
-            let message = format!(
-                "`{}`: at {resolved} anybody could read and replay dead letters",
-                field.path
-            );
-            let hint = "set `tokens-file` or `oidc`, or listen on `127.0.0.1`";
-            return Err(parser.report_with_hint(Code::NeedsTokens, &resolved.at, message, hint));
-        }
-        Ok(AdminListen::At(address))
-    };
-    let oidc = http.field("oidc").map(|field| oidc::read(parser, &field));
+pub(crate) fn read(top: &Section<'_>) -> ParseResult<Http> {
+    let http = HTTP.section(top);
+    let listen = LISTEN.read(&http);
     Ok(Http {
         listen,
-        admin_listen: or(
-            http.field("admin-listen"),
-            AdminListen::IfFree(default_address),
-            given,
-        ),
-        tokens_file,
-        compat: COMPAT.read(parser, &http),
-        oidc: oidc.transpose()?,
+        admin_listen: admin_listen(&http, listen),
+        tokens_file: TOKENS_FILE.read(&http).map(PathBuf::from),
+        compat: COMPAT.read(&http),
+        oidc: OIDC.try_read(&http)?,
     })
 }
 
-const COMPAT: SwitchKey = switch(
-    "compat",
-    "Also exports the lag of due records as `kafka_consumergroup_group_lag` and `kafka_consumergroup_group_lag_seconds`, for existing dashboards and autoscalers. Default: {default}.",
-)
-.with_default(false);
+fn admin_listen(http: &Section<'_>, listen: SocketAddr) -> AdminListen {
+    let Some(mut address) = ADMIN_LISTEN.read(http) else {
+        return AdminListen::Off;
+    };
+    let Some(field) = ADMIN_LISTEN.field(http) else {
+        // If the main port is ephemeral, make the admin port ephemeral too.
+        if listen.port() == 0 {
+            address.set_port(0);
+        }
+        return AdminListen::IfFree(address);
+    };
+    if !address.ip().is_loopback()
+        && TOKENS_FILE.field(http).or(OIDC.field(http)).is_none()
+        && let Ok(resolved) = field.resolved()
+    {
+        let message = format!(
+            "`{}`: at {resolved} anybody could read and replay dead letters",
+            field.path
+        );
+        let hint = "set `tokens-file` or `oidc`, or listen on `127.0.0.1`";
+        field.report(Code::NeedsTokens, message, hint);
+    }
+    AdminListen::At(address)
+}
 
-const LISTEN: CustomKey<SocketAddr> = custom(
-    "listen",
-    Shape::Text,
-    |address| format!("\"{address}\""),
-    "The address that serves `/live`, `/ready`, `/metrics` and the [web UI](../operations/web-ui.md). Default: {default}.",
-)
-.with_default(SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 9400));
+pub(crate) const HTTP: Key = key(
+    "http",
+    &Shape::Table(&HTTP_TABLE),
+    "Listeners for probes, metrics, the web UI and the admin API.",
+);
 
-pub(crate) const HTTP: TableKeys = TableKeys {
-    id: "http",
-    keys: &[
-        LISTEN.key(),
-        key(
-            "admin-listen",
-            Shape::AnyOf(&[Shape::Text, OFF]),
-            r#"The address of the [admin API](admin-http.md), which reads and replays dead letters. A non-loopback address needs `tokens-file` or `oidc`. Default: `"127.0.0.1:9401"`, if that port is free."#,
-        ),
-        key(
-            "tokens-file",
-            Shape::Text,
-            "The path of the file with the tokens and roles for the admin API.",
-        ),
-        key(
-            "oidc",
-            Shape::Table(&oidc::OIDC),
-            "Accepts the tokens of an OpenID Connect issuer on the admin port.",
-        ),
-        COMPAT.key(),
-    ],
-};
+table!(
+    const HTTP_TABLE: TableKeys = TableKeys::new("http");
+
+    const LISTEN: Setting<SocketAddr> = key(
+        "listen",
+        &LISTENER,
+        "The address that serves `/live`, `/ready`, `/metrics` and the [web UI](../operations/web-ui.md). Default: {default}.",
+    )
+    .with_default("0.0.0.0:9400");
+
+    const ADMIN_LISTEN: Setting<Option<SocketAddr>> = key(
+        "admin-listen",
+        &OrWord(LISTENER, "off"),
+        "The address of the [admin API](admin-http.md), which reads and replays dead letters. A non-loopback address needs `tokens-file` or `oidc`. Default: {default}, if that port is free.",
+    )
+    .with_default("127.0.0.1:9401");
+
+    const TOKENS_FILE: Key<String> = key(
+        "tokens-file",
+        &TEXT,
+        "The path of the file with the tokens and roles for the admin API.",
+    );
+
+    const OIDC: Key<Oidc> = key(
+        "oidc",
+        &Parsed(Shape::Table(&oidc::OIDC_TABLE), oidc::read),
+        "Accepts the tokens of an OpenID Connect issuer on the admin port.",
+    );
+
+    const COMPAT: Setting<bool> = key(
+        "compat",
+        &SWITCH,
+        "Also exports the lag of due records as `kafka_consumergroup_group_lag` and `kafka_consumergroup_group_lag_seconds`, for existing dashboards and autoscalers. Default: {default}.",
+    )
+    .with_default("false");
+);

@@ -7,15 +7,13 @@ use std::time::Duration;
 use toml::de::DeValue;
 
 use crate::code::Code;
+use crate::key::{Key, Setting, key, table};
+use crate::kind::{Durations, Numbers, OrWord, Parsed, Shaped};
 use crate::name::check_part;
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::rate;
 use crate::section::{Field, Section};
-use crate::setting::{
-    CustomKey, DurationKey, NumberKey, Numbers, Setting, WordKey, custom, duration, number, word,
-};
-use crate::shape::{OFF, Shape, TableKeys, key};
-use crate::value::or;
+use crate::shape::{OFF, Shape, TableKeys};
 use redrive_core::config::limits::{
     BreakerPolicy, BreakerRule, ByShare, Fraction, Limits, Rate, Shares,
 };
@@ -35,61 +33,39 @@ pub(crate) struct RateGroupMember {
     at: ByteRange,
 }
 
-pub(crate) fn read(
-    parser: &Parser<'_>,
-    pipeline: &Section<'_>,
-    policy: &mut Policy,
-) -> Option<RateGroupMember> {
-    let section = pipeline.section(parser, "limits", LIMITS);
-    let [rate, flood] = ["rate", "flood"].map(|name| {
-        or(section.unless_off(name), None, |field| {
-            rate(parser, &field).map(Some)
-        })
-    });
-    // Any other spelling of `off` is the name of a group.
-    let group_field = section
-        .field("group")
-        .filter(|field| field.value.as_str() != Some("off"));
-    let group = or(group_field.clone(), None, |field| {
-        let name = field.string(parser)?;
-        check_part(parser, &field.at, "a group", &name).map(|()| Some(name))
-    });
-    let site_share = section
-        .field("site-share")
-        .map_or(Ok(Fraction::default()), |field| fraction(parser, &field));
-    if let (Some(field), None) = (group_field, section.unless_off("rate")) {
+pub(crate) fn read(pipeline: &Section<'_>, policy: &mut Policy) -> Option<RateGroupMember> {
+    let section = LIMITS.section(pipeline);
+    let rate = RATE.read(&section);
+    let group = GROUP.read(&section);
+    let site_share = SITE_SHARE.try_read(&section);
+    let group_field = GROUP.field(&section).filter(names_group);
+    if let (Some(field), None) = (group_field, RATE.unless_off(&section)) {
         let message = format!(
             "`{}` is in a group, and has no `rate` to share",
             pipeline.path
         );
         let hint = "set the group's total rate in each of its pipelines, like `rate = \"900/s\"`";
-        parser.report_with_hint(Code::NeedsRate, &field.key_at, message, hint);
+        field.report_key(Code::NeedsRate, message, hint);
     }
-    if let (Some(field), None) = (section.own_field("site-share"), section.field("rate")) {
+    if let (Some(field), None) = (SITE_SHARE.own_field(&section), RATE.field(&section)) {
         let message = format!("`{}` has no effect without a `rate`", field.path);
-        parser.report_with_hint(
+        field.report_key(
             Code::NeedsRate,
-            &field.key_at,
             message,
             "set `rate` to the total for all sites, or remove this key",
         );
     }
-    let weights = section.section(parser, WEIGHTS.name(), SHARES);
+    let weights = SHARES.section(&section);
     let shares = Shares(ByShare::from_fn(|share| {
-        or(
-            weights.field(share.as_str()),
-            *Shares::default().0.of(share),
-            |field| WEIGHTS.parse(parser, &field),
-        )
+        let weight = weights.field(share.as_str());
+        let weight = weight.and_then(|field| SHARES.parse(&field).ok());
+        weight.unwrap_or(*Shares::default().0.of(share))
     }));
-    let table = match section.field("breaker") {
-        None => Some(section.open_section(parser, "breaker")),
-        Some(_) => section.section_unless_off(parser, "breaker", BREAKER),
-    };
+    let table = BREAKER.section_unless_off(&section);
     policy.breaker_counts = table
         .as_ref()
-        .map_or(COUNTS.default(), |table| COUNTS.read(parser, table));
-    let breaker = table.and_then(|table| breaker(parser, &table, policy.breaker_counts));
+        .map_or(COUNTS.default(), |table| COUNTS.read(table));
+    let breaker = table.map(|table| breaker(&table, policy.breaker_counts));
     let member = group
         .clone()
         .zip(rate)
@@ -107,7 +83,7 @@ pub(crate) fn read(
         site_share: site_share.unwrap_or_default(),
         shares,
         breaker,
-        flood,
+        flood: FLOOD.read(&section),
     };
     member
 }
@@ -128,11 +104,11 @@ pub(crate) fn check_groups(parser: &Parser<'_>, members: &[&RateGroupMember]) {
         };
         let across = |one: Rate, other: Rate| other.per.saturating_mul(one.count);
         if across(member.rate, first.rate) != across(first.rate, member.rate) {
-            differs("rate", member.rate.to_string(), first.rate.to_string());
+            differs(RATE.name(), member.rate.to_string(), first.rate.to_string());
         }
         if member.site_share != first.site_share {
             differs(
-                "site-share",
+                SITE_SHARE.name(),
                 member.site_share.as_f64().to_string(),
                 first.site_share.as_f64().to_string(),
             );
@@ -140,34 +116,39 @@ pub(crate) fn check_groups(parser: &Parser<'_>, members: &[&RateGroupMember]) {
     }
 }
 
-fn breaker(
-    parser: &Parser<'_>,
-    section: &Section<'_>,
-    counts: BreakerCounts,
-) -> Option<BreakerPolicy> {
+/// Any other spelling of `off` is the name of a group.
+fn names_group(field: &Field<'_>) -> bool {
+    field.value.as_str() != Some("off")
+}
+
+fn group(field: &Field<'_>) -> ParseResult<Option<String>> {
+    if !names_group(field) {
+        return Ok(None);
+    }
+    let name = field.string()?;
+    check_part(field.parser, &field.at, "a group", &name).map(|()| Some(name))
+}
+
+fn breaker(section: &Section<'_>, counts: BreakerCounts) -> BreakerPolicy {
     let thresholds = [FAILING.name(), OVER.name(), MIN.name()];
     let has_thresholds = thresholds.iter().any(|name| section.field(name).is_some());
-    let failing = Fraction::new(FAILING.default())?;
-    Some(BreakerPolicy {
+    BreakerPolicy {
         rule: if has_thresholds || counts == BreakerCounts::Failures {
             BreakerRule::Thresholds
         } else {
             BreakerRule::Automatic
         },
-        failing: or(section.field(FAILING.name()), failing, |field| {
-            fraction(parser, &field)
-        }),
-        over: OVER.read(parser, section),
-        min: MIN.read(parser, section),
-        probe_every: PROBE_EVERY.read(parser, section),
-    })
+        failing: FAILING.read(section),
+        over: OVER.read(section),
+        min: MIN.read(section),
+        probe_every: PROBE_EVERY.read(section),
+    }
 }
 
-pub(crate) fn rate(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Rate> {
-    if !field.value.is_str() && !field.is_reference() {
-        return Err(field.wrong_type(parser, "a rate like `\"900/s\"`"));
-    }
-    let resolved = field.resolved(parser)?;
+pub(crate) const RATE_OR_OFF: OrWord<Parsed<Rate>> = OrWord(Parsed(Shape::Rate, rate), "off");
+
+fn rate(field: &Field<'_>) -> ParseResult<Rate> {
+    let resolved = field.resolved_as("a rate like `\"900/s\"`")?;
     let within = |rate: Rate| {
         TIMES
             .contains(&rate.per)
@@ -179,18 +160,17 @@ pub(crate) fn rate(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Rate> 
         .map_err(|cause| {
             let message = format!("`{}`: {resolved} is not a rate: {cause}", field.path);
             let hint = "like `\"900/s\"`, `\"100/min\"` or `\"100/5m\"`";
-            parser.report_with_hint(Code::BadRate, &resolved.at, message, hint)
+            resolved.report(Code::BadRate, message, hint)
         })
 }
 
-/// Parses `0.5` or `"50%"`, or `"0.5"` as given by an environment variable.
-fn fraction(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Fraction> {
-    parse_fraction(parser, field, Fraction::new)
-}
+/// `0.5` or `"50%"`, or `"0.5"` as given by an environment variable.
+const FRACTION: Parsed<Fraction> = Parsed(Shape::Fraction, |field| {
+    parse_fraction(field, Fraction::new)
+});
 
 /// Parses a fraction, and validates and converts it with `checked`.
 pub(super) fn parse_fraction<T>(
-    parser: &Parser<'_>,
     field: &Field<'_>,
     checked: impl FnOnce(f64) -> Option<T>,
 ) -> ParseResult<T> {
@@ -198,10 +178,10 @@ pub(super) fn parse_fraction<T>(
         DeValue::Float(number) => (number.as_str().to_owned(), format!("`{number}`")),
         DeValue::Integer(number) => (number.to_string(), format!("`{number}`")),
         DeValue::String(_) | DeValue::Table(_) => field
-            .resolved(parser)
+            .resolved()
             .map(|resolved| (resolved.text.trim().to_owned(), resolved.to_string()))?,
         DeValue::Boolean(_) | DeValue::Datetime(_) | DeValue::Array(_) => {
-            return Err(field.wrong_type(parser, "a fraction like `0.5` or `\"50%\"`"));
+            return Err(field.wrong_type("a fraction like `0.5` or `\"50%\"`"));
         }
     };
     // Use an exponent instead of dividing, so that `33.3%` equals `0.333` exactly.
@@ -214,109 +194,109 @@ pub(super) fn parse_fraction<T>(
             "`{}`: {shown} is not a fraction above 0 and up to 1",
             field.path
         );
-        parser.report_with_hint(
-            Code::OutOfRange,
-            &field.at,
-            message,
-            "like `0.5` or `\"50%\"`",
-        )
+        field.report(Code::OutOfRange, message, "like `0.5` or `\"50%\"`")
     })
 }
 
-const WEIGHTS: Setting<Numbers> = number(
-    "shares",
-    1..=10_000,
-    "Weights of {min} to {max} that divide the calls when demand exceeds the limit. An unused share goes to the others. Default: 70, 20, 10.",
-)
-.with_shape(Shape::Table(&SHARES));
+pub(crate) const LIMITS: Key = key(
+    "limits",
+    &Shape::Table(&LIMITS_TABLE),
+    "The rate limit, the circuit breaker and the dead letter flood limit.",
+);
 
-pub(crate) const LIMITS: TableKeys = TableKeys {
-    id: "limits",
-    keys: &[
-        key(
-            "rate",
-            Shape::AnyOf(&[Shape::Rate, OFF]),
-            r#"The rate limit for calls and verifications, across all processes. Each worker's part is proportional to its tasks, so a hot partition cannot use another worker's spare rate. Default: `"off"`."#,
-        ),
-        key(
-            "group",
-            Shape::AnyOf(&[Shape::Text, OFF]),
-            r#"Pipelines in this file with the same group name share one rate limit. They must have the same `rate` and `site-share`. Default: `"off"`."#,
-        ),
-        key(
-            "site-share",
-            Shape::Fraction,
-            "This deployment's fraction of `rate`, if several deployments call the same service. Default: `1`.",
-        ),
-        WEIGHTS.key(),
-        key(
-            "breaker",
-            Shape::AnyOf(&[Shape::Table(&BREAKER), OFF]),
-            "The circuit breaker. `{}` turns it on with its defaults. Default: `{}`.",
-        ),
-        key(
-            "flood",
-            Shape::AnyOf(&[Shape::Rate, OFF]),
-            r#"A higher rate of dead letters opens the circuit breaker. Each worker's part is proportional to its tasks, and at least 5 dead letters. Default: `"off"`."#,
-        ),
-    ],
-};
+table!(
+    const LIMITS_TABLE: TableKeys = TableKeys::new("limits");
 
-const SHARES: TableKeys = TableKeys {
-    id: "shares",
-    keys: &[
-        key("new", Shape::Integer, "The weight of new records."),
-        key("retry", Shape::Integer, "The weight of retries."),
-        key("replay", Shape::Integer, "The weight of replays."),
-    ],
-};
+    const RATE: Setting<Option<Rate>> = key(
+        "rate",
+        &RATE_OR_OFF,
+        "The rate limit for calls and verifications, across all processes. Each worker's part is proportional to its tasks, so a hot partition cannot use another worker's spare rate. Default: {default}.",
+    )
+    .with_default("off");
 
-const FAILING: CustomKey<f64> = custom(
-    "failing",
-    Shape::Fraction,
-    |fraction| format!("\"{}%\"", fraction * 100.0),
-    "A worker's circuit breaker opens when this fraction of its calls fails. Default: {default}.",
-)
-.with_default(0.5);
+    const GROUP: Setting<Option<String>> = key(
+        "group",
+        &Parsed(Shape::AnyOf(&[Shape::Text, OFF]), group),
+        "Pipelines in this file with the same group name share one rate limit. They must have the same `rate` and `site-share`. Default: {default}.",
+    )
+    .with_default("off");
 
-const OVER: DurationKey = duration(
-    "over",
-    TIMES,
-    "The time window for `failing`: {min} to {max}. Default: {default}.",
-)
-.with_default(Duration::from_secs(30));
+    const SITE_SHARE: Setting<Fraction> = key(
+        "site-share",
+        &FRACTION,
+        "This deployment's fraction of `rate`, if several deployments call the same service. Default: {default}.",
+    )
+    .with_default("1");
 
-const MIN: NumberKey<u32> = number(
-    "min",
-    1..=1_000_000,
-    "The minimum number of calls in that window: {min} to {max}. Default: {default}.",
-)
-.with_default(20);
+    const SHARES: Key<u32> = key(
+        "shares",
+        &Shaped(Numbers(1..=10_000), Shape::Table(&SHARES_TABLE)),
+        "Weights of {min} to {max} that divide the calls when demand exceeds the limit. An unused share goes to the others. Default: 70, 20, 10.",
+    );
 
-const PROBE_EVERY: DurationKey = duration(
-    "probe-every",
-    TIMES,
-    "The longest interval at which an open circuit breaker lets one record through: {min} to {max}. Default: {default}.",
-)
-.with_default(Duration::from_secs(5));
+    const BREAKER: Setting = key(
+        "breaker",
+        &Shape::AnyOf(&[Shape::Table(&BREAKER_TABLE), OFF]),
+        "The circuit breaker. `{}` turns it on with its defaults. Default: {default}.",
+    )
+    .with_default("{}");
 
-const COUNTS: WordKey<BreakerCounts> = word(
-    "counts",
-    &[
-        ("failures", BreakerCounts::Failures),
-        ("outages", BreakerCounts::Outages),
-    ],
-    "Which calls count as failed: all transient, throttled and unknown ones, or only [signs of an outage](backpressure.md#which-failures-count). A change needs a restart. Default: {default}.",
-)
-.with_default(BreakerCounts::Outages);
+    const FLOOD: Setting<Option<Rate>> = key(
+        "flood",
+        &RATE_OR_OFF,
+        "A higher rate of dead letters opens the circuit breaker. Each worker's part is proportional to its tasks, and at least 5 dead letters. Default: {default}.",
+    )
+    .with_default("off");
+);
 
-const BREAKER: TableKeys = TableKeys {
-    id: "breaker",
-    keys: &[
-        FAILING.key(),
-        OVER.key(),
-        MIN.key(),
-        PROBE_EVERY.key(),
-        COUNTS.key(),
-    ],
-};
+table!(
+    const SHARES_TABLE: TableKeys = TableKeys::new("shares");
+
+    const NEW: Key = key("new", &Shape::Integer, "The weight of new records.");
+
+    const RETRY: Key = key("retry", &Shape::Integer, "The weight of retries.");
+
+    const REPLAY: Key = key("replay", &Shape::Integer, "The weight of replays.");
+);
+
+table!(
+    const BREAKER_TABLE: TableKeys = TableKeys::new("breaker");
+
+    const FAILING: Setting<Fraction> = key(
+        "failing",
+        &FRACTION,
+        "A worker's circuit breaker opens when this fraction of its calls fails. Default: {default}.",
+    )
+    .with_default("50%");
+
+    const OVER: Setting<Duration> = key(
+        "over",
+        &Durations(TIMES),
+        "The time window for `failing`: {min} to {max}. Default: {default}.",
+    )
+    .with_default("30s");
+
+    const MIN: Setting<u32> = key(
+        "min",
+        &Numbers(1..=1_000_000),
+        "The minimum number of calls in that window: {min} to {max}. Default: {default}.",
+    )
+    .with_default("20");
+
+    const PROBE_EVERY: Setting<Duration> = key(
+        "probe-every",
+        &Durations(TIMES),
+        "The longest interval at which an open circuit breaker lets one record through: {min} to {max}. Default: {default}.",
+    )
+    .with_default("5s");
+
+    const COUNTS: Setting<BreakerCounts> = key(
+        "counts",
+        &[
+            ("failures", BreakerCounts::Failures),
+            ("outages", BreakerCounts::Outages),
+        ],
+        "Which calls count as failed: all transient, throttled and unknown ones, or only [signs of an outage](backpressure.md#which-failures-count). A change needs a restart. Default: {default}.",
+    )
+    .with_default("outages");
+);

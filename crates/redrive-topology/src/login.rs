@@ -1,244 +1,252 @@
-//! Parses the client certificate, OAuth 2.0 and proxy of a handler or a schema registry.
+//! Parses the certificates, secrets, OAuth 2.0 and proxy of a handler or a schema registry.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use crate::address;
 use crate::code::Code;
-use crate::model::{ClientAuth, ClientCertificate, ClientLogin, OAuth2, Proxy, Shown, Token};
-use crate::parser::{ParseResult, Parser};
+use crate::key::{Key, Setting, key, required, table};
+use crate::kind::{Durations, OneOrMore, Parsed, TEXT};
+use crate::model::{ClientAuth, ClientCertificate, ClientLogin, OAuth2, Proxy, Shown, Text, Token};
+use crate::parser::ParseResult;
+use crate::request_header::check_value;
 use crate::section::{Field, Section};
-use crate::setting::{WordKey, word};
-use crate::shape::{Key, OFF, Shape, TableKeys, key, required};
-use crate::value::or;
+use crate::shape::{OFF, Shape, TableKeys};
+
+/// The timeouts of one HTTP request.
+pub(crate) const TIMEOUTS: Durations =
+    Durations(Duration::from_millis(1)..=Duration::from_hours(1));
 
 /// Reads the keys from the client's table.
-pub(crate) fn read(parser: &Parser<'_>, client: &Section<'_>) -> ClientLogin {
-    let certificate = certificate(parser, client).ok().flatten();
-    let section = client.section_unless_off(parser, "oauth2", OAUTH2);
-    let has_certificate = client.field("cert-file").is_some();
+pub(crate) fn read(client: &Section<'_>) -> ClientLogin {
+    let section = OAUTH2.section_unless_off(client);
+    let has_certificate = CERT_FILE.field(client).is_some();
     ClientLogin {
-        certificate,
-        oauth2: section.and_then(|section| oauth2(parser, &section, has_certificate).ok()),
-        proxy: or(client.unless_off("proxy"), None, |field| {
-            proxy(parser, &field).map(Some)
-        }),
+        certificate: certificate(client).ok().flatten(),
+        oauth2: section.and_then(|section| oauth2(&section, has_certificate).ok()),
+        proxy: PROXY.read(client),
     }
 }
 
 /// Parses a secret. Its file, if it has one, is read again while the process runs.
-pub(crate) fn secret(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Token> {
-    let text = field.text(parser)?;
-    Ok(field
-        .file()
-        .map_or(Token::Fixed(text), |path| Token::File(PathBuf::from(path))))
+pub(crate) fn secret(field: &Field<'_>) -> ParseResult<Token> {
+    Ok(token_of(field, field.text()?))
 }
 
-fn certificate(
-    parser: &Parser<'_>,
-    client: &Section<'_>,
-) -> ParseResult<Option<ClientCertificate>> {
-    if client
-        .field("cert-file")
-        .or(client.field("key-file"))
-        .is_none()
-    {
+/// Parses a secret that is sent as a bearer token.
+pub(crate) fn token(field: &Field<'_>) -> ParseResult<Token> {
+    let text = field.text()?;
+    check_value(field, &text)?;
+    if text.plain.trim().is_empty() {
+        let message = format!("`{}` is empty", field.path);
+        return Err(field.parser.report(Code::BadHeader, &field.at, message));
+    }
+    Ok(token_of(field, text))
+}
+
+fn token_of(field: &Field<'_>, text: Text) -> Token {
+    let file = field.file().map(PathBuf::from);
+    file.map_or(Token::Fixed(text), Token::File)
+}
+
+fn certificate(client: &Section<'_>) -> ParseResult<Option<ClientCertificate>> {
+    if CERT_FILE.field(client).or(KEY_FILE.field(client)).is_none() {
         return Ok(None);
     }
-    // RFC 7468, sections 5.1 and 10.
-    let file = |key: &str, what: &str, label: &str| {
-        let field = client.required(parser, key, &format!("{key} = \"/path/to/a/file.pem\""))?;
-        let path = PathBuf::from(field.string(parser)?);
-        let content = field.content(parser, &path)?;
-        if content.contains(label) && !content.contains("ENCRYPTED") {
-            return Ok(path);
-        }
-        let key = &field.path;
-        let path = path.display();
-        let message = format!("`{key}`: file `{path}` holds no {what} in PEM form");
-        Err(parser.report(Code::FileUnreadable, &field.at, message))
-    };
-    let cert_file = file("cert-file", "certificate", "BEGIN CERTIFICATE-----");
-    let key_file = file("key-file", "unencrypted private key", "PRIVATE KEY-----");
+    let [cert_file, key_file] =
+        [CERT_FILE, KEY_FILE].map(|key| key.read_required(client, "\"/path/to/a/file.pem\""));
     Ok(Some(ClientCertificate {
         cert_file: cert_file?,
         key_file: key_file?,
     }))
 }
 
-fn oauth2(
-    parser: &Parser<'_>,
-    section: &Section<'_>,
-    has_certificate: bool,
-) -> ParseResult<OAuth2> {
-    let token_url = section
-        .required(parser, "token-url", "token-url = \"https://…/token\"")
-        .and_then(|field| field.resolved(parser))
-        .and_then(|resolved| address::url_of(parser, &resolved, &address::TOKEN_SERVER));
-    let client_id = section
-        .required(parser, "client-id", "client-id = \"…\"")
-        .and_then(|field| field.string(parser));
-    let (assertions, parameters): (Vec<_>, Vec<_>) = section
-        .open_section(parser, "parameters")
-        .fields()
-        .into_iter()
-        .partition(|field| field.name == OAuth2::ASSERTION);
-    let client_assertion = assertions.first().map(|field| assertion(parser, field));
-    let client_secret = match section.field("client-secret") {
-        None if has_certificate || client_assertion.is_some() => Ok(None),
-        None | Some(_) => section
-            .required(parser, "client-secret", "client-secret = { env = \"…\" }")
-            .and_then(|field| secret(parser, &field))
-            .map(Some),
+// The labels are those of RFC 7468, sections 5.1 and 10.
+fn ca_file(field: &Field<'_>) -> ParseResult<PathBuf> {
+    pem_file(field, "certificate", |text| {
+        text.contains("-----BEGIN CERTIFICATE-----")
+    })
+}
+
+fn cert_file(field: &Field<'_>) -> ParseResult<PathBuf> {
+    pem_file(field, "certificate", |text| {
+        text.contains("BEGIN CERTIFICATE-----") && !text.contains("ENCRYPTED")
+    })
+}
+
+fn key_file(field: &Field<'_>) -> ParseResult<PathBuf> {
+    pem_file(field, "unencrypted private key", |text| {
+        text.contains("PRIVATE KEY-----") && !text.contains("ENCRYPTED")
+    })
+}
+
+fn pem_file(field: &Field<'_>, what: &str, is_valid: fn(&str) -> bool) -> ParseResult<PathBuf> {
+    let path = PathBuf::from(field.string()?);
+    if is_valid(&field.content(&path)?) {
+        return Ok(path);
+    }
+    let path = path.display();
+    let message = format!(
+        "`{}`: file `{path}` holds no {what} in PEM form",
+        field.path
+    );
+    Err(field
+        .parser
+        .report(Code::FileUnreadable, &field.at, message))
+}
+
+fn oauth2(section: &Section<'_>, has_certificate: bool) -> ParseResult<OAuth2> {
+    let token_url = TOKEN_URL.read_required(section, "\"https://…/token\"");
+    let client_id = CLIENT_ID.read_required(section, "\"…\"");
+    let fields = PARAMETERS.section(section).fields().into_iter();
+    let (assertions, parameters): (Vec<_>, Vec<_>) =
+        fields.partition(|field| field.name == OAuth2::ASSERTION);
+    let client_assertion = assertions.first().map(assertion);
+    let client_secret = if has_certificate || client_assertion.is_some() {
+        CLIENT_SECRET.try_read(section)
+    } else {
+        CLIENT_SECRET
+            .read_required(section, "{ env = \"…\" }")
+            .map(Some)
     };
-    let client_auth = CLIENT_AUTH.read(parser, section);
-    let scopes = section.field("scopes").into_iter();
-    let scopes = scopes.flat_map(|field| field.one_or_more(parser));
-    let scopes = scopes.flat_map(|field| field.string(parser)).collect();
-    let parameter = |field: &Field<'_>| Some((field.name.to_owned(), field.text(parser).ok()?));
-    let parameters = parameters.iter().filter_map(parameter).collect();
+    let parameter = |field: &Field<'_>| Some((field.name.to_owned(), field.text().ok()?));
     Ok(OAuth2 {
+        client_auth: CLIENT_AUTH.read(section),
+        scopes: SCOPES.read(section).unwrap_or_default(),
+        parameters: parameters.iter().filter_map(parameter).collect(),
         token_url: token_url?,
         client_id: client_id?,
         client_secret: client_secret?,
-        client_auth,
-        scopes,
-        parameters,
         client_assertion: client_assertion.transpose()?,
     })
 }
 
+fn token_url(field: &Field<'_>) -> ParseResult<String> {
+    address::url_of(&field.resolved()?, &address::TOKEN_SERVER)
+}
+
 /// An assertion is a credential, although its name does not say so.
-fn assertion(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Token> {
-    let mut assertion = secret(parser, field)?;
+fn assertion(field: &Field<'_>) -> ParseResult<Token> {
+    let mut assertion = secret(field)?;
     if let Token::Fixed(text) = &mut assertion {
         text.shown = Shown::Masked;
     }
     Ok(assertion)
 }
 
-/// Parses a URL, or a table with a URL and a login.
-fn proxy(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Proxy> {
-    let url_in = |field: &Field<'_>| {
-        let resolved = field.resolved(parser)?;
-        let url = address::url_of(parser, &resolved, &address::PROXY)?;
-        let authority = url
-            .strip_prefix("http://")
-            .map(|rest| rest.trim_end_matches('/'));
-        if authority.is_some_and(|authority| !authority.contains(['/', '?'])) {
-            return Ok(url);
-        }
-        let message = format!("`{}` takes `http://`, a host and a port", field.path);
-        let hint = "like `http://proxy:3128`; TLS to the server passes through such a proxy";
-        Err(parser.report_with_hint(Code::BadUrl, &resolved.at, message, hint))
-    };
-    if !field.value.is_table() || field.is_reference() {
-        return url_in(field).map(|url| Proxy { url, login: None });
+/// Parses `"off"`, a URL, or a table with a URL and a login.
+fn proxy(field: &Field<'_>) -> ParseResult<Option<Proxy>> {
+    if field.is_off() {
+        return Ok(None);
     }
-    let section = field.section(parser, PROXY)?;
-    let url = section
-        .required(parser, "url", "url = \"http://proxy:3128\"")
-        .and_then(|field| url_in(&field));
-    let login = section
-        .field("user")
-        .or(section.field("password"))
-        .map(|_| {
-            let user = section.required(parser, "user", "user = \"…\"");
-            let password = section.required(parser, "password", "password = { env = \"…\" }");
-            let password = password.and_then(|field| field.text(parser));
-            Ok((user?.string(parser)?, password?))
-        });
-    Ok(Proxy {
+    if !field.is_plain_table() {
+        return proxy_url(field).map(|url| Some(Proxy { url, login: None }));
+    }
+    let section = field.section(PROXY_TABLE)?;
+    let url = PROXY_URL.read_required(&section, "\"http://proxy:3128\"");
+    let login = USER.field(&section).or(PASSWORD.field(&section)).map(|_| {
+        let user = USER.require(&section, "\"…\"");
+        let password = PASSWORD.require(&section, "{ env = \"…\" }");
+        let password = password.and_then(|field| field.text());
+        Ok((USER.parse(&user?)?, password?))
+    });
+    Ok(Some(Proxy {
         login: login.transpose()?,
         url: url?,
-    })
+    }))
 }
 
-const CLIENT_AUTH: WordKey<ClientAuth> = word(
-    "client-auth",
-    &[("basic", ClientAuth::Basic), ("body", ClientAuth::Body)],
-    "Whether the id and the secret are sent in the `Authorization` header or in the form. Default: {default}.",
-)
-.with_default(ClientAuth::Basic);
+fn proxy_url(field: &Field<'_>) -> ParseResult<String> {
+    let url = address::url_of(&field.resolved()?, &address::PROXY)?;
+    let rest = url.strip_prefix("http://");
+    if rest.is_some_and(|rest| !rest.trim_end_matches('/').contains(['/', '?'])) {
+        return Ok(url);
+    }
+    let message = format!("`{}` takes `http://`, a host and a port", field.path);
+    let hint = "like `http://proxy:3128`; TLS to the server passes through such a proxy";
+    Err(field.report(Code::BadUrl, message, hint))
+}
 
-const OAUTH2: TableKeys = TableKeys {
-    id: "oauth2",
-    keys: &[
-        key(
-            "token-url",
-            Shape::Text,
-            "The URL of the token endpoint. Required.",
-        ),
-        key("client-id", Shape::Text, "The client's id. Required."),
-        key(
-            "client-secret",
-            Shape::Text,
-            r#"The client's secret, as `{ env = "…" }` or `{ file = "…" }`. Required without `cert-file` or a client assertion."#,
-        ),
-        CLIENT_AUTH.key(),
-        key(
-            "scopes",
-            Shape::OneOrMore(&Shape::Text),
-            "The requested scopes.",
-        ),
-        key(
-            "parameters",
-            Shape::Map(&Shape::Text),
-            "Further form parameters, such as `audience` or a [`client_assertion`](handler-logins.md#client-assertions). Default: empty.",
-        ),
-    ],
-};
-
-const PROXY: TableKeys = TableKeys {
-    id: "proxy",
-    keys: &[
-        required(
-            "url",
-            Shape::Text,
-            "The proxy's URL, such as `http://proxy:3128`.",
-        ),
-        USER_KEY,
-        PASSWORD_KEY,
-    ],
-};
-
-pub(crate) const USER_KEY: Key = key(
-    "user",
-    Shape::Text,
-    "The user name for basic authentication.",
-);
-
-pub(crate) const PASSWORD_KEY: Key = key(
-    "password",
-    Shape::Text,
-    "The password for basic authentication, as `{ env = \"…\" }` or `{ file = \"…\" }`.",
-);
-
-pub(crate) const CA_FILE_KEY: Key = key(
+pub(crate) const CA_FILE: Key<PathBuf> = key(
     "ca-file",
-    Shape::Text,
+    &Parsed(Shape::Text, ca_file),
     "The path of a PEM file with certificate authorities to trust in addition to the system's.",
 );
 
-pub(crate) const CERT_FILE_KEY: Key = key(
+pub(crate) const CERT_FILE: Key<PathBuf> = key(
     "cert-file",
-    Shape::Text,
+    &Parsed(Shape::Text, cert_file),
     "The path of a PEM file with the client certificate and its chain, for [mutual TLS](handler-logins.md#mutual-tls).",
 );
 
-pub(crate) const KEY_FILE_KEY: Key = key(
+pub(crate) const KEY_FILE: Key<PathBuf> = key(
     "key-file",
-    Shape::Text,
+    &Parsed(Shape::Text, key_file),
     "The path of a PEM file with the private key of `cert-file`.",
 );
 
-pub(crate) const OAUTH2_KEY: Key = key(
+pub(crate) const OAUTH2: Setting = key(
     "oauth2",
-    Shape::AnyOf(&[Shape::Table(&OAUTH2), OFF]),
-    r#"Gets bearer tokens from an OAuth 2.0 token server. It excludes a handler's `token` and the registry's `auth`. Default: `"off"`."#,
+    &Shape::AnyOf(&[Shape::Table(&OAUTH2_TABLE), OFF]),
+    "Gets bearer tokens from an OAuth 2.0 token server. It excludes a handler's `token` and the registry's `auth`. Default: {default}.",
+)
+.with_default("off");
+
+pub(crate) const PROXY: Setting<Option<Proxy>> = key(
+    "proxy",
+    &Parsed(Shape::AnyOf(&[Shape::Text, Shape::Table(&PROXY_TABLE)]), proxy),
+    "An [HTTP proxy](handler-logins.md#proxy), as `http://host:port`. Proxy variables of the environment are ignored. Default: {default}.",
+)
+.with_default("off");
+
+table!(
+    const OAUTH2_TABLE: TableKeys = TableKeys::new("oauth2");
+
+    const TOKEN_URL: Key<String> = key(
+        "token-url",
+        &Parsed(Shape::Text, token_url),
+        "The URL of the token endpoint. Required.",
+    );
+
+    const CLIENT_ID: Key<String> = key("client-id", &TEXT, "The client's id. Required.");
+
+    const CLIENT_SECRET: Key<Token> = key(
+        "client-secret",
+        &Parsed(Shape::Text, secret),
+        r#"The client's secret, as `{ env = "…" }` or `{ file = "…" }`. Required without `cert-file` or a client assertion."#,
+    );
+
+    const CLIENT_AUTH: Setting<ClientAuth> = key(
+        "client-auth",
+        &[("basic", ClientAuth::Basic), ("body", ClientAuth::Body)],
+        "Whether the id and the secret are sent in the `Authorization` header or in the form. Default: {default}.",
+    )
+    .with_default("basic");
+
+    const SCOPES: Key<Vec<String>> = key("scopes", &OneOrMore(TEXT), "The requested scopes.");
+
+    const PARAMETERS: Key = key(
+        "parameters",
+        &Shape::Map(&Shape::Text),
+        "Further form parameters, such as `audience` or a [`client_assertion`](handler-logins.md#client-assertions). Default: empty.",
+    );
 );
 
-pub(crate) const PROXY_KEY: Key = key(
-    "proxy",
-    Shape::AnyOf(&[Shape::Text, Shape::Table(&PROXY)]),
-    r#"An [HTTP proxy](handler-logins.md#proxy), as `http://host:port`. Proxy variables of the environment are ignored. Default: `"off"`."#,
+table!(
+    const PROXY_TABLE: TableKeys = TableKeys::new("proxy");
+
+    const PROXY_URL: Key<String> = required(
+        "url",
+        &Parsed(Shape::Text, proxy_url),
+        "The proxy's URL, such as `http://proxy:3128`.",
+    );
+
+    pub(crate) const USER: Key<String> =
+        key("user", &TEXT, "The user name for basic authentication.");
+
+    pub(crate) const PASSWORD: Key<Token> = key(
+        "password",
+        &Parsed(Shape::Text, secret),
+        "The password for basic authentication, as `{ env = \"…\" }` or `{ file = \"…\" }`.",
+    );
 );

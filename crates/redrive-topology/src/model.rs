@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::model::restart_only::RestartOnlyValues;
-use crate::tenants::TenantSettings;
 use redrive_core::config::policy::Policy;
 use redrive_core::record::filter::Filter;
+use redrive_core::record::filter::RecordPart;
 use redrive_core::record::position::{Lane, TierIndex, TopicName};
 use redrive_core::time::Timestamp;
 
@@ -211,6 +211,15 @@ pub struct Pipeline {
     pub topics: TopicSettings,
     /// The worker threads and group settings.
     pub workers: Workers,
+}
+
+/// The settings of a pipeline's tenants that need a restart. The policy has the limits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TenantSettings {
+    /// The part of a record that names its tenant.
+    pub key: RecordPart,
+    /// Whether metrics and other responses that need no login show the names.
+    pub exposes_names: bool,
 }
 
 /// One tier of the retry schedule.

@@ -1,7 +1,9 @@
 //! Validates app, pipeline, topic and header names.
 
 use crate::code::Code;
+use crate::kind::Parsed;
 use crate::parser::{ByteRange, ParseResult, Parser};
+use crate::shape::Shape;
 use crate::value::ResolvedString;
 use redrive_core::record::HeaderName;
 use redrive_core::record::position::TopicName;
@@ -24,15 +26,20 @@ pub(crate) fn check_part(
     Err(parser.report_with_hint(Code::BadName, at, message, hint))
 }
 
-/// Validates a user-supplied topic name.
-pub(crate) fn topic(parser: &Parser<'_>, resolved: &ResolvedString) -> ParseResult<TopicName> {
-    check_topic(
-        parser,
-        &resolved.at,
-        &resolved.text,
-        "use the topic's exact name in Kafka",
-    )
+/// A topic name and its position in the file.
+pub(crate) struct TopicRef {
+    pub(crate) name: TopicName,
+    pub(crate) at: ByteRange,
 }
+
+/// A user-supplied topic name.
+pub(crate) const TOPIC: Parsed<TopicRef> = Parsed(Shape::Text, |field| {
+    let hint = "use the topic's exact name in Kafka";
+    Ok(TopicRef {
+        name: check_topic(field.parser, &field.at, &field.string()?, hint)?,
+        at: field.at.clone(),
+    })
+});
 
 /// Validates a topic name by Kafka's rules.
 pub(crate) fn check_topic(
@@ -51,12 +58,11 @@ pub(crate) fn check_topic(
 /// Validates the name of a source record header. `redrive-*` headers are rejected, except for
 /// `trusted`.
 pub(crate) fn header(
-    parser: &Parser<'_>,
-    resolved: &ResolvedString,
+    resolved: &ResolvedString<'_>,
     trusted: Option<&str>,
 ) -> ParseResult<HeaderName> {
     if resolved.text.is_empty() {
-        return Err(parser.report(
+        return Err(resolved.parser.report(
             Code::BadHeader,
             &resolved.at,
             "the header name must not be empty",
@@ -66,7 +72,7 @@ pub(crate) fn header(
         let message =
             format!("header {resolved} is reserved by redrive, and not trusted on a source topic");
         let hint = "`event-id = { header = \"redrive-event-id\" }` is the one way to trust an upstream redrive";
-        return Err(parser.report_with_hint(Code::ReservedHeader, &resolved.at, message, hint));
+        return Err(resolved.report(Code::ReservedHeader, message, hint));
     }
     Ok(HeaderName::new(&resolved.text))
 }

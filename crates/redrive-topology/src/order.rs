@@ -1,37 +1,35 @@
 //! Parses `[pipeline.NAME.order]`: the order key and the version guard.
 
-use toml::de::DeValue;
+use std::time::Duration;
 
 use crate::code::Code;
-use crate::field_source::source;
-use crate::field_source::{AVRO_KEY, HEADER_KEY, JSON_KEY};
-use crate::field_source::{one_of, pointer};
+use crate::field_source::{AVRO, HEADER, JSON, one_of, pointer, source};
+use crate::key::{Key, Setting, key, table};
+use crate::kind::{CENTURY, Durations, Numbers, OrWord, Parsed, SWITCH, Sizes, days};
 use crate::model::Format;
-use crate::name::topic;
+use crate::name::{TOPIC, TopicRef};
 use crate::order::expiry::ForgetAfter;
-use crate::order::holding::ContiguousSettings;
-use crate::parser::{ParseResult, Parser};
+
+use crate::parser::{ParseResult, collect_all};
 use crate::section::{Field, Section};
-use crate::setting::{SwitchKey, WordKey, switch, word};
-use crate::shape::{Shape, TableKeys, key};
-use crate::topics::TopicRef;
-use crate::value::or;
+use crate::shape::{Shape, TableKeys};
 use redrive_core::config::policy::{
-    Contiguous, Equal, Guard, HeldBounds, Latest, OnExhausted, OrderKey, OrderPolicy,
+    Contiguous, Equal, First, Guard, HeldBounds, Latest, OnExhausted, OrderKey, OrderPolicy,
     TombstoneVersion, VersionSource, WhileRetrying,
 };
+use redrive_core::state::guard::Precision;
 
 pub(crate) mod expiry;
-pub(crate) mod holding;
+mod holding;
 pub(crate) mod precision;
 pub(crate) mod strict;
 
 /// The keys that require a guard.
-pub(crate) const GUARD_KEYS: [&str; 5] = [
-    "version",
-    expiry::FORGET_AFTER.name(),
+const GUARD_KEYS: [&str; 5] = [
+    VERSION.name(),
+    FORGET_AFTER.name(),
     EQUAL.name(),
-    "stale-output",
+    STALE_OUTPUT.name(),
     TOMBSTONE.name(),
 ];
 
@@ -59,30 +57,18 @@ enum Mode {
 }
 
 impl OrderSection {
-    pub(crate) fn read(
-        parser: &Parser<'_>,
-        pipeline: &Section<'_>,
-        values: ParseResult<Format>,
-    ) -> Self {
-        let section = pipeline.section(parser, "order", ORDER);
-        let key = ordering_key(parser, &section, values);
-        let mode = GUARD.try_read(parser, &section);
-        let version = section
-            .field("version")
-            .map(|field| versions(parser, &field, values));
-        let equal = EQUAL.read(parser, &section);
-        let tombstone = TOMBSTONE.read(parser, &section);
-        let stale_output = or(section.field("stale-output"), None, |field| {
-            let resolved = field.resolved(parser)?;
-            topic(parser, &resolved).map(|name| {
-                Some(TopicRef {
-                    name,
-                    at: resolved.at,
-                })
-            })
-        });
+    pub(crate) fn read(pipeline: &Section<'_>, values: ParseResult<Format>) -> Self {
+        let section = ORDER.section(pipeline);
+        let key = ordering_key(&section, values);
+        let mode = GUARD.try_read(&section);
+        let version = VERSION
+            .field(&section)
+            .map(|field| versions(&field, values));
+        let equal = EQUAL.read(&section);
+        let tombstone = TOMBSTONE.read(&section);
+        let stale_output = STALE_OUTPUT.read(&section);
         if version.is_none() && matches!(mode, Ok(Mode::Latest | Mode::Contiguous)) {
-            report_missing_version(parser, &section);
+            report_missing_version(&section);
         }
         let version = version
             .and_then(ParseResult::ok)
@@ -90,7 +76,7 @@ impl OrderSection {
         let stale = stale_output.as_ref().map(|topic| topic.name.clone());
         let uses_offsets = version == VersionSource::Offset;
         if uses_offsets && let Ok(mode) = mode {
-            check_offset_keys(parser, &section, mode);
+            check_offset_keys(&section, mode);
         }
         let guard = match mode {
             Ok(Mode::Latest) => Guard::Latest(Latest {
@@ -104,22 +90,21 @@ impl OrderSection {
                 stale_output: stale,
             }),
             Ok(Mode::Contiguous) => {
-                check_contiguous_keys(parser, &section, tombstone);
-                let ContiguousSettings { gap_timeout, first } =
-                    ContiguousSettings::read(parser, &section);
+                check_contiguous_keys(&section, tombstone);
+                let gap_timeout = GAP_TIMEOUT.read_required(&section, "\"10m\"");
                 Guard::Contiguous(Contiguous {
                     version: version.fields().to_vec(),
-                    gap_timeout,
-                    first,
+                    gap_timeout: gap_timeout.unwrap_or_default(),
+                    first: FIRST.read(&section),
                     stale_output: stale,
                 })
             }
             Ok(Mode::Strict) => {
-                strict::check_keys(parser, &section, &key);
+                strict::check_keys(&section, &key);
                 Guard::None
             }
             Ok(Mode::None) => {
-                check_unguarded_keys(parser, &section, tombstone);
+                check_unguarded_keys(&section, tombstone);
                 Guard::None
             }
             // The mode is invalid, so further checks would report spurious problems.
@@ -134,20 +119,18 @@ impl OrderSection {
         let (retrying, held) = match mode {
             Ok(Mode::Strict) => (
                 WhileRetrying::Park(OnExhausted::Continue),
-                holding::read_bounds(parser, &section),
+                holding::read_bounds(&section),
             ),
-            Ok(Mode::None | Mode::Latest | Mode::Contiguous) => {
-                holding::read(parser, &section, &guard)
-            }
+            Ok(Mode::None | Mode::Latest | Mode::Contiguous) => holding::read(&section, &guard),
             Err(_) => (WhileRetrying::default(), HeldBounds::default()),
         };
-        let forget = ForgetAfter::read(parser, &section);
+        let forget = ForgetAfter::read(&section);
         let forget = if guard == Guard::None { None } else { forget };
         let forget_after = forget.as_ref().map(|forget| forget.time);
         Self {
             has_default_expiry: uses_offsets
                 && guard != Guard::None
-                && section.field(expiry::FORGET_AFTER.name()).is_none(),
+                && FORGET_AFTER.field(&section).is_none(),
             policy: OrderPolicy {
                 key,
                 guard,
@@ -163,29 +146,22 @@ impl OrderSection {
 }
 
 /// Parses `"offset"`, one version source or a list. The first source present in a record wins.
-fn versions(
-    parser: &Parser<'_>,
-    field: &Field<'_>,
-    values: ParseResult<Format>,
-) -> ParseResult<VersionSource> {
+fn versions(field: &Field<'_>, values: ParseResult<Format>) -> ParseResult<VersionSource> {
     if field.is_word("offset") {
         return Ok(VersionSource::Offset);
     }
     if field.value.is_str() || field.is_reference() {
-        let resolved = field.resolved(parser)?;
+        let resolved = field.resolved()?;
         let message = format!("`{}` does not accept {resolved}", field.path);
         let hint = "write `\"offset\"`, `{ header = \"…\" }` or `{ json = \"/…\" }`";
-        return Err(parser.report_with_hint(Code::UnknownWord, &resolved.at, message, hint));
+        return Err(resolved.report(Code::UnknownWord, message, hint));
     }
-    let version = |field: &Field<'_>| source(parser, field, VERSION_SOURCE, values, None);
-    let DeValue::Array(_) = field.value else {
-        return version(field).map(|source| VersionSource::Fields(vec![source]));
-    };
-    let items = field.items(parser)?;
+    let version = |field: &Field<'_>| source(field, VERSION_SOURCE_TABLE, values, None);
+    let items = field.one_or_more();
     if items.is_empty() {
         let message = format!("`{}` lists no version source", field.path);
         let hint = "write `version = { header = \"…\" }`";
-        return Err(parser.report_with_hint(Code::GuardWithoutVersion, &field.at, message, hint));
+        return Err(field.report(Code::GuardWithoutVersion, message, hint));
     }
     if items.len() > MAX_VERSION_SOURCES {
         let message = format!(
@@ -193,78 +169,83 @@ fn versions(
             field.path,
             items.len()
         );
-        return Err(parser.report(Code::OutOfRange, &field.at, message));
+        return Err(field.parser.report(Code::OutOfRange, &field.at, message));
     }
-    let read: Vec<_> = items.iter().map(version).collect();
-    let sources: ParseResult<_> = read.into_iter().collect();
-    sources.map(VersionSource::Fields)
+    collect_all(items.iter().map(version)).map(VersionSource::Fields)
 }
 
 /// Parses the order key. redrive cannot check that a key taken from the value stays on one
 /// partition, so the user must declare `co-partitioned`.
-fn ordering_key(
-    parser: &Parser<'_>,
-    section: &Section<'_>,
-    values: ParseResult<Format>,
-) -> OrderKey {
-    let field = section.field("key");
-    let co_partitioned = section
-        .field(CO_PARTITIONED.name())
-        .map(|field| (CO_PARTITIONED.parse(parser, &field), field));
-    let is_confirmed = co_partitioned
-        .as_ref()
-        .map_or(Ok(CO_PARTITIONED.default()), |(flag, _)| *flag);
-    let key = field.as_ref().map_or(Ok(OrderKey::Record), |field| {
-        if field.value.is_table() && !field.is_reference() {
-            let place = one_of(parser, field, ORDER_KEY)?;
-            return pointer(parser, &place, values).map(OrderKey::Value);
-        }
-        let words = [
-            ("record-key", &OrderKey::Record),
-            ("partition", &OrderKey::Partition),
-        ];
-        field.word(parser, &words).cloned()
-    });
-    match (&key, field, co_partitioned) {
-        (Ok(OrderKey::Value(_)), Some(field), _) if is_confirmed == Ok(false) => {
+fn ordering_key(section: &Section<'_>, values: ParseResult<Format>) -> OrderKey {
+    let key = KEY.try_read_with(section, |field| key_source(field, values));
+    let is_confirmed = CO_PARTITIONED.try_read(section);
+    match (
+        &key,
+        is_confirmed,
+        KEY.field(section),
+        CO_PARTITIONED.field(section),
+    ) {
+        (Ok(OrderKey::Value(_)), Ok(false), Some(field), _) => {
             let message = format!(
                 "`{}` is not the record key, and so may be on more than one partition",
                 field.path
             );
             let hint = "if all records with the same order key are on one partition, set `co-partitioned = true`";
-            parser.report_with_hint(Code::CoPartitioned, &field.at, message, hint);
+            field.report(Code::CoPartitioned, message, hint);
         }
         // An inherited `co-partitioned` only applies to pipelines that also inherit the key.
-        (Ok(OrderKey::Record | OrderKey::Partition), _, Some((Ok(true), co_partitioned)))
-            if section.own_field(CO_PARTITIONED.name()).is_some()
-                || section.own_field("key").is_none() =>
+        (Ok(OrderKey::Record | OrderKey::Partition), Ok(true), _, Some(co_partitioned))
+            if CO_PARTITIONED.own_field(section).is_some() || KEY.own_field(section).is_none() =>
         {
             let message = format!("`{}` is redundant with this order key", co_partitioned.path);
             let hint = "it requires `key = { json = \"/…\" }`: remove it";
-            parser.report_with_hint(Code::CoPartitioned, &co_partitioned.key_at, message, hint);
+            co_partitioned.report_key(Code::CoPartitioned, message, hint);
         }
-        (Ok(_) | Err(_), _, _) => {}
+        _ => {}
     }
     key.unwrap_or_default()
 }
 
-fn report_missing_version(parser: &Parser<'_>, section: &Section<'_>) {
-    let at = section
-        .field(GUARD.name())
+const KEY_WORDS: [(&str, &OrderKey); 2] = [
+    ("record-key", &OrderKey::Record),
+    ("partition", &OrderKey::Partition),
+];
+
+fn key_source(field: &Field<'_>, values: ParseResult<Format>) -> ParseResult<OrderKey> {
+    if field.is_plain_table() {
+        return pointer(&one_of(field, ORDER_KEY_TABLE)?, values).map(OrderKey::Value);
+    }
+    field.word(&KEY_WORDS).cloned()
+}
+
+/// Looks up a key that belongs to the guard. Keys from `defaults` are for the pipelines with other
+/// guards, unless the guard comes from there too.
+fn guard_field<'a>(order: &Section<'a>, name: &str) -> Option<Field<'a>> {
+    match GUARD.own_field(order) {
+        Some(_) => order.own_field(name),
+        None => order.field(name),
+    }
+}
+
+fn report_missing_version(section: &Section<'_>) {
+    let at = GUARD
+        .field(section)
         .map_or_else(|| section.key_at.clone(), |field| field.at);
     let message = format!("`{}` has a guard and no `version`", section.path);
     let hint = "set the source of a record's version: `version = \"offset\"` or `version = { header = \"…\" }`";
-    parser.report_with_hint(Code::GuardWithoutVersion, &at, message, hint);
+    section
+        .parser
+        .report_with_hint(Code::GuardWithoutVersion, &at, message, hint);
 }
 
 /// Reports keys that do not work with `version = "offset"`.
-fn check_offset_keys(parser: &Parser<'_>, section: &Section<'_>, mode: Mode) {
-    if let Some(field) = section.field("version")
+fn check_offset_keys(section: &Section<'_>, mode: Mode) {
+    if let Some(field) = VERSION.field(section)
         && mode == Mode::Contiguous
     {
         let message = format!("`{}`: the offsets of a key are not consecutive", field.path);
         let hint = "to handle every record in order, set `guard = \"strict\"` and remove `version`";
-        parser.report_with_hint(Code::GuardWithoutVersion, &field.at, message, hint);
+        field.report(Code::GuardWithoutVersion, message, hint);
     }
     for name in [EQUAL.name(), TOMBSTONE.name()] {
         if let Some(field) = section.own_field(name)
@@ -272,43 +253,35 @@ fn check_offset_keys(parser: &Parser<'_>, section: &Section<'_>, mode: Mode) {
         {
             let message = format!("`{}` has no effect with `version = \"offset\"`", field.path);
             let hint = "every record has its own offset: remove this key";
-            parser.report_with_hint(Code::NoEffect, &field.key_at, message, hint);
+            field.report_key(Code::NoEffect, message, hint);
         }
     }
 }
 
 /// Reports keys that the `contiguous` guard ignores.
-fn check_contiguous_keys(parser: &Parser<'_>, section: &Section<'_>, tombstone: TombstoneVersion) {
-    if let Some(field) = section.own_field(EQUAL.name()) {
+fn check_contiguous_keys(section: &Section<'_>, tombstone: TombstoneVersion) {
+    if let Some(field) = EQUAL.own_field(section) {
         let message = format!("`{}` has no effect with the `contiguous` guard", field.path);
         let hint = "a version that was applied is a duplicate, whatever its value: remove this key";
-        parser.report_with_hint(Code::EqualNeedsLatest, &field.key_at, message, hint);
+        field.report_key(Code::EqualNeedsLatest, message, hint);
     }
-    let next = section.field(TOMBSTONE.name());
+    let next = TOMBSTONE.field(section);
     if let Some(field) = next
         && tombstone == TombstoneVersion::Next
     {
-        report_next_needs_latest(parser, &field);
+        report_next_needs_latest(&field);
     }
 }
 
-fn report_next_needs_latest(parser: &Parser<'_>, field: &Field<'_>) {
+fn report_next_needs_latest(field: &Field<'_>) {
     let message = format!("`{}`: `next` needs the latest applied version", field.path);
     let hint = "only `guard = \"latest\"` supports that: add it, or remove this key";
-    parser.report_with_hint(Code::NextNeedsLatest, &field.at, message, hint);
+    field.report(Code::NextNeedsLatest, message, hint);
 }
 
-/// Reports keys that have no effect without a guard. Inherited keys are allowed if the pipeline
-/// sets `guard = "none"` itself.
-fn check_unguarded_keys(parser: &Parser<'_>, section: &Section<'_>, tombstone: TombstoneVersion) {
-    let off = section.own_field(GUARD.name()).is_some();
-    let lookup = |name: &str| {
-        if off {
-            section.own_field(name)
-        } else {
-            section.field(name)
-        }
-    };
+/// Reports keys that have no effect without a guard.
+fn check_unguarded_keys(section: &Section<'_>, tombstone: TombstoneVersion) {
+    let lookup = |name| guard_field(section, name);
     // Without a guard, `next` gets its own diagnostic.
     let next_field = match lookup(TOMBSTONE.name()) {
         Some(field) if tombstone == TombstoneVersion::Next => Some(field),
@@ -320,101 +293,154 @@ fn check_unguarded_keys(parser: &Parser<'_>, section: &Section<'_>, tombstone: T
     for field in ineffective.filter_map(lookup) {
         let message = format!("`{}` has no effect without a guard", field.path);
         let hint = "add `guard = \"latest\"`, or remove this key";
-        parser.report_with_hint(Code::NeedsGuard, &field.key_at, message, hint);
+        field.report_key(Code::NeedsGuard, message, hint);
     }
     if let Some(field) = next_field {
-        report_next_needs_latest(parser, &field);
+        report_next_needs_latest(&field);
     }
 }
 
-const CO_PARTITIONED: SwitchKey = switch(
-    "co-partitioned",
-    "Confirms that all records of an order key are in one source partition. Required if `key` comes from the value, because redrive cannot check it and does not order across partitions. Default: {default}.",
-)
-.with_default(false);
+pub(crate) const ORDER: Key = key(
+    "order",
+    &Shape::Table(&ORDER_TABLE),
+    "The order key and the version guard.",
+);
 
-const GUARD: WordKey<Mode> = word(
-    "guard",
-    &[
-        ("none", Mode::None),
-        ("latest", Mode::Latest),
-        ("contiguous", Mode::Contiguous),
-        ("strict", Mode::Strict),
-    ],
-    r#"`"latest"` handles only versions newer than the applied one. `"contiguous"` handles only the next version, and holds later ones. [`"strict"`](ordering.md#strict-order) handles every record in source order, and stops a key at a dead letter. Default: {default}."#,
-)
-.with_default(Mode::None);
+table!(
+    const ORDER_TABLE: TableKeys = TableKeys::new("order");
 
-const EQUAL: WordKey<Equal> = word(
-    "equal",
-    &[
-        ("conflict", Equal::Conflict),
-        ("apply", Equal::Apply),
-        ("drop", Equal::Drop),
-    ],
-    r#"Under `"latest"`, a record with the applied version but another value becomes a dead letter `version-conflict`, is handled, or is dropped. An identical value is always dropped. Default: {default}."#,
-)
-.with_default(Equal::Conflict);
+    const KEY: Setting = key(
+        "key",
+        &Shape::AnyOf(&[Shape::Words(&KEY_WORDS), Shape::Choice(&ORDER_KEY_TABLE)]),
+        r#"The order key, which can come from a JSON pointer or an Avro path. Records with the same key are handled one at a time. `"partition"` treats a whole partition as one key. Default: {default}."#,
+    )
+    .with_default("record-key");
 
-const TOMBSTONE: WordKey<TombstoneVersion> = word(
-    "tombstone-without-version",
-    &[
-        ("dead-letter", TombstoneVersion::DeadLetter),
-        ("next", TombstoneVersion::Next),
-    ],
-    r#"Under `"latest"`, a tombstone without a version becomes a dead letter `no-version`, or [takes the next version](ordering.md#tombstones-without-a-version). Default: {default}."#,
-)
-.with_default(TombstoneVersion::DeadLetter);
+    const CO_PARTITIONED: Setting<bool> = key(
+        "co-partitioned",
+        &SWITCH,
+        "Confirms that all records of an order key are in one source partition. Required if `key` comes from the value, because redrive cannot check it and does not order across partitions. Default: {default}.",
+    )
+    .with_default("false");
 
-pub(crate) const ORDER: TableKeys = TableKeys {
-    id: "order",
-    keys: &[
-        key(
-            "key",
-            Shape::AnyOf(&[
-                Shape::Words(&["record-key", "partition"]),
-                Shape::Choice(&ORDER_KEY),
-            ]),
-            r#"The order key, which can come from a JSON pointer or an Avro path. Records with the same key are handled one at a time. `"partition"` treats a whole partition as one key. Default: `"record-key"`."#,
-        ),
-        CO_PARTITIONED.key(),
-        key(
-            "version",
-            Shape::AnyOf(&[
-                Shape::Words(&["offset"]),
-                Shape::OneOrMore(&Shape::Choice(&VERSION_SOURCE)),
-            ]),
-            "[`\"offset\"`](ordering.md#the-offset-as-the-version), or the header, JSON pointer or [Avro path](payloads.md#places) of the record's version. With a list of up to 32, the first location that the record has is used. Required with `\"latest\"` and `\"contiguous\"`.",
-        ),
-        precision::VERSION_PRECISION.key(),
-        GUARD.key(),
-        EQUAL.key(),
-        TOMBSTONE.key(),
-        key(
-            "stale-output",
-            Shape::Text,
-            "The topic for the records that are dropped as older than the applied or attempted version, but not duplicates. They have `redrive-version` and the [headers](#headers) of a dead letter, except class, reason and case.",
-        ),
-        holding::GAP_TIMEOUT.key(),
-        key(
-            "first",
-            Shape::AnyOf(&[Shape::Words(&["any"]), Shape::Integer]),
-            r#"The first version of a key under `"contiguous"`. `"any"` takes the first that arrives. Default: `"any"`."#,
-        ),
-        holding::WHILE_RETRYING.key(),
-        holding::ON_EXHAUSTED.key(),
-        holding::HELD_PER_KEY.key(),
-        holding::HELD_BYTES.key(),
-        expiry::FORGET_AFTER.key(),
-    ],
-};
+    const VERSION: Key = key(
+        "version",
+        &Shape::AnyOf(&[
+            Shape::Words(&["offset"]),
+            Shape::OneOrMore(&Shape::Choice(&VERSION_SOURCE_TABLE)),
+        ]),
+        "[`\"offset\"`](ordering.md#the-offset-as-the-version), or the header, JSON pointer or [Avro path](payloads.md#places) of the record's version. With a list of up to 32, the first location that the record has is used. Required with `\"latest\"` and `\"contiguous\"`.",
+    );
 
-const ORDER_KEY: TableKeys = TableKeys {
+    const VERSION_PRECISION: Setting<Precision> = key(
+        "version-precision",
+        &[
+            ("milliseconds", Precision::Milliseconds),
+            ("microseconds", Precision::Microseconds),
+        ],
+        r#"The precision of versions that are timestamps, with `guard = "latest"`. Read [how to change it](../operations/topology-changes.md#change-the-precision-of-versions) first. Default: {default}."#,
+    )
+    .with_default("milliseconds");
+
+    const GUARD: Setting<Mode> = key(
+        "guard",
+        &[
+            ("none", Mode::None),
+            ("latest", Mode::Latest),
+            ("contiguous", Mode::Contiguous),
+            ("strict", Mode::Strict),
+        ],
+        r#"`"latest"` handles only versions newer than the applied one. `"contiguous"` handles only the next version, and holds later ones. [`"strict"`](ordering.md#strict-order) handles every record in source order, and stops a key at a dead letter. Default: {default}."#,
+    )
+    .with_default("none");
+
+    const EQUAL: Setting<Equal> = key(
+        "equal",
+        &[
+            ("conflict", Equal::Conflict),
+            ("apply", Equal::Apply),
+            ("drop", Equal::Drop),
+        ],
+        r#"Under `"latest"`, a record with the applied version but another value becomes a dead letter `version-conflict`, is handled, or is dropped. An identical value is always dropped. Default: {default}."#,
+    )
+    .with_default("conflict");
+
+    const TOMBSTONE: Setting<TombstoneVersion> = key(
+        "tombstone-without-version",
+        &[
+            ("dead-letter", TombstoneVersion::DeadLetter),
+            ("next", TombstoneVersion::Next),
+        ],
+        r#"Under `"latest"`, a tombstone without a version becomes a dead letter `no-version`, or [takes the next version](ordering.md#tombstones-without-a-version). Default: {default}."#,
+    )
+    .with_default("dead-letter");
+
+    const STALE_OUTPUT: Key<TopicRef> = key(
+        "stale-output",
+        &TOPIC,
+        "The topic for the records that are dropped as older than the applied or attempted version, but not duplicates. They have `redrive-version` and the [headers](#headers) of a dead letter, except class, reason and case.",
+    );
+
+    const GAP_TIMEOUT: Key<Duration> = key(
+        "gap-timeout",
+        &Durations(Duration::from_millis(1)..=days(366)),
+        r#"How long a held version waits for earlier ones before it becomes a dead letter `version-gap`: {min} to {max}. Only time in which the task is processing counts. Required with `"contiguous"`."#,
+    );
+
+    const FIRST: Setting<First> = key(
+        "first",
+        &Parsed(Shape::AnyOf(&[Shape::Words(&["any"]), Shape::Integer]), holding::first),
+        r#"The first version of a key under `"contiguous"`. `"any"` takes the first that arrives. Default: {default}."#,
+    )
+    .with_default("any");
+
+    const WHILE_RETRYING: Setting<bool> = key(
+        "while-retrying",
+        &[("overtake", false), ("park", true)],
+        r#"While a record waits in a tier, later records of its key are handled (`"overtake"`) or held in arrival order (`"park"`). `"park"` cannot be combined with `"contiguous"`. Default: {default}."#,
+    )
+    .with_default("overtake");
+
+    const ON_EXHAUSTED: Setting<OnExhausted> = key(
+        "on-exhausted",
+        &[
+            ("continue", OnExhausted::Continue),
+            ("follow", OnExhausted::Follow),
+        ],
+        r#"When a record becomes a dead letter, the records parked behind it are handled (`"continue"`) or become dead letters `predecessor-dead` (`"follow"`). Default: {default}."#,
+    )
+    .with_default("continue");
+
+    /// A larger backlog for one key is no longer an ordering problem.
+    pub(crate) const HELD_PER_KEY: Setting<usize> = key(
+        "held-per-key",
+        &Numbers(1..=1_000_000),
+        "The maximum number of held records per key: {min} to {max}. See [limits on held records](#limits-on-held-records). Default: {default}.",
+    )
+    .with_default("10000");
+
+    /// A limit below the minimum would pause a task after only a few records.
+    pub(crate) const HELD_BYTES: Setting<u64> = key(
+        "held-bytes",
+        &Sizes(1 << 20..=1 << 40),
+        "The memory for held records per worker, shared equally by its tasks: {min} to {max}. Other held records are read back from the state topic on release. Default: {default}.",
+    )
+    .with_default("64MiB");
+
+    const FORGET_AFTER: Setting<Option<Duration>> = key(
+        "forget-after",
+        &OrWord(Durations(Duration::from_secs(1)..=CENTURY), "never"),
+        "A guard [forgets a key](../operations/commands.md#forgetting-keys) this long after its last applied or attempted version. Must exceed `retry.deadline` plus `dead-letter.retention`. Default: {default}; with offsets, `retry.deadline` plus `dead-letter.retention` plus 7 days.",
+    )
+    .with_default("never");
+);
+
+const ORDER_KEY_TABLE: TableKeys = TableKeys {
     id: "order-key",
-    keys: &[JSON_KEY, AVRO_KEY],
+    keys: &[JSON.entry, AVRO.entry],
 };
 
-const VERSION_SOURCE: TableKeys = TableKeys {
+const VERSION_SOURCE_TABLE: TableKeys = TableKeys {
     id: "version-source",
-    keys: &[HEADER_KEY, JSON_KEY, AVRO_KEY],
+    keys: &[HEADER.entry, JSON.entry, AVRO.entry],
 };

@@ -28,6 +28,12 @@ pub(crate) struct Reported(());
 /// The result of a parse function, whose error has already been reported.
 pub(crate) type ParseResult<T> = Result<T, Reported>;
 
+/// Like `collect`, but continues after an error, so that every invalid item is reported.
+pub(crate) fn collect_all<T>(items: impl Iterator<Item = ParseResult<T>>) -> ParseResult<Vec<T>> {
+    let items: Vec<_> = items.collect();
+    items.into_iter().collect()
+}
+
 /// The context for parsing one file.
 pub(crate) struct Parser<'a> {
     file: &'a str,
@@ -143,17 +149,16 @@ impl<'a> Parser<'a> {
     /// Returns `value` if no problem was reported, and the diagnostics otherwise.
     pub(crate) fn finish<T>(self, value: ParseResult<T>) -> Result<T, Diagnostics> {
         let mut found = self.found.into_inner();
-        let value = match (value, found.is_empty()) {
-            (Ok(value), true) => return Ok(value),
-            (Ok(_) | Err(Reported(())), _) => {
-                found.sort();
-                // Tables under `defaults` are read once per pipeline.
-                found.dedup();
-                found
-            }
-        };
+        if found.is_empty()
+            && let Ok(value) = value
+        {
+            return Ok(value);
+        }
+        found.sort();
+        // Tables under `defaults` are read once per pipeline.
+        found.dedup();
         let hidden = self.hidden.into_inner();
-        let shown = value.into_iter().take(MAX_SHOWN + 1);
+        let shown = found.into_iter().take(MAX_SHOWN + 1);
         let placed = shown.map(|found| Diagnostic::placed(found, self.file, self.text, &hidden));
         Err(Diagnostics::new(self.file, placed.collect()))
     }

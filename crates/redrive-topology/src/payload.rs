@@ -4,14 +4,14 @@
 use serde_json::Value;
 
 use crate::code::Code;
-use crate::handler::HANDLER;
-use crate::handler::http::is_body_part;
+use crate::handler::{self, BODY, HANDLER, HTTP};
+use crate::key::{Key, Setting, key, required, table};
+use crate::kind::{Numbers, OneOrMore, OrWord, Parsed, SWITCH, Shaped, TEXT};
 use crate::model::{Body, Format, OutputSchema, Payload, RootBytes};
-use crate::parser::{ParseResult, Parser};
+use crate::output::OUTPUT;
+use crate::parser::ParseResult;
 use crate::section::{Field, Section};
-use crate::setting::{SwitchKey, WordKey, switch, word};
-use crate::shape::{Shape, TableKeys, required};
-use crate::value::{ResolvedString, or};
+use crate::shape::{Shape, TableKeys};
 use redrive_core::record::position::TopicName;
 
 pub(crate) mod unwrap;
@@ -38,195 +38,134 @@ const FORMATS: [(&str, Format); Format::ALL.len()] = [
     (Format::JsonSchema.as_str(), Format::JsonSchema),
     (Format::Protobuf.as_str(), Format::Protobuf),
 ];
-pub(crate) const BODIES: [(&str, Body); 2] = [("raw", Body::Raw), ("json", Body::Json)];
 
 /// Parses all payload keys except `decode`, which is passed as `values`.
 pub(super) fn read(
-    parser: &Parser<'_>,
     pipeline: &Section<'_>,
     values: ParseResult<Format>,
     output: Option<&TopicName>,
     registry: HasRegistry,
 ) -> ParseResult<Payload> {
-    let mut payload = formats(parser, pipeline, values, output, registry);
-    let unwrap = unwrap::read(parser, pipeline, values, &mut payload);
+    let mut payload = formats(pipeline, values, output, registry);
+    let unwrap = unwrap::read(pipeline, values, &mut payload);
+    check_format_options(pipeline, values, payload.as_ref().ok());
     Ok(Payload {
         unwrap,
-        null_means_unchanged: unwrap::null_means_unchanged(parser, pipeline, unwrap),
-        skips_schema_validation: skips_validation(parser, pipeline, values, &payload),
-        avro_root_bytes: root_bytes(parser, pipeline, values, &payload),
-        avro_union_names: union_names(parser, pipeline, values),
+        null_means_unchanged: unwrap::null_means_unchanged(pipeline, unwrap),
+        skips_schema_validation: !SCHEMA_VALIDATION.read(pipeline),
+        avro_root_bytes: AVRO_ROOT_BYTES.read(pipeline),
+        avro_union_names: AVRO_UNION_NAMES.read(pipeline),
         ..payload?
     })
 }
 
+/// Reports the options of formats that the pipeline does not use.
+fn check_format_options(
+    pipeline: &Section<'_>,
+    values: ParseResult<Format>,
+    payload: Option<&Payload>,
+) {
+    let Ok(values) = values else { return };
+    if values != Format::Avro {
+        without_effect(AVRO_UNION_NAMES.field(pipeline), "`decode = \"avro\"`");
+    }
+    let Some(payload) = payload else { return };
+    let formats = [values, payload.decode_key];
+    if !formats.contains(&Format::JsonSchema) {
+        let needs = "`decode = \"json-schema\"`";
+        without_effect(SCHEMA_VALIDATION.field(pipeline), needs);
+    }
+    if !formats.contains(&Format::Avro) && payload.encode.is_none() {
+        let needs = "`decode = \"avro\"` or `encode = \"avro\"`";
+        without_effect(AVRO_ROOT_BYTES.field(pipeline), needs);
+    }
+}
+
 /// Parses the formats and schemas, on which the other keys depend.
 fn formats(
-    parser: &Parser<'_>,
     pipeline: &Section<'_>,
     values: ParseResult<Format>,
     output: Option<&TopicName>,
     registry: HasRegistry,
 ) -> ParseResult<Payload> {
-    let keys = DECODE_KEY.try_read(parser, pipeline);
-    let given = pipeline.field("decode-schemas");
-    let schemas = given.iter().flat_map(|field| field.one_or_more(parser));
-    let schemas: Vec<_> = schemas
-        .map(|field| Ok(schema(parser, &field, &field.resolved(parser)?)?.0))
-        .collect();
-    for (key, format) in [(DECODE.name(), values), (DECODE_KEY.name(), keys)] {
-        let Some((field, format)) = pipeline.field(key).zip(format.ok()) else {
-            continue;
-        };
-        if format.has_schema() && (format != Format::Avro || schemas.is_empty()) {
-            need_registry(parser, &field, registry);
+    let keys = DECODE_KEY.try_read(pipeline);
+    let schemas = DECODE_SCHEMAS.try_read(pipeline);
+    let has_no_schemas = schemas.as_ref().is_ok_and(Vec::is_empty);
+    for (key, format) in [(DECODE, values), (DECODE_KEY, keys)] {
+        if let (Some(field), Ok(format)) = (key.field(pipeline), format)
+            && format.has_schema()
+            && (format != Format::Avro || has_no_schemas)
+        {
+            need_registry(&field, registry);
         }
     }
-    if let (Some(field), Ok(values), Ok(keys)) = (&given, values, keys)
+    if let (Ok(values), Ok(keys)) = (values, keys)
         && ![values, keys].contains(&Format::Avro)
     {
-        without_effect(parser, field, "`decode = \"avro\"`");
+        without_effect(DECODE_SCHEMAS.field(pipeline), "`decode = \"avro\"`");
     }
-    let body = body(parser, pipeline, values);
-    let encode = encode(parser, pipeline, output, registry);
+    let body = body(pipeline, values);
+    let encode = encode(pipeline, output, registry);
     Ok(Payload {
         // An invalid format has been reported, and the other keys are still checked.
         decode: values.unwrap_or_default(),
         decode_key: keys?,
-        schemas: schemas.into_iter().collect::<ParseResult<_>>()?,
+        schemas: schemas?.into_iter().map(|(text, _)| text).collect(),
         body,
         encode: encode?,
         ..Payload::default()
     })
 }
 
-/// Whether the pipeline has `schema-validation = false`.
-fn skips_validation(
-    parser: &Parser<'_>,
-    pipeline: &Section<'_>,
-    values: ParseResult<Format>,
-    payload: &ParseResult<Payload>,
-) -> bool {
-    !SCHEMA_VALIDATION.read_with::<bool>(pipeline, |field| {
-        if let (Ok(values), Ok(payload)) = (values, payload)
-            && ![values, payload.decode_key].contains(&Format::JsonSchema)
-        {
-            without_effect(parser, &field, "`decode = \"json-schema\"`");
+fn body(pipeline: &Section<'_>, values: ParseResult<Format>) -> Body {
+    let handlers = HANDLER.open(pipeline);
+    let Some(kind) = handler::chosen(&handlers).into_iter().next() else {
+        return BODY.default();
+    };
+    BODY.read_with(&handlers.open_section(kind.name), |field| {
+        let body = if kind.name == HTTP.name() && field.is_plain_table() {
+            Body::Json
+        } else {
+            BODY.parse(field)?
+        };
+        if body == Body::Json && values == Ok(Format::Bytes) {
+            let message = format!("`{}` asks for JSON, but values are not decoded", field.path);
+            let hint = "set their format with `decode`";
+            return Err(field.report(Code::NeedsDecode, message, hint));
         }
-        SCHEMA_VALIDATION.parse(parser, &field)
+        Ok(body)
     })
-}
-
-/// Parses `avro-root-bytes`.
-fn root_bytes(
-    parser: &Parser<'_>,
-    pipeline: &Section<'_>,
-    values: ParseResult<Format>,
-    payload: &ParseResult<Payload>,
-) -> RootBytes {
-    AVRO_ROOT_BYTES.read_with(pipeline, |field| {
-        if let (Ok(values), Ok(payload @ Payload { encode: None, .. })) = (values, payload)
-            && ![values, payload.decode_key].contains(&Format::Avro)
-        {
-            without_effect(parser, &field, "`decode = \"avro\"` or `encode = \"avro\"`");
-        }
-        AVRO_ROOT_BYTES.parse(parser, &field)
-    })
-}
-
-/// Parses `avro-union-names`.
-fn union_names(parser: &Parser<'_>, pipeline: &Section<'_>, values: ParseResult<Format>) -> bool {
-    AVRO_UNION_NAMES.read_with::<bool>(pipeline, |field| {
-        if values.is_ok_and(|values| values != Format::Avro) {
-            without_effect(parser, &field, "`decode = \"avro\"`");
-        }
-        AVRO_UNION_NAMES.parse(parser, &field)
-    })
-}
-
-fn body(parser: &Parser<'_>, pipeline: &Section<'_>, values: ParseResult<Format>) -> Body {
-    let handler = pipeline.open_section(parser, "handler");
-    let kind = handler
-        .chosen()
-        .into_iter()
-        .find(|kind| HANDLER.contains(kind.name));
-    let is_http = kind.as_ref().is_some_and(|kind| kind.name == "http");
-    or(
-        kind.and_then(|kind| handler.open_section(parser, kind.name).field(BODY.name())),
-        BODY.default(),
-        |field| {
-            let body = if is_http && is_body_part(&field) {
-                Body::Json
-            } else {
-                BODY.parse(parser, &field)?
-            };
-            if body == Body::Json && values == Ok(Format::Bytes) {
-                let message = format!("`{}` asks for JSON, but values are not decoded", field.path);
-                let hint = "set their format with `decode`";
-                return Err(parser.report_with_hint(Code::NeedsDecode, &field.at, message, hint));
-            }
-            Ok(body)
-        },
-    )
 }
 
 fn encode(
-    parser: &Parser<'_>,
     pipeline: &Section<'_>,
     output: Option<&TopicName>,
     registry: HasRegistry,
 ) -> ParseResult<Option<OutputSchema>> {
-    let [which, subject, strategy] =
-        ["encode-schema", "subject", SUBJECT_STRATEGY.name()].map(|key| pipeline.field(key));
-    let encodes = ENCODE.try_read(parser, pipeline)?;
-    let encode = if encodes {
-        ENCODE.field(pipeline)
-    } else {
-        None
-    };
-    let Some(field) = encode else {
-        for field in [which, subject, strategy].iter().flatten() {
-            without_effect(parser, field, "`encode = \"avro\"`");
+    let subject_keys = [SUBJECT.field(pipeline), SUBJECT_STRATEGY.field(pipeline)];
+    let which = ENCODE_SCHEMA.field(pipeline);
+    let (true, Some(field)) = (ENCODE.try_read(pipeline)?, ENCODE.field(pipeline)) else {
+        for field in subject_keys.into_iter().chain([which]) {
+            without_effect(field, "`encode = \"avro\"`");
         }
         return Ok(None);
     };
-    need_registry(parser, &field, registry);
-    if pipeline.field("output").is_none() {
-        without_effect(parser, &field, "an `output`");
+    need_registry(&field, registry);
+    if OUTPUT.field(pipeline).is_none() {
+        without_effect(Some(field), "an `output`");
     }
-    let given = match &which {
-        Some(field) if field.value.is_table() && !field.is_reference() => {
-            for field in [subject, strategy].iter().flatten() {
-                without_effect(
-                    parser,
-                    field,
-                    "a schema that is found by its subject, not by its id",
-                );
-            }
-            let id = field.section(parser, SCHEMA_ID)?.required(
-                parser,
-                "id",
-                "encode-schema = { id = 7 }",
-            )?;
-            return Ok(Some(OutputSchema::Id(
-                id.number(parser, &(0..=i32::MAX.unsigned_abs().into()))?,
-            )));
+    if let Some(field) = which.filter(Field::is_plain_table) {
+        let needs = "a schema that is found by its subject, not by its id";
+        for field in subject_keys {
+            without_effect(field, needs);
         }
-        Some(field) => {
-            let resolved = field.resolved(parser)?;
-            (!field.is_word("latest"))
-                .then(|| schema(parser, field, &resolved))
-                .transpose()?
-        }
-        None => None,
-    };
+        let section = field.section(SCHEMA_ID_TABLE)?;
+        let id = section.required(ID.name(), "encode-schema = { id = 7 }")?;
+        return Ok(Some(OutputSchema::Id(ID.parse(&id)?)));
+    }
+    let given = ENCODE_SCHEMA.try_read(pipeline)?;
     let record = given.as_ref().and_then(|(_, json)| full_name(json));
-    let subject = subject_of(
-        parser,
-        (subject, strategy),
-        output.map_or("", TopicName::as_str),
-        record,
-    )?;
+    let subject = subject(pipeline, output.map_or("", TopicName::as_str), record)?;
     Ok(Some(match given {
         Some((text, _)) => OutputSchema::Given { subject, text },
         None => OutputSchema::Latest { subject },
@@ -234,32 +173,19 @@ fn encode(
 }
 
 /// Derives the subject name as Confluent's serializers do.
-fn subject_of(
-    parser: &Parser<'_>,
-    (subject, strategy): (Option<Field<'_>>, Option<Field<'_>>),
-    topic: &str,
-    record: Option<String>,
-) -> ParseResult<String> {
-    if let Some(field) = subject {
-        if let Some(strategy) = &strategy {
-            without_effect(parser, strategy, "no `subject`");
-        }
-        let name = field.string(parser)?;
+fn subject(pipeline: &Section<'_>, topic: &str, record: Option<String>) -> ParseResult<String> {
+    if let Some(field) = SUBJECT.field(pipeline) {
+        without_effect(SUBJECT_STRATEGY.field(pipeline), "no `subject`");
+        let name = SUBJECT.parse(&field)?;
         if name.trim_matches('.').is_empty() {
-            return Err(parser.report(
-                Code::BadName,
-                &field.at,
-                format!("`{name}` is not a valid subject name"),
-            ));
+            let message = format!("`{name}` is not a valid subject name");
+            return Err(field.parser.report(Code::BadName, &field.at, message));
         }
         return Ok(name);
     }
-    let Some(field) = strategy else {
-        return Ok(format!("{topic}-value"));
-    };
-    match (SUBJECT_STRATEGY.parse(parser, &field)?, record) {
+    let subject = |field: &Field<'_>| match (SUBJECT_STRATEGY.parse(field)?, &record) {
         (Strategy::Topic, _) => Ok(format!("{topic}-value")),
-        (Strategy::Record, Some(record)) => Ok(record),
+        (Strategy::Record, Some(record)) => Ok(record.clone()),
         (Strategy::TopicRecord, Some(record)) => Ok(format!("{topic}-{record}")),
         (Strategy::Record | Strategy::TopicRecord, None) => {
             let message = format!(
@@ -267,27 +193,21 @@ fn subject_of(
                 field.path
             );
             let hint = "add `encode-schema = { file = \"…\" }`, or name the `subject` instead";
-            Err(parser.report_with_hint(Code::MissingKey, &field.at, message, hint))
+            Err(field.report(Code::MissingKey, message, hint))
         }
-    }
+    };
+    SUBJECT_STRATEGY.try_read_with(pipeline, subject)
 }
 
 /// Checks that an Avro schema is valid JSON. The codec validates the rest.
-fn schema(
-    parser: &Parser<'_>,
-    field: &Field<'_>,
-    resolved: &ResolvedString,
-) -> ParseResult<(String, Value)> {
-    let json = serde_json::from_str(&resolved.text).map_err(|error| {
+fn schema(field: &Field<'_>) -> ParseResult<(String, Value)> {
+    let text = field.string()?;
+    let json = serde_json::from_str(&text).map_err(|error| {
         let message = format!("`{}` is not an Avro schema: {error}", field.path);
-        parser.report_with_hint(
-            Code::BadSchema,
-            &resolved.at,
-            message,
-            "name its file: `{ file = \"order.avsc\" }`",
-        )
+        let hint = "name its file: `{ file = \"order.avsc\" }`";
+        field.report(Code::BadSchema, message, hint)
     })?;
-    Ok((resolved.text.clone(), json))
+    Ok((text, json))
 }
 
 fn full_name(schema: &Value) -> Option<String> {
@@ -299,54 +219,51 @@ fn full_name(schema: &Value) -> Option<String> {
     Some(space.map_or_else(|| name.to_owned(), |space| format!("{space}.{name}")))
 }
 
-fn need_registry(parser: &Parser<'_>, field: &Field<'_>, registry: HasRegistry) {
+fn need_registry(field: &Field<'_>, registry: HasRegistry) {
     if registry == HasRegistry::No {
         let message = format!("`{}` needs schemas, and there is no registry", field.path);
         let hint = "add a table `[schema-registry]` with its `urls`; Avro in single-object encoding is read by `decode-schemas`";
-        parser.report_with_hint(Code::NeedsRegistry, &field.at, message, hint);
+        field.report(Code::NeedsRegistry, message, hint);
     }
 }
 
-pub(crate) fn without_effect(parser: &Parser<'_>, field: &Field<'_>, needs: &str) {
-    let message = format!("`{}` has no effect here", field.path);
-    parser.report_with_hint(
-        Code::NoEffect,
-        &field.key_at,
-        message,
-        format!("it requires {needs}"),
-    );
+/// Reports a key that the file has, although it `needs` something else.
+fn without_effect(field: Option<Field<'_>>, needs: &str) {
+    if let Some(field) = field {
+        let message = format!("`{}` has no effect here", field.path);
+        field.report_key(Code::NoEffect, message, format!("it requires {needs}"));
+    }
 }
 
-pub(crate) const SCHEMA_ID: TableKeys = TableKeys {
-    id: "schema-id",
-    keys: &[required(
-        "id",
-        Shape::Integer,
-        "The schema's id in the registry.",
-    )],
-};
-
-pub(crate) const DECODE: WordKey<Format> = word(
+pub(crate) const DECODE: Setting<Format> = key(
     "decode",
     &FORMATS,
     "The [format](payloads.md) of source values. Retries and dead letters always keep the original bytes. Default: {default}.",
 )
-.with_default(Format::Bytes);
+.with_default("bytes");
 
-pub(crate) const DECODE_KEY: WordKey<Format> = word(
+pub(crate) const DECODE_KEY: Setting<Format> = key(
     "decode-key",
     &FORMATS,
     "The format of source keys. Default: {default}; with `unwrap`: as `decode`.",
 )
-.with_default(Format::Bytes);
+.with_default("bytes");
 
-pub(crate) const SCHEMA_VALIDATION: SwitchKey = switch(
+pub(crate) const DECODE_SCHEMAS: Setting<Vec<(String, Value)>> = key(
+    "decode-schemas",
+    &OneOrMore(Parsed(Shape::Text, schema)),
+    r#"Avro schemas for single-object encoding: `[{ file = "order.avsc" }]`. Each may use the types of earlier ones. Default: {default}."#,
+)
+.with_default("[]");
+
+pub(crate) const SCHEMA_VALIDATION: Setting<bool> = key(
     "schema-validation",
+    &SWITCH,
     r#"`false` reads `"json-schema"` keys and values without fetching their schemas or validating them. Default: {default}."#,
 )
-.with_default(true);
+.with_default("true");
 
-pub(crate) const AVRO_ROOT_BYTES: WordKey<RootBytes> = word(
+pub(crate) const AVRO_ROOT_BYTES: Setting<RootBytes> = key(
     "avro-root-bytes",
     &[
         ("unambiguous", RootBytes::Unambiguous),
@@ -355,22 +272,36 @@ pub(crate) const AVRO_ROOT_BYTES: WordKey<RootBytes> = word(
     ],
     "Whether a length follows the schema id if an Avro schema is [just `bytes` or a decimal](payloads.md#avro-bytes-at-the-root). Default: {default}.",
 )
-.with_default(RootBytes::Unambiguous);
+.with_default("unambiguous");
 
-pub(crate) const AVRO_UNION_NAMES: SwitchKey = switch(
+pub(crate) const AVRO_UNION_NAMES: Setting<bool> = key(
     "avro-union-names",
+    &SWITCH,
     "Whether the JSON of a value [names the record](payloads.md#unions-of-records) in an Avro union of several records. Default: {default}.",
 )
-.with_default(false);
+.with_default("false");
 
-pub(crate) const ENCODE: WordKey<bool> = word(
+pub(crate) const ENCODE: Setting<bool> = key(
     "encode",
     &[("raw", false), ("avro", true)],
     r#"`"avro"` [converts the handler's JSON response to Avro](payloads.md#avro-for-the-output). Default: {default}."#,
 )
-.with_default(false);
+.with_default("raw");
 
-pub(crate) const SUBJECT_STRATEGY: WordKey<Strategy> = word(
+pub(crate) const ENCODE_SCHEMA: Setting<Option<(String, Value)>> = key(
+    "encode-schema",
+    &Shaped(OrWord(Parsed(Shape::Text, schema), "latest"), Shape::AnyOf(&[Shape::Words(&["latest"]), Shape::Table(&SCHEMA_ID_TABLE), Shape::Text])),
+    "The registered schema to encode with: the subject's latest version, a schema id, or the text of an Avro schema. Default: {default}.",
+)
+.with_default("latest");
+
+pub(crate) const SUBJECT: Key<String> = key(
+    "subject",
+    &TEXT,
+    "The registry subject of that schema. Default: from `subject-strategy`.",
+);
+
+pub(crate) const SUBJECT_STRATEGY: Setting<Strategy> = key(
     "subject-strategy",
     &[
         ("topic", Strategy::Topic),
@@ -379,11 +310,14 @@ pub(crate) const SUBJECT_STRATEGY: WordKey<Strategy> = word(
     ],
     "The subject is `<output>-value`, `<record>` or `<output>-<record>`, where `<record>` is the full record name in `encode-schema`. Default: {default}.",
 )
-.with_default(Strategy::Topic);
+.with_default("topic");
 
-pub(crate) const BODY: WordKey<Body> = word(
-    "body",
-    &BODIES,
-    "Whether the handler receives the value's bytes or the [decoded value as JSON](payloads.md#json-for-the-handler). Default: {default}.",
-)
-.with_default(Body::Raw);
+table!(
+    const SCHEMA_ID_TABLE: TableKeys = TableKeys::new("schema-id");
+
+    const ID: Key<u32> = required(
+        "id",
+        &Numbers(0..=i32::MAX.unsigned_abs()),
+        "The schema's id in the registry.",
+    );
+);

@@ -1,19 +1,24 @@
-//! Parses `[pipeline.NAME.retry]`: in-place retries, the retry schedule and the deadline.
+//! Parses `[pipeline.NAME.retry]`: in-place retries, the retry schedule and the deadline. Also `due` and
+//! `expires-after`.
 
 use std::time::Duration;
 
 use crate::code::Code;
+use crate::key::{Key, Kind, Setting, key, required, table};
+use crate::kind::{CENTURY, Durations, List, Numbers, OneOrMore, OrWord, Parsed};
+use crate::name::header;
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::{Field, Section};
-use crate::setting::{DurationKey, Durations, NumberKey, Setting, WordKey, duration, number, word};
-use crate::shape::{OFF, Shape, TableKeys, key};
+use crate::shape::{OFF, Shape, TableKeys};
 use redrive_core::config::policy::{Guard, InPlace, RetrySchedule, UnknownOutcome};
 use redrive_core::failure::rule::{Condition, Rule};
+use redrive_core::record::HeaderName;
 use redrive_core::record::class::Class;
 use redrive_core::time::format_duration;
 
 /// The maximum tier delay and deadline. Control headers with longer values are rejected.
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
+const DELAYS: Durations = Durations(Duration::from_millis(1)..=YEAR);
 /// Each tier is a topic with as many partitions as the source.
 const MAX_TIERS: usize = 32;
 
@@ -38,44 +43,20 @@ pub(crate) struct Retry {
 }
 
 impl Retry {
-    pub(crate) fn read(parser: &Parser<'_>, pipeline: &Section<'_>) -> Self {
-        let section = pipeline.section(parser, "retry", RETRY);
-        let tiers = section
-            .required(parser, TIERS.name(), "tiers = [\"5s\", \"1m\", \"10m\"]")
-            .and_then(|field| tiers(parser, &field));
-
+    pub(crate) fn read(pipeline: &Section<'_>) -> Self {
+        let section = RETRY.section(pipeline);
+        let listed = TIERS.require(&section, "[\"5s\", \"1m\", \"10m\"]");
+        let tiers = listed.and_then(|field| tiers(&field));
         Self {
-            in_place: in_place(parser, &section.section(parser, "in-place", IN_PLACE)),
+            in_place: in_place(&IN_PLACE.section(&section)),
             deadline_at: DEADLINE.field(&section).map(|field| field.at),
-            deadline: DEADLINE.try_read(parser, &section),
-            unknown: UNKNOWN.read(parser, &section),
-            last_tier_repeats: LAST_TIER_REPEATS.read_with(&section, |field| {
-                if field.is_word("until-deadline") {
-                    Ok(UNTIL_DEADLINE)
-                } else if field.may_be_number() {
-                    LAST_TIER_REPEATS.parse(parser, &field)
-                } else {
-                    Err(field.wrong_type(parser, "a whole number or `\"until-deadline\"`"))
-                }
-            }),
-            transient_statuses: TRANSIENT_STATUSES.read_with(&section, |field| {
-                let statuses = field.one_or_more(parser);
-                Ok(statuses
-                    .iter()
-                    .filter_map(|status| TRANSIENT_STATUSES.parse(parser, status).ok())
-                    .collect())
-            }),
-            crash_limit: CRASH_LIMIT.read_with(&section, |field| {
-                if field.is_off() {
-                    Ok(None)
-                } else if field.may_be_number() {
-                    CRASH_LIMIT.parse(parser, &field).map(Some)
-                } else {
-                    Err(field.wrong_type(parser, "a whole number or `\"off\"`"))
-                }
-            }),
-            unknown_at: section.own_field(UNKNOWN.name()).map(|field| field.key_at),
-            tiers_at: section.field(TIERS.name()).map(|field| field.at),
+            deadline: DEADLINE.try_read(&section),
+            unknown: UNKNOWN.read(&section),
+            last_tier_repeats: LAST_TIER_REPEATS.read(&section).unwrap_or(UNTIL_DEADLINE),
+            transient_statuses: TRANSIENT_STATUSES.read(&section),
+            crash_limit: CRASH_LIMIT.read(&section),
+            unknown_at: UNKNOWN.own_field(&section).map(|field| field.key_at),
+            tiers_at: TIERS.field(&section).map(|field| field.at),
             tiers,
         }
     }
@@ -98,6 +79,16 @@ impl Retry {
             tiers: None,
             line: None,
         })
+    }
+
+    /// Parses `due`, whose records wait in the tiers.
+    pub(crate) fn due(&self, pipeline: &Section<'_>) -> Option<HeaderName> {
+        let field = DUE.unless_off(pipeline)?;
+        let waits = "a record that is not due yet waits in the tiers";
+        self.need_tier(field.parser, Code::NeedsTiers, DUE.name(), waits);
+        let section = field.section(DUE_TABLE).ok()?;
+        let name = section.required(DUE_HEADER.name(), "due = { header = \"deliver-at\" }");
+        name.and_then(|field| DUE_HEADER.parse(&field)).ok()
     }
 
     /// Reports a `contiguous` guard without a tier.
@@ -173,26 +164,19 @@ impl Retry {
 }
 
 /// Parses a list of ascending delays, with their file positions.
-pub(super) fn tiers(
-    parser: &Parser<'_>,
-    field: &Field<'_>,
-) -> ParseResult<Vec<(Duration, ByteRange)>> {
-    let items = field.items(parser)?;
+pub(super) fn tiers(field: &Field<'_>) -> ParseResult<Vec<(Duration, ByteRange)>> {
+    let items = field.items()?;
     if items.len() > MAX_TIERS {
         let message = format!(
             "`{}` has {} tiers, at most {MAX_TIERS}",
             field.path,
             items.len()
         );
-        return Err(parser.report(Code::OutOfRange, &field.at, message));
+        return Err(field.parser.report(Code::OutOfRange, &field.at, message));
     }
-    let read: Vec<ParseResult<(Duration, ByteRange)>> = items
+    let read: Vec<ParseResult<_>> = items
         .iter()
-        .map(|item| {
-            TIERS
-                .parse(parser, item)
-                .map(|delay| (delay, item.at.clone()))
-        })
+        .map(|item| Ok((DELAYS.parse(item)?, item.at.clone())))
         .collect();
     let mut rising: ParseResult<()> = Ok(());
     let mut before: Vec<Duration> = Vec::new();
@@ -201,13 +185,15 @@ pub(super) fn tiers(
         if before.contains(delay) {
             let message = format!("tier `{label}` is listed twice");
             let hint = "a tier is one topic; `last-tier-repeats` repeats the last one";
-            rising = Err(parser.report_with_hint(Code::TierRepeated, at, message, hint));
+            rising = Err(field
+                .parser
+                .report_with_hint(Code::TierRepeated, at, message, hint));
         } else if let Some(longer) = before.last().filter(|last| *last > delay) {
             let message = format!(
                 "tier `{label}` comes after the longer tier `{}`",
                 format_duration(*longer)
             );
-            rising = Err(parser.report_with_hint(
+            rising = Err(field.parser.report_with_hint(
                 Code::TierNotRising,
                 at,
                 message,
@@ -220,122 +206,164 @@ pub(super) fn tiers(
     rising.map(|()| read)
 }
 
-fn in_place(parser: &Parser<'_>, section: &Section<'_>) -> InPlace {
-    let base = BASE.read(parser, section);
-    let cap = CAP.read(parser, section);
+fn in_place(section: &Section<'_>) -> InPlace {
+    let base = BASE.read(section);
+    let cap = CAP.read(section);
     if cap < base {
-        let field = section
-            .field(CAP.name())
-            .or_else(|| section.field(BASE.name()));
+        let field = CAP.field(section).or_else(|| BASE.field(section));
         let at = field.map_or_else(|| section.key_at.clone(), |field| field.at);
         let cap = format_duration(cap);
         let base = format_duration(base);
         let message = format!("`cap` is `{cap}`, below `base`, `{base}`");
         let hint = "the first wait is up to twice `base`; none is longer than `cap`";
-        parser.report_with_hint(Code::CapBelowBase, &at, message, hint);
+        section
+            .parser
+            .report_with_hint(Code::CapBelowBase, &at, message, hint);
     }
     InPlace {
-        executions: EXECUTIONS.read(parser, section),
+        executions: EXECUTIONS.read(section),
         base,
         cap,
-        budget: BUDGET.read(parser, section),
+        budget: BUDGET.read(section),
     }
 }
 
-const TIERS: Setting<Durations> = duration(
-    "tiers",
-    Duration::from_millis(1)..=YEAR,
-    "The retry schedule: up to 32 increasing delays of {min} to {max}, each with its own retry topic. With `[]`, a record is retried only in place. Required.",
+/// A count, or a keyword, which is parsed as `None`.
+struct CountOr(&'static str);
+
+const COUNTS: Numbers<u32> = Numbers(1..=1_000);
+
+impl Kind for CountOr {
+    type Value = Option<u32>;
+
+    fn shape(&'static self) -> Shape {
+        Shape::OrWord(&Shape::Integer, &self.0)
+    }
+
+    fn range(&self) -> Option<[String; 2]> {
+        COUNTS.range()
+    }
+
+    fn parse(&self, field: &Field<'_>) -> ParseResult<Option<u32>> {
+        if !field.is_word(self.0) && !field.may_be_number() {
+            return Err(field.wrong_type(&format!("a whole number or `\"{}\"`", self.0)));
+        }
+        OrWord(COUNTS, self.0).parse(field)
+    }
+}
+
+pub(crate) const RETRY: Key = key(
+    "retry",
+    &Shape::Table(&RETRY_TABLE),
+    "The retry schedule, the deadline and in-place retries. Required.",
+);
+
+table!(
+    const RETRY_TABLE: TableKeys = TableKeys::new("retry");
+
+    const TIERS: Key<Vec<Duration>> = key(
+        "tiers",
+        &List(DELAYS),
+        "The retry schedule: up to 32 increasing delays of {min} to {max}, each with its own retry topic. With `[]`, a record is retried only in place. Required.",
+    );
+
+    const LAST_TIER_REPEATS: Setting<Option<u32>> = key(
+        "last-tier-repeats",
+        &CountOr("until-deadline"),
+        "How many times the last tier is used: {min} to {max}, or until `deadline` (at most 999,000 times). With a number, retries can end long before the deadline. Default: {default}.",
+    )
+    .with_default("1");
+
+    const DEADLINE: Setting<Duration> = key(
+        "deadline",
+        &DELAYS,
+        "How long a record can be retried, counted from the first attempt: {min} to {max}. No retry is scheduled that could end after it. Must be at least the first tier plus the handler's timeout. Default: {default}.",
+    )
+    .with_default("24h");
+
+    const UNKNOWN: Setting<UnknownOutcome> = key(
+        "unknown",
+        &[
+            ("dead-letter", UnknownOutcome::DeadLetter),
+            ("retry", UnknownOutcome::Retry),
+        ],
+        r#"What to do when a request was sent and its outcome is unknown. `"retry"` requires an idempotent handler. Not allowed with `verify`, which also overrides a value from `defaults`. Default: {default}."#,
+    )
+    .with_default("retry");
+
+    const TRANSIENT_STATUSES: Setting<Vec<u16>> = key(
+        "transient-statuses",
+        &OneOrMore(Numbers(300..=499)),
+        "Statuses from {min} to {max} that are retried like 500, unless a failure rule matches. Default: {default}.",
+    )
+    .with_default("[401, 403, 404, 405, 409, 415]");
+
+    pub(crate) const IN_PLACE: Key = key(
+        "in-place",
+        &Shape::Table(&IN_PLACE_TABLE),
+        "Retries with exponential backoff within one attempt, before a tier is used.",
+    );
+
+    const CRASH_LIMIT: Setting<Option<u32>> = key(
+        "crash-limit",
+        &CountOr("off"),
+        "Poison pill detection: {min} to {max}. After this many [crashes in a row](failure.md#poison-pills), a task handles records one at a time. With a limit above 2, a graceful restart or rebalance directly before them counts as one. A record that crashes the process becomes a dead letter `lethal`. Default: {default}.",
+    )
+    .with_default("5");
+);
+
+table!(
+    const IN_PLACE_TABLE: TableKeys = TableKeys::new("in-place");
+
+    const EXECUTIONS: Setting<u32> = key(
+        "executions",
+        &Numbers(1..=100),
+        "The maximum number of calls per attempt: {min} to {max}. Default: {default}.",
+    )
+    .with_default("1");
+
+    const BASE: Setting<Duration> = key(
+        "base",
+        &Durations(Duration::from_millis(1)..=Duration::from_hours(1)),
+        "The backoff after call *k* is random, up to `base` × 2^*k*: {min} to {max}. Default: {default}.",
+    )
+    .with_default("100ms");
+
+    const CAP: Setting<Duration> = key(
+        "cap",
+        &Durations(Duration::from_millis(1)..=Duration::from_hours(1)),
+        "The maximum backoff: `base` to {max}. Default: {default}.",
+    )
+    .with_default("2s");
+
+    const BUDGET: Setting<Duration> = key(
+        "budget",
+        &Durations(Duration::from_millis(1)..=Duration::from_hours(1)),
+        "The time for in-place retries, counted from the start of the attempt: {min} to {max}. No backoff starts that would end after it. Default: {default}.",
+    )
+    .with_default("10s");
+);
+
+pub(crate) const EXPIRES_AFTER: Setting<Option<Duration>> = key(
+    "expires-after",
+    &OrWord(Durations(Duration::from_millis(1)..=CENTURY), "off"),
+    "A record that is older than this when its turn comes becomes a dead letter `expired`. Age counts from the source record's timestamp, even with `due` and in a replay without `--ignore-expiry`. Default: {default}.",
 )
-.with_shape(Shape::List(&Shape::Duration));
+.with_default("off");
 
-const LAST_TIER_REPEATS: NumberKey<u32> = number(
-    "last-tier-repeats",
-    1..=1_000,
-    "How many times the last tier is used: {min} to {max}, or until `deadline` (at most 999,000 times). With a number, retries can end long before the deadline. Default: {default}.",
+pub(crate) const DUE: Setting = key(
+    "due",
+    &Shape::AnyOf(&[Shape::Table(&DUE_TABLE), OFF]),
+    "Delayed delivery: the record waits in the tiers until the time in this header, as text: epoch milliseconds, epoch seconds of ten digits, or RFC 3339. A missing or past time means no delay. Any other number below 13 digits, except 0, gives a [warning](../operations/lag.md#data-warnings). An invalid time, or one more than 366 days ahead, makes a dead letter `bad-control-header`. Default: {default}.",
 )
-.with_shape(Shape::AnyOf(&[Shape::Integer, Shape::Words(&["until-deadline"])]))
-.with_default(1);
+.with_default("off");
 
-const DEADLINE: DurationKey = duration(
-    "deadline",
-    Duration::from_millis(1)..=YEAR,
-    "How long a record can be retried, counted from the first attempt: {min} to {max}. No retry is scheduled that could end after it. Must be at least the first tier plus the handler's timeout. Default: {default}.",
-)
-.with_default(Duration::from_hours(24));
+table!(
+    const DUE_TABLE: TableKeys = TableKeys::new("due");
 
-const UNKNOWN: WordKey<UnknownOutcome> = word(
-    "unknown",
-    &[
-        ("dead-letter", UnknownOutcome::DeadLetter),
-        ("retry", UnknownOutcome::Retry),
-    ],
-    r#"What to do when a request was sent and its outcome is unknown. `"retry"` requires an idempotent handler. Not allowed with `verify`, which also overrides a value from `defaults`. Default: {default}."#,
-)
-.with_default(UnknownOutcome::Retry);
-
-const TRANSIENT_STATUSES: NumberKey<&[u16]> = number(
-    "transient-statuses",
-    300..=499,
-    "Statuses from {min} to {max} that are retried like 500, unless a failure rule matches. Default: {default}.",
-)
-.with_shape(Shape::OneOrMore(&Shape::Integer))
-.with_default(&[401, 403, 404, 405, 409, 415]);
-
-const CRASH_LIMIT: NumberKey<u32> = number(
-    "crash-limit",
-    1..=1_000,
-    "Poison pill detection: {min} to {max}. After this many [crashes in a row](failure.md#poison-pills), a task handles records one at a time. With a limit above 2, a graceful restart or rebalance directly before them counts as one. A record that crashes the process becomes a dead letter `lethal`. Default: {default}.",
-)
-.with_shape(Shape::AnyOf(&[Shape::Integer, OFF]))
-.with_default(5);
-
-pub(crate) const RETRY: TableKeys = TableKeys {
-    id: "retry",
-    keys: &[
-        TIERS.key(),
-        LAST_TIER_REPEATS.key(),
-        DEADLINE.key(),
-        UNKNOWN.key(),
-        TRANSIENT_STATUSES.key(),
-        key(
-            "in-place",
-            Shape::Table(&IN_PLACE),
-            "Retries with exponential backoff within one attempt, before a tier is used.",
-        ),
-        CRASH_LIMIT.key(),
-    ],
-};
-
-const EXECUTIONS: NumberKey<u32> = number(
-    "executions",
-    1..=100,
-    "The maximum number of calls per attempt: {min} to {max}. Default: {default}.",
-)
-.with_default(1);
-
-const BASE: DurationKey = duration(
-    "base",
-    Duration::from_millis(1)..=Duration::from_hours(1),
-    "The backoff after call *k* is random, up to `base` × 2^*k*: {min} to {max}. Default: {default}.",
-)
-.with_default(Duration::from_millis(100));
-
-const CAP: DurationKey = duration(
-    "cap",
-    Duration::from_millis(1)..=Duration::from_hours(1),
-    "The maximum backoff: `base` to {max}. Default: {default}.",
-)
-.with_default(Duration::from_secs(2));
-
-const BUDGET: DurationKey = duration(
-    "budget",
-    Duration::from_millis(1)..=Duration::from_hours(1),
-    "The time for in-place retries, counted from the start of the attempt: {min} to {max}. No backoff starts that would end after it. Default: {default}.",
-)
-.with_default(Duration::from_secs(10));
-
-const IN_PLACE: TableKeys = TableKeys {
-    id: "in-place",
-    keys: &[EXECUTIONS.key(), BASE.key(), CAP.key(), BUDGET.key()],
-};
+    const DUE_HEADER: Key<HeaderName> = required(
+        "header",
+        &Parsed(Shape::Text, |field| header(&field.resolved()?, None)),
+        "The header with the due time, in epoch seconds, epoch milliseconds or RFC 3339.",
+    );
+);

@@ -6,16 +6,17 @@
 
 use serde_json::{Map, Value, json};
 
+use crate::compile::TOP_TABLE;
 use crate::kafka::property_name;
-use crate::keys;
+
 use crate::shape::{Shape, TableKeys};
-use crate::value::TEXT;
+use crate::value::REFERENCE_TABLE;
 
 /// Returns the schema. It uses draft 7, which Taplo supports.
 pub fn json_schema() -> Value {
     let mut definitions = Definitions::default();
-    let mut schema = definitions.table(&keys::TOP);
-    let mut reference = definitions.table(&TEXT);
+    let mut schema = definitions.table(&TOP_TABLE);
+    let mut reference = definitions.table(&REFERENCE_TABLE);
     reference.extend([
         entry(
             "oneOf",
@@ -23,7 +24,7 @@ pub fn json_schema() -> Value {
         ),
         entry("dependencies", json!({ "default": ["env"] })),
     ]);
-    definitions.add(&TEXT, reference);
+    definitions.add(&REFERENCE_TABLE, reference);
     schema.extend([
         entry("$schema", "http://json-schema.org/draft-07/schema#"),
         entry("title", "redrive topology"),
@@ -51,7 +52,7 @@ impl Definitions {
         for key in table.keys {
             // Draft 7 ignores the siblings of `$ref`, so a reference is wrapped to keep the
             // description.
-            let value = self.value(&key.shape);
+            let value = self.value(&key.shape());
             let mut schema = match value.as_object() {
                 Some(schema) if !schema.contains_key("$ref") => schema.clone(),
                 Some(_) | None => Object::from_iter([entry("allOf", vec![value])]),
@@ -95,7 +96,7 @@ impl Definitions {
 
     /// Returns schemas of which a value must match at least one.
     fn alternatives(&mut self, shape: &Shape) -> Vec<Value> {
-        let reference = json!({ "$ref": location(&TEXT) });
+        let reference = json!({ "$ref": location(&REFERENCE_TABLE) });
         let string = |pattern: &str| json!({ "type": "string", "pattern": pattern });
         match shape {
             Shape::Text => vec![json!({ "type": "string" }), reference],
@@ -168,10 +169,17 @@ impl Definitions {
                     "else": { "propertyNames": { "enum": names } },
                 })]
             }
-            Shape::List(item) => vec![json!({ "type": "array", "items": self.value(item) })],
+            Shape::List(item) => {
+                vec![json!({ "type": "array", "items": self.value(&item.describe()) })]
+            }
             Shape::OneOrMore(item) => [
-                self.alternatives(&Shape::List(item)),
-                self.alternatives(item),
+                self.alternatives(&Shape::List(*item)),
+                self.alternatives(&item.describe()),
+            ]
+            .concat(),
+            Shape::OrWord(value, word) => [
+                self.alternatives(&value.describe()),
+                self.alternatives(&Shape::Words(*word)),
             ]
             .concat(),
             Shape::AnyOf(shapes) => shapes
@@ -198,7 +206,7 @@ fn without_links(markdown: &str) -> String {
 
 /// The JSON pointer of a table's schema.
 fn location(table: &TableKeys) -> String {
-    if table.id == keys::TOP.id {
+    if table.id == TOP_TABLE.id {
         "#".to_owned()
     } else {
         format!("#/definitions/{}", table.id)

@@ -6,8 +6,7 @@ use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
 use crate::code::Code;
-use crate::environment::Environment;
-use crate::parser::{ByteRange, ParseResult, Parser};
+use crate::parser::{ByteRange, ParseResult, Parser, Reported};
 use crate::shape::TableKeys;
 use crate::suggest::nearest;
 
@@ -18,6 +17,7 @@ pub(crate) struct Section<'a> {
     pub(crate) path: String,
     /// The position of the table's key. Missing keys are reported here.
     pub(crate) key_at: ByteRange,
+    pub(crate) parser: &'a Parser<'a>,
     own: Option<Layer<'a>>,
     defaults: Option<Layer<'a>>,
     /// An error if the value is not a table. Missing keys are then not reported.
@@ -28,7 +28,7 @@ pub(crate) struct Section<'a> {
 struct Layer<'a> {
     path: String,
     table: &'a DeTable<'a>,
-    environment: &'a dyn Environment,
+    parser: &'a Parser<'a>,
 }
 
 /// One key with its value.
@@ -43,8 +43,7 @@ pub(crate) struct Field<'a> {
     pub(crate) value: &'a DeValue<'a>,
     /// The position of the value.
     pub(crate) at: ByteRange,
-    /// Resolves a reference in the value.
-    pub(super) environment: &'a dyn Environment,
+    pub(crate) parser: &'a Parser<'a>,
 }
 
 impl<'a> Layer<'a> {
@@ -61,16 +60,12 @@ impl<'a> Layer<'a> {
     ) -> Field<'a> {
         let name = key.get_ref().as_ref();
         Field {
-            path: if self.path.is_empty() {
-                name.to_owned()
-            } else {
-                format!("{}.{name}", self.path)
-            },
+            path: path_of(&self.path, name),
             name,
             key_at: key.span(),
             value: value.get_ref(),
             at: value.span(),
-            environment: self.environment,
+            parser: self.parser,
         }
     }
 
@@ -83,34 +78,42 @@ impl<'a> Layer<'a> {
         Some(self.field_of(key, value))
     }
 
-    fn check(&self, parser: &Parser<'_>, known: TableKeys) {
+    fn check(&self, known: TableKeys) {
         let mut seen = BTreeMap::new();
-        for field in self.fields().take_while(|_| !parser.is_full()) {
+        for field in self.fields().take_while(|_| !self.parser.is_full()) {
             if let Some(name) = known.names().find(|name| spells(field.name, name)) {
                 if let Some(other) = seen.insert(name, field.name) {
                     let message =
                         format!("duplicate key: `{}` is the same as `{other}`", field.name);
-                    parser.report_with_hint(
-                        Code::Syntax,
-                        &field.key_at,
-                        message,
-                        "keep one of them",
-                    );
+                    field.report_key(Code::Syntax, message, "keep one of them");
                 }
                 continue;
             }
-            let table = if self.path.is_empty() {
-                String::new()
-            } else {
-                format!(" in `{}`", self.path)
-            };
+
             let hint = match nearest(&field.name.to_ascii_lowercase(), known.names()) {
                 Some(meant) => format!("did you mean `{meant}`?"),
                 None => format!("known here: `{}`", known.joined_names()),
             };
-            let message = format!("unknown key `{}`{table}", field.name);
-            parser.report_with_hint(Code::UnknownKey, &field.key_at, message, hint);
+            let message = format!("unknown key `{}`{}", field.name, in_table(&self.path));
+            field.report_key(Code::UnknownKey, message, hint);
         }
+    }
+}
+
+fn path_of(table: &str, name: &str) -> String {
+    if table.is_empty() {
+        name.to_owned()
+    } else {
+        format!("{table}.{name}")
+    }
+}
+
+/// Names a table at the end of a message. The top-level table has no name.
+fn in_table(path: &str) -> String {
+    if path.is_empty() {
+        String::new()
+    } else {
+        format!(" in `{path}`")
     }
 }
 
@@ -125,24 +128,40 @@ fn spells(typed: &str, name: &str) -> bool {
 
 impl<'a> Section<'a> {
     /// Creates the section for the top-level table.
-    pub(crate) fn root(table: &'a DeTable<'a>, environment: &'a dyn Environment) -> Self {
+    pub(crate) fn root(table: &'a DeTable<'a>, parser: &'a Parser<'a>) -> Self {
+        Self::of(table, String::new(), 0..0, parser)
+    }
+
+    fn of(table: &'a DeTable<'a>, path: String, key_at: ByteRange, parser: &'a Parser<'a>) -> Self {
         Self {
-            path: String::new(),
-            key_at: 0..0,
+            path: path.clone(),
+            key_at,
+            parser,
             own: Some(Layer {
-                path: String::new(),
+                path,
                 table,
-                environment,
+                parser,
             }),
             defaults: None,
             valid_table: Ok(()),
         }
     }
 
+    /// Reports a problem at the table's key.
+    pub(crate) fn report_key(
+        &self,
+        code: Code,
+        message: impl Into<String>,
+        hint: impl Into<String>,
+    ) -> Reported {
+        self.parser
+            .report_with_hint(code, &self.key_at, message, hint)
+    }
+
     /// Reports unknown keys.
-    pub(crate) fn check(&self, parser: &Parser<'_>, known: TableKeys) {
+    pub(crate) fn check(&self, known: TableKeys) {
         for layer in [&self.own, &self.defaults].into_iter().flatten() {
-            layer.check(parser, known);
+            layer.check(known);
         }
     }
 
@@ -164,49 +183,24 @@ impl<'a> Section<'a> {
         self.own.as_ref().and_then(|layer| layer.field(name))
     }
 
-    /// Looks up a field unless it is `"off"`, which overrides `defaults`.
-    pub(crate) fn unless_off(&self, name: &str) -> Option<Field<'a>> {
-        self.field(name).filter(|field| !field.is_off())
-    }
-
-    /// Returns a subtable if it is present and not `"off"`.
-    pub(crate) fn section_unless_off(
-        &self,
-        parser: &Parser<'_>,
-        name: &str,
-        known: TableKeys,
-    ) -> Option<Self> {
-        self.unless_off(name)?;
-        let mut outer = self.clone();
-        outer
+    /// Returns this table without `defaults` if they turn the key `name` off.
+    pub(crate) fn without_inherited_off(&self, name: &str) -> Self {
+        let mut section = self.clone();
+        section
             .defaults
             .take_if(|layer| layer.field(name).is_some_and(|field| field.is_off()));
-        Some(outer.section(parser, name, known))
+        section
     }
 
     /// Looks up a field, and reports it if it is missing.
-    pub(crate) fn required(
-        &self,
-        parser: &Parser<'_>,
-        name: &str,
-        example: &str,
-    ) -> ParseResult<Field<'a>> {
+    pub(crate) fn required(&self, name: &str, example: &str) -> ParseResult<Field<'a>> {
         if let Some(field) = self.field(name) {
             return Ok(field);
         }
         self.valid_table?;
-        let table = if self.path.is_empty() {
-            String::new()
-        } else {
-            format!(" in `{}`", self.path)
-        };
-        let message = format!("missing key `{name}`{table}");
-        Err(parser.report_with_hint(
-            Code::MissingKey,
-            &self.key_at,
-            message,
-            format!("write `{example}`"),
-        ))
+
+        let message = format!("missing key `{name}`{}", in_table(&self.path));
+        Err(self.report_key(Code::MissingKey, message, format!("write `{example}`")))
     }
 
     /// All fields, in the order of the file.
@@ -221,19 +215,19 @@ impl<'a> Section<'a> {
     }
 
     /// Returns a subtable that allows any keys. It is empty if the file does not have it.
-    pub(crate) fn open_section(&self, parser: &Parser<'_>, name: &str) -> Self {
+    pub(crate) fn open_section(&self, name: &str) -> Self {
         let mut valid_table = self.valid_table;
         let mut key_at = self.key_at.clone();
         // The pipeline's own layer comes last, so its position wins.
         let [defaults, own] = [&self.defaults, &self.own].map(|layer| {
             let field = layer.as_ref()?.field(name)?;
-            match field.table(parser) {
+            match field.table() {
                 Ok(table) => {
                     key_at = field.key_at;
                     Some(Layer {
                         path: field.path,
                         table,
-                        environment: field.environment,
+                        parser: self.parser,
                     })
                 }
                 Err(reported) => {
@@ -242,25 +236,14 @@ impl<'a> Section<'a> {
                 }
             }
         });
-        let path = if self.path.is_empty() {
-            name.to_owned()
-        } else {
-            format!("{}.{name}", self.path)
-        };
         Self {
-            path,
+            path: path_of(&self.path, name),
+            parser: self.parser,
             key_at,
             own,
             defaults,
             valid_table,
         }
-    }
-
-    /// Returns a subtable, and reports its unknown keys.
-    pub(crate) fn section(&self, parser: &Parser<'_>, name: &str, known: TableKeys) -> Self {
-        let section = self.open_section(parser, name);
-        section.check(parser, known);
-        section
     }
 
     /// Returns this table with `defaults` as its fallback.
@@ -281,75 +264,82 @@ impl<'a> Section<'a> {
 }
 
 impl<'a> Field<'a> {
+    /// Wraps a value that is not in the file.
+    pub(crate) fn without_position(parser: &'a Parser<'a>, value: &'a DeValue<'a>) -> Self {
+        Self {
+            path: String::new(),
+            name: "",
+            key_at: 0..0,
+            value,
+            at: 0..0,
+            parser,
+        }
+    }
+
+    /// Reports a problem at the value.
+    pub(crate) fn report(
+        &self,
+        code: Code,
+        message: impl Into<String>,
+        hint: impl Into<String>,
+    ) -> Reported {
+        self.parser.report_with_hint(code, &self.at, message, hint)
+    }
+
+    /// Reports a problem at the key.
+    pub(crate) fn report_key(
+        &self,
+        code: Code,
+        message: impl Into<String>,
+        hint: impl Into<String>,
+    ) -> Reported {
+        self.parser
+            .report_with_hint(code, &self.key_at, message, hint)
+    }
+
     /// The value as a table.
-    pub(crate) fn table(&self, parser: &Parser<'_>) -> ParseResult<&'a DeTable<'a>> {
+    pub(crate) fn table(&self) -> ParseResult<&'a DeTable<'a>> {
         self.value
             .as_table()
-            .ok_or_else(|| self.wrong_type(parser, "a table"))
+            .ok_or_else(|| self.wrong_type("a table"))
     }
 
     /// Returns the value as a table without defaults, and reports its unknown keys.
-    pub(crate) fn section(
-        &self,
-        parser: &Parser<'_>,
-        known: TableKeys,
-    ) -> ParseResult<Section<'a>> {
-        let table = self.table(parser)?;
-        let own = Some(Layer {
-            path: self.path.clone(),
-            table,
-            environment: self.environment,
-        });
+    pub(crate) fn section(&self, known: TableKeys) -> ParseResult<Section<'a>> {
         let path = self.path.clone();
-        let key_at = self.key_at.clone();
-        let section = Section {
-            path,
-            key_at,
-            own,
-            defaults: None,
-            valid_table: Ok(()),
-        };
-        section.check(parser, known);
+        let section = Section::of(self.table()?, path, self.key_at.clone(), self.parser);
+        section.check(known);
         Ok(section)
     }
 
     /// The items of a list.
-    pub(crate) fn items(&self, parser: &Parser<'_>) -> ParseResult<Vec<Field<'a>>> {
+    pub(crate) fn items(&self) -> ParseResult<Vec<Field<'a>>> {
         let items = self
             .value
             .as_array()
-            .ok_or_else(|| self.wrong_type(parser, "a list"))?;
+            .ok_or_else(|| self.wrong_type("a list"))?;
         let item = |(index, item): (usize, &'a Spanned<DeValue<'a>>)| Field {
             path: format!("{}[{index}]", self.path),
             name: self.name,
             key_at: item.span(),
             value: item.get_ref(),
             at: item.span(),
-            environment: self.environment,
+            parser: self.parser,
         };
         Ok(items.iter().enumerate().map(item).collect())
     }
 
     /// The items of a list, or the value by itself.
-    pub(crate) fn one_or_more(&self, parser: &Parser<'_>) -> Vec<Field<'a>> {
+    pub(crate) fn one_or_more(&self) -> Vec<Field<'a>> {
         if self.value.is_array() {
-            self.items(parser).unwrap_or_default()
+            self.items().unwrap_or_default()
         } else {
             vec![self.clone()]
         }
     }
 
-    /// Whether the value is `"off"`.
-    pub(crate) fn is_off(&self) -> bool {
-        self.is_word("off")
-    }
-
     /// Reports that the value has the wrong type.
-    pub(crate) fn wrong_type(
-        &self,
-        parser: &Parser<'_>,
-        expected: &str,
-    ) -> crate::parser::Reported {
+    pub(crate) fn wrong_type(&self, expected: &str) -> Reported {
         let found = match self.value {
             DeValue::String(_) => "a string",
             DeValue::Integer(_) => "an integer",
@@ -359,7 +349,7 @@ impl<'a> Field<'a> {
             DeValue::Array(_) => "a list",
             DeValue::Table(_) => "a table",
         };
-        parser.report(
+        self.parser.report(
             Code::WrongType,
             &self.at,
             format!("`{}` takes {expected}, found {found}", self.path),

@@ -1,16 +1,19 @@
 //! The types that describe a key of a topology file and the values that it takes.
 
-use std::fmt::Debug;
-
 /// The keys of one table.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(crate) struct TableKeys {
     /// The unique name of the table in the JSON Schema and in `docs/reference/topology.md`.
     pub(crate) id: &'static str,
-    pub(crate) keys: &'static [Key],
+    pub(crate) keys: &'static [Entry],
 }
 
 impl TableKeys {
+    /// A table without keys, which `table!` fills.
+    pub(crate) const fn new(id: &'static str) -> Self {
+        Self { id, keys: &[] }
+    }
+
     pub(crate) fn names(self) -> impl Iterator<Item = &'static str> {
         self.keys.iter().map(|key| key.name)
     }
@@ -25,44 +28,51 @@ impl TableKeys {
     }
 }
 
-/// One key of a table.
+/// One key of a table, without the type of its values.
 #[derive(Clone, Copy)]
-pub(crate) struct Key {
+pub(crate) struct Entry {
     pub(crate) name: &'static str,
-    pub(crate) shape: Shape,
-    /// One line of Markdown, for editors and the manual. A last sentence that starts with
-    /// `Default:` or `Required` fills the manual's column of defaults.
+    pub(crate) kind: &'static dyn Describe,
+    /// One line of Markdown, for editors and the manual. `{min}` and `{max}` stand for the range, and
+    /// `{default}` for the default. A last sentence that starts with `Default:` or `Required` fills
+    /// the manual's column of defaults.
     pub(crate) template: &'static str,
-    /// Fills in the range and the default, if the key is a [`Setting`](crate::setting::Setting).
-    pub(crate) placeholders: Option<&'static dyn Placeholders>,
+    pub(crate) default: Option<&'static str>,
     /// Whether the table itself must have the key. False if `defaults` can supply it.
     pub(crate) is_required: bool,
 }
 
-impl Key {
+impl Entry {
+    pub(crate) fn shape(&self) -> Shape {
+        self.kind.describe()
+    }
+
     /// The description, with the range and the default filled in.
     pub(crate) fn description(&self) -> String {
-        self.placeholders.map_or_else(
-            || self.template.to_owned(),
-            |placeholders| placeholders.fill(self.template),
-        )
+        self.kind.fill(self.template, self.default)
     }
 }
 
-impl Debug for Key {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(self.name)
-    }
-}
+/// What the JSON Schema and the manual need from a `Kind` of any type.
+pub(crate) trait Describe {
+    fn describe(&'static self) -> Shape;
 
-/// Replaces `{min}`, `{max}` and `{default}` in the description of a key.
-pub(crate) trait Placeholders {
-    fn fill(&self, text: &str) -> String;
+    /// Replaces `{min}`, `{max}` and `{default}`.
+    fn fill(&self, template: &str, default: Option<&str>) -> String;
+
+    #[cfg(test)]
+    fn accepts(&self, default: &str) -> bool;
 }
 
 /// A list of keywords, with or without their meanings.
-pub(crate) trait WordList: Debug {
+pub(crate) trait WordList {
     fn words(&self) -> Vec<&'static str>;
+}
+
+impl WordList for &'static str {
+    fn words(&self) -> Vec<&'static str> {
+        vec![self]
+    }
 }
 
 impl<const N: usize> WordList for [&'static str; N] {
@@ -71,34 +81,15 @@ impl<const N: usize> WordList for [&'static str; N] {
     }
 }
 
-impl<T: Debug, const N: usize> WordList for [(&'static str, T); N] {
+impl<T, const N: usize> WordList for [(&'static str, T); N] {
     fn words(&self) -> Vec<&'static str> {
         self.iter().map(|(word, _)| *word).collect()
     }
 }
 
-/// Describes an optional key.
-pub(crate) const fn key(name: &'static str, shape: Shape, description: &'static str) -> Key {
-    Key {
-        name,
-        shape,
-        template: description,
-        placeholders: None,
-        is_required: false,
-    }
-}
-
-/// Describes a required key.
-pub(crate) const fn required(name: &'static str, shape: Shape, description: &'static str) -> Key {
-    Key {
-        is_required: true,
-        ..key(name, shape, description)
-    }
-}
-
 /// The values that a key takes. The variants from `Text` to `Words` also take a reference:
 /// `{ env = … }` or `{ file = … }`.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(crate) enum Shape {
     Text,
     Integer,
@@ -127,10 +118,23 @@ pub(crate) enum Shape {
     TableWithTiers(&'static TableKeys),
     /// A table whose other keys the user chooses, with values of this shape.
     OpenTable(&'static TableKeys, &'static Shape),
-    List(&'static Shape),
+    List(&'static dyn Describe),
     /// A list, or one item by itself.
-    OneOrMore(&'static Shape),
+    OneOrMore(&'static dyn Describe),
     AnyOf(&'static [Shape]),
+    /// A value, or a keyword in its place.
+    OrWord(&'static dyn Describe, &'static dyn WordList),
+}
+
+impl Shape {
+    /// The keys of a shape that is a table with fixed keys, or has one as its first alternative.
+    pub(crate) fn table(self) -> Option<TableKeys> {
+        if let Self::Table(table) | Self::AnyOf(&[Self::Table(table), ..]) = self {
+            Some(*table)
+        } else {
+            None
+        }
+    }
 }
 
 pub(crate) const OFF: Shape = Shape::Words(&["off"]);

@@ -6,11 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::code::Code;
+use crate::key::{Key, Setting, key};
+use crate::kind::Parsed;
 use crate::model::{OwnTopic, Pipeline};
-use crate::parser::{ByteRange, ParseResult, Parser};
-use crate::pipeline::named_topic;
+use crate::name::{TOPIC, TopicRef};
+use crate::parser::{ByteRange, ParseResult};
 use crate::section::{Field, Section};
-use crate::topics::TopicRef;
+use crate::shape::Shape;
 use redrive_core::config::policy::{OrderKey, Policy};
 use redrive_core::config::sources::{KAFKA_PREFIX, Placement, Sources, TopicList, TopicPattern};
 use redrive_core::record::position::TopicName;
@@ -37,14 +39,12 @@ pub(crate) struct InputTopic {
 }
 
 impl SourceDraft {
-    pub(crate) fn read(parser: &Parser<'_>, pipeline: &Section<'_>) -> Self {
-        let excluded = pipeline.field("exclude-sources");
-        let exclude = excluded.iter().flat_map(|field| patterns(parser, field));
-        let exclude: Vec<_> = exclude.map(|(pattern, _)| pattern).collect();
-        let Some(field) = pipeline.field("sources") else {
-            report_unused(parser, excluded);
-            let source = pipeline.required(parser, "source", "source = \"…\"");
-            let source = source.and_then(|field| named_topic(parser, &field));
+    pub(crate) fn read(pipeline: &Section<'_>) -> Self {
+        let excluded = EXCLUDE_SOURCES.read(pipeline).into_iter();
+        let exclude: Vec<_> = excluded.map(|(pattern, _)| pattern).collect();
+        let Some(field) = SOURCES.field(pipeline) else {
+            report_unused(EXCLUDE_SOURCES.field(pipeline));
+            let source = SOURCE.read_required(pipeline, "\"…\"");
             return Self {
                 kind: source
                     .as_ref()
@@ -53,19 +53,19 @@ impl SourceDraft {
                 named: source.into_iter().collect(),
             };
         };
-        if let Some(source) = pipeline.field("source") {
+        if let Some(source) = SOURCE.field(pipeline) {
             let message = format!("`{}` has both `source` and `sources`", pipeline.path);
             let hint = "add the topic to `sources`, and remove `source`";
-            parser.report_with_hint(Code::NoEffect, &source.key_at, message, hint);
+            source.report_key(Code::NoEffect, message, hint);
         }
         if field.value.as_array().is_some_and(|items| items.is_empty()) {
             let message = format!("`{}` is empty", field.path);
             let hint = "list topics or globs, like `[\"orders\", \"db.public.*\"]`";
-            parser.report_with_hint(Code::OutOfRange, &field.at, message, hint);
+            field.report(Code::OutOfRange, message, hint);
         }
         let mut include = Vec::new();
         let mut named = Vec::new();
-        for (pattern, at) in patterns(parser, &field) {
+        for (pattern, at) in patterns(&field) {
             // The `*` of a glob is matched as a character, which only another `*` matches.
             if let Some(other) = exclude
                 .iter()
@@ -73,11 +73,18 @@ impl SourceDraft {
             {
                 let message =
                     format!("`exclude-sources` has `{other}`, so `{pattern}` is never read");
-                parser.report_with_hint(Code::NoEffect, &at, message, "remove one of them");
+                pipeline.parser.report_with_hint(
+                    Code::NoEffect,
+                    &at,
+                    message,
+                    "remove one of them",
+                );
             }
             if pattern.as_str().starts_with(KAFKA_PREFIX) {
                 let message = format!("source `{pattern}` is reserved for Kafka's internal topics");
-                parser.report_with_hint(Code::OwnTopic, &at, message, "use another topic");
+                pipeline
+                    .parser
+                    .report_with_hint(Code::OwnTopic, &at, message, "use another topic");
             }
             let name = pattern.name().map(TopicName::new);
             named.extend(name.map(|name| TopicRef { name, at }));
@@ -108,10 +115,10 @@ impl SourceDraft {
 }
 
 /// Reports a key that needs `sources` in a pipeline without it.
-pub(crate) fn report_unused(parser: &Parser<'_>, field: Option<Field<'_>>) {
+pub(crate) fn report_unused(field: Option<Field<'_>>) {
     if let Some(field) = field {
         let message = format!("`{}` has no effect without `sources`", field.path);
-        parser.report_with_hint(Code::NoEffect, &field.key_at, message, "remove it");
+        field.report_key(Code::NoEffect, message, "remove it");
     }
 }
 
@@ -174,9 +181,9 @@ pub(crate) fn reserve(pipelines: &mut [Pipeline], shared: [&OwnTopic; 3]) {
 }
 
 /// The valid entries of a list, each with its position.
-fn patterns(parser: &Parser<'_>, field: &Field<'_>) -> Vec<(TopicPattern, ByteRange)> {
+fn patterns(field: &Field<'_>) -> Vec<(TopicPattern, ByteRange)> {
     let pattern = |item: &Field<'_>| {
-        let resolved = item.resolved(parser).ok()?;
+        let resolved = item.resolved().ok()?;
         let text = &resolved.text;
         let Some(wrong) = topic_name_error(&text.replace('*', "x")) else {
             return Some((TopicPattern::new(text), resolved.at));
@@ -187,9 +194,28 @@ fn patterns(parser: &Parser<'_>, field: &Field<'_>) -> Vec<(TopicPattern, ByteRa
             "write each topic or glob as its own item, like `[\"orders\", \"db.public.*\"]`"
         };
         let message = format!("{resolved} is neither a topic name nor a glob: {wrong}");
-        parser.report_with_hint(Code::BadTopicName, &resolved.at, message, hint);
+        resolved.report(Code::BadTopicName, message, hint);
         None
     };
-    let items = field.one_or_more(parser);
+    let items = field.one_or_more();
     items.iter().filter_map(pattern).collect()
 }
+
+pub(crate) const SOURCE: Key<TopicRef> = key(
+    "source",
+    &TOPIC,
+    "The topic to consume. Required without `sources`.",
+);
+
+pub(crate) const SOURCES: Key = key(
+    "sources",
+    &Shape::OneOrMore(&Shape::Text),
+    "[Several topics](#several-sources) to consume instead of `source`: names, or globs in which `*` stands for any characters.",
+);
+
+pub(crate) const EXCLUDE_SOURCES: Setting<Vec<(TopicPattern, ByteRange)>> = key(
+    "exclude-sources",
+    &Parsed(Shape::OneOrMore(&Shape::Text), |field| Ok(patterns(field))),
+    "Names or globs of topics that `sources` does not match. Default: {default}.",
+)
+.with_default("[]");

@@ -1,85 +1,41 @@
 //! Parses `[log]` and `[tracing]`.
 
-use crate::address;
-use crate::handler::http::{ca_file, header};
-use crate::limits::parse_fraction;
-use crate::login::CA_FILE_KEY;
-use crate::model::{HttpProtocol, LogLevel, Shown, Text, Tracing};
-use crate::parser::{ParseResult, Parser};
-use crate::section::Section;
-use crate::setting::{Keywords, Setting, SwitchKey, switch, word};
-use crate::shape::{OFF, Shape, TableKeys, key, required};
-use crate::value::or;
-use redrive_core::config::limits::Fraction;
+use std::path::PathBuf;
 
-const LEVELS: [(&str, LogLevel); 5] = [
-    ("error", LogLevel::Error),
-    ("warn", LogLevel::Warn),
-    ("info", LogLevel::Info),
-    ("debug", LogLevel::Debug),
-    ("trace", LogLevel::Trace),
-];
+use crate::key::{Key, Setting, key, required, table};
+use crate::kind::{OrWord, Parsed, SWITCH};
+use crate::limits::parse_fraction;
+use crate::model::{HttpProtocol, LogLevel, Shown, Text, Tracing};
+use crate::parser::ParseResult;
+use crate::request_header::header;
+use crate::section::{Field, Section};
+use crate::shape::{Shape, TableKeys};
+use crate::{address, login};
+use redrive_core::config::limits::Fraction;
 
 /// <https://opentelemetry.io/docs/specs/otlp/#otlphttp-request>
 const TRACES: &str = "/v1/traces";
 
-pub(super) fn log_level(parser: &Parser<'_>, top: &Section<'_>) -> Option<LogLevel> {
-    let section = top.section(parser, "log", LOG);
-    or(section.field(LEVEL.name()), None, |field| {
-        LEVEL.parse(parser, &field).map(Some)
-    })
+pub(super) fn log_level(top: &Section<'_>) -> Option<LogLevel> {
+    LEVEL.read(&LOG.section(top))
 }
 
-pub(super) fn tracing(parser: &Parser<'_>, top: &Section<'_>) -> ParseResult<Option<Tracing>> {
-    let section = top.section(parser, "tracing", TRACING);
+pub(super) fn tracing(top: &Section<'_>) -> ParseResult<Option<Tracing>> {
+    let section = TRACING.section(top);
     if !section.is_present() {
         return Ok(None);
     }
-    let named = section.open_section(parser, "headers").fields();
-    named
-        .iter()
-        .filter(|field| !field.is_reference())
-        .for_each(|field| parser.hide(&field.at));
-    let headers = named
-        .iter()
-        .filter_map(|field| header(parser, field, HttpProtocol::Http1).ok());
-    // Mask all values, because vendors put API keys in headers with arbitrary names.
-    let headers = headers
-        .map(|(name, text)| {
-            (
-                name,
-                Text {
-                    shown: Shown::Masked,
-                    ..text
-                },
-            )
-        })
-        .collect();
-    let ca_file = or(section.field("ca-file"), None, |field| {
-        ca_file(parser, &field).map(Some)
-    });
-    let sample = or(
-        section.field("sample"),
-        Some(Fraction::default()),
-        |field| {
-            if field.is_off() {
-                return Ok(None);
-            }
-            // Accept 0, as `OTEL_TRACES_SAMPLER_ARG` does.
-            let none = |number| (number == 0.0).then_some(None);
-            parse_fraction(parser, &field, |number| {
-                Fraction::new(number).map(Some).or(none(number))
-            })
-        },
-    );
-    let parent_based = PARENT_BASED.read(parser, &section);
-    let endpoint = section
-        .required(parser, "endpoint", "endpoint = \"http://localhost:4318\"")?
-        .resolved(parser)?;
+    let named = HEADERS.section(&section).fields();
+    let headers = named.iter().flat_map(masked_header).collect();
+    let ca_file = CA_FILE.read(&section);
+    let sample = SAMPLE.read(&section).flatten();
+    let parent_based = PARENT_BASED.read(&section);
+    let endpoint = ENDPOINT.require(&section, "\"http://localhost:4318\"")?;
+    let endpoint = endpoint.resolved()?;
     if endpoint.text.is_empty() {
         return Ok(None);
     }
-    let url = address::url_of(parser, &endpoint, &address::COLLECTOR)?;
+    let url = address::url_of(&endpoint, &address::COLLECTOR)?;
     let (base, query) = url.split_at(url.find('?').unwrap_or(url.len()));
     let url = format!(
         "{}{TRACES}{query}",
@@ -94,45 +50,79 @@ pub(super) fn tracing(parser: &Parser<'_>, top: &Section<'_>) -> ParseResult<Opt
     }))
 }
 
-const LEVEL: Setting<Keywords<LogLevel>> = word(
-    "level",
-    &LEVELS,
-    "The level of the [logs](../operations/tracing.md#logs). It overrides `--log-level`, and is reloaded on SIGHUP. Default: the value of `--log-level`.",
+/// Masks every value, because vendors put API keys in headers with arbitrary names.
+fn masked_header(field: &Field<'_>) -> ParseResult<(String, Text)> {
+    if !field.is_reference() {
+        field.parser.hide(&field.at);
+    }
+    let (name, mut text) = header(field, HttpProtocol::Http1)?;
+    text.shown = Shown::Masked;
+    Ok((name, text))
+}
+
+/// Accepts 0, as `OTEL_TRACES_SAMPLER_ARG` does.
+fn sample(field: &Field<'_>) -> ParseResult<Option<Fraction>> {
+    let none = |number| (number == 0.0).then_some(None);
+    parse_fraction(field, |number| {
+        Fraction::new(number).map(Some).or(none(number))
+    })
+}
+
+pub(crate) const LOG: Key = key("log", &Shape::Table(&LOG_TABLE), "The log level.");
+
+table!(
+    const LOG_TABLE: TableKeys = TableKeys::new("log");
+
+    const LEVEL: Key<LogLevel> = key(
+        "level",
+        &[
+            ("error", LogLevel::Error),
+            ("warn", LogLevel::Warn),
+            ("info", LogLevel::Info),
+            ("debug", LogLevel::Debug),
+            ("trace", LogLevel::Trace),
+        ],
+        "The level of the [logs](../operations/tracing.md#logs). It overrides `--log-level`, and is reloaded on SIGHUP. Default: the value of `--log-level`.",
+    );
 );
 
-pub(crate) const LOG: TableKeys = TableKeys {
-    id: "log",
-    keys: &[LEVEL.key()],
-};
+pub(crate) const TRACING: Key = key(
+    "tracing",
+    &Shape::Table(&TRACING_TABLE),
+    "OpenTelemetry span export.",
+);
 
-const PARENT_BASED: SwitchKey = switch(
-    "parent-based",
-    "A record with a `traceparent` follows its sampled flag, and `sample` applies only to other records. Default: {default}.",
-)
-.with_default(true);
+table!(
+    const TRACING_TABLE: TableKeys = TableKeys::new("tracing");
 
-pub(crate) const TRACING: TableKeys = TableKeys {
-    id: "tracing",
-    keys: &[
-        required(
-            "endpoint",
-            Shape::Text,
-            "The URL of an OTLP/HTTP collector. `/v1/traces` is appended if it is missing. An empty string turns spans off.",
-        ),
-        key(
-            "headers",
-            Shape::Map(&Shape::Text),
-            "Headers for every export request. They are never printed. Default: empty.",
-        ),
-        CA_FILE_KEY,
-        key(
-            "sample",
-            Shape::AnyOf(&[Shape::Fraction, OFF]),
-            r#"The fraction of traces that get spans, such as `"1%"`. Default: `1`."#,
-        ),
-        PARENT_BASED.key(),
-    ],
-};
+    const ENDPOINT: Key = required(
+        "endpoint",
+        &Shape::Text,
+        "The URL of an OTLP/HTTP collector. `/v1/traces` is appended if it is missing. An empty string turns spans off.",
+    );
+
+    const HEADERS: Key = key(
+        "headers",
+        &Shape::Map(&Shape::Text),
+        "Headers for every export request. They are never printed. Default: empty.",
+    );
+
+    const CA_FILE: Key<PathBuf> = login::CA_FILE;
+
+    const SAMPLE: Setting<Option<Option<Fraction>>> = key(
+        "sample",
+        &OrWord(Parsed(Shape::Fraction, sample), "off"),
+        r#"The fraction of traces that get spans, such as `"1%"`. Default: {default}."#,
+    )
+    .with_default("1");
+
+    const PARENT_BASED: Setting<bool> = key(
+        "parent-based",
+        &SWITCH,
+        "A record with a `traceparent` follows its sampled flag, and `sample` applies only to other records. Default: {default}.",
+    )
+    .with_default("true");
+);
 
 #[cfg(test)]
 mod tests {

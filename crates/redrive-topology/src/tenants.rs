@@ -4,54 +4,42 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::code::Code;
-use crate::field_source::one_of;
-use crate::field_source::{AVRO_KEY, HEADER_KEY, JSON_KEY};
+use crate::field_source::{AVRO, HEADER, JSON, one_of};
 use crate::filter::Readable;
-use crate::limits;
-use crate::parser::{ParseResult, Parser};
+use crate::key::{Key, Setting, key, required, table};
+use crate::kind::{Numbers, OrWord, SWITCH};
+use crate::limits::RATE_OR_OFF;
+use crate::model::TenantSettings;
+use crate::parser::ParseResult;
 use crate::section::{Field, Section};
-use crate::setting::{NumberKey, Numbers, Setting, SwitchKey, number, switch};
-use crate::shape::{OFF, Shape, TableKeys, key, required};
-use crate::value::or;
+use crate::shape::{OFF, Shape, TableKeys};
+use redrive_core::config::limits::Rate;
 use redrive_core::config::options::CommitOrder;
 use redrive_core::config::policy::{OrderKey, Policy};
 use redrive_core::config::tenant::{Tenant, TenantLimit, TenantLimits};
 use redrive_core::record::filter::RecordPart;
 
-/// The settings of a pipeline's tenants that need a restart. The policy has the limits.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TenantSettings {
-    /// The part of a record that names its tenant.
-    pub key: RecordPart,
-    /// Whether metrics and other responses that need no login show the names.
-    pub exposes_names: bool,
-}
-
 /// Also sets the limits in `policy`, which must have its order, commit order and mask.
 pub(crate) fn read(
-    parser: &Parser<'_>,
     pipeline: &Section<'_>,
     readable: Readable,
     policy: &mut Policy,
 ) -> Option<TenantSettings> {
-    let section = pipeline.field("tenants")?.section(parser, TENANTS).ok()?;
+    let section = TENANTS.field(pipeline)?.section(TENANTS_TABLE).ok()?;
 
-    let default = limit(
-        parser,
-        &section,
-        TenantLimit {
-            rate: None,
-            concurrency: None,
-            weight: WEIGHT.default(),
-        },
-    );
+    let unlimited = TenantLimit {
+        rate: RATE.default(),
+        concurrency: CONCURRENCY.default(),
+        weight: WEIGHT.default(),
+    };
+    let default = limit(&section, unlimited);
     let mut overrides = BTreeMap::new();
-    for field in section.open_section(parser, "overrides").fields() {
-        if let Ok(table) = field.section(parser, TENANT_OVERRIDE) {
-            overrides.insert(Tenant::from(field.name), limit(parser, &table, default));
+    for field in OVERRIDES.section(&section).fields() {
+        if let Ok(table) = field.section(TENANT_OVERRIDE_TABLE) {
+            overrides.insert(Tenant::from(field.name), limit(&table, default));
         }
     }
-    let is_partitioned = PARTITIONED.read(parser, &section);
+    let is_partitioned = PARTITIONED.read(&section);
 
     let conflict = if policy.order.key == OrderKey::Partition {
         Some((
@@ -69,12 +57,12 @@ pub(crate) fn read(
             "`{}` cannot isolate tenants: with {setting}, a record waits for all earlier ones",
             section.path
         );
-        parser.report_with_hint(Code::TenantsNeedKeys, &section.key_at, message, hint);
+        section.report_key(Code::TenantsNeedKeys, message, hint);
     }
 
-    let exposes_names = EXPOSE_NAMES.read(parser, &section);
-    let key = section.required(parser, "key", "key = { json = \"/customer\" }");
-    let key = key.and_then(|field| part(parser, &field, readable)).ok()?;
+    let exposes_names = EXPOSE_NAMES.read(&section);
+    let key = KEY.require(&section, "{ json = \"/customer\" }");
+    let key = key.and_then(|field| part(&field, readable)).ok()?;
     let mask = &policy.dead_letters.mask;
     policy.tenants = Some(Arc::new(TenantLimits {
         default,
@@ -86,106 +74,106 @@ pub(crate) fn read(
     Some(TenantSettings { key, exposes_names })
 }
 
-fn part(parser: &Parser<'_>, field: &Field<'_>, readable: Readable) -> ParseResult<RecordPart> {
+fn part(field: &Field<'_>, readable: Readable) -> ParseResult<RecordPart> {
     if field.value.is_str() {
-        field.word(parser, &[("record-key", ())])?;
-        return readable.key(parser, &field.at);
+        field.word(&[("record-key", ())])?;
+        return readable.key(field.parser, &field.at);
     }
-    let chosen = one_of(parser, field, TENANT_KEY)?;
-    readable.part(parser, &chosen, chosen.name, &chosen.resolved(parser)?)
+    let chosen = one_of(field, TENANT_KEY_TABLE)?;
+    readable.part(&chosen, chosen.name, &chosen.resolved()?)
 }
 
-fn limit(parser: &Parser<'_>, section: &Section<'_>, default: TenantLimit) -> TenantLimit {
+fn limit(section: &Section<'_>, default: TenantLimit) -> TenantLimit {
     TenantLimit {
-        rate: or(section.field("rate"), default.rate, |field| {
-            let rate = (!field.is_off()).then(|| limits::rate(parser, &field));
-            rate.transpose()
-        }),
-        concurrency: or(CONCURRENCY.field(section), default.concurrency, |field| {
-            let calls = (!field.is_off()).then(|| CONCURRENCY.parse(parser, &field));
-            calls.transpose()
-        }),
-        weight: WEIGHT.read_or(parser, section, default.weight),
+        rate: RATE.read_or(section, default.rate),
+        concurrency: CONCURRENCY.read_or(section, default.concurrency),
+        weight: WEIGHT.read_or(section, default.weight),
     }
 }
 
-const CONCURRENCY: Setting<Numbers> = number(
-    "concurrency",
-    1..=10_000,
-    r#"The maximum number of concurrent calls of each tenant, across all processes: {min} to {max}. Each record of a batch counts. It is divided among the workers like `rate` and rounded down, but each worker gets at least 1. Default: `"off"`."#,
-)
-.with_shape(Shape::AnyOf(&[Shape::Integer, OFF]));
+pub(crate) const TENANTS: Key = key(
+    "tenants",
+    &Shape::Table(&TENANTS_TABLE),
+    "Isolates the [tenants](tenants.md) that share the source from each other.",
+);
 
-const PARTITIONED: SwitchKey = switch(
-    "partitioned",
-    "Confirms that all records of a tenant are in one source partition. Its owner then gets the tenant's whole `rate` and `concurrency`. Default: {default}.",
-)
-.with_default(false);
+table!(
+    const TENANTS_TABLE: TableKeys = TableKeys::new("tenants");
 
-const EXPOSE_NAMES: SwitchKey = switch(
-    "expose-names",
-    "Whether metrics and the other responses that need no login show the names of tenants. Default: {default}.",
-)
-.with_default(false);
+    const KEY: Key = required(
+        "key",
+        &Shape::AnyOf(&[
+            Shape::Words(&["record-key"]),
+            Shape::Choice(&TENANT_KEY_TABLE),
+        ]),
+        "The part of a record that names its tenant. Records without a string or a whole number there share one tenant, whose name is empty.",
+    );
 
-pub(crate) const TENANTS: TableKeys = TableKeys {
-    id: "tenants",
-    keys: &[
-        required(
-            "key",
-            Shape::AnyOf(&[Shape::Words(&["record-key"]), Shape::Choice(&TENANT_KEY)]),
-            "The part of a record that names its tenant. Records without a string or a whole number there share one tenant, whose name is empty.",
-        ),
-        key(
-            "rate",
-            Shape::AnyOf(&[Shape::Rate, OFF]),
-            r#"The rate limit of each tenant, across all processes. It is divided among the workers like `limits.rate`. Default: `"off"`."#,
-        ),
-        CONCURRENCY.key(),
-        PARTITIONED.key(),
-        key(
-            "overrides",
-            Shape::Map(&Shape::Table(&TENANT_OVERRIDE)),
-            "The limits of single tenants, by name.",
-        ),
-        EXPOSE_NAMES.key(),
-    ],
-};
+    const RATE: Setting<Option<Rate>> = key(
+        "rate",
+        &RATE_OR_OFF,
+        "The rate limit of each tenant, across all processes. It is divided among the workers like `limits.rate`. Default: {default}.",
+    )
+    .with_default("off");
 
-const TENANT_KEY: TableKeys = TableKeys {
+    const CONCURRENCY: Setting<Option<u32>> = key(
+        "concurrency",
+        &OrWord(Numbers(1..=10_000), "off"),
+        "The maximum number of concurrent calls of each tenant, across all processes: {min} to {max}. Each record of a batch counts. It is divided among the workers like `rate` and rounded down, but each worker gets at least 1. Default: {default}.",
+    )
+    .with_default("off");
+
+    const PARTITIONED: Setting<bool> = key(
+        "partitioned",
+        &SWITCH,
+        "Confirms that all records of a tenant are in one source partition. Its owner then gets the tenant's whole `rate` and `concurrency`. Default: {default}.",
+    )
+    .with_default("false");
+
+    const OVERRIDES: Key = key(
+        "overrides",
+        &Shape::Map(&Shape::Table(&TENANT_OVERRIDE_TABLE)),
+        "The limits of single tenants, by name.",
+    );
+
+    const EXPOSE_NAMES: Setting<bool> = key(
+        "expose-names",
+        &SWITCH,
+        "Whether metrics and the other responses that need no login show the names of tenants. Default: {default}.",
+    )
+    .with_default("false");
+);
+
+const TENANT_KEY_TABLE: TableKeys = TableKeys {
     id: "tenant-key",
-    keys: &[
-        HEADER_KEY,
-        JSON_KEY,
-        AVRO_KEY,
-        key(
-            "key",
-            Shape::Text,
-            "A JSON pointer into the decoded record key.",
-        ),
-    ],
+    keys: &[HEADER.entry, JSON.entry, AVRO.entry, KEY_FIELD.entry],
 };
 
-pub(crate) const WEIGHT: NumberKey<u32> = number(
-    "weight",
-    1..=1_000,
-    "The tenant's part of the handler's slots while others wait too: {min} to {max}. Default: {default}.",
-)
-.with_default(1);
+const KEY_FIELD: Key = key(
+    "key",
+    &Shape::Text,
+    "A JSON pointer into the decoded record key.",
+);
 
-const TENANT_OVERRIDE: TableKeys = TableKeys {
-    id: "tenant-override",
-    keys: &[
-        key(
-            "rate",
-            Shape::AnyOf(&[Shape::Rate, OFF]),
-            "The tenant's rate limit. Default: `tenants.rate`.",
-        ),
-        key(
-            CONCURRENCY.name(),
-            Shape::AnyOf(&[Shape::Integer, OFF]),
-            "The tenant's maximum number of concurrent calls. Default: `tenants.concurrency`.",
-        ),
-        WEIGHT.key(),
-    ],
-};
+table!(
+    const TENANT_OVERRIDE_TABLE: TableKeys = TableKeys::new("tenant-override");
+
+    const OWN_RATE: Key<Option<Rate>> = key(
+        RATE.name(),
+        &RATE_OR_OFF,
+        "The tenant's rate limit. Default: `tenants.rate`.",
+    );
+
+    const OWN_CONCURRENCY: Key = key(
+        CONCURRENCY.name(),
+        &Shape::AnyOf(&[Shape::Integer, OFF]),
+        "The tenant's maximum number of concurrent calls. Default: `tenants.concurrency`.",
+    );
+
+    pub(crate) const WEIGHT: Setting<u32> = key(
+        "weight",
+        &Numbers(1..=1_000),
+        "The tenant's part of the handler's slots while others wait too: {min} to {max}. Default: {default}.",
+    )
+    .with_default("1");
+);

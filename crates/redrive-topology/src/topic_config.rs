@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use crate::code::Code;
+use crate::key::{Key, key, table};
 use crate::model::{Cleanup, Override, TopicConfig, TopicOverrides};
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::{Field, Section};
-use crate::shape::{Shape, TableKeys, key};
+use crate::shape::{Shape, TableKeys};
 use crate::value::scalar;
 
 /// The topics that all pipelines of an app share.
-const SHARED: [&str; 3] = ["audit", "bulletins", "jobs"];
+const SHARED: [&str; 3] = [AUDIT.name(), BULLETINS.name(), JOBS.name()];
 
 /// The settings that redrive compares with its own values, each with its lowest value.
 const NUMBERS: [(&str, i64); 3] = [
@@ -32,20 +33,19 @@ struct Entry {
 }
 
 impl ConfigDraft {
-    pub(crate) fn read(parser: &Parser<'_>, topics: &Section<'_>) -> Self {
-        let section = topics.open_section(parser, "config");
+    pub(crate) fn read(section: &Section<'_>) -> Self {
         for field in SHARED.iter().filter_map(|role| section.own_field(role)) {
             let message = format!("all pipelines share the `{}` topic", field.name);
             let hint = format!("move it to [defaults.topics.config.{}]", field.name);
-            parser.report_with_hint(Code::NoEffect, &field.key_at, message, hint);
+            field.report_key(Code::NoEffect, message, hint);
         }
         let entries = |mut fields: Vec<Field<'_>>, roles: &[&str]| {
             fields.retain(|field| !roles.contains(&field.name));
-            let read = fields.iter().map(|field| entry(parser, field));
+            let read = fields.iter().map(|field| entry(field));
             read.flatten().collect::<Vec<_>>()
         };
-        let roles: Vec<_> = TOPIC_CONFIG.names().collect();
-        let of_role = |role| entries(section.open_section(parser, role).fields(), &[]);
+        let roles: Vec<_> = TOPIC_CONFIG_TABLE.names().collect();
+        let of_role = |role| entries(section.open_section(role).fields(), &[]);
         Self {
             all: entries(section.fields(), &roles),
             by_role: roles.iter().map(|role| (*role, of_role(role))).collect(),
@@ -169,17 +169,19 @@ fn requirement(
     }
 }
 
-fn entry(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Entry> {
+fn entry(field: &Field<'_>) -> ParseResult<Entry> {
     let refuse = |at: &ByteRange, message: String, hint: &str| {
-        Err(parser.report_with_hint(Code::TopicSetting, at, message, hint))
+        Err(field
+            .parser
+            .report_with_hint(Code::TopicSetting, at, message, hint))
     };
-    if field.value.is_table() && !field.is_reference() {
+    if field.is_plain_table() {
         let message = format!("`{}` takes a value, found a table", field.path);
         let hint = format!(
             "write the name of a setting in quotes; the tables of `topics.config` are `{}`",
-            TOPIC_CONFIG.joined_names()
+            TOPIC_CONFIG_TABLE.joined_names()
         );
-        return Err(parser.report_with_hint(Code::WrongType, &field.key_at, message, hint));
+        return Err(field.report_key(Code::WrongType, message, hint));
     }
     let is_legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     let name = field.name;
@@ -187,7 +189,7 @@ fn entry(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Entry> {
         let message = format!("`{name}` is not the name of a topic setting");
         return refuse(&field.key_at, message, "like `\"segment.bytes\"`");
     }
-    let text = scalar(field.value).map_or_else(|| field.string(parser), Ok)?;
+    let text = scalar(field.value).map_or_else(|| field.string(), Ok)?;
     let text = text.trim();
     if text.contains(char::is_control) {
         let message = format!("the value of `{name}` has a control character");
@@ -211,65 +213,73 @@ fn entry(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Entry> {
     })
 }
 
-pub(crate) const TOPIC_CONFIG: TableKeys = TableKeys {
-    id: "topic-config",
-    keys: &[
-        key(
-            "tiers",
-            Shape::Map(&TOPIC_SETTING),
-            "Settings for the retry topics.",
-        ),
-        key(
-            "dlq",
-            Shape::Map(&TOPIC_SETTING),
-            "Settings for the dead letter topic.",
-        ),
-        key(
-            "state",
-            Shape::Map(&TOPIC_SETTING),
-            "Settings for the state topic.",
-        ),
-        key(
-            "control",
-            Shape::Map(&TOPIC_SETTING),
-            "Settings for the control topic.",
-        ),
-        key(
-            "cases",
-            Shape::Map(&TOPIC_SETTING),
-            "Settings for the cases topic.",
-        ),
-        key(
-            "replay",
-            Shape::Map(&TOPIC_SETTING),
-            "Settings for the replay topic.",
-        ),
-        key(
-            "input",
-            Shape::Map(&TOPIC_SETTING),
-            "Settings for the input topic of a pipeline with `sources`.",
-        ),
-        key(
-            "audit",
-            Shape::Map(&TOPIC_SETTING),
-            "Settings for the audit topic. Only in `defaults`.",
-        ),
-        key(
-            "bulletins",
-            Shape::Map(&TOPIC_SETTING),
-            "Settings for the heartbeat topic. Only in `defaults`.",
-        ),
-        key(
-            "jobs",
-            Shape::Map(&TOPIC_SETTING),
-            "Settings for the jobs topic. Only in `defaults`.",
-        ),
-    ],
-};
-
 pub(crate) const TOPIC_SETTING: Shape = Shape::AnyOf(&[
     Shape::Text,
     Shape::Literal("number"),
     Shape::Literal("boolean"),
     Shape::Words(&["broker"]),
 ]);
+
+table!(
+    pub(crate) const TOPIC_CONFIG_TABLE: TableKeys = TableKeys::new("topic-config");
+
+    const TIERS: Key = key(
+        "tiers",
+        &Shape::Map(&TOPIC_SETTING),
+        "Settings for the retry topics.",
+    );
+
+    const DLQ: Key = key(
+        "dlq",
+        &Shape::Map(&TOPIC_SETTING),
+        "Settings for the dead letter topic.",
+    );
+
+    const STATE: Key = key(
+        "state",
+        &Shape::Map(&TOPIC_SETTING),
+        "Settings for the state topic.",
+    );
+
+    const CONTROL: Key = key(
+        "control",
+        &Shape::Map(&TOPIC_SETTING),
+        "Settings for the control topic.",
+    );
+
+    const CASES: Key = key(
+        "cases",
+        &Shape::Map(&TOPIC_SETTING),
+        "Settings for the cases topic.",
+    );
+
+    const REPLAY: Key = key(
+        "replay",
+        &Shape::Map(&TOPIC_SETTING),
+        "Settings for the replay topic.",
+    );
+
+    const INPUT: Key = key(
+        "input",
+        &Shape::Map(&TOPIC_SETTING),
+        "Settings for the input topic of a pipeline with `sources`.",
+    );
+
+    const AUDIT: Key = key(
+        "audit",
+        &Shape::Map(&TOPIC_SETTING),
+        "Settings for the audit topic. Only in `defaults`.",
+    );
+
+    const BULLETINS: Key = key(
+        "bulletins",
+        &Shape::Map(&TOPIC_SETTING),
+        "Settings for the heartbeat topic. Only in `defaults`.",
+    );
+
+    const JOBS: Key = key(
+        "jobs",
+        &Shape::Map(&TOPIC_SETTING),
+        "Settings for the jobs topic. Only in `defaults`.",
+    );
+);

@@ -5,17 +5,16 @@ use std::time::Duration;
 
 use crate::code::Code;
 use crate::duration;
+use crate::key::{Key, Setting, key, table};
+use crate::kind::{CENTURY, Durations, Numbers, Parsed, TEXT, days};
 use crate::model::{Cleanup, OwnTopic, Pipeline, Tier, TopicConfig, TopicSettings};
-use crate::name::check_topic;
-use crate::parser::{ByteRange, ParseResult, Parser};
+use crate::name::{TopicRef, check_topic};
+use crate::parser::{ByteRange, ParseResult, Parser, collect_all};
 use crate::section::{Field, Section};
-use crate::setting::{DurationKey, NumberKey, days, duration, number};
-use crate::shape::{Shape, TableKeys, key};
+use crate::shape::{Shape, TableKeys};
 use crate::sources::{InputTopic, SourceDraft, report_unused};
 use crate::suggest::nearest;
-use crate::topic_config::ConfigDraft;
-use crate::topic_config::{TOPIC_CONFIG, TOPIC_SETTING};
-use crate::value::or;
+use crate::topic_config::{ConfigDraft, TOPIC_CONFIG_TABLE, TOPIC_SETTING};
 use redrive_core::config::policy::DeadLetterPolicy;
 use redrive_core::record::position::TopicName;
 use redrive_core::time::format_duration;
@@ -28,9 +27,6 @@ const AUDIT: (&str, Cleanup) = ("audit", Cleanup::Delete(Duration::from_secs(90 
 /// Heartbeats are only useful while they are fresh.
 const BULLETINS: (&str, Cleanup) = ("bulletins", Cleanup::Delete(Duration::from_secs(3_600)));
 const JOBS: (&str, Cleanup) = ("jobs", Cleanup::Compact);
-
-/// An upper bound for retention times.
-pub(super) const CENTURY: Duration = Duration::from_secs(36_500 * 86_400);
 
 /// The topics that a pipeline owns.
 pub(crate) struct PipelineTopics {
@@ -46,18 +42,11 @@ pub(crate) struct PipelineTopics {
     pub(crate) input: InputTopic,
 }
 
-/// A topic name and its position in the file.
-pub(crate) struct TopicRef {
-    pub(crate) name: TopicName,
-    pub(crate) at: ByteRange,
-}
-
 /// Parses `topics`. Valid names are added to `named` even if others are invalid.
 ///
 /// If the group or the tiers are invalid, no names can be derived, but the tables are still
 /// validated.
 pub(crate) fn read(
-    parser: &Parser<'_>,
     pipeline: &Section<'_>,
     group: ParseResult<&str>,
     tiers: ParseResult<&[(Duration, ByteRange)]>,
@@ -65,142 +54,158 @@ pub(crate) fn read(
     source: &SourceDraft,
     named: &mut Vec<TopicRef>,
 ) -> ParseResult<PipelineTopics> {
-    let section = pipeline.section(parser, "topics", TOPICS);
-
-    let settings = settings(parser, &section);
-    let config = ConfigDraft::read(parser, &section);
-
-    let tier_retention = TIER_RETENTION.read(parser, &section);
-    let names = section.open_section(parser, "names");
-    let partitions = PARTITIONS.read(parser, &section);
+    let section = TOPICS.section(pipeline);
+    let settings = settings(&section);
+    let config = ConfigDraft::read(&CONFIG.section(&section));
+    let tier_retention = TIER_RETENTION.read(&section);
+    let partitions = PARTITIONS.read(&section);
     let has_input = source.list().is_some();
     if !has_input {
-        // A name from `defaults` is for other pipelines, but must still be a string.
-        let _ = names.field("input").map(|field| field.string(parser));
-        let config = section.open_section(parser, "config");
-        report_unused(parser, section.own_field(PARTITIONS.name()));
-        report_unused(parser, names.own_field("input"));
-        report_unused(parser, config.own_field("input"));
+        check_without_input(&section);
     }
-    let prefix = or(section.field("prefix"), String::new(), |field| {
-        field.string(parser)
-    });
-    let group = format!("{prefix}{}", group?);
-    let tiers = tiers?;
-    let labels: Vec<String> = tiers
-        .iter()
-        .map(|(delay, _)| format!("retry.{}", format_duration(*delay)))
-        .collect();
-    let known: Vec<&str> = labels
-        .iter()
-        .map(String::as_str)
-        .chain(TOPIC_NAMES.keys.iter().map(|key| key.name))
-        .collect();
-    let mut retired = Vec::new();
-    for field in names
-        .fields()
-        .iter()
-        .filter(|field| !known.contains(&field.name))
-    {
-        match tier_delay(field.name) {
-            Some(delay) => retired.push((field.name.to_owned(), delay)),
-            None => unknown_name(parser, field, &pipeline.path, &known),
-        }
+    let prefix = PREFIX.read(&section);
+    let mut names = Names {
+        pipeline,
+        overrides: NAMES.section(&section),
+        stem: format!("{prefix}{}", group?),
+        named,
+    };
+    let delays: Vec<_> = tiers?.iter().map(|(delay, _)| *delay).collect();
+    let tiers = names.tiers(&delays, tier_retention);
+    let retired = names.tiers(&names.retired(&delays), tier_retention);
+    let dead_letter = names.own(DLQ.name(), Cleanup::Delete(dead_letters.retention));
+    let replay = names.own(REPLAY.name(), Cleanup::Delete(CONTROL_RETENTION));
+    let state = names.own(STATE.name(), Cleanup::Compact);
+    let control = names.own(CONTROL.name(), Cleanup::Delete(CONTROL_RETENTION));
+    let cases = names.own(
+        CASES.name(),
+        Cleanup::CompactDelete(dead_letters.cases_retention()),
+    );
+    let longest = delays.iter().copied().max().unwrap_or_default();
+    let retention = tier_retention
+        .saturating_add(longest)
+        .max(LEAST_INPUT_RETENTION);
+    let mut topics = PipelineTopics {
+        input: InputTopic {
+            name: if has_input {
+                names.own(INPUT.name(), Cleanup::Delete(retention))?.name
+            } else {
+                TopicName::new(&format!("{}.input", names.stem))
+            },
+            partitions: NonZeroU32::new(partitions).unwrap_or(NonZeroU32::MIN),
+            retention,
+        },
+        settings,
+        tiers: tiers?,
+        retired: retired?,
+        dead_letter: dead_letter?,
+        state: state?,
+        control: control?,
+        replay: replay?,
+        cases: cases?,
+    };
+    let mut roles = topics.roles();
+    if has_input {
+        roles.push((INPUT.name(), Cleanup::Delete(retention)));
     }
-    let mut own = |word: &str, cleanup: Cleanup| {
-        let (name, at, hint) = match names.field(word) {
-            Some(field) => (
-                field.string(parser)?,
-                field.at.clone(),
-                "use a valid Kafka topic name".to_owned(),
-            ),
+    topics.settings.config = config.check(pipeline.parser, &roles);
+    Ok(topics)
+}
+
+impl PipelineTopics {
+    /// The cleanup policy that each subtable of `topics.config` must keep, apart from `input`.
+    fn roles(&self) -> Vec<(&'static str, Cleanup)> {
+        // The last tier needs the longest retention.
+        let mut roles = Vec::from_iter(self.tiers.last().map(|tier| ("tiers", tier.topic.cleanup)));
+        roles.extend([
+            (DLQ.name(), self.dead_letter.cleanup),
+            (STATE.name(), self.state.cleanup),
+            (CONTROL.name(), self.control.cleanup),
+            (CASES.name(), self.cases.cleanup),
+            (REPLAY.name(), self.replay.cleanup),
+            AUDIT,
+            BULLETINS,
+            JOBS,
+        ]);
+        roles
+    }
+}
+
+/// Reports the keys of the input topic in a pipeline that has none.
+fn check_without_input(topics: &Section<'_>) {
+    let names = NAMES.section(topics);
+    // A name from `defaults` is for other pipelines, but must still be a string.
+    INPUT.read(&names);
+    report_unused(PARTITIONS.own_field(topics));
+    report_unused(INPUT.own_field(&names));
+    report_unused(INPUT.own_field(&CONFIG.section(topics)));
+}
+
+/// Gives the topics of a pipeline their names.
+struct Names<'a> {
+    pipeline: &'a Section<'a>,
+    /// The table `topics.names`.
+    overrides: Section<'a>,
+    /// What every default name starts with.
+    stem: String,
+    /// The valid names so far.
+    named: &'a mut Vec<TopicRef>,
+}
+
+impl Names<'_> {
+    fn own(&mut self, word: &str, cleanup: Cleanup) -> ParseResult<OwnTopic> {
+        let (name, at, hint) = match self.overrides.field(word) {
+            Some(field) => {
+                let hint = "use a valid Kafka topic name".to_owned();
+                (field.string()?, field.at, hint)
+            }
             None => {
+                let name = format!("{}.{word}", self.stem);
                 let hint = format!(
                     "shorten the names of app and pipeline, or set `topics.names.\"{word}\"`"
                 );
-                (format!("{group}.{word}"), pipeline.key_at.clone(), hint)
+                (name, self.pipeline.key_at.clone(), hint)
             }
         };
-        let name = check_topic(parser, &at, &name, &hint)?;
-        named.push(TopicRef {
+        let name = check_topic(self.pipeline.parser, &at, &name, &hint)?;
+        self.named.push(TopicRef {
             name: name.clone(),
             at,
         });
         Ok(OwnTopic { name, cleanup })
-    };
-    let mut tier = |label: &String, delay: Duration| {
-        let topic = own(label, Cleanup::Delete(delay.saturating_add(tier_retention)))?;
-        Ok(Tier {
-            label: label.clone(),
-            delay,
-            topic,
-        })
-    };
-    let topics: Vec<ParseResult<Tier>> = labels
-        .iter()
-        .zip(tiers)
-        .map(|(label, (delay, _))| tier(label, *delay))
-        .collect();
-    let retired: Vec<ParseResult<Tier>> = retired
-        .iter()
-        .map(|(label, delay)| tier(label, *delay))
-        .collect();
-    let dead_letter = own("dlq", Cleanup::Delete(dead_letters.retention));
-    let replay = own("replay", Cleanup::Delete(CONTROL_RETENTION));
-    let state = own("state", Cleanup::Compact);
-    let control = own("control", Cleanup::Delete(CONTROL_RETENTION));
-    let cases = own(
-        "cases",
-        Cleanup::CompactDelete(dead_letters.cases_retention()),
-    );
-    let longest = tiers.iter().map(|(delay, _)| *delay).max();
-    let retention = tier_retention.saturating_add(longest.unwrap_or_default());
-    let retention = retention.max(LEAST_INPUT_RETENTION);
-    let input = InputTopic {
-        name: if has_input {
-            own("input", Cleanup::Delete(retention))?.name
-        } else {
-            TopicName::new(&format!("{group}.input"))
-        },
-        partitions: NonZeroU32::new(partitions).unwrap_or(NonZeroU32::MIN),
-        retention,
-    };
-    let tiers: Vec<Tier> = topics.into_iter().collect::<ParseResult<_>>()?;
-    let retired = retired.into_iter().collect::<ParseResult<_>>()?;
-    let dead_letter = dead_letter?;
-    let state = state?;
-    let control = control?;
-    let replay = replay?;
-    let cases = cases?;
-    // The last tier needs the longest retention.
-    let mut roles = Vec::from_iter(tiers.last().map(|tier| ("tiers", tier.topic.cleanup)));
-    roles.extend([
-        ("dlq", dead_letter.cleanup),
-        ("state", state.cleanup),
-        ("control", control.cleanup),
-        ("cases", cases.cleanup),
-        ("replay", replay.cleanup),
-        AUDIT,
-        BULLETINS,
-        JOBS,
-    ]);
-    if has_input {
-        roles.push(("input", Cleanup::Delete(retention)));
     }
-    Ok(PipelineTopics {
-        input,
-        retired,
-        settings: TopicSettings {
-            config: config.check(parser, &roles),
-            ..settings
-        },
-        tiers,
-        dead_letter,
-        state,
-        control,
-        replay,
-        cases,
-    })
+
+    fn tiers(&mut self, delays: &[Duration], retention: Duration) -> ParseResult<Vec<Tier>> {
+        collect_all(delays.iter().map(|&delay| {
+            let label = tier_label(delay);
+            let topic = self.own(&label, Cleanup::Delete(delay.saturating_add(retention)))?;
+            Ok(Tier {
+                label,
+                delay,
+                topic,
+            })
+        }))
+    }
+
+    /// Returns the tiers that have a name but are not among `delays`, and reports unknown keys.
+    fn retired(&self, delays: &[Duration]) -> Vec<Duration> {
+        let labels: Vec<_> = delays.iter().copied().map(tier_label).collect();
+        let mut known: Vec<_> = labels.iter().map(String::as_str).collect();
+        known.extend(TOPIC_NAMES_TABLE.keys.iter().map(|key| key.name));
+        let mut retired = Vec::new();
+        let fields = self.overrides.fields();
+        for field in fields.iter().filter(|field| !known.contains(&field.name)) {
+            match tier_delay(field.name) {
+                Some(delay) => retired.push(delay),
+                None => unknown_name(field, &self.pipeline.path, &known),
+            }
+        }
+        retired
+    }
+}
+
+fn tier_label(delay: Duration) -> String {
+    format!("retry.{}", format_duration(delay))
 }
 
 /// The topics that all pipelines of an app share.
@@ -270,47 +275,34 @@ impl Pipeline {
     }
 }
 
-fn unknown_name(parser: &Parser<'_>, field: &Field<'_>, pipeline: &str, known: &[&str]) {
+fn unknown_name(field: &Field<'_>, pipeline: &str, known: &[&str]) {
     let canonical = field
         .name
         .strip_prefix("retry.")
         .and_then(|delay| duration::parse(delay).ok());
-    let canonical = canonical.map(|delay| format!("retry.{}", format_duration(delay)));
+    let canonical = canonical.map(tier_label);
     let meant = canonical.as_deref().filter(|name| known.contains(name));
     let hint = match meant.or_else(|| nearest(field.name, known.iter().copied())) {
         Some(meant) => format!("did you mean `{meant}`?"),
         None => format!("known here: `{}`", known.join("`, `")),
     };
     let message = format!("`{pipeline}` has no internal topic called `{}`", field.name);
-    parser.report_with_hint(Code::UnknownKey, &field.key_at, message, hint);
+    field.report_key(Code::UnknownKey, message, hint);
 }
 
-fn settings(parser: &Parser<'_>, section: &Section<'_>) -> TopicSettings {
-    let replicas = |name: &str| {
-        or(section.field(name), None, |field| {
-            if field.may_be_number() && !field.is_word("broker") {
-                // The wire format counts replicas in a signed 16-bit number.
-                return field.number(parser, &(1..=32_767)).map(Some);
-            }
-            if !field.value.is_str() && !field.is_reference() {
-                return Err(field.wrong_type(parser, "a whole number or `\"broker\"`"));
-            }
-            field.word(parser, &[("broker", None)])
-        })
-    };
+fn settings(section: &Section<'_>) -> TopicSettings {
     let settings = TopicSettings {
-        replication: replicas("replication"),
-        min_isr: replicas("min-isr"),
+        replication: REPLICATION.read(section),
+        min_isr: MIN_ISR.read(section),
         config: TopicConfig::default(),
     };
     if let (Some(replication), Some(min_isr)) = (settings.replication, settings.min_isr)
         && min_isr > replication
-        && let Some(field) = section.field("min-isr")
+        && let Some(field) = MIN_ISR.field(section)
     {
         let message = format!("`min-isr` {min_isr} is more than `replication` {replication}");
-        parser.report_with_hint(
+        field.report(
             Code::MinIsr,
-            &field.at,
             message,
             "every write would fail: lower `min-isr` or raise `replication`",
         );
@@ -318,66 +310,92 @@ fn settings(parser: &Parser<'_>, section: &Section<'_>) -> TopicSettings {
     settings
 }
 
-const TIER_RETENTION: DurationKey = duration(
-    "tier-retention",
-    Duration::from_mins(1)..=CENTURY,
-    "A tier's retention in addition to its delay: at least {min}. A deployment that is down for longer loses its waiting records. Default: {default}.",
-)
-.with_default(days(7));
+/// A number of replicas, or `None` for the broker's default.
+const REPLICAS: Parsed<Option<u16>> = Parsed(Shape::OrWord(&Shape::Integer, &"broker"), |field| {
+    if field.may_be_number() && !field.is_word("broker") {
+        // The wire format counts replicas in a signed 16-bit number.
+        return field.number(&(1..=32_767)).map(Some);
+    }
+    if !field.value.is_str() && !field.is_reference() {
+        return Err(field.wrong_type("a whole number or `\"broker\"`"));
+    }
+    field.word(&[("broker", None)])
+});
 
-/// The default divides evenly among 1, 2, 3, 4, 6 or 12 workers.
-const PARTITIONS: NumberKey<u32> = number(
-    "partitions",
-    1..=10_000,
-    "With `sources`, the partition count of the input topic, and so the maximum number of busy workers: {min} to {max}. Default: {default}.",
-)
-.with_default(12);
+pub(crate) const TOPICS: Key = key(
+    "topics",
+    &Shape::Table(&TOPICS_TABLE),
+    "The replication, retention and names of the topics that redrive creates.",
+);
 
-pub(crate) const TOPICS: TableKeys = TableKeys {
-    id: "topics",
-    keys: &[
-        key(
-            "replication",
-            Shape::AnyOf(&[Shape::Integer, Shape::Words(&["broker"])]),
-            r#"The replication factor of redrive's topics. `"broker"` uses the broker's default. Default: `"broker"`."#,
-        ),
-        key(
-            "min-isr",
-            Shape::AnyOf(&[Shape::Integer, Shape::Words(&["broker"])]),
-            r#"The `min.insync.replicas` of redrive's topics: at most `replication`. Default: `"broker"`."#,
-        ),
-        PARTITIONS.key(),
-        TIER_RETENTION.key(),
-        key(
-            "prefix",
-            Shape::Text,
-            r#"Precedes the default names of the pipeline's topics, as on [a mirror that renames them](../operations/failover.md#with-prefixed-topic-names). Default: `""`."#,
-        ),
-        key(
-            "names",
-            Shape::TableWithTiers(&TOPIC_NAMES),
-            r#"Overrides topic names. A tier's key looks like `"retry.5s"`, and may name a removed tier that still has records. Default: empty."#,
-        ),
-        key(
-            "config",
-            Shape::OpenTable(&TOPIC_CONFIG, &TOPIC_SETTING),
-            r#"[Overrides Kafka settings](../operations/platform.md#override-topic-settings) of all of redrive's topics, or in a subtable those of some. Put each name in quotes. `"broker"` omits a setting. Default: empty."#,
-        ),
-    ],
-};
+table!(
+    const TOPICS_TABLE: TableKeys = TableKeys::new("topics");
 
-const TOPIC_NAMES: TableKeys = TableKeys {
-    id: "topic-names",
-    keys: &[
-        key("dlq", Shape::Text, "The name of the dead letter topic."),
-        key("state", Shape::Text, "The name of the state topic."),
-        key("control", Shape::Text, "The name of the control topic."),
-        key("cases", Shape::Text, "The name of the cases topic."),
-        key("replay", Shape::Text, "The name of the replay topic."),
-        key(
-            "input",
-            Shape::Text,
-            "The name of the input topic of a pipeline with `sources`.",
-        ),
-    ],
-};
+    const REPLICATION: Setting<Option<u16>> = key(
+        "replication",
+        &REPLICAS,
+        r#"The replication factor of redrive's topics. `"broker"` uses the broker's default. Default: {default}."#,
+    )
+    .with_default("broker");
+
+    const MIN_ISR: Setting<Option<u16>> = key(
+        "min-isr",
+        &REPLICAS,
+        "The `min.insync.replicas` of redrive's topics: at most `replication`. Default: {default}.",
+    )
+    .with_default("broker");
+
+    /// The default divides evenly among 1, 2, 3, 4, 6 or 12 workers.
+    const PARTITIONS: Setting<u32> = key(
+        "partitions",
+        &Numbers(1..=10_000),
+        "With `sources`, the partition count of the input topic, and so the maximum number of busy workers: {min} to {max}. Default: {default}.",
+    )
+    .with_default("12");
+
+    const TIER_RETENTION: Setting<Duration> = key(
+        "tier-retention",
+        &Durations(Duration::from_mins(1)..=CENTURY),
+        "A tier's retention in addition to its delay: at least {min}. A deployment that is down for longer loses its waiting records. Default: {default}.",
+    )
+    .with_default("7d");
+
+    const PREFIX: Setting<String> = key(
+        "prefix",
+        &TEXT,
+        "Precedes the default names of the pipeline's topics, as on [a mirror that renames them](../operations/failover.md#with-prefixed-topic-names). Default: {default}.",
+    )
+    .with_default("");
+
+    const NAMES: Key = key(
+        "names",
+        &Shape::TableWithTiers(&TOPIC_NAMES_TABLE),
+        r#"Overrides topic names. A tier's key looks like `"retry.5s"`, and may name a removed tier that still has records. Default: empty."#,
+    );
+
+    const CONFIG: Key = key(
+        "config",
+        &Shape::OpenTable(&TOPIC_CONFIG_TABLE, &TOPIC_SETTING),
+        r#"[Overrides Kafka settings](../operations/platform.md#override-topic-settings) of all of redrive's topics, or in a subtable those of some. Put each name in quotes. `"broker"` omits a setting. Default: empty."#,
+    );
+);
+
+table!(
+    const TOPIC_NAMES_TABLE: TableKeys = TableKeys::new("topic-names");
+
+    const DLQ: Key<String> = key("dlq", &TEXT, "The name of the dead letter topic.");
+
+    const STATE: Key<String> = key("state", &TEXT, "The name of the state topic.");
+
+    const CONTROL: Key<String> = key("control", &TEXT, "The name of the control topic.");
+
+    const CASES: Key<String> = key("cases", &TEXT, "The name of the cases topic.");
+
+    const REPLAY: Key<String> = key("replay", &TEXT, "The name of the replay topic.");
+
+    const INPUT: Key<String> = key(
+        "input",
+        &TEXT,
+        "The name of the input topic of a pipeline with `sources`.",
+    );
+);

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use crate::code::Code;
+use crate::key::{Key, Setting, key, table};
+use crate::kind::{Durations, Numbers, Parsed};
 use crate::model::{Membership, Protocol, Workers};
-use crate::parser::Parser;
-use crate::section::Section;
-use crate::setting::{CustomKey, DurationKey, NumberKey, WordKey, custom, duration, number, word};
+use crate::parser::ParseResult;
+use crate::section::{Field, Section};
 use crate::shape::{Shape, TableKeys};
+use crate::tenants::TENANTS;
 use redrive_core::config::options::CommitOrder;
 use redrive_core::config::policy::{DuplicateInstances, Flow, Policy};
 use redrive_core::time::format_duration;
@@ -28,17 +30,6 @@ enum StaticMembership {
     IfNamed,
 }
 
-impl StaticMembership {
-    fn to_toml(self) -> String {
-        match self {
-            Self::Never => "false",
-            Self::Always => "true",
-            Self::IfNamed => "\"if-named\"",
-        }
-        .to_owned()
-    }
-}
-
 impl crate::model::Topology {
     /// Adapts the topology to a process whose instance name was derived, not set explicitly.
     pub fn for_unnamed_instance(mut self) -> Self {
@@ -55,13 +46,12 @@ impl crate::model::Topology {
 /// Parses the table for a consumer group that uses `protocol`, and sets its part of `policy`, which
 /// must have the handler's limits.
 pub(crate) fn read(
-    parser: &Parser<'_>,
     pipeline: &Section<'_>,
     protocol: Option<Protocol>,
     policy: &mut Policy,
 ) -> Workers {
-    let section = pipeline.section(parser, "workers", WORKERS);
-    let session_timeout = match (protocol, section.field(SESSION_TIMEOUT.name())) {
+    let section = WORKERS.section(pipeline);
+    let session_timeout = match (protocol, SESSION_TIMEOUT.field(&section)) {
         (Some(Protocol::Consumer), None) => BROKER_SESSION_TIMEOUT,
         (Some(Protocol::Consumer), Some(field)) => {
             let message = format!(
@@ -70,36 +60,28 @@ pub(crate) fn read(
             );
             let hint =
                 "leave it out, and set `consumer.session.timeout.ms` of the group at the brokers";
-            parser.report_with_hint(Code::SessionOfBrokers, &field.key_at, message, hint);
+            field.report_key(Code::SessionOfBrokers, message, hint);
             BROKER_SESSION_TIMEOUT
         }
-        (Some(Protocol::Classic) | None, _) => SESSION_TIMEOUT.read(parser, &section),
+        (Some(Protocol::Classic) | None, _) => SESSION_TIMEOUT.read(&section),
     };
     let default = TRANSACTION_TIMEOUT.default().min(session_timeout * 2 / 3);
-    let transaction_timeout = TRANSACTION_TIMEOUT.read_or(parser, &section, default);
+    let transaction_timeout = TRANSACTION_TIMEOUT.read_or(&section, default);
     // With the consumer protocol, the session timeout is not known at compile time.
     if protocol != Some(Protocol::Consumer)
         && transaction_timeout >= session_timeout
-        && let Some(field) = section.field(TRANSACTION_TIMEOUT.name())
+        && let Some(field) = TRANSACTION_TIMEOUT.field(&section)
     {
         let [transaction, session] = [transaction_timeout, session_timeout].map(format_duration);
         let message = format!(
             "`transaction-timeout` `{transaction}` is not shorter than `session-timeout` `{session}`"
         );
         let hint = "an evicted member must not keep a transaction open on its partitions";
-        parser.report_with_hint(Code::TransactionTimeout, &field.at, message, hint);
+        field.report(Code::TransactionTimeout, message, hint);
     }
-    let static_membership = STATIC_MEMBERSHIP.read_with(&section, |field| {
-        if field.is_word("if-named") {
-            Ok(StaticMembership::IfNamed)
-        } else if field.may_be_switch() {
-            field.switch(parser, StaticMembership::Never, StaticMembership::Always)
-        } else {
-            Err(field.wrong_type(parser, "`true`, `false` or `\"if-named\"`"))
-        }
-    });
+    let static_membership = STATIC_MEMBERSHIP.read(&section);
     let workers = Workers {
-        threads: THREADS.read(parser, &section),
+        threads: THREADS.read(&section),
         session_timeout,
         membership: match (static_membership, protocol) {
             (StaticMembership::Never, _)
@@ -111,17 +93,13 @@ pub(crate) fn read(
     // One partition can then fill a batch while two are in flight.
     let for_batches = policy.batch.map_or(0, |batch| batch.max_records * 4);
     // The calls of a tenant that hangs then leave room to read past its records.
-    let for_tenants = pipeline
-        .field("tenants")
-        .and(policy.concurrency)
-        .unwrap_or(0)
-        * 2;
+    let for_tenants = TENANTS.field(pipeline).and(policy.concurrency).unwrap_or(0) * 2;
     let window = for_batches.max(for_tenants).max(WINDOW.default());
     policy.flow = Flow {
-        window: WINDOW.read_or(parser, &section, window),
-        batch: BATCH.read(parser, &section),
-        commit_interval: COMMIT_INTERVAL.read(parser, &section),
-        drain: DRAIN.read(parser, &section),
+        window: WINDOW.read_or(&section, window),
+        batch: BATCH.read(&section),
+        commit_interval: COMMIT_INTERVAL.read(&section),
+        drain: DRAIN.read(&section),
         revoke: session_timeout / 3,
         transaction_timeout,
         recommit: RECOMMIT,
@@ -133,90 +111,96 @@ pub(crate) fn read(
             (Membership::Static, Some(Protocol::Consumer)) => DuplicateInstances::Group,
         },
     };
-    policy.commit_order = COMMIT_ORDER.read(parser, &section);
+    policy.commit_order = COMMIT_ORDER.read(&section);
     workers
 }
 
-const THREADS: NumberKey<usize> = number(
-    "threads",
-    1..=256,
-    "Worker threads per process: {min} to {max}. Default: {default}.",
-)
-.with_default(1);
+fn static_membership(field: &Field<'_>) -> ParseResult<StaticMembership> {
+    if field.is_word("if-named") {
+        Ok(StaticMembership::IfNamed)
+    } else if !field.may_be_switch() {
+        Err(field.wrong_type("`true`, `false` or `\"if-named\"`"))
+    } else if field.switch()? {
+        Ok(StaticMembership::Always)
+    } else {
+        Ok(StaticMembership::Never)
+    }
+}
 
-const WINDOW: NumberKey<usize> = number(
-    "window",
-    1..=100_000,
-    "The maximum number of records in flight per task: {min} to {max}. Default: {default}, and at least four times the handler's `batch.max-records`; with `tenants`, at least twice the handler's `concurrency`.",
-)
-.with_default(256);
+pub(crate) const WORKERS: Key = key(
+    "workers",
+    &Shape::Table(&WORKERS_TABLE),
+    "Threads, in-flight limits and Kafka timeouts.",
+);
 
-const BATCH: NumberKey<usize> = number(
-    "batch",
-    0..=10_000,
-    "The number of finished records at which a worker starts a transaction: {min} to {max}. Up to this number, finished records do not count against `window`. With `0` or with `verify` they do, and a crash repeats at most two windows. Default: {default}.",
-)
-.with_default(5_000);
+table!(
+    const WORKERS_TABLE: TableKeys = TableKeys::new("workers");
 
-const COMMIT_ORDER: WordKey<CommitOrder> = word(
-    "commit-order",
-    &[
-        ("partition", CommitOrder::Partition),
-        ("key", CommitOrder::Key),
-    ],
-    r#"Whether a result is committed after all earlier records of its partition, or only after those of its key. With `"key"`, other keys pass [a slow call or a hot key](ordering.md#slow-calls-and-hot-keys). Default: {default}."#,
-)
-.with_default(CommitOrder::Key);
+    const THREADS: Setting<usize> = key(
+        "threads",
+        &Numbers(1..=256),
+        "Worker threads per process: {min} to {max}. Default: {default}.",
+    )
+    .with_default("1");
 
-const COMMIT_INTERVAL: DurationKey = duration(
-    "commit-interval",
-    Duration::from_millis(1)..=Duration::from_secs(1),
-    "The longest time that a finished record waits for its transaction to start: {min} to {max}. Default: {default}.",
-)
-.with_default(Duration::from_millis(50));
+    const WINDOW: Setting<usize> = key(
+        "window",
+        &Numbers(1..=100_000),
+        "The maximum number of records in flight per task: {min} to {max}. Default: {default}, and at least four times the handler's `batch.max-records`; with `tenants`, at least twice the handler's `concurrency`.",
+    )
+    .with_default("256");
 
-const DRAIN: DurationKey = duration(
-    "drain",
-    Duration::ZERO..=Duration::from_hours(1),
-    "How long a graceful shutdown or a rebalance waits for running calls: {min} to {max}. A rebalance allows at least a third of `session-timeout`. Keep it above the handler's `timeout`. Default: {default}.",
-)
-.with_default(Duration::from_secs(35));
+    const BATCH: Setting<usize> = key(
+        "batch",
+        &Numbers(0..=10_000),
+        "The number of finished records at which a worker starts a transaction: {min} to {max}. Up to this number, finished records do not count against `window`. With `0` or with `verify` they do, and a crash repeats at most two windows. Default: {default}.",
+    )
+    .with_default("5000");
 
-/// The broker rejects values above `group.max.session.timeout.ms`, 30 minutes by default.
-const SESSION_TIMEOUT: DurationKey = duration(
-    "session-timeout",
-    Duration::from_secs(1)..=Duration::from_mins(30),
-    r#"The consumer group's session timeout: {min} to {max}. Not allowed with `protocol = "consumer"`. Default: {default}."#,
-)
-.with_default(Duration::from_secs(15));
+    const COMMIT_ORDER: Setting<CommitOrder> = key(
+        "commit-order",
+        &[
+            ("partition", CommitOrder::Partition),
+            ("key", CommitOrder::Key),
+        ],
+        r#"Whether a result is committed after all earlier records of its partition, or only after those of its key. With `"key"`, other keys pass [a slow call or a hot key](ordering.md#slow-calls-and-hot-keys). Default: {default}."#,
+    )
+    .with_default("key");
 
-/// The broker rejects values above `transaction.max.timeout.ms`, 15 minutes by default.
-const TRANSACTION_TIMEOUT: DurationKey = duration(
-    "transaction-timeout",
-    Duration::from_secs(1)..=Duration::from_mins(15),
-    "Kafka's transaction timeout: {min} to {max}, and shorter than the session timeout. Default: {default}, or two thirds of a shorter `session-timeout`.",
-)
-.with_default(Duration::from_secs(10));
+    const COMMIT_INTERVAL: Setting<Duration> = key(
+        "commit-interval",
+        &Durations(Duration::from_millis(1)..=Duration::from_secs(1)),
+        "The longest time that a finished record waits for its transaction to start: {min} to {max}. Default: {default}.",
+    )
+    .with_default("50ms");
 
-const STATIC_MEMBERSHIP: CustomKey<StaticMembership> = custom(
-    "static-membership",
-    Shape::AnyOf(&[Shape::Boolean, Shape::Words(&["if-named"])]),
-    StaticMembership::to_toml,
-    r#"Static group membership (KIP-345). `"if-named"` means `true` under the classic protocol if `--instance`, `REDRIVE_INSTANCE` or a Rust program sets the instance. Default: {default}."#,
-)
-.with_default(StaticMembership::IfNamed);
+    const DRAIN: Setting<Duration> = key(
+        "drain",
+        &Durations(Duration::ZERO..=Duration::from_hours(1)),
+        "How long a graceful shutdown or a rebalance waits for running calls: {min} to {max}. A rebalance allows at least a third of `session-timeout`. Keep it above the handler's `timeout`. Default: {default}.",
+    )
+    .with_default("35s");
 
-pub(crate) const WORKERS: TableKeys = TableKeys {
-    id: "workers",
-    keys: &[
-        THREADS.key(),
-        WINDOW.key(),
-        BATCH.key(),
-        COMMIT_ORDER.key(),
-        COMMIT_INTERVAL.key(),
-        DRAIN.key(),
-        SESSION_TIMEOUT.key(),
-        TRANSACTION_TIMEOUT.key(),
-        STATIC_MEMBERSHIP.key(),
-    ],
-};
+    /// The broker rejects values above `group.max.session.timeout.ms`, 30 minutes by default.
+    const SESSION_TIMEOUT: Setting<Duration> = key(
+        "session-timeout",
+        &Durations(Duration::from_secs(1)..=Duration::from_mins(30)),
+        r#"The consumer group's session timeout: {min} to {max}. Not allowed with `protocol = "consumer"`. Default: {default}."#,
+    )
+    .with_default("15s");
+
+    /// The broker rejects values above `transaction.max.timeout.ms`, 15 minutes by default.
+    const TRANSACTION_TIMEOUT: Setting<Duration> = key(
+        "transaction-timeout",
+        &Durations(Duration::from_secs(1)..=Duration::from_mins(15)),
+        "Kafka's transaction timeout: {min} to {max}, and shorter than the session timeout. Default: {default}, or two thirds of a shorter `session-timeout`.",
+    )
+    .with_default("10s");
+
+    const STATIC_MEMBERSHIP: Setting<StaticMembership> = key(
+        "static-membership",
+        &Parsed(Shape::AnyOf(&[Shape::Boolean, Shape::Words(&["if-named"])]), static_membership),
+        r#"Static group membership (KIP-345). `"if-named"` means `true` under the classic protocol if `--instance`, `REDRIVE_INSTANCE` or a Rust program sets the instance. Default: {default}."#,
+    )
+    .with_default("if-named");
+);

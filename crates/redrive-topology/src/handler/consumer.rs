@@ -1,29 +1,33 @@
 //! Parses `handler.consumer`, and refuses the settings that cannot work with it.
 
 use crate::code::Code;
-use crate::parser::{ParseResult, Parser};
-use crate::pipeline::ignored_headers;
-use crate::pipeline::named_topic;
+use crate::handler::{CONSUMER, HANDLER};
+use crate::identity::{IDENTITY, IGNORE_HEADERS};
+use crate::key::{Key, required, table};
+use crate::name::{TOPIC, TopicRef};
+use crate::order::ORDER;
+use crate::output::{OUTPUT, OUTPUTS};
+use crate::parser::ParseResult;
+use crate::retry::{DUE, IN_PLACE, RETRY};
 use crate::section::Section;
-use crate::shape::{Shape, TableKeys, required};
-use crate::topics::TopicRef;
+use crate::shape::{Shape, TableKeys};
+use crate::tenants::TENANTS;
 use redrive_core::config::policy::{OrderPolicy, OwnConsumer};
 
 /// Returns the consumer and its return topic, or `None` if the pipeline has another handler.
 pub(crate) fn read(
-    parser: &Parser<'_>,
     pipeline: &Section<'_>,
     own_group: Option<&str>,
 ) -> Option<(ParseResult<OwnConsumer>, ParseResult<TopicRef>)> {
-    let handlers = pipeline.open_section(parser, "handler");
+    let handlers = HANDLER.open(pipeline);
     handlers
         .chosen()
         .iter()
-        .find(|handler| handler.name == "consumer")?;
-    let section = handlers.section(parser, "consumer", HANDLER_CONSUMER);
-    let group = section.required(parser, "group", "group = \"…\"");
+        .find(|handler| handler.name == CONSUMER.name())?;
+    let section = CONSUMER.section(&handlers);
+    let group = GROUP.require(&section, "\"…\"");
     let consumer = group.and_then(|field| {
-        let resolved = field.resolved(parser)?;
+        let resolved = field.resolved()?;
         let message = if resolved.text.is_empty() {
             "the group name must not be empty".to_owned()
         } else if own_group == Some(resolved.text.as_str()) {
@@ -31,23 +35,16 @@ pub(crate) fn read(
         } else {
             return Ok(OwnConsumer {
                 group: resolved.text,
-                ignored_headers: ignored_headers(
-                    parser,
-                    &pipeline.open_section(parser, "identity"),
-                ),
+                ignored_headers: IGNORE_HEADERS.read(&IDENTITY.open(pipeline)),
             });
         };
         let hint = "name the group of your consumer, which must differ from `<app>.<pipeline>`";
-        Err(parser.report_with_hint(Code::BadName, &resolved.at, message, hint))
+        Err(resolved.report(Code::BadName, message, hint))
     });
-    let return_to = section.required(parser, "return-to", "return-to = \"…\"");
-    Some((
-        consumer,
-        return_to.and_then(|field| named_topic(parser, &field)),
-    ))
+    Some((consumer, RETURN_TO.read_required(&section, "\"…\"")))
 }
 
-pub(crate) fn check(parser: &Parser<'_>, pipeline: &Section<'_>, order: &OrderPolicy) {
+pub(crate) fn check(pipeline: &Section<'_>, order: &OrderPolicy) {
     let results =
         "redrive does not see the consumer's results, and writes only to `return-to`: remove it";
     let unordered = if order.is_strict {
@@ -55,49 +52,49 @@ pub(crate) fn check(parser: &Parser<'_>, pipeline: &Section<'_>, order: &OrderPo
     } else {
         "redrive sees only the failures of a key, so it can neither guard nor park its other records: write `guard = \"none\"` and `while-retrying = \"overtake\"`"
     };
-    let order_field = pipeline.field("order");
+
     let guarded = if order.keeps_state() {
-        order_field
+        ORDER.field(pipeline)
     } else {
         None
     };
     let refused = [
         (guarded, unordered),
-        (pipeline.field("output"), results),
-        (pipeline.field("outputs"), results),
+        (OUTPUT.field(pipeline), results),
+        (OUTPUTS.field(pipeline), results),
         (
-            pipeline.field("tenants"),
+            TENANTS.field(pipeline),
             "a return takes no capacity that tenants could share: remove it, and set `limits.rate` to slow the returns",
         ),
         (
-            pipeline.unless_off("due"),
+            DUE.unless_off(pipeline),
             "write `due = \"off\"`; a failure asks for a delay with the header `redrive-retry-after`",
         ),
         (
-            pipeline.open_section(parser, "retry").own_field("in-place"),
+            IN_PLACE.own_field(&RETRY.open(pipeline)),
             "only the consumer itself can retry in place: remove it",
         ),
     ];
     for (field, hint) in refused {
         if let Some(field) = field {
             let message = format!("`{}` cannot work with `handler.consumer`", field.path);
-            parser.report_with_hint(Code::NoEffect, &field.key_at, message, hint);
+            field.report_key(Code::NoEffect, message, hint);
         }
     }
 }
 
-pub(crate) const HANDLER_CONSUMER: TableKeys = TableKeys {
-    id: "handler-consumer",
-    keys: &[
-        required(
-            "group",
-            Shape::Text,
-            "The group of your consumer. Failures that name another group are skipped.",
-        ),
-        required(
-            "return-to",
-            Shape::Text,
-            "The topic to which due records are written. Only that group may read it, with `read_committed`.",
-        ),
-    ],
-};
+table!(
+    pub(super) const HANDLER_CONSUMER_TABLE: TableKeys = TableKeys::new("handler-consumer");
+
+    const GROUP: Key = required(
+        "group",
+        &Shape::Text,
+        "The group of your consumer. Failures that name another group are skipped.",
+    );
+
+    const RETURN_TO: Key<TopicRef> = required(
+        "return-to",
+        &TOPIC,
+        "The topic to which due records are written. Only that group may read it, with `read_committed`.",
+    );
+);

@@ -2,65 +2,56 @@
 
 use crate::address;
 use crate::code::Code;
-use crate::filter::FILTER;
-use crate::filter::{self, Readable};
+use crate::filter::{self, FILTER_TABLE, Readable};
+use crate::handler::batch::BATCH;
+use crate::key::{Key, Setting, key, required, table};
+use crate::kind::{Numbers, OneOrMore};
 use crate::model::{Placeholder, Route};
-use crate::parser::{ParseResult, Parser};
+use crate::parser::ParseResult;
 use crate::section::{Field, Section};
-use crate::setting::{Numbers, Setting, WordKey, number, word};
-use crate::shape::{Shape, TableKeys, key, required};
-use crate::value::{ResolvedString, or};
+use crate::shape::{Shape, TableKeys};
+use crate::value::ResolvedString;
 use redrive_core::record::filter::TOPIC;
 
 /// `base` is the handler's `url`.
-pub(super) fn read(
-    parser: &Parser<'_>,
-    http: &Section<'_>,
-    base: &str,
-    readable: Readable,
-) -> Vec<Route> {
-    let items = or(http.field("routes"), Vec::new(), |field| {
-        field.items(parser)
-    });
-    if let (Some(_), Some(batch)) = (items.first(), http.unless_off("batch")) {
+pub(super) fn read(http: &Section<'_>, base: &str, readable: Readable) -> Vec<Route> {
+    ROUTES.read_with(http, |field| {
+        Ok(routes(http, &field.items()?, base, readable))
+    })
+}
+
+fn routes(http: &Section<'_>, items: &[Field<'_>], base: &str, readable: Readable) -> Vec<Route> {
+    if let (Some(_), Some(batch)) = (items.first(), BATCH.unless_off(http)) {
         let message = "a batch is one POST to `url`, so it cannot have `routes`";
         let hint = "remove one of them, or use a pipeline with a `filter` for each endpoint";
-        parser.report_with_hint(Code::NoEffect, &batch.key_at, message, hint);
+        batch.report_key(Code::NoEffect, message, hint);
     }
     let mut routes: Vec<Route> = Vec::new();
-    for item in &items {
+    for item in items {
         if routes.iter().any(|route| route.when.is_none()) {
             let message = format!("`{}` is never reached", item.path);
             let hint =
                 "an earlier route has no `when`, so it takes every record; move it to the end";
-            parser.report_with_hint(Code::NoEffect, &item.at, message, hint);
+            item.report(Code::NoEffect, message, hint);
         }
-        routes.extend(route(parser, item, base, readable));
+        routes.extend(route(item, base, readable));
     }
     routes
 }
 
-fn route(
-    parser: &Parser<'_>,
-    field: &Field<'_>,
-    base: &str,
-    readable: Readable,
-) -> ParseResult<Route> {
-    let section = field.section(parser, ROUTE)?;
-    let when = section.field("when");
-    let when = when.map(|field| filter::read(parser, &field, readable));
-    let method = METHOD.read(parser, &section);
-    let statuses = section.field(SUCCESS_STATUSES.name()).into_iter();
-    let statuses = statuses.flat_map(|field| field.one_or_more(parser));
-    let success_statuses = statuses.flat_map(|field| SUCCESS_STATUSES.parse::<u16>(parser, &field));
-    let success_statuses = success_statuses.collect();
+fn route(field: &Field<'_>, base: &str, readable: Readable) -> ParseResult<Route> {
+    let section = field.section(ROUTE_TABLE)?;
+    let when = WHEN.field(&section);
+    let when = when.map(|field| filter::read(&field, readable));
+    let method = METHOD.read(&section);
+    let success_statuses = SUCCESS_STATUSES.read(&section).unwrap_or_default();
 
-    let field = section.required(parser, "url", "url = \"/users/{key}\"")?;
-    let mut url = field.resolved(parser)?;
+    let field = URL.require(&section, "\"/users/{key}\"")?;
+    let mut url = field.resolved()?;
     if url.text.starts_with('/') {
         url.text.insert_str(0, origin(base));
     }
-    let (literals, placeholders) = template(parser, &field, &url, readable)?;
+    let (literals, placeholders) = template(&field, &url, readable)?;
     Ok(Route {
         when: when.transpose()?,
         method,
@@ -73,16 +64,15 @@ fn route(
 
 /// Splits a URL at its placeholders.
 fn template(
-    parser: &Parser<'_>,
     field: &Field<'_>,
-    url: &ResolvedString,
+    url: &ResolvedString<'_>,
     readable: Readable,
 ) -> ParseResult<(Vec<String>, Vec<Placeholder>)> {
     const KNOWN: &str = "the placeholders are `{topic}`, `{key}`, `{key:/pointer}`, `{header:NAME}`, \
                          `{json:/pointer}`, `{avro:path}`, `{event-id}` and `{operation-id}`";
     let refuse = |what: &str, hint: &str| {
         let message = format!("`{}` has {what}", field.path);
-        parser.report_with_hint(Code::BadUrl, &url.at, message, hint)
+        url.report(Code::BadUrl, message, hint)
     };
     if !url.text.contains("://") && !url.text.starts_with('/') {
         let hint = "start a path with `/`, like `/users/{key}`, or write a whole URL";
@@ -100,7 +90,7 @@ fn template(
             .split_once('}')
             .ok_or_else(|| refuse("a `{` without a `}`", KNOWN))?;
         placeholders.push(match (name, name.split_once(':')) {
-            ("key", _) => Placeholder::Part(readable.key(parser, &url.at)?),
+            ("key", _) => Placeholder::Part(readable.key(field.parser, &url.at)?),
             ("topic", _) => Placeholder::Part(TOPIC),
             ("event-id", _) => Placeholder::EventId,
             ("operation-id", _) => Placeholder::OperationId,
@@ -109,7 +99,7 @@ fn template(
                     text: text.to_owned(),
                     ..url.clone()
                 };
-                Placeholder::Part(readable.part(parser, field, kind, &name)?)
+                Placeholder::Part(readable.part(field, kind, &name)?)
             }
             _ => {
                 return Err(refuse(
@@ -129,7 +119,7 @@ fn template(
     if filled.text.contains('}') {
         return Err(refuse("a `}` without a `{`", KNOWN));
     }
-    address::url(parser, &filled)?;
+    address::url(&filled)?;
     Ok((literals, placeholders))
 }
 
@@ -141,40 +131,44 @@ pub(crate) fn origin(url: &str) -> &str {
     url.split_at(start + length).0
 }
 
-const METHOD: WordKey<&str> = word(
-    "method",
-    &[
-        ("POST", "POST"),
-        ("PUT", "PUT"),
-        ("PATCH", "PATCH"),
-        ("DELETE", "DELETE"),
-        ("GET", "GET"),
-    ],
-    "The HTTP method. GET and DELETE send no body. Default: {default}.",
+pub(super) const ROUTES: Setting = key(
+    "routes",
+    &Shape::List(&Shape::Table(&ROUTE_TABLE)),
+    "Methods and URLs by condition. The first match applies; other records go to `url`. Default: {default}.",
 )
-.with_default("POST");
+.with_default("[]");
 
-const SUCCESS_STATUSES: Setting<Numbers> = number(
-    "success-statuses",
-    300..=499,
-    "Statuses from {min} to {max} that count as a success without an output.",
-)
-.with_shape(Shape::OneOrMore(&Shape::Integer));
+table!(
+    const ROUTE_TABLE: TableKeys = TableKeys::new("route");
 
-pub(crate) const ROUTE: TableKeys = TableKeys {
-    id: "route",
-    keys: &[
-        key(
-            "when",
-            Shape::Table(&FILTER),
-            "Which records take this route. Default: every record.",
-        ),
-        METHOD.key(),
-        required(
-            "url",
-            Shape::Text,
-            "A URL or a path, which may have placeholders such as `{topic}`, `{key}`, `{key:/id}`, `{header:NAME}` and `{json:/id}`. A path replaces the path and query of the handler's `url`.",
-        ),
-        SUCCESS_STATUSES.key(),
-    ],
-};
+    const WHEN: Key = key(
+        "when",
+        &Shape::Table(&FILTER_TABLE),
+        "Which records take this route. Default: every record.",
+    );
+
+    const METHOD: Setting<&str> = key(
+        "method",
+        &[
+            ("POST", "POST"),
+            ("PUT", "PUT"),
+            ("PATCH", "PATCH"),
+            ("DELETE", "DELETE"),
+            ("GET", "GET"),
+        ],
+        "The HTTP method. GET and DELETE send no body. Default: {default}.",
+    )
+    .with_default("POST");
+
+    const URL: Key = required(
+        "url",
+        &Shape::Text,
+        "A URL or a path, which may have placeholders such as `{topic}`, `{key}`, `{key:/id}`, `{header:NAME}` and `{json:/id}`. A path replaces the path and query of the handler's `url`.",
+    );
+
+    const SUCCESS_STATUSES: Key<Vec<u16>> = key(
+        "success-statuses",
+        &OneOrMore(Numbers(300..=499)),
+        "Statuses from {min} to {max} that count as a success without an output.",
+    );
+);

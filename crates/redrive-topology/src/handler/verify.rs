@@ -5,28 +5,24 @@ use std::time::Duration;
 
 use crate::address;
 use crate::code::Code;
-use crate::handler::http::{STATUSES, TIMEOUTS};
+use crate::failure::STATUSES;
+use crate::key::{Key, Kind, Setting, key, table};
+use crate::kind::{OneOrMore, Parsed};
+use crate::login::TIMEOUTS;
 use crate::model::{Verify, VerifyMethod};
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::{Field, Section};
-use crate::setting::{Durations, NumberKey, Setting, WordKey, duration, number, word};
-use crate::shape::{Shape, TableKeys, key};
+use crate::shape::{Shape, TableKeys};
 
-const EXAMPLE: &str = "url = \"http://localhost:8080/orders/{operation-id}\"";
+const EXAMPLE: &str = "\"http://localhost:8080/orders/{operation-id}\"";
 
 /// Parses the table. `timeout` is the handler's timeout, used as the default.
-pub(super) fn read(
-    parser: &Parser<'_>,
-    section: &Section<'_>,
-    timeout: Duration,
-) -> ParseResult<Verify> {
-    let url = section
-        .required(parser, "url", EXAMPLE)
-        .and_then(|field| url(parser, &field));
-    let method = METHOD.read(parser, section);
-    let timeout = TIMEOUT.read_or(parser, section, timeout);
-    let lists = [APPLIED, NOT_APPLIED, PENDING].map(|list| statuses(parser, section, &list));
-    check_disjoint(parser, lists.iter().flatten().collect());
+pub(super) fn read(section: &Section<'_>, timeout: Duration) -> ParseResult<Verify> {
+    let url = URL.read_required(section, EXAMPLE);
+    let method = METHOD.read(section);
+    let timeout = TIMEOUT.read_or(section, timeout);
+    let lists = [APPLIED, NOT_APPLIED, PENDING].map(|list| statuses(section, &list));
+    check_disjoint(section.parser, lists.iter().flatten().collect());
     let [applied, not_applied, pending] =
         lists.map(|list| list.iter().map(|listed| listed.status).collect());
     Ok(Verify {
@@ -39,18 +35,13 @@ pub(super) fn read(
     })
 }
 
-fn url(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<String> {
-    let url = address::url(parser, &field.resolved(parser)?)?;
+fn url(field: &Field<'_>) -> ParseResult<String> {
+    let url = address::url(&field.resolved()?)?;
     let Some(wrong) = placeholder_problem(&url) else {
         return Ok(url);
     };
     let message = format!("`{}` {wrong}", field.path);
-    Err(parser.report_with_hint(
-        Code::BadUrl,
-        &field.at,
-        message,
-        format!("like `{EXAMPLE}`"),
-    ))
+    Err(field.report(Code::BadUrl, message, format!("like `url = {EXAMPLE}`")))
 }
 
 /// What is wrong with the placeholders of a URL that must identify an operation.
@@ -73,37 +64,30 @@ struct ListedStatus {
     at: Option<ByteRange>,
 }
 
-fn statuses(
-    parser: &Parser<'_>,
-    section: &Section<'_>,
-    setting: &NumberKey<&[u16]>,
-) -> Vec<ListedStatus> {
+fn statuses(section: &Section<'_>, setting: &Setting<Vec<u16>>) -> Vec<ListedStatus> {
     let list = setting.name();
-    let default = setting.default();
-    let Some(field) = section.field(list) else {
-        return default
-            .iter()
-            .map(|&status| ListedStatus {
+
+    let Some(field) = setting.field(section) else {
+        return setting
+            .default()
+            .into_iter()
+            .map(|status| ListedStatus {
                 list,
                 status,
                 at: None,
             })
             .collect();
     };
-    let items = field.one_or_more(parser);
+    let items = field.one_or_more();
     if items.is_empty() && list != PENDING.name() {
         let message = format!("`{}` is empty: no response could match it", field.path);
-        parser.report_with_hint(
-            Code::OutOfRange,
-            &field.at,
-            message,
-            format!("like `{list} = {default:?}`"),
-        );
+        let hint = format!("like `{list} = {}`", setting.default);
+        field.report(Code::OutOfRange, message, hint);
     }
     let listed = |item: Field<'_>| {
         Some(ListedStatus {
             list,
-            status: setting.parse(parser, &item).ok()?,
+            status: STATUSES.parse(&item).ok()?,
             at: Some(item.at),
         })
     };
@@ -133,58 +117,49 @@ fn check_disjoint(parser: &Parser<'_>, mut all: Vec<&ListedStatus>) {
     }
 }
 
-const METHOD: WordKey<VerifyMethod> = word(
-    "method",
-    &[
-        (VerifyMethod::Get.as_str(), VerifyMethod::Get),
-        (VerifyMethod::Post.as_str(), VerifyMethod::Post),
-    ],
-    "The HTTP method. No body is sent. Default: {default}.",
-)
-.with_default(VerifyMethod::Get);
+table!(
+    pub(super) const VERIFY_TABLE: TableKeys = TableKeys::new("verify");
 
-const TIMEOUT: Setting<Durations> = duration(
-    "timeout",
-    TIMEOUTS,
-    "The timeout of one request: {min} to {max}. Default: the handler's.",
+    const URL: Key<String> = key(
+        "url",
+        &Parsed(Shape::Text, url),
+        "The endpoint's URL, which must have `{operation-id}` in its path or query. The id is percent-encoded, except for letters, digits and `-._~`. Required.",
+    );
+
+    const METHOD: Setting<VerifyMethod> = key(
+        "method",
+        &[
+            (VerifyMethod::Get.as_str(), VerifyMethod::Get),
+            (VerifyMethod::Post.as_str(), VerifyMethod::Post),
+        ],
+        "The HTTP method. No body is sent. Default: {default}.",
+    )
+    .with_default("GET");
+
+    const TIMEOUT: Key<Duration> = key(
+        "timeout",
+        &TIMEOUTS,
+        "The timeout of one request: {min} to {max}. Default: the handler's.",
+    );
+
+    const APPLIED: Setting<Vec<u16>> = key(
+        "applied",
+        &OneOrMore(STATUSES),
+        "Statuses that mean that the call took effect. This response replaces the call's response: its body is the output, and rules for 2xx apply to it. Default: {default}.",
+    )
+    .with_default("[200, 204]");
+
+    const NOT_APPLIED: Setting<Vec<u16>> = key(
+        "not-applied",
+        &OneOrMore(STATUSES),
+        "Statuses that mean that the call did not take effect and never will, so redrive may repeat it. Default: {default}.",
+    )
+    .with_default("[404]");
+
+    const PENDING: Setting<Vec<u16>> = key(
+        "pending",
+        &OneOrMore(STATUSES),
+        "Statuses that mean that the outcome is not decided yet. redrive asks again after the first tier's delay, until the deadline. This does not count as an attempt. Default: {default}.",
+    )
+    .with_default("[202]");
 );
-
-const APPLIED: NumberKey<&[u16]> = number(
-    "applied",
-    STATUSES,
-    "Statuses that mean that the call took effect. This response replaces the call's response: its body is the output, and rules for 2xx apply to it. Default: {default}.",
-)
-.with_shape(Shape::OneOrMore(&Shape::Integer))
-.with_default([200, 204].as_slice());
-
-const NOT_APPLIED: NumberKey<&[u16]> = number(
-    "not-applied",
-    STATUSES,
-    "Statuses that mean that the call did not take effect and never will, so redrive may repeat it. Default: {default}.",
-)
-.with_shape(Shape::OneOrMore(&Shape::Integer))
-.with_default([404].as_slice());
-
-const PENDING: NumberKey<&[u16]> = number(
-    "pending",
-    STATUSES,
-    "Statuses that mean that the outcome is not decided yet. redrive asks again after the first tier's delay, until the deadline. This does not count as an attempt. Default: {default}.",
-)
-.with_shape(Shape::OneOrMore(&Shape::Integer))
-.with_default([202].as_slice());
-
-pub(crate) const VERIFY: TableKeys = TableKeys {
-    id: "verify",
-    keys: &[
-        key(
-            "url",
-            Shape::Text,
-            "The endpoint's URL, which must have `{operation-id}` in its path or query. The id is percent-encoded, except for letters, digits and `-._~`. Required.",
-        ),
-        METHOD.key(),
-        TIMEOUT.key(),
-        APPLIED.key(),
-        NOT_APPLIED.key(),
-        PENDING.key(),
-    ],
-};

@@ -1,56 +1,40 @@
 //! Parses `[http.oidc]`.
 
-use crate::address;
+use std::path::PathBuf;
+
 use crate::code::Code;
-use crate::handler::http::{ca_file, check_token};
-use crate::login::{self, CA_FILE_KEY, PROXY_KEY};
-use crate::model::{Oidc, OidcRoles};
-use crate::parser::{ParseResult, Parser};
+use crate::key::{Key, Setting, key, required, table};
+use crate::kind::{OneOrMore, Parsed, TEXT};
+use crate::model::{Oidc, OidcRoles, Proxy};
+use crate::parser::ParseResult;
+use crate::request_header::check_token;
 use crate::section::Field;
-use crate::shape::{Shape, TableKeys, key, required};
+use crate::shape::{Shape, TableKeys};
+use crate::{address, login};
 
 const ROLES_EXAMPLE: &str = "roles.operator = [\"oncall\"]";
 
-pub(super) fn read(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Oidc> {
-    let section = field.section(parser, OIDC)?;
-    let issuer = section
-        .required(parser, "issuer", "issuer = \"https://login.example.com\"")
-        .and_then(|field| issuer(parser, &field));
-    let audience = section
-        .required(parser, "audience", "audience = \"redrive\"")
-        .and_then(|field| field.string(parser));
-    let claim = |key: &str, default: &str| {
-        let given = section.field(key).map(|field| field.string(parser));
-        given.unwrap_or_else(|| Ok(default.to_owned()))
-    };
-    let name_claim = claim("name-claim", "email");
-    let role_claim = claim("role-claim", "groups");
-    let roles = section
-        .required(parser, "roles", ROLES_EXAMPLE)
-        .and_then(|field| roles(parser, &field));
-    let ca_file = section
-        .field("ca-file")
-        .map(|field| ca_file(parser, &field));
-    let headers = section.field("token-headers").into_iter();
-    let headers: Vec<_> = headers
-        .flat_map(|field| field.one_or_more(parser))
-        .map(|field| token_header(parser, &field))
-        .collect();
+pub(super) fn read(field: &Field<'_>) -> ParseResult<Oidc> {
+    let section = field.section(OIDC_TABLE)?;
+    let issuer = ISSUER.read_required(&section, "\"https://login.example.com\"");
+    let audience = AUDIENCE.read_required(&section, "\"redrive\"");
+    let roles = section.required(ROLES.name(), ROLES_EXAMPLE);
+    let roles = roles.and_then(|field| ROLES.parse(&field));
     Ok(Oidc {
-        login: login::read(parser, &section),
+        login: login::read(&section),
+        name_claim: NAME_CLAIM.read(&section),
+        role_claim: ROLE_CLAIM.read(&section),
+        ca_file: CA_FILE.read(&section),
+        token_headers: TOKEN_HEADERS.read(&section).unwrap_or_default(),
         issuer: issuer?,
         audience: audience?,
-        name_claim: name_claim?,
-        role_claim: role_claim?,
         roles: roles?,
-        ca_file: ca_file.transpose()?,
-        token_headers: headers.into_iter().collect::<ParseResult<_>>()?,
     })
 }
 
-fn token_header(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<String> {
-    let name = field.string(parser)?;
-    check_token(parser, &field.at, &name)?;
+fn token_header(field: &Field<'_>) -> ParseResult<String> {
+    let name = field.string()?;
+    check_token(field.parser, &field.at, &name)?;
     let lower = name.to_ascii_lowercase();
     let hint = match lower.as_str() {
         "authorization" => "remove it: a bearer token in `Authorization` is always accepted",
@@ -58,13 +42,13 @@ fn token_header(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<String> {
         _ => return Ok(lower),
     };
     let message = format!("`{}`: header `{name}` is reserved", field.path);
-    Err(parser.report_with_hint(Code::ReservedHeader, &field.at, message, hint))
+    Err(field.report(Code::ReservedHeader, message, hint))
 }
 
 /// Anybody who can replace the keys in transit can sign in, so they need TLS on a network.
-fn issuer(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<String> {
-    let resolved = field.resolved(parser)?;
-    let url = address::url_of(parser, &resolved, &address::ISSUER)?;
+fn issuer(field: &Field<'_>) -> ParseResult<String> {
+    let resolved = field.resolved()?;
+    let url = address::url_of(&resolved, &address::ISSUER)?;
     let is_local = |rest: &str| {
         let authority = rest.split('/').next().unwrap_or_default();
         address::parse_listener(authority)
@@ -85,18 +69,13 @@ fn issuer(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<String> {
         return Ok(url);
     };
     let message = format!("`{}`: {resolved} {what}", field.path);
-    Err(parser.report_with_hint(Code::BadUrl, &resolved.at, message, hint))
+    Err(resolved.report(Code::BadUrl, message, hint))
 }
 
-fn roles(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<OidcRoles> {
-    let section = field.section(parser, ROLES)?;
-    let [viewer, operator, admin] = ["viewer", "operator", "admin"].map(|role| {
-        let values = section.field(role).into_iter();
-        let values = values.flat_map(|field| field.one_or_more(parser));
-        values
-            .map(|field| field.string(parser))
-            .collect::<ParseResult<Vec<_>>>()
-    });
+fn roles(field: &Field<'_>) -> ParseResult<OidcRoles> {
+    let section = field.section(ROLES_TABLE)?;
+    let [viewer, operator, admin] = [VIEWER, OPERATOR, ADMIN]
+        .map(|role| role.try_read(&section).map(Option::unwrap_or_default));
     let roles = OidcRoles {
         viewer: viewer?,
         operator: operator?,
@@ -105,63 +84,78 @@ fn roles(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<OidcRoles> {
     if roles == OidcRoles::default() {
         let message = format!("`{}` is empty, so nobody could sign in", field.path);
         let hint = format!("write `{ROLES_EXAMPLE}`");
-        return Err(parser.report_with_hint(Code::MissingKey, &field.at, message, hint));
+        return Err(field.report(Code::MissingKey, message, hint));
     }
     Ok(roles)
 }
 
-pub(super) const OIDC: TableKeys = TableKeys {
-    id: "oidc",
-    keys: &[
-        required(
-            "issuer",
-            Shape::Text,
-            "The issuer's URL, exactly as in the `iss` claim. It needs `https://`, except on loopback.",
-        ),
-        required(
-            "audience",
-            Shape::Text,
-            "A value that the `aud` claim must have. For ID tokens, it is the proxy's client id.",
-        ),
-        key(
-            "name-claim",
-            Shape::Text,
-            r#"The claim with the operator's name. A token without it is named by `sub`. Default: `"email"`."#,
-        ),
-        key(
-            "role-claim",
-            Shape::Text,
-            r#"The claim whose values give roles. Dots select a nested claim, such as `realm_access.roles`. Default: `"groups"`."#,
-        ),
-        required(
-            "roles",
-            Shape::Table(&ROLES),
-            "The values of that claim that give each role. The highest role applies.",
-        ),
-        key(
-            "token-headers",
-            VALUES,
-            "Further request headers that may carry the token, such as `x-amzn-oidc-accesstoken`. They are read in this order, after `Authorization` and `X-Forwarded-Access-Token`.",
-        ),
-        CA_FILE_KEY,
-        PROXY_KEY,
-    ],
-};
+table!(
+    pub(super) const OIDC_TABLE: TableKeys = TableKeys::new("oidc");
 
-const VALUES: Shape = Shape::OneOrMore(&Shape::Text);
+    const ISSUER: Key<String> = required(
+        "issuer",
+        &Parsed(Shape::Text, issuer),
+        "The issuer's URL, exactly as in the `iss` claim. It needs `https://`, except on loopback.",
+    );
 
-const ROLES: TableKeys = TableKeys {
-    id: "oidc-roles",
-    keys: &[
-        key("viewer", VALUES, "The values that give the role `viewer`."),
-        key(
-            "operator",
-            VALUES,
-            "The values that give the role `operator`.",
-        ),
-        key("admin", VALUES, "The values that give the role `admin`."),
-    ],
-};
+    const AUDIENCE: Key<String> = required(
+        "audience",
+        &TEXT,
+        "A value that the `aud` claim must have. For ID tokens, it is the proxy's client id.",
+    );
+
+    const NAME_CLAIM: Setting<String> = key(
+        "name-claim",
+        &TEXT,
+        "The claim with the operator's name. A token without it is named by `sub`. Default: {default}.",
+    )
+    .with_default("email");
+
+    const ROLE_CLAIM: Setting<String> = key(
+        "role-claim",
+        &TEXT,
+        "The claim whose values give roles. Dots select a nested claim, such as `realm_access.roles`. Default: {default}.",
+    )
+    .with_default("groups");
+
+    const ROLES: Key<OidcRoles> = required(
+        "roles",
+        &Parsed(Shape::Table(&ROLES_TABLE), roles),
+        "The values of that claim that give each role. The highest role applies.",
+    );
+
+    const TOKEN_HEADERS: Key<Vec<String>> = key(
+        "token-headers",
+        &OneOrMore(Parsed(Shape::Text, token_header)),
+        "Further request headers that may carry the token, such as `x-amzn-oidc-accesstoken`. They are read in this order, after `Authorization` and `X-Forwarded-Access-Token`.",
+    );
+
+    const CA_FILE: Key<PathBuf> = login::CA_FILE;
+
+    const PROXY: Setting<Option<Proxy>> = login::PROXY;
+);
+
+table!(
+    const ROLES_TABLE: TableKeys = TableKeys::new("oidc-roles");
+
+    const VIEWER: Key<Vec<String>> = key(
+        "viewer",
+        &OneOrMore(TEXT),
+        "The values that give the role `viewer`.",
+    );
+
+    const OPERATOR: Key<Vec<String>> = key(
+        "operator",
+        &OneOrMore(TEXT),
+        "The values that give the role `operator`.",
+    );
+
+    const ADMIN: Key<Vec<String>> = key(
+        "admin",
+        &OneOrMore(TEXT),
+        "The values that give the role `admin`.",
+    );
+);
 
 #[cfg(test)]
 mod tests {

@@ -84,8 +84,6 @@ pub struct HttpHandler {
 }
 
 impl HttpHandler {
-    /// Short enough that a new replica gets work within 30 s.
-    pub(crate) const MAX_CONNECTION_AGE: Duration = Duration::from_secs(20);
     /// About the default of Kafka's `message.max.bytes`.
     pub const MAX_RESPONSE_SIZE: usize = 1024 * 1024;
 

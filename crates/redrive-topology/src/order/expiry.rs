@@ -3,13 +3,11 @@
 
 use std::time::Duration;
 
+use super::FORGET_AFTER;
 use crate::code::Code;
 use crate::model::{Cleanup, Pipeline};
 use crate::parser::{ByteRange, Parser};
 use crate::section::Section;
-use crate::setting::{Durations, Setting, duration};
-use crate::shape::Shape;
-use crate::topics::CENTURY;
 use redrive_core::time::format_duration;
 
 /// The configured expiry time and its position in the file.
@@ -21,14 +19,12 @@ pub(crate) struct ForgetAfter {
 
 impl ForgetAfter {
     /// Returns `None` if keys never expire. `"never"` overrides a value from `defaults`.
-    pub(super) fn read(parser: &Parser<'_>, order: &Section<'_>) -> Option<Self> {
-        let field = order
-            .field(FORGET_AFTER.name())
-            .filter(|field| !field.is_word("never"))?;
-        let time = FORGET_AFTER.parse(parser, &field).ok()?;
+    pub(super) fn read(order: &Section<'_>) -> Option<Self> {
+        let time = FORGET_AFTER.read(order)?;
+        let field = FORGET_AFTER.field(order)?;
         Some(Self {
             time,
-            path: field.path.to_string(),
+            path: field.path,
             at: field.at,
         })
     }
@@ -64,10 +60,3 @@ pub(crate) fn after_dead_letters(pipeline: &Pipeline) -> Option<Duration> {
     };
     retention.checked_add(pipeline.policy.deadline + MARGIN)
 }
-
-pub(crate) const FORGET_AFTER: Setting<Durations> = duration(
-    "forget-after",
-    Duration::from_secs(1)..=CENTURY,
-    r#"A guard [forgets a key](../operations/commands.md#forgetting-keys) this long after its last applied or attempted version. Must exceed `retry.deadline` plus `dead-letter.retention`. Default: `"never"`; with offsets, `retry.deadline` plus `dead-letter.retention` plus 7 days."#,
-)
-.with_shape(Shape::AnyOf(&[Shape::Duration, Shape::Words(&["never"])]));

@@ -1,34 +1,25 @@
 //! Parses `unwrap`, and applies what it implies to the other settings of a pipeline.
 
 use crate::code::Code;
+use crate::handler::{BODY, HANDLER};
+use crate::key::{Setting, key};
+use crate::kind::{OneOrMore, Parsed};
 use crate::model::{Body, Format, HandlerSpec, Payload, Pipeline, Unwrap};
-use crate::parser::{ParseResult, Parser};
+use crate::parser::ParseResult;
 use crate::payload::{DECODE_KEY, without_effect};
 use crate::section::{Field, Section};
-use redrive_core::record::HeaderName;
-use redrive_core::record::cdc;
+use crate::shape::Shape;
 use redrive_core::record::mask::Mask;
+use redrive_core::record::{HeaderName, cdc};
 
 /// Parses `unwrap`. It gives the handler JSON, and keys the format of values by default.
 pub(crate) fn read(
-    parser: &Parser<'_>,
     pipeline: &Section<'_>,
     values: ParseResult<Format>,
     payload: &mut ParseResult<Payload>,
 ) -> Option<Unwrap> {
-    let field = pipeline.field("unwrap")?;
-    if field.is_word("true") || field.is_word("false") {
-        let message = format!("`{}` takes the kind of envelope, not a boolean", field.path);
-        let hint = "write \"debezium\" for change events, \"connect\" for other records of Kafka \
-                    Connect, or \"off\"";
-        parser.report_with_hint(Code::WrongType, &field.at, message, hint);
-        return None;
-    }
-    let [connect, debezium] =
-        [Unwrap::Connect, Unwrap::Debezium].map(|unwrap| (unwrap.as_str(), Some(unwrap)));
-    let unwrap = field
-        .word(parser, &[connect, debezium, ("off", None)])
-        .ok()??;
+    let unwrap = UNWRAP.read(pipeline)?;
+    let field = UNWRAP.field(pipeline)?;
     let values = values.ok()?;
     let payload = payload.as_mut().ok()?;
     if !matches!(values, Format::Json | Format::Avro) {
@@ -39,46 +30,57 @@ pub(crate) fn read(
             values.as_str()
         );
         let hint = "set `decode = \"json\"` or `decode = \"avro\"`, or `unwrap = \"off\"`";
-        parser.report_with_hint(Code::NeedsDecode, &field.at, message, hint);
+        field.report(Code::NeedsDecode, message, hint);
     }
-    let handler = pipeline.open_section(parser, "handler");
+    let handler = HANDLER.open(pipeline);
     for kind in handler.chosen() {
-        let body = handler.open_section(parser, kind.name).field("body");
+        let body = BODY.field(&handler.open_section(kind.name));
         if let Some(body) = body.filter(|body| body.is_word("raw")) {
             let message = format!("`{}` asks for bytes, but `unwrap` sends JSON", body.path);
-            parser.report_with_hint(Code::NoEffect, &body.at, message, "remove one of the two");
+            body.report(Code::NoEffect, message, "remove one of the two");
         }
     }
     payload.body = Body::Json;
-    if pipeline.field(DECODE_KEY.name()).is_none() {
+    if DECODE_KEY.field(pipeline).is_none() {
         payload.decode_key = values;
     }
     Some(unwrap)
 }
 
-/// Parses `null-means-unchanged`.
-pub(crate) fn null_means_unchanged(
-    parser: &Parser<'_>,
-    pipeline: &Section<'_>,
-    unwrap: Option<Unwrap>,
-) -> Vec<String> {
-    let Some(field) = pipeline.field("null-means-unchanged") else {
-        return Vec::new();
-    };
-    let items = field.one_or_more(parser);
-    if !items.is_empty() && unwrap != Some(Unwrap::Debezium) {
-        without_effect(parser, &field, "`unwrap = \"debezium\"`");
+const ENVELOPES: [(&str, Option<Unwrap>); 3] = [
+    (Unwrap::Connect.as_str(), Some(Unwrap::Connect)),
+    (Unwrap::Debezium.as_str(), Some(Unwrap::Debezium)),
+    ("off", None),
+];
+
+fn envelope(field: &Field<'_>) -> ParseResult<Option<Unwrap>> {
+    if field.is_word("true") || field.is_word("false") {
+        let message = format!("`{}` takes the kind of envelope, not a boolean", field.path);
+        let hint = "write \"debezium\" for change events, \"connect\" for other records of Kafka \
+                    Connect, or \"off\"";
+        return Err(field.report(Code::WrongType, message, hint));
     }
-    let column = |item: &Field<'_>| {
-        let name = item.string(parser).ok()?;
-        if name.is_empty() || name.starts_with('/') || name.ends_with('.') {
-            let message = format!("`{}` is not the name of a column", item.path);
-            let hint = "write `\"embedding\"`, or `\"items.embedding\"` for one table";
-            parser.report_with_hint(Code::BadName, &item.at, message, hint);
-        }
-        Some(name)
-    };
-    items.iter().filter_map(column).collect()
+    field.word(&ENVELOPES)
+}
+
+/// Parses `null-means-unchanged`.
+pub(crate) fn null_means_unchanged(pipeline: &Section<'_>, unwrap: Option<Unwrap>) -> Vec<String> {
+    if unwrap != Some(Unwrap::Debezium) {
+        let field = NULL_MEANS_UNCHANGED.field(pipeline);
+        let listed = field.filter(|field| !field.one_or_more().is_empty());
+        without_effect(listed, "`unwrap = \"debezium\"`");
+    }
+    NULL_MEANS_UNCHANGED.read(pipeline)
+}
+
+fn column(item: &Field<'_>) -> ParseResult<String> {
+    let name = item.string()?;
+    if name.is_empty() || name.starts_with('/') || name.ends_with('.') {
+        let message = format!("`{}` is not the name of a column", item.path);
+        let hint = "write `\"embedding\"`, or `\"items.embedding\"` for one table";
+        return Err(item.report(Code::BadName, message, hint));
+    }
+    Ok(name)
 }
 
 /// Allows for partial rows, forwards the `cdc-*` headers, and extends the mask to every place where
@@ -150,3 +152,17 @@ fn add_missing<T: PartialEq>(list: &mut Vec<T>, items: impl IntoIterator<Item = 
         }
     }
 }
+
+pub(crate) const UNWRAP: Setting<Option<Unwrap>> = key(
+    "unwrap",
+    &Parsed(Shape::Words(&ENVELOPES), envelope),
+    "[Removes the envelope](unwrap.md) of Kafka Connect or Debezium, so that the handler receives the row as JSON. Default: {default}.",
+)
+.with_default("off");
+
+pub(crate) const NULL_MEANS_UNCHANGED: Setting<Vec<String>> = key(
+    "null-means-unchanged",
+    &OneOrMore(Parsed(Shape::Text, column)),
+    "Columns, as `column` or `table.column`, in which the null of a Debezium update [stands for an unchanged value](unwrap.md#columns-without-a-placeholder). Default: {default}.",
+)
+.with_default("[]");

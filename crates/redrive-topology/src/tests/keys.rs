@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use crate::keys::TOP;
+use crate::compile::TOP_TABLE;
 use crate::shape::Shape::{
-    self, Boolean, Choice, ClientProperties, Duration, Fraction, Integer, Literal, OpenTable, Rate,
-    Recursive, Size, TableWithTiers,
+    self, AnyOf, Boolean, Choice, ClientProperties, Duration, Edition, Fraction, Integer, List,
+    Literal, Map, OneOrMore, OpenTable, OrWord, Rate, Recursive, Size, Table, TableWithTiers, Text,
+    Timestamp, Words,
 };
-use crate::shape::Shape::{AnyOf, Edition, List, Map, OneOrMore, Table, Text, Timestamp, Words};
-use crate::shape::{Key, TableKeys};
-use crate::value::TEXT;
+use crate::shape::{Entry, TableKeys};
+use crate::value::REFERENCE_TABLE;
 
 /// The anchor of the section that has each table, by id.
 type Anchors<'a> = BTreeMap<&'a str, String>;
@@ -22,10 +22,11 @@ type Anchors<'a> = BTreeMap<&'a str, String>;
 fn tables_in(shape: &Shape) -> Vec<TableKeys> {
     match shape {
         Table(table) | Choice(table) | TableWithTiers(table) | OpenTable(table, _) => {
-            let inner = table.keys.iter().flat_map(|key| tables_in(&key.shape));
+            let inner = table.keys.iter().flat_map(|key| tables_in(&key.shape()));
             inner.chain([**table]).collect()
         }
-        Map(item) | List(item) | OneOrMore(item) => tables_in(item),
+        Map(item) => tables_in(item),
+        List(item) | OneOrMore(item) | OrWord(item, _) => tables_in(&item.describe()),
         AnyOf(shapes) => shapes.iter().flat_map(tables_in).collect(),
         Text | Integer | Boolean | Duration | Size | Rate | Fraction | Timestamp | Words(_)
         | Literal(_) | Edition | ClientProperties | Recursive(_) => Vec::new(),
@@ -33,7 +34,7 @@ fn tables_in(shape: &Shape) -> Vec<TableKeys> {
 }
 
 fn all_tables() -> Vec<TableKeys> {
-    tables_in(&AnyOf(&[Table(&TOP), Table(&TEXT)]))
+    tables_in(&AnyOf(&[Table(&TOP_TABLE), Table(&REFERENCE_TABLE)]))
 }
 
 fn marked_id(line: &str) -> Option<&str> {
@@ -60,14 +61,17 @@ fn join(parts: impl Iterator<Item = String>, separator: &str) -> String {
 }
 
 fn type_of(shape: &Shape, anchors: &Anchors<'_>) -> String {
-    let inner = |shape| type_of(shape, anchors);
+    let inner = |shape: &Shape| type_of(shape, anchors);
     let link = |id: &str| Some(format!("[table](#{})", anchors.get(id)?));
     match shape {
         Text => "string".to_owned(),
         Integer => "number".to_owned(),
-        Boolean | Duration | Size | Rate | Fraction | Timestamp => {
-            format!("{shape:?}").to_lowercase()
-        }
+        Boolean => "boolean".to_owned(),
+        Duration => "duration".to_owned(),
+        Size => "size".to_owned(),
+        Rate => "rate".to_owned(),
+        Fraction => "fraction".to_owned(),
+        Timestamp => "timestamp".to_owned(),
         Literal(name) => (*name).to_owned(),
         Edition => "`2`".to_owned(),
         ClientProperties => "table".to_owned(),
@@ -81,8 +85,9 @@ fn type_of(shape: &Shape, anchors: &Anchors<'_>) -> String {
             format!("{{ `{}`, … }}", table.joined_names())
         }
         Map(item) => format!("table of {}", plural(&inner(item))),
-        List(item) => format!("list of {}", plural(&inner(item))),
-        OneOrMore(item) => format!("{}, or a list", inner(item)),
+        List(item) => format!("list of {}", plural(&inner(&item.describe()))),
+        OneOrMore(item) => format!("{}, or a list", inner(&item.describe())),
+        OrWord(value, word) => format!("{} or {}", inner(&value.describe()), inner(&Words(*word))),
         AnyOf(shapes) => join(shapes.iter().map(inner), " or "),
     }
 }
@@ -94,7 +99,7 @@ fn plural(name: &str) -> String {
     }
 }
 
-fn meaning_and_default(key: &Key) -> (String, String) {
+fn meaning_and_default(key: &Entry) -> (String, String) {
     let text = key.description();
     let text = text.trim_end_matches('.');
     let (meaning, default) = if key.is_required {
@@ -116,7 +121,7 @@ fn render_table(table: TableKeys, header: &str, anchors: &Anchors<'_>) -> String
         let (meaning, default) = meaning_and_default(key);
         let cells = columns.iter().map(|column| match *column {
             "key" => format!("`{}`", key.name),
-            "type" => type_of(&key.shape, anchors),
+            "type" => type_of(&key.shape(), anchors),
             "default" => default.clone(),
             "meaning" => format!("{meaning}."),
             other => panic!("unknown column `{other}`"),
@@ -191,11 +196,21 @@ fn every_placeholder_of_a_description_is_filled() {
 }
 
 #[test]
+fn every_default_is_valid_and_is_in_its_description() {
+    for key in all_tables().iter().flat_map(|table| table.keys) {
+        if let Some(default) = key.default {
+            assert!(key.kind.accepts(default), "`{}`", key.name);
+            assert!(key.template.contains("{default}"), "`{}`", key.name);
+        }
+    }
+}
+
+#[test]
 fn the_defaults_of_the_core_types_are_those_of_the_keys() {
     use redrive_core::config::policy::{DeadLetterPolicy, HeldBounds};
 
     use crate::dead_letter::{ALLOW_EDIT, MAX_REPLAYS, RETENTION};
-    use crate::order::holding::{HELD_BYTES, HELD_PER_KEY};
+    use crate::order::{HELD_BYTES, HELD_PER_KEY};
 
     let policy = DeadLetterPolicy::default();
     let held = HeldBounds::default();
