@@ -245,6 +245,15 @@ impl BadStateEntry {
             Self::Key | Self::Position { .. } | Self::Clock { .. } => &[],
         }
     }
+
+    /// Makes the error for an unreadable entry about the versions of `key`, from its format and length.
+    fn of_version(key: &[u8]) -> impl Fn(u8, usize) -> Self {
+        move |format, length| Self::Applied {
+            key: key.to_vec(),
+            format,
+            length,
+        }
+    }
 }
 
 impl<'a> StateEntry<'a> {
@@ -272,12 +281,7 @@ impl<'a> StateEntry<'a> {
             }
             APPLIED => {
                 let key = rest.last_part().ok_or(BadStateEntry::Key)?;
-                let bad = |format, length| BadStateEntry::Applied {
-                    key: key.to_vec(),
-                    format,
-                    length,
-                };
-                let applied = read_value(value, Applied::read, bad)?;
+                let applied = read_value(value, Applied::read, BadStateEntry::of_version(key))?;
                 Ok(Self::Applied { key, applied })
             }
             HELD => {

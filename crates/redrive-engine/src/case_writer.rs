@@ -21,7 +21,7 @@ use redrive_core::time::Timestamp;
 use redrive_core::worker::event::{Dropped, Target, Write};
 
 use crate::context::Context;
-use crate::delivery::{Disposition, Settled};
+use crate::delivery::{Disposition, Settled, replayed_case};
 use crate::state::control::cases::StagedCases;
 use crate::{returns, write};
 
@@ -44,8 +44,7 @@ pub(crate) fn write(
         writes,
     };
     // A replay that was presumed lost may have ended since the request was decided.
-    if let Disposition::Answered(reply) = &settled.fate
-        && let Trace::Case(step) = &reply.trace
+    if let Some(Trace::Case(step)) = settled.fate.trace()
         && writer.case(&step.id).map_or(0, |case| case.version) < step.case.version
     {
         writer.write_step(step);
@@ -144,10 +143,7 @@ impl CaseWriter<'_> {
             ..
         } = &*settled.envelope;
         let is_first = settled.id.lane == Lane::Replay && replay.errand.is_some();
-        let id = replay.case.map(|number| CaseId {
-            origin: origin.clone(),
-            number,
-        });
+        let id = replayed_case(&settled.envelope);
         let case = id.as_ref().and_then(|id| self.case(id));
         let Some((result, state, detail)) =
             self.replay_result(settled, case.as_ref(), opened, is_first)

@@ -7,6 +7,7 @@ use redrive_core::config::policy::Policy;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::failure::classify::Classified;
 use redrive_core::failure::outcome::Output;
+use redrive_core::operator::case::CaseId;
 use redrive_core::operator::control::{Reply, Trace};
 use redrive_core::record::class::{Reason, Verdict};
 use redrive_core::record::envelope::{DeliveryId, Envelope, RetryState};
@@ -107,7 +108,7 @@ impl Disposition {
     pub(crate) fn changes_case(&self, envelope: &Envelope) -> bool {
         envelope.life.replay.is_some()
             || matches!(self, Self::DeadLetter(_))
-            || matches!(self, Self::Answered(reply) if matches!(reply.trace, Trace::Case(_)))
+            || matches!(self.trace(), Some(Trace::Case(_)))
     }
 
     /// The position of a record among the deferred ones, if this fate defers it.
@@ -122,6 +123,15 @@ impl Disposition {
     pub(crate) const fn hold_position(&self) -> Option<i64> {
         if let Self::Hold { position, .. } = self {
             Some(*position)
+        } else {
+            None
+        }
+    }
+
+    /// What the response to a request changes, if this is one.
+    pub(crate) fn trace(&self) -> Option<&Trace> {
+        if let Self::Answered(reply) = self {
+            Some(&reply.trace)
         } else {
             None
         }
@@ -288,6 +298,13 @@ pub(crate) fn scheduled_as(named: Tenant, envelope: &Envelope, policy: &Policy) 
     }
 }
 
+/// The case of the dead letter that a record is a replay of.
+pub(crate) fn replayed_case(envelope: &Envelope) -> Option<CaseId> {
+    let number = envelope.life.replay.as_ref()?.case?;
+    let origin = envelope.origin.clone();
+    Some(CaseId { origin, number })
+}
+
 /// The progress of finding out whether a record was applied.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Verification {
@@ -411,10 +428,7 @@ impl Settled {
 
     /// The position of the deferred record that this request cancels.
     pub(crate) fn cancelled_position(&self) -> Option<Offset> {
-        let Disposition::Answered(reply) = &self.fate else {
-            return None;
-        };
-        let Trace::Withdrawn(withdrawal) = &reply.trace else {
+        let Trace::Withdrawn(withdrawal) = self.fate.trace()? else {
             return None;
         };
         body_position(&withdrawal.note)

@@ -276,11 +276,7 @@ impl Keys {
         let Some(offsets) = &mut self.offsets else {
             return;
         };
-        let bad = |format, length| BadStateEntry::Applied {
-            key: key.to_vec(),
-            format,
-            length,
-        };
+        let bad = BadStateEntry::of_version(key);
         let taken = if key == EARLIER_BASES_KEY {
             read_value(value, EarlierBases::read, bad).map(|earlier| offsets.earlier = earlier)
         } else {

@@ -52,11 +52,7 @@ impl LatestState {
     ) -> Result<(), BadStateEntry> {
         let (GuardKey::Attempts(name) | GuardKey::Late(name)) = key;
         let hash = versions.hash(name);
-        let bad = |format, length| BadStateEntry::Applied {
-            key: name.to_vec(),
-            format,
-            length,
-        };
+        let bad = BadStateEntry::of_version(name);
         match (key, &mut self.source_order) {
             (GuardKey::Late(_), None) => {}
             (GuardKey::Late(_), Some(order)) => {

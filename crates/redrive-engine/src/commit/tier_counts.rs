@@ -87,9 +87,7 @@ fn leaving(
     settled: &Settled,
     cx: &Context<'_>,
 ) -> Option<(LaneOffset, TierRecord)> {
-    if let Disposition::Answered(reply) = &settled.fate
-        && let Trace::Withdrawn(withdrawal) = &reply.trace
-    {
+    if let Some(Trace::Withdrawn(withdrawal)) = settled.fate.trace() {
         let offset = withdrawal.copy.offset;
         let is_named =
             |lane: &Lane| withdrawn_key(&cx.policy.name_of(*lane), offset) == withdrawal.note;

@@ -13,7 +13,6 @@ use redrive_core::state::deferred::{DEFERRED_LANE, SOURCE_LANE};
 
 use super::{deferred_source, loss, lost_offsets, pause, withdrawal};
 use crate::context::Context;
-use crate::delivery::Disposition;
 use crate::dispatch::Dispatcher;
 use crate::lane::{self, LaneState};
 use crate::ordering::{self, Skip, gap};
@@ -72,13 +71,7 @@ pub(super) fn traces<'a>(
     lanes: &'a [LaneState],
     counts: &'a [usize],
 ) -> impl Iterator<Item = &'a Trace> {
-    lane::taken(lanes, Lane::Control, counts).filter_map(|settled| {
-        if let Disposition::Answered(reply) = &settled.fate {
-            Some(&reply.trace)
-        } else {
-            None
-        }
-    })
+    lane::taken(lanes, Lane::Control, counts).filter_map(|settled| settled.fate.trace())
 }
 
 /// Whether something must be read, or must end, before a command can be decided.

@@ -7,10 +7,9 @@ use redrive_core::state::{Stop, stop_key};
 use redrive_core::worker::event::Write;
 
 use crate::context::Context;
-use crate::delivery::{Disposition, Settled};
+use crate::delivery::{Settled, replayed_case};
 use crate::state::control::cases::StagedCases;
 use crate::state::ordering::KeyOrder;
-use crate::state::ordering::stops::replayed_case;
 use crate::write;
 
 /// The entry that a record writes after its case changes are staged. `opened` is the number of the
@@ -60,9 +59,7 @@ pub(crate) fn on_committed(keys: &mut KeyOrder, staged: &StagedCases) {
 
 /// The case that a request or a replay changes.
 fn changed_case(settled: &Settled) -> Option<CaseId> {
-    if let Disposition::Answered(reply) = &settled.fate
-        && let Trace::Case(step) = &reply.trace
-    {
+    if let Some(Trace::Case(step)) = settled.fate.trace() {
         return Some(step.id.clone());
     }
     replayed_case(&settled.envelope)

@@ -21,7 +21,7 @@ use redrive_core::time::Timestamp;
 use redrive_core::worker::event::Report;
 
 use super::Control;
-use crate::delivery::LaneOffset;
+use crate::delivery::{LaneOffset, replayed_case};
 use crate::outbox::Outbox;
 use crate::state::ordering::stops::StopChanges;
 
@@ -142,12 +142,8 @@ impl Control {
         staged: Option<&StagedCases>,
         now: Timestamp,
     ) -> Reservation {
-        let Some(number) = envelope.life.replay.as_ref().and_then(|replay| replay.case) else {
+        let Some(id) = replayed_case(envelope) else {
             return Reservation::Granted;
-        };
-        let id = CaseId {
-            origin: envelope.origin.clone(),
-            number,
         };
         let is_settled = self.knows_case(&id, staged) && !self.cases.requested.contains_key(&id);
         if !is_settled {

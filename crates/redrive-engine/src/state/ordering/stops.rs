@@ -11,7 +11,7 @@ use redrive_core::record::envelope::Envelope;
 use redrive_core::state::Stop;
 use redrive_core::state::guard::KeyHash;
 
-use crate::delivery::{LaneOffset, Settled};
+use crate::delivery::{LaneOffset, Settled, replayed_case};
 
 #[derive(Debug, Default)]
 pub(crate) struct Stops {
@@ -73,11 +73,4 @@ impl Stops {
             self.committed.insert(key, (name, stop));
         }
     }
-}
-
-/// The case of the dead letter that a record is a replay of.
-pub(crate) fn replayed_case(envelope: &Envelope) -> Option<CaseId> {
-    let number = envelope.life.replay.as_ref()?.case?;
-    let origin = envelope.origin.clone();
-    Some(CaseId { origin, number })
 }
