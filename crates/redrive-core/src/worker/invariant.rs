@@ -6,7 +6,7 @@ use std::fmt;
 ///
 /// The simulation and property tests check all of them. R1 to R6, R8 and R9 are also checked at run
 /// time, as far as that adds no per-record cost. A run-time violation is counted and reported.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Invariant(u8);
 
 impl Invariant {
@@ -51,6 +51,12 @@ impl Invariant {
 impl fmt::Display for Invariant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "R{}", self.0)
+    }
+}
+
+impl fmt::Debug for Invariant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
     }
 }
 
