@@ -5,13 +5,13 @@
 //! `baselines` are the directories of a release and of those before it, oldest first.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use redrive_core::ingest::read_replay_record;
 use redrive_core::operator::case::{CaseId, Receipt, Step};
 use redrive_core::operator::control::{self, Answer};
-use redrive_core::record::headers::{self, input, name};
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::headers::{self, Packer, name};
 use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::state::commit_mark::{CommitMark, LaneMark};
@@ -27,6 +27,15 @@ use super::records::{self, OFFSETS, Stored};
 const RECORDS: [&str; 2] = ["records.jsonl", "rare-records.jsonl"];
 /// The replay jobs of the recorded scenarios.
 const REPLAYS: [&str; 3] = ["finished", "unfinished", "refused"];
+
+/// The control headers that the releases printed after the user headers of an envelope, in order.
+const FACTS: [&str; 5] = [
+    "redrive-ignore-expiry",
+    "redrive-first-origin",
+    "redrive-first-timestamp",
+    "redrive-held-fate",
+    "redrive-input",
+];
 
 /// An environment with one secret and no files, so that defaults apply.
 struct Minimal;
@@ -107,10 +116,10 @@ fn decode(stored: &Stored, topology: &Topology) -> Option<String> {
     topology.pipelines.iter().find_map(|pipeline| {
         if let Some(tier) = pipeline.tiers.iter().find(|tier| tier.topic.name == topic) {
             let longest = tier.delay.max(Duration::from_secs(24 * 60 * 60));
-            Some(format!(
-                "{:?}",
-                headers::read_tier_record(&record, &pipeline.source, longest).unwrap()
-            ))
+            let mut waiting =
+                headers::read_tier_record(&record, &pipeline.source, longest).unwrap();
+            waiting.envelope = with_facts(waiting.envelope, &FACTS);
+            Some(format!("{waiting:?}"))
         } else if topic == pipeline.dead_letter.name {
             let case = record
                 .headers
@@ -125,15 +134,17 @@ fn decode(stored: &Stored, topology: &Topology) -> Option<String> {
                 .iter()
                 .any(|header| header.name == name::ATTEMPT);
             Some(if was_called {
-                format!("{case:?} {:?}", headers::read_held(&record).unwrap())
+                format!(
+                    "{case:?} {:?}",
+                    with_facts(headers::read_held(&record).unwrap(), &FACTS)
+                )
             } else {
                 format!("{case:?}")
             })
         } else if topic == pipeline.replay.name {
             let mut replay = read_replay_record(&record, &pipeline.policy).unwrap();
-            // The releases printed the envelope as a handler gets it.
-            let envelope = input::without_position(&Arc::new(replay.envelope));
-            replay.envelope = Arc::unwrap_or_clone(envelope);
+            // The releases printed a replay without its position.
+            replay.envelope = with_facts(replay.envelope, &FACTS[..FACTS.len() - 1]);
             Some(format!("{replay:?}"))
         } else if topic == pipeline.control.name {
             let (head, command) = control::read(&record);
@@ -144,6 +155,22 @@ fn decode(stored: &Stored, topology: &Topology) -> Option<String> {
             (topic == pipeline.state.name).then(|| state_entry(&record))
         }
     })
+}
+
+/// Puts the facts of an envelope among its headers, as the releases printed them: its job first, and `facts` last.
+fn with_facts(mut envelope: Envelope, facts: &[&str]) -> Envelope {
+    let written = Packer::default().of_held(&envelope).to_vec();
+    let find = |name: &str| {
+        written
+            .iter()
+            .find(|header| header.name.as_str() == name)
+            .cloned()
+    };
+    let mut shown = Vec::from_iter(find("redrive-job"));
+    shown.extend(headers::foreign(envelope.foreign));
+    shown.extend(facts.iter().filter_map(|name| find(name)));
+    envelope.foreign = shown;
+    envelope
 }
 
 fn case_entry(record: &Record) -> String {
@@ -175,7 +202,7 @@ fn state_entry(record: &Record) -> String {
     {
         return format!(
             "{entry:?} {:?}",
-            held.envelope(record.headers.clone()).unwrap()
+            with_facts(held.envelope(record.headers.clone()).unwrap(), &FACTS)
         );
     }
     if matches!(

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use redrive_codec::{Awaited, Codec, build_all};
 use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::Record;
-use redrive_core::record::decoded::{Decoded, Found, Undecodable};
+use redrive_core::record::decoded::{DecodeError, Decoded, Found, Undecodable};
 use redrive_core::record::position::{Lane, Offset};
 use redrive_core::time::Timestamp;
 use redrive_testkit::registry;
@@ -104,10 +104,7 @@ impl Lab {
         if ready == self.records.len() {
             self.awaited = Awaited::default();
         }
-        self.records
-            .drain(..ready)
-            .map(|record| record.decoded.map(|decoded| *decoded))
-            .collect()
+        self.records.drain(..ready).map(decoding_of).collect()
     }
 
     /// The results for all records.
@@ -134,6 +131,14 @@ impl Lab {
         });
         self.awaited.hindrance().unwrap()
     }
+}
+
+/// What the codec has found in a record that does not wait.
+fn decoding_of(record: Record) -> Option<Result<Decoded, Undecodable>> {
+    Some(record.decoded?.map_err(|error| match error {
+        DecodeError::Never(undecodable) => undecodable,
+        DecodeError::NotYet => panic!("the codec has passed a record that waits"),
+    }))
 }
 
 fn until(what: &str, mut is: impl FnMut() -> bool) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::document::{DecodeError, Document};
+use crate::document::Document;
 use crate::frame::Side;
 use crate::output::Writer;
 use crate::registry::Awaited;
@@ -12,13 +12,12 @@ use crate::tenant::NameCheck;
 use crate::unwrap::Unwrapped;
 use crate::{Codec, filter};
 use redrive_core::failure::outcome::{
-    Cause, ENCODE_FAILED, Failure, Outcome, Output, OutputName, VerifyResult,
+    ENCODE_FAILED, Failure, Outcome, Output, OutputName, VerifyResult,
 };
 use redrive_core::record::Header;
 use redrive_core::record::class::Class;
-use redrive_core::record::decoded::AsJson;
+use redrive_core::record::decoded::{AsJson, DecodeError, set_decoded_key};
 use redrive_core::record::envelope::Envelope;
-use redrive_core::record::filter::DECODED_KEY;
 use redrive_core::record::mask::{Mask, Secrets};
 use redrive_core::record::position::Lane;
 use redrive_core::redact::Redactor;
@@ -76,7 +75,7 @@ impl Codec {
     /// Adds JSON to a delivery, and checks that the output schema is available before the handler
     /// runs.
     ///
-    /// Fails with [`Cause::NoSchema`] if a schema is pending, and with [`Cause::Undecodable`] if
+    /// Fails with `Cause::NoSchema` if a schema is pending, and with `Cause::Undecodable` if
     /// the record can no longer be decoded.
     pub fn prepare_call(
         &mut self,
@@ -148,11 +147,8 @@ impl Codec {
             documents = unwrapped.deliver(delivery).map_err(failed)?;
             keys = delivery.envelope.key.clone().zip(original);
         }
-        if route_key.is_some() {
-            Arc::make_mut(&mut delivery.envelope).foreign.push(Header {
-                name: DECODED_KEY,
-                value: route_key,
-            });
+        if let Some(key) = route_key {
+            set_decoded_key(Arc::make_mut(&mut delivery.envelope), key);
         }
         let stale = if self.body == Body::Json {
             let headers = delivery.envelope.foreign.iter();
@@ -213,7 +209,6 @@ impl OutputEncoder {
         } else {
             None
         };
-        output.headers.retain(|header| header.name != DECODED_KEY);
         // Consumers would prefer a stale schema ID header to the ID in the value.
         output.headers.retain(|header| {
             !(writer.is_some() && names_schema(header) || self.stale.contains(header))
@@ -270,17 +265,4 @@ impl OutputEncoder {
 
 fn names_schema(header: &Header) -> bool {
     header.name.as_str() == Side::Value.header()
-}
-
-impl From<DecodeError> for Failure {
-    fn from(unread: DecodeError) -> Self {
-        match unread {
-            DecodeError::NotYet => Self {
-                cause: Cause::NoSchema,
-                detail: String::new(),
-                retry_after: None,
-            },
-            DecodeError::Never(undecodable) => undecodable.into(),
-        }
-    }
 }

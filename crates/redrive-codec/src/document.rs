@@ -14,7 +14,7 @@ use crate::registry::{Awaited, Registry, SchemaStatus, Subject, encryption};
 use crate::schema::{CompiledSchema, SchemaKind};
 use crate::unwrap::{DeletedFlag, KnownTables, NullColumns, mongodb, outbox};
 use redrive_core::record::class::Reason;
-use redrive_core::record::decoded::{Decoded, Undecodable};
+use redrive_core::record::decoded::{DecodeError, Decoded, Undecodable};
 use redrive_core::record::pointer::Pointer;
 use redrive_core::record::position::TopicName;
 use redrive_core::redact::DecodedParts;
@@ -46,14 +46,6 @@ pub(super) struct SchemaResolver {
     pub(super) has_sources: bool,
     embedded: EmbeddedSchemas,
     registry: Option<Registry>,
-}
-
-/// Why a key or value was not decoded.
-#[derive(Clone, Debug)]
-pub(super) enum DecodeError {
-    /// The schema has not been fetched yet.
-    NotYet,
-    Never(Undecodable),
 }
 
 /// A key or value that is ready to decode.
@@ -425,25 +417,6 @@ impl Document {
             Reason::DecodeFailed,
             &format!("is {what}"),
         )
-    }
-}
-
-impl DecodeError {
-    /// Attaches the value's schema ID to an error about the key.
-    pub(super) fn beside(self, schema_id: Option<u32>) -> Self {
-        match self {
-            Self::NotYet => Self::NotYet,
-            Self::Never(undecodable) => Self::Never(Undecodable {
-                schema_id,
-                ..undecodable
-            }),
-        }
-    }
-}
-
-impl From<Undecodable> for DecodeError {
-    fn from(undecodable: Undecodable) -> Self {
-        Self::Never(undecodable)
     }
 }
 

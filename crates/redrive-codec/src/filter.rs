@@ -1,9 +1,10 @@
 //! Applies a pipeline's filter. A value is converted to JSON only if the result depends on it.
 
-use crate::document::{DecodeError, SchemaResolver};
+use crate::document::SchemaResolver;
 use crate::frame::{RecordParts, Side};
 use crate::registry::Awaited;
 use crate::unwrap::debezium;
+use redrive_core::record::decoded::DecodeError;
 use redrive_core::record::filter::{Filter, RecordPart, RecordView, TOPIC, TopicRecord, ValueView};
 
 pub(super) mod warning;

@@ -4,10 +4,11 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use crate::Codec;
-use crate::document::{DecodeError, Rendered, SchemaResolver};
+use crate::document::{Rendered, SchemaResolver};
 use crate::frame::{RecordParts, Side};
 use crate::registry::Awaited;
 use redrive_core::record::cdc::ORIGINAL_TOPIC;
+use redrive_core::record::decoded::DecodeError;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::{Header, Record};
 

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use redrive_core::config::tenant::TENANT_HEADER;
+use redrive_core::record::decoded::DecodeError;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::filter::{RecordPart, RecordView, ValueView};
 use redrive_core::record::mask::Mask;
@@ -13,7 +14,7 @@ use redrive_core::redact::Redactor;
 use redrive_core::worker::data_warning::{DataWarningKind, DataWarnings};
 use redrive_topology::model::Pipeline;
 
-use crate::document::{DecodeError, SchemaResolver};
+use crate::document::SchemaResolver;
 use crate::frame::{RecordParts, Side};
 use crate::registry::Awaited;
 use crate::unwrap::Unwrapped;

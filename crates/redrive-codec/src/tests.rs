@@ -1,7 +1,7 @@
 use bytes::Bytes;
 
 use super::*;
-use redrive_core::record::decoded::{Found, Undecodable};
+use redrive_core::record::decoded::{Decoded, Found};
 use redrive_core::record::position::{Offset, TierIndex};
 use redrive_core::time::Timestamp;
 use redrive_topology::environment::Process;
@@ -46,7 +46,7 @@ fn decoded(
     codec: &mut Codec,
     lane: Lane,
     value: &'static str,
-) -> Option<Result<Decoded, Undecodable>> {
+) -> Option<Result<Decoded, DecodeError>> {
     let mut records = [record(Some(value))];
     codec.decode_lane(lane, &mut records, &mut Awaited::default());
     let [
@@ -80,7 +80,7 @@ fn each_pointer_fills_its_configured_field() {
         operation_id: Some(whole("7")),
         version: Some((0, whole("8"))),
         order_key: text("cé"),
-        schema_id: None,
+        ..Decoded::default()
     };
     assert_eq!(found, expected);
 }
@@ -135,10 +135,9 @@ fn invalid_json_is_reported_on_every_decoded_lane() {
             .unwrap()
             .unwrap_err();
         assert!(
-            told.detail
-                .starts_with("the value is invalid JSON: byte 6 of 6"),
-            "{}",
-            told.detail
+            matches!(&told, DecodeError::Never(error)
+                if error.detail.starts_with("the value is invalid JSON: byte 6 of 6")),
+            "{told:?}"
         );
     }
     assert!(decoded(&mut codec(EVERYTHING), TIER, "").unwrap().is_err());

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::Codec;
 use crate::connect::{Object, text};
-use crate::document::{DecodeError, Document, SchemaResolver};
+use crate::document::{Document, SchemaResolver};
 use crate::filter::warning;
 use crate::frame::{RecordParts, SchemaName, Side};
 use crate::plan::FieldPlan;
@@ -16,7 +16,7 @@ use crate::registry::Awaited;
 use redrive_core::record::cdc;
 use redrive_core::record::class::{Reason, ReasonName};
 use redrive_core::record::completeness::Completeness;
-use redrive_core::record::decoded::{AsJson, Decoded, Undecodable};
+use redrive_core::record::decoded::{AsJson, DecodeError, Decoded, Undecodable};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::filter::{Filter, RecordPart, RecordView, TopicRecord, ValueView};
 use redrive_core::record::headers::held_fate::HeldFate;
@@ -145,12 +145,16 @@ impl Codec {
             let Some(Ok(envelope)) = held else {
                 return false;
             };
-            let row = match Unwrapped::read(&mut self.resolver, (&envelope).into(), awaited) {
-                Ok(unwrapped) => unwrapped.completeness(),
-                Err(DecodeError::Never(_)) => Completeness::Partial,
-                Err(DecodeError::NotYet) => return true,
-            };
-            row.set(&mut entry.headers);
+            let completeness =
+                match Unwrapped::read(&mut self.resolver, (&envelope).into(), awaited) {
+                    Ok(unwrapped) => unwrapped.completeness(),
+                    Err(DecodeError::Never(_)) => Completeness::Partial,
+                    Err(DecodeError::NotYet) => return true,
+                };
+            entry.decoded = Some(Box::new(Ok(Decoded {
+                completeness,
+                ..Decoded::default()
+            })));
             false
         });
         waits.unwrap_or(entries.len())
@@ -329,12 +333,13 @@ impl Unwrapped {
         Ok(Decoded {
             schema_id: self.schema_id,
             order_key: found.order_key.or(in_key),
+            completeness: self.completeness(),
             ..found
         })
     }
 
     /// Follows the header that routes see, so that the guard and the handler cannot disagree.
-    pub(super) fn completeness(&self) -> Completeness {
+    fn completeness(&self) -> Completeness {
         let is_partial = self
             .event
             .headers

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use crate::config::policy::{IdentityPolicy, OrderKey, Policy, Source};
 use crate::record::class::Reason;
 use crate::record::decoded::{Decoded, Found};
-use crate::record::envelope::{Envelope, Identity, RetryState};
-use crate::record::headers::input::{self, Copied};
-use crate::record::headers::{BadControlHeader, LONGEST_ID, foreign, salvage_envelope};
+use crate::record::envelope::{Envelope, Identity};
+use crate::record::headers::input::{self, Copied, InputCopy, JoinedKey};
+use crate::record::headers::{BadControlHeader, LONGEST_ID, salvage_envelope};
 use crate::record::position::Origin;
 use crate::record::{Header, Record, source_key};
 
@@ -58,20 +58,11 @@ pub fn from_source(
         (Some(_), Some(_)) | (None, _) => Ok(()),
     };
     let envelope = Envelope {
-        key: record.key,
-        value: record.value,
-        foreign: foreign(record.headers),
         identity: Identity {
             event_id,
             operation_id,
         },
-        origin,
-        origin_timestamp: record.timestamp,
-        version: None,
-        gap_due: None,
-        schema_id: None,
-        order_key: None,
-        life: RetryState::default(),
+        ..Envelope::new(record, origin)
     };
     (envelope, found)
 }
@@ -123,7 +114,6 @@ pub fn envelope(
         let (envelope, named) = from_source(record, decoded, position, &policy.identity);
         return (envelope, named.map_err(Defect::NoOperationId));
     }
-    let text = position.with_text_parts(|parts| parts.concat().into());
     let (mut envelope, found) = match Copied::read(&record.headers) {
         Ok(copied) => {
             record.timestamp = copied.timestamp;
@@ -137,15 +127,37 @@ pub fn envelope(
             (envelope, found)
         }
         Err(bad) => {
-            let mut envelope = salvage_envelope(record, position);
+            let mut envelope = salvage_envelope(record, position.clone());
             envelope.life.replay = None;
             (envelope, Err(Defect::BadControlHeader(bad)))
         }
     };
     envelope.order_key = decoded.and_then(|decoded| decoded.order_key.as_ref()?.name().cloned());
     let key = order_key(&envelope, &policy.order.key);
-    input::set(&mut envelope, key, text);
+    input::set_position(&mut envelope, position);
+    input::set_key(&mut envelope, key);
     (envelope, found)
+}
+
+/// Builds the envelope that the record in `stored` would get as a source record now. It keeps its
+/// origin and its position.
+pub fn read_again(
+    stored: &Envelope,
+    decoded: Option<&Decoded>,
+    policy: &IdentityPolicy,
+) -> (Envelope, Result<(), NoOperationId>) {
+    let record = Record {
+        offset: stored.origin.offset,
+        timestamp: stored.origin_timestamp,
+        key: stored.key.clone(),
+        value: stored.value.clone(),
+        headers: stored.foreign.clone(),
+        unnamed_headers: 0,
+        decoded: None,
+    };
+    let (mut envelope, named) = from_source(record, decoded, stored.origin.clone(), policy);
+    envelope.facts_mut().copy = InputCopy::of(stored).cloned();
+    (envelope, named)
 }
 
 /// Makes [`OrderPolicy::key_of`](crate::config::policy::OrderPolicy::key_of) return the joined key
@@ -158,15 +170,16 @@ pub fn join_key(envelope: &mut Envelope, policy: &Policy) {
     if policy.sources.is_some() {
         input::set_key(envelope, order_key(envelope, &policy.order.key));
     } else {
-        envelope.foreign.retain(|header| !input::is_hidden(header));
+        envelope.facts_mut().copy = None;
     }
 }
 
 /// Whether [`join_key`] has nothing to do.
 pub fn is_joined(envelope: &Envelope, policy: &Policy) -> bool {
     match policy.sources {
-        Some(_) => input::joined_key(envelope).is_some_and(|key| key.value.is_some()),
-        None => input::position_header(envelope).is_none(),
+        Some(_) => InputCopy::of(envelope)
+            .is_some_and(|copy| matches!(copy.key, JoinedKey::Joined(Some(_)))),
+        None => !input::is_copy(envelope),
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::record::decoded::Decoding;
+use crate::record::decoded::{Decoded, Decoding};
 use crate::record::position::Offset;
 use crate::time::Timestamp;
 
@@ -17,6 +17,7 @@ pub mod completeness;
 pub mod content_id;
 pub mod decoded;
 pub mod envelope;
+pub(crate) mod facts;
 pub mod filter;
 pub mod headers;
 pub mod history;
@@ -107,6 +108,13 @@ pub struct Record {
     pub unnamed_headers: usize,
     /// The fields that the codec extracted from the value.
     pub decoded: Decoding,
+}
+
+impl Record {
+    /// The extracted fields, if the value has been decoded successfully.
+    pub fn fields(&self) -> Option<&Decoded> {
+        decoded::fields_in(&self.decoded)
+    }
 }
 
 #[cfg(test)]

@@ -418,7 +418,7 @@ fn enter_window(
             };
 
             if let Some(fate) = &held_fate {
-                fate.set(&mut envelope);
+                fate.clone().set(&mut envelope);
             }
             let pending = Box::new(ActiveDelivery {
                 read_from,

@@ -12,8 +12,8 @@ use redrive_core::config::policy::Policy;
 use redrive_core::failure::outcome::{Output, OutputName};
 use redrive_core::record::class::Reason;
 use redrive_core::record::envelope::{DeliveryId, Envelope};
+use redrive_core::record::headers::first_origin::FirstOrigin;
 use redrive_core::record::headers::report::{FailureReport, HistoryId, ReturnToken, Returned};
-use redrive_core::record::headers::{self, first_origin};
 use redrive_core::record::position::Origin;
 use redrive_core::state::returns::{
     PlacementHash, ReturnEntry, StoredReturns, content_hash, history, identity_hash, origin_hash,
@@ -187,8 +187,12 @@ impl Returns {
             check: entry.check(entry.returns),
         };
         self.stage(delivery, (id, entry));
-        let mut headers = headers::foreign(envelope.foreign.clone());
-        headers.extend(first_origin::of(envelope).cloned());
+        let mut headers = envelope.foreign.clone();
+        headers.extend(
+            FirstOrigin::of(envelope)
+                .into_iter()
+                .flat_map(FirstOrigin::headers),
+        );
         headers.push(token.header());
         Disposition::Emit(vec![Output {
             to: OutputName::Main,

@@ -13,7 +13,6 @@ use futures_util::future::{BoxFuture, join_all};
 
 use redrive_core::failure::outcome::{Cause, Failure, NO_RESULT, Outcome, VerifyResult};
 use redrive_core::record::class::Class;
-use redrive_core::record::headers::input;
 
 mod build;
 pub mod http;
@@ -115,12 +114,11 @@ impl AnyHandler {
 
     /// See [`Handler::handle`].
     pub fn handle(&self, delivery: Delivery) -> BoxFuture<'static, Outcome> {
-        Arc::clone(&self.0).handle(for_handler(delivery))
+        Arc::clone(&self.0).handle(delivery)
     }
 
     /// See [`Handler::handle_batch`]. If the number of outcomes is wrong, all are unknown.
     pub fn handle_batch(&self, deliveries: Vec<Delivery>) -> BatchCall {
-        let deliveries = deliveries.into_iter().map(for_handler).collect();
         Arc::clone(&self.0).handle_batch(deliveries)
     }
 
@@ -131,14 +129,8 @@ impl AnyHandler {
 
     /// See [`Handler::verify`].
     pub fn verify(&self, delivery: Delivery) -> BoxFuture<'static, VerifyResult> {
-        Arc::clone(&self.0).verify(for_handler(delivery))
+        Arc::clone(&self.0).verify(delivery)
     }
-}
-
-/// Removes the headers that only the engine reads.
-fn for_handler(mut delivery: Delivery) -> Delivery {
-    delivery.envelope = input::without_position(&delivery.envelope);
-    delivery
 }
 
 type BatchCall = BoxFuture<'static, Result<Vec<Outcome>, Failure>>;
@@ -156,7 +148,7 @@ pub enum StartedCall {
 
 impl Caller {
     pub fn begin(&mut self, delivery: Delivery) -> StartedCall {
-        (self.0)(for_handler(delivery))
+        (self.0)(delivery)
     }
 }
 

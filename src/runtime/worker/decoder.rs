@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use redrive_codec::{Awaited, Codec, NoCall, OutputEncoder};
 use redrive_core::config::policy::Policy;
 use redrive_core::record::Record;
-use redrive_core::record::decoded::awaiting_schema;
+use redrive_core::record::decoded::DecodeError;
 use redrive_core::record::headers::input;
 use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::state::deferred::{DeferredLoad, LoadFrom};
@@ -241,7 +241,7 @@ impl Decoder {
                     awaited.join(own);
                     break;
                 }
-                next.decoded = awaiting_schema();
+                next.decoded = Some(Box::new(Err(DecodeError::NotYet)));
                 let topic = input::topic_in(&next.headers)
                     .unwrap_or_default()
                     .to_owned();
@@ -387,7 +387,7 @@ mod tests {
             entries: values.map(entry).into(),
         });
         let entries = decoder.decode_held().next().unwrap().entries;
-        let found = [0, 1].map(|at| Completeness::in_headers(&entries[at].headers));
+        let found = [0, 1].map(|at| Completeness::in_decoding(&entries[at].decoded));
         assert_eq!(found, [Completeness::Complete, Completeness::Partial]);
     }
 

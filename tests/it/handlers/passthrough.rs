@@ -5,10 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use redrive::Delivery;
-use redrive_core::failure::outcome::{Cause, Outcome, Output, OutputName, VerifyResult};
+use redrive_core::failure::outcome::{Cause, Outcome, Output, OutputName};
 use redrive_core::record::class::Class;
-use redrive_core::record::headers::input;
-use redrive_handler::{AnyHandler, Handler, Handlers, StartedCall};
+use redrive_handler::{Handler, Handlers};
 use redrive_topology::model::{FailRule, HandlerSpec, Passthrough, Pipeline};
 
 use super::place::{build, built, delivery, envelope, pipeline};
@@ -149,34 +148,4 @@ fn a_handler_written_in_rust_is_found_by_its_name() {
         text.contains("hint: handlers written in Rust run in a program of your own"),
         "{text}"
     );
-}
-
-/// Outputs the headers that it gets.
-struct EchoHeaders;
-
-impl Handler for EchoHeaders {
-    async fn handle(&self, delivery: Delivery) -> Outcome {
-        Outcome::output(&delivery.envelope, None)
-    }
-
-    async fn verify(&self, delivery: Delivery) -> VerifyResult {
-        VerifyResult::Applied(self.handle(delivery).await)
-    }
-}
-
-#[tokio::test]
-async fn no_kind_of_call_shows_a_handler_the_position_of_a_copy() {
-    let expected = Outcome::output(&envelope(None), None);
-    let mut copy = envelope(None);
-    input::set_key(&mut copy, Some("joined".into()));
-    let copy = delivery(copy);
-    let handler = AnyHandler::new(EchoHeaders);
-
-    assert_eq!(handler.handle(copy.clone()).await, expected);
-    let batch = handler.handle_batch(vec![copy.clone()]).await;
-    assert_eq!(batch, Ok(vec![expected.clone()]));
-    let verified = handler.verify(copy.clone()).await;
-    assert_eq!(verified, VerifyResult::Applied(expected.clone()));
-    let started = handler.caller().begin(copy);
-    assert!(matches!(started, StartedCall::Ended(outcome) if outcome == expected));
 }

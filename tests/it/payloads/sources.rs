@@ -5,11 +5,11 @@ use std::sync::Arc;
 use redrive::Delivery;
 use redrive_codec::{Awaited, build_all};
 use redrive_core::config::sources::{Sources, TopicList};
+use redrive_core::record::Record;
 use redrive_core::record::class::Reason;
 use redrive_core::record::headers::Packer;
-use redrive_core::record::headers::input::{Copied, POSITION, without_position};
+use redrive_core::record::headers::input::{self, Copied};
 use redrive_core::record::position::Origin;
-use redrive_core::record::{Header, Record};
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 use serde_json::json;
@@ -108,15 +108,11 @@ fn a_handler_gets_the_table_of_a_tombstones_topic_and_not_its_position() {
     let mut delivery = Delivery::builder().origin("db.public.orders", 0, 0).build();
     let envelope = Arc::make_mut(&mut delivery.envelope);
     envelope.value = None;
-    envelope.foreign.push(Header {
-        name: POSITION,
-        value: Some("input/0/5".into()),
-    });
+    input::set_position(envelope, Origin::read("input/0/5").unwrap());
     lab.codec
         .prepare_call(&mut delivery, &mut Awaited::default())
         .unwrap();
-    let envelope = without_position(&delivery.envelope);
-    let headers = envelope.foreign.iter();
+    let headers = delivery.envelope.foreign.iter();
     let values: Vec<_> = headers.flat_map(|header| header.value.clone()).collect();
     assert_eq!(values, ["delete", "orders", "public"]);
 }

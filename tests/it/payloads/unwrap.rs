@@ -130,7 +130,7 @@ fn completeness(lab: &mut Lab, lane: Lane, record: Record) -> Completeness {
         .codec
         .decode_lane(lane, &mut records, &mut Awaited::default());
     assert_eq!(decoded, 1);
-    Completeness::in_headers(&records[0].headers)
+    Completeness::in_decoding(&records[0].decoded)
 }
 
 fn is_filtered(lab: &mut Lab, record: Record) -> bool {

@@ -7,6 +7,7 @@ use redrive_codec::{Awaited, Codec};
 use redrive_core::record::Record;
 use redrive_core::record::cdc;
 use redrive_core::record::completeness::Completeness;
+use redrive_core::record::decoded::DecodeError;
 use redrive_core::record::position::{Lane, Offset};
 use redrive_core::time::Timestamp;
 use redrive_core::worker::event::Delivery;
@@ -85,7 +86,7 @@ fn deliver(codec: &mut Codec, mut delivery: Delivery) -> Result<(), String> {
         1
     );
     let [record] = records;
-    if let Some(Err(undecodable)) = record.decoded.as_deref() {
+    if let Some(Err(DecodeError::Never(undecodable))) = record.decoded.as_deref() {
         return Err(undecodable.detail.clone());
     }
     let is_prepared = codec
@@ -106,7 +107,7 @@ fn deliver(codec: &mut Codec, mut delivery: Delivery) -> Result<(), String> {
         .foreign
         .iter()
         .any(|header| header.name == cdc::PARTIAL);
-    let is_complete = Completeness::in_headers(&record.headers) == Completeness::Complete;
+    let is_complete = Completeness::in_decoding(&record.decoded) == Completeness::Complete;
     assert!(!is_prepared || is_partial != is_complete);
     Ok(())
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde_json::Value;
 
-use super::{DecodeError, Document, DocumentFormat, SchemaResolver};
+use super::{Document, DocumentFormat, SchemaResolver};
 use crate::Codec;
 use crate::avro::root_bytes;
 use crate::frame::{RecordParts, SchemaName, Side};
@@ -11,6 +11,7 @@ use crate::plan::FieldPlan;
 use crate::registry::Awaited;
 use crate::schema::SchemaKind;
 use redrive_core::record::Record;
+use redrive_core::record::decoded::DecodeError;
 use redrive_core::text::invisible::without_bom;
 
 /// Encodes `edited` with the writer's schema of `original`, and gives it the same schema ID. Returns

@@ -14,7 +14,7 @@ use crate::config::sources::Sources;
 use crate::config::tenant::TenantLimits;
 use crate::record::HeaderName;
 use crate::record::envelope::Envelope;
-use crate::record::headers::input;
+use crate::record::headers::input::{InputCopy, JoinedKey};
 use crate::record::pointer::Pointer;
 use crate::record::position::{Lane, TierIndex, TopicName};
 use crate::record::version::{Precision, Version};
@@ -421,8 +421,8 @@ impl OrderPolicy {
     /// Returns a record's order key, if it has one. With `sources`, it is
     /// [joined](crate::ingest::join_key) with the topic.
     pub fn key_of<'a>(&self, envelope: &'a Envelope) -> Option<&'a [u8]> {
-        if let Some(joined) = input::joined_key(envelope) {
-            return joined.value.as_deref();
+        if let Some(JoinedKey::Joined(key)) = InputCopy::of(envelope).map(|copy| &copy.key) {
+            return key.as_deref();
         }
         match &self.key {
             OrderKey::Record => envelope.key.as_deref(),

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::failure::classify::classify;
 use crate::record::Header;
 use crate::record::class::{Class, Reason, ReasonName};
-use crate::record::decoded::Undecodable;
+use crate::record::decoded::{DecodeError, Undecodable};
 use crate::record::envelope::Envelope;
 use crate::record::trace::{TRACEPARENT, TraceContext};
 
@@ -283,6 +283,19 @@ impl From<Undecodable> for Failure {
             cause: Cause::Undecodable(reason),
             detail,
             retry_after: None,
+        }
+    }
+}
+
+impl From<DecodeError> for Failure {
+    fn from(error: DecodeError) -> Self {
+        match error {
+            DecodeError::NotYet => Self {
+                cause: Cause::NoSchema,
+                detail: String::new(),
+                retry_after: None,
+            },
+            DecodeError::Never(undecodable) => undecodable.into(),
         }
     }
 }

@@ -4,11 +4,14 @@ use super::{NoOperationId, from_source, join_key};
 use crate::config::policy::Policy;
 use crate::record::Record;
 use crate::record::envelope::{Envelope, Identity, RetryState};
+use crate::record::facts::Facts;
+use crate::record::headers::first_origin::FirstOrigin;
+use crate::record::headers::input::{InputCopy, Position};
 use crate::record::headers::read::{
     ControlHeaders, HeaderProblem, LONGEST_WAIT, decimal, id, last_failure, non_negative, origin,
     parsed, read_held, read_retry_state, time, topic,
 };
-use crate::record::headers::{BadControlHeader, expiry, first_origin, input, name, replay};
+use crate::record::headers::{BadControlHeader, expiry, name, replay};
 use crate::record::replay::{Replay, ReplayKind};
 use crate::record::version::Version;
 use crate::time::Timestamp;
@@ -64,17 +67,13 @@ pub fn read_replay_record(
             problem: HeaderProblem::OutOfBounds,
         });
     }
-    let decoded = record
-        .decoded
-        .as_deref()
-        .and_then(|decoded| decoded.as_ref().ok());
     let at_origin = Record {
         timestamp: control.required(&name::ORIGIN_TIMESTAMP, time)?,
         ..record.clone()
     };
     let (found, named) = from_source(
         at_origin,
-        decoded,
+        record.fields(),
         origin(&control, topic)?,
         &policy.identity,
     );
@@ -97,9 +96,10 @@ pub fn read_replay_record(
         version,
         schema_id,
         life,
+        facts: read_facts(&control, policy)?.boxed(),
         ..found
     };
-    add_stored_headers(&mut envelope, &control, policy)?;
+    join_key(&mut envelope, policy);
     if errand == ReplayKind::Import {
         envelope.life.last_failure = Some(last_failure(&control)?);
         envelope.life.is_by_reference = control.optional(&name::PAYLOAD_REF, id)?.is_some();
@@ -143,27 +143,19 @@ fn read_life(
     })
 }
 
-/// Adds the control headers that the envelope carries among its own.
-fn add_stored_headers(
-    envelope: &mut Envelope,
-    control: &ControlHeaders<'_>,
-    policy: &Policy,
-) -> Result<(), BadControlHeader> {
-    envelope.foreign.extend(expiry::stored(control)?);
+/// The facts that a replay keeps.
+fn read_facts(control: &ControlHeaders<'_>, policy: &Policy) -> Result<Facts, BadControlHeader> {
+    let mut facts = Facts {
+        ignores_expiry: expiry::stored(control)?,
+        ..Facts::default()
+    };
     if policy.consumer.is_some() {
-        envelope
-            .foreign
-            .extend(first_origin::stored(control.headers)?);
+        facts.first_origin = FirstOrigin::stored(control)?;
     }
     if policy.sources.is_some() {
-        envelope.foreign.extend(input::stored(control)?);
         // An offset in the input topic of another pipeline means nothing here.
-        if input::position(envelope).topic != policy.source {
-            envelope
-                .foreign
-                .retain(|header| header.name != input::POSITION);
-        }
-        join_key(envelope, policy);
+        facts.copy = InputCopy::stored(control)?
+            .filter(|copy| matches!(&copy.position, Position::At(at) if at.topic == policy.source));
     }
-    Ok(())
+    Ok(facts)
 }

@@ -90,7 +90,6 @@ pub(crate) fn is_hashed(name: &str, ignored: &[String]) -> bool {
         name.get(..prefix.len())
             .is_some_and(|start| start.eq_ignore_ascii_case(prefix))
     };
-    // The envelope of a replay already has the codec's `redrive-complete-row`.
     !name.starts_with(PREFIX)
         && !IGNORED_NAMES
             .iter()

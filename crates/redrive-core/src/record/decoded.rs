@@ -7,30 +7,14 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::record::class::{Reason, ReasonName};
+use crate::record::class::Reason;
+use crate::record::completeness::Completeness;
+use crate::record::envelope::Envelope;
 use crate::record::version::Version;
 
 /// The result of decoding a value. `None` for a tombstone, or if the pipeline uses no field of the
 /// value. Boxed, so that an undecoded record only pays for one pointer.
-pub type Decoding = Option<Box<Result<Decoded, Undecodable>>>;
-
-/// No verdict has this reason. The released [`Decoding`] has no other place for it.
-const SCHEMA_AWAITED: Reason = Reason::Named(ReasonName::from_static("schema-awaited"));
-
-/// The decoding of a record that must be deferred, and decoded again later. The runtime may pass it
-/// only [if the policy allows](crate::config::policy::Policy::defers_undecoded), and only for source
-/// records and deferred records.
-pub fn awaiting_schema() -> Decoding {
-    Some(Box::new(Err(Undecodable {
-        detail: String::new(),
-        reason: SCHEMA_AWAITED,
-        schema_id: None,
-    })))
-}
-
-pub fn awaits_schema(decoding: &Decoding) -> bool {
-    matches!(decoding.as_deref(), Some(Err(error)) if error.reason == SCHEMA_AWAITED)
-}
+pub type Decoding = Option<Box<Result<Decoded, DecodeError>>>;
 
 /// The configured fields of a value. A missing field is `None`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,6 +29,36 @@ pub struct Decoded {
     pub order_key: Option<Found>,
     /// The schema registry id of the value.
     pub schema_id: Option<u32>,
+    /// Meaningful only for a change event.
+    pub completeness: Completeness,
+}
+
+/// Why a key or value was not decoded.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DecodeError {
+    /// Its schema has not been fetched yet. The engine defers such a record, so the runtime may pass
+    /// it only [if the policy allows](crate::config::policy::Policy::defers_undecoded), and only as
+    /// a source record or a deferred record.
+    NotYet,
+    /// Waiting does not help.
+    Never(Undecodable),
+}
+
+impl From<Undecodable> for DecodeError {
+    fn from(error: Undecodable) -> Self {
+        Self::Never(error)
+    }
+}
+
+impl DecodeError {
+    /// Adds the schema id of the value to the error of a key.
+    #[must_use]
+    pub fn beside(self, schema_id: Option<u32>) -> Self {
+        match self {
+            Self::NotYet => Self::NotYet,
+            Self::Never(error) => Self::Never(Undecodable { schema_id, ..error }),
+        }
+    }
 }
 
 /// The error for a value or key that is not in the configured format.
@@ -85,10 +99,28 @@ pub struct AsJson {
 
 /// Returns the value's schema id, even if decoding failed.
 pub fn schema_id_in(decoding: &Decoding) -> Option<u32> {
-    decoding
-        .as_deref()?
-        .as_ref()
-        .map_or_else(|not| not.schema_id, |decoded| decoded.schema_id)
+    match decoding.as_deref()? {
+        Ok(decoded) => decoded.schema_id,
+        Err(DecodeError::Never(error)) => error.schema_id,
+        Err(DecodeError::NotYet) => None,
+    }
+}
+
+/// Returns the fields, if decoding succeeded.
+pub fn fields_in(decoding: &Decoding) -> Option<&Decoded> {
+    decoding.as_deref()?.as_ref().ok()
+}
+
+/// The key that routes read: its JSON if a route names a field of it, or else its bytes.
+pub fn route_key(envelope: &Envelope) -> Option<&Bytes> {
+    let facts = envelope.facts.as_ref();
+    let decoded = facts.and_then(|facts| facts.decoded_key.as_ref());
+    decoded.or(envelope.key.as_ref())
+}
+
+/// Sets the JSON that [`route_key`] returns.
+pub fn set_decoded_key(envelope: &mut Envelope, json: Bytes) {
+    envelope.facts_mut().decoded_key = Some(json);
 }
 
 /// Fields are truncated to this many characters for display.

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::record::Header;
 use crate::record::class::{Class, Reason};
-use crate::record::headers::input;
+use crate::record::facts::{ENTRY_WEIGHT, Facts};
+use crate::record::headers;
 use crate::record::history::History;
 use crate::record::position::{Lane, Origin};
 use crate::record::replay::Replay;
 use crate::record::version::Version;
+use crate::record::{Header, Record};
 use crate::time::Timestamp;
 
 /// A record as a handler sees it: the payload, plus its identity, origin and retry state.
@@ -53,6 +54,7 @@ pub struct Envelope {
     pub schema_id: Option<u32>,
     /// The attempts and failures so far.
     pub life: RetryState,
+    pub(crate) facts: Option<Box<Facts>>,
 }
 
 /// A record's event id and operation id. `None` means the default, which is computed on demand.
@@ -65,10 +67,31 @@ pub struct Identity {
 }
 
 impl Envelope {
+    /// The envelope of a record without ids and attempts. Drops its control headers.
+    pub(crate) fn new(record: Record, origin: Origin) -> Self {
+        Self {
+            key: record.key,
+            value: record.value,
+            foreign: headers::foreign(record.headers),
+            identity: Identity::default(),
+            origin,
+            origin_timestamp: record.timestamp,
+            version: None,
+            gap_due: None,
+            order_key: None,
+            schema_id: None,
+            life: RetryState::default(),
+            facts: None,
+        }
+    }
+
+    pub(crate) fn facts_mut(&mut self) -> &mut Facts {
+        self.facts.get_or_insert_default()
+    }
+
     /// The headers of the source record, in order, without those named `redrive-*`.
     pub fn headers(&self) -> &[Header] {
-        let visible = self.foreign.get(..input::visible_count(&self.foreign));
-        visible.unwrap_or_default()
+        &self.foreign
     }
 
     /// Returns the id of this record: the one in [`Self::identity`], or else the origin as
@@ -88,9 +111,10 @@ impl Envelope {
         let headers = self
             .foreign
             .iter()
-            .map(|header| length(&header.value).saturating_add(FIXED / 8));
+            .map(|header| length(&header.value).saturating_add(ENTRY_WEIGHT));
+        let facts = self.facts.as_deref().map_or(0, Facts::weight);
         headers
-            .chain([length(&self.key), length(&self.value)])
+            .chain([length(&self.key), length(&self.value), facts])
             .fold(FIXED, usize::saturating_add)
     }
 

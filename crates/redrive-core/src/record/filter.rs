@@ -17,10 +17,6 @@ use crate::text::invisible::without_bom;
 /// The note of a case that a replay has recovered without a call. It is stored, and `trace` reads it.
 pub const FILTERED_NOTE: &str = "the filter excludes it; the handler was not called";
 
-/// Carries the JSON form of a key with a schema from the codec to the routes of an HTTP handler,
-/// because a tombstone has no `Delivery::json`. It is never written to Kafka.
-pub const DECODED_KEY: HeaderName = HeaderName::from_static("redrive-decoded-key");
-
 /// The source topic of a record, which only a [`TopicRecord`] has. It is a header name that no
 /// topology can write.
 pub const TOPIC: RecordPart = RecordPart::Header(TOPIC_NAME);

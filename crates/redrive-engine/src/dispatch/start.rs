@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use redrive_core::record::completeness;
 use redrive_core::record::envelope::DeliveryId;
-use redrive_core::record::headers::expiry;
 use redrive_core::record::headers::job::{self, JobLocation};
 use redrive_core::time::Monotonic;
 use redrive_core::worker::breaker::BreakerState;
@@ -207,7 +205,7 @@ impl Dispatcher {
         let stage = task.stage_mut(id)?;
         let mut pending = stage.take_waiting()?;
         let kind = match job::location(&pending.envelope) {
-            Some(location) => HandlerCall::Poll(location),
+            Some(location) => HandlerCall::Poll(location.clone()),
             None if pending.verifies_first(policy) => HandlerCall::Verification,
             None => HandlerCall::Execution,
         };
@@ -237,10 +235,7 @@ impl Dispatcher {
                 pending.permit = limiter.start(attempt, destination.in_flight, now.mono);
             }
         }
-        let mut envelope = completeness::without_header(&pending.envelope);
-        job::close(&mut envelope);
-        expiry::remove_exemption(&mut envelope);
-        let mut delivery = first_call(id, envelope);
+        let mut delivery = first_call(id, Arc::clone(&pending.envelope));
         delivery.execution = pending.executions.max(1);
         delivery.due = pending.due;
         if is_first {

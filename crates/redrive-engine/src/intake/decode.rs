@@ -12,7 +12,9 @@ use redrive_core::operator::control::Reply;
 use redrive_core::record::Record;
 use redrive_core::record::class::{Class, Reason, Verdict};
 use redrive_core::record::completeness::Completeness;
-use redrive_core::record::decoded::{Decoding, Undecodable, awaits_schema, schema_id_in};
+use redrive_core::record::decoded::{
+    DecodeError, Decoded, Decoding, Undecodable, fields_in, schema_id_in,
+};
 use redrive_core::record::envelope::{DeliveryId, Envelope, RetryState};
 use redrive_core::record::headers::{self, BadControlHeader, TierRecord, input};
 use redrive_core::record::position::{Lane, Origin};
@@ -69,7 +71,6 @@ pub(super) struct Inspection {
     pub(super) decoding: Decoding,
     /// Whether the filter excludes it.
     pub(super) is_filtered: bool,
-    pub(super) completeness: Completeness,
 }
 
 impl Inspection {
@@ -79,7 +80,6 @@ impl Inspection {
         Self {
             decoding: record.decoded.take(),
             is_filtered: state.is_some_and(|state| state.filtered.contains(&record.offset)),
-            completeness: Completeness::in_headers(&record.headers),
         }
     }
 }
@@ -207,7 +207,6 @@ pub(super) fn decode_deferred(
     let found = Inspection {
         decoding,
         is_filtered,
-        completeness: Completeness::in_headers(&record.headers),
     };
     if Section::of(record.offset) == Section::Source {
         let admission = decode_source(&mut task.order, record, found, origin, cx);
@@ -289,10 +288,7 @@ pub(super) fn decode_source(
     position: Origin,
     cx: &Context<'_>,
 ) -> Admission {
-    let decoded = found
-        .decoding
-        .as_deref()
-        .and_then(|decoded| decoded.as_ref().ok());
+    let decoded = fields_in(&found.decoding);
     let (mut envelope, defect) = ingest::envelope(record, decoded, position, cx.policy);
     offsets::on_source_record(keys, &mut envelope, cx);
     let poison = |mut envelope: Envelope, reason, detail| {
@@ -520,21 +516,28 @@ pub(super) fn check_before_delivery(
     due: Option<Timestamp>,
     cx: &Context<'_>,
 ) -> Admission {
-    if awaits_schema(&found.decoding) {
-        let fate = Disposition::Defer;
-        return Admission::Settle { envelope, fate };
-    }
+    let decoded = match found.decoding.as_deref() {
+        None => None,
+        Some(Ok(decoded)) => Some(decoded),
+        Some(Err(DecodeError::NotYet)) => {
+            let fate = Disposition::Defer;
+            return Admission::Settle { envelope, fate };
+        }
+        // Its key and its version may be outside a value that cannot be decoded.
+        Some(Err(DecodeError::Never(_))) if found.is_filtered => None,
+        Some(Err(DecodeError::Never(Undecodable { detail, reason, .. }))) => {
+            let verdict = classify_undecodable(&cx.policy.failure.rules, reason.clone()).verdict;
+            return dead_letter(lane, envelope, verdict, detail.clone(), cx);
+        }
+    };
     if cx.policy.partial_rows {
-        found
-            .completeness
-            .set(&mut Arc::make_mut(&mut envelope).foreign);
+        Completeness::in_decoding(&found.decoding).set(Arc::make_mut(&mut envelope));
     }
+    let admission = read_order(lane, envelope, decoded, due, cx);
     if !found.is_filtered {
-        return read_order(lane, envelope, found.decoding, due, cx);
+        return admission;
     }
-    // Its key and its version may be outside a value that cannot be decoded.
-    let decoding = found.decoding.filter(|decoding| decoding.is_ok());
-    match read_order(lane, envelope, decoding, due, cx) {
+    match admission {
         // Its version must pass the guard, or the next one would wait for it.
         admission @ Admission::Deliver { .. }
             if matches!(cx.policy.order.guard, Guard::Contiguous(_)) =>
@@ -553,18 +556,10 @@ pub(super) fn check_before_delivery(
 fn read_order(
     lane: Lane,
     mut envelope: Arc<Envelope>,
-    decoding: Decoding,
+    decoded: Option<&Decoded>,
     due: Option<Timestamp>,
     cx: &Context<'_>,
 ) -> Admission {
-    let decoded = match decoding.as_deref() {
-        None => None,
-        Some(Ok(decoded)) => Some(decoded),
-        Some(Err(Undecodable { detail, reason, .. })) => {
-            let verdict = classify_undecodable(&cx.policy.failure.rules, reason.clone()).verdict;
-            return dead_letter(lane, envelope, verdict, detail.clone(), cx);
-        }
-    };
     match extract::read_order(&mut envelope, decoded, cx.policy) {
         Ok(()) => Admission::Deliver { envelope, due },
         Err((reason, detail)) => {
@@ -590,6 +585,5 @@ pub(super) fn dead_letter(
 
 /// The order key, if it is a field of the value and could be decoded.
 pub(super) fn order_key_in(decoding: &Decoding) -> Option<Bytes> {
-    let decoded = decoding.as_deref()?.as_ref().ok()?;
-    decoded.order_key.as_ref()?.name().cloned()
+    fields_in(decoding)?.order_key.as_ref()?.name().cloned()
 }

@@ -7,7 +7,7 @@ use redrive_core::config::options::CommitOrder;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::Record;
 use redrive_core::record::class::Reason;
-use redrive_core::record::decoded::awaits_schema;
+use redrive_core::record::decoded::DecodeError;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::{self, input, job};
 use redrive_core::record::position::{Lane, Offset};
@@ -213,7 +213,7 @@ pub(crate) fn on_loaded(
     load.filtered.sort_unstable();
     for mut record in std::mem::take(&mut load.records) {
         let offset = record.offset;
-        if awaits_schema(&record.decoded) {
+        if matches!(record.decoded.as_deref(), Some(Err(DecodeError::NotYet))) {
             task.deferral.await_schema(offset, cx.now.mono);
             continue;
         }

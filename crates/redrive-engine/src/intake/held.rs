@@ -7,12 +7,11 @@ use std::sync::Arc;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::ingest;
 use redrive_core::record::Record;
-use redrive_core::record::completeness::Completeness;
-use redrive_core::record::decoded::Decoding;
+use redrive_core::record::decoded::{Decoding, fields_in};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::Packer;
 use redrive_core::record::headers::held_fate::HeldFate;
-use redrive_core::record::position::{Lane, Offset};
+use redrive_core::record::position::Lane;
 use redrive_core::state::Held;
 
 use super::decode::{self, Admission, Inspection};
@@ -28,36 +27,19 @@ pub(crate) fn decode_again(entry: &mut Record, cx: &Context<'_>) {
     let Some(Ok(stored)) = held.map(|held| held.envelope(entry.headers.clone())) else {
         return;
     };
-    let envelope = admit(stored, entry.decoded.take(), cx);
+    let envelope = admit(stored, entry.decoded.clone(), cx);
     let packed = Packer::default().of_held(&envelope);
-    let mut headers = Tenant::in_headers(&entry.headers).added_to(packed).to_vec();
-    Completeness::in_headers(&entry.headers).set(&mut headers);
-    entry.headers = headers;
+    entry.headers = Tenant::in_headers(&entry.headers).added_to(packed).to_vec();
 }
 
 /// The envelope of a source record, with its held fate.
 fn admit(stored: Envelope, decoding: Decoding, cx: &Context<'_>) -> Envelope {
-    let record = Record {
-        offset: Offset(0),
-        timestamp: stored.origin_timestamp,
-        key: stored.key.clone(),
-        value: stored.value.clone(),
-        headers: stored.foreign.clone(),
-        unnamed_headers: 0,
-        decoded: None,
-    };
-    let decoded = decoding
-        .as_deref()
-        .and_then(|decoded| decoded.as_ref().ok());
-    let origin = stored.origin.clone();
-    let (mut envelope, named) = ingest::from_source(record, decoded, origin, &cx.policy.identity);
-    let hidden = stored.foreign.iter().skip(stored.headers().len());
-    envelope.foreign.extend(hidden.cloned());
+    let (mut envelope, named) =
+        ingest::read_again(&stored, fields_in(&decoding), &cx.policy.identity);
     envelope.life.in_doubt = stored.life.in_doubt;
     let found = Inspection {
         decoding,
         is_filtered: false,
-        completeness: Completeness::in_headers(&stored.foreign),
     };
     match decode::first_delivery(Lane::Source, Arc::new(envelope), named, found, cx) {
         Admission::Deliver { envelope, .. } => Arc::unwrap_or_clone(envelope),

@@ -52,14 +52,10 @@ pub(super) fn decode(
         envelope.order_key = order_key_in(&record.decoded);
         ingest::join_key(&mut envelope, cx.policy);
         if cx.policy.partial_rows {
-            Completeness::in_headers(&record.headers).set(&mut envelope.foreign);
+            Completeness::in_decoding(&record.decoded).set(&mut envelope);
         }
-        let decoded = record
-            .decoded
-            .as_deref()
-            .and_then(|decoded| decoded.as_ref().ok());
         order = offsets::order_replay(task, &mut envelope, &kind, SourcePlace::of(&record), cx);
-        follows = write_ahead::replay_wait(task, &envelope, decoded, cx);
+        follows = write_ahead::replay_wait(task, &envelope, record.fields(), cx);
         let must_wait = match follows {
             Some(ReplayWait::Unread) => true,
             // It is stored without waiting for its key, so it could be committed first.

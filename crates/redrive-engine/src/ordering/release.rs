@@ -156,10 +156,8 @@ pub(crate) fn on_reloaded(task: &mut Task, entries: Vec<Record>, cx: &mut Contex
             *value = Bytes::copy_from_slice(value);
         }
         let named = Tenant::in_headers(&record.headers);
-        let completeness = Completeness::in_headers(&record.headers);
         let mut envelope = held?.envelope(record.headers).ok()?;
-
-        completeness.set(&mut envelope.foreign);
+        Completeness::in_decoding(&record.decoded).set(&mut envelope);
 
         let own_key = match cx.policy.sources {
             Some(_) => source_key::split(key)?.1,

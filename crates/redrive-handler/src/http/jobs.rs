@@ -16,7 +16,7 @@ use crate::http::client::{self, EndpointClient, HttpRequest};
 use crate::http::response_body::FullResponse;
 use crate::http::signature::Nonce;
 use crate::http::{EndpointHandler, request};
-use crate::{AnyHandler, BuildHandlerError, Delivery, for_handler};
+use crate::{AnyHandler, BuildHandlerError, Delivery};
 use redrive_auth::retry_after;
 use redrive_core::failure::outcome::{Failure, Outcome, UNROUTABLE};
 use redrive_core::record::class::ReasonName;
@@ -37,7 +37,6 @@ pub async fn call_job(
     delivery: Delivery,
     poll: Option<JobLocation>,
 ) -> JobStatus {
-    let delivery = for_handler(delivery);
     // The results of `Handler` cannot describe a job.
     let erased = Arc::clone(&handler.0);
     let any: Arc<dyn Any + Send + Sync> = erased;

@@ -10,7 +10,8 @@ use crate::http::client::EndpointClient;
 use crate::http::url_template::UrlTemplate;
 use crate::{BuildHandlerError, Delivery};
 use redrive_core::failure::outcome::{Failure, Outcome, UNROUTABLE};
-use redrive_core::record::filter::{DECODED_KEY, RecordView, TopicRecord, ValueView};
+use redrive_core::record::decoded::route_key;
+use redrive_core::record::filter::{RecordView, TopicRecord, ValueView};
 use redrive_topology::model::{Placeholder, Route};
 
 #[derive(Debug)]
@@ -128,14 +129,8 @@ pub(super) fn takes(route: &Route, record: &TopicRecord<'_>) -> bool {
 /// A topology can name a field only if the body is JSON.
 pub(super) fn view(delivery: &Delivery) -> TopicRecord<'_> {
     let envelope = &delivery.envelope;
-    let decoded = envelope
-        .foreign
-        .last()
-        .filter(|header| header.name == DECODED_KEY);
     let view = RecordView {
-        key: decoded
-            .map_or(&envelope.key, |header| &header.value)
-            .as_deref(),
+        key: route_key(envelope).map(|key| key.as_ref()),
         headers: &envelope.foreign,
         value: delivery
             .body()

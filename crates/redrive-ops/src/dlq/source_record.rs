@@ -5,7 +5,6 @@ use crate::dlq::dead_letter::{DeadLetter, origin_headers};
 use crate::record::header;
 use redrive_core::config::policy::{Policy, Source};
 use redrive_core::ingest::from_source;
-use redrive_core::record::headers::first_origin::FirstOrigin;
 use redrive_core::record::headers::input::{Copied, POSITION};
 use redrive_core::record::headers::name;
 use redrive_core::record::headers::report::FailureReport;
@@ -56,7 +55,7 @@ impl DeadLetter {
         let first = report.first_origin().into_iter();
         self.record
             .headers
-            .extend(first.flat_map(FirstOrigin::into_headers));
+            .extend(first.flat_map(|first| first.headers()));
     }
 
     /// As [`Self::outside`], but it keeps a `redrive-event-id` that a worker would use.

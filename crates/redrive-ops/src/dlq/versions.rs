@@ -22,7 +22,7 @@ use redrive_core::record::decoded::Decoded;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::input::{self, POSITION};
 use redrive_core::record::headers::name;
-use redrive_core::record::position::{Lane, Offset, Partition};
+use redrive_core::record::position::{Lane, Offset, Origin, Partition};
 use redrive_core::record::replay::ReplayKind;
 use redrive_core::state::guard::extract::version_of;
 use redrive_core::state::guard::judge::{self, Counted, Judgement};
@@ -164,7 +164,7 @@ impl Versions<'_> {
             );
         }
         let [mut record] = records;
-        let completeness = Completeness::in_headers(&record.headers);
+        let completeness = Completeness::in_decoding(&record.decoded);
         let decoded: Option<Decoded> = record.decoded.take().and_then(|decoded| decoded.ok());
         let (mut envelope, _) = ingest::from_source(
             record,
@@ -184,13 +184,12 @@ impl Versions<'_> {
             .precision
             .reread(letter.parsed(&name::VERSION).map(Version), found);
         envelope.order_key = decoded.and_then(|decoded| decoded.order_key?.name().cloned());
-        completeness.set(&mut envelope.foreign);
+        completeness.set(&mut envelope);
         if policy.sources.is_some() {
             envelope.life.is_by_reference = letter.text(&name::PAYLOAD_REF).is_some();
-            let position = letter
-                .text(&POSITION)
-                .map(|position| header(POSITION, position));
-            envelope.foreign.extend(position);
+            if let Some(position) = letter.text(&POSITION).and_then(Origin::read) {
+                input::set_position(&mut envelope, position);
+            }
             ingest::join_key(&mut envelope, policy);
         }
         envelope

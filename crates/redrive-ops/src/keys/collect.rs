@@ -339,7 +339,7 @@ fn held_at(
     Ok(HeldRecordInfo {
         since: logged.at,
         due: held.due,
-        fate: envelope.as_ref().and_then(HeldFate::of),
+        fate: envelope.as_ref().and_then(HeldFate::of).cloned(),
         origin: envelope.map(|envelope| envelope.origin),
     })
 }

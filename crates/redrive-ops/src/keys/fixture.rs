@@ -137,7 +137,7 @@ impl Log {
     pub fn held_with(self, partition: i32, key: &str, place: i64, fate: &HeldFate) -> Self {
         let mut envelope = Arc::new(envelope(key, place));
         Arc::make_mut(&mut envelope).version = None;
-        fate.set(&mut envelope);
+        fate.clone().set(&mut envelope);
         self.held_as(partition, (key, place), &envelope, Duration::ZERO)
     }
 

@@ -255,7 +255,8 @@ impl Scenario<'_> {
             value: None,
             headers: Packer::default().of_waiting(&envelope, now).to_vec(),
             unnamed_headers: 0,
-            decoded: matches!(self.call, ExplainedCall::Decoding).then(|| Box::new(Err(error))),
+            decoded: matches!(self.call, ExplainedCall::Decoding)
+                .then(|| Box::new(Err(error.into()))),
         }
     }
 }

@@ -1,16 +1,13 @@
 //! The rule of `expires-after`, and the header that exempts a replay from it.
 //!
-//! The exemption is among the headers of the [`Envelope`]. Retries and
-//! held records keep it. No handler, output or dead letter gets it.
+//! Retries and held records keep the header. No handler, output or dead letter gets it.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use super::{BadControlHeader, input};
-
+use super::BadControlHeader;
 use super::read::{ControlHeaders, parsed};
+use crate::record::HeaderName;
 use crate::record::envelope::Envelope;
-use crate::record::{Header, HeaderName};
 use crate::time::Timestamp;
 
 /// `true` on a record that is being replayed with `--ignore-expiry`.
@@ -20,38 +17,17 @@ pub const IGNORE_EXPIRY: HeaderName = HeaderName::from_static("redrive-ignore-ex
 pub fn has_expired(envelope: &Envelope, limit: Duration, at: Timestamp) -> bool {
     let created = envelope.origin_timestamp;
     // Kafka uses -1 for a record without a timestamp.
-    created.as_millis() >= 0 && at.since(created) > limit && exemption(envelope).is_none()
+    created.as_millis() >= 0 && at.since(created) > limit && !is_exempt(envelope)
 }
 
-/// Prepares an envelope for a handler.
-pub fn remove_exemption(envelope: &mut Arc<Envelope>) {
-    if exemption(envelope).is_some() {
-        let headers = &mut Arc::make_mut(envelope).foreign;
-        headers.retain(|header| header.name != IGNORE_EXPIRY);
-    }
-}
-
-pub(crate) fn exempt(envelope: &mut Envelope) {
-    let headers = &mut envelope.foreign;
-    headers.insert(input::visible_count(headers), header());
-}
-
-pub(crate) fn exemption(envelope: &Envelope) -> Option<&Header> {
+pub(crate) fn is_exempt(envelope: &Envelope) -> bool {
     envelope
-        .foreign
-        .iter()
-        .find(|header| header.name == IGNORE_EXPIRY)
+        .facts
+        .as_ref()
+        .is_some_and(|facts| facts.ignores_expiry)
 }
 
 /// Parses the header of a stored record.
-pub(crate) fn stored(control: &ControlHeaders<'_>) -> Result<Option<Header>, BadControlHeader> {
-    let is_exempt = control.optional(&IGNORE_EXPIRY, parsed)? == Some(true);
-    Ok(is_exempt.then(header))
-}
-
-fn header() -> Header {
-    Header {
-        name: IGNORE_EXPIRY,
-        value: Some("true".into()),
-    }
+pub(crate) fn stored(control: &ControlHeaders<'_>) -> Result<bool, BadControlHeader> {
+    Ok(control.optional(&IGNORE_EXPIRY, parsed)? == Some(true))
 }

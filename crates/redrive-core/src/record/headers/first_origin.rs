@@ -1,11 +1,10 @@
 //! The headers that say where a team's own consumer has first read a record. The record's origin is
 //! the place of its failure.
 //!
-//! They are among the headers of the [`Envelope`]. Retries, dead letters,
-//! replays and returns keep them.
+//! Retries, dead letters, replays and returns keep them.
 
+use super::BadControlHeader;
 use super::read::{ControlHeaders, time};
-use super::{BadControlHeader, input};
 use crate::record::envelope::Envelope;
 use crate::record::position::Origin;
 use crate::record::{Header, HeaderName};
@@ -24,13 +23,8 @@ pub struct FirstOrigin {
 }
 
 impl FirstOrigin {
-    /// Parses the headers of a stored record or of an envelope.
-    ///
-    /// # Errors
-    ///
-    /// Returns the first invalid one.
-    pub fn read(headers: &[Header]) -> Result<Option<Self>, BadControlHeader> {
-        let control = ControlHeaders { headers };
+    /// Parses the headers of a stored record.
+    pub(crate) fn stored(control: &ControlHeaders<'_>) -> Result<Option<Self>, BadControlHeader> {
         let origin = control.optional(&FIRST_ORIGIN, |bytes| {
             Origin::read(str::from_utf8(bytes).ok()?)
         })?;
@@ -38,14 +32,15 @@ impl FirstOrigin {
         Ok(origin.map(|origin| Self { origin, timestamp }))
     }
 
-    pub fn set(self, envelope: &mut Envelope) {
-        let headers = &mut envelope.foreign;
-        headers.retain(|header| !is_own(header));
-        let at = input::visible_count(headers);
-        headers.splice(at..at, self.into_headers());
+    pub fn of(envelope: &Envelope) -> Option<&Self> {
+        envelope.facts.as_ref()?.first_origin.as_ref()
     }
 
-    pub fn into_headers(self) -> impl Iterator<Item = Header> {
+    pub fn set(self, envelope: &mut Envelope) {
+        envelope.facts_mut().first_origin = Some(self);
+    }
+
+    pub fn headers(&self) -> impl Iterator<Item = Header> + use<> {
         let timestamp = self
             .timestamp
             .map(|timestamp| (FIRST_TIMESTAMP, timestamp.to_string()));
@@ -55,19 +50,4 @@ impl FirstOrigin {
             value: Some(text.into()),
         })
     }
-}
-
-/// The headers of an envelope.
-pub fn of(envelope: &Envelope) -> impl Iterator<Item = &Header> {
-    envelope.foreign.iter().filter(|header| is_own(header))
-}
-
-/// The valid headers of a stored record.
-pub(crate) fn stored(headers: &[Header]) -> Result<impl Iterator<Item = Header>, BadControlHeader> {
-    let found = FirstOrigin::read(headers)?;
-    Ok(found.into_iter().flat_map(FirstOrigin::into_headers))
-}
-
-fn is_own(header: &Header) -> bool {
-    header.name == FIRST_ORIGIN || header.name == FIRST_TIMESTAMP
 }

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::read::ControlHeaders;
-use super::{BadControlHeader, Payload, input};
+use super::{BadControlHeader, Payload};
 use crate::record::class::Verdict;
 use crate::record::envelope::Envelope;
 use crate::record::{Header, HeaderName};
 use crate::time::Timestamp;
 
-const HELD_FATE: HeaderName = HeaderName::from_static("redrive-held-fate");
+pub(super) const HELD_FATE: HeaderName = HeaderName::from_static("redrive-held-fate");
 
 /// What happens to a record when it is next for its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,38 +37,40 @@ pub enum HeldFate {
 }
 
 impl HeldFate {
-    pub fn of(envelope: &Envelope) -> Option<Self> {
-        Self::read(header(envelope)?.value.as_ref()?)
-    }
-
-    /// Whether the headers of an envelope or a state entry have [`Self::Unreadable`].
-    pub fn is_unreadable(headers: &[Header]) -> bool {
-        let fate = headers.iter().rfind(|header| header.name == HELD_FATE);
-        let fate = fate.and_then(|header| Self::read(header.value.as_ref()?));
-        matches!(fate, Some(Self::Unreadable { .. }))
+    pub fn of(envelope: &Envelope) -> Option<&Self> {
+        envelope.facts.as_ref()?.held_fate.as_deref()
     }
 
     /// Replaces the fate that the envelope has.
-    pub fn set(&self, envelope: &mut Arc<Envelope>) {
-        self.set_in(&mut Arc::make_mut(envelope).foreign);
-    }
-
-    /// Replaces the fate among the headers of an envelope or a state entry.
-    pub fn set_in(&self, headers: &mut Vec<Header>) {
-        headers.retain(|header| header.name != HELD_FATE);
-        let header = Header {
-            name: HELD_FATE,
-            value: Some(self.to_string().into()),
-        };
-        headers.insert(input::visible_count(headers), header);
+    pub fn set(self, envelope: &mut Arc<Envelope>) {
+        Arc::make_mut(envelope).facts_mut().held_fate = Some(Box::new(self));
     }
 
     /// Removes it from the envelope.
     pub fn take(envelope: &mut Arc<Envelope>) -> Option<Self> {
-        let fate = Self::of(envelope)?;
-        let headers = &mut Arc::make_mut(envelope).foreign;
+        Self::of(envelope)?;
+        let fate = Arc::make_mut(envelope).facts_mut().held_fate.take();
+        fate.map(|fate| *fate)
+    }
+
+    /// Whether the headers of a state entry have [`Self::Unreadable`].
+    pub fn is_unreadable(headers: &[Header]) -> bool {
+        let fate = Self::stored(&ControlHeaders { headers });
+        matches!(fate, Ok(Some(Self::Unreadable { .. })))
+    }
+
+    /// Replaces the fate in the headers of a state entry.
+    pub fn set_in(&self, headers: &mut Vec<Header>) {
         headers.retain(|header| header.name != HELD_FATE);
-        Some(fate)
+        headers.push(Header {
+            name: HELD_FATE,
+            value: Some(self.to_string().into()),
+        });
+    }
+
+    /// Parses the header of a stored record.
+    pub(super) fn stored(control: &ControlHeaders<'_>) -> Result<Option<Self>, BadControlHeader> {
+        control.optional(&HELD_FATE, Self::read)
     }
 
     fn read(value: &Bytes) -> Option<Self> {
@@ -122,22 +124,4 @@ impl fmt::Display for HeldFate {
             Self::Filtered => f.write_str("filtered"),
         }
     }
-}
-
-pub(super) fn header(envelope: &Envelope) -> Option<&Header> {
-    envelope
-        .foreign
-        .iter()
-        .rfind(|header| header.name == HELD_FATE)
-}
-
-/// Adds the header of a stored record to its envelope.
-pub(super) fn restore(
-    control: &ControlHeaders<'_>,
-    mut envelope: Envelope,
-) -> Result<Envelope, BadControlHeader> {
-    if let Some(fate) = control.optional(&HELD_FATE, HeldFate::read)? {
-        fate.set_in(&mut envelope.foreign);
-    }
-    Ok(envelope)
 }

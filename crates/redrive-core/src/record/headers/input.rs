@@ -2,11 +2,6 @@
 //!
 //! A record has two addresses there. Its *origin* is in the real source, and is what users see. Its
 //! *position* is in the input topic, and orders it within its task. Without `sources` both are equal.
-//!
-//! The position is the last header of the [`Envelope`]. The
-//! [joined](crate::record::source_key::join) order key comes before it, and is never stored.
-
-use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -21,10 +16,61 @@ use crate::time::Timestamp;
 /// The position, as `topic/partition/offset`. Retries, held records, dead letters and replays keep it.
 pub const POSITION: HeaderName = HeaderName::from_static("redrive-input");
 
-/// The position of a record that is not known to be in the input topic, such as an imported one.
-const UNKNOWN: &[u8] = b"unknown";
+/// The text of [`Position::Unknown`].
+const UNKNOWN: &str = "unknown";
 
-const ORDER_KEY: HeaderName = HeaderName::from_static("redrive-order-key");
+/// What an envelope has in a pipeline with `sources`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct InputCopy {
+    pub(crate) position: Position,
+    pub(crate) key: JoinedKey,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Position {
+    At(Origin),
+    /// The record is not known to be in the input topic, such as an imported one.
+    #[default]
+    Unknown,
+}
+
+/// The order key, [joined](crate::record::source_key::join) with the source topic. It is never stored.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum JoinedKey {
+    /// The envelope has just been read from one of the pipeline's own topics.
+    #[default]
+    NotYet,
+    /// `None` if the record has no key.
+    Joined(Option<Bytes>),
+}
+
+impl InputCopy {
+    pub(crate) fn of(envelope: &Envelope) -> Option<&Self> {
+        envelope.facts.as_ref()?.copy.as_ref()
+    }
+
+    /// Parses the header of a stored record.
+    pub(crate) fn stored(control: &ControlHeaders<'_>) -> Result<Option<Self>, BadControlHeader> {
+        control.optional(&POSITION, |value| {
+            let position = match str::from_utf8(value).ok()? {
+                UNKNOWN => Position::Unknown,
+                text => Position::At(Origin::read(text)?),
+            };
+            let key = JoinedKey::NotYet;
+            Some(Self { position, key })
+        })
+    }
+}
+
+impl Position {
+    /// Passes the parts of the header's value to `take`, without allocating.
+    pub(crate) fn with_text<T>(&self, take: impl FnOnce(&[&str]) -> T) -> T {
+        match self {
+            Self::At(position) => position.with_text_parts(|parts| take(&parts)),
+            Self::Unknown => take(&[UNKNOWN]),
+        }
+    }
+}
 
 /// What the headers of a record in the input topic say about its source record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,55 +124,17 @@ pub fn topic_in(headers: &[Header]) -> Option<&str> {
 
 /// Sets an order key that is joined already.
 pub fn set_key(envelope: &mut Envelope, key: Option<Bytes>) {
-    let position = position_header(envelope).and_then(|header| header.value.clone());
-    let position = position.unwrap_or(Bytes::from_static(UNKNOWN));
-    set(envelope, key, position);
+    envelope.facts_mut().copy.get_or_insert_default().key = JoinedKey::Joined(key);
 }
 
-pub(crate) fn set(envelope: &mut Envelope, key: Option<Bytes>, position: Bytes) {
-    envelope.foreign.retain(|header| !is_hidden(header));
-    let headers = [(ORDER_KEY, key), (POSITION, Some(position))];
-    envelope
-        .foreign
-        .extend(headers.map(|(name, value)| Header { name, value }));
-}
-
-/// The header with the joined order key. Its value is null if the record has no key.
-pub(crate) fn joined_key(envelope: &Envelope) -> Option<&Header> {
-    match envelope.foreign.as_slice() {
-        [.., key, _] if key.name == ORDER_KEY => Some(key),
-        _ => None,
-    }
-}
-
-/// Parses the position in the headers of a stored record.
-pub(crate) fn stored(control: &ControlHeaders<'_>) -> Result<Option<Header>, BadControlHeader> {
-    control.optional(&POSITION, |value| {
-        let is_valid = value == UNKNOWN || Origin::read(str::from_utf8(value).ok()?).is_some();
-        is_valid.then(|| Header {
-            name: POSITION,
-            value: Some(value.clone()),
-        })
-    })
-}
-
-pub(crate) fn is_hidden(header: &Header) -> bool {
-    header.name == POSITION || header.name == ORDER_KEY
-}
-
-/// The number of headers before those that this module keeps at the end.
-pub(crate) fn visible_count(headers: &[Header]) -> usize {
-    headers.len()
-        - headers
-            .iter()
-            .rev()
-            .take_while(|header| is_hidden(header))
-            .count()
+/// Sets the [`position`].
+pub fn set_position(envelope: &mut Envelope, position: Origin) {
+    envelope.facts_mut().copy.get_or_insert_default().position = Position::At(position);
 }
 
 /// Whether the envelope is from a pipeline with `sources`.
 pub fn is_copy(envelope: &Envelope) -> bool {
-    envelope.foreign.iter().rev().any(is_hidden)
+    InputCopy::of(envelope).is_some()
 }
 
 /// Whether the envelope has no value because it was not copied. That is no tombstone.
@@ -134,44 +142,21 @@ pub fn is_reference(envelope: &Envelope) -> bool {
     envelope.life.is_by_reference && is_copy(envelope)
 }
 
-/// The envelope for a handler.
-pub fn without_position(envelope: &Arc<Envelope>) -> Arc<Envelope> {
-    let mut envelope = Arc::clone(envelope);
-    if is_copy(&envelope) {
-        let headers = &mut Arc::make_mut(&mut envelope).foreign;
-        headers.retain(|header| !is_hidden(header));
-    }
-    envelope
-}
-
-pub(crate) fn position_header(envelope: &Envelope) -> Option<&Header> {
-    envelope
-        .foreign
-        .last()
-        .filter(|header| header.name == POSITION)
-}
-
-fn position_text(envelope: &Envelope) -> Option<&str> {
-    str::from_utf8(position_header(envelope)?.value.as_ref()?).ok()
-}
-
 /// Where the record is in the topic that its task reads. If that is unknown, this is its origin,
 /// which is in another topic.
 pub fn position(envelope: &Envelope) -> Origin {
-    let position = position_text(envelope).and_then(Origin::read);
-    position.unwrap_or_else(|| envelope.origin.clone())
+    match InputCopy::of(envelope).map(|copy| &copy.position) {
+        Some(Position::At(position)) => position.clone(),
+        Some(Position::Unknown) | None => envelope.origin.clone(),
+    }
 }
 
 /// The offset of the record's [`position`]. If that is unknown, the number is negative: it still
 /// tells such records apart, but no record of the input topic has it.
 pub fn offset(envelope: &Envelope) -> Offset {
-    let Some(text) = position_header(envelope).and_then(|header| header.value.as_ref()) else {
-        return envelope.origin.offset;
-    };
-    // This runs many times for each record, so it reads only the digits.
-    let digits = text.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
-    let offset = str::from_utf8(digits)
-        .ok()
-        .and_then(|digits| digits.parse().ok());
-    Offset(offset.unwrap_or(!envelope.origin.offset.0))
+    match InputCopy::of(envelope).map(|copy| &copy.position) {
+        Some(Position::At(position)) => position.offset,
+        Some(Position::Unknown) => Offset(!envelope.origin.offset.0),
+        None => envelope.origin.offset,
+    }
 }

@@ -1,7 +1,6 @@
 //! The header that makes a waiting record an open job.
 //!
-//! It is the first header of the [`Envelope`]. No handler and no
-//! output gets it, and a replay drops it.
+//! No handler and no output gets it, and a replay drops it.
 
 use std::sync::Arc;
 
@@ -9,9 +8,9 @@ use bytes::Bytes;
 
 use super::BadControlHeader;
 use super::read::ControlHeaders;
+use crate::record::HeaderName;
 use crate::record::envelope::Envelope;
 use crate::record::mask::MASKED;
-use crate::record::{Header, HeaderName};
 use crate::time::Timestamp;
 
 /// The [`JobLocation`].
@@ -43,6 +42,11 @@ impl JobLocation {
         self.parts().0
     }
 
+    /// The value of the header.
+    pub(crate) const fn as_stored(&self) -> &Bytes {
+        &self.0
+    }
+
     /// The URL, and the time since which the job is not found.
     fn parts(&self) -> (&str, Option<&str>) {
         let text = str::from_utf8(&self.0).unwrap_or_default();
@@ -53,20 +57,17 @@ impl JobLocation {
 
 /// Whether the record's next call is a poll.
 pub fn is_open(envelope: &Envelope) -> bool {
-    header(envelope).is_some()
+    location(envelope).is_some()
 }
 
-pub fn location(envelope: &Envelope) -> Option<JobLocation> {
-    header(envelope)?.value.clone().map(JobLocation)
+pub fn location(envelope: &Envelope) -> Option<&JobLocation> {
+    envelope.facts.as_ref()?.job.as_ref()
 }
 
+/// A job that is open already keeps its location.
 pub fn open(envelope: &mut Arc<Envelope>, location: JobLocation) {
     if !is_open(envelope) {
-        let name = JOB;
-        let value = Some(location.0);
-        Arc::make_mut(envelope)
-            .foreign
-            .insert(0, Header { name, value });
+        Arc::make_mut(envelope).facts_mut().job = Some(location);
     }
 }
 
@@ -87,14 +88,13 @@ pub fn set_not_found_since(envelope: &mut Arc<Envelope>, since: Option<Timestamp
     let fragment = since.map(|since| format!("{NOT_FOUND_SINCE}{}", since.as_millis()));
     let text = format!("{}{}", old.as_str(), fragment.unwrap_or_default());
     if let Some(new) = JobLocation::new(text) {
-        close(envelope);
-        open(envelope, new);
+        Arc::make_mut(envelope).facts_mut().job = Some(new);
     }
 }
 
 pub fn close(envelope: &mut Arc<Envelope>) {
     if is_open(envelope) {
-        Arc::make_mut(envelope).foreign.remove(0);
+        Arc::make_mut(envelope).facts_mut().job = None;
     }
 }
 
@@ -106,16 +106,11 @@ pub fn with_masked_query(location: &[u8]) -> Vec<u8> {
     path.into_iter().chain(query).flatten().copied().collect()
 }
 
-pub(super) fn header(envelope: &Envelope) -> Option<&Header> {
-    envelope.foreign.first().filter(|header| header.name == JOB)
-}
-
 /// Parses the header of a stored record.
-pub(super) fn stored(control: &ControlHeaders<'_>) -> Result<Option<Header>, BadControlHeader> {
-    control.optional(&JOB, |value| {
-        let value = Some(JobLocation::new(value.clone())?.0);
-        Some(Header { name: JOB, value })
-    })
+pub(super) fn stored(
+    control: &ControlHeaders<'_>,
+) -> Result<Option<JobLocation>, BadControlHeader> {
+    control.optional(&JOB, |value| JobLocation::new(value.clone()))
 }
 
 #[cfg(test)]

@@ -104,14 +104,16 @@ impl Packer {
     }
 
     pub(super) fn add(&mut self, name: &HeaderName, value: impl AsRef<[u8]>) {
-        self.joined(name, &[value.as_ref()]);
+        let value = value.as_ref();
+        self.name(name, value.len());
+        self.bytes.extend_from_slice(value);
     }
 
-    pub(super) fn joined(&mut self, name: &HeaderName, parts: &[&[u8]]) {
+    pub(super) fn joined(&mut self, name: &HeaderName, parts: &[&str]) {
         self.name(name, parts.iter().map(|part| part.len()).sum());
         parts
             .iter()
-            .for_each(|part| self.bytes.extend_from_slice(part));
+            .for_each(|part| self.bytes.extend_from_slice(part.as_bytes()));
     }
 
     pub(super) fn number(&mut self, name: &HeaderName, value: impl itoa::Integer) {

@@ -7,9 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::copy::replay;
-use super::{PREFIX, expiry, first_origin, foreign, held_fate, input, is_foreign, job, name};
+use super::first_origin::FirstOrigin;
+use super::held_fate::HeldFate;
+use super::input::InputCopy;
+use super::{PREFIX, expiry, is_foreign, job, name};
 use crate::record::class::{Class, Reason};
 use crate::record::envelope::{Envelope, FirstFailure, Identity, LastFailure, RetryState};
+use crate::record::facts::Facts;
 use crate::record::history::History;
 use crate::record::position::{Offset, Origin, Partition, TopicName};
 use crate::record::version::Version;
@@ -90,7 +94,6 @@ pub fn read_tier_record(
             topic(name)
         }
     })?;
-    let envelope = held_fate::restore(&control, envelope)?;
     let due = control.required(&name::DUE, time)?;
     let max_due = match envelope.life.executions {
         0 => envelope
@@ -161,10 +164,7 @@ pub fn read_source_due_time(
 ///
 /// Returns the first invalid control header.
 pub fn read_held(record: &Record) -> Result<Envelope, BadControlHeader> {
-    let control = ControlHeaders {
-        headers: &record.headers,
-    };
-    held_fate::restore(&control, read(record, topic)?)
+    read(record, topic)
 }
 
 fn read(
@@ -201,16 +201,18 @@ fn read(
             problem: HeaderProblem::OutOfBounds,
         });
     }
+    let facts = Facts {
+        job,
+        ignores_expiry: expiry::stored(&control)?,
+        first_origin: FirstOrigin::stored(&control)?,
+        copy: InputCopy::stored(&control)?,
+        held_fate: HeldFate::stored(&control)?.map(Box::new),
+        ..Facts::default()
+    };
     Ok(Envelope {
         key: record.key.clone(),
         value: record.value.clone(),
-        foreign: job
-            .into_iter()
-            .chain(user_headers.cloned())
-            .chain(expiry::stored(&control)?)
-            .chain(first_origin::stored(&record.headers)?)
-            .chain(input::stored(&control)?)
-            .collect(),
+        foreign: user_headers.cloned().collect(),
         identity,
         origin,
         origin_timestamp,
@@ -219,6 +221,7 @@ fn read(
         order_key: None,
         schema_id: control.optional(&name::SCHEMA_ID, non_negative)?,
         life,
+        facts: facts.boxed(),
     })
 }
 
@@ -316,34 +319,19 @@ pub fn salvage_envelope(record: Record, here: Origin) -> Envelope {
     let origin_timestamp = control
         .required(&name::ORIGIN_TIMESTAMP, time)
         .unwrap_or(record.timestamp);
-    let position = input::stored(&control).ok().flatten();
-    let Record {
-        key,
-        value,
-        headers,
-        ..
-    } = record;
-    let mut foreign = foreign(headers);
-    foreign.extend(position);
-    let version = None;
-    let gap_due = None;
-    let order_key = None;
-    let life = RetryState {
-        replay,
-        ..RetryState::default()
+    let facts = Facts {
+        copy: InputCopy::stored(&control).ok().flatten(),
+        ..Facts::default()
     };
     Envelope {
-        key,
-        value,
-        foreign,
         identity,
-        origin,
         origin_timestamp,
-        version,
-        gap_due,
-        order_key,
-        schema_id: None,
-        life,
+        life: RetryState {
+            replay,
+            ..RetryState::default()
+        },
+        facts: facts.boxed(),
+        ..Envelope::new(record, origin)
     }
 }
 

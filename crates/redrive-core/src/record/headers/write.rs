@@ -1,9 +1,9 @@
 //! The headers of each kind of outgoing record. User headers come first.
 
-use super::{
-    LONGEST_DETAIL, Packed, Packer, Payload, expiry, first_origin, held_fate, input, is_foreign,
-    job, name,
-};
+use super::first_origin::FirstOrigin;
+use super::held_fate::{HELD_FATE, HeldFate};
+use super::input::{InputCopy, POSITION};
+use super::{LONGEST_DETAIL, Packed, Packer, Payload, expiry, is_foreign, job, name};
 use crate::record::Header;
 use crate::record::class::{Class, Reason, Verdict};
 use crate::record::envelope::{Envelope, FirstFailure, Identity, LastFailure, RetryState};
@@ -38,8 +38,8 @@ impl Packer {
     }
 
     fn finish_with_fate(&mut self, envelope: &Envelope) -> Packed {
-        if let Some(fate) = held_fate::header(envelope) {
-            self.header(fate);
+        if let Some(fate) = HeldFate::of(envelope) {
+            self.text(&HELD_FATE, fate);
         }
         self.finish()
     }
@@ -86,7 +86,7 @@ impl Packer {
                 Some(id) => self.add(name, id),
                 None => envelope
                     .origin
-                    .with_text_parts(|origin| self.joined(name, &origin.map(str::as_bytes))),
+                    .with_text_parts(|origin| self.joined(name, &origin)),
             }
         }
         if let Some(replay) = &envelope.life.replay {
@@ -101,9 +101,12 @@ impl Packer {
         let Envelope { origin, life, .. } = envelope;
         self.identity(&envelope.foreign, envelope);
         self.origin(origin, envelope.origin_timestamp);
-        first_origin::of(envelope).for_each(|header| self.header(header));
-        if let Some(position) = input::position_header(envelope) {
-            self.header(position);
+        if let Some(first) = FirstOrigin::of(envelope) {
+            first.headers().for_each(|header| self.header(&header));
+        }
+        if let Some(copy) = InputCopy::of(envelope) {
+            copy.position
+                .with_text(|parts| self.joined(&POSITION, parts));
         }
         if let Some(version) = envelope.version {
             self.text(&name::VERSION, version);
@@ -162,8 +165,8 @@ impl Packer {
             if replay.is_forced {
                 self.add(&name::FORCED, "true");
             }
-            if let Some(exemption) = expiry::exemption(envelope) {
-                self.header(exemption);
+            if expiry::is_exempt(envelope) {
+                self.add(&expiry::IGNORE_EXPIRY, "true");
             }
         }
         if let Some(failure) = &envelope.life.last_failure {
@@ -179,8 +182,8 @@ impl Packer {
     }
 
     fn job(&mut self, envelope: &Envelope) {
-        if let Some(location) = job::header(envelope) {
-            self.header(location);
+        if let Some(location) = job::location(envelope) {
+            self.add(&job::JOB, location.as_stored());
         }
     }
 

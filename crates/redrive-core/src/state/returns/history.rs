@@ -59,9 +59,8 @@ pub fn encode(envelope: &Envelope) -> Option<Bytes> {
             .map(|replay| (replay.id.to_string(), replay.count, replay.case)),
     );
     let mut array = serde_json::to_value(stored).ok()?;
-    let is_exempt = expiry::exemption(envelope).is_some();
-    let first = FirstOrigin::read(&envelope.foreign).ok().flatten();
-    let first = first.map(|first| {
+    let is_exempt = expiry::is_exempt(envelope);
+    let first = FirstOrigin::of(envelope).map(|first| {
         json!([
             first.origin.to_string(),
             first.timestamp.map(Timestamp::as_millis)
@@ -121,7 +120,7 @@ pub fn apply(stored: &[u8], envelope: &mut Envelope) -> Option<()> {
         ..RetryState::default()
     };
     if is_exempt {
-        expiry::exempt(envelope);
+        envelope.facts_mut().ignores_expiry = true;
     }
     if let Some(first) = first {
         first.set(envelope);

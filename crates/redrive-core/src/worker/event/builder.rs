@@ -43,6 +43,7 @@ impl Delivery {
                 order_key: None,
                 schema_id: None,
                 life: RetryState::default(),
+                facts: None,
             },
             json: None,
         }

@@ -196,7 +196,8 @@ fn an_undecodable_value_is_dead_lettered_at_once_whatever_else_it_lacks() {
                 detail,
                 reason: Reason::DecodeFailed,
                 schema_id: None,
-            }))),
+            }
+            .into()))),
             ..record(offset, "a")
         }
     };

@@ -125,7 +125,7 @@ fn with_contiguous_a_filtered_version_is_passed_even_if_its_value_cannot_be_deco
         schema_id: None,
     };
     let record = Record {
-        decoded: Some(Box::new(Err(undecodable))),
+        decoded: Some(Box::new(Err(undecodable.into()))),
         ..versioned(offset, 11, Some("filtered"))
     };
     fixture.worker.exclude([offset]);

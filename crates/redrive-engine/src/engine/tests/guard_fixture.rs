@@ -10,6 +10,7 @@ use redrive_core::config::policy::{
 };
 use redrive_core::record::HeaderName;
 use redrive_core::record::completeness::Completeness;
+use redrive_core::record::decoded::Decoded;
 use redrive_core::state::deferred::DeferredRecords;
 use redrive_core::state::finished::{FinishedOffsets, RestoredFinished};
 use redrive_core::state::guard::{KeyHasher, VersionTable};
@@ -26,16 +27,21 @@ pub(super) const PARTIAL: &str = r#"{"after":{"note":"__debezium_unavailable_val
 
 /// Stands in for the codec of a pipeline with partial rows.
 pub(super) fn as_decoded(mut record: Record) -> Record {
-    completeness_of(record.value.as_deref()).set(&mut record.headers);
+    let value = record.value.clone();
+    set_completeness(&mut record, value.as_deref());
     record
 }
 
-fn completeness_of(value: Option<&[u8]>) -> Completeness {
-    if value == Some(PARTIAL.as_bytes()) {
+fn set_completeness(record: &mut Record, value: Option<&[u8]>) {
+    let completeness = if value == Some(PARTIAL.as_bytes()) {
         Completeness::Partial
     } else {
         Completeness::Complete
-    }
+    };
+    record.decoded = Some(Box::new(Ok(Decoded {
+        completeness,
+        ..record.fields().cloned().unwrap_or_default()
+    })));
 }
 
 /// The test vectors.
@@ -400,7 +406,8 @@ impl GuardFixture {
                 .map(|(offset, write)| as_record(write, offset))
                 .collect();
             for entry in entries.iter_mut().filter(|_| self.policy.partial_rows) {
-                completeness_of(Held::in_entry(entry).unwrap().value).set(&mut entry.headers);
+                let stored = entry.clone();
+                set_completeness(entry, Held::in_entry(&stored).unwrap().value);
             }
             self.worker.handle(Input::HeldLoaded(LoadedHeld {
                 partition,

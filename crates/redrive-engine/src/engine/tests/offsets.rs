@@ -360,14 +360,10 @@ fn without_its_state_a_complete_row_is_replayed_if_it_is_the_last_of_its_key() {
 }
 
 #[test]
-fn a_complete_row_is_held_as_by_earlier_releases_and_is_delivered() {
+fn a_held_complete_row_is_delivered_after_a_restore() {
     let mut scene = Scene::new(true);
     scene.sends("insert", fails(Class::Transient));
     scene.sends("full", done());
-    for write in &scene.task.state {
-        let mut names = write.headers.iter().map(|(name, _)| name);
-        assert!(names.all(|name| name != "redrive-complete-row"));
-    }
     scene.task.reassign();
     scene.task.retry_arrives(0);
     assert_eq!(scene.calls(fails(Class::Permanent)), [0, 1]);
@@ -390,23 +386,6 @@ fn a_resent_partial_row_does_not_supersede_a_dead_letter() {
         assert_eq!(last, Some(("partial-row".to_owned(), 1)));
         assert_eq!(scene.replay(0, &[]), [0]);
     }
-}
-
-#[test]
-fn neither_the_handler_nor_a_dead_letter_gets_the_header_of_a_complete_row() {
-    let mut scene = Scene::new(false);
-    scene.arrives("k", Some("full"));
-    scene.task.run(|call| {
-        assert_eq!(call.envelope.foreign, []);
-        fails(Class::Permanent)
-    });
-    let headers = &scene.task.letters[0].headers;
-    assert!(
-        headers
-            .to_vec()
-            .iter()
-            .all(|header| header.name.as_str() != "redrive-complete-row")
-    );
 }
 
 #[test]

@@ -6,7 +6,7 @@ use super::*;
 use redrive_core::config::policy::{Latest, OnExhausted, OrderKey, VersionSource};
 use redrive_core::config::sources::{Sources, TopicList};
 use redrive_core::ingest;
-use redrive_core::record::decoded::awaiting_schema;
+use redrive_core::record::decoded::DecodeError;
 use redrive_core::record::headers::Packer;
 use redrive_core::record::headers::input::{self, Copied};
 use redrive_core::record::position::Origin;
@@ -66,8 +66,7 @@ fn origins(calls: &[Delivery]) -> Vec<String> {
 fn a_handler_sees_the_real_origin_and_no_position() {
     let mut task = with_sources(guarded(latest()));
     let call = send(&mut task, "a/3/70", 1, done()).remove(0);
-    assert_eq!(call.envelope.headers().len(), 1);
-    let envelope = input::without_position(&call.envelope);
+    let envelope = &call.envelope;
     assert_eq!(envelope.event_id(), "a/3/70-e3bd36a498103c86");
     assert_eq!(envelope.origin_timestamp, BORN);
     assert_eq!((envelope.foreign.len(), &envelope.order_key), (1, &None));
@@ -266,7 +265,7 @@ fn a_gap_does_not_time_out_while_its_topic_has_a_long_backlog() {
         send(&mut task, "db.a/0/1", 3, done());
         for offset in [2, 3] {
             let undecoded = Record {
-                decoded: awaiting_schema(),
+                decoded: Some(Box::new(Err(DecodeError::NotYet))),
                 ..copy(&format!("db.a/0/{offset}"), record(offset, "other"), None)
             };
             task.fetch(Lane::Source, undecoded);

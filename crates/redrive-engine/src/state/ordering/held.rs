@@ -340,7 +340,10 @@ impl HeldRecords {
                     weight: settled.envelope.weight(),
                 };
                 // Such a record is decoded again when it is reloaded.
-                if !HeldFate::is_unreadable(&settled.envelope.foreign) {
+                if !matches!(
+                    HeldFate::of(&settled.envelope),
+                    Some(HeldFate::Unreadable { .. })
+                ) {
                     self.cache.keep(offset, Arc::clone(&settled.envelope));
                 }
             }

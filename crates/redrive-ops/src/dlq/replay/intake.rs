@@ -14,6 +14,7 @@ use redrive_core::ingest::read_replay_record;
 use redrive_core::record::Record;
 use redrive_core::record::class::Reason;
 use redrive_core::record::completeness::Completeness;
+use redrive_core::record::decoded::DecodeError;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::read_source_due_time;
 use redrive_core::record::position::Lane;
@@ -66,22 +67,22 @@ impl<'a> Intake<'a> {
         let replay = read_replay_record(&copy, policy)
             .map_err(|_| NoCall::Rejected(Reason::BadControlHeader))?;
         let mut envelope = replay.envelope;
-        Completeness::in_headers(&copy.headers).set(&mut envelope.foreign);
+        Completeness::in_decoding(&copy.decoded).set(&mut envelope);
         let mut envelope = Arc::new(envelope);
-        let decoding = copy.decoded.map(|decoding| *decoding).transpose();
-        let decoded = decoding.as_ref().ok().and_then(Option::as_ref);
-        let unordered = read_order(&mut envelope, decoded, policy).err();
+        let unordered = read_order(&mut envelope, copy.fields(), policy).err();
         let due = policy.due.as_ref();
         let due = due.map_or(Ok(None), |name| {
             read_source_due_time(&envelope.foreign, name, now)
         });
         // A record that the filter excludes need not have what the pipeline requires of others.
-        let defect = match (decoding, replay.named, &due) {
+        let defect = match (copy.decoded.map(|decoding| *decoding), replay.named, &due) {
             _ if is_filtered => unordered,
-            (Err(undecodable), ..) => Some((undecodable.reason, undecodable.detail)),
+            (Some(Err(DecodeError::Never(undecodable))), ..) => {
+                Some((undecodable.reason, undecodable.detail))
+            }
             (_, Err(missing), _) => Some((Reason::NoOperationId, missing.to_string())),
             (.., Err(bad)) => unordered.or(Some((Reason::BadControlHeader, bad.to_string()))),
-            (Ok(_), Ok(()), Ok(_)) => unordered,
+            (_, Ok(()), Ok(_)) => unordered,
         };
         Ok(Reading {
             envelope,

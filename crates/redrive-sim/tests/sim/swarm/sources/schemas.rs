@@ -1,7 +1,7 @@
 //! Outages of the schema of one source topic, as the runtime passes them to the engine.
 
 use redrive_core::config::policy::OrderKey;
-use redrive_core::record::decoded::awaiting_schema;
+use redrive_core::record::decoded::DecodeError;
 use redrive_core::record::position::Lane;
 use redrive_engine::Input;
 
@@ -40,7 +40,7 @@ impl World {
                 && record.value.is_some()
                 && !filtered.contains(&record.offset)
             {
-                record.decoded = awaiting_schema();
+                record.decoded = Some(Box::new(Err(DecodeError::NotYet)));
                 self.reached.insert(Situation::Swarm("schema awaited"));
             }
         }
