@@ -78,7 +78,7 @@ pub fn build_with(
     match &pipeline.handler {
         HandlerSpec::Http(spec) => {
             EndpointHandler::new(pipeline, spec, output_mode, warnings, recording)
-                .map(AnyHandler::new)
+                .map(AnyHandler::of_http)
         }
         HandlerSpec::Passthrough(spec) => {
             Ok(AnyHandler::new(PassthroughHandler::new(spec, output_mode)))

@@ -3,7 +3,6 @@
 //! This crate passes deliveries to user code and returns the outcomes. The engine decides on
 //! classification, retries and dead letters.
 
-use std::any::Any;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,6 +12,8 @@ use futures_util::future::{BoxFuture, join_all};
 
 use redrive_core::failure::outcome::{Cause, Failure, NO_RESULT, Outcome, VerifyResult};
 use redrive_core::record::class::Class;
+
+use crate::http::EndpointHandler;
 
 mod build;
 pub mod http;
@@ -98,7 +99,12 @@ pub trait Handler: Send + Sync + 'static {
 
 /// A type-erased handler that can be shared between threads.
 #[derive(Clone)]
-pub struct AnyHandler(Arc<dyn Erased>);
+pub struct AnyHandler {
+    erased: Arc<dyn Erased>,
+    /// The same handler, if it calls HTTP. Only such a one has jobs, which an [`Outcome`] cannot
+    /// describe.
+    http: Option<Arc<EndpointHandler>>,
+}
 
 impl std::fmt::Debug for AnyHandler {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -109,27 +115,38 @@ impl std::fmt::Debug for AnyHandler {
 impl AnyHandler {
     /// Wraps a handler.
     pub fn new(handler: impl Handler) -> Self {
-        Self(Arc::new(handler))
+        Self {
+            erased: Arc::new(handler),
+            http: None,
+        }
+    }
+
+    fn of_http(handler: EndpointHandler) -> Self {
+        let http = Arc::new(handler);
+        Self {
+            erased: http.clone(),
+            http: Some(http),
+        }
     }
 
     /// See [`Handler::handle`].
     pub fn handle(&self, delivery: Delivery) -> BoxFuture<'static, Outcome> {
-        Arc::clone(&self.0).handle(delivery)
+        Arc::clone(&self.erased).handle(delivery)
     }
 
     /// See [`Handler::handle_batch`]. If the number of outcomes is wrong, all are unknown.
     pub fn handle_batch(&self, deliveries: Vec<Delivery>) -> BatchCall {
-        Arc::clone(&self.0).handle_batch(deliveries)
+        Arc::clone(&self.erased).handle_batch(deliveries)
     }
 
     /// Returns a [`Caller`], for a thread that starts many calls.
     pub fn caller(&self) -> Caller {
-        Arc::clone(&self.0).caller()
+        Arc::clone(&self.erased).caller()
     }
 
     /// See [`Handler::verify`].
     pub fn verify(&self, delivery: Delivery) -> BoxFuture<'static, VerifyResult> {
-        Arc::clone(&self.0).verify(delivery)
+        Arc::clone(&self.erased).verify(delivery)
     }
 }
 
@@ -158,7 +175,7 @@ impl std::fmt::Debug for Caller {
     }
 }
 
-trait Erased: Any + Send + Sync {
+trait Erased: Send + Sync {
     fn caller(self: Arc<Self>) -> Caller;
     fn handle(self: Arc<Self>, delivery: Delivery) -> BoxFuture<'static, Outcome>;
     fn handle_batch(self: Arc<Self>, deliveries: Vec<Delivery>) -> BatchCall;

@@ -4,9 +4,6 @@
 //! topology names that server, whatever a response or a stored header says. A server in
 //! `accepted.origins` gets a request without a login and without headers.
 
-use std::any::Any;
-use std::sync::Arc;
-
 use hyper::Uri;
 use url::{Origin, Url};
 
@@ -37,12 +34,9 @@ pub async fn call_job(
     delivery: Delivery,
     poll: Option<JobLocation>,
 ) -> JobStatus {
-    // The results of `Handler` cannot describe a job.
-    let erased = Arc::clone(&handler.0);
-    let any: Arc<dyn Any + Send + Sync> = erased;
-    match (any.downcast::<EndpointHandler>().ok(), poll) {
-        (Some(http), Some(location)) => http.jobs.poll(&http, &delivery, location).await,
-        (Some(http), None) => http.jobs.submit(&http, delivery).await,
+    match (&handler.http, poll) {
+        (Some(http), Some(location)) => http.jobs.poll(http, &delivery, location).await,
+        (Some(http), None) => http.jobs.submit(http, delivery).await,
         (None, Some(_)) => no_answer(
             JOB_ABANDONED,
             "only an HTTP handler can poll a job".to_owned(),
