@@ -64,13 +64,13 @@ impl LogArgs {
         })?;
         let filter = move |topology: &Topology| {
             EnvFilter::new(match topology.log_level {
-                None => given.as_str(),
                 Some(LogLevel::Error) => "error",
                 Some(LogLevel::Warn) => "warn",
                 Some(LogLevel::Info) => "info",
                 // Libraries would log every frame that they send.
                 Some(LogLevel::Debug) => "info,redrive=debug",
                 Some(LogLevel::Trace) => "info,redrive=trace",
+                None | Some(_) => given.as_str(),
             })
         };
         let (level, handle) = reload::Layer::new(filter(topology));

@@ -49,6 +49,7 @@ impl Ended {
 /// The workers failed to start or did not shut down gracefully.
 #[derive(Debug, thiserror::Error)]
 #[error("{detail}")]
+#[non_exhaustive]
 pub struct RunError {
     /// Determines the exit code.
     pub ended: Ended,

@@ -24,12 +24,11 @@ impl Handler for Named {
 
 fn done(delivery: &Delivery, value: &'static str) -> Outcome {
     let key = delivery.envelope.key.clone();
-    Outcome::Done(vec![Output {
-        to: OutputName::Main,
+    Outcome::Done(vec![Output::new(
+        OutputName::Main,
         key,
-        value: Some(value.as_bytes().into()),
-        headers: Vec::new(),
-    }])
+        Some(value.as_bytes().into()),
+    )])
 }
 
 fn topology(kafka: &Kafka) -> Topology {

@@ -194,12 +194,7 @@ fn without_export_a_handler_built_output_gets_the_trace_context_of_its_record() 
     struct Bare;
     impl Handler for Bare {
         async fn handle(&self, _: Delivery) -> Outcome {
-            Outcome::Done(vec![Output {
-                to: OutputName::Main,
-                key: None,
-                value: None,
-                headers: Vec::new(),
-            }])
+            Outcome::Done(vec![Output::new(OutputName::Main, None, None)])
         }
     }
     let kafka = Kafka::shared();

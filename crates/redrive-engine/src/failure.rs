@@ -27,17 +27,9 @@ pub(crate) fn record(
     let Verdict { class, reason } = verdict.clone();
     life.history
         .add(&String::from_utf8_lossy(&lane), verdict, at);
-    life.first_failure.get_or_insert_with(|| FirstFailure {
-        at,
-        class,
-        reason: reason.clone(),
-        lane,
-    });
-    life.last_failure = Some(LastFailure {
-        class,
-        reason,
-        detail: headers::cut_detail(detail),
-    });
+    life.first_failure
+        .get_or_insert_with(|| FirstFailure::new(at, class, reason.clone(), lane));
+    life.last_failure = Some(LastFailure::new(class, reason, headers::cut_detail(detail)));
 }
 
 /// Like [`record`], for a detail that may quote the record's masked fields.

@@ -194,12 +194,14 @@ impl Returns {
                 .flat_map(FirstOrigin::headers),
         );
         headers.push(token.header());
-        Disposition::Emit(vec![Output {
-            to: OutputName::Main,
-            key: envelope.key.clone(),
-            value: envelope.value.clone(),
-            headers,
-        }])
+        Disposition::Emit(vec![
+            Output::new(
+                OutputName::Main,
+                envelope.key.clone(),
+                envelope.value.clone(),
+            )
+            .with_headers(headers),
+        ])
     }
 
     /// The broker has refused a return, so no failure may continue its history.

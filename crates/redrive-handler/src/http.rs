@@ -358,28 +358,19 @@ impl Handler for EndpointHandler {
 
 impl CallLimits {
     fn timed_out(self) -> Failure {
-        Failure {
-            cause: Cause::TimedOut,
-            detail: format!("no complete response within {:?}", self.timeout),
-            retry_after: None,
-        }
+        Failure::new(
+            Cause::TimedOut,
+            format!("no complete response within {:?}", self.timeout),
+        )
     }
 }
 
-const fn not_sent(detail: String) -> Failure {
-    Failure {
-        cause: Cause::NotSent,
-        detail,
-        retry_after: None,
-    }
+fn not_sent(detail: String) -> Failure {
+    Failure::new(Cause::NotSent, detail)
 }
 
-const fn no_token(detail: String) -> Failure {
-    Failure {
-        cause: Cause::NoToken,
-        detail,
-        retry_after: None,
-    }
+fn no_token(detail: String) -> Failure {
+    Failure::new(Cause::NoToken, detail)
 }
 
 /// An error and its sources.
@@ -398,11 +389,10 @@ fn transport_failure(cause: Cause, error: &(dyn Error + 'static)) -> Failure {
     });
     let timed_out = cause == Cause::Cut
         && of_system.any(|error: &io::Error| error.kind() == io::ErrorKind::TimedOut);
-    Failure {
-        cause: if timed_out { Cause::TimedOut } else { cause },
-        detail: format_error_chain(error),
-        retry_after: None,
-    }
+    Failure::new(
+        if timed_out { Cause::TimedOut } else { cause },
+        format_error_chain(error),
+    )
 }
 
 /// An error and its causes on one line.

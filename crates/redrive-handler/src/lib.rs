@@ -89,11 +89,7 @@ pub trait Handler: Send + Sync + 'static {
     /// default returns [`VerifyResult::NoAnswer`].
     fn verify(&self, _delivery: Delivery) -> impl Future<Output = VerifyResult> + Send {
         let detail = "this handler does not implement `verify`".to_owned();
-        std::future::ready(VerifyResult::NoAnswer(Failure {
-            cause: Cause::NotSent,
-            detail,
-            retry_after: None,
-        }))
+        std::future::ready(VerifyResult::NoAnswer(Failure::new(Cause::NotSent, detail)))
     }
 }
 

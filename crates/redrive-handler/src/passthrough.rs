@@ -44,11 +44,7 @@ impl Handler for PassthroughHandler {
                 reason: rule.reason.clone(),
             };
             let detail = "a rule of handler.passthrough.fail asks for it".to_owned();
-            return Outcome::Failed(Failure {
-                cause,
-                detail,
-                retry_after: None,
-            });
+            return Outcome::Failed(Failure::new(cause, detail));
         }
         match self.output_mode {
             OutputMode::Written => Outcome::output(envelope, delivery.body().cloned()),

@@ -221,6 +221,7 @@ impl Executions {
                 Cause::TimedOut => &self.timed_out,
                 Cause::Cut => &self.cut,
                 Cause::Status { .. } => &self.status,
+                _ => &self.failed,
             },
         }
     }

@@ -272,11 +272,7 @@ fn warnings(pipeline: &Pipeline) -> Vec<String> {
             .map(Cause::status)
             .chain([Cause::TimedOut, Cause::Cut]);
         let repeated = causes.filter_map(|cause| {
-            let failure = Failure {
-                cause,
-                detail: String::new(),
-                retry_after: None,
-            };
+            let failure = Failure::new(cause, "");
             let built_in = classify(&[], &failure).verdict;
             let ruled = classify(&policy.failure.rules, &failure);
             let repeats = built_in.class == Class::Unknown

@@ -357,14 +357,13 @@ impl Worker {
 
 /// The results of the attempts before the real one.
 fn earlier_failure() -> FixedResults {
-    let failure = Failure {
-        cause: Cause::Named {
+    let failure = Failure::new(
+        Cause::Named {
             class: Class::Transient,
             reason: ReasonName::from_static("simulated"),
         },
-        detail: String::new(),
-        retry_after: None,
-    };
+        "",
+    );
     // The record stays in doubt, so the real attempt is verified too.
     let unverified = VerifyResult::NoAnswer(failure.clone());
     FixedResults(Outcome::Failed(failure), unverified)

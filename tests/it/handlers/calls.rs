@@ -72,12 +72,8 @@ async fn the_value_goes_out_and_comes_back_byte_for_byte() {
     for value in [every_byte(), long, b"\xef\xbb\xbf\r\n\r\n".to_vec()] {
         let outcome = deliver(&handler, &value).await;
         let envelope = envelope(None);
-        let output = Output {
-            to: OutputName::Main,
-            key: envelope.key,
-            value: Some(value.into()),
-            headers: envelope.foreign,
-        };
+        let output = Output::new(OutputName::Main, envelope.key, Some(value.into()))
+            .with_headers(envelope.foreign);
         assert!(
             outcome == Outcome::Done(vec![output]),
             "the value changed on its way"

@@ -18,12 +18,17 @@ async fn outcome(keys: &str, response_header: &str, body: &str) -> Outcome {
 }
 
 fn output(value: Option<&'static str>) -> Output {
-    Output {
-        to: OutputName::Main,
-        key: Some("customer-7".into()),
-        value: value.map(Into::into),
-        headers: vec![header("trace", Some(b"abc"))],
-    }
+    Output::new(
+        OutputName::Main,
+        Some("customer-7".into()),
+        value.map(Into::into),
+    )
+    .with_headers(vec![header("trace", Some(b"abc"))])
+}
+
+fn with_key(key: &'static str, mut output: Output) -> Output {
+    output.key = Some(key.into());
+    output
 }
 
 #[tokio::test]
@@ -37,22 +42,14 @@ async fn each_entry_of_a_list_is_an_output_record() {
     let mut json = output(Some(r#"{"amount": 1.50}"#));
     json.headers
         .push(header("content-type", Some(b"application/json")));
+    let mut refund = with_key("other", output(None));
+    refund.to = OutputName::Named("refunds".into());
     let expected = Outcome::Done(vec![
         json,
-        Output {
-            to: OutputName::Named("refunds".into()),
-            key: Some("other".into()),
-            ..output(None)
-        },
-        Output {
-            key: None,
-            headers: vec![header("a", Some(b"1"))],
-            ..output(Some("hi"))
-        },
-        Output {
-            key: Some("7".into()),
-            ..output(Some(""))
-        },
+        refund,
+        Output::new(OutputName::Main, None, Some("hi".into()))
+            .with_headers(vec![header("a", Some(b"1"))]),
+        with_key("7", output(Some(""))),
     ]);
     // Without `output`, the engine refuses the entries for it instead of losing them.
     for (keys, body) in [
@@ -73,14 +70,8 @@ async fn a_new_key_does_not_inherit_the_schema_of_the_source_key() {
         .foreign
         .extend(names.map(|name| header(name, Some(b"1"))));
     let expected = Outcome::Done(vec![
-        Output {
-            key: Some("other".into()),
-            ..output(None)
-        },
-        Output {
-            headers: record.foreign.clone(),
-            ..output(None)
-        },
+        with_key("other", output(None)),
+        output(None).with_headers(record.foreign.clone()),
     ]);
     let handler = declared(&server.url, "output = 'out'");
     assert_eq!(handler.handle(delivery(record)).await, expected);

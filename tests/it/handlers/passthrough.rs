@@ -55,12 +55,12 @@ fn reason(pipeline: &Pipeline, key: Option<&'static [u8]>, attempt: u32) -> Opti
 fn the_value_is_passed_through_with_key_and_user_headers() {
     for value in [None, Some(&b""[..]), Some(b"value")] {
         let envelope = envelope(value);
-        let output = Output {
-            to: OutputName::Main,
-            key: envelope.key.clone(),
-            value: envelope.value.clone(),
-            headers: envelope.foreign.clone(),
-        };
+        let output = Output::new(
+            OutputName::Main,
+            envelope.key.clone(),
+            envelope.value.clone(),
+        )
+        .with_headers(envelope.foreign.clone());
         let outcome = built(&failing(&[]))
             .handle(delivery(envelope))
             .now_or_never();

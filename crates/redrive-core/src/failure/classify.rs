@@ -139,12 +139,7 @@ mod tests {
 
     fn class(status: u16, retry_after: Option<Duration>) -> Class {
         let cause = Cause::status(status);
-        built_in(&Failure {
-            cause,
-            detail: String::new(),
-            retry_after,
-        })
-        .class
+        built_in(&Failure::new(cause, "").with_retry_after(retry_after)).class
     }
 
     #[test]
@@ -168,13 +163,7 @@ mod tests {
 
     #[test]
     fn an_unsent_request_is_transient_and_an_unanswered_one_is_unknown() {
-        let verdict = |cause| {
-            built_in(&Failure {
-                cause,
-                detail: String::new(),
-                retry_after: None,
-            })
-        };
+        let verdict = |cause| built_in(&Failure::new(cause, ""));
         assert_eq!(
             verdict(Cause::NotSent),
             Verdict {

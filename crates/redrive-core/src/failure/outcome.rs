@@ -54,12 +54,9 @@ impl Outcome {
     pub fn output(envelope: &Envelope, value: Option<Bytes>) -> Self {
         let key = envelope.key.clone();
         let headers = envelope.foreign.clone();
-        Self::Done(vec![Output {
-            to: OutputName::Main,
-            key,
-            value,
-            headers,
-        }])
+        Self::Done(vec![
+            Output::new(OutputName::Main, key, value).with_headers(headers),
+        ])
     }
 
     /// Returns a failure with the given class and reason.
@@ -69,11 +66,7 @@ impl Outcome {
     /// logs, so keep the payload out of it.
     pub fn failed(class: Class, reason: ReasonName, detail: impl Into<String>) -> Self {
         let cause = Cause::Named { class, reason };
-        Self::Failed(Failure {
-            cause,
-            detail: detail.into(),
-            retry_after: None,
-        })
+        Self::Failed(Failure::new(cause, detail))
     }
 }
 
@@ -83,14 +76,12 @@ impl Outcome {
 /// # mod redrive { pub use redrive_core::failure::outcome::*; }
 /// use redrive::{Outcome, Output, OutputName};
 ///
-/// let outcome = Outcome::Done(vec![Output {
-///     to: OutputName::Named("receipts".into()),
-///     key: Some("order-1".into()),
-///     value: Some("paid".into()),
-///     headers: Vec::new(),
-/// }]);
+/// let receipts = OutputName::Named("receipts".into());
+/// let receipt = Output::new(receipts, Some("order-1".into()), Some("paid".into()));
+/// let outcome = Outcome::Done(vec![receipt]);
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Output {
     /// The output to write to.
     pub to: OutputName,
@@ -103,8 +94,27 @@ pub struct Output {
     pub headers: Vec<Header>,
 }
 
+impl Output {
+    /// Creates a record without headers.
+    pub const fn new(to: OutputName, key: Option<Bytes>, value: Option<Bytes>) -> Self {
+        Self {
+            to,
+            key,
+            value,
+            headers: Vec::new(),
+        }
+    }
+
+    /// Replaces the headers.
+    #[must_use]
+    pub fn with_headers(self, headers: Vec<Header>) -> Self {
+        Self { headers, ..self }
+    }
+}
+
 /// Selects one of a pipeline's output topics.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum OutputName {
     /// The topic configured as `output`.
     Main,
@@ -118,13 +128,11 @@ pub enum OutputName {
 /// # mod redrive { pub use redrive_core::failure::outcome::*; }
 /// use redrive::{Cause, Failure, Outcome};
 ///
-/// let throttled = Outcome::Failed(Failure {
-///     cause: Cause::status(429),
-///     detail: "the quota is used up".to_owned(),
-///     retry_after: Some(std::time::Duration::from_secs(30)),
-/// });
+/// let failure = Failure::new(Cause::status(429), "the quota is used up");
+/// let throttled = Outcome::Failed(failure.with_retry_after(Some(std::time::Duration::from_secs(30))));
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Failure {
     /// What went wrong. [`crate::failure::classify::classify`] derives the class and reason from it.
     pub cause: Cause,
@@ -138,6 +146,22 @@ pub struct Failure {
 }
 
 impl Failure {
+    /// Creates a failure without a back-off.
+    pub fn new(cause: Cause, detail: impl Into<String>) -> Self {
+        Self {
+            cause,
+            detail: detail.into(),
+            retry_after: None,
+        }
+    }
+
+    /// Sets [`Self::retry_after`].
+    #[must_use]
+    pub const fn with_retry_after(mut self, retry_after: Option<Duration>) -> Self {
+        self.retry_after = retry_after;
+        self
+    }
+
     /// Returns whether the call can be repeated without knowing more. Ignores the configured rules:
     /// one may classify a timeout as permanent only so that it is never repeated.
     pub fn had_no_effect(&self) -> bool {
@@ -154,6 +178,7 @@ impl Failure {
 
 /// The cause of a [`Failure`], from which its class is derived.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Cause {
     /// The handler classified the failure itself.
     Named {
@@ -279,22 +304,14 @@ pub enum VerifyResult {
 
 impl From<Undecodable> for Failure {
     fn from(Undecodable { detail, reason, .. }: Undecodable) -> Self {
-        Self {
-            cause: Cause::Undecodable(reason),
-            detail,
-            retry_after: None,
-        }
+        Self::new(Cause::Undecodable(reason), detail)
     }
 }
 
 impl From<DecodeError> for Failure {
     fn from(error: DecodeError) -> Self {
         match error {
-            DecodeError::NotYet => Self {
-                cause: Cause::NoSchema,
-                detail: String::new(),
-                retry_after: None,
-            },
+            DecodeError::NotYet => Self::new(Cause::NoSchema, ""),
             DecodeError::Never(undecodable) => undecodable.into(),
         }
     }

@@ -85,6 +85,7 @@ impl FromStr for Class {
 
 /// Why a delivery failed or a record was dead-lettered. Displayed in kebab-case.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
 pub enum Reason {
     /// The retry schedule is exhausted.
     Exhausted,

@@ -59,6 +59,7 @@ pub struct Envelope {
 
 /// A record's event id and operation id. `None` means the default, which is computed on demand.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Identity {
     /// The id from the configured header or field. Defaults to the origin.
     pub event_id: Option<Bytes>,
@@ -158,6 +159,7 @@ pub struct RetryState {
 
 /// The first failure of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct FirstFailure {
     /// When it happened.
     pub at: Timestamp,
@@ -169,8 +171,21 @@ pub struct FirstFailure {
     pub lane: Bytes,
 }
 
+impl FirstFailure {
+    /// Creates one that happened `at` this time in `lane`.
+    pub const fn new(at: Timestamp, class: Class, reason: Reason, lane: Bytes) -> Self {
+        Self {
+            at,
+            class,
+            reason,
+            lane,
+        }
+    }
+}
+
 /// The most recent failure of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct LastFailure {
     /// Its class.
     pub class: Class,
@@ -178,6 +193,17 @@ pub struct LastFailure {
     pub reason: Reason,
     /// Truncated free text for operators. May be empty.
     pub detail: String,
+}
+
+impl LastFailure {
+    /// Creates one. `detail` is not truncated.
+    pub const fn new(class: Class, reason: Reason, detail: String) -> Self {
+        Self {
+            class,
+            reason,
+            detail,
+        }
+    }
 }
 
 /// Identifies a delivery by where its record was read.

@@ -46,13 +46,9 @@ pub enum JobStatus {
 }
 
 /// The failure of a poll that cannot be made, or whose response has no meaning.
-pub const fn unknown_state(reason: ReasonName, detail: String) -> Failure {
+pub fn unknown_state(reason: ReasonName, detail: String) -> Failure {
     let class = Class::Unknown;
-    Failure {
-        cause: Cause::Named { class, reason },
-        detail,
-        retry_after: None,
-    }
+    Failure::new(Cause::Named { class, reason }, detail)
 }
 
 impl From<Outcome> for JobStatus {

@@ -90,11 +90,7 @@ mod tests {
     use crate::failure::rule::Condition;
 
     fn failure(cause: Cause) -> Failure {
-        Failure {
-            cause,
-            detail: String::new(),
-            retry_after: None,
-        }
+        Failure::new(cause, "")
     }
 
     #[test]

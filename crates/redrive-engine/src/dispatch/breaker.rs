@@ -151,6 +151,7 @@ impl Breaker {
             | Cause::Named { .. }
             | Cause::NoSchema
             | Cause::Undecodable(_) => Signal::Refusal,
+            _ => Signal::Inconclusive,
         }
     }
 

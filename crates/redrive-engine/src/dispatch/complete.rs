@@ -398,5 +398,6 @@ pub(super) fn load_of(outcome: &Outcome) -> Load {
         | Cause::NoSchema
         | Cause::Undecodable(_) => Load::NoInformation,
         Cause::Status { .. } | Cause::Named { .. } => Load::Error,
+        _ => Load::NoInformation,
     }
 }

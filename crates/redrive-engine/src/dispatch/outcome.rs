@@ -386,10 +386,8 @@ impl OutcomeHandler<'_> {
             .breaker(pending)
             .signal_of(classified.verdict.class, &failure.cause);
         self.record_signal(pending, signal, cx.now.mono);
-        let failure = Failure {
-            detail: format!("verify: {}", failure.detail),
-            ..failure
-        };
+        let mut failure = failure;
+        failure.detail.insert_str(0, "verify: ");
         self.record_failed_call(lane, pending, &classified.verdict, failure, cx);
         let verification = pending.verification.get_or_insert_default();
         verification.unanswered = verification.unanswered.saturating_add(1);
@@ -567,10 +565,13 @@ fn check_outputs(outcome: Outcome, policy: &Policy) -> Outcome {
         return outcome;
     };
     let mut names = outputs.iter().map(|output| &output.to);
-    let detail = match names.find(|name| policy.outputs.target_of(name).is_none()) {
-        None => return outcome,
-        Some(OutputName::Main) => "the topology names no `output`".to_owned(),
-        Some(OutputName::Named(name)) => format!("the topology names no `{name}` under `outputs`"),
+    let Some(unknown) = names.find(|name| policy.outputs.target_of(name).is_none()) else {
+        return outcome;
+    };
+    let detail = if let OutputName::Named(name) = unknown {
+        format!("the topology names no `{name}` under `outputs`")
+    } else {
+        "the topology names no `output`".to_owned()
     };
     Outcome::failed(Class::Permanent, NO_OUTPUT, detail)
 }

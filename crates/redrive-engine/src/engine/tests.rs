@@ -333,12 +333,11 @@ fn record(offset: i64, key: &str) -> Record {
 }
 
 fn done() -> Outcome {
-    Outcome::Done(vec![OutputRecord {
-        to: OutputName::Main,
-        key: None,
-        value: Some(Bytes::from_static(b"out")),
-        headers: vec![],
-    }])
+    Outcome::Done(vec![OutputRecord::new(
+        OutputName::Main,
+        None,
+        Some(Bytes::from_static(b"out")),
+    )])
 }
 
 fn fails(class: Class) -> Outcome {
@@ -346,11 +345,7 @@ fn fails(class: Class) -> Outcome {
         class,
         reason: "broken".parse().unwrap(),
     };
-    Outcome::Failed(Failure {
-        cause,
-        detail: "it broke".to_owned(),
-        retry_after: None,
-    })
+    Outcome::Failed(Failure::new(cause, "it broke"))
 }
 
 fn passing() -> TransactionResult {

@@ -148,14 +148,14 @@ fn end_attempt(
     life.executions = attempt;
     life.first_attempt_at.get_or_insert(now);
     life.deadline_at.get_or_insert(now.plus(policy.deadline));
-    let reported = Failure {
-        cause: Cause::Named {
+    let reported = Failure::new(
+        Cause::Named {
             class: report.class,
             reason: report.reason.clone(),
         },
-        detail: report.detail.clone(),
-        retry_after: report.retry_after,
-    };
+        report.detail.clone(),
+    )
+    .with_retry_after(report.retry_after);
     let classified = classify(&policy.failure.rules, &reported);
     failure::record_masked(
         envelope,

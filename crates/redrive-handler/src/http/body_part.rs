@@ -14,11 +14,10 @@ pub(super) fn select(pointer: Option<&Pointer>, delivery: &mut Delivery) -> Resu
         return Ok(());
     };
     let Some(part) = json_at(body, pointer).filter(|part| *part != "null") else {
-        return Err(Outcome::Failed(Failure {
-            cause: UNROUTABLE,
-            detail: format!("cannot fill the body: field `{pointer}` is missing or null"),
-            retry_after: None,
-        }));
+        return Err(Outcome::Failed(Failure::new(
+            UNROUTABLE,
+            format!("cannot fill the body: field `{pointer}` is missing or null"),
+        )));
     };
     delivery.json = Some(Arc::new(AsJson {
         key: delivery.json.as_ref().and_then(|json| json.key.clone()),

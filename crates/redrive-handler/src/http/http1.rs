@@ -132,11 +132,7 @@ impl Http1 {
                 "the request could not be sent completely: {}",
                 failure.detail
             );
-            return Err(Failure {
-                cause,
-                detail,
-                retry_after: None,
-            });
+            return Err(Failure::new(cause, detail));
         }
     }
 

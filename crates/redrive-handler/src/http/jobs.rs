@@ -80,11 +80,10 @@ impl Jobs {
 
     async fn submit(&self, http: &EndpointHandler, mut delivery: Delivery) -> JobStatus {
         if self.locator.excludes(&delivery.envelope) {
-            return JobStatus::Ended(Outcome::Failed(Failure {
-                cause: UNROUTABLE,
-                detail: "with this operation id the path of `accepted.poll` would point to another resource: put `{operation-id}` into its query".to_owned(),
-                retry_after: None,
-            }));
+            return JobStatus::Ended(Outcome::Failed(Failure::new(
+                UNROUTABLE,
+                "with this operation id the path of `accepted.poll` would point to another resource: put `{operation-id}` into its query",
+            )));
         }
         let (response, url) = match http.execute(&mut delivery).await {
             Ok(answered) => answered,
@@ -185,10 +184,10 @@ impl Jobs {
                 PollMeaning::Unlisted if redirects == 0 => {
                     warn_of_state(http, &state.describe_publicly(&response));
                     let detail = format!("{}, which no rule lists", state.describe(&response));
-                    JobStatus::NoAnswer(Failure {
-                        retry_after: retry_after::read(&response.headers),
-                        ..unknown_state(JOB_STATE, detail)
-                    })
+                    JobStatus::NoAnswer(
+                        unknown_state(JOB_STATE, detail)
+                            .with_retry_after(retry_after::read(&response.headers)),
+                    )
                 }
                 PollMeaning::Failed
                 | PollMeaning::Vanished

@@ -195,10 +195,6 @@ impl ResponseReader {
             code,
             headers: named.collect(),
         };
-        Failure {
-            cause,
-            detail,
-            retry_after: retry_after::read(headers),
-        }
+        Failure::new(cause, detail).with_retry_after(retry_after::read(headers))
     }
 }

@@ -59,12 +59,7 @@ impl OutputFormat {
                 payload_headers::add_content_type(&mut headers, response);
             }
         }
-        Output {
-            to,
-            key: envelope.key.clone(),
-            value,
-            headers,
-        }
+        Output::new(to, envelope.key.clone(), value).with_headers(headers)
     }
 }
 

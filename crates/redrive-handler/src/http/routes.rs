@@ -87,11 +87,7 @@ impl Endpoint {
         let unroutable = |why: String| {
             let url = self.spec.url.split('?').next().unwrap_or_default();
             let detail = format!("cannot fill the URL of `{} {url}`: {why}", self.method);
-            Outcome::Failed(Failure {
-                cause: UNROUTABLE,
-                detail,
-                retry_after: None,
-            })
+            Outcome::Failed(Failure::new(UNROUTABLE, detail))
         };
         let value = |(index, placeholder): (usize, &Placeholder)| {
             let (name, value): (&dyn std::fmt::Display, _) = match placeholder {

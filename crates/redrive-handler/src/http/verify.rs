@@ -40,11 +40,7 @@ impl Verifier {
         http: &EndpointHandler,
         delivery: &Delivery,
     ) -> Result<VerifyResult, Failure> {
-        let url = self.url.fill(&delivery.envelope).ok_or_else(|| Failure {
-            cause: Cause::Named { class: Class::Unknown, reason: UNVERIFIABLE },
-            detail: "with this operation id the path of `verify.url` would point to another resource: put `{operation-id}` into its query".to_owned(),
-            retry_after: None,
-        })?;
+        let url = self.url.fill(&delivery.envelope).ok_or_else(|| Failure::new(Cause::Named { class: Class::Unknown, reason: UNVERIFIABLE }, "with this operation id the path of `verify.url` would point to another resource: put `{operation-id}` into its query"))?;
         // A handler that deduplicates by message id would repeat an earlier response.
         let nonce = Nonce::random();
         let request = || {

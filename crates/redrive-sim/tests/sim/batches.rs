@@ -161,11 +161,7 @@ impl World {
 fn cancel(result: &mut BatchResult) {
     result.scope = OutcomeScope::Cancelled;
     for (_, outcome) in &mut result.outcomes {
-        *outcome = Outcome::Failed(Failure {
-            cause: Cause::Cut,
-            detail: String::new(),
-            retry_after: None,
-        });
+        *outcome = Outcome::Failed(Failure::new(Cause::Cut, ""));
     }
 }
 

@@ -145,6 +145,7 @@ pub(crate) fn of_fate(fate: &Fate) -> Option<Situation> {
             Reason::Cancelled => "cancelled",
             Reason::Pending | Reason::Connect | Reason::Cut | Reason::Timeout => "unknown",
             Reason::Http(_) | Reason::Named(_) => "permanent",
+            _ => unreachable!("a new reason needs a situation"),
         })),
     }
 }

@@ -157,11 +157,7 @@ impl World {
         let root = root_of(delivery);
         self.called(slot, delivery);
         self.checker.unverified.remove(&root);
-        let silent = Failure {
-            cause: Cause::TimedOut,
-            detail: String::new(),
-            retry_after: None,
-        };
+        let silent = Failure::new(Cause::TimedOut, "");
         let luck = self.script.is_none().then(|| self.random.below(10));
         let (finding, word) = match luck {
             draw if draw == Some(0) || self.mood.0 != HandlerHealth::Well => {

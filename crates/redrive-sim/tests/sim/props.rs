@@ -104,17 +104,17 @@ fn life() -> impl Strategy<Value = RetryState> {
         life.executions = attempt + more;
         life.first_attempt_at = Some(Timestamp::from_millis(at));
         life.deadline_at = Some(Timestamp::from_millis(at).plus(DAY));
-        life.first_failure = Some(FirstFailure {
-            at: Timestamp::from_millis(at),
-            class: first.class,
-            reason: first.reason,
-            lane: Bytes::from(lane(tier)),
-        });
-        life.last_failure = Some(LastFailure {
-            class: last.class,
-            reason: last.reason,
-            detail: cut_detail(detail),
-        });
+        life.first_failure = Some(FirstFailure::new(
+            Timestamp::from_millis(at),
+            first.class,
+            first.reason,
+            Bytes::from(lane(tier)),
+        ));
+        life.last_failure = Some(LastFailure::new(
+            last.class,
+            last.reason,
+            cut_detail(detail),
+        ));
         life.history = history;
         life
     })

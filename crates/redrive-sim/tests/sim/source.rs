@@ -319,20 +319,17 @@ pub(crate) fn planned_failure(
 }
 
 pub(crate) fn failed(cause: Cause, retry_after: Option<Duration>) -> Outcome {
-    Outcome::Failed(Failure {
-        cause,
-        detail: String::new(),
-        retry_after,
-    })
+    Outcome::Failed(Failure::new(cause, "").with_retry_after(retry_after))
 }
 
 pub(crate) fn done(plan: &Plan, source: RecordOrigin, delivery: &Delivery) -> Outcome {
     let outputs = (0..outputs_of(plan, source))
-        .map(|index| Output {
-            to: OutputName::Main,
-            key: delivery.envelope.key.clone(),
-            value: Some(Bytes::from(format!("out {} {index}", source))),
-            headers: Vec::new(),
+        .map(|index| {
+            Output::new(
+                OutputName::Main,
+                delivery.envelope.key.clone(),
+                Some(Bytes::from(format!("out {} {index}", source))),
+            )
         })
         .collect();
     Outcome::Done(outputs)

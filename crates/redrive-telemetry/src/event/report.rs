@@ -440,5 +440,6 @@ fn was_attempted(reason: &Reason) -> bool {
         | Reason::Timeout
         | Reason::Http(_) => true,
         Reason::Named(name) => ![BREAKER_OPEN, TENANT_LIMIT].contains(name),
+        _ => false,
     }
 }

@@ -7,6 +7,7 @@ use redrive_core::config::limits::Fraction;
 
 /// The minimum level that is logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum LogLevel {
     /// Data is at risk, or an operator must act.
     Error,

@@ -22,11 +22,7 @@ fn refusal(top: &str) -> String {
 }
 
 fn failure(status: u16) -> Failure {
-    Failure {
-        cause: Cause::status(status),
-        detail: String::new(),
-        retry_after: None,
-    }
+    Failure::new(Cause::status(status), "")
 }
 
 #[test]

@@ -195,10 +195,9 @@ impl<'a> Parts<'a> {
                 what: "`class` needs a `code`".to_owned(),
                 hint,
             })?;
-            return Ok(Some(Failure {
-                retry_after,
-                ..bare(Cause::Named { class, reason })
-            }));
+            return Ok(Some(
+                bare(Cause::Named { class, reason }).with_retry_after(retry_after),
+            ));
         }
         let status = match self.has("success")? {
             true => Some(200),
@@ -235,14 +234,14 @@ impl<'a> Parts<'a> {
                 hint: "add status= for an HTTP handler, or class= for a consumer or any other handler: 'class=transient code=no-stock'",
             });
         }
-        Ok(status.map(|status| Failure {
-            retry_after,
-            ..bare(Cause::Status {
+        Ok(status.map(|status| {
+            bare(Cause::Status {
                 status,
                 reason,
                 code,
                 headers,
             })
+            .with_retry_after(retry_after)
         }))
     }
 }
@@ -255,10 +254,6 @@ fn time(text: &str) -> Option<Duration> {
         .ok()
 }
 
-const fn bare(cause: Cause) -> Failure {
-    Failure {
-        cause,
-        detail: String::new(),
-        retry_after: None,
-    }
+fn bare(cause: Cause) -> Failure {
+    Failure::new(cause, "")
 }

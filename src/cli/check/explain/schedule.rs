@@ -231,17 +231,13 @@ impl Scenario<'_> {
         life.executions = attempt;
         life.first_attempt_at = Some(START);
         life.deadline_at = Some(START.plus(self.policy.deadline));
-        life.first_failure = Some(FirstFailure {
-            at: START,
+        life.first_failure = Some(FirstFailure::new(
+            START,
             class,
-            reason: reason.clone(),
-            lane: "source".into(),
-        });
-        life.last_failure = Some(LastFailure {
-            class,
-            reason,
-            detail: String::new(),
-        });
+            reason.clone(),
+            "source".into(),
+        ));
+        life.last_failure = Some(LastFailure::new(class, reason, String::new()));
         life.in_doubt = matches!(self.call, ExplainedCall::Verification(_));
         let error = Undecodable {
             detail: String::new(),

@@ -43,12 +43,11 @@ fn dead_letter(offset: i64, case: u32) -> Write {
 }
 
 fn output(value: &'static str) -> Disposition {
-    Disposition::Emit(vec![outcome::Output {
-        to: OutputName::Main,
-        key: None,
-        value: Some(value.into()),
-        headers: Vec::new(),
-    }])
+    Disposition::Emit(vec![outcome::Output::new(
+        OutputName::Main,
+        None,
+        Some(value.into()),
+    )])
 }
 
 impl Tracker<'_> {

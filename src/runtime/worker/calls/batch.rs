@@ -121,11 +121,10 @@ impl HandlerCalls {
 }
 
 fn cut() -> Outcome {
-    Outcome::Failed(Failure {
-        cause: Cause::Cut,
-        detail: "the batch was cancelled, because the worker lost one of its partitions".to_owned(),
-        retry_after: None,
-    })
+    Outcome::Failed(Failure::new(
+        Cause::Cut,
+        "the batch was cancelled, because the worker lost one of its partitions",
+    ))
 }
 
 /// The failure of a whole batch may quote any of its records, and is stored with each of them.

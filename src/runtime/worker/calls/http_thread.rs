@@ -213,13 +213,10 @@ impl Calls {
 }
 
 fn not_started(timeout: Duration) -> Outcome {
-    Outcome::Failed(Failure {
-        cause: Cause::NotSent,
-        detail: format!(
-            "the call did not start within {timeout:?}; the process may have been paused"
-        ),
-        retry_after: None,
-    })
+    Outcome::Failed(Failure::new(
+        Cause::NotSent,
+        format!("the call did not start within {timeout:?}; the process may have been paused"),
+    ))
 }
 
 #[cfg(test)]

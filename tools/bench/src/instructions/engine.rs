@@ -251,14 +251,13 @@ impl Worker {
         if !(may_fail && key.starts_with(load::TENTH.as_bytes())) {
             return Outcome::output(envelope, envelope.value.clone());
         }
-        Outcome::Failed(Failure {
-            cause: Cause::Named {
+        Outcome::Failed(Failure::new(
+            Cause::Named {
                 class: Class::Transient,
                 reason: ReasonName::from_static(REASON),
             },
-            detail: "the benchmark asks for it".to_owned(),
-            retry_after: None,
-        })
+            "the benchmark asks for it",
+        ))
     }
 
     fn commit(&mut self, transaction: Transaction) -> Input {

@@ -104,11 +104,9 @@ impl OutcomeHandler<'_> {
             detail.trim_start_matches("poll: ")
         ));
         let life = &mut Arc::make_mut(&mut pending.envelope).life;
-        let last = life.last_failure.get_or_insert_with(|| LastFailure {
-            class,
-            reason: reason.clone(),
-            detail: String::new(),
-        });
+        let last = life
+            .last_failure
+            .get_or_insert_with(|| LastFailure::new(class, reason.clone(), String::new()));
         last.detail = shown;
         if failure.cause == Cause::NoToken {
             self.await_token(&failure, cx);

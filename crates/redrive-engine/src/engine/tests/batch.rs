@@ -122,11 +122,7 @@ impl Worker {
 }
 
 fn failing(cause: Cause) -> Outcome {
-    Outcome::Failed(Failure {
-        cause,
-        detail: String::new(),
-        retry_after: None,
-    })
+    Outcome::Failed(Failure::new(cause, ""))
 }
 
 #[test]

@@ -110,12 +110,7 @@ fn a_task_with_large_records_does_not_starve_the_others() {
     }
     let large = || {
         let value = Some(Bytes::from(vec![0; 20 << 20]));
-        Outcome::Done(vec![OutputRecord {
-            to: OutputName::Main,
-            key: None,
-            value,
-            headers: vec![],
-        }])
+        Outcome::Done(vec![OutputRecord::new(OutputName::Main, None, value)])
     };
     let fetch =
         |worker: &mut Worker, partition: Partition, epoch, offsets: std::ops::Range<i64>| {
@@ -637,12 +632,7 @@ fn assert_retried_in_smaller_parts(fail: fn(&mut Worker)) {
     worker.fetch(Lane::Source, (0..48).map(big).collect());
     let value = Some(Bytes::from(vec![0; 1 << 20]));
     for _ in 0..48 {
-        let output = OutputRecord {
-            to: OutputName::Main,
-            key: None,
-            value: value.clone(),
-            headers: vec![],
-        };
+        let output = OutputRecord::new(OutputName::Main, None, value.clone());
         worker.answer(Outcome::Done(vec![output]));
     }
     let mut sizes = Vec::new();
@@ -716,12 +706,11 @@ fn with_outputs(count: i64, bytes: usize) -> Worker {
     let records = (0..count).map(|offset| record(offset, ""));
     worker.fetch(Lane::Source, records.collect());
     for _ in 0..count {
-        worker.answer(Outcome::Done(vec![OutputRecord {
-            to: OutputName::Main,
-            key: None,
-            value: Some(Bytes::from(vec![0; bytes])),
-            headers: vec![],
-        }]));
+        worker.answer(Outcome::Done(vec![OutputRecord::new(
+            OutputName::Main,
+            None,
+            Some(Bytes::from(vec![0; bytes])),
+        )]));
     }
     worker
 }

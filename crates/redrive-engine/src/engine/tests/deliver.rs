@@ -285,12 +285,7 @@ fn an_output_goes_to_its_named_topic_and_an_unknown_name_causes_a_dead_letter() 
     worker.fetch(Lane::Source, vec![record(0, "a"), record(1, "b")]);
     let to = |name| {
         let to = OutputName::Named(std::borrow::Cow::Borrowed(name));
-        Outcome::Done(vec![OutputRecord {
-            to,
-            key: None,
-            value: None,
-            headers: vec![],
-        }])
+        Outcome::Done(vec![OutputRecord::new(to, None, None)])
     };
     worker.answer(to("audit"));
     worker.answer(to("nowhere"));

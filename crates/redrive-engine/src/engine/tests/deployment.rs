@@ -460,11 +460,7 @@ impl Deployment {
 pub(super) const TIER: Target = Target::Tier(TierIndex(0));
 
 pub(super) fn failure(cause: Cause) -> Failure {
-    Failure {
-        cause,
-        detail: String::new(),
-        retry_after: None,
-    }
+    Failure::new(cause, "")
 }
 
 pub(super) fn status(status: u16) -> Outcome {

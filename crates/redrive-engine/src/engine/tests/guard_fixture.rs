@@ -529,12 +529,7 @@ pub(super) fn job_slots_in<'a>(writes: impl IntoIterator<Item = &'a Write>) -> S
 /// A handler that outputs the version of its record.
 pub(super) fn echo(delivery: &Delivery) -> Outcome {
     let value = header(&delivery.envelope.foreign.clone().into(), "rev").map(Bytes::from);
-    Outcome::Done(vec![OutputRecord {
-        to: OutputName::Main,
-        key: None,
-        value,
-        headers: vec![],
-    }])
+    Outcome::Done(vec![OutputRecord::new(OutputName::Main, None, value)])
 }
 
 /// The retry that a transaction writes.

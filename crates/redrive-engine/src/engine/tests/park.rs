@@ -10,12 +10,7 @@ use redrive_core::worker::read::RestoredTask;
 /// A handler that outputs the source offset of its record.
 pub(super) fn echo_offset(delivery: &Delivery) -> Outcome {
     let value = Some(Bytes::from(delivery.envelope.origin.offset.to_string()));
-    Outcome::Done(vec![OutputRecord {
-        to: OutputName::Main,
-        key: None,
-        value,
-        headers: vec![],
-    }])
+    Outcome::Done(vec![OutputRecord::new(OutputName::Main, None, value)])
 }
 
 pub(super) fn arrive(

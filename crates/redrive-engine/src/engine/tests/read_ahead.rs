@@ -146,12 +146,7 @@ fn without_a_batch_transactions_stay_within_the_window() {
 #[test]
 fn large_outputs_limit_a_transaction_by_bytes() {
     let value = Some(vec![0; 1 << 20].into());
-    let large = Outcome::Done(vec![OutputRecord {
-        to: OutputName::Main,
-        key: None,
-        value,
-        headers: vec![],
-    }]);
+    let large = Outcome::Done(vec![OutputRecord::new(OutputName::Main, None, value)]);
     assert_eq!(
         sizes(&mut behind(|_| {}), &large)[39],
         SHARE + 7,

@@ -42,10 +42,9 @@ fn life(policy: Policy, takes: u64, outcome: Outcome) -> (Vec<u64>, String) {
 }
 
 fn wait_for(millis: u64) -> Outcome {
-    Outcome::Failed(Failure {
-        retry_after: Some(Duration::from_millis(millis)),
-        ..failure(Cause::status(429))
-    })
+    Outcome::Failed(
+        failure(Cause::status(429)).with_retry_after(Some(Duration::from_millis(millis))),
+    )
 }
 
 #[test]
@@ -298,10 +297,7 @@ fn executions_in_place_begin_within_budget_and_deadline() {
 
 #[test]
 fn retry_after_is_honoured_whatever_the_class() {
-    let failure = Failure {
-        retry_after: Some(Duration::from_secs(5)),
-        ..failure(Cause::status(500))
-    };
+    let failure = failure(Cause::status(500)).with_retry_after(Some(Duration::from_secs(5)));
     assert_eq!(
         life(policy(&[5]), 0, Outcome::Failed(failure)).0,
         [0, 5_000]

@@ -321,10 +321,5 @@ fn a_skip_releases_nothing_until_its_response_can_be_written() {
 
 fn echo_of(version: i64) -> Outcome {
     let value = Some(Bytes::from(version.to_string()));
-    Outcome::Done(vec![OutputRecord {
-        to: OutputName::Main,
-        key: None,
-        value,
-        headers: vec![],
-    }])
+    Outcome::Done(vec![OutputRecord::new(OutputName::Main, None, value)])
 }

@@ -46,11 +46,10 @@ impl Response {
     /// The latency and the outcome.
     fn of(self, timeout: u64) -> (u64, Outcome) {
         let failure = |cause, seconds: Option<u64>| {
-            Outcome::Failed(Failure {
-                cause,
-                detail: String::new(),
-                retry_after: seconds.map(std::time::Duration::from_secs),
-            })
+            Outcome::Failed(
+                Failure::new(cause, "")
+                    .with_retry_after(seconds.map(std::time::Duration::from_secs)),
+            )
         };
         match self {
             Self::Success(latency) => (latency, Outcome::Done(Vec::new())),

@@ -151,11 +151,7 @@ impl World {
         let status = if !is_heard {
             self.reached.insert(Situation::Swarm("poll failed"));
             let causes = [Cause::NotSent, Cause::TimedOut, Cause::status(500)];
-            JobStatus::NoAnswer(Failure {
-                cause: self.random.pick(&causes).clone(),
-                detail: String::new(),
-                retry_after: None,
-            })
+            JobStatus::NoAnswer(Failure::new(self.random.pick(&causes).clone(), ""))
         } else {
             self.answer_poll(index, &call)
         };
@@ -196,11 +192,7 @@ impl World {
             }
             PollMeaning::Vanished => {
                 self.reached.insert(Situation::Swarm("job not found"));
-                JobStatus::NotFound(Failure {
-                    cause: Cause::status(status),
-                    detail: String::new(),
-                    retry_after: None,
-                })
+                JobStatus::NotFound(Failure::new(Cause::status(status), ""))
             }
             _ if has_ended => self.slow_failure(JOB_STATE),
             _ => JobStatus::NoAnswer(unknown_state(JOB_STATE, String::new())),
@@ -209,10 +201,10 @@ impl World {
 
     /// The result of all polls until the deadline, of which a run can afford only a few.
     fn slow_failure(&self, reason: ReasonName) -> JobStatus {
-        JobStatus::NoAnswer(Failure {
-            retry_after: Some(self.plan.policy.deadline / 5),
-            ..unknown_state(reason, String::new())
-        })
+        JobStatus::NoAnswer(
+            unknown_state(reason, String::new())
+                .with_retry_after(Some(self.plan.policy.deadline / 5)),
+        )
     }
 
     pub(crate) fn job_call_ends(&mut self, slot: usize, JobCall { call, status }: JobCall) {

@@ -144,11 +144,7 @@ fn a_quoted_header_is_masked_whole_even_if_it_resembles_that_of_another_record()
         span: None,
         began: Monotonic::default(),
     });
-    let failure = |detail: &str| Failure {
-        cause: Cause::status(409),
-        detail: detail.to_owned(),
-        retry_after: None,
-    };
+    let failure = |detail: &str| Failure::new(Cause::status(409), detail.to_owned());
     let quoting = failure("ann.lee@warehouse.example exists");
     let expected = Outcome::Failed(failure("*** exists"));
 

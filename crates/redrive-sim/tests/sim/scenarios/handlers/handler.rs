@@ -122,19 +122,21 @@ impl Handler {
 }
 
 fn failure(how: How) -> Outcome {
-    Outcome::Failed(Failure {
-        cause: match how {
-            How::NoConnection => Cause::NotSent,
-            How::Hang => Cause::TimedOut,
-            How::Cut => Cause::Cut,
-            How::Status(status) => Cause::status(status),
-            How::RetryAfter | How::LongRetryAfter => Cause::status(429),
-        },
-        detail: String::new(),
-        retry_after: match how {
+    Outcome::Failed(
+        Failure::new(
+            match how {
+                How::NoConnection => Cause::NotSent,
+                How::Hang => Cause::TimedOut,
+                How::Cut => Cause::Cut,
+                How::Status(status) => Cause::status(status),
+                How::RetryAfter | How::LongRetryAfter => Cause::status(429),
+            },
+            "",
+        )
+        .with_retry_after(match how {
             How::RetryAfter => Some(Duration::from_secs(10)),
             How::LongRetryAfter => Some(Duration::from_secs(60)),
             _ => None,
-        },
-    })
+        }),
+    )
 }
