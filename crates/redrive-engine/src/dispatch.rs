@@ -383,13 +383,13 @@ impl Dispatcher {
     }
 
     /// Adds the last failure of a record to the call counts.
-    pub(crate) fn count_failure(&mut self, envelope: &Envelope, status: Option<u16>) {
-        outcome::count_failure(&mut self.counts, envelope, status);
+    pub(crate) fn count_failure(&mut self, envelope: &Envelope) {
+        outcome::count_failure(&mut self.counts, envelope, None);
     }
 
     /// Counts a record that becomes a dead letter without a call.
     pub(crate) fn count_uncalled(&mut self, envelope: &Envelope, policy: &Policy) {
-        self.count_failure(envelope, None);
+        self.count_failure(envelope);
         // Each record of a team's own consumer stands for a call that has failed there.
         self.counts.uncalled += u64::from(policy.consumer.is_none());
     }

@@ -33,7 +33,7 @@ use crate::http::verify::Verifier;
 use crate::passthrough::OutputMode;
 use crate::{BuildHandlerError, Delivery, Handler};
 use redrive_auth::{CallId, Rejection};
-use redrive_core::failure::outcome::{Cause, Failure, Outcome, ROUTE_TO, VerifyResult};
+use redrive_core::failure::outcome::{Cause, Failure, Outcome, VerifyResult};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::pointer::Pointer;
 use redrive_core::worker::data_warning::{DataWarningKind, DataWarnings};
@@ -219,7 +219,6 @@ impl EndpointHandler {
             Ok(response) => self.reader.failure(&response),
             Err(failure) => failure,
         };
-        // Logs and reports know only the handler's own URL, and find another server here.
         if !Arc::ptr_eq(client, &self.client)
             && let Some(host) = url.host()
         {
@@ -227,7 +226,8 @@ impl EndpointHandler {
                 .port()
                 .map(|port| format!(":{port}"))
                 .unwrap_or_default();
-            failure.detail = format!("{ROUTE_TO}{host}{port}: {}", failure.detail);
+            failure.detail = format!("route to {host}{port}: {}", failure.detail);
+            failure.server = Some(format!("{host}{port}").into());
         }
         Err(Outcome::Failed(failure))
     }

@@ -1,6 +1,6 @@
 //! Describes a kind of failure, in the same words for the log, the command line and the web UI.
 
-use redrive_core::failure::outcome::{NO_RESULT, ROUTE_TO};
+use redrive_core::failure::outcome::NO_RESULT;
 use redrive_core::record::class::Reason;
 
 /// `http-404 (permanent)`, or `no-tax-rate (permanent, HTTP 422)` where the reason does not name
@@ -52,21 +52,15 @@ pub fn is_from_handler(reason: &Reason) -> bool {
     )
 }
 
-/// Where a failed call went: the server of a route if `detail` names one, or else the handler's URL.
+/// Where a failed call went: the `server` of its route, or else the handler's URL.
 /// `None` if there was no call.
 pub fn called_url<'a>(
     handler_url: Option<&'a str>,
     reason: &Reason,
-    detail: &'a str,
+    server: Option<&'a str>,
 ) -> Option<&'a str> {
     let handler_url = handler_url?;
-    if !is_from_handler(reason) {
-        return None;
-    }
-    let routed = detail
-        .strip_prefix(ROUTE_TO)
-        .and_then(|rest| rest.split_once(": "));
-    Some(routed.map_or(handler_url, |(server, _)| server))
+    is_from_handler(reason).then(|| server.unwrap_or(handler_url))
 }
 
 /// Removes the parts of a URL that may hold secrets: credentials, query and fragment.

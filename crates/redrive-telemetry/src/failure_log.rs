@@ -174,6 +174,7 @@ mod tests {
                     count,
                     detail: String::new(),
                     origin: None,
+                    server: None,
                 },
             )
         };

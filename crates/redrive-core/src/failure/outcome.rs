@@ -143,6 +143,9 @@ pub struct Failure {
     /// goes to its scheduled tier, or to the first later one that waits at least this long. If no
     /// tier does, it passes through several.
     pub retry_after: Option<Duration>,
+    /// The host and port that a route has called, if that is not the server of the handler's URL.
+    /// Logs and reports show it in place of that URL.
+    pub server: Option<Box<str>>,
 }
 
 impl Failure {
@@ -152,6 +155,7 @@ impl Failure {
             cause,
             detail: detail.into(),
             retry_after: None,
+            server: None,
         }
     }
 
@@ -258,10 +262,6 @@ pub const UNROUTABLE: Cause =
 
 /// The response to a batch has no usable result for the record.
 pub const NO_RESULT: ReasonName = ReasonName::from_static("no-result");
-
-/// Starts the detail of a failure on another server than that of the handler's URL. The server and
-/// `: ` follow.
-pub const ROUTE_TO: &str = "route to ";
 
 /// The handler wrote to an output that the topology does not have.
 pub const NO_OUTPUT: ReasonName = ReasonName::from_static("no-such-output");

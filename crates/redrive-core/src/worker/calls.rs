@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::failure::outcome::Failure;
 use crate::record::class::{Class, Reason, ReasonName};
 use crate::record::envelope::LastFailure;
 use crate::record::position::Origin;
@@ -25,7 +26,9 @@ pub struct FailureKind {
 }
 
 impl FailureKind {
-    pub fn of(last: &LastFailure, status: Option<u16>) -> Self {
+    /// `call` is what the handler has returned, if it was called.
+    pub fn of(last: &LastFailure, call: Option<&Failure>) -> Self {
+        let status = call.and_then(|call| call.cause.http_status());
         Self {
             class: last.class,
             reason: last.reason.clone(),
@@ -42,6 +45,8 @@ pub struct Failures {
     pub detail: String,
     /// The record of the first one. `None` if the failure is not a record's, such as a missing token.
     pub origin: Option<Origin>,
+    /// The [server](Failure::server) of the first one.
+    pub server: Option<Box<str>>,
 }
 
 /// How calls ended during one period. Records that become dead letters without a call count as
@@ -113,7 +118,13 @@ impl EqualIds {
 
 impl CallCounts {
     /// Counts a failure. `origin` is that of its record, if it is a failure of one.
-    pub fn add_failure(&mut self, mut kind: FailureKind, detail: &str, origin: Option<&Origin>) {
+    pub fn add_failure(
+        &mut self,
+        mut kind: FailureKind,
+        detail: &str,
+        origin: Option<&Origin>,
+        server: Option<&str>,
+    ) {
         if self.failed.len() >= MAX_KINDS && !self.failed.contains_key(&kind) {
             kind = FailureKind {
                 class: kind.class,
@@ -127,6 +138,7 @@ impl CallCounts {
                 count: 0,
                 detail: detail.to_owned(),
                 origin: origin.cloned(),
+                server: server.map(Box::from),
             })
             .count += 1;
     }

@@ -31,6 +31,8 @@ pub struct ExampleFailure {
     pub kind: FailureKind,
     /// Masked.
     pub detail: String,
+    /// See [`Failure::server`](crate::failure::outcome::Failure::server).
+    pub server: Option<Box<str>>,
     /// The number of the record's attempt, from 1.
     pub attempt: u32,
 }

@@ -167,10 +167,15 @@ impl OutcomeHandler<'_> {
         }
     }
 
-    fn count_failure(&mut self, pending: &ActiveDelivery, status: Option<u16>, cx: &Context<'_>) {
-        count_failure(self.counts, &pending.envelope, status);
+    fn count_failure(
+        &mut self,
+        pending: &ActiveDelivery,
+        call: Option<&Failure>,
+        cx: &Context<'_>,
+    ) {
+        count_failure(self.counts, &pending.envelope, call);
         let counts = &mut self.counts.parties;
-        party::count_failure(counts, pending, status, self.destinations, cx.policy);
+        party::count_failure(counts, pending, call, self.destinations, cx.policy);
     }
 
     fn succeeded(
@@ -252,7 +257,7 @@ impl OutcomeHandler<'_> {
             reason: Reason::Named(NO_TOKEN),
             status: None,
         };
-        self.counts.add_failure(kind, &failure.detail, None);
+        self.counts.add_failure(kind, &failure.detail, None, None);
         self.destinations
             .worker_breaker_mut()
             .open(Trip::NoToken, cx.now.mono);
@@ -400,7 +405,7 @@ impl OutcomeHandler<'_> {
         lane: Lane,
         pending: &mut ActiveDelivery,
         verdict: &Verdict,
-        failure: Failure,
+        mut failure: Failure,
         cx: &Context<'_>,
     ) {
         self.failing_keys.record_failure(pending.key);
@@ -416,9 +421,9 @@ impl OutcomeHandler<'_> {
         }
         pending.awaits_connection =
             failure.cause == Cause::NotSent && self.breaker(pending).counts_outages();
-        failure::record_masked(&mut pending.envelope, lane, verdict, failure.detail, cx);
-        let status = failure.cause.http_status();
-        self.count_failure(pending, status, cx);
+        let detail = std::mem::take(&mut failure.detail);
+        failure::record_masked(&mut pending.envelope, lane, verdict, detail, cx);
+        self.count_failure(pending, Some(&failure), cx);
     }
 
     fn retry_or_end_attempt(
@@ -577,9 +582,10 @@ fn check_outputs(outcome: Outcome, policy: &Policy) -> Outcome {
 }
 
 /// Adds the last failure of a record to the call counts.
-pub(super) fn count_failure(counts: &mut CallCounts, envelope: &Envelope, status: Option<u16>) {
+pub(super) fn count_failure(counts: &mut CallCounts, envelope: &Envelope, call: Option<&Failure>) {
     if let Some(last) = &envelope.life.last_failure {
-        let kind = FailureKind::of(last, status);
-        counts.add_failure(kind, &last.detail, Some(&envelope.origin));
+        let kind = FailureKind::of(last, call);
+        let server = call.and_then(|call| call.server.as_deref());
+        counts.add_failure(kind, &last.detail, Some(&envelope.origin), server);
     }
 }

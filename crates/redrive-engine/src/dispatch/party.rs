@@ -1,6 +1,7 @@
 //! Attributes calls to their tenant, server and source topic.
 
 use redrive_core::config::policy::Policy;
+use redrive_core::failure::outcome::Failure;
 use redrive_core::worker::calls::FailureKind;
 use redrive_core::worker::party::{ExampleFailure, Party, PartyCounts};
 
@@ -29,7 +30,7 @@ pub(super) fn parties_of(
 pub(super) fn count_failure(
     counts: &mut PartyCounts,
     delivery: &ActiveDelivery,
-    status: Option<u16>,
+    call: Option<&Failure>,
     destinations: &Destinations,
     policy: &Policy,
 ) {
@@ -38,7 +39,8 @@ pub(super) fn count_failure(
         return;
     };
     let failure = ExampleFailure {
-        kind: FailureKind::of(last, status),
+        kind: FailureKind::of(last, call),
+        server: call.and_then(|call| call.server.clone()),
         detail: String::from(&*last.detail),
         attempt: life.attempt.saturating_add(1),
     };

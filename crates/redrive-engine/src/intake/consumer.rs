@@ -87,7 +87,7 @@ pub(super) fn on_admitted(
         && matches!(fate, Disposition::Retry { .. } | Disposition::DeadLetter(_))
         && !dispatch::counts_as_flood(envelope, fate)
     {
-        dispatcher.count_failure(envelope, None);
+        dispatcher.count_failure(envelope);
     }
 }
 

@@ -9,7 +9,6 @@ use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::no_call::NoCall;
 use crate::error::DlqError;
-use crate::record::header;
 use redrive_codec::{Awaited, Codec};
 use redrive_core::config::options::DefaultId;
 use redrive_core::config::policy::{Guard, Latest, OrderKey, Source};

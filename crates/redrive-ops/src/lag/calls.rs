@@ -105,7 +105,7 @@ impl CallHistory {
         let mut kinds = BTreeMap::new();
         for (at, failed) in self.failures.iter().rev() {
             for (kind, failures) in failed {
-                let (count, ..) = kinds.entry(kind).or_insert((0_u64, *at, &failures.detail));
+                let (count, ..) = kinds.entry(kind).or_insert((0_u64, *at, failures));
                 *count = count.saturating_add(failures.count);
             }
         }
@@ -114,7 +114,15 @@ impl CallHistory {
         let failures = kinds
             .into_iter()
             .take(MAX_KINDS)
-            .map(|(kind, (count, at, detail))| summarise(kind, detail, count, age(at), url));
+            .map(|(kind, (count, at, first))| {
+                summarise(
+                    kind,
+                    (&first.detail, first.server.as_deref()),
+                    count,
+                    age(at),
+                    url,
+                )
+            });
         CallSummary {
             succeeded: sum(self.samples.iter().map(|sample| sample.succeeded)),
             failed: sum(self.samples.iter().map(|sample| sample.failed)),
@@ -126,7 +134,13 @@ impl CallHistory {
             latency: self.latency.summary(now),
             success_age: self.succeeded_at.map(age),
             rejection: self.rejection.as_ref().map(|(at, kind, failures)| {
-                summarise(kind, &failures.detail, failures.count, age(*at), url)
+                summarise(
+                    kind,
+                    (&failures.detail, failures.server.as_deref()),
+                    failures.count,
+                    age(*at),
+                    url,
+                )
             }),
         }
     }
@@ -140,7 +154,7 @@ pub(super) const fn is_rejection(kind: &FailureKind) -> bool {
 /// `age` is in milliseconds, and `url` is the handler's.
 pub(super) fn summarise(
     kind: &FailureKind,
-    detail: &str,
+    (detail, server): (&str, Option<&str>),
     count: u64,
     age: u64,
     url: Option<&str>,
@@ -152,7 +166,7 @@ pub(super) fn summarise(
         count,
         age,
         detail: detail.chars().take(MAX_DETAIL_CHARS).collect(),
-        url: cause::called_url(url, &kind.reason, detail).map(str::to_owned),
+        url: cause::called_url(url, &kind.reason, server).map(str::to_owned),
     }
 }
 

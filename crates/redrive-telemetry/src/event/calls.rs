@@ -25,7 +25,7 @@ pub fn failures(t: &Telemetry, entry: FailureLogEntry) {
                 reason = kind.reason.to_string(),
                 status = kind.status,
                 count = failures.count,
-                url = cause::called_url(t.handler_url(), &kind.reason, &failures.detail),
+                url = cause::called_url(t.handler_url(), &kind.reason, failures.server.as_deref()),
                 origin = failures.origin.as_ref().map(ToString::to_string),
                 detail = failures.detail,
                 hint = cause::hint(&kind.reason, kind.status),
@@ -58,7 +58,11 @@ pub fn failures(t: &Telemetry, entry: FailureLogEntry) {
                 returned = returns.then_some(tally.succeeded),
                 period = lasting(period),
                 causes = causes.collect::<Vec<_>>().join(", "),
-                url = cause::called_url(t.handler_url(), &kind.reason, &most_frequent.detail),
+                url = cause::called_url(
+                    t.handler_url(),
+                    &kind.reason,
+                    most_frequent.server.as_deref()
+                ),
                 origin = most_frequent.origin.as_ref().map(ToString::to_string),
                 detail = most_frequent.detail,
                 "failure summary"

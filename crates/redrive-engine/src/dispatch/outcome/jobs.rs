@@ -120,7 +120,7 @@ impl OutcomeHandler<'_> {
                 status,
             };
             self.counts
-                .add_failure(kind, &detail, Some(&pending.envelope.origin));
+                .add_failure(kind, &detail, Some(&pending.envelope.origin), None);
             self.counts.failed_polls += 1;
         }
         let detail = format!("the job did not end before its deadline; {detail}");

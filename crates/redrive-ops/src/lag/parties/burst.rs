@@ -43,7 +43,8 @@ struct Run {
     count: u64,
     /// The rejections of all parties since `first`.
     total: u64,
-    example: (FailureKind, String),
+    /// With its detail and its server.
+    example: (FailureKind, String, Option<Box<str>>),
 }
 
 impl BurstHistory {
@@ -71,10 +72,18 @@ impl BurstHistory {
                 continue;
             }
             let example = match own {
-                Some(failure) => (failure.kind.clone(), failure.detail.clone()),
-                None if count == total => (usual.clone(), failures.detail.clone()),
+                Some(failure) => (
+                    failure.kind.clone(),
+                    failure.detail.clone(),
+                    failure.server.clone(),
+                ),
+                None if count == total => (
+                    usual.clone(),
+                    failures.detail.clone(),
+                    failures.server.clone(),
+                ),
                 // The text may be that of another party.
-                None => (usual.clone(), String::new()),
+                None => (usual.clone(), String::new(), None),
             };
             let earlier = self.runs.get(party);
             let run = Run {
@@ -98,11 +107,17 @@ impl BurstHistory {
     /// `url` must be redacted.
     pub(in crate::lag) fn summary(&self, url: Option<&str>, now: Monotonic) -> Vec<Burst> {
         let burst = |(party, run): (&Party, &Run)| {
-            let (kind, detail) = &run.example;
+            let (kind, detail, server) = &run.example;
             Burst {
                 subject: party.into(),
                 age: millis(now.since(run.first)),
-                last: summarise(kind, detail, run.count, millis(now.since(run.last)), url),
+                last: summarise(
+                    kind,
+                    (detail, server.as_deref()),
+                    run.count,
+                    millis(now.since(run.last)),
+                    url,
+                ),
             }
         };
         self.bursts.iter().map(burst).collect()

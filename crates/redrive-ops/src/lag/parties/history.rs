@@ -123,7 +123,7 @@ impl PartyHistory {
         let example = |at: Monotonic, failure: &ExampleFailure| {
             summarise(
                 &failure.kind,
-                &failure.detail,
+                (&failure.detail, failure.server.as_deref()),
                 1,
                 millis(now.since(at)),
                 url,

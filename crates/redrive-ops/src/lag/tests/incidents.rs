@@ -50,6 +50,7 @@ fn worker(phases: &[Phase]) -> CallSummary {
                 count: *count,
                 detail: "no tax rate".to_owned(),
                 origin: None,
+                server: None,
             };
             let failed = (*count > 0)
                 .then(|| (kind.clone(), failures))
@@ -104,6 +105,7 @@ fn the_failure_of_a_route_to_another_server_names_that_server() {
         count: 9,
         detail: "route to stock:8081: tcp connect error: refused".to_owned(),
         origin: None,
+        server: Some("stock:8081".into()),
     };
     let counts = CallCounts {
         failed: std::iter::once((DOWN, failures)).collect(),
@@ -127,7 +129,7 @@ fn dead_letters_without_a_call_are_no_failed_calls_but_name_their_cause() {
         reason: Reason::NoKey,
         status: None,
     };
-    (0..90).for_each(|_| counts.add_failure(no_key.clone(), "", None));
+    (0..90).for_each(|_| counts.add_failure(no_key.clone(), "", None, None));
     history.record(counts, Monotonic::default());
     let lag = report("wait 2", &[history.summary(None, Monotonic::default())], 90);
     assert_eq!(lag.error_share, Some(0.0));

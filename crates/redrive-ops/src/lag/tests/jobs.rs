@@ -95,7 +95,7 @@ fn running_polls_make_up_for_failed_polls_but_not_for_failed_requests() {
                 reason: Reason::Exhausted,
                 status: None,
             };
-            counts.add_failure(kind, "", None);
+            counts.add_failure(kind, "", None, None);
         }
         time += Duration::from_secs(1);
         let now = Monotonic::from_start(time);

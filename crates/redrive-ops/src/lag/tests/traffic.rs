@@ -106,12 +106,15 @@ impl Traffic {
         let fault = faults.find(|(who, share, _)| {
             (who == "all" || names.contains(who)) && self.random.below(100) < *share
         });
-        let detail = format!("route to {}: secret", names[2]);
+        let routed = |status| ExampleFailure {
+            server: Some(names[2].as_str().into()),
+            ..failure(status, &format!("route to {}: secret", names[2]))
+        };
         match fault.map(|(.., status)| *status) {
             Some(None) => self.running.push((now, parties)),
-            Some(status) => fail(counts, parties, &failure(status, &detail)),
+            Some(status) => fail(counts, parties, &routed(status)),
             None if noise < self.load.map_or(2, |(_, noise)| noise) => {
-                fail(counts, parties, &failure(Some(500), &detail))
+                fail(counts, parties, &routed(Some(500)))
             }
             None => {
                 counts.succeeded += 1;
@@ -138,12 +141,18 @@ fn failure(status: Option<u16>, detail: &str) -> ExampleFailure {
             status,
         },
         detail: detail.to_owned(),
+        server: None,
         attempt: 1,
     }
 }
 
 fn fail(counts: &mut CallCounts, parties: [Party; 3], failure: &ExampleFailure) {
-    counts.add_failure(failure.kind.clone(), &failure.detail, None);
+    counts.add_failure(
+        failure.kind.clone(),
+        &failure.detail,
+        None,
+        failure.server.as_deref(),
+    );
     for party in parties {
         counts.parties.add_failure(party, failure);
     }
