@@ -41,9 +41,7 @@ pub fn read_replay_record(
     record: &Record,
     policy: &Policy,
 ) -> Result<ReplayRecord, BadControlHeader> {
-    let control = ControlHeaders {
-        headers: &record.headers,
-    };
+    let control = ControlHeaders(&record.headers);
     let errand = control
         .optional(&name::ERRAND, parsed)?
         .unwrap_or(ReplayKind::Replay);

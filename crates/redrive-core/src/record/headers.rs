@@ -3,7 +3,9 @@
 //! On the source topic these headers are untrusted: they are ignored and not forwarded. On
 //! redrive's own topics, a missing, repeated or malformed one makes the record poison.
 
-use crate::record::Header;
+use std::fmt::Display;
+
+use crate::record::{Header, HeaderName};
 
 mod copy;
 pub mod expiry;
@@ -88,6 +90,13 @@ pub fn foreign(mut headers: Vec<Header>) -> Vec<Header> {
 
 fn is_foreign(header: &Header) -> bool {
     !header.name.as_str().starts_with(PREFIX)
+}
+
+/// Replaces a control header. It becomes the last one.
+fn set(headers: &mut Vec<Header>, name: HeaderName, value: impl Display) {
+    headers.retain(|header| header.name != name);
+    let value = Some(value.to_string().into());
+    headers.push(Header { name, value });
 }
 
 /// Removes the optional `redrive-detail` and `redrive-history` headers.

@@ -1,7 +1,7 @@
 //! Control headers of the replay lane and of replayed records.
 
 use super::read::{ControlHeaders, non_negative, parsed};
-use super::{BadControlHeader, name};
+use super::{BadControlHeader, name, set};
 use crate::record::Header;
 use crate::record::case_id::CaseId;
 use crate::record::position::Origin;
@@ -9,21 +9,13 @@ use crate::record::replay::{Replay, ReplayKind};
 
 /// Sets `redrive-errand` in the headers of a waiting record, for its copy on the replay lane.
 pub fn with_replay_kind(mut headers: Vec<Header>, errand: &ReplayKind) -> Vec<Header> {
-    headers.retain(|header| header.name != name::ERRAND);
-    headers.push(Header {
-        name: name::ERRAND,
-        value: Some(errand.to_string().into()),
-    });
+    set(&mut headers, name::ERRAND, errand);
     headers
 }
 
 /// Sets `redrive-payload-ref` in the headers of a cancelled record's copy that lacks a part of it.
 pub fn with_payload_ref(mut headers: Vec<Header>, origin: &Origin) -> Vec<Header> {
-    headers.retain(|header| header.name != name::PAYLOAD_REF);
-    headers.push(Header {
-        name: name::PAYLOAD_REF,
-        value: Some(origin.to_string().into()),
-    });
+    set(&mut headers, name::PAYLOAD_REF, origin);
     headers
 }
 

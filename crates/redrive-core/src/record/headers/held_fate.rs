@@ -55,17 +55,13 @@ impl HeldFate {
 
     /// Whether the headers of a state entry have [`Self::Unreadable`].
     pub fn is_unreadable(headers: &[Header]) -> bool {
-        let fate = Self::stored(&ControlHeaders { headers });
+        let fate = Self::stored(&ControlHeaders(headers));
         matches!(fate, Ok(Some(Self::Unreadable { .. })))
     }
 
     /// Replaces the fate in the headers of a state entry.
     pub fn set_in(&self, headers: &mut Vec<Header>) {
-        headers.retain(|header| header.name != HELD_FATE);
-        headers.push(Header {
-            name: HELD_FATE,
-            value: Some(self.to_string().into()),
-        });
+        super::set(headers, HELD_FATE, self);
     }
 
     /// Parses the header of a stored record.

@@ -88,7 +88,7 @@ impl Copied {
     ///
     /// Returns the first invalid control header.
     pub fn read(headers: &[Header]) -> Result<Self, BadControlHeader> {
-        let control = ControlHeaders { headers };
+        let control = ControlHeaders(headers);
         Ok(Self {
             origin: origin(&control, topic)?,
             timestamp: control.required(&name::ORIGIN_TIMESTAMP, time)?,

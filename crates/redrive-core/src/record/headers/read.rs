@@ -84,16 +84,9 @@ pub fn read_tier_record(
     source: &TopicName,
     max_wait: Duration,
 ) -> Result<TierRecord, BadControlHeader> {
-    let control = ControlHeaders {
-        headers: &record.headers,
-    };
-    let envelope = read(record, |name| {
-        if name == source.as_str() {
-            Some(source.clone())
-        } else {
-            topic(name)
-        }
-    })?;
+    let control = ControlHeaders(&record.headers);
+    let shared = |name: &Bytes| (name == source.as_str()).then(|| source.clone());
+    let envelope = read(record, |name| shared(name).or_else(|| topic(name)))?;
     let due = control.required(&name::DUE, time)?;
     let max_due = match envelope.life.executions {
         0 => envelope
@@ -171,9 +164,7 @@ fn read(
     record: &Record,
     topic: impl Fn(&Bytes) -> Option<TopicName>,
 ) -> Result<Envelope, BadControlHeader> {
-    let control = ControlHeaders {
-        headers: &record.headers,
-    };
+    let control = ControlHeaders(&record.headers);
     let identity = Identity {
         event_id: Some(control.required(&name::EVENT_ID, id)?),
         operation_id: Some(control.required(&name::OPERATION_ID, id)?),
@@ -278,7 +269,7 @@ fn first_failure(
 }
 
 pub(crate) fn last_failure(control: &ControlHeaders<'_>) -> Result<LastFailure, BadControlHeader> {
-    let detail = control.optional(&name::DETAIL, text)?.unwrap_or_default();
+    let detail = control.optional(&name::DETAIL, parsed)?.unwrap_or_default();
     let class: Class = control.required(&name::CLASS, parsed)?;
     let reason: Reason = control.required(&name::REASON, parsed)?;
     Ok(LastFailure {
@@ -302,9 +293,7 @@ pub(crate) fn origin(
 /// Salvages a record with invalid control headers. Keeps its identity and origin if they can be
 /// parsed. Otherwise the origin is `here`, the record's current position.
 pub fn salvage_envelope(record: Record, here: Origin) -> Envelope {
-    let control = ControlHeaders {
-        headers: &record.headers,
-    };
+    let control = ControlHeaders(&record.headers);
     let identity = Identity {
         event_id: control.required(&name::EVENT_ID, id).ok(),
         operation_id: control.required(&name::OPERATION_ID, id).ok(),
@@ -336,9 +325,7 @@ pub fn salvage_envelope(record: Record, here: Origin) -> Envelope {
 }
 
 /// Looks up control headers in a record's headers.
-pub(crate) struct ControlHeaders<'a> {
-    pub(crate) headers: &'a [Header],
-}
+pub(crate) struct ControlHeaders<'a>(pub(crate) &'a [Header]);
 
 impl ControlHeaders<'_> {
     pub(crate) fn optional<T>(
@@ -351,7 +338,7 @@ impl ControlHeaders<'_> {
             name: name.clone(),
             problem,
         };
-        let mut found = self.headers.iter().filter(|header| header.name == *name);
+        let mut found = self.0.iter().filter(|header| header.name == *name);
         let Some(header) = found.next() else {
             return Ok(None);
         };
@@ -379,10 +366,6 @@ pub(crate) fn id(value: &Bytes) -> Option<Bytes> {
     Some(value.clone()).filter(|id| {
         (1..=MAX_STORED_ID_BYTES).contains(&id.len()) && std::str::from_utf8(id).is_ok()
     })
-}
-
-fn text(value: &Bytes) -> Option<String> {
-    std::str::from_utf8(value).ok().map(str::to_owned)
 }
 
 pub(crate) fn topic(value: &Bytes) -> Option<TopicName> {

@@ -153,7 +153,7 @@ impl FailureReport {
     ///
     /// Returns the first invalid control header.
     pub fn read(headers: &[Header]) -> Result<Self, BadControlHeader> {
-        let control = ControlHeaders { headers };
+        let control = ControlHeaders(headers);
         let returned = control.optional(&RETURN, |value| {
             Some(ReturnToken::read(value).map_or(Returned::Unidentified, Returned::As))
         })?;
