@@ -27,7 +27,7 @@ use crate::http::recording::Recording;
 use crate::http::request::RequestTemplate;
 use crate::http::response_body::FullResponse;
 use crate::http::routes::Routes;
-use crate::http::signature::Signer;
+use crate::http::signature::{Nonce, Signer};
 use crate::http::token::BearerToken;
 use crate::http::verify::Verifier;
 use crate::passthrough::OutputMode;
@@ -37,7 +37,7 @@ use redrive_core::failure::outcome::{Cause, Failure, Outcome, VerifyResult};
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::pointer::Pointer;
 use redrive_core::worker::data_warning::{DataWarningKind, DataWarnings};
-use redrive_topology::model::{HttpHandler, Pipeline};
+use redrive_topology::model::{HttpHandler, Pipeline, VerifyMethod};
 
 mod batch_response;
 mod body_part;
@@ -190,6 +190,26 @@ impl EndpointHandler {
             .await?;
         token.record_response(id, &bearer, sent_at, response.status);
         Ok(response)
+    }
+
+    /// Asks about an earlier call with a record, for a verification or a poll.
+    async fn ask(
+        &self,
+        client: &EndpointClient,
+        timeout: Duration,
+        method: VerifyMethod,
+        url: &Uri,
+        delivery: &Delivery,
+    ) -> Result<FullResponse, Failure> {
+        // A handler that deduplicates by message id would repeat an earlier response.
+        let nonce = Nonce::random();
+        let request = || {
+            let mut request = self.template.verify_request(method, url.clone(), delivery);
+            request.extensions_mut().insert(nonce);
+            request
+        };
+        let subject = (url, &delivery.envelope.origin);
+        self.send(client, timeout, subject, request).await
     }
 
     /// Sends a record. Returns a 2xx response with the URL of its request, or else the outcome.

@@ -11,7 +11,6 @@ use self::location::{Locator, redirected, request_url};
 use self::state::JobState;
 use crate::http::client::{self, EndpointClient, HttpRequest};
 use crate::http::response_body::FullResponse;
-use crate::http::signature::Nonce;
 use crate::http::{EndpointHandler, request};
 use crate::{AnyHandler, BuildHandlerError, Delivery};
 use redrive_auth::retry_after;
@@ -221,17 +220,8 @@ async fn get(
 ) -> Result<FullResponse, Failure> {
     match server {
         Server::Own(client) => {
-            // A handler that deduplicates by message id would repeat an earlier response.
-            let nonce = Nonce::random();
-            let request = || {
-                let mut request =
-                    http.template
-                        .verify_request(VerifyMethod::Get, url.clone(), delivery);
-                request.extensions_mut().insert(nonce);
-                request
-            };
-            let subject = (&url, &delivery.envelope.origin);
-            http.send(client, http.timeout, subject, request).await
+            http.ask(client, http.timeout, VerifyMethod::Get, &url, delivery)
+                .await
         }
         Server::Other(client) => {
             let request = || {

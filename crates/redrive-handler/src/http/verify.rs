@@ -4,13 +4,13 @@
 //! be sent, and must not be served from a cache.
 
 use crate::http::client::EndpointClient;
-use crate::http::signature::Nonce;
 use crate::http::url_template::OperationUrl;
 use crate::http::{EndpointHandler, client};
 use crate::{BuildHandlerError, Delivery};
-use redrive_core::failure::outcome::{Cause, Failure, VerifyResult};
+use redrive_core::failure::outcome::{Failure, VerifyResult};
 use redrive_core::failure::rule::{Rule, Stage};
-use redrive_core::record::class::{Class, ReasonName};
+use redrive_core::record::class::ReasonName;
+use redrive_core::retry::job::unknown_state;
 use redrive_topology::model::{HttpHandler, Verify, VerifyStatus};
 
 /// The operation id cannot be put into the URL.
@@ -40,19 +40,16 @@ impl Verifier {
         http: &EndpointHandler,
         delivery: &Delivery,
     ) -> Result<VerifyResult, Failure> {
-        let url = self.url.fill(&delivery.envelope).ok_or_else(|| Failure::new(Cause::Named { class: Class::Unknown, reason: UNVERIFIABLE }, "with this operation id the path of `verify.url` would point to another resource: put `{operation-id}` into its query"))?;
-        // A handler that deduplicates by message id would repeat an earlier response.
-        let nonce = Nonce::random();
-        let request = || {
-            let mut request = http
-                .template
-                .verify_request(self.spec.method, url.clone(), delivery);
-            request.extensions_mut().insert(nonce);
-            request
-        };
-        let subject = (&url, &delivery.envelope.origin);
+        let url = self.url.fill(&delivery.envelope).ok_or_else(|| {
+            let detail = "with this operation id the path of `verify.url` would point to another \
+                          resource: put `{operation-id}` into its query";
+            unknown_state(UNVERIFIABLE, detail.to_owned())
+        })?;
+        let Verify {
+            method, timeout, ..
+        } = self.spec;
         let response = http
-            .send(&self.client, self.spec.timeout, subject, request)
+            .ask(&self.client, timeout, method, &url, delivery)
             .await?;
         let mut failure = http.reader.failure(&response);
         if needs_code(&http.reader.rules, response.status.as_u16())

@@ -177,47 +177,30 @@ impl RequestTemplate {
                 attributes.insert(name.to_owned(), value.into_owned());
             }
         }
-        let trace = self
-            .trace_context
-            .then(|| TraceContext::of(&envelope.foreign));
-        let trace = trace.flatten();
-        let json = delivery.json.as_deref();
-        let replay = envelope.life.replay.as_ref();
-        let own = [
-            (
-                "redrivekeyjson",
-                json.and_then(|json| json.key.as_deref()).map(lossy),
-            ),
-            (
-                "redriveschemaid",
-                envelope.schema_id.map(|id| id.to_string()),
-            ),
-            (
-                "redrivedue",
-                delivery.due.map(|due| due.as_millis().to_string()),
-            ),
-            (
-                "redriveversion",
-                envelope.version.map(|version| version.0.to_string()),
-            ),
-            (
-                "redrivereplayid",
-                replay.map(|replay| replay.id.as_str().to_owned()),
-            ),
-            (
-                "traceparent",
-                trace.as_ref().map(|trace| lossy(&trace.traceparent())),
-            ),
-            (
-                "tracestate",
-                trace
-                    .as_ref()
-                    .and_then(|trace| trace.state.as_deref())
-                    .map(lossy),
-            ),
-        ];
-        let own = own.into_iter();
-        attributes.extend(own.filter_map(|(name, value)| Some((name.to_owned(), value?))));
+        let mut add = |name: &str, value: String| attributes.insert(name.to_owned(), value);
+        if let Some(key) = delivery.json.as_ref().and_then(|json| json.key.as_ref()) {
+            add("redrivekeyjson", lossy(key));
+        }
+        if let Some(id) = envelope.schema_id {
+            add("redriveschemaid", id.to_string());
+        }
+        if let Some(due) = delivery.due {
+            add("redrivedue", due.as_millis().to_string());
+        }
+        if let Some(version) = envelope.version {
+            add("redriveversion", version.0.to_string());
+        }
+        if let Some(replay) = &envelope.life.replay {
+            add("redrivereplayid", replay.id.as_str().to_owned());
+        }
+        if self.trace_context
+            && let Some(trace) = TraceContext::of(&envelope.foreign)
+        {
+            add("traceparent", lossy(&trace.traceparent()));
+            if let Some(state) = &trace.state {
+                add("tracestate", lossy(state));
+            }
+        }
         attributes
     }
 }
