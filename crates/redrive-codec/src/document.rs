@@ -94,15 +94,9 @@ impl SchemaResolver {
         let mut before = Vec::new();
         for text in &payload.schemas {
             let schema = avro::Schema::parse(text, &before).map_err(|bad| (before.len(), bad))?;
-            given.insert(
-                schema.fingerprint(),
-                Arc::new(CompiledSchema {
-                    id: None,
-                    encryption_rule: None,
-                    size: text.len(),
-                    kind: SchemaKind::Avro(schema),
-                }),
-            );
+            let fingerprint = schema.fingerprint();
+            let compiled = CompiledSchema::new(None, text.len(), SchemaKind::Avro(schema));
+            given.insert(fingerprint, Arc::new(compiled));
             before.push(text.as_str());
         }
         let registry = if payload.uses_schemas() {
@@ -220,11 +214,12 @@ impl SchemaResolver {
         let Some(bytes) = parts.bytes(side) else {
             return Ok(None);
         };
+        let opened = |form| Ok(Some(Document { side, form }));
         if format == Format::Json {
-            return Ok(Some(Document {
-                side,
-                form: DocumentFormat::Json(bytes.slice_ref(without_bom(bytes)), None),
-            }));
+            return opened(DocumentFormat::Json(
+                bytes.slice_ref(without_bom(bytes)),
+                None,
+            ));
         }
         let mut frame = parts
             .frame(side, bytes, format)
@@ -234,10 +229,7 @@ impl SchemaResolver {
             frame.body = frame.body.slice_ref(without_bom(&frame.body));
         }
         if format == Format::JsonSchema && !self.validates_json {
-            return Ok(Some(Document {
-                side,
-                form: DocumentFormat::Json(frame.body, name.id()),
-            }));
+            return opened(DocumentFormat::Json(frame.body, name.id()));
         }
         let never = |reason, why: &str| {
             undecodable(
@@ -268,10 +260,7 @@ impl SchemaResolver {
             Side::Key => UnionNames::Omitted,
             Side::Value => self.union_names,
         };
-        Ok(Some(Document {
-            side,
-            form: DocumentFormat::Framed(frame, schema, names),
-        }))
+        opened(DocumentFormat::Framed(frame, schema, names))
     }
 
     fn schema(

@@ -36,6 +36,15 @@ pub(super) enum SchemaKind {
 }
 
 impl CompiledSchema {
+    pub(super) const fn new(id: Option<u32>, size: usize, kind: SchemaKind) -> Self {
+        Self {
+            id,
+            size,
+            kind,
+            encryption_rule: None,
+        }
+    }
+
     /// `kind` is the registry's `schemaType`. `referred` lists dependencies first.
     pub(super) fn parse(
         id: Option<u32>,
@@ -62,12 +71,8 @@ impl CompiledSchema {
             "PROTOBUF" => protobuf::ProtobufSchema::parse(text, referred).map(SchemaKind::Protobuf),
             other => Err(format!("its type is `{other}`")),
         };
-        Self {
-            id,
-            size,
-            kind: parsed.unwrap_or_else(|why| SchemaKind::Unusable(short(&why))),
-            encryption_rule: None,
-        }
+        let kind = parsed.unwrap_or_else(|why| SchemaKind::Unusable(short(&why)));
+        Self::new(id, size, kind)
     }
 
     /// Why this schema cannot decode `format`, or `None` if it can.

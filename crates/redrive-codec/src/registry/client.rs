@@ -167,6 +167,7 @@ impl RegistryClient {
     ) -> Result<CompiledSchema, FetchError> {
         let kind = raw.schema_type.clone().unwrap_or_else(|| "AVRO".to_owned());
         let (text, references) = parts(raw, subject)?;
+        let unusable = |why| CompiledSchema::new(id, 0, SchemaKind::Unusable(why));
         let mut size = text.len();
         let mut seen = BTreeSet::new();
         let mut referred = Vec::new();
@@ -190,12 +191,7 @@ impl RegistryClient {
                     "it exceeds the limit of {MOST_REFERENCES} references or {} MiB",
                     LARGEST >> 20
                 );
-                return Ok(CompiledSchema {
-                    id,
-                    size: 0,
-                    kind: SchemaKind::Unusable(why),
-                    encryption_rule: None,
-                });
+                return Ok(unusable(why));
             }
             let escaped = escaped(&subject);
             let call = match version {
@@ -210,16 +206,9 @@ impl RegistryClient {
             ));
         }
         // Otherwise a schema that makes a parser panic would leave the lookup pending forever.
-        std::panic::catch_unwind(|| CompiledSchema::parse(id, &kind, &text, &referred)).or_else(
-            |_| {
-                Ok(CompiledSchema {
-                    id,
-                    size: 0,
-                    kind: SchemaKind::Unusable("the schema parser failed".to_owned()),
-                    encryption_rule: None,
-                })
-            },
-        )
+        let parsed =
+            std::panic::catch_unwind(|| CompiledSchema::parse(id, &kind, &text, &referred));
+        Ok(parsed.unwrap_or_else(|_| unusable("the schema parser failed".to_owned())))
     }
 
     /// Tries each URL in turn until one succeeds.

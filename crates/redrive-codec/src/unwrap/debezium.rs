@@ -97,14 +97,12 @@ pub(super) fn event(
     };
     Ok(Event {
         old_row: matches!(change, Change::Delete).then(old_row).flatten(),
-        change,
         headers,
         source: source.map(|json| payload.json.slice_ref(json.as_bytes())),
-        added_fields: None,
         is_mongodb: Some(is_mongodb),
         unavailable,
         ambiguous,
-        is_deleted_row: false,
+        ..change.into()
     })
 }
 
