@@ -26,7 +26,7 @@ use redrive_core::record::Record;
 use redrive_core::record::decoded::{DecodeError, Decoded, Found, Undecodable};
 use redrive_core::record::position::{Lane, Offset};
 use redrive_core::time::Timestamp;
-use redrive_testkit::registry;
+use redrive_registry_testkit::Stub;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 
@@ -69,7 +69,7 @@ impl Lab {
     }
 
     /// Builds the codec as a worker does, with the settings that only the topology file has.
-    fn of_worker(keys: &str, registry: &registry::Stub) -> Self {
+    fn of_worker(keys: &str, registry: &Stub) -> Self {
         let text = format!(
             "edition = 2\napp = 'a'\nkafka.bootstrap = 'k:1'\nschema-registry = {{ urls = '{}', timeout = '1m' }}\n\
              [pipeline.p]\nsource = 's'\nstart = 'latest'\nhandler.passthrough.body = 'json'\n\

@@ -10,7 +10,12 @@ const MAY_NAME_KAFKA: [&str; 4] = ["run", "dev", "canary", "fail_points"];
 const MAX_FILES_PER_TYPE: usize = 5;
 
 /// The limit applies only to the product.
-const TEST_CRATES: [&str; 3] = ["redrive-ledger", "redrive-sim", "redrive-testkit"];
+const TEST_CRATES: [&str; 4] = [
+    "redrive-ledger",
+    "redrive-registry-testkit",
+    "redrive-sim",
+    "redrive-testkit",
+];
 
 /// The code of each file, by its module's path.
 type Modules = BTreeMap<PathBuf, String>;

@@ -13,7 +13,7 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
-use redrive_testkit::registry::{Stub, framed, long};
+use redrive_registry_testkit::{Stub, framed, long};
 use redrive_testkit::server::{RecordedRequest, Reply, Server, answer};
 
 const TOKEN: &str = "token-4f9a8c7e21";

@@ -9,8 +9,8 @@ use super::secured::{SecuredBroker, redrive};
 use crate::binary::Binary;
 use crate::port;
 use crate::process::eventually;
-use crate::registry::{Fault, Stub};
 use crate::topology::TopologyBuilder;
+use redrive_registry_testkit::{Fault, Stub};
 
 /// Returns the exit code, and each finding as `status check: message; hint`.
 fn doctor(broker: &SecuredBroker, draft: &TopologyBuilder) -> (i32, Vec<String>) {

@@ -6,8 +6,8 @@ use serde_json::json;
 
 use super::incident::{Incident, NONE_FAILS, assert_contains, file};
 use crate::process::eventually;
-use crate::registry::{Stub, counted, framed};
 use crate::support::Kafka;
+use redrive_registry_testkit::{Stub, counted, framed};
 
 #[test]
 fn dead_letters_are_listed_grouped_shown_and_traced() {

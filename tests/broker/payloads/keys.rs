@@ -8,9 +8,9 @@ use super::at_least;
 use crate::binary::Binary;
 use crate::dead_letters::incident::{ends, lines};
 use crate::process::eventually;
-use crate::registry::{Fault, Stub, counted, framed};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
+use redrive_registry_testkit::{Fault, Stub, counted, framed};
 
 #[test]
 fn avro_keys_are_shown_and_matched_decoded() {

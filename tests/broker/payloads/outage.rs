@@ -13,11 +13,11 @@ use crate::dead_letters::incident::ends;
 use crate::expired_offsets::committed_of;
 use crate::probe::Probes;
 use crate::process::eventually;
-use crate::registry::{Fault, Stub, counted, framed, long};
 use crate::size::{either, is_full};
 use crate::stopwatch::Stopwatch;
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
+use redrive_registry_testkit::{Fault, Stub, counted, framed, long};
 
 const SCHEMA: &str = r#"{"type":"record","name":"R","fields":[{"name":"id","type":"string"},{"name":"rev","type":"long"}]}"#;
 

@@ -9,11 +9,12 @@ use super::{at_least, send};
 use crate::binary::Binary;
 use crate::dead_letters::incident::{ends, lines};
 use crate::process::eventually;
-use crate::registry::{Fault, RealRegistry, Stub, counted, framed, long};
+use crate::registry::RealRegistry;
 use crate::server::answer;
 use crate::server::{RecordedRequest, Server};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
+use redrive_registry_testkit::{Fault, Stub, counted, framed, long};
 
 const BUYER: &str = r#"{"type":"record","name":"Buyer","namespace":"shop","fields":[{"name":"id","type":"string"},{"name":"pin","type":"int"}]}"#;
 const ORDER: &str = r#"{"type":"record","name":"Order","namespace":"shop","fields":[

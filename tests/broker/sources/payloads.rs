@@ -3,9 +3,9 @@
 use super::Scene;
 use crate::binary::Binary;
 use crate::process::eventually;
-use crate::registry::{Stub, framed, long};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
+use redrive_registry_testkit::{Stub, framed, long};
 
 const SCHEMA: &str = r#"{"type":"record","name":"Row","fields":[{"name":"rev","type":"long"}]}"#;
 

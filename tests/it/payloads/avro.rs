@@ -6,8 +6,8 @@ use redrive_core::record::decoded::{Decoded, Found};
 use redrive_core::state::guard::Version;
 use serde_json::{Value, json};
 
-use super::registry::{Stub, counted, framed, long};
 use super::{Lab, record, text, told};
+use redrive_registry_testkit::{Stub, counted, framed, long};
 
 #[test]
 fn fastavro_data_is_decoded_and_encoded_identically() {

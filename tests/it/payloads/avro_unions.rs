@@ -2,9 +2,9 @@
 
 use redrive_codec::avro::Schema;
 
-use super::registry::{Stub, framed};
 use super::unwrap::deliver;
 use super::{Lab, record};
+use redrive_registry_testkit::{Stub, framed};
 
 const EVENT: &str = r#"{"type":"record","name":"Event","namespace":"shop","fields":[{"name":"is","type":["null",
     {"type":"record","name":"Paid","fields":[{"name":"id","type":"int"}]},

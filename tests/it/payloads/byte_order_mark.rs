@@ -8,9 +8,9 @@ use redrive_core::record::pointer::Pointer;
 use redrive_core::record::position::Lane;
 use serde_json::json;
 
-use super::registry::{Stub, counted, framed};
 use super::unwrap::deliver;
 use super::{Lab, record, text, told};
+use redrive_registry_testkit::{Stub, counted, framed};
 
 const ORDER: &str = r#"{"id":"e","rev":7,"shop":"acme"}"#;
 const FIELDS: &str = "identity.event-id.json = '/id'\ntenants.key.key = '/shop'\n\

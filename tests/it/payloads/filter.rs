@@ -3,8 +3,8 @@
 use redrive_core::record::position::Offset;
 use redrive_core::record::{Header, HeaderName, Record};
 
-use super::registry::{Stub, counted, framed};
 use super::{Lab, record, told};
+use redrive_registry_testkit::{Stub, counted, framed};
 
 fn is_filtered(lab: &mut Lab, record: Record) -> bool {
     lab.records.push(record);

@@ -9,8 +9,8 @@ use redrive_core::state::guard::Version;
 use redrive_core::state::repartition::Partitioner;
 use serde_json::{Value, json};
 
-use super::registry::{Stub, counted, framed, long};
 use super::{Lab, record, text, told};
+use redrive_registry_testkit::{Stub, counted, framed, long};
 
 const WHOLE: &str = "decode = \"avro\"\nidentity.event-id.avro = \"\"";
 

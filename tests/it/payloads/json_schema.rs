@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::registry::{Stub, framed};
 use super::{Lab, record, text, told};
+use redrive_registry_testkit::{Stub, framed};
 
 const DECODE: &str = "decode = \"json-schema\"";
 

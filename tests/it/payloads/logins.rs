@@ -6,11 +6,11 @@ use redrive_testkit::server::{Server, answer};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use super::registry::{Stub, framed};
 use super::{Lab, record};
 use crate::handlers::mutual_tls;
 use crate::handlers::oauth2::TokenServer;
 use crate::handlers::tls::fixture;
+use redrive_registry_testkit::{Stub, framed};
 
 #[test]
 fn a_request_has_the_extra_headers_and_a_rejected_token_is_replaced() {

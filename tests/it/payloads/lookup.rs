@@ -3,8 +3,8 @@
 use redrive_core::record::Record;
 use serde_json::json;
 
-use super::registry::{Stub, counted, framed, long};
 use super::{Lab, record, text, told, until};
+use redrive_registry_testkit::{Stub, counted, framed, long};
 
 const WHOLE: &str = "decode = \"avro\"\nidentity.event-id.avro = \"\"";
 

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::registry::{Fault, Stub, framed};
 use super::{Lab, record, told, until};
 use crate::handlers::tls::{fixture, server_config};
+use redrive_registry_testkit::{Fault, Stub, framed};
 
 const AVRO: &str = "decode = \"avro\"";
 const AT_ONCE: &str = "unknown-schema-after = \"0s\"";

@@ -3,8 +3,8 @@
 use redrive_core::record::decoded::{Decoded, Found, Undecodable};
 use serde_json::json;
 
-use super::registry::{Stub, framed};
 use super::{Lab, record, text, told};
+use redrive_registry_testkit::{Stub, framed};
 
 /// Decodes message indexes and a message, and takes the field `id` as the event id.
 fn decode(schema: &str, bytes: &[u8]) -> Result<Decoded, Undecodable> {

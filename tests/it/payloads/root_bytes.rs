@@ -3,9 +3,9 @@
 use redrive_codec::avro::Schema;
 use redrive_core::record::Record;
 
-use super::registry::{Stub, framed};
 use super::unwrap::deliver;
 use super::{Lab, record, text, told};
+use redrive_registry_testkit::{Stub, framed};
 
 const BYTES: u32 = 1;
 const DECIMAL: u32 = 2;

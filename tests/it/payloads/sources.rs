@@ -14,8 +14,8 @@ use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 use serde_json::json;
 
-use super::registry::{Stub, counted, framed};
 use super::{Lab, record, text};
+use redrive_registry_testkit::{Stub, counted, framed};
 
 fn lab_with_sources(keys: &str, registry: &Stub) -> Lab {
     let text = format!(

@@ -8,8 +8,8 @@ use redrive_telemetry::tenant_check::TenantCheck;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 
-use super::registry::{Stub, counted, framed};
 use super::{record, until};
+use redrive_registry_testkit::{Stub, counted, framed};
 
 /// The tenant that a worker finds, which must be the one that the tools find in a copy.
 fn tenant(keys: &str, mut record: Record) -> String {

@@ -20,8 +20,8 @@ use redrive_topology::environment::Process;
 use redrive_topology::model::{Format, Start, Topology, Unwrap};
 use serde_json::{Value, json};
 
-use super::registry::{Stub, counted, framed, long};
 use super::{Lab, record, told};
+use redrive_registry_testkit::{Stub, counted, framed, long};
 
 const PLACEHOLDER: &str = "__debezium_unavailable_value";
 const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";

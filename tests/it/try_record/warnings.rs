@@ -1,6 +1,6 @@
 //! Warnings about the data of a record, and the refusal of an output schema with an encryption rule.
 
-use redrive_testkit::registry::{Stub, counted, framed, long};
+use redrive_registry_testkit::{Stub, counted, framed, long};
 use redrive_testkit::server::answer;
 use serde_json::{Value, json};
 

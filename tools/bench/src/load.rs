@@ -7,8 +7,8 @@ use redrive_testkit::load::Sender;
 use redrive_testkit::random::Random;
 
 use crate::found;
-use crate::registry::{counted, framed, long};
 use crate::stage::Bench;
+use redrive_registry_testkit::{counted, framed, long};
 
 /// The header with the version.
 pub(crate) const VERSION: &str = "rev";

@@ -52,7 +52,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use clap::{Parser, ValueEnum};
 use redrive_testkit::broker::Broker;
-use redrive_testkit::{found, probe, registry};
+use redrive_testkit::{found, probe};
 
 use crate::broker::LocalBroker;
 use crate::report::Table;

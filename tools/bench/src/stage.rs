@@ -22,9 +22,9 @@ use crate::load::{self, Guard, VERSION};
 use crate::peer::Jvms;
 use crate::probe::Probes;
 use crate::process::{Measured, now};
-use crate::registry::Stub;
 use crate::report::Figure;
 use crate::value::Values;
+use redrive_registry_testkit::Stub;
 
 /// The timeout for any step that makes no progress.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);

@@ -2,7 +2,7 @@
 
 use redrive_core::record::Record;
 use redrive_core::record::decoded::Found;
-use redrive_testkit::registry::{Stub, counted, framed, long};
+use redrive_registry_testkit::{Stub, counted, framed, long};
 use serde_json::{Value, json};
 
 use super::{

@@ -4,7 +4,7 @@ use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::Record;
 use redrive_core::record::class::{Class, ReasonName};
 use redrive_core::redact::{Redaction, Redactor};
-use redrive_testkit::registry::{Stub, counted, framed, long};
+use redrive_registry_testkit::{Stub, counted, framed, long};
 use serde_json::{Value, json};
 
 use super::{

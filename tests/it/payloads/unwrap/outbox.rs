@@ -1,7 +1,7 @@
 //! The records of Debezium's outbox router.
 
 use redrive_core::record::Record;
-use redrive_testkit::registry::{Stub, counted, framed, long};
+use redrive_registry_testkit::{Stub, counted, framed, long};
 use serde_json::{Value, json};
 
 use super::{Lab, assert_malformed, connect, debezium, is_filtered, record, seen, structure};
