@@ -17,10 +17,10 @@ mod handlers;
 mod init;
 #[cfg(feature = "aws")]
 mod msk_iam;
-mod payloads;
 mod platform;
 mod profiles;
 mod project;
+mod registry_logins;
 mod schema;
 mod shipped;
 mod structure;

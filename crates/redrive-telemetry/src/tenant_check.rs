@@ -57,3 +57,40 @@ pub fn no_tenant_found(t: &Telemetry) {
          circuit breaker"
     );
 }
+
+#[cfg(test)]
+mod tests {
+    use redrive_core::record::Header;
+    use redrive_core::record::position::Offset;
+    use redrive_core::time::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn the_hundredth_value_without_a_tenant_causes_the_only_warning() {
+        let excluded = Record {
+            offset: Offset(0),
+            timestamp: Timestamp::from_millis(0),
+            key: None,
+            value: Some("{}".into()),
+            headers: Vec::new(),
+            unnamed_headers: 0,
+            decoded: None,
+        };
+        let unnamed = Record {
+            headers: vec![Header {
+                name: TENANT_HEADER,
+                value: Some("".into()),
+            }],
+            ..excluded.clone()
+        };
+        let tombstone = Record {
+            value: None,
+            ..unnamed.clone()
+        };
+        let mut check = TenantCheck::start();
+        let fetch = [excluded, tombstone, unnamed];
+        let warned = (1..300).filter(|_| check.record(&fetch).is_some());
+        assert_eq!(warned.collect::<Vec<_>>(), [100]);
+    }
+}

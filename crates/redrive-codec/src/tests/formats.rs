@@ -207,7 +207,7 @@ fn json_is_checked_by_its_schema_which_reads_no_file() {
         "/subjects/buyer/versions/1",
         json!({ "schemaType": "JSON", "schema": r#"{"maxLength":3}"# }),
     );
-    let file = json!({ "$ref": concat!("file://", env!("CARGO_MANIFEST_DIR"), "/web/tests/package.json#/devDependencies") });
+    let file = json!({ "$ref": concat!("file://", env!("CARGO_MANIFEST_DIR"), "/../../web/tests/package.json#/devDependencies") });
     registry.answers(
         "/schemas/ids/8",
         json!({ "schemaType": "JSON", "schema": file.to_string() }),
@@ -236,7 +236,7 @@ fn json_is_checked_by_its_schema_which_reads_no_file() {
 #[test]
 fn keys_are_partitioned_like_the_java_client() {
     let all: Vec<Value> =
-        serde_json::from_str(include_str!("../../vectors/partitions.json")).unwrap();
+        serde_json::from_str(include_str!("../../../../tests/vectors/partitions.json")).unwrap();
     assert_eq!(all.len(), 1_000);
     for (key, of) in all
         .iter()

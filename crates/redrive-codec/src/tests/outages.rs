@@ -1,12 +1,10 @@
 //! Records wait while the registry is unreachable. They become poison only if the registry keeps
 //! reporting their schema as unknown.
 
-use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use super::{Lab, record, told, until};
-use crate::handlers::tls::{fixture, server_config};
 use redrive_registry_testkit::{Fault, Stub, framed};
 
 const AVRO: &str = "decode = \"avro\"";
@@ -208,23 +206,6 @@ fn a_password_or_token_is_sent_and_reloaded_from_its_file() {
             registry.seen().last().unwrap().1.as_deref() == Some(expected)
         });
     }
-}
-
-#[test]
-fn a_tls_registry_is_trusted_only_with_its_ca() {
-    let registry = Stub::listen(Some(server_config().into()));
-    registry.has(7, r#""null""#);
-    let trusting = |path: &Path| Lab::new(AVRO, &[&registry.url], &format!("ca-file = {path:?}"));
-    assert!(
-        trusting(&fixture("ca.pem"))
-            .read(record(framed(7, &[])))
-            .is_ok()
-    );
-    assert!(
-        Lab::new(AVRO, &[&registry.url], "")
-            .hindered(record(framed(7, &[])))
-            .contains("certificate")
-    );
 }
 
 #[test]

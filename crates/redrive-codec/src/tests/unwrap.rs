@@ -6,9 +6,8 @@ mod mongodb;
 mod outbox;
 mod tombstones;
 
+use crate::{Awaited, NoCall, OutputEncoder};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use redrive::Delivery;
-use redrive_codec::{Awaited, NoCall, OutputEncoder};
 use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::class::{Class, ReasonName};
 use redrive_core::record::completeness::Completeness;
@@ -16,6 +15,7 @@ use redrive_core::record::decoded::Found;
 use redrive_core::record::position::{Lane, TierIndex};
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::redact::{Redaction, Redactor};
+use redrive_core::worker::event::Delivery;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{Format, Start, Topology, Unwrap};
 use serde_json::{Value, json};

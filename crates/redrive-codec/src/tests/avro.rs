@@ -1,7 +1,7 @@
 //! Avro: compatibility with another implementation, and field lookup.
 
+use crate::avro::Schema;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use redrive_codec::avro::Schema;
 use redrive_core::record::decoded::{Decoded, Found};
 use redrive_core::state::guard::Version;
 use serde_json::{Value, json};
@@ -11,7 +11,8 @@ use redrive_registry_testkit::{Stub, counted, framed, long};
 
 #[test]
 fn fastavro_data_is_decoded_and_encoded_identically() {
-    let pairs: Vec<Value> = serde_json::from_str(include_str!("../../vectors/avro.json")).unwrap();
+    let pairs: Vec<Value> =
+        serde_json::from_str(include_str!("../../../../tests/vectors/avro.json")).unwrap();
     assert!(pairs.len() >= 200);
     for pair in pairs {
         let references: Vec<String> = pair["references"]

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use redrive::Delivery;
-use redrive_codec::{Awaited, build_all};
+use crate::{Awaited, build_all};
 use redrive_core::config::sources::{Sources, TopicList};
 use redrive_core::record::Record;
 use redrive_core::record::class::Reason;
 use redrive_core::record::headers::Packer;
 use redrive_core::record::headers::input::{self, Copied};
 use redrive_core::record::position::Origin;
+use redrive_core::worker::event::Delivery;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 use serde_json::json;

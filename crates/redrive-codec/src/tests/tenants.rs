@@ -1,10 +1,9 @@
 //! The tenant of a record, from each part that can name it.
 
-use redrive_codec::{Awaited, build_all};
+use crate::{Awaited, build_all};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::position::Lane;
 use redrive_core::record::{Header, HeaderName, Record};
-use redrive_telemetry::tenant_check::TenantCheck;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 
@@ -144,21 +143,4 @@ fn a_debezium_delete_has_the_tenant_of_its_row() {
         };
         assert_eq!(tenant(keys, record), expected, "{event}");
     }
-}
-
-#[test]
-fn the_hundredth_value_without_a_tenant_causes_the_only_warning() {
-    let excluded = record(b"{}".into());
-    let unnamed = Record {
-        headers: vec![header("redrive-tenant", "")],
-        ..excluded.clone()
-    };
-    let tombstone = Record {
-        value: None,
-        ..unnamed.clone()
-    };
-    let mut check = TenantCheck::start();
-    let fetch = [excluded, tombstone, unnamed];
-    let warned = (1..300).filter(|_| check.record(&fetch).is_some());
-    assert_eq!(warned.collect::<Vec<_>>(), [100]);
 }

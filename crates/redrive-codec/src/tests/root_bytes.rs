@@ -1,6 +1,6 @@
 //! Avro schemas that are just `bytes`, which have no length in Confluent's wire format.
 
-use redrive_codec::avro::Schema;
+use crate::avro::Schema;
 use redrive_core::record::Record;
 
 use super::unwrap::deliver;

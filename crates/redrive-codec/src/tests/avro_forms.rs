@@ -1,6 +1,6 @@
 //! The forms in which a handler can write a number or a time for an Avro output.
 
-use redrive_codec::avro::Schema;
+use crate::avro::Schema;
 
 /// The JSON of what was written, or `None` if it was refused.
 fn written(schema: &str, json: &str) -> Option<String> {

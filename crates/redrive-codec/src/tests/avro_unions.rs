@@ -1,6 +1,6 @@
 //! Avro unions of several records, whose branch the plain JSON does not show.
 
-use redrive_codec::avro::Schema;
+use crate::avro::Schema;
 
 use super::unwrap::deliver;
 use super::{Lab, record};
