@@ -18,7 +18,7 @@ use redrive_kafka::consumer::source::NameTaken;
 use redrive_kafka::copier;
 use redrive_kafka::restore::last_commit::Tear;
 use redrive_kafka::restore::restorer::{Loss, RestoreProgress};
-use redrive_ops::http::health::{WorkerHealth, set_required_action};
+use redrive_ops::http::health::WorkerHealth;
 use redrive_ops::lag::calls::CallHistory;
 use redrive_ops::lag::dead_letters::DeadLetterHistory;
 use redrive_ops::lag::heartbeat::Heartbeat;
@@ -360,7 +360,7 @@ impl Reporter {
                 BlockedBy::Partitions,
                 &[partition],
             );
-            set_required_action(&self.health, partition, APPLY.to_owned());
+            self.health.set_required_action(partition, APPLY.to_owned());
         }
     }
 
@@ -390,7 +390,7 @@ impl Reporter {
             event::state::unusable(&self.telemetry, partition, &detail, self.clock.mono());
             self.blocked
                 .block(BlockedScope::State, BlockedBy::StateUnusable, &[partition]);
-            set_required_action(&self.health, partition, detail);
+            self.health.set_required_action(partition, detail);
         }
     }
 
@@ -420,7 +420,7 @@ impl Reporter {
         {
             self.blocked
                 .block(BlockedScope::Copier, BlockedBy::Source, &[task]);
-            set_required_action(&self.health, task, reason);
+            self.health.set_required_action(task, reason);
         }
     }
 
@@ -449,7 +449,7 @@ impl Reporter {
                 }
             }
             self.topics_awaiting_schemas.extend(errors.keys().cloned());
-            set_required_action(&self.health, *task, summarise(errors));
+            self.health.set_required_action(*task, summarise(errors));
         }
         for (partitions, detail) in new.into_values() {
             let now = self.clock.mono();
@@ -475,7 +475,8 @@ impl Reporter {
             if let Some(detail) = detail {
                 self.blocked
                     .block(BlockedScope::Corrupt(lane), by, &[partition]);
-                set_required_action(&self.health, partition, detail.to_owned());
+                self.health
+                    .set_required_action(partition, detail.to_owned());
             } else {
                 self.blocked
                     .unblock(BlockedScope::Corrupt(lane), &[partition]);
@@ -500,7 +501,7 @@ impl Reporter {
                 "in topic `{topic}`, partition {partition}, the group's offset {next} is past the log \
                  end offset {end}; stop all workers and reset the offset"
             );
-            set_required_action(&self.health, partition, detail);
+            self.health.set_required_action(partition, detail);
         }
     }
 
@@ -556,11 +557,8 @@ impl Reporter {
                     BlockedBy::PositionsStale,
                     &[*partition],
                 );
-                set_required_action(
-                    &self.health,
-                    *partition,
-                    self.telemetry.resume_command(ranges),
-                );
+                self.health
+                    .set_required_action(*partition, self.telemetry.resume_command(ranges));
             }
             Report::RepeatsAccepted { partition } => {
                 self.blocked.unblock(BlockedScope::Positions, &[*partition])

@@ -138,21 +138,21 @@ impl WorkerHealth {
         locked(&self.0).restores.remove(&task);
     }
 
+    /// Records that a task waits for an operator to run this command.
+    pub fn set_required_action(&self, task: Partition, command: String) {
+        locked(&self.0).required_actions.insert(task, command);
+    }
+
+    /// Clears the command of a task that resumed or was revoked.
+    pub fn clear_required_action(&self, task: Partition) {
+        locked(&self.0).required_actions.remove(&task);
+    }
+
     /// The causes that block the worker, and the operator commands that its tasks wait for.
     pub fn blocking_causes(&self) -> (BTreeSet<BlockedBy>, BTreeMap<Partition, String>) {
         let worker = locked(&self.0);
         (worker.blocked.clone(), worker.required_actions.clone())
     }
-}
-
-/// Records that a task waits for an operator to run this command.
-pub fn set_required_action(health: &WorkerHealth, task: Partition, command: String) {
-    locked(&health.0).required_actions.insert(task, command);
-}
-
-/// Clears the command of a task that resumed or was revoked.
-pub fn clear_required_action(health: &WorkerHealth, task: Partition) {
-    locked(&health.0).required_actions.remove(&task);
 }
 
 /// The health of a process at one moment.

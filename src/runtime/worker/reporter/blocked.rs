@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use redrive_core::record::position::{Lane, Partition};
 use redrive_core::worker::event::Part;
-use redrive_ops::http::health::{WorkerHealth, clear_required_action};
+use redrive_ops::http::health::WorkerHealth;
 use redrive_telemetry::blocked::BlockedBy;
 
 /// The blocked tasks. Keeps the worker's health up to date with them.
@@ -66,7 +66,7 @@ impl BlockedTasks {
         ) {
             partitions
                 .iter()
-                .for_each(|partition| clear_required_action(&self.health, *partition));
+                .for_each(|partition| self.health.clear_required_action(*partition));
         }
         for ((_, blocked_scope), blocked) in &mut self.tasks {
             if *blocked_scope == scope {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::http::health::{Health, WorkerHealth, clear_required_action, set_required_action};
+use crate::http::health::{Health, WorkerHealth};
 use redrive_core::record::position::{Offset, Partition};
 
 fn at(seconds: u64) -> Monotonic {
@@ -118,7 +118,7 @@ fn tasks_that_wait_for_the_same_command_note_it_once() {
     second.assigned(0);
     first.blocked(BlockedBy::Partitions);
     for task in [3, 4] {
-        set_required_action(&first, Partition(task), "redrive topics apply".to_owned());
+        first.set_required_action(Partition(task), "redrive topics apply".to_owned());
     }
     assert_eq!(
         ready(&health.snapshot(), at(100)).to_string(),
@@ -149,8 +149,7 @@ fn a_task_that_waits_for_an_operator_reports_the_command_until_it_resumes() {
     second.producers_ready();
     second.assigned(0);
     first.blocked(BlockedBy::PositionsStale);
-    set_required_action(
-        &first,
+    first.set_required_action(
         Partition(3),
         "redrive resume payments --accept-repeats in/3/1-2".to_owned(),
     );
@@ -163,7 +162,7 @@ fn a_task_that_waits_for_an_operator_reports_the_command_until_it_resumes() {
         "{noted}"
     );
     first.unblocked(BlockedBy::PositionsStale);
-    clear_required_action(&first, Partition(3));
+    first.clear_required_action(Partition(3));
     assert!(
         !ready(&health.snapshot(), at(100))
             .to_string()
