@@ -299,10 +299,7 @@ impl<'a> CaseReader<'a> {
             // Only the first step has the write time of the dead letter.
             if step.case.version == 1 && filter.cases.contains(&step.id) {
                 unknown.remove(&step.id);
-                opened
-                    .entry(*task)
-                    .and_modify(|at| *at = step.case.opened.min(*at))
-                    .or_insert(step.case.opened);
+                keep_oldest(&mut opened, *task, step.case.opened);
             }
         }
         let lacks_first_step = |(task, step): &(Partition, Step)| {
@@ -455,10 +452,7 @@ impl CaseChanges {
     /// Accepts steps in any order.
     fn take(&mut self, task: Partition, Step { id, case, .. }: &Step) {
         if case.version == 1 {
-            self.oldest
-                .entry(task)
-                .and_modify(|at| *at = case.opened.min(*at))
-                .or_insert(case.opened);
+            keep_oldest(&mut self.oldest, task, case.opened);
         }
         if case.version > 1 || case.state != State::Open {
             let index = self.indexes.entry(task).or_default();
@@ -474,4 +468,10 @@ impl CaseChanges {
 
 pub(super) fn length(range: &OffsetRange) -> u64 {
     range.to.since(range.from)
+}
+
+/// Lowers the time of a task to `at`.
+fn keep_oldest(times: &mut BTreeMap<Partition, Timestamp>, task: Partition, at: Timestamp) {
+    let oldest = times.entry(task).or_insert(at);
+    *oldest = at.min(*oldest);
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::ControlFlow;
 
-use super::{CaseChanges, SeenCases, length};
+use super::{CaseChanges, SeenCases, keep_oldest, length};
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::Filter;
 use crate::dlq::payload_ref::PayloadRefChecker;
@@ -137,7 +137,7 @@ impl Search<'_> {
         let reader = self.reader;
         reader.letters(window, |letter| {
             next.insert(letter.place.partition, letter.place.offset.next());
-            keep_oldest(&mut self.reached, &letter);
+            keep_oldest(&mut self.reached, letter.task, letter.record.timestamp);
             // Copies have the same time, so those at the cursor's time can be on both sides of it.
             if self
                 .after
@@ -179,9 +179,9 @@ impl Search<'_> {
     /// Reads the cases topic back to the first steps of these dead letters.
     fn read_cases(&mut self, letters: &[DeadLetter]) -> Result<(), DlqError> {
         let mut since = BTreeMap::new();
-        letters
-            .iter()
-            .for_each(|letter| keep_oldest(&mut since, letter));
+        for letter in letters {
+            keep_oldest(&mut since, letter.task, letter.record.timestamp);
+        }
         let left = self.cases_left.iter_mut();
         let left: Vec<_> = left
             .filter(|range| since.contains_key(&range.partition))
@@ -326,13 +326,6 @@ impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}_{}_{}", self.0.as_millis(), self.1, self.2)
     }
-}
-
-/// Lowers the time of the dead letter's task to its timestamp.
-fn keep_oldest(times: &mut BTreeMap<Partition, Timestamp>, letter: &DeadLetter) {
-    let at = letter.record.timestamp;
-    let oldest = times.entry(letter.place.partition).or_insert(at);
-    *oldest = at.min(*oldest);
 }
 
 #[cfg(test)]
