@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::ops::ControlFlow;
 
 use self::source::DeferredSource;
 use crate::client::PipelineClient;
@@ -341,14 +340,14 @@ impl<'a> PendingRecords<'a> {
                 narrow(range, named(range.partition));
             }
         }
-        self.client.logs.read(&ranges, |task, record| {
+        self.client.logs.read_all(&ranges, |task, record| {
             let offset = record.offset;
             let lane_due = record.timestamp.plus(tier.delay);
             if committed
                 .get(&task)
                 .is_some_and(|progress| progress.is_committed(offset))
             {
-                return ControlFlow::Continue(());
+                return;
             }
             let letter = DeadLetter::new(topic, task, record);
             let is_gone = withdrawn.get(&task).is_some_and(|notes| {
@@ -369,7 +368,6 @@ impl<'a> PendingRecords<'a> {
                     letter,
                 });
             }
-            ControlFlow::Continue(())
         })?;
         Ok(())
     }
@@ -424,12 +422,11 @@ impl<'a> PendingRecords<'a> {
     fn withdrawn(&self) -> Result<BTreeMap<Partition, Withdrawn>, DlqError> {
         let ranges = state_ranges(self.client, |mark| mark.has_withdrawals)?;
         let mut notes: BTreeMap<Partition, Withdrawn> = BTreeMap::new();
-        self.client.logs.read(&ranges, |task, record| {
+        self.client.logs.read_all(&ranges, |task, record| {
             notes
                 .entry(task)
                 .or_default()
                 .take(record.key.as_deref(), record.value.as_deref());
-            ControlFlow::Continue(())
         })?;
         Ok(notes)
     }

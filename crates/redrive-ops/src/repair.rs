@@ -4,7 +4,6 @@
 //! offsets at its next attempt to restore the task.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
 use serde::Serialize;
 use serde_json::json;
@@ -136,14 +135,13 @@ fn commit_entries(
 ) -> Result<BTreeMap<Partition, CommitEntry>, OpsError> {
     let mut entries = BTreeMap::new();
     let ranges = logs.ranges(&pipeline.state.name)?;
-    logs.read(&ranges, |partition, record| {
+    logs.read_all(&ranges, |partition, record| {
         if record.key.as_deref() == Some(Setting::Commit.key()) {
             match record.value.as_deref().and_then(CommitEntry::from_value) {
                 Some(entry) => entries.insert(partition, entry),
                 None => entries.remove(&partition),
             };
         }
-        ControlFlow::Continue(())
     })?;
     Ok(entries)
 }
@@ -203,9 +201,8 @@ fn plan<'a>(
                 .logs
                 .settled(pipeline.topic_of(lane), &[*partition])?;
             let ranges = client.logs.since(ranges, |_| scope.at)?;
-            client.logs.read(&ranges, |_, copy| {
+            client.logs.read_all(&ranges, |_, copy| {
                 undo.withdraw(&name, &copy, now);
-                ControlFlow::Continue(())
             })?;
         }
     }
@@ -238,8 +235,5 @@ fn read(
     mut each: impl FnMut(Record),
 ) -> Result<(), DlqError> {
     let ranges = client.logs.settled(topic, &[partition])?;
-    Ok(client.logs.read(&ranges, |_, record| {
-        each(record);
-        ControlFlow::Continue(())
-    })?)
+    Ok(client.logs.read_all(&ranges, |_, record| each(record))?)
 }

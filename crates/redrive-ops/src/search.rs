@@ -5,7 +5,6 @@
 //! takes as finished has its outcome among the records that it reads later.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -263,13 +262,10 @@ fn each_record(
     client: &PipelineClient,
     topic: &TopicName,
     since: Option<Timestamp>,
-    mut each: impl FnMut(Partition, Record),
+    each: impl FnMut(Partition, Record),
 ) -> Result<(), DlqError> {
     let ranges = ranges::since(&client.logs, client.logs.ranges(topic)?, since)?;
-    Ok(client.logs.read(&ranges, |partition, record| {
-        each(partition, record);
-        ControlFlow::Continue(())
-    })?)
+    Ok(client.logs.read_all(&ranges, each)?)
 }
 
 impl Search<'_> {

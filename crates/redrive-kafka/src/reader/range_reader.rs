@@ -277,6 +277,18 @@ impl RangeReader {
         })
     }
 
+    /// Like [`Self::read`], for a caller that takes every record.
+    pub fn read_all(
+        &self,
+        ranges: &[OffsetRange],
+        mut each: impl FnMut(Partition, Record),
+    ) -> Result<(), OpsError> {
+        self.read_until(ranges, |partition, record| {
+            each(partition, record);
+            ControlFlow::Continue(())
+        })
+    }
+
     /// Like [`Self::read`], but `each` can also end the read of only its partition.
     pub fn read_until(
         &self,

@@ -1,7 +1,6 @@
 //! Reads the audit log of one pipeline, newest first.
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -63,13 +62,12 @@ pub(crate) fn newest(
         while range.from < range.to && entries.len() < limit {
             let window = ranges::split_tail(&mut range, WINDOW);
             let mut stored = Vec::<StoredEntry>::new();
-            client.logs.read(&[window], |_, record| {
+            client.logs.read_all(&[window], |_, record| {
                 stored.extend(
                     record
                         .value
                         .and_then(|json| serde_json::from_slice::<StoredEntry>(&json).ok()),
                 );
-                ControlFlow::Continue(())
             })?;
             stored.retain(|entry| entry.pipeline == client.pipeline.name);
             stored.reverse();

@@ -2,7 +2,6 @@
 //! that are held behind it.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
 use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
@@ -28,7 +27,7 @@ impl KeyHeads {
         let mut state = StateCollector::new(KeySelection::Held);
         if client.pipeline.policy.order.is_strict {
             let ranges = client.logs.ranges(&client.pipeline.state.name)?;
-            client.logs.read(&ranges, |partition, record| {
+            client.logs.read_all(&ranges, |partition, record| {
                 state.take(&StateRecord {
                     partition,
                     offset: record.offset,
@@ -37,7 +36,6 @@ impl KeyHeads {
                     value: record.value.as_deref(),
                     headers: &|| record.headers.clone(),
                 });
-                ControlFlow::Continue(())
             })?;
         }
         Ok(Self::of(state))

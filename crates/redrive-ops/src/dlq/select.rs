@@ -358,13 +358,12 @@ impl<'a> CaseReader<'a> {
         ranges: &[OffsetRange],
         mut each: impl FnMut(Partition, Step),
     ) -> Result<(), DlqError> {
-        Ok(self.client.logs.read(ranges, |task, record| {
-            record
-                .key
-                .and_then(|key| Step::read(&key, record.value.as_ref()))
-                .into_iter()
-                .for_each(|step| each(task, step));
-            ControlFlow::Continue(())
+        Ok(self.client.logs.read_all(ranges, |task, record| {
+            if let Some(key) = record.key
+                && let Some(step) = Step::read(&key, record.value.as_ref())
+            {
+                each(task, step);
+            }
         })?)
     }
 

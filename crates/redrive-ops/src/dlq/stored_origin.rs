@@ -2,8 +2,6 @@
 //!
 //! A mirror can shift offsets, so an origin that the old cluster stored may name another record.
 
-use std::ops::ControlFlow;
-
 use bytes::Bytes;
 
 use crate::client::PipelineClient;
@@ -62,12 +60,11 @@ impl<'a> LastFailover<'a> {
             let ranges = ranges::existing(&client.logs, &client.pipeline.cases.name)?;
             client
                 .logs
-                .read(ranges.get(..1).unwrap_or_default(), |_, record| {
+                .read_all(ranges.get(..1).unwrap_or_default(), |_, record| {
                     floor = floor.max(CaseFloor::read(
                         record.key.as_deref(),
                         record.value.as_deref(),
                     ));
-                    ControlFlow::Continue(())
                 })?;
             client.case_floor.get_or_init(|| floor);
         }

@@ -1,7 +1,6 @@
 //! Reads the versions that a pipeline's guard has applied or attempted from its state topic.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
@@ -65,7 +64,7 @@ impl<'a> Versions<'a> {
         let order = &client.pipeline.policy.order;
         let mut versions = Self::empty(client);
         if order.keeps_state() {
-            client.logs.read(
+            client.logs.read_all(
                 &client.logs.ranges(&client.pipeline.state.name)?,
                 |task, record| {
                     // An unreadable record holds no version.
@@ -75,7 +74,6 @@ impl<'a> Versions<'a> {
                         record.value.as_deref(),
                         || record.headers.clone(),
                     );
-                    ControlFlow::Continue(())
                 },
             )?;
         }

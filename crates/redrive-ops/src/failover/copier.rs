@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::num::NonZeroU32;
-use std::ops::ControlFlow;
 
 use super::mirror::{Mirror, offsets_of};
 use super::refusals::SINCE_HINT;
@@ -203,7 +202,7 @@ impl<'a> Copier<'a> {
             .filter_map(from_gap)
             .partition(|range| waiting.contains(&range.partition));
         for logs in [old, new] {
-            mirror.client.logs.read(&logs, |partition, record| {
+            mirror.client.logs.read_all(&logs, |partition, record| {
                 let offset = record.offset;
                 let gap = gaps.get(&partition);
                 if let Some((_, next)) = gap.filter(|(missing, _)| missing.contains(&offset)) {
@@ -225,7 +224,6 @@ impl<'a> Copier<'a> {
                         self.copies.push((task, copy));
                     }
                 }
-                ControlFlow::Continue(())
             })?;
         }
         self.mirrored.insert(topic.clone(), (logs.len(), mirrored));
@@ -391,7 +389,7 @@ impl Input {
         let Some(topic) = logs.first().map(|log| mirror.old_name(&log.topic)) else {
             return Ok(seen);
         };
-        mirror.client.logs.read(logs, |partition, record| {
+        mirror.client.logs.read_all(logs, |partition, record| {
             let origin = origin_of(&topic, partition, &record);
             let (task, record) = match FailureCopy::of(&record, &mirror.client.pipeline.policy) {
                 Some(copy) => (
@@ -416,7 +414,6 @@ impl Input {
                 task,
                 copied: found.and_then(|key| self.copies.remove(&key)),
             });
-            ControlFlow::Continue(())
         })?;
         Ok(seen)
     }

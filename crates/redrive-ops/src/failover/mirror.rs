@@ -1,7 +1,6 @@
 //! The positions and the state that a mirror has of one pipeline.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -326,13 +325,10 @@ impl<'a> Mirror<'a> {
         &self,
         topic: &TopicName,
         since: Option<Timestamp>,
-        mut take: impl FnMut(Partition, Record),
+        take: impl FnMut(Partition, Record),
     ) -> Result<(), OpsError> {
         let ranges = ranges::since(&self.client.logs, self.log(topic).to_vec(), since)?;
-        self.client.logs.read(&ranges, |partition, record| {
-            take(partition, record);
-            ControlFlow::Continue(())
-        })
+        self.client.logs.read_all(&ranges, take)
     }
 
     /// The last record in each range that has any. Transaction markers and aborted records can follow it.
@@ -346,9 +342,8 @@ impl<'a> Mirror<'a> {
         while !ranges.is_empty() {
             let tail = |range: &OffsetRange| ranges::tail(range, length);
             let tails = Vec::from_iter(ranges.iter().map(tail));
-            self.client.logs.read(&tails, |partition, record| {
+            self.client.logs.read_all(&tails, |partition, record| {
                 last.insert(partition, record);
-                ControlFlow::Continue(())
             })?;
             ranges.retain(|range| {
                 !last.contains_key(&range.partition) && tail(range).from > range.from

@@ -121,14 +121,13 @@ pub(super) fn read(
     }
     let ranges = Vec::from_iter(tasks.values().map(|task| task.log.clone()));
     let mut versions = Versions::empty(client);
-    client.logs.read(&ranges, |partition, record| {
+    client.logs.read_all(&ranges, |partition, record| {
         let mut found = SourceRecord::read(&mut versions, &client.pipeline, partition, &record);
         // A copy keeps the origin that it had on the old cluster.
         found.has_portable_key |= policy.sources.is_some();
         if let Some(task) = tasks.get_mut(&partition) {
             task.records.push(found);
         }
-        ControlFlow::Continue(())
     })?;
     versions.check_decoded()?;
     Ok(tasks)

@@ -155,7 +155,7 @@ impl<'a> Checks<'a> {
         let ranges = self.logs.ranges(&self.pipeline.source)?;
         let mut counts: BTreeMap<String, usize> = BTreeMap::new();
         self.logs
-            .read(&Vec::from_iter(ranges.iter().map(recent)), |_, record| {
+            .read_all(&Vec::from_iter(ranges.iter().map(recent)), |_, record| {
                 let report = FailureReport::read(&record.headers).ok();
                 if let Some(group) = report
                     .and_then(|report| report.other_group)
@@ -163,7 +163,6 @@ impl<'a> Checks<'a> {
                 {
                     *counts.entry(group).or_default() += 1;
                 }
-                ControlFlow::Continue(())
             })?;
         let mut groups = Vec::from_iter(counts);
         groups.sort_by_key(|(_, count)| std::cmp::Reverse(*count));

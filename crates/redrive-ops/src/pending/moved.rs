@@ -4,7 +4,6 @@
 //! and identifies the record. That excludes stored deferred records, whose entries are deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 
 use super::PendingRetry;
 use crate::client::PipelineClient;
@@ -57,7 +56,7 @@ impl MovedRecords {
                 let in_task = in_lane().filter(|name| name.partition == task);
                 super::narrow(range, in_task.map(|name| name.offset));
             }
-            client.logs.read(&ranges, |task, record| {
+            client.logs.read_all(&ranges, |task, record| {
                 let name = origin_of(&label, task, &record);
                 if names.contains(&name) {
                     let letter = match lane {
@@ -66,7 +65,6 @@ impl MovedRecords {
                     };
                     moved.add(name, &letter);
                 }
-                ControlFlow::Continue(())
             })?;
         }
         Ok(moved)

@@ -1,7 +1,6 @@
 //! Reads the deferred source records: their lists from the state topic, and the records from the source.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
 use super::{PendingKind, PendingRetry};
 use crate::client::PipelineClient;
@@ -119,7 +118,7 @@ impl<'a> DeferredSource<'a> {
             ..record(at, None, None, Vec::new())
         };
         let started_at = client.now();
-        client.logs.read(&ranges, |task, record| {
+        client.logs.read_all(&ranges, |task, record| {
             if let Some(offsets) = left.get_mut(&task) {
                 while let Some(offset) = offsets.next_if(|at| *at < record.offset) {
                     let record = compacted(offset, record.timestamp);
@@ -129,7 +128,6 @@ impl<'a> DeferredSource<'a> {
                     pass_on(task, record, PendingKind::Deferred);
                 }
             }
-            ControlFlow::Continue(())
         })?;
         for (task, offsets) in left {
             offsets.for_each(|at| pass_on(task, compacted(at, started_at), PendingKind::Compacted));

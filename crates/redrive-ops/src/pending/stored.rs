@@ -1,7 +1,6 @@
 //! Reads the retries, replays and tombstones that are deferred in the state topic.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 
 use super::{PendingKind, PendingRetry};
 use crate::client::PipelineClient;
@@ -29,17 +28,16 @@ pub(super) fn scan(
     };
     let [source, deferred] = [SOURCE_LANE, DEFERRED_LANE].map(TopicName::new);
     let mut last = BTreeMap::new();
-    client.logs.read(&ranges, |task, entry| {
+    client.logs.read_all(&ranges, |task, entry| {
         match (position_of(task, &entry), &entry.value) {
             (Some(position), Some(_)) => last.insert((task, position), entry.offset),
             (Some(position), None) => last.remove(&(task, position)),
             (None, _) => None,
         };
-        ControlFlow::Continue(())
     })?;
     let tasks: BTreeSet<_> = last.keys().map(|(task, _)| *task).collect();
     ranges.retain(|range| tasks.contains(&range.partition));
-    client.logs.read(&ranges, |task, entry| {
+    client.logs.read_all(&ranges, |task, entry| {
         let offset = entry.offset;
         let stored_at = entry.timestamp;
         if let Some(position) = position_of(task, &entry)
@@ -64,7 +62,6 @@ pub(super) fn scan(
                 letter,
             });
         }
-        ControlFlow::Continue(())
     })?;
     Ok(())
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
-use std::ops::ControlFlow;
 
 use super::RepartitionRequest;
 use redrive_core::config::policy::Policy;
@@ -61,7 +60,7 @@ impl<'a> SourceScanner<'a> {
             let previous = self.ends.get(&on).copied();
             Some(first(on)?.min(previous.unwrap_or(Offset(i64::MAX))))
         });
-        logs.read(&recent, |on, record| {
+        logs.read_all(&recent, |on, record| {
             let key = record.key.as_deref();
             let explained = key.filter(|key| !layout.is_unexplained(key, on));
             let is_new = self.ends.get(&on).is_some_and(|end| record.offset >= *end);
@@ -72,17 +71,15 @@ impl<'a> SourceScanner<'a> {
                 unexplained += usize::from(key != explained);
                 backlog.add_unread(on, record.offset, explained, record.timestamp);
             }
-            ControlFlow::Continue(())
         })?;
         self.ends = ends;
         if let Some(oldest) = backlog.oldest_of_moving_keys() {
-            logs.read(&logs.since(whole, |_| oldest)?, |on, record| {
+            logs.read_all(&logs.since(whole, |_| oldest)?, |on, record| {
                 if let Some(key) = record.key
                     && is_finished(on, record.offset)
                 {
                     backlog.add_finished(on, &key, record.timestamp);
                 }
-                ControlFlow::Continue(())
             })?;
         }
         if self.request.accept_misplaced {
@@ -145,12 +142,11 @@ pub(super) fn each_waiting(
     let progress = retry_request(|| logs.progress(lane, topic, &partitions))?;
     let whole = logs.settled(topic, &partitions)?;
     let unread = starting(&whole, |on| Some(progress.get(&on)?.first_uncommitted()));
-    logs.read(&unread, |on, record| {
+    logs.read_all(&unread, |on, record| {
         let progress = progress.get(&on);
         if progress.is_none_or(|progress| !progress.is_committed(record.offset)) {
             each(on, record);
         }
-        ControlFlow::Continue(())
     })
 }
 

@@ -186,7 +186,7 @@ impl Search<'_> {
         let logs = &self.client.logs;
         let compares_ids = self.compares_ids();
         let ranges = ranges::since(logs, logs.bounds(topic)?, self.since)?;
-        Ok(logs.read(&ranges, |partition, record| {
+        Ok(logs.read_all(&ranges, |partition, record| {
             let letter =
                 DeadLetter::at_origin(&self.client.pipeline.policy, topic, partition, record);
             if compares_ids || self.has_key(&letter.record) {
@@ -197,7 +197,6 @@ impl Search<'_> {
                 };
                 self.take_original(&letter, state);
             }
-            ControlFlow::Continue(())
         })?)
     }
 

@@ -5,7 +5,6 @@
 //! wins.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -380,10 +379,9 @@ impl<'a> JobStore<'a> {
             next: ranges.first().map(|range| range.to),
             ..JobTable::default()
         };
-        self.client.logs.read(ranges, |_, record| {
-            table.take(record);
-            ControlFlow::Continue(())
-        })?;
+        self.client
+            .logs
+            .read_all(ranges, |_, record| table.take(record))?;
         Ok(table)
     }
 }

@@ -1,7 +1,6 @@
 //! Finds the records of dead letters in the source after a failover, for `version = "offset"`.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
 use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
@@ -87,10 +86,10 @@ impl PlaceSearch {
         let source = &client.pipeline.source;
         let policy = &client.pipeline.policy;
         let ranges = client.logs.since(client.logs.ranges(source)?, |_| oldest)?;
-        client.logs.read(&ranges, |partition, record| {
+        client.logs.read_all(&ranges, |partition, record| {
             let key = scanned(policy, &record).map(|(key, _)| self.hasher.hash(&key));
             let Some(of_key) = key.and_then(|key| self.keys.get_mut(&(partition, key))) else {
-                return ControlFlow::Continue(());
+                return;
             };
             let letter = DeadLetter::of_source(policy, partition, record);
             let record = &letter.record;
@@ -101,7 +100,6 @@ impl PlaceSearch {
                 all.iter_mut()
                     .for_each(|sought| sought.take(&fingerprints, found));
             }
-            ControlFlow::Continue(())
         })?;
         let mut places = Places::new();
         for ((task, _), of_key) in self.keys {

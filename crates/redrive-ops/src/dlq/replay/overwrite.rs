@@ -1,7 +1,6 @@
 //! Tells a preview whether its records could overwrite newer data.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 
 use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
@@ -133,13 +132,12 @@ impl Unranked {
         let mut last = BTreeMap::new();
         client
             .logs
-            .read(&self.ranges(client)?, |partition, record| {
+            .read_all(&self.ranges(client)?, |partition, record| {
                 let found = scanned(policy, &record)
                     .map(|(key, written)| (self.hasher.hash(&key), written));
                 if let Some((key, written)) = found.filter(|(key, _)| keys.contains(key)) {
                     last.insert((key, partition), written);
                 }
-                ControlFlow::Continue(())
             })?;
         let has_moved = |replayed: &Replayed| {
             let mut of_key =

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
-use std::ops::ControlFlow;
 
 use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
@@ -119,7 +118,7 @@ impl ResendSource {
             let retained = client.logs.ranges(topic)?;
             let (mut ranges, cut) = narrow(client, retained, filter.since, filter.origin.as_ref())?;
             let mut lacks_copies = false;
-            client.logs.read(&ranges, |partition, record| {
+            client.logs.read_all(&ranges, |partition, record| {
                 let letter =
                     DeadLetter::at_origin(&client.pipeline.policy, topic, partition, record);
                 if RecordReader::new(client).matches_record(filter, &letter)
@@ -131,7 +130,6 @@ impl ResendSource {
                         not_copied(&letter.place);
                     }
                 }
-                ControlFlow::Continue(())
             })?;
             if lacks_copies && selected.len() == 1 {
                 for range in &mut ranges {
@@ -163,13 +161,12 @@ impl Positions {
         ranges: &[OffsetRange],
     ) -> Result<Self, DlqError> {
         let mut known = BTreeMap::new();
-        client.logs.read(ranges, |task, record| {
+        client.logs.read_all(ranges, |task, record| {
             let letter = DeadLetter::of_source(&client.pipeline.policy, task, record);
             if filter.matches_id_and_time(&letter.id, letter.case.born) {
                 let position = (task, letter.place.offset);
                 known.insert((letter.id.origin, letter.case.born), position);
             }
-            ControlFlow::Continue(())
         })?;
         let tasks = u32::try_from(ranges.len()).ok().and_then(NonZeroU32::new);
         Ok(Self { known, tasks })

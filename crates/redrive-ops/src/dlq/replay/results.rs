@@ -1,7 +1,6 @@
 //! Collects the results of a replay from the receipts that task owners write.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::ControlFlow;
 use std::time::Duration;
 
 use crate::client::PipelineClient;
@@ -53,9 +52,8 @@ impl ReplayResults {
             .zip(from)
             .for_each(|(range, from)| range.from = range.from.max(Offset(*from)));
         let mut results = Self::new(id, None);
-        client.logs.read(&ranges, |_, record| {
+        client.logs.read_all(&ranges, |_, record| {
             results.take(&record);
-            ControlFlow::Continue(())
         })?;
         Ok(results)
     }

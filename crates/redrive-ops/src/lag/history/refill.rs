@@ -1,7 +1,6 @@
 //! Reads the latest history of each pipeline from the heartbeat topic.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 use std::time::Duration;
 
 use super::{Histories, pipeline_of};
@@ -47,13 +46,12 @@ pub(super) fn refill(
         size = size.saturating_mul(GROWTH);
         // An earlier history has incomplete rates for its last steps.
         let mut latest = BTreeMap::new();
-        let read = reader.read(&[window], |_, record| {
+        let read = reader.read_all(&[window], |_, record| {
             if let Some(key) = record.key
                 && pipeline_of(&key).is_some_and(|name| missing.contains(name))
             {
                 latest.insert(key, record.value);
             }
-            ControlFlow::Continue(())
         });
         for (key, value) in latest {
             if histories.ingest(&key, value.as_deref(), now) {
