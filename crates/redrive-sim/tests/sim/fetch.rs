@@ -79,18 +79,7 @@ impl World {
             ..Restored::default()
         };
         if reads_state && self.bug != Some(Bug::WithdrawnForgotten) {
-            let log = self.cluster.log(TopicPartition {
-                topic: Topic::State,
-                partition,
-            });
-            for (_, stored) in log
-                .data(0, log.end())
-                .filter(|(_, stored)| self.cluster.counts(stored.by))
-            {
-                found
-                    .withdrawn
-                    .take(stored.record.key.as_deref(), stored.record.value.as_deref());
-            }
+            self.restore_withdrawn(partition, &mut found);
         }
         if has_positions {
             self.restore_positions(partition, &lanes, reads_state, &mut found);
@@ -123,6 +112,21 @@ impl World {
             found: Box::new(found),
         });
         self.worker_after(slot, wait, WorkerStep::Deliver(Box::new(event)));
+    }
+
+    fn restore_withdrawn(&self, partition: i32, found: &mut Restored) {
+        let log = self.cluster.log(TopicPartition {
+            topic: Topic::State,
+            partition,
+        });
+        for (_, stored) in log
+            .data(0, log.end())
+            .filter(|(_, stored)| self.cluster.counts(stored.by))
+        {
+            found
+                .withdrawn
+                .take(stored.record.key.as_deref(), stored.record.value.as_deref());
+        }
     }
 
     /// Whether the commit mark or a missing offset requires the positions in the state topic.

@@ -255,6 +255,28 @@ impl Checker {
         }
         same("steps", found, expected)?;
         same("claim-versions", asked, seen)?;
+        results.extend(self.check_dropped_copies(cluster)?);
+        let told = results
+            .iter()
+            .flat_map(|(replay, ..)| receipts(cluster, serial, replay))
+            .map(|receipt| {
+                let result = if receipt.result == ReplayResult::Stale {
+                    ReplayResult::Duplicate
+                } else {
+                    receipt.result
+                };
+                (receipt.replay, receipt.subject, result, receipt.is_first)
+            });
+        same("receipts", vec![entries], vec![results.len()])?;
+        same("receipts", told.collect(), results)
+    }
+
+    /// Checks that no copy of a free case is dropped. Returns the results that the drops must have.
+    fn check_dropped_copies(
+        &mut self,
+        cluster: &Cluster,
+    ) -> Result<Vec<(ReplayId, String, ReplayResult, bool)>, Breach> {
+        let mut results = Vec::new();
         for (replay, id, place, offset) in std::mem::take(&mut self.cases.dropped) {
             let was_taken = self
                 .cases
@@ -276,19 +298,7 @@ impl Checker {
             }
             results.push((replay, id.to_string(), ReplayResult::Dropped, true));
         }
-        let told = results
-            .iter()
-            .flat_map(|(replay, ..)| receipts(cluster, serial, replay))
-            .map(|receipt| {
-                let result = if receipt.result == ReplayResult::Stale {
-                    ReplayResult::Duplicate
-                } else {
-                    receipt.result
-                };
-                (receipt.replay, receipt.subject, result, receipt.is_first)
-            });
-        same("receipts", vec![entries], vec![results.len()])?;
-        same("receipts", told.collect(), results)
+        Ok(results)
     }
 
     /// The opening case steps for a transaction's dead letters.

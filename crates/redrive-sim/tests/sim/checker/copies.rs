@@ -219,10 +219,8 @@ impl Checker {
                 format!("a retry copy of {source:?} lacks headers: {headers:?}"),
             );
         };
-        let ladder = &by.policy.schedule;
-        let delays = ladder.delays.len() as i64;
-        let known = self.histories[&source].clone();
-        let due_skew = match (answer, known.state) {
+        let delays = by.policy.schedule.delays.len() as i64;
+        let due_skew = match (answer, self.histories[&source].state) {
             (Some(HandlerResponse::Failed | HandlerResponse::NotSent), _)
                 if i64::from(tier.0) != attempt.max(1).min(delays) - 1 =>
             {
@@ -251,30 +249,8 @@ impl Checker {
                 skew
             }
             (None, super::State::Waiting(from, at)) => {
-                if lineage::number(headers, "redrive-gap-due").is_some() {
-                    self.put_aside(source, by.now);
-                }
-                let delay = ladder.delay(tier).unwrap_or_default();
-                let lane_due = copy.record.timestamp.plus(delay).as_millis();
+                self.hopped(source, tier, copy, due, by)?;
                 let written_by = self.due_skews.get(&(from, at)).copied().unwrap_or(0);
-                // The simulated clocks differ by less than the minute from which a hop corrects them.
-                let latest = known.due.max(lane_due);
-                let may_restart =
-                    self.policy.jobs.is_some() && (due - latest).abs() <= self.widest_skew;
-                // A due record without room to be held starts a new wait, on its worker's clock.
-                let may_overflow = self.policy.order.holds()
-                    && due == lane_due
-                    && latest - due <= self.widest_skew;
-                if due != latest
-                    && !Exemption::ClockSkew.covers(may_overflow)
-                    && !Exemption::JobWaitRestarts.covers(may_restart)
-                {
-                    let detail = format!(
-                        "a hop of {source:?} moved its due time from {} to {due}",
-                        known.due
-                    );
-                    return broken(Invariant::NOT_HANDLED_BEFORE_DUE, detail);
-                }
                 skew.max(written_by)
             }
             (None, _) => {
@@ -291,6 +267,38 @@ impl Checker {
             history.first_attempt_at = Some(first);
             history.deadline_at = Some(deadline);
             history.due = due;
+        }
+        Ok(())
+    }
+
+    /// Checks that a copy which moves to another tier without a call keeps its due time.
+    fn hopped(
+        &mut self,
+        source: RecordOrigin,
+        tier: TierIndex,
+        copy: &Stored,
+        due: i64,
+        by: &CommitAuthor<'_>,
+    ) -> Result<(), Breach> {
+        let known_due = self.histories[&source].due;
+        if lineage::number(&copy.record.headers, "redrive-gap-due").is_some() {
+            self.put_aside(source, by.now);
+        }
+        let delay = by.policy.schedule.delay(tier).unwrap_or_default();
+        let lane_due = copy.record.timestamp.plus(delay).as_millis();
+        // The simulated clocks differ by less than the minute from which a hop corrects them.
+        let latest = known_due.max(lane_due);
+        let may_restart = self.policy.jobs.is_some() && (due - latest).abs() <= self.widest_skew;
+        // A due record without room to be held starts a new wait, on its worker's clock.
+        let may_overflow =
+            self.policy.order.holds() && due == lane_due && latest - due <= self.widest_skew;
+        if due != latest
+            && !Exemption::ClockSkew.covers(may_overflow)
+            && !Exemption::JobWaitRestarts.covers(may_restart)
+        {
+            let detail =
+                format!("a hop of {source:?} moved its due time from {known_due} to {due}");
+            return broken(Invariant::NOT_HANDLED_BEFORE_DUE, detail);
         }
         Ok(())
     }

@@ -53,6 +53,13 @@ impl Row {
         self.deleted.extend(deleted.map(|(version, _)| version));
     }
 
+    fn apply(&mut self, version: i64, root: RecordOrigin, caller: Ownership) {
+        self.overwritten = version;
+        self.callers.insert(version, caller);
+        self.deleted.remove(&version);
+        self.applied.insert(version, root);
+    }
+
     /// That handler must never ignore a record that is newer than the one it has.
     fn write_if_higher(&mut self, version: i64, root: RecordOrigin) -> Result<(), Breach> {
         match self.highest {
@@ -117,20 +124,13 @@ impl Checker {
     ) -> Result<(), Breach> {
         let order = &self.policy.order;
         let envelope = &delivery.envelope;
-        let is_owner = self.is_owner(caller);
-        // `park` alone orders by arrival, and a replay or a scheduled record arrives late.
-        let mut names = envelope.foreign.iter().map(|header| Some(&header.name));
-        let is_late =
-            envelope.life.replay.is_some() || names.any(|name| name == self.policy.due.as_ref());
         let Some(key) = order
             .key_of(envelope)
             .filter(|_| order.is_guarded() || order.holds())
         else {
             return Ok(());
         };
-        if Exemption::ZombieCall.covers(!is_owner)
-            || Exemption::JoinsKeyLate.covers(is_late && !order.is_guarded())
-        {
+        if self.is_exempt_from_order(caller, delivery) {
             return Ok(());
         }
         let root = RecordOrigin::of(envelope);
@@ -174,29 +174,11 @@ impl Checker {
                 return broken(Invariant::VERSION_NEVER_DECREASES, detail);
             }
         }
+        let row = &self.handler_data.rows[&(caller.1, key.to_vec())];
         if let Some((&newest, newer)) = row.applied.last_key_value()
             && version < newest
         {
-            let follows = match self.histories[newer].state {
-                State::Unread | State::Deferred => true,
-                // A record whose call was not committed may be cancelled, or follow a dead letter. Its
-                // replay is its repeat.
-                State::Waiting(place, offset) => {
-                    place.topic == Topic::State
-                        || cluster.log(place).at(offset).is_some_and(is_cancelled)
-                }
-                State::Dead => {
-                    let last = self
-                        .journal
-                        .endings
-                        .iter()
-                        .rfind(|ending| ending.root == *newer);
-                    last.is_some_and(|ending| {
-                        matches!(&ending.fate, Fate::Dead(why) if why == "cancelled" || why == "predecessor-dead")
-                    })
-                }
-                State::Emitted | State::Dropped => false,
-            };
+            let follows = self.is_handled_again(cluster, *newer);
             // A contiguous guard handles the newer version again in any case.
             let repeats_in_order = is_repeat && (follows || count(order).is_some());
             // An earlier owner may have dropped it as stale, after a record that is lost by now. If that
@@ -233,18 +215,51 @@ impl Checker {
             }
         }
         if takes_effect {
+            let rows = &mut self.handler_data.rows;
+            let row = rows.entry((caller.1, key.to_vec())).or_default();
             if order.uses_offsets() && envelope.version.is_some() {
                 row.write_if_higher(version, root)?;
             }
-            row.overwritten = version;
-            row.callers.insert(version, caller);
-            row.deleted.remove(&version);
-            row.applied.insert(version, root);
+            row.apply(version, root, caller);
             if is_first_delivery {
                 row.first_successes.insert(version);
             }
         }
         Ok(())
+    }
+
+    fn is_exempt_from_order(&self, caller: Ownership, delivery: &Delivery) -> bool {
+        let envelope = &delivery.envelope;
+        // `park` alone orders by arrival, and a replay or a scheduled record arrives late.
+        let mut names = envelope.foreign.iter().map(|header| Some(&header.name));
+        let is_late =
+            envelope.life.replay.is_some() || names.any(|name| name == self.policy.due.as_ref());
+        Exemption::ZombieCall.covers(!self.is_owner(caller))
+            || Exemption::JoinsKeyLate.covers(is_late && !self.policy.order.is_guarded())
+    }
+
+    /// Whether the handler will get a record again that it has applied.
+    fn is_handled_again(&self, cluster: &Cluster, newer: RecordOrigin) -> bool {
+        match self.histories[&newer].state {
+            State::Unread | State::Deferred => true,
+            // A record whose call was not committed may be cancelled, or follow a dead letter. Its
+            // replay is its repeat.
+            State::Waiting(place, offset) => {
+                place.topic == Topic::State
+                    || cluster.log(place).at(offset).is_some_and(is_cancelled)
+            }
+            State::Dead => {
+                let last = self
+                    .journal
+                    .endings
+                    .iter()
+                    .rfind(|ending| ending.root == newer);
+                last.is_some_and(|ending| {
+                        matches!(&ending.fate, Fate::Dead(why) if why == "cancelled" || why == "predecessor-dead")
+                    })
+            }
+            State::Emitted | State::Dropped => false,
+        }
     }
 
     /// Once every record has its fate, no row is older than a record that succeeded.

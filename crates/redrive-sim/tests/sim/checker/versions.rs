@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use redrive_core::config::policy::{Equal, OnExhausted, TombstoneVersion};
+use redrive_core::config::policy::{Equal, Latest, OnExhausted, TombstoneVersion};
 use redrive_core::record::Record;
 use redrive_core::state::guard::{Version, fingerprint};
 use redrive_core::state::{GuardKey, StoredAttempts};
@@ -161,23 +161,8 @@ impl Checker {
                     }
                 }
                 (State::Dropped, Some(version)) => {
-                    let mut is_stale = now.is_some_and(|now| now.version > version);
-                    if !is_stale && self.versions.floors.get(&key) > Some(&Some(version)) {
-                        let highest = self.versions.superseded.entry(key.clone());
-                        let highest = highest.or_insert(version);
-                        *highest = version.max(*highest);
-                        is_stale = true;
-                    }
-                    is_stale |= self.versions.forgotten_floors.get(&key) > Some(&version);
-                    let same = |applied| applied == fingerprint || rules.equal == Equal::Drop;
-                    let is_duplicate = now.is_some_and(|now| now.version >= version)
-                        && self.versions.was_applied(&key, version, same);
-                    let justified = match (rules.stale_output.is_some(), aside.contains(&source)) {
-                        (true, true) => is_stale,
-                        (true, false) => is_duplicate,
-                        (false, false) => is_stale || is_duplicate,
-                        (false, true) => false,
-                    };
+                    let is_aside = aside.contains(&source);
+                    let justified = self.may_drop(rules, &key, version, fingerprint, is_aside);
                     if !justified {
                         let detail =
                             format!("{source:?}, version {version}, is dropped for {now:?}");
@@ -215,6 +200,35 @@ impl Checker {
             }
         }
         self.check_output_order(cluster, serial, rules.equal)
+    }
+
+    /// Whether a record is stale or a duplicate, and has a stale output exactly if it needs one.
+    fn may_drop(
+        &mut self,
+        rules: &Latest,
+        key: &TaskKey,
+        version: i64,
+        fingerprint: u64,
+        is_aside: bool,
+    ) -> bool {
+        let now = self.versions.newest.get(key).copied();
+        let mut is_stale = now.is_some_and(|now| now.version > version);
+        if !is_stale && self.versions.floors.get(key) > Some(&Some(version)) {
+            let highest = self.versions.superseded.entry(key.clone());
+            let highest = highest.or_insert(version);
+            *highest = version.max(*highest);
+            is_stale = true;
+        }
+        is_stale |= self.versions.forgotten_floors.get(key) > Some(&version);
+        let same = |applied| applied == fingerprint || rules.equal == Equal::Drop;
+        let is_duplicate = now.is_some_and(|now| now.version >= version)
+            && self.versions.was_applied(key, version, same);
+        match (rules.stale_output.is_some(), is_aside) {
+            (true, true) => is_stale,
+            (true, false) => is_duplicate,
+            (false, false) => is_stale || is_duplicate,
+            (false, true) => false,
+        }
     }
 
     /// R5 with offsets as versions: no record is applied after a later one of its key. Only a resend
