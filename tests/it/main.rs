@@ -9,12 +9,11 @@
 mod admin;
 mod check_handler;
 mod cli;
-mod core_layers;
 mod docs;
-mod engine_layers;
 mod fail_points;
 mod handlers;
 mod init;
+mod layers;
 #[cfg(feature = "aws")]
 mod msk_iam;
 mod platform;

@@ -1,10 +1,17 @@
-//! The modules of `redrive-engine` depend on each other in one direction.
+//! The top-level modules of each crate depend on each other in one direction.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
 /// A module may use only those after it.
-const LAYERS: [&str; 30] = [
+const CORE: [&str; 12] = [
+    "lib", "worker", "operator", "state", "redact", "retry", "ingest", "config", "failure",
+    "record", "time", "text",
+];
+
+/// A module may use only those after it.
+const ENGINE: [&str; 30] = [
     "lib",
     "engine",
     "input",
@@ -94,10 +101,10 @@ fn without_comments_and_tests(code: &str) -> String {
 }
 
 /// Asserts that `layers` lists every top-level module of a crate, and that each uses only later ones.
-pub(crate) fn assert_layers(package: &str, layers: &[&str]) {
+fn assert_layers(package: &str, layers: &[&str]) {
     let rank = |module: &str| layers.iter().position(|layer| *layer == module);
     for (module, code) in modules(package) {
-        assert!(rank(&module).is_some(), "add `{module}` to `LAYERS`");
+        assert!(rank(&module).is_some(), "add `{module}` to the layers");
         let code = without_comments_and_tests(&code);
         assert!(
             !uses_an_export(&code),
@@ -132,7 +139,48 @@ fn paths_count_outside_comments_and_tests() {
 
 #[test]
 fn no_module_uses_one_above_it() {
-    assert_layers("redrive-engine", &LAYERS);
+    assert_layers("redrive-core", &CORE);
+    assert_layers("redrive-engine", &ENGINE);
+}
+
+/// The modules that are in a circle, or use one.
+fn entangled(modules: &[(String, String)]) -> Vec<&str> {
+    let names: Vec<&str> = modules.iter().map(|(name, _)| name.as_str()).collect();
+    let mut uses: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for (name, code) in modules {
+        let others = used_layers(code, &names).into_iter();
+        let used = uses.entry(name).or_default();
+        used.extend(others.filter(|other| other != name));
+    }
+    while let Some(lowest) = uses
+        .iter()
+        .find(|(_, used)| used.is_empty())
+        .map(|(name, _)| *name)
+    {
+        uses.remove(lowest);
+        for used in uses.values_mut() {
+            used.remove(lowest);
+        }
+    }
+    uses.into_keys().collect()
+}
+
+#[test]
+fn no_modules_use_each_other_in_a_circle() {
+    let sample = [
+        ("a", "crate::b"),
+        ("b", "crate::a; crate::c"),
+        ("c", "crate::c"),
+    ];
+    let sample = sample.map(|(name, code)| (name.to_owned(), code.to_owned()));
+    assert_eq!(entangled(&sample), ["a", "b"]);
+
+    for package in ["redrive-kafka", "redrive-ops", "redrive-topology"] {
+        let modules: Vec<_> = modules(package)
+            .map(|(name, code)| (name, without_comments_and_tests(&code)))
+            .collect();
+        assert_eq!(entangled(&modules), [""; 0], "{package}");
+    }
 }
 
 /// Whether `code` accesses a field of `task.STATE`, instead of calling its methods.
