@@ -169,6 +169,7 @@ impl Engine {
 }
 
 /// Ends early with `None` if the input needs nothing more, such as one for a removed task.
+#[expect(clippy::too_many_lines, reason = "one arm for each input")]
 fn handle_input(assignment: &mut Assignment, input: Input, cx: &mut Context<'_>) -> Option<()> {
     let Assignment {
         tasks,

@@ -191,6 +191,7 @@ fn register<C: Collector + Clone + 'static>(
 }
 
 impl Families {
+    #[expect(clippy::too_many_lines, reason = "one entry for each metric")]
     fn new(registry: &Registry) -> Self {
         let count = |name: &str, help: &str, labels: &[&str]| {
             register(registry, IntCounterVec::new(Opts::new(name, help), labels))

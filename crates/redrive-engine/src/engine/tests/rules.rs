@@ -48,6 +48,7 @@ fn wait_for(millis: u64) -> Outcome {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn a_rule_matches_if_all_its_conditions_hold() {
     let any = Condition::default;
     let pair = |name: &str, value: &str| vec![(name.to_owned(), value.to_owned())];

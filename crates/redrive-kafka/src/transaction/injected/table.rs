@@ -206,6 +206,7 @@ pub(super) const LISTED: [(ErrorClass, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11]
     ),
 ];
 
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 pub(super) fn rows() -> Vec<Row> {
     let mut rows = Vec::new();
     let mut add = |occasion, times, request, ends, errors: &[RDKafkaRespErr]| {
