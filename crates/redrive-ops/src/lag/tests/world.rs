@@ -176,6 +176,7 @@ impl World {
     }
 
     /// Runs timeline steps, which `tests/vectors/lag-timelines.txt` documents.
+    #[expect(clippy::too_many_lines, reason = "one arm for each step")]
     pub(super) fn play(&mut self, steps: &str) {
         for step in steps.split(',') {
             let now = self.now();

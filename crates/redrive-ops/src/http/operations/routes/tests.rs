@@ -61,6 +61,7 @@ fn mask() -> Mask {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn each_request_requires_the_highest_role_that_any_part_needs() {
     let calls = [
         ("dead-letters/list", "", Role::Viewer),
