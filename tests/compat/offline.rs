@@ -45,6 +45,35 @@ fn released_records_are_read_with_the_same_values() {
 }
 
 #[test]
+fn released_commit_marks_are_written_as_they_were_stored() {
+    let mut written = Vec::new();
+    for release in Release::ALL {
+        for file in ["records.jsonl", "rare-records.jsonl"] {
+            let path = release.baseline().join(file);
+            if !path.exists() {
+                continue;
+            }
+            let stored = records::read(&path);
+            for commit in stored
+                .iter()
+                .filter(|record| record.topic == records::OFFSETS)
+            {
+                let metadata = str::from_utf8(commit.value.as_ref().unwrap()).unwrap();
+                // Other lanes have lane marks, and further fields follow a mark.
+                if let Ok(mark) = metadata.parse::<CommitMark>() {
+                    assert!(
+                        metadata.starts_with(&mark.to_string()),
+                        "`{metadata}` is `{mark}`"
+                    );
+                    written.push(mark);
+                }
+            }
+        }
+    }
+    assert!(written.iter().any(|mark| mark.has_withdrawals));
+}
+
+#[test]
 fn released_finished_offsets_are_read_from_the_metadata_and_the_state_topic() {
     let stored = records::read(&Release::V0_2.baseline().join("records.jsonl"));
     for (partition, count) in (0..).zip(records::FINISHED) {

@@ -80,11 +80,6 @@ impl fmt::Display for CommitMark {
         if self.has_withdrawals {
             f.write_str(" withdraws")?;
         }
-        f.write_str(if self.has_withdrawals {
-            " withdraws"
-        } else {
-            ""
-        })?;
         if self.has_unordered_retries {
             f.write_str(" unordered")?;
         }
