@@ -359,7 +359,28 @@ impl Search<'_> {
                         None => blockers.remove(&key),
                     };
                 }
-                Ok(_) | Err(_) => {}
+                Ok(
+                    StateEntry::Position { .. }
+                    | StateEntry::Applied { .. }
+                    | StateEntry::Clock(_)
+                    | StateEntry::Pause(_)
+                    | StateEntry::Attempts(_)
+                    | StateEntry::Late(_)
+                    | StateEntry::OffsetBase
+                    | StateEntry::Forgotten(_)
+                    | StateEntry::Finished(_)
+                    | StateEntry::VersionPrecision
+                    | StateEntry::JobSlot(_)
+                    | StateEntry::Withdrawn(..)
+                    | StateEntry::Return(_)
+                    | StateEntry::Deferred(_)
+                    | StateEntry::PausedTenants
+                    | StateEntry::Stage
+                    | StateEntry::Placed
+                    | StateEntry::Setting(_)
+                    | StateEntry::Unknown,
+                )
+                | Err(_) => {}
             },
         )?;
         for id in stored.into_values() {

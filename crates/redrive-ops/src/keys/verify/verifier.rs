@@ -233,8 +233,25 @@ impl StateVerifier {
                 });
             }
             Ok(StateEntry::Stage) => found = value.map(|_| StateProblem::Growing { place: here }),
-            // `key_of` lists the other kinds, which belong to no key.
-            Ok(_) => {}
+            Ok(
+                StateEntry::Position { .. }
+                | StateEntry::Clock(_)
+                | StateEntry::Pause(_)
+                | StateEntry::Attempts(_)
+                | StateEntry::Late(_)
+                | StateEntry::OffsetBase
+                | StateEntry::Forgotten(_)
+                | StateEntry::Finished(_)
+                | StateEntry::VersionPrecision
+                | StateEntry::JobSlot(_)
+                | StateEntry::Withdrawn(..)
+                | StateEntry::Return(_)
+                | StateEntry::Deferred(_)
+                | StateEntry::PausedTenants
+                | StateEntry::Placed
+                | StateEntry::Setting(_)
+                | StateEntry::Unknown,
+            ) => {}
             // A tombstone with an unknown key is harmless.
             Err(BadStateEntry::Key) if value.is_none() => {}
             Err(BadStateEntry::Key) => self.foreign.push(here),
