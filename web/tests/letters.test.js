@@ -1,4 +1,4 @@
-// The section of dead letters in Chromium, against a server that is played here. tests/broker/rights_http.rs has it against a real one.
+// The section of dead letters in Chromium, against a server that is played here. tests/broker/dead_letters/console.rs has it against a real one.
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';

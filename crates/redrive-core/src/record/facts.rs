@@ -41,6 +41,7 @@ impl Facts {
     pub(super) fn weight(&self) -> usize {
         let copy = self.copy.as_ref();
         let first = self.first_origin.as_ref();
+        let mut digits = itoa::Buffer::new();
         let lengths = [
             copy.map(|copy| copy.position.with_text(text_length)),
             copy.and_then(|copy| match &copy.key {
@@ -50,7 +51,7 @@ impl Facts {
             self.job.as_ref().map(|job| job.as_stored().len()),
             self.held_fate.as_ref().map(|fate| fate.to_string().len()),
             first.map(|first| first.origin.with_text_parts(|parts| text_length(&parts))),
-            first.and_then(|first| Some(first.timestamp?.to_string().len())),
+            first.and_then(|first| Some(digits.format(first.timestamp?.as_millis()).len())),
             self.ignores_expiry.then_some("true".len()),
             (self.completeness == Completeness::Complete).then_some(0),
         ];
